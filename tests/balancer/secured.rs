@@ -44,7 +44,9 @@ fn clients_with_tokens_reach_nodes_behind_a_balancer_with_tls_all_the_way() {
         consul.passing().len() == 3
     });
     let balancer = Balancer::start_secured("nginx-1.22", &consul, dir.path());
-    eventually(PATIENCE, "nginx has them", || balancer.rotation().len() == 3);
+    eventually(PATIENCE, "nginx has them", || {
+        balancer.rotation().len() == 3
+    });
     let at = format!("https://{}", balancer.address);
     let how = ["--endpoints", &at, "--ca-file", &file("ca.pem")];
     let shown = ["--token-file", &file("shop")];
