@@ -104,6 +104,12 @@ pub trait Engine: Send + std::marker::Sync + 'static {
         None
     }
 
+    /// Gives the space of removed records back, step by step: begins with it if asked to, and goes on with
+    /// what was begun. Returns whether steps are left. To be called now and then by the thread that commits.
+    fn compact(&self, _begin: bool) -> Result<bool, EngineError> {
+        Ok(false)
+    }
+
     /// Opens the engine anew if a full disk has stopped it, or if there is space again for all that
     /// it does. Returns whether it did: what was read before may then be out of date. To be called
     /// now and then, and after [`EngineError::Interrupted`], by the thread that commits.

@@ -5,6 +5,7 @@
 //! commit asked for it to be. Hints have a keyspace of their own, with the target's name in front.
 
 mod ahead;
+mod compaction;
 mod failure;
 mod journal;
 mod opened;
@@ -14,7 +15,7 @@ mod torn;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock, TryLockError};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, TryLockError};
 use std::thread;
 use std::time::Duration;
 
@@ -25,9 +26,10 @@ use rustix::process::setpriority_process;
 use super::{Change, Disk, Engine, EngineError, Entry, Sync, keys};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
+use compaction::Compaction;
 pub(super) use failure::is_full;
 use failure::of_io;
-use opened::Opened;
+use opened::{NICE, Opened};
 pub use space::free_space;
 
 /// Records in a directory of their own.
@@ -37,6 +39,7 @@ pub struct FjallEngine {
     reserve: AtomicU64,
     /// Written to only while the database is opened anew; nothing if that did not succeed yet.
     opened: RwLock<Option<Opened>>,
+    compaction: Mutex<Compaction>,
 }
 
 impl FjallEngine {
@@ -52,6 +55,7 @@ impl FjallEngine {
             path: path.to_owned(),
             reserve: AtomicU64::new(space::RESERVE),
             opened: RwLock::new(Some(open(path, is_full)?)),
+            compaction: Mutex::default(),
         })
     }
 
@@ -87,6 +91,12 @@ impl FjallEngine {
         self.reserve.load(Ordering::Relaxed)
     }
 
+    fn compaction(&self) -> MutexGuard<'_, Compaction> {
+        self.compaction
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Uses the database, unless it is just being opened anew.
     fn with<T>(
         &self,
@@ -103,6 +113,7 @@ impl FjallEngine {
     /// The old database must be gone wholly first: as it goes, it writes what its journal still has in
     /// memory, removes the files of merged tables, and gives back its lock.
     fn reopen(&self, rests: bool) -> Result<(), EngineError> {
+        self.compaction().end();
         let mut opened = self.opened.write().unwrap_or_else(PoisonError::into_inner);
         drop(opened.take());
         await_closed(&self.path)?;
@@ -111,10 +122,15 @@ impl FjallEngine {
     }
 }
 
+impl Drop for FjallEngine {
+    fn drop(&mut self) {
+        self.compaction().end();
+    }
+}
+
 /// The engine's threads, which write tables and merge them, take their priority from the one that
-/// opens it. Clients wait for them only when they fall far behind, so it is less, but not by much.
+/// opens it.
 fn open(path: &Path, rests: bool) -> Result<Opened, EngineError> {
-    const NICE: i32 = 5;
     let opening = || {
         let _changed = setpriority_process(None, NICE);
         journal::inspect(path)?;
@@ -249,6 +265,25 @@ impl Engine for FjallEngine {
         let sizes = space::free(&self.path).ok()?;
         let takes = self.with(|opened| Ok(!opened.rests && !opened.has_stopped()?));
         Some(space::disk(&sizes, self.reserve(), takes.unwrap_or(false)))
+    }
+
+    fn compact(&self, begin: bool) -> Result<bool, EngineError> {
+        let mut compaction = self.compaction();
+        if matches!(*compaction, Compaction::Idle) {
+            if !begin {
+                return Ok(false);
+            }
+            *compaction = Compaction::Wanted;
+        }
+        self.with(|opened| {
+            let free = space::free(&self.path).map_err(of_io)?.free;
+            if !opened.rests {
+                // Writes must go on meanwhile, so the reserve stays free.
+                let spare = free.saturating_sub(self.reserve());
+                *compaction = std::mem::take(&mut *compaction).advance(opened, spare)?;
+            }
+            Ok(!matches!(*compaction, Compaction::Idle))
+        })
     }
 
     fn tend(&self) -> Result<bool, EngineError> {

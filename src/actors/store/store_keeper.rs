@@ -10,6 +10,7 @@ mod minting;
 mod reap;
 mod recent;
 mod request_times;
+mod shrinkage;
 mod status;
 mod store;
 #[cfg(test)]
@@ -51,6 +52,7 @@ pub use messages::{
 };
 use recent::Recent;
 use request_times::RequestTimes;
+use shrinkage::Shrinkage;
 use store::{Store, Times};
 use work::Work;
 
@@ -110,6 +112,7 @@ pub struct StoreKeeper {
     ended: Option<Ended>,
     operations: u64,
     hints_delivered: u64,
+    shrinkage: Shrinkage,
     on_fatal: Box<dyn Fn(&str) + Send>,
 }
 
@@ -174,6 +177,7 @@ impl StoreKeeper {
             ended: None,
             operations: 0,
             hints_delivered: 0,
+            shrinkage: Shrinkage::default(),
             on_fatal: parts.on_fatal,
         };
         keeper.store.note_hints(hints, Instant::now());

@@ -29,7 +29,12 @@ const BLOCK_CACHE: u64 = 16 * MIB;
 /// Journals beyond this are made superfluous by writing memtables out. It bounds how long the
 /// next start replays.
 const JOURNALS: u64 = 128 * MIB;
-const WORKERS: usize = 2;
+/// The first worker only flushes. It puts requests for merges back into the queue without a pause, and so
+/// spins while no other worker is free. The third one is free while the second one merges.
+const WORKERS: usize = 3;
+/// The priority of the threads that write and merge tables. Clients wait for them only when they fall far
+/// behind, so it is lower, but not by much.
+pub(super) const NICE: i32 = 5;
 /// What the journal adds to the key and the record of a change, at most and about.
 const ITEM_BYTES: usize = 96;
 
@@ -162,7 +167,7 @@ impl Opened {
 
     /// What the failure of a write means. For any other reason than a full disk it is the end of the
     /// engine.
-    fn failure(&self, error: Error) -> EngineError {
+    pub(super) fn failure(&self, error: Error) -> EngineError {
         let failure = EngineError::from(error);
         if let EngineError::Damaged(why) = failure {
             return EngineError::Broken(why);

@@ -414,3 +414,35 @@ fn two_engines_on_one_directory_are_refused() {
     let _held = open(&dir);
     assert!(FjallEngine::open(&dir.path().join("records")).is_err());
 }
+
+fn bytes_below(path: &Path) -> u64 {
+    match std::fs::read_dir(path) {
+        Ok(all) => all.map(|one| bytes_below(&one.unwrap().path())).sum(),
+        Err(_a_file) => path.metadata().map_or(0, |file| file.len()),
+    }
+}
+
+#[tokio::test]
+async fn a_compaction_frees_the_files_of_removed_records_and_keeps_all_others() {
+    let dir = TempDir::new().unwrap();
+    let (engine, tables) = (open(&dir), dir.path().join("records/keyspaces"));
+    let put = |n| Change::Put(partition(), key(n), vec![7; 2000].into());
+    let mut written = 1000;
+    let mut compact_after = async |changes: Vec<Change>| {
+        engine.commit(changes, Sync::Disk).unwrap();
+        engine.compact(true).unwrap();
+        engine.commit(vec![put(written)], Sync::Disk).unwrap();
+        written += 1;
+        let mut ticks = tokio::time::interval(Duration::from_millis(20));
+        while engine.compact(false).unwrap() {
+            ticks.tick().await;
+        }
+    };
+    compact_after((0..1000).map(put).collect()).await;
+    assert!(engine.bytes() > 2_000_000);
+    let removals = (10..1000).map(|n| Change::Remove(partition(), key(n)));
+    compact_after(removals.collect()).await;
+    assert!(bytes_below(&tables) < 200_000, "{}", bytes_below(&tables));
+    drop(engine);
+    assert_eq!(open(&dir).page(partition(), None, 99).unwrap().len(), 12);
+}

@@ -70,11 +70,27 @@ impl StoreKeeper {
         }
     }
 
+    /// Gives the space of removed records back.
+    fn compact(&mut self) -> Result<(), EngineError> {
+        let is_running = self.store.engine.compact(false)?;
+        if !is_running && self.shrinkage.observe(self.store.counts) {
+            self.store.engine.compact(true)?;
+        }
+        Ok(())
+    }
+
     pub(super) fn look_after_disk(&mut self, ctx: &mut Context<Self>) {
         if self.ended.is_some() {
             return;
         }
         self.tend();
+        if self.ended.is_none()
+            && !self.store.outdated
+            && let Err(why) = self.compact()
+        {
+            // The old tables stay in use. If the engine has stopped, the next look finds that out.
+            warn!(self.store.log, "compaction failed"; "error.message" => %why);
+        }
         self.arrange_upkeep(ctx);
         let disk = self.store.engine.disk();
         if let Some(disk) = disk {
