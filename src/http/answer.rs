@@ -14,15 +14,25 @@ use crate::dynamo::version::State;
 pub(super) const ACKS: &str = "x-quorate-acks";
 
 /// A JSON object to which fields are added in order.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(super) struct Object(Vec<u8>);
+
+impl Default for Object {
+    /// With room for a clock and a short value.
+    fn default() -> Self {
+        Self(Vec::with_capacity(512))
+    }
+}
 
 impl Object {
     /// Adds a text or a number.
+    #[expect(
+        clippy::expect_used,
+        reason = "writing a JSON value to memory cannot fail"
+    )]
     pub(super) fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.name(name);
-        self.0
-            .extend_from_slice(value.into().to_string().as_bytes());
+        serde_json::to_writer(&mut self.0, &value.into()).expect("a JSON value");
         self
     }
 

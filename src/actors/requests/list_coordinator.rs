@@ -34,8 +34,10 @@ const HEDGE_AFTER: Duration = Duration::from_millis(150);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// How often one page follows a ring that changes under it.
 const MAX_RESTARTS: usize = 8;
-/// Keys that are read at once.
-const READS: usize = 16;
+/// Keys that are read at once: as many as fit into a page if all are as long as the longest one, within
+/// these bounds.
+const LEAST_READS: usize = 16;
+const MOST_READS: usize = 256;
 /// A page ends once it holds so many bytes of values.
 const PAGE_BYTES: u64 = 4 * 1024 * 1024;
 
@@ -189,11 +191,15 @@ impl ListCoordinator {
         soon: Instant,
     ) -> Result<Option<Bytes>, Failure> {
         let (mut bytes, mut left) = (0, candidates.len());
+        let lengths = candidates
+            .iter()
+            .map(|c| c.agreed.as_ref().map_or(PAGE_BYTES, |key| key.bytes));
+        let fitting = usize::try_from(PAGE_BYTES / lengths.fold(1, u64::max)).unwrap_or(MOST_READS);
         let found = stream::iter(candidates).map(|candidate| async {
             let found = self.found(&candidate).await;
             (candidate, found)
         });
-        let mut found = pin!(found.buffered(READS));
+        let mut found = pin!(found.buffered(fitting.clamp(LEAST_READS, MOST_READS)));
         while let Some((candidate, found)) = found.next().await {
             left -= 1;
             let found = found?;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use actix::{Actor, Context, Handler};
 use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::actors::store::local_reader::{LocalRecords, Shelf, Stored};
 use crate::actors::view::replica::ReplicaKeys;
@@ -18,7 +19,6 @@ use crate::actors::view::ring_view::RingView;
 use crate::clock::stamp;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::listing::{KeyFound, KeyRange, KeyReply, SERVES, SERVES_NEXT, last_of};
-use crate::dynamo::merkle::record_digest;
 use crate::dynamo::quorum::Fault;
 use crate::wire::state::{decode_state, is_deleted};
 
@@ -91,11 +91,13 @@ impl Handler<ReplicaKeys> for KeyScanner {
         for target in self.records.hint_targets().iter().filter(|_| with_hints) {
             shelves.extend(Partition::all().map(|p| Shelf::Hints(target.clone(), p)));
         }
+        // A second read of a shelf costs as much as a dozen records, so few are to need one.
+        let mean = call.limit.div_ceil(shelves.len().max(1));
         let mut scan = Scan {
             records: &self.records,
             range: call.range,
             now: stamp().0,
-            share: call.limit / shelves.len().max(1) + 2,
+            share: mean + mean.isqrt() + 2,
             read: (0, 0),
         };
         let page = scan.page(shelves, call.limit, left / TIME_SHARE)?;
@@ -163,7 +165,11 @@ impl Scan<'_> {
                 .checked_div(records)
                 .unwrap_or(READ_AHEAD_BYTES)
                 .max(1);
-            let wanted = (self.share << source.reads.min(8)).min(READ_AHEAD);
+            let wanted = match source.reads {
+                0 => self.share,
+                reads => self.share.isqrt() << reads.min(8),
+            };
+            let wanted = wanted.min(READ_AHEAD);
             let most = wanted.min(READ_AHEAD_BYTES / usual).max(1);
             source.reads += 1;
             let read = (self.records).entries(&source.shelf, source.after.as_ref(), most)?;
@@ -188,7 +194,7 @@ impl Scan<'_> {
             }
             if source.ahead.iter().all(|found| found.siblings == 0) {
                 // Where there are only deleted keys, more of them are likely.
-                source.reads += 4;
+                source.reads += 6;
             }
         }
         Ok(())
@@ -218,7 +224,8 @@ fn summary(key: &Key, stored: &Stored, now: u64) -> KeyFound {
     let state = state.at(now);
     let live = state.live();
     KeyFound {
-        digest: record_digest(&none.key, &record.state),
+        // Nodes need not agree on the function: a key whose digests differ is read.
+        digest: xxh3_64(&record.state),
         expiries: state.expiries(),
         siblings: live.len(),
         bytes: live.iter().map(|(_, value)| value.len() as u64).sum(),
