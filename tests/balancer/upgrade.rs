@@ -2,11 +2,13 @@
 
 use std::path::PathBuf;
 
+use serde_json::json;
+
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
 use crate::support::load::Load;
 use crate::support::tools::released;
-use crate::support::{Cluster, Node, eventually};
+use crate::support::{Client, Cluster, Node, eventually};
 use crate::{SOON, USERS, after_requests, assert_unnoticed, await_rotation};
 
 #[test]
@@ -27,6 +29,26 @@ fn nodes_with_a_secret_speak_tls_once_all_are_upgraded_and_nobody_notices() {
             node.log_text().contains("\"sealed\"")
         });
     }
+}
+
+#[test]
+fn what_the_first_release_cannot_keep_is_refused_until_its_last_node_is_upgraded() {
+    let (mut cluster, client) = (Cluster::prepare(3, &[]), Client::new());
+    let new = std::mem::replace(&mut cluster.nodes[2].program, released());
+    cluster.spawn_all();
+    cluster.wait_ready();
+    let [list, key, expiring] = ["", "k", "k?ttl=60"].map(|path| cluster.nodes[0].url(path));
+    for refused in [client.post(&expiring, &json!(1)), client.get(&list)] {
+        assert_eq!(refused.status, 501, "{refused:?}");
+        assert_eq!(refused.json()["member"], "n3");
+    }
+    assert_eq!(client.get(&key).status, 404);
+    assert!(cluster.nodes[2].stop().success());
+    cluster.nodes[2].program = new;
+    cluster.nodes[2].spawn();
+    eventually(SOON, "the write is taken", || {
+        client.post(&expiring, &json!(1)).status == 201
+    });
 }
 
 /// Beside the new ones one node goes back for a while: whoever is in doubt about an upgrade does so.
