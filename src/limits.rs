@@ -28,6 +28,12 @@ const VALUE_BYTES: usize = 1024 * 1024;
 /// Client operations that a node works on at once, unless the operator says otherwise.
 pub const IN_FLIGHT: u32 = 1024;
 
+/// Most lines in one request of an import.
+pub const IMPORT_LINES: usize = 1000;
+
+/// How many of them are written at the same time. Each counts as a client operation.
+pub const IMPORT_AT_ONCE: usize = 128;
+
 /// What a node keeps for others that are away, unless the operator says otherwise.
 pub const HINT_BYTES: u64 = 1024 * 1024 * 1024;
 

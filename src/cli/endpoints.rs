@@ -197,8 +197,8 @@ pub(super) async fn ask(
 }
 
 /// How often a cluster is asked that cannot answer, and the pause in between.
-const ATTEMPTS: usize = 5;
-const PAUSE: Duration = Duration::from_secs(1);
+pub(super) const ATTEMPTS: usize = 5;
+pub(super) const PAUSE: Duration = Duration::from_secs(1);
 
 /// Asks the endpoints again and again, over connections that stay open.
 pub(super) struct Asker {
@@ -220,6 +220,11 @@ impl Asker {
         Ok(Self { clients, timeout })
     }
 
+    /// Sends the next request to the next endpoint.
+    pub(super) fn try_another(&mut self) {
+        self.clients.rotate_left(self.clients.len().min(1));
+    }
+
     /// Asks until a node can answer, or for some seconds. A write must carry an `Idempotency-Key`.
     pub(super) async fn ask(&mut self, request: &Request) -> Result<Answer, Failure> {
         let mut attempts = 1..ATTEMPTS * self.clients.len();
@@ -235,7 +240,7 @@ impl Asker {
             let Some(attempt) = attempts.next() else {
                 return Err(failure);
             };
-            self.clients.rotate_left(1);
+            self.try_another();
             if attempt % self.clients.len() == 0 {
                 sleep(PAUSE).await;
             }

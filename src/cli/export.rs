@@ -4,14 +4,11 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use serde_json::value::RawValue;
-
 use super::failure::Failure;
 use super::pages::RangeArgs;
 use super::records::one_line;
 use crate::terminal::{Progress, Streams, line};
+use crate::wire::export::{ExportLine, KeyName};
 
 /// Keys in one answer; it ends earlier if their values are long.
 const PAGE_KEYS: usize = 5_000;
@@ -29,22 +26,6 @@ pub(super) struct Args {
     resume: bool,
 }
 
-/// A record as a line has it.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Record {
-    pub(super) key: Value,
-    /// All concurrent values, as they were written.
-    pub(super) value: Vec<Box<RawValue>>,
-    /// Until when each of them lasts, if one expires.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) expires: Vec<Option<String>>,
-}
-
-#[derive(Deserialize)]
-struct Page {
-    keys: Vec<Record>,
-}
-
 /// Writes every record that there is all the time.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Failure> {
     let (mut after, mut file) = (None, None);
@@ -59,8 +40,8 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Fai
     let (mut records, mut progress) = (0_usize, Progress::new());
     let mut pages = args.range.pages(PAGE_KEYS, true, after)?;
     while let Some(answer) = pages.next().await? {
-        let page: Page = serde_json::from_slice(&answer.body)?;
-        for record in page.keys {
+        for record in pages.entries::<ExportLine<'_>>(&answer)? {
+            let record = ExportLine::new(record.key.clone(), record.values());
             let text = one_line(&serde_json::to_string(&record)?);
             let out: &mut dyn Write = match &mut file {
                 Some(file) => file,
@@ -79,7 +60,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Fai
 }
 
 /// The file, and the last key in it. What an interruption has left of a line is cut off.
-fn open(path: &Path, resume: bool) -> io::Result<(Option<Value>, File)> {
+fn open(path: &Path, resume: bool) -> io::Result<(Option<KeyName>, File)> {
     let mut options = OpenOptions::new();
     let file = options.read(true).append(true).create(true).open(path)?;
     if !resume {
@@ -104,7 +85,7 @@ fn open(path: &Path, resume: bool) -> io::Result<(Option<Value>, File)> {
     if last.is_empty() {
         return Ok((None, file));
     }
-    let Record { key, .. } = serde_json::from_slice(&last)?;
+    let ExportLine { key, .. } = serde_json::from_slice(&last)?;
     Ok((Some(key), file))
 }
 
@@ -123,7 +104,8 @@ mod tests {
         let refused = open(&path, false).unwrap_err();
         assert!(refused.to_string().contains("--resume"), "{refused}");
         let (key, mut file) = open(&path, true).unwrap();
-        assert_eq!(key, Some(serde_json::json!({"encoded": "%FF"})));
+        let encoded = "%FF".to_owned();
+        assert_eq!(key, Some(KeyName::Bytes { encoded }));
         file.write_all(b"next").unwrap();
         assert_eq!(
             std::fs::read_to_string(&path).unwrap(),

@@ -4,7 +4,6 @@ use std::io;
 use std::path::PathBuf;
 
 use crate::client::connection::Broken;
-use crate::clock::NotAStamp;
 use crate::config::ConfigError;
 use crate::discovery::consul::agent::ConsulError;
 use crate::lab;
@@ -64,12 +63,14 @@ pub(super) enum Failure {
     /// An answer that no version of this program gives.
     #[error("the answer cannot be understood: {0}")]
     Answer(#[from] serde_json::Error),
-    /// A line of an import that is none of an export.
-    #[error("no record: {0}")]
-    Record(serde_json::Error),
-    /// The same, for what it says of the time.
-    #[error("no record: expires is {0}")]
-    Expires(NotAStamp),
+    /// An import has not reached the end of its input.
+    #[error("{why}; to go on, import again with --from-line {next_line}")]
+    ImportStopped {
+        /// What has stopped it.
+        why: String,
+        /// All lines before this one are imported.
+        next_line: usize,
+    },
     /// So many lines of an import.
     #[error(
         "{0} lines were not imported; import again once they can be: what is there already stays as \
@@ -143,8 +144,7 @@ impl Failure {
             | Self::NotServing(_)
             | Self::Unwell(_)
             | Self::Answer(_)
-            | Self::Record(_)
-            | Self::Expires(_)
+            | Self::ImportStopped { .. }
             | Self::NotImported(_)
             | Self::File { .. }
             | Self::Lab(_)

@@ -1,26 +1,33 @@
-//! `quorate import`: writes the records of an export. What is there already stays, or becomes a
-//! conflict, so that nothing is lost; and doing it again changes nothing.
+//! `quorate import`: sends the lines of an export to the cluster, many in each request.
 
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
-use std::num::{NonZeroU64, NonZeroUsize};
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::pin::pin;
 
-use clap::ValueEnum;
-use futures_util::stream::{FuturesUnordered, StreamExt};
-use serde::Deserialize;
-use serde_json::value::RawValue;
+use futures_util::future::Either;
+use futures_util::stream::{FuturesOrdered, StreamExt};
+use tokio::sync::{RwLock, mpsc};
+use tokio::time::sleep;
 
-use super::endpoints::{Asker, EndpointArgs};
-use super::export::Record;
+use super::endpoints::{ATTEMPTS, Asker, EndpointArgs, PAUSE};
 use super::failure::Failure;
-use super::pages::encoded;
-use super::records::{body, idempotency_key, one_line};
-use crate::client::{Answer, Request};
-use crate::clock::{Stamp, stamp};
-use crate::terminal::{Progress, Streams};
+use super::records::idempotency_key;
+use crate::client::Request;
+use crate::limits::{IMPORT_AT_ONCE, Limits};
+use crate::terminal::{Progress, Streams, printable};
 use crate::text::without_mark;
+use crate::wire::export::{Existing, ExportLine, FailedLine, ImportReport};
+
+/// A line that fails with one of these codes is sent again.
+const PASSING: [&str; 4] = [
+    "overloaded",
+    "not_ready",
+    "quorum_not_met",
+    "deadline_exceeded",
+];
 
 /// What `import` takes.
 #[derive(Debug, clap::Args)]
@@ -30,204 +37,248 @@ pub(super) struct Args {
     /// What to do with a key that has other values
     #[arg(long, value_enum, default_value_t = Existing::Merge)]
     existing: Existing,
-    /// Pass over the lines before this one
+    /// Pass over the lines before this one: an interrupted import names it
     #[arg(long, value_name = "N", default_value = "1")]
-    from_line: NonZeroU64,
+    from_line: NonZeroUsize,
     /// Records that are written at the same time
-    #[arg(long, value_name = "N", default_value = "64")]
+    #[arg(long, value_name = "N", default_value = "768")]
     at_once: NonZeroUsize,
     #[command(flatten)]
     at: EndpointArgs,
 }
 
-/// What becomes of a key that has other values.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Existing {
-    /// They stay, and nothing is written
-    Keep,
-    /// Those of the file are added: a conflict
-    Merge,
-    /// Those of the file replace them
-    Replace,
+/// A line of the input and its number.
+type Numbered = (usize, Vec<u8>);
+
+/// Lines for one request, or a single line that is too long for one.
+#[derive(Default)]
+struct Chunk {
+    lines: Vec<Numbered>,
+    bytes: usize,
+    /// Whether it has a key of a chunk that may still be in flight. It is then sent alone.
+    repeats_a_key: bool,
+    /// The lines of the input up to the chunk's end.
+    lines_read: usize,
+    /// The same in bytes.
+    bytes_read: u64,
 }
 
-/// What has become of a record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Done {
-    Created,
-    Unchanged,
-    Kept,
-    Merged,
-    Replaced,
-}
-
-/// What a refused create shows.
-#[derive(Deserialize)]
-struct There {
-    value: Vec<Box<RawValue>>,
-    clock: String,
-}
-
-/// Writes all lines; those that cannot be written are named.
+/// Writes all lines, and names those that cannot be written.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Failure> {
     let of_file = |source| Failure::File {
         path: args.file.clone(),
         source,
     };
-    let (source, length): (Box<dyn Read>, _) = if args.file.as_os_str() == "-" {
-        (Box::new(io::stdin()), None)
-    } else {
-        let file = File::open(&args.file).map_err(of_file)?;
-        let length = file.metadata().map_err(of_file)?.len();
-        (Box::new(file), Some(length))
-    };
-    let (mut source, mut bytes) = (BufReader::new(source), 0);
-    let (mut number, mut failed) = (0_u64, 0_u64);
-    let (mut done, mut progress) = (HashMap::<Done, u64>::new(), Progress::new());
-    let mut idle = Vec::new();
-    for worker in 0..args.at_once.get() {
-        idle.push(Asker::new(&args.at, worker)?);
-    }
-    let (mut busy, mut is_read) = (FuturesUnordered::new(), false);
-    loop {
-        while !is_read && let Some(mut asker) = idle.pop() {
-            let mut line = Vec::new();
-            bytes += source.read_until(b'\n', &mut line).map_err(of_file)?;
-            number += 1;
-            is_read = line.is_empty();
-            if number < args.from_line.get() || line.trim_ascii().is_empty() {
-                idle.push(asker);
+    let requests = args.at_once.get().div_ceil(IMPORT_AT_ONCE);
+    let (mut chunks, length) = open(&args, args.at_once.get() / requests).map_err(of_file)?;
+    let askers = (0..requests).map(|number| Asker::new(&args.at, number));
+    let mut idle = askers.collect::<Result<Vec<_>, _>>()?;
+    let (mut total, mut failed) = (ImportReport::default(), 0);
+    let (mut progress, mut next_line) = (Progress::new(), args.from_line.get());
+    let turns = &RwLock::new(());
+    let (mut busy, mut is_read) = (FuturesOrdered::new(), false);
+    let mut interrupted = pin!(tokio::signal::ctrl_c());
+    let stopped = loop {
+        let (chunk, sent, asker): (Chunk, _, _) = tokio::select! {
+            Some(answered) = busy.next() => answered,
+            chunk = chunks.recv(), if !is_read && !idle.is_empty() => {
+                match chunk.transpose().map_err(of_file)?.zip(idle.pop()) {
+                    None => is_read = true,
+                    Some((chunk, mut asker)) => busy.push_back(async move {
+                        let sent = send_chunk(&mut asker, &chunk, args.existing, turns).await;
+                        (chunk, sent, asker)
+                    }),
+                }
                 continue;
             }
-            let (at, existing) = (number, args.existing);
-            busy.push(async move {
-                let written = write(&mut asker, &line, at, existing).await;
-                (at, written, asker)
-            });
-        }
-        let Some((at, written, asker)) = busy.next().await else {
-            break;
+            _ = &mut interrupted, if !is_read || !busy.is_empty() => break Some("interrupted".into()),
+            else => break None,
         };
         idle.push(asker);
-        match written {
-            Ok(what) => *done.entry(what).or_default() += 1,
-            Err(why) => {
-                failed += 1;
-                progress.end(streams.chatter)?;
-                writeln!(streams.chatter, "line {at}: {why}")?;
-            }
+        match sent {
+            Ok(report) => total.add(report),
+            Err(why) => break Some(Failure::to_string(&why)),
         }
-        let percent = length.map(|length| bytes as u64 * 100 / length.max(1));
-        progress.tell(&format!("{at} lines"), percent, streams.chatter)?;
-    }
+        for failure in total.failed.drain(..) {
+            failed += 1;
+            progress.end(streams.chatter)?;
+            let (why, code) = (printable(&failure.message), printable(&failure.code));
+            writeln!(streams.chatter, "line {}: {why} ({code})", failure.line)?;
+        }
+        if failed == 0 {
+            next_line = chunk.lines_read + 1;
+        }
+        let percent = (chunk.bytes_read * 100).checked_div(length);
+        let lines = format!("{} lines", chunk.lines_read);
+        progress.tell(&lines, percent, streams.chatter)?;
+    };
     progress.end(streams.chatter)?;
-    let count = |what| done.get(&what).copied().unwrap_or(0);
     writeln!(
         streams.chatter,
         "{} created, {} unchanged, {} merged, {} replaced, {} kept as they were",
-        count(Done::Created),
-        count(Done::Unchanged),
-        count(Done::Merged),
-        count(Done::Replaced),
-        count(Done::Kept)
+        total.created, total.unchanged, total.merged, total.replaced, total.kept
     )?;
-    if failed > 0 {
-        return Err(Failure::NotImported(failed));
+    match stopped {
+        Some(why) => Err(Failure::ImportStopped { why, next_line }),
+        None if failed > 0 => Err(Failure::NotImported(failed)),
+        None => Ok(()),
+    }
+}
+
+/// The input in chunks of at most so many lines, and its length; 0 if that is unknown. A thread reads
+/// it, so that a slow pipe does not hold up the requests in flight.
+fn open(args: &Args, most: usize) -> io::Result<(mpsc::Receiver<io::Result<Chunk>>, u64)> {
+    let (source, length): (Box<dyn Read + Send>, _) = if args.file.as_os_str() == "-" {
+        (Box::new(io::stdin()), 0)
+    } else {
+        let file = File::open(&args.file)?;
+        let length = file.metadata()?.len();
+        (Box::new(file), length)
+    };
+    let ((sender, chunks), from_line) = (mpsc::channel(1), args.from_line.get());
+    let at_once = args.at_once.get();
+    std::thread::Builder::new().spawn(move || {
+        let give = |chunk| sender.blocking_send(Ok(chunk)).map_err(io::Error::other);
+        let read = read(BufReader::new(source), from_line, (most, at_once), give);
+        read.or_else(|why| sender.blocking_send(Err(why)))
+    })?;
+    Ok((chunks, length))
+}
+
+fn read(
+    source: impl BufRead,
+    from_line: usize,
+    (most, at_once): (usize, usize),
+    give: impl Fn(Chunk) -> io::Result<()>,
+) -> io::Result<()> {
+    let (mut chunk, mut bytes_read) = (Chunk::default(), 0);
+    let room = Limits::default().body_bytes();
+    // The last keys, each with the count of records up to it.
+    let (mut recent, mut records) = (HashMap::new(), 0);
+    for (number, line) in (1..).zip(source.split(b'\n')) {
+        let mut line = line?;
+        bytes_read += line.len() as u64 + 1;
+        if number == 1 {
+            line = without_mark(&line)?.to_vec();
+        }
+        if number < from_line || line.trim_ascii().is_empty() {
+            continue;
+        }
+        line.push(b'\n');
+        records += 1;
+        if records % at_once == 0 {
+            recent.retain(|_, at| records - *at <= at_once);
+        }
+        let record = serde_json::from_slice::<ExportLine<'_>>(&line);
+        let is_repeated = record.is_ok_and(|record| recent.insert(record.key, records).is_some());
+        if chunk.bytes > 0 && (is_repeated || chunk.bytes + line.len() > room) {
+            give(std::mem::take(&mut chunk))?;
+        }
+        chunk.repeats_a_key |= is_repeated;
+        chunk.bytes += line.len();
+        chunk.lines.push((number, line));
+        (chunk.lines_read, chunk.bytes_read) = (number, bytes_read);
+        if chunk.lines.len() == most {
+            give(std::mem::take(&mut chunk))?;
+        }
+    }
+    if chunk.bytes > 0 {
+        give(chunk)?;
     }
     Ok(())
 }
 
-/// Writes the record of a line.
-async fn write(
+/// A conflict that is too long for one request is sent value by value.
+async fn send_chunk(
     asker: &mut Asker,
-    line: &[u8],
-    number: u64,
+    chunk: &Chunk,
     existing: Existing,
-) -> Result<Done, Failure> {
-    let line = if number == 1 {
-        without_mark(line)?
+    turns: &RwLock<()>,
+) -> Result<ImportReport, Failure> {
+    let _turn = if chunk.repeats_a_key {
+        Either::Left(turns.write().await)
     } else {
-        line
+        Either::Right(turns.read().await)
     };
-    let record: Record = serde_json::from_slice(line).map_err(Failure::Record)?;
-    let path = format!("/v1/{}", encoded(&record.key));
-    let values = lasting(&record)?;
-    let Some((first, ttl)) = values.first() else {
-        return Ok(Done::Unchanged);
+    let room = Limits::default().body_bytes();
+    let Some((number, line)) = chunk.lines.first().filter(|_| chunk.bytes > room) else {
+        return send(asker, chunk.lines.iter().collect(), existing).await;
     };
-    let first_path = [&path[..], ttl].concat();
-    let created = send(asker, "POST", &first_path, body(Some(first), None)?).await?;
-    let mut there = vec![one_line(first.get())];
-    let mut done = Done::Created;
-    if created.status == 409 {
-        let found: There = serde_json::from_slice(&created.body)?;
-        there = found
-            .value
-            .iter()
-            .map(|value| one_line(value.get()))
-            .collect();
-        let is_there = |value: &RawValue| there.contains(&one_line(value.get()));
-        let has_all = values.iter().all(|(value, _)| is_there(value));
-        done = match existing {
-            _ if has_all && there.len() == values.len() => return Ok(Done::Unchanged),
-            Existing::Keep => return Ok(Done::Kept),
-            Existing::Merge if has_all => return Ok(Done::Unchanged),
-            Existing::Merge => Done::Merged,
-            Existing::Replace => {
-                let new = body(Some(first), Some(&found.clock))?;
-                accepted(&send(asker, "PUT", &first_path, new).await?)?;
-                there = vec![one_line(first.get())];
-                Done::Replaced
-            }
-        };
-    } else {
-        accepted(&created)?;
+    let mut report = ImportReport::default();
+    let Some(parts) = split(line).filter(|parts| parts.iter().all(|part| part.len() <= room))
+    else {
+        report.failed.push(FailedLine {
+            line: *number,
+            code: "value_too_large".to_owned(),
+            message: "no record with values of at most 1 MiB".to_owned(),
+        });
+        return Ok(report);
+    };
+    let mut mode = existing;
+    for part in parts {
+        let sent = send(asker, vec![&(*number, part)], mode).await?;
+        let was_written = report.created + report.replaced + report.merged > 0;
+        if !was_written || !sent.failed.is_empty() {
+            report = sent;
+        }
+        if !report.failed.is_empty() || existing == Existing::Keep && report.created == 0 {
+            break;
+        }
+        mode = Existing::Merge;
     }
-    let is_new = |value: &RawValue| !there.contains(&one_line(value.get()));
-    for (value, ttl) in values.iter().filter(|(value, _)| is_new(value)) {
-        let path = [&path[..], ttl].concat();
-        accepted(&send(asker, "PUT", &path, body(Some(value), Some("none"))?).await?)?;
-    }
-    Ok(done)
+    Ok(report)
 }
 
-/// The values that have not expired, each with the query that has it expire when it should.
-fn lasting(record: &Record) -> Result<Vec<(&RawValue, String)>, Failure> {
-    let (now, mut lasting) = (stamp(), Vec::with_capacity(record.value.len()));
-    for (at, value) in record.value.iter().enumerate() {
-        let ttl = match record.expires.get(at) {
-            None | Some(None) => String::new(),
-            Some(Some(expires)) => {
-                let expires: Stamp = expires.parse().map_err(Failure::Expires)?;
-                if expires <= now {
-                    continue;
-                }
-                format!("?ttl={}", (expires.0 - now.0).div_ceil(1000))
-            }
-        };
-        lasting.push((&**value, ttl));
-    }
-    Ok(lasting)
+/// A line for each value of a record, the longest lasting one first: it decides about the others.
+fn split(line: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let record: ExportLine<'_> = serde_json::from_slice(line).ok()?;
+    let mut values = record.values();
+    values.sort_by_key(|(_, expires)| expires.map(std::cmp::Reverse));
+    let alone = |value| serde_json::to_vec(&ExportLine::new(record.key.clone(), vec![value])).ok();
+    values.into_iter().map(alone).collect()
 }
 
+/// Sends lines, and again those that have failed for a passing reason, while that helps.
 async fn send(
     asker: &mut Asker,
-    method: &'static str,
-    path: &str,
-    body: Vec<u8>,
-) -> Result<Answer, Failure> {
-    let request = Request {
-        method,
-        path: path.to_owned(),
+    mut lines: Vec<&Numbered>,
+    existing: Existing,
+) -> Result<ImportReport, Failure> {
+    let mut request = Request {
+        method: "POST",
+        path: format!("/v1/?import={existing:?}").to_lowercase(),
         fields: idempotency_key()?,
-        body: Some(body),
+        body: None,
     };
-    asker.ask(&request).await
-}
-
-fn accepted(answer: &Answer) -> Result<(), Failure> {
-    if answer.is_success() {
-        return Ok(());
+    let (mut total, mut attempts) = (ImportReport::default(), 1);
+    while !lines.is_empty() {
+        let texts: Vec<&[u8]> = lines.iter().map(|(_, line)| &line[..]).collect();
+        request.body = Some(texts.concat());
+        let answer = asker.ask(&request).await?;
+        let mut report: ImportReport = match answer.status {
+            200 => serde_json::from_slice(&answer.body)?,
+            405 => {
+                return Err(Failure::Usage(
+                    "the node is older than this command: upgrade it",
+                ));
+            }
+            _ => return Err(answer.refusal()),
+        };
+        let mut again = Vec::new();
+        report.failed.retain_mut(|failed| {
+            let sent = lines.get(failed.line.wrapping_sub(1)).copied();
+            failed.line = sent.map_or(0, |(number, _)| *number);
+            let repeated = sent.filter(|_| attempts < ATTEMPTS && PASSING.contains(&&*failed.code));
+            again.extend(repeated);
+            repeated.is_none()
+        });
+        total.add(report);
+        if again.len() == lines.len() {
+            attempts += 1;
+            asker.try_another();
+            sleep(PAUSE).await;
+        }
+        lines = again;
     }
-    Err(answer.refusal())
+    Ok(total)
 }

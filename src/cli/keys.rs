@@ -2,11 +2,12 @@
 
 use std::io;
 
-use serde_json::Value;
+use serde::{Deserialize, Serialize};
 
 use super::failure::Failure;
 use super::pages::{RangeArgs, encoded};
-use crate::terminal::{OutputArgs, Progress, Streams, line, list, number, table, with_head};
+use crate::terminal::{OutputArgs, Progress, Streams, line, table, with_head};
+use crate::wire::export::KeyName;
 
 /// Keys in one answer: as many as a node gives.
 const PAGE_KEYS: usize = 10_000;
@@ -29,12 +30,22 @@ pub(super) struct Args {
     output: OutputArgs,
 }
 
+/// A key of a list.
+#[derive(Debug, Serialize, Deserialize)]
+struct ListedKey {
+    bytes: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    expires: Vec<Option<String>>,
+    key: KeyName,
+    siblings: u64,
+}
+
 /// What was found so far.
 #[derive(Debug, Default)]
 struct Found {
     looked_at: usize,
     count: usize,
-    largest: Vec<Value>,
+    largest: Vec<ListedKey>,
     /// Keys that are no line of text.
     encoded: usize,
 }
@@ -46,8 +57,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Fai
     let is_silent = args.count || args.conflicts || args.largest.is_some() || !streams.is_terminal;
     let mut progress = Progress::new();
     while let Some(answer) = pages.next().await? {
-        let page: Value = serde_json::from_slice(&answer.body)?;
-        args.take(&page, &mut found, streams)?;
+        args.take(pages.entries(&answer)?, &mut found, streams)?;
         // For whoever reads along.
         streams.data.flush()?;
         if is_silent {
@@ -65,34 +75,39 @@ impl Args {
     /// Prints the keys of a page, or counts them.
     fn take(
         &self,
-        page: &Value,
+        page: Vec<ListedKey>,
         found: &mut Found,
         streams: &mut Streams<'_>,
     ) -> Result<(), Failure> {
-        for key in list(page, "keys") {
+        for key in page {
             found.looked_at += 1;
-            if self.conflicts && number(key, "siblings") < 2 {
+            if self.conflicts && key.siblings < 2 {
                 continue;
             }
             found.count += 1;
             if self.largest.is_some() {
-                found.largest.push(key.clone());
+                found.largest.push(key);
             } else if !self.count {
-                self.show(key, found, streams)?;
+                self.show(&key, found, streams)?;
             }
         }
         if let Some(most) = self.largest {
             found
                 .largest
-                .sort_by_key(|key| std::cmp::Reverse(number(key, "bytes")));
+                .sort_by_key(|key| std::cmp::Reverse(key.bytes));
             found.largest.truncate(most);
         }
         Ok(())
     }
 
-    fn show(&self, key: &Value, found: &mut Found, streams: &mut Streams<'_>) -> io::Result<()> {
+    fn show(
+        &self,
+        key: &ListedKey,
+        found: &mut Found,
+        streams: &mut Streams<'_>,
+    ) -> io::Result<()> {
         if self.output.is_json() {
-            return line(streams.data, key.to_string().as_bytes());
+            return line(streams.data, &serde_json::to_vec(key)?);
         }
         line(streams.data, found.name(key).as_bytes())
     }
@@ -103,12 +118,12 @@ impl Args {
             writeln!(streams.data, "{}", found.count)?;
         } else if self.output.is_json() {
             for key in &found.largest {
-                line(streams.data, key.to_string().as_bytes())?;
+                line(streams.data, &serde_json::to_vec(key)?)?;
             }
         } else if self.largest.is_some() {
             let mut names = Found::default();
             let rows = found.largest.iter().map(|key| {
-                let bytes = number(key, "bytes").to_string();
+                let bytes = key.bytes.to_string();
                 vec![bytes, names.name(key)]
             });
             table(streams.data, &with_head(&["BYTES", "KEY"], rows))?;
@@ -126,14 +141,13 @@ impl Args {
 
 impl Found {
     /// The key as a line, percent-encoded if it would not be one.
-    fn name(&mut self, entry: &Value) -> String {
-        match entry.get("key") {
-            Some(Value::String(text)) if !text.contains(char::is_control) => text.clone(),
-            Some(key) => {
+    fn name(&mut self, entry: &ListedKey) -> String {
+        match &entry.key {
+            KeyName::Text(text) if !text.contains(char::is_control) => text.clone(),
+            key @ (KeyName::Text(_) | KeyName::Bytes { .. }) => {
                 self.encoded += 1;
                 encoded(key)
             }
-            None => String::new(),
         }
     }
 }
@@ -141,7 +155,7 @@ impl Found {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -170,7 +184,8 @@ mod tests {
         };
         let (args, mut found) = (args(words), Found::default());
         for page in pages {
-            args.take(&page, &mut found, &mut streams).unwrap();
+            let keys = serde_json::from_value(page["keys"].clone()).unwrap();
+            args.take(keys, &mut found, &mut streams).unwrap();
         }
         args.end(&found, &mut streams).unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();

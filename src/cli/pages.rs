@@ -1,13 +1,13 @@
 //! The pages of a list, one after the other.
 
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::endpoints::{Asker, EndpointArgs};
 use super::failure::Failure;
 use super::records::QuorumArgs;
 use crate::client::connection::segment;
 use crate::client::{Answer, Request};
+use crate::wire::export::KeyName;
 
 /// Which keys, and where they are asked for.
 #[derive(Debug, clap::Args)]
@@ -26,13 +26,14 @@ pub(super) struct Pages {
     asker: Asker,
     query: String,
     /// Behind which key.
-    after: Option<Value>,
+    after: Option<KeyName>,
     is_over: bool,
 }
 
 #[derive(Deserialize)]
-struct Next {
-    next: Option<Value>,
+struct ListBody<T> {
+    keys: Vec<T>,
+    next: Option<KeyName>,
 }
 
 impl RangeArgs {
@@ -41,7 +42,7 @@ impl RangeArgs {
         &self,
         keys: usize,
         with_values: bool,
-        after: Option<Value>,
+        after: Option<KeyName>,
     ) -> Result<Pages, Failure> {
         let parts = [
             format!("limit={keys}"),
@@ -71,17 +72,24 @@ impl Pages {
         if !answer.is_success() {
             return Err(answer.refusal());
         }
-        let Next { next } = serde_json::from_slice(&answer.body)?;
-        (self.is_over, self.after) = (next.is_none(), next);
         Ok(Some(answer))
+    }
+
+    /// The keys of the page that was fetched last. The next page begins behind them.
+    pub(super) fn entries<'a, T: Deserialize<'a>>(
+        &mut self,
+        page: &'a Answer,
+    ) -> Result<Vec<T>, Failure> {
+        let ListBody { keys, next } = serde_json::from_slice(&page.body)?;
+        (self.is_over, self.after) = (next.is_none(), next);
+        Ok(keys)
     }
 }
 
 /// A key of an answer, as a path or a query has it.
-pub(super) fn encoded(key: &Value) -> String {
-    if let Some(text) = key.as_str() {
-        return segment(text);
+pub(super) fn encoded(key: &KeyName) -> String {
+    match key {
+        KeyName::Text(text) => segment(text),
+        KeyName::Bytes { encoded } => encoded.clone(),
     }
-    let encoded = key.get("encoded").and_then(Value::as_str);
-    encoded.unwrap_or_default().to_owned()
 }

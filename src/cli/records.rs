@@ -319,7 +319,7 @@ fn show_acks(answer: &Answer, streams: &mut Streams<'_>) -> Result<(), Failure> 
 }
 
 /// What is sent: the raw JSON of a value, and a token from an answer.
-pub(super) fn body(value: Option<&RawValue>, clock: Option<&str>) -> Result<Vec<u8>, Failure> {
+fn body(value: Option<&RawValue>, clock: Option<&str>) -> Result<Vec<u8>, Failure> {
     #[derive(serde::Serialize)]
     struct Body<'a> {
         #[serde(skip_serializing_if = "Option::is_none")]

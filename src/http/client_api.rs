@@ -103,6 +103,12 @@ impl ClientApi {
         let clocks = self.clocks()?;
         match asked {
             KeyRequest::List(list) => self.list(list, &clocks).await,
+            KeyRequest::Import(import) => {
+                let refusal = |failure| self.refusal(failure, |_| String::new());
+                Ok(line(
+                    &Box::pin(import.run(&self.node, &self.limits, refusal)).await,
+                ))
+            }
             KeyRequest::Read(read) => self.read(read, request, &clocks).await,
             KeyRequest::Write(mut write, clock) => {
                 if let Some(token) = clock {
@@ -172,7 +178,6 @@ impl ClientApi {
         })?;
         let (status, message) = match kind {
             WriteKind::Create => (StatusCode::CREATED, "Created"),
-            WriteKind::Put if answer.wraps => (StatusCode::OK, WRAPPED),
             WriteKind::Put => (StatusCode::OK, "Updated"),
             WriteKind::Delete => (StatusCode::OK, "Deleted"),
         };
@@ -180,6 +185,10 @@ impl ClientApi {
         let mut body = body.with("clock", clocks.encode(&key, &answer.clock));
         if kind == WriteKind::Put {
             body = body.with("siblings", answer.siblings);
+        }
+        // The hint says what the former value was.
+        if kind == WriteKind::Put && answer.wraps && may_read {
+            body = body.with("hint", WRAPPED);
         }
         Ok(met(status, answer.acks, answer.tag).body(body.finish()))
     }
@@ -270,7 +279,7 @@ fn is_of_operation(code: Code) -> bool {
 }
 
 /// For whoever sends the answer of a GET back as it is.
-const WRAPPED: &str = "Updated: the value is now a list that holds the former one. A GET answers with a \
+const WRAPPED: &str = "The value is now a list that holds the former one. A GET answers with a \
     list of all values, usually one; send back only the value itself";
 
 /// Other listeners are easily taken for this one, and the other way round.

@@ -15,7 +15,7 @@ use super::access::caller_of;
 use super::answer::Object;
 use super::api_error::{ApiError, Code, excerpt};
 use super::correlation::trace_of;
-use super::request::{parameters, positive};
+use super::request_parts::{parameters, positive};
 use crate::actors::requests::request::{List, ListAnswer, Options};
 use crate::dynamo::key::MAX_KEY_BYTES;
 use crate::dynamo::listing::KeyRange;

@@ -8,42 +8,37 @@ use actix_web::http::Method;
 use actix_web::http::header::{HeaderMap, HeaderValue};
 use actix_web::web::{Bytes, Payload};
 use serde_json::value::RawValue;
-use sha2::{Digest, Sha256};
 
 use super::access::caller_of;
 use super::api_error::{ApiError, Code, excerpt};
 use super::body;
 use super::condition;
 use super::correlation::trace_of;
+use super::import::{self, Import};
 use super::listing;
 use super::plain;
+use super::request_parts::{
+    LONGEST_TTL, idempotency_key, key, key_below, parameters, positive, request_id,
+};
 use crate::actors::requests::request::{List, Options, Read, Write};
 use crate::clock::stamp;
-use crate::dynamo::key::{Key, KeyError};
-use crate::dynamo::version::{Body, Clock, Condition, RequestId, WriteKind};
+use crate::dynamo::version::{Body, Clock, Condition, WriteKind};
 use crate::limits::Limits;
-use crate::text::percent_decoded;
 
 /// For who writes without having read.
 const UNCLOCKED: &str = "GET the key, and send the clock of the answer along, so that nobody's write \
     is lost. To write over what is there now: \"clock\":\"latest\"";
-
-/// Names a request, so that its retries do not count twice.
-const IDEMPOTENCY_KEY: &str = "idempotency-key";
-const IDEMPOTENCY_KEY_BYTES: usize = 128;
 
 /// In the place of a clock: what a quorum read sees now.
 const LATEST: &str = "latest";
 /// In the place of a clock: the client has seen nothing, and adds a value beside all others.
 const NONE: &str = "none";
 
-/// A hundred years, in seconds.
-pub(super) const LONGEST_TTL: u64 = 36_525 * 86_400;
-
 /// What a client asks.
 #[derive(Debug)]
 pub(super) enum KeyRequest {
     List(List),
+    Import(Import),
     Read(Read),
     /// With its clock as the client sent it, unless that is a word.
     Write(Write, Option<String>),
@@ -58,6 +53,9 @@ pub(super) async fn receive(
     let (headers, limit) = (request.headers(), limits.body_bytes());
     let body = body::read(headers, payload, limit, limits.body_timeout).await?;
     if request.uri().path() == listing::PATH {
+        if import::is_asked_for(request) {
+            return Ok(KeyRequest::Import(Import::parse(request, &body)?));
+        }
         return Ok(KeyRequest::List(listing::parse(request)?));
     }
     let plain = request.uri().path().strip_prefix(plain::PATH);
@@ -107,37 +105,12 @@ pub(super) async fn receive(
             let asked = (value.as_deref(), clock.as_deref(), query.ttl);
             request_id(id, kind, asked)
         }),
+        remember: true,
         body: Body::of(value, query.ttl.map(|ttl| stamp().0 + ttl * 1000)),
         options,
     };
     let token = clock.filter(|clock| ![LATEST, NONE].contains(&&**clock));
     Ok(KeyRequest::Write(write, token))
-}
-
-/// The key in the one path segment that follows the prefix. The router would decode lossily: `%FF`
-/// and `%FE` would be one key, and so would `%zz` and `%25zz`.
-pub(super) fn key_below(prefix: &str, raw_path: &str) -> Result<Key, ApiError> {
-    match raw_path.strip_prefix(prefix) {
-        Some(segment) if !segment.contains('/') => key(segment, || Code::NoSuchResource.into()),
-        Some(_) | None => Err(Code::NoSuchResource.into()),
-    }
-}
-
-/// A percent-encoded key.
-pub(super) fn key(encoded: &str, empty: impl Fn() -> ApiError) -> Result<Key, ApiError> {
-    let decoded = percent_decoded(encoded).ok_or(Code::KeyInvalid)?;
-    Key::new(decoded.into()).map_err(|refused| match refused {
-        KeyError::Empty => empty(),
-        KeyError::TooLong => Code::KeyTooLong.into(),
-    })
-}
-
-/// The value of the only parameter that a query may have.
-pub(super) fn parameter<'a>(name: &str, query: &'a str) -> Result<&'a str, ApiError> {
-    match query.split_once('=').unwrap_or((query, "")) {
-        (given, value) if given == name => Ok(value),
-        (given, _) => Err(Code::ParameterUnknown.about(excerpt(given.as_bytes()))),
-    }
 }
 
 /// What a query may hold; any other parameter is refused.
@@ -185,30 +158,6 @@ impl Query {
         }
         Ok(query)
     }
-}
-
-/// The parameters of a query, decoded: names and values.
-pub(super) fn parameters(
-    query: &str,
-) -> impl Iterator<Item = Result<(Vec<u8>, Vec<u8>), ApiError>> + '_ {
-    let parts = query.split('&').filter(|_| !query.is_empty());
-    parts.map(|part| {
-        let (name, value) = part.split_once('=').unwrap_or((part, ""));
-        let decoded = percent_decoded(name).zip(percent_decoded(value));
-        decoded.ok_or_else(|| Code::ParameterInvalid.about("query"))
-    })
-}
-
-/// A parameter's value that is a number of at least 1; one beyond `usize` is the largest one.
-pub(super) fn positive(name: &str, value: &[u8]) -> Result<usize, ApiError> {
-    let number = value.iter().try_fold(0_usize, |number, byte| {
-        let digit = char::from(*byte).to_digit(10)?;
-        Some(number.saturating_mul(10).saturating_add(digit as usize))
-    });
-    let number = number.filter(|number| *number > 0);
-    number.ok_or_else(|| {
-        Code::ParameterInvalid.about(format_args!("{name}: a positive integer is wanted"))
-    })
 }
 
 /// What a write of a plain value takes from its body and its headers.
@@ -284,51 +233,4 @@ fn value_and_clock(
 fn clock_text(raw: &RawValue) -> Result<String, ApiError> {
     let text = serde_json::from_str(raw.get());
     text.map_err(|_no_text| Code::ClockInvalid.about("a clock is a text"))
-}
-
-/// The request's `Idempotency-Key`, hashed; `None` if it has none.
-fn idempotency_key(headers: &HeaderMap) -> Result<Option<u128>, ApiError> {
-    let mut given = headers.get_all(IDEMPOTENCY_KEY);
-    let (Some(key), again) = (given.next(), given.next()) else {
-        return Ok(None);
-    };
-    let visible = key.as_bytes().iter().all(u8::is_ascii_graphic);
-    if again.is_some() || !visible || !(1..=IDEMPOTENCY_KEY_BYTES).contains(&key.len()) {
-        return Err(Code::HeaderInvalid.about("Idempotency-Key"));
-    }
-    let digest = Sha256::digest(key.as_bytes());
-    Ok(Some(u128::from_be_bytes(leading(&digest))))
-}
-
-/// Names a request by its hashed key and by what it asks for, so that a retry is told from a key
-/// that was used for something else.
-fn request_id(
-    id: u128,
-    kind: WriteKind,
-    (value, clock, ttl): (Option<&[u8]>, Option<&str>, Option<u64>),
-) -> RequestId {
-    let kind = match kind {
-        WriteKind::Create => "create ",
-        WriteKind::Put => "put ",
-        WriteKind::Delete => "delete ",
-    };
-    // A clock is base64 and holds no NUL byte, so the parts cannot be cut in another place.
-    let asked = Sha256::new()
-        .chain_update(kind)
-        .chain_update(clock.unwrap_or_default())
-        .chain_update([0])
-        .chain_update(value.unwrap_or_default());
-    // JSON text holds no NUL byte either.
-    let asked = match ttl {
-        None => asked,
-        Some(ttl) => asked.chain_update([0]).chain_update(ttl.to_be_bytes()),
-    };
-    RequestId {
-        id,
-        fingerprint: u64::from_be_bytes(leading(&asked.finalize())),
-    }
-}
-
-fn leading<const N: usize>(digest: &[u8]) -> [u8; N] {
-    *digest.first_chunk().unwrap_or(&[0; N])
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::client::{Answer, Call, Client};
 use crate::node::{Node, empty_clock};
-use crate::{ask, get, post, put};
+use crate::{ask, get, import, post, put};
 
 static CONTRACT: LazyLock<Value> = LazyLock::new(|| serde_json::from_str(OPENAPI).unwrap());
 
@@ -373,7 +373,7 @@ fn every_answer_in_the_contract_is_given_and_no_other() {
         Call::new("GET", "/readyz"),
         Call::new("GET", "/openapi.json"),
     ];
-    calls.extend(lists());
+    calls.extend(lists().into_iter().chain(import::calls()));
     calls.extend(plain(&node));
     for method in ["GET", "POST", "PUT", "DELETE"] {
         calls.extend(common_refusals(method));
@@ -404,6 +404,8 @@ fn every_answer_in_the_contract_is_given_and_no_other() {
     ));
     node.readiness.send(Readiness::Draining).unwrap();
     given.insert(row(&Call::new("GET", "/readyz"), &get(&node, "/readyz")));
+    node.clocks.store(None);
+    given.extend(import::calls().first().map(|c| row(c, &ask(&node, c))));
     assert_eq!(given, documented());
 }
 

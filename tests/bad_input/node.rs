@@ -169,7 +169,11 @@ impl Handler<Write> for OneReplica {
             id: self.requests,
             fingerprint: 0,
         };
-        if !write.condition.holds(record) {
+        let is_retry = write
+            .request
+            .and_then(|r| record.written_by(r.id))
+            .is_some();
+        if !is_retry && !write.condition.holds(record) {
             return Err(Failure::ConditionFailed(record.clone(), ACKS));
         }
         let now = || Clock::of(record);
@@ -179,7 +183,10 @@ impl Handler<Write> for OneReplica {
             exact: false,
             body: write.body.clone(),
             request: write.request.unwrap_or(anonymous),
-            remember: write.request.map(|_| Reason::Keyed),
+            remember: write
+                .request
+                .filter(|_| write.remember)
+                .map(|_| Reason::Keyed),
             merged: None,
         };
         let epochs = &mut self.epochs;

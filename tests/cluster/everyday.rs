@@ -8,9 +8,12 @@
 
 use std::fmt::Write as _;
 use std::fs::{read_to_string, write};
+use std::io::Write as _;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quorate::clock::monotonic;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::support::http::escaped;
@@ -126,6 +129,11 @@ fn an_export_is_the_same_in_another_cluster_however_often_it_is_imported() {
     }
     quorate(to, &["export", "--file", &again]);
     assert_eq!(read_to_string(&again).unwrap(), whole);
+
+    // Two exports in one file.
+    write(&file, lines("twice", 0..100).repeat(2)).unwrap();
+    let (_, said) = quorate(from, &["import", &file]);
+    assert!(said.contains("100 created, 100 unchanged"), "{said}");
 }
 
 /// Ten at a time read a number and write the next one, if nobody else has done so meanwhile.
@@ -275,4 +283,70 @@ fn a_rule_for_a_prefix_says_how_long_its_values_last_at_every_node() {
     rule(third, &["unset", "s/"]);
     let again = client.post(&third.url(&escaped("s/1")), &json!("for good"));
     assert_eq!((again.status, expires("s/1")), (201, Value::Null));
+}
+
+#[test]
+fn an_import_outlasts_a_killed_node_and_goes_on_where_it_was_interrupted() {
+    // Fewer than the import wants at once.
+    let mut cluster = Cluster::start_with(3, &["--max-in-flight", "100"]);
+    let endpoints: Vec<&str> = cluster.nodes.iter().map(|n| &*n.client).collect();
+    let mut import = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    import.args(["import", "-", "--endpoints", &endpoints.join(",")]);
+    let import = import.stdin(Stdio::piped()).stderr(Stdio::piped());
+    let mut import = import.spawn().unwrap();
+    let mut pipe = import.stdin.take().unwrap();
+    pipe.write_all(lines("k", 0..4000).as_bytes()).unwrap();
+    cluster.nodes[1].kill();
+    pipe.write_all(lines("k", 4000..6000).as_bytes()).unwrap();
+    eventually(Duration::from_mins(1), "most lines are written", || {
+        cluster.nodes[0].status()["keys"].as_u64() > Some(5500)
+    });
+    kill_process(Pid::from_child(&import), Signal::INT).unwrap();
+    let ended = import.wait_with_output().unwrap();
+    let told = String::from_utf8(ended.stderr).unwrap();
+    let (_, next) = told.trim().split_once("--from-line ").unwrap();
+    assert_eq!(ended.status.code(), Some(1));
+    assert!(next.parse::<u32>().unwrap() > 4000, "{told}");
+    cluster.spawn_dead();
+    cluster.wait_ready();
+    // The last one is a conflict that is too long for one request.
+    let long = ["a", "b", "c"].map(|letter| letter.repeat(700_000));
+    let long = json!({"key": "long", "value": long});
+    let whole = format!("{}{long}\n", lines("k", 0..7000));
+    let file = cluster.dir.path().join("whole");
+    write(&file, &whole).unwrap();
+    let file = file.to_str().unwrap();
+    quorate(&cluster.nodes[0], &["import", file, "--from-line", next]);
+    assert!(quorate(&cluster.nodes[1], &["export", "--quorum", "3"]).0 == whole);
+    let (_, told) = quorate(&cluster.nodes[2], &["import", file, "--from-line", "7001"]);
+    assert!(told.contains("0 created, 1 unchanged"), "{told}");
+}
+
+#[test]
+fn the_space_of_expired_values_comes_back_without_further_writes() {
+    let mut cluster = Cluster::start_with(1, &["--tombstone-grace", "3600"]);
+    let (node, file) = (&cluster.nodes[0], cluster.dir.path().join("sessions"));
+    let rule = [
+        "expiry",
+        "set",
+        "s/",
+        "--default",
+        "10s",
+        "--admin",
+        &node.admin,
+    ];
+    assert_eq!(node.command_line(&rule).0, 0);
+    let session = |n| json!({"key": format!("s/{n}"), "value": ["x".repeat(4000)]}).to_string();
+    let sessions: Vec<String> = (0..3000).map(session).collect();
+    let lasting = lines("k", 0..100);
+    write(&file, format!("{lasting}{}", sessions.join("\n"))).unwrap();
+    quorate(node, &["import", file.to_str().unwrap()]);
+    assert!(node.status()["bytes"].as_u64() > Some(12_000_000));
+    eventually(Duration::from_mins(2), "the space is back", || {
+        node.status()["bytes"].as_u64().unwrap() < 3_000_000
+    });
+    cluster.nodes[0].kill();
+    cluster.spawn_dead();
+    cluster.wait_ready();
+    assert_eq!(quorate(&cluster.nodes[0], &["export"]).0, lasting);
 }

@@ -347,6 +347,13 @@ fn certificates_and_tokens_change_under_load_and_what_is_wrong_changes_nothing()
         let read = secured.at(&["get", key], token);
         assert_eq!(read.status.code(), Some(code), "{token} {key}: {read:?}");
     }
+    // An import needs the grant for each of its keys.
+    let lines = "{\"key\":\"b\",\"value\":[1]}\n{\"key\":\"c\",\"value\":[1]}";
+    write(secured.file("lines"), lines).unwrap();
+    let told = secured.at(&["import", &secured.file("lines")], "later");
+    let told = String::from_utf8(told.stderr).unwrap();
+    let wanted = "line 2: The token does not grant this (forbidden)\n1 created";
+    assert!(told.contains(wanted), "{told}");
     let plain = format!("http://{}/v1/k", secured.node().client);
     let plain = Client::new().get(&plain);
     let seen = (plain.status, plain.json()["code"].clone());

@@ -106,10 +106,11 @@ fn the_usual_mistakes_get_an_answer_that_helps() {
     assert_eq!(client.post(&url, &json!(["milk"])).status, 201);
     let whole = client.get(&url).json();
     let put = client.put(&url, &whole["value"], whole["clock"].as_str().unwrap());
-    let message = put.json()["message"].to_string();
-    assert!(message.contains("send back only the value"), "{message}");
+    let hint = put.json()["hint"].to_string();
+    assert!(hint.contains("send back only the value"), "{hint}");
+    assert_eq!(put.json()["message"], "Updated");
     let merged = client.put(&url, &json!(["milk", "tea"]), &put.clock());
-    assert_eq!(merged.json()["message"], "Updated");
+    assert_eq!(merged.json().get("hint"), None);
     for (address, told) in [(&node.client, "admin"), (&node.admin, "operators")] {
         let lost = client.get(&format!("http://{address}/no/such/path"));
         assert_eq!(lost.status, 404);

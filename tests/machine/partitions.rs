@@ -267,3 +267,36 @@ fn p3_what_lost_nodes_did_is_no_sibling_of_what_followed_the_retry() {
         world.wait_for(&format!("{key}?quorum=3"), &[json!(LATER)]);
     }
 }
+
+#[test]
+fn records_are_imported_listed_and_expire_while_a_node_is_cut_off() {
+    let world = World::start();
+    let quorate = |node: usize, words: &[&str]| {
+        let node = &world.cluster.nodes[node];
+        let (code, out, err) = node.command_line(&[words, &["--endpoints", &node.client]].concat());
+        assert_eq!(code, 0, "{words:?}: {out}{err}");
+        out
+    };
+    for n in 0..10 {
+        quorate(0, &["put", &format!("s{n}"), "0", "--ttl", "8"]);
+    }
+    world.network.drop_packets(&between(&[0], &[1, 2, 3, 4]));
+    // The node that is cut off does not hear that these are renewed.
+    for n in 0..5 {
+        quorate(1, &["put", &format!("s{n}"), "1", "--timeout", "10"]);
+    }
+    let line = |key: String| format!("{{\"key\":\"{key}\",\"value\":[1]}}\n");
+    let mut lines: String = (100..600).map(|n| line(format!("k{n}"))).collect();
+    let file = world.cluster.dir.path().join("lines");
+    std::fs::write(&file, &lines).expect("a file");
+    quorate(2, &["import", &file.display().to_string()]);
+    lines.extend((0..5).map(|n| line(format!("s{n}"))));
+    eventually(CONVERGED, "the other sessions end", || {
+        quorate(3, &["export"]) == lines
+    });
+    world.network.heal();
+    world.wait_for("s0", &[json!(1)]);
+    eventually(CONVERGED, "all nodes show the same", || {
+        (0..NODES).all(|node| quorate(node, &["export"]) == lines)
+    });
+}

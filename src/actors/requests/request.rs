@@ -56,6 +56,8 @@ pub struct Write {
     pub body: Body,
     /// From the `Idempotency-Key`, if it has one.
     pub request: Option<RequestId>,
+    /// Whether a retry of that request is still recognised after its value has been replaced.
+    pub remember: bool,
     /// How.
     pub options: Options,
 }

@@ -253,7 +253,7 @@ impl WriteCoordinator {
             remember: if self.doubtful {
                 Some(Reason::Doubtful)
             } else {
-                self.write.request.map(|_| Reason::Keyed)
+                (self.write.request.is_some() && self.write.remember).then_some(Reason::Keyed)
             },
             merged,
         }

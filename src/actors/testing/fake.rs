@@ -318,6 +318,7 @@ pub(crate) fn a_write(kind: WriteKind) -> Write {
             WriteKind::Delete => Body::Tombstone,
         },
         request: None,
+        remember: true,
         options: options(),
     }
 }

@@ -28,7 +28,7 @@ use crate::dynamo::ring::{
 };
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
-use crate::http::request::LONGEST_TTL;
+use crate::http::request_parts::LONGEST_TTL;
 use crate::wire::peer::EXPIRY;
 use crate::wire::transfers::{Burden, LimitCall, TransferStage};
 

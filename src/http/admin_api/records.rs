@@ -12,7 +12,7 @@ use crate::dynamo::key::Partition;
 use crate::dynamo::version::{Actor, Dot, Sibling};
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
-use crate::http::request::key_below;
+use crate::http::request_parts::key_below;
 
 #[derive(Serialize)]
 struct RingAnswer<'a> {

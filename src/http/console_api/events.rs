@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::actors::handles::watcher::{Event, Subscribe, Subscription, Watcher};
 use crate::http::api_error::{ApiError, Code};
-use crate::http::request::parameter;
+use crate::http::request_parts::parameter;
 
 /// Nothing happens for longer than this without a sign of life.
 const SILENCE: Duration = Duration::from_secs(10);

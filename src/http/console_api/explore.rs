@@ -19,7 +19,7 @@ use crate::http::answer::{acks_text, line};
 use crate::http::api_error::{ApiError, Code};
 use crate::http::client_api::ClientApi;
 use crate::http::correlation::trace_of;
-use crate::http::request::{key, parameter};
+use crate::http::request_parts::{key, parameter};
 use crate::metrics::counter::Label;
 use crate::wire::trace::TraceId;
 

@@ -3,6 +3,7 @@
 use actix_web::http::header::{self, HeaderName, HeaderValue};
 
 use super::*;
+use crate::text::percent_decoded;
 
 fn headers(rows: &[(HeaderName, &str)]) -> HeaderMap {
     let pair =
@@ -391,7 +392,7 @@ fn escapes_decode_once_and_broken_ones_not_at_all() {
 #[test]
 fn an_idempotency_key_is_short_and_visible() {
     let named = |keys: &[&str]| {
-        let name = HeaderName::from_static(IDEMPOTENCY_KEY);
+        let name = HeaderName::from_static("idempotency-key");
         headers(
             &keys
                 .iter()

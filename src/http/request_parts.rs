@@ -1,0 +1,118 @@
+//! The parts that many kinds of request have: a key, query parameters, an `Idempotency-Key`.
+
+use actix_web::http::header::HeaderMap;
+use sha2::{Digest, Sha256};
+
+use super::api_error::{ApiError, Code, excerpt};
+use crate::dynamo::key::{Key, KeyError};
+use crate::dynamo::version::{RequestId, WriteKind};
+use crate::text::percent_decoded;
+
+/// Names a request, so that its retries do not count twice.
+const IDEMPOTENCY_KEY: &str = "idempotency-key";
+
+const IDEMPOTENCY_KEY_BYTES: usize = 128;
+
+/// A hundred years, in seconds.
+pub(super) const LONGEST_TTL: u64 = 36_525 * 86_400;
+
+/// The key in the one path segment that follows the prefix. The router would decode lossily: `%FF`
+/// and `%FE` would be one key, and so would `%zz` and `%25zz`.
+pub(super) fn key_below(prefix: &str, raw_path: &str) -> Result<Key, ApiError> {
+    match raw_path.strip_prefix(prefix) {
+        Some(segment) if !segment.contains('/') => key(segment, || Code::NoSuchResource.into()),
+        Some(_) | None => Err(Code::NoSuchResource.into()),
+    }
+}
+
+/// A percent-encoded key.
+pub(super) fn key(encoded: &str, empty: impl Fn() -> ApiError) -> Result<Key, ApiError> {
+    key_of(percent_decoded(encoded).ok_or(Code::KeyInvalid)?, empty)
+}
+
+/// The key of these bytes.
+pub(super) fn key_of(bytes: Vec<u8>, empty: impl Fn() -> ApiError) -> Result<Key, ApiError> {
+    Key::new(bytes.into()).map_err(|refused| match refused {
+        KeyError::Empty => empty(),
+        KeyError::TooLong => Code::KeyTooLong.into(),
+    })
+}
+
+/// The value of the only parameter that a query may have.
+pub(super) fn parameter<'a>(name: &str, query: &'a str) -> Result<&'a str, ApiError> {
+    match query.split_once('=').unwrap_or((query, "")) {
+        (given, value) if given == name => Ok(value),
+        (given, _) => Err(Code::ParameterUnknown.about(excerpt(given.as_bytes()))),
+    }
+}
+
+/// The parameters of a query, decoded: names and values.
+pub(super) fn parameters(
+    query: &str,
+) -> impl Iterator<Item = Result<(Vec<u8>, Vec<u8>), ApiError>> + '_ {
+    let parts = query.split('&').filter(|_| !query.is_empty());
+    parts.map(|part| {
+        let (name, value) = part.split_once('=').unwrap_or((part, ""));
+        let decoded = percent_decoded(name).zip(percent_decoded(value));
+        decoded.ok_or_else(|| Code::ParameterInvalid.about("query"))
+    })
+}
+
+/// A parameter's value that is a number of at least 1; one beyond `usize` is the largest one.
+pub(super) fn positive(name: &str, value: &[u8]) -> Result<usize, ApiError> {
+    let number = value.iter().try_fold(0_usize, |number, byte| {
+        let digit = char::from(*byte).to_digit(10)?;
+        Some(number.saturating_mul(10).saturating_add(digit as usize))
+    });
+    let number = number.filter(|number| *number > 0);
+    number.ok_or_else(|| {
+        Code::ParameterInvalid.about(format_args!("{name}: a positive integer is wanted"))
+    })
+}
+
+/// The request's `Idempotency-Key`, hashed; `None` if it has none.
+pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<u128>, ApiError> {
+    let mut given = headers.get_all(IDEMPOTENCY_KEY);
+    let (Some(key), again) = (given.next(), given.next()) else {
+        return Ok(None);
+    };
+    let visible = key.as_bytes().iter().all(u8::is_ascii_graphic);
+    if again.is_some() || !visible || !(1..=IDEMPOTENCY_KEY_BYTES).contains(&key.len()) {
+        return Err(Code::HeaderInvalid.about("Idempotency-Key"));
+    }
+    let digest = Sha256::digest(key.as_bytes());
+    Ok(Some(u128::from_be_bytes(leading(&digest))))
+}
+
+/// Names a request by its hashed key and by what it asks for, so that a retry is told from a key
+/// that was used for something else.
+pub(super) fn request_id(
+    id: u128,
+    kind: WriteKind,
+    (value, clock, ttl): (Option<&[u8]>, Option<&str>, Option<u64>),
+) -> RequestId {
+    let kind = match kind {
+        WriteKind::Create => "create ",
+        WriteKind::Put => "put ",
+        WriteKind::Delete => "delete ",
+    };
+    // A clock is base64 and holds no NUL byte, so the parts cannot be cut in another place.
+    let asked = Sha256::new()
+        .chain_update(kind)
+        .chain_update(clock.unwrap_or_default())
+        .chain_update([0])
+        .chain_update(value.unwrap_or_default());
+    // JSON text holds no NUL byte either.
+    let asked = match ttl {
+        None => asked,
+        Some(ttl) => asked.chain_update([0]).chain_update(ttl.to_be_bytes()),
+    };
+    RequestId {
+        id,
+        fingerprint: u64::from_be_bytes(leading(&asked.finalize())),
+    }
+}
+
+fn leading<const N: usize>(digest: &[u8]) -> [u8; N] {
+    *digest.first_chunk().unwrap_or(&[0; N])
+}
