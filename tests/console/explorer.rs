@@ -338,3 +338,42 @@ fn who_may_only_see_the_cluster_is_shown_no_record() {
     browser.wait("document.getElementById('found').innerText.includes('does not grant read')");
     assert!(!browser.text("body").contains("plan"));
 }
+
+#[test]
+fn a_file_is_imported_and_exported_as_the_commands_do_it_and_a_value_is_given_an_end() {
+    let cluster = Cluster::start(1);
+    let plain = (0..1200).map(|n| format!("{{\"key\":\"k{n:04}\",\"value\":[{n}]}}\n"));
+    let odd = r#"{"key":{"encoded":"%FF"},"value":[{"n":18446744073709551617,"clock":"]\"}"}]}"#;
+    let lines = format!("{}{odd}\n", plain.collect::<Vec<_>>().concat());
+    let (browser, dir) = (Browser::start(), cluster.dir.path());
+    let downloads = json!({"behavior": "allow", "downloadPath": dir});
+    browser.command("Page.setDownloadBehavior", downloads);
+    open(&browser, &cluster, "");
+    browser.wait("!document.getElementById('main').hidden");
+    browser.click("#browse");
+    browser.wait("document.getElementById('keys').innerText.includes('No keys')");
+    let file = json!(format!("\u{feff}{lines}\r\nno record"));
+    browser.eval(&format!(
+        "{{ const chosen = new DataTransfer(), input = document.getElementById('import-file'); \
+        chosen.items.add(new File([{file}], 'f')); input.files = chosen.files; \
+        input.dispatchEvent(new Event('change')) }}"
+    ));
+    browser.wait("document.querySelectorAll('.names li').length === 100");
+    let told = browser.text("#copied");
+    let wanted = "1201 created, 0 unchanged, 0 merged, 1 failed: line 1203: no record";
+    assert!(told.starts_with(wanted), "{told}");
+    browser.click("#export");
+    eventually(PATIENCE, "the same lines are saved", || {
+        std::fs::read_to_string(dir.join("quorate.ndjson")).is_ok_and(|saved| saved == lines)
+    });
+    look_for(&browser, "k0007");
+    browser.wait(&format!("{SIBLINGS} === 1"));
+    browser.click(".merge summary");
+    browser.click("#ttl");
+    browser.write("3600");
+    browser.click(".merge button");
+    browser.wait("document.getElementById('sure').open");
+    browser.click("#sure-yes");
+    browser.wait("document.querySelector('.sibling').innerText.includes('until 2')");
+    assert_eq!(browser.complaints(), Vec::<String>::new());
+}

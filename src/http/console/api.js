@@ -21,35 +21,29 @@ function headers(more = {}) {
   return shown ? { ...more, authorization: "Bearer " + shown } : more;
 }
 
-async function parsed(response) {
-  const text = await response.text();
-  let answer = null;
-  try {
-    answer = JSON.parse(text);
-  } catch {
-    // Only the status is known then.
-  }
-  if (!response.ok) throw new Refused(response.status, answer);
-  return answer;
+// A key that is no text comes as an object, with the key as a path has it.
+export const escaped = (name) => (typeof name === "string" ? encodeURIComponent(name) : name.encoded);
+
+// The text of a successful answer.
+export async function ask(path, request = {}, milliseconds = 10000) {
+  const response = await fetch(path, {
+    ...request,
+    headers: headers(request.body ? { "content-type": "application/json" } : {}),
+    signal: AbortSignal.timeout(milliseconds),
+    cache: "no-store",
+  });
+  if (!response.ok) throw new Refused(response.status, await response.json().catch(() => null));
+  return response.text();
 }
 
-export async function get(path, milliseconds = 5000) {
-  const signal = AbortSignal.timeout(milliseconds);
-  return parsed(await fetch(path, { headers: headers(), signal, cache: "no-store" }));
-}
+export const get = async (path, milliseconds = 5000) => JSON.parse(await ask(path, {}, milliseconds));
 
 // `value` is JSON as text, and stays it: numbers that JavaScript cannot hold survive.
 export async function write(method, path, value, clock) {
   const fields = [];
   if (value !== null) fields.push('"value":' + value);
   if (clock) fields.push('"clock":' + JSON.stringify(clock));
-  const request = {
-    method,
-    headers: headers({ "content-type": "application/json" }),
-    body: "{" + fields.join(",") + "}",
-    signal: AbortSignal.timeout(10000),
-  };
-  return parsed(await fetch(path, request));
+  return JSON.parse(await ask(path, { method, body: "{" + fields.join(",") + "}" }));
 }
 
 // Server-sent events, read by hand because EventSource cannot show a token.

@@ -95,6 +95,7 @@ export class Explorer {
     const all = found.read.siblings.length;
     const box = make("textarea", { id: "merged", rows: "3", spellcheck: "false", dir: "ltr" });
     box.value = found.read.siblings[0].cut ? "" : found.read.siblings[0].text;
+    const ttl = make("input", { id: "ttl", type: "text", inputmode: "numeric", placeholder: secondsLeft(found) === "" ? "never" : "as before" });
     const wrong = make("p", { class: "note bad-text", role: "alert" });
     const send = () => {
       try {
@@ -104,13 +105,14 @@ export class Explorer {
       }
       say(wrong, "");
       const question = all > 1 ? `Replace all ${all} values by the merged one?` : "Replace the value by this one?";
-      return this.resolve(key, found, box.value, question, all > 1 ? "Merge" : "Write");
+      return this.resolve(key, found, box.value, question, all > 1 ? "Merge" : "Write", ttl.value.trim() || undefined);
     };
     return make("details", { class: "merge" },
       make("summary", {}, all > 1 ? "Merge by hand" : "Edit"),
       make("label", { for: "merged" }, `The value that replaces ${all > 1 ? "all of them" : "it"}, as JSON`),
       box, wrong,
       make("div", { class: "line end" },
+        make("label", { for: "ttl" }, "Expires in seconds"), ttl,
         make("button", { type: "button", class: "strong", onclick: send }, all > 1 ? "Write the merged value" : "Write")));
   }
 
@@ -120,16 +122,13 @@ export class Explorer {
   }
 
   // Covers exactly the values that are shown: one written meanwhile stays, beside this one.
-  async resolve(key, found, text, question, verb) {
+  async resolve(key, found, text, question, verb, ttl = secondsLeft(found)) {
     if (/^(\.|%2e){1,2}$/i.test(key)) {
       return this.tell("A browser cannot write this key, because it takes it for a place among paths. Use: quorate put");
     }
     const shown = text.length > 300 ? text.slice(0, 300) + " …" : text;
     if (!(await sure(question, visible(shown), verb))) return null;
-    // A value that expires goes on to do so; not a number if one of them stays.
-    const ends = found.read.siblings.map((one) => Date.parse(one.expires));
-    const seconds = Math.ceil((Math.max(...ends) - Date.now()) / 1000);
-    const lasts = Number.isNaN(seconds) ? "" : "?ttl=" + Math.max(1, seconds);
+    const lasts = ttl === "" ? "" : "?ttl=" + encodeURIComponent(ttl);
     try {
       await write("PUT", "/v1/" + key + lasts, text, found.read.clock);
     } catch (error) {
@@ -162,6 +161,13 @@ export class Explorer {
     return replica.siblings.map((one) =>
       make("code", { class: "value", title: one.dot }, one.tombstone ? "deleted" : visible(one.text) + (one.cut ? " …" : "")));
   }
+}
+
+// Until the last of a key's values expires; empty if one of them stays.
+function secondsLeft(found) {
+  const ends = found.read.siblings.map((one) => Date.parse(one.expires));
+  const seconds = Math.ceil((Math.max(...ends) - Date.now()) / 1000);
+  return Number.isNaN(seconds) ? "" : Math.max(1, seconds);
 }
 
 // Who waits for the answer to the question that is asked.

@@ -1,12 +1,11 @@
 // The keys of the cluster, folded at slashes as folders are.
 
-import { get } from "./api.js";
+import { escaped, get } from "./api.js";
+import { copies } from "./copies.js";
 import { byId, bytes, make, replace, visible } from "./dom.js";
 
 const AT_ONCE = 100;
 
-// A key that is no text comes as an object, with the key as a path has it.
-const escaped = (name) => (typeof name === "string" ? encodeURIComponent(name) : name.encoded);
 const shown = (name) => visible(typeof name === "string" ? name : name.encoded);
 
 export class Keys {
@@ -22,7 +21,12 @@ export class Keys {
   async enter(prefix) {
     this.list = make("ul", { class: "names" });
     this.note = make("p", { class: "note", role: "status" });
-    replace(this.place, this.way(prefix), this.list, this.note);
+    const list = this.list;
+    const again = () => {
+      replace(list);
+      if (list === this.list) this.more(prefix, null);
+    };
+    replace(this.place, this.way(prefix), list, this.note, copies(prefix, again));
     await this.more(prefix, null);
     this.place.querySelector(".names button, nav button")?.focus();
   }

@@ -12,12 +12,13 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const PAGE: (&str, &str) = ("/", include_str!("../console/index.html"));
 
 /// The files of the page, by their paths.
-const ASSETS: [(&str, &str); 14] = [
+const ASSETS: [(&str, &str); 15] = [
     ("/console/style.css", include_str!("../console/style.css")),
     ("/console/icon.svg", include_str!("../console/icon.svg")),
     ("/console/app.js", include_str!("../console/app.js")),
     ("/console/api.js", include_str!("../console/api.js")),
     ("/console/changes.js", include_str!("../console/changes.js")),
+    ("/console/copies.js", include_str!("../console/copies.js")),
     ("/console/dom.js", include_str!("../console/dom.js")),
     ("/console/events.js", include_str!("../console/events.js")),
     (

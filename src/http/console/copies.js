@@ -1,0 +1,86 @@
+// Export and import, in the format of the commands. Values stay text: numbers that JavaScript cannot hold survive.
+
+import { ask, escaped } from "./api.js";
+import { make, say } from "./dom.js";
+
+// A page holds the whole file in memory.
+const LARGEST = 256 * 2 ** 20;
+const REQUEST_LINES = 256;
+const REQUEST_BYTES = 2 ** 20;
+const FAILURES_SHOWN = 5;
+
+// The keys of a page of a list, as lines.
+function* lines(page) {
+  let [depth, start] = [0, 0];
+  for (const { 0: token, index } of page.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\]]/g)) {
+    if ("{[".includes(token) && ++depth === 3) start = index;
+    if ("}]".includes(token) && --depth === 2) {
+      const entry = page.slice(start, page.lastIndexOf(',"clock":', index));
+      yield entry.replace(/,"siblings":\d+,"bytes":\d+/, "").replace(/[\r\n]/g, " ") + "}\n";
+    }
+  }
+}
+
+async function exported(prefix, tell) {
+  const all = [];
+  for (let behind = "", size = 0; behind !== null;) {
+    const page = await ask(`/v1/?values=true&prefix=${prefix}${behind}`);
+    size += page.length;
+    if (size > LARGEST) throw new Error("this is more than 256 MiB. Use: quorate export");
+    all.push(...lines(page));
+    tell(`${all.length} records so far`);
+    const { next } = JSON.parse(page);
+    behind = next === undefined ? null : "&after=" + escaped(next);
+  }
+  const href = URL.createObjectURL(new Blob(all, { type: "application/x-ndjson" }));
+  make("a", { href, download: "quorate.ndjson" }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60000);
+  tell(`${all.length} records exported`);
+}
+
+// Parts of a file that fit into a request, each with the number of lines before it.
+function* requests(bytes) {
+  for (let start = 0, before = 0; start < bytes.length;) {
+    let [end, count] = [start, 0];
+    for (; end < bytes.length && count < REQUEST_LINES; count += 1) {
+      const next = bytes.indexOf(10, end) + 1 || bytes.length;
+      if (count > 0 && next - start > REQUEST_BYTES) break;
+      end = next;
+    }
+    yield { body: bytes.subarray(start, end), before };
+    [start, before] = [end, before + count];
+  }
+}
+
+async function imported(file, tell) {
+  if (file.size > LARGEST) throw new Error("this is more than 256 MiB. Use: quorate import");
+  const [total, failures] = [{ created: 0, unchanged: 0, merged: 0 }, []];
+  for (const { body, before } of requests(new Uint8Array(await file.arrayBuffer()))) {
+    tell(`${before} lines so far`);
+    if (body.length > REQUEST_BYTES) {
+      failures.push(`line ${before + 1}: longer than 1 MiB, use quorate import`);
+      continue;
+    }
+    const report = JSON.parse(await ask("/v1/?import=merge", { method: "POST", body }));
+    for (const name of Object.keys(total)) total[name] += report[name];
+    failures.push(...report.failed.map((one) => `line ${before + one.line}: ${one.message}`));
+  }
+  const counts = Object.entries(total).map(([name, count]) => `${count} ${name}`).join(", ");
+  tell(failures.length === 0 ? counts : `${counts}, ${failures.length} failed: ${failures.slice(0, FAILURES_SHOWN).join("; ")}`);
+}
+
+// The buttons below the keys of a prefix. `changed` is called after an import.
+export function copies(prefix, changed) {
+  const note = make("span", { id: "copied", class: "quiet", role: "status" });
+  const run = (work, what) => work(what, (text) => say(note, text)).catch((error) => say(note, "Stopped: " + error.message));
+  const file = make("input", { id: "import-file", type: "file", hidden: true });
+  file.addEventListener("change", async () => {
+    await run(imported, file.files[0]);
+    file.value = "";
+    changed();
+  });
+  return make("div", { class: "line" },
+    make("button", { id: "export", type: "button", onclick: () => run(exported, prefix) }, "Export these keys"),
+    make("button", { type: "button", onclick: () => file.click() }, "Import a file"),
+    file, note);
+}
