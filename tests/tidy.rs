@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+#[path = "tidy/circles.rs"]
+mod circles;
 #[path = "tidy/docs.rs"]
 mod docs;
 #[path = "tidy/rooms.rs"]
@@ -35,6 +37,11 @@ fn rooms_import_only_what_the_design_allows() {
             .flat_map(|s| rooms::imports(s, &dependencies))
             .collect::<Vec<_>>(),
     );
+}
+
+#[test]
+fn no_modules_import_each_other_in_a_circle() {
+    none(&circles::circles(&source::all()));
 }
 
 #[test]

@@ -5,6 +5,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::ConfigError;
 
+/// One listener: its flags, and its two addresses.
+pub(super) struct Listener {
+    pub(super) flag: &'static str,
+    pub(super) advertise_flag: &'static str,
+    pub(super) listen: SocketAddr,
+    pub(super) advertise: HostPort,
+}
+
 /// A host, by address or by name, and a port other than 0. `localhost` is 127.0.0.1.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct HostPort {

@@ -1,6 +1,5 @@
 //! From what was written to what holds.
 
-use std::net::SocketAddr;
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;
 
@@ -8,7 +7,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Addresses;
 use crate::limits::{HINT_BYTES, IN_FLIGHT, QUARANTINE_SECONDS, TOMBSTONE_GRACE_SECONDS};
 
-use super::address::HostPort;
+use super::address::{HostPort, Listener};
 use super::{
     Config, ConfigError, Discovery, Founding, Listen, LogFormat, Settings, YesNo, consul, trust,
 };
@@ -21,14 +20,6 @@ const DATA_DIR: &str = "quorate-data";
 
 /// The HTTP server panics with more.
 const MAX_WORKERS: usize = 512;
-
-/// One listener: its flags, and its two addresses.
-pub(super) struct Listener {
-    pub(super) flag: &'static str,
-    pub(super) advertise_flag: &'static str,
-    pub(super) listen: SocketAddr,
-    pub(super) advertise: HostPort,
-}
 
 pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
     let mut notices = Vec::new();

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use rustls::ServerConfig;
 
 use super::address::HostPort;
-use super::check::Listener;
+use super::address::Listener;
 use super::{ConfigError, Settings};
 use crate::security::certificate;
 use crate::security::peers::ClusterKeys;

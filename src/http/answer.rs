@@ -2,6 +2,7 @@
 //! put together from bytes and never parsed.
 
 use actix_web::HttpResponse;
+use actix_web::http::header::{ETAG, HeaderName};
 use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
@@ -125,6 +126,11 @@ pub(super) fn acks_text(acks: Acks) -> String {
         None => format!("home={home},hinted={hinted}"),
         Some(incoming) => format!("home={home},incoming={incoming},hinted={hinted}"),
     }
+}
+
+/// The header that names the values of an answer.
+pub(super) fn etag(tag: u64) -> (HeaderName, String) {
+    (ETAG, format!("\"{tag:016x}\""))
 }
 
 #[cfg(test)]

@@ -9,8 +9,7 @@ use actix_web::http::header::{self, HeaderName};
 use actix_web::{HttpResponse, ResponseError};
 use serde_json::Value;
 
-use super::answer::{ACKS, Object, acks_text};
-use super::condition::etag;
+use super::answer::{ACKS, Object, acks_text, etag};
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::request::Applied;
 use crate::actors::view::life_view::GoingDown;

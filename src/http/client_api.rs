@@ -13,7 +13,7 @@ use serde_json::json;
 use slog::{Logger, info};
 
 use super::access::{Access, caller_of};
-use super::answer::{ACKS, Object, acks_text, line};
+use super::answer::{ACKS, Object, acks_text, etag, line};
 use super::api_error::{ApiError, Code};
 use super::body;
 use super::condition;
@@ -242,7 +242,7 @@ fn met(status: StatusCode, acks: Acks, tag: Option<u64>) -> HttpResponseBuilder 
     answer.content_type("application/json");
     answer.insert_header((ACKS, acks_text(acks)));
     if let Some(tag) = tag {
-        answer.insert_header(condition::etag(tag));
+        answer.insert_header(etag(tag));
     }
     answer
 }

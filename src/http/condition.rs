@@ -1,14 +1,9 @@
 //! `ETag`, `If-Match` and `If-None-Match`: what requests say of the values that are there.
 
-use actix_web::http::header::{ETAG, HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use actix_web::http::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
 
 use super::api_error::{ApiError, Code};
 use crate::dynamo::version::Condition;
-
-/// The header that names the values of an answer.
-pub(super) fn etag(tag: u64) -> (HeaderName, String) {
-    (ETAG, format!("\"{tag:016x}\""))
-}
 
 /// On what condition a write is to be done.
 pub(super) fn of_write(headers: &HeaderMap) -> Result<Condition, ApiError> {

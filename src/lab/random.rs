@@ -1,6 +1,8 @@
 //! Numbers that look random and cost nothing (`SplitMix64`, Steele et al. 2014). Two runs with the
 //! same arguments ask for the same keys in the same order.
 
+use std::time::Duration;
+
 /// A sequence of its own for each seed.
 pub(crate) struct Random(u64);
 
@@ -21,6 +23,11 @@ impl Random {
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         let wide = u128::from(self.next()) * (bound as u128);
         usize::try_from(wide >> 64).unwrap_or(0)
+    }
+
+    /// A time from the first number of milliseconds up to the second.
+    pub(crate) fn millis(&mut self, (least, most): (usize, usize)) -> Duration {
+        Duration::from_millis((least + self.below(most - least)) as u64)
     }
 
     /// Appends a JSON string of this many bytes, quotes included.

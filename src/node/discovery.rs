@@ -6,17 +6,8 @@ use super::shared::{Shared, named, random_u64};
 use crate::actors::ring::lifecycle::Lifecycle;
 use crate::config::Config;
 use crate::discovery::{
-    self, Consul, ConsulSettings, Discovery, Presence, Seeds, SeedsSettings, Surroundings,
+    self, Consul, ConsulSettings, Presence, Seeds, SeedsSettings, Surroundings,
 };
-use crate::dynamo::membership::lifecycle::Permission;
-
-/// What the node may begin before anything was found.
-pub(super) fn permitted_at_first(config: &Config) -> Permission {
-    match config.consul {
-        Some(_) => Consul::AT_FIRST,
-        None => Seeds::AT_FIRST,
-    }
-}
 
 /// Starts what the operator chose.
 pub(super) fn start(

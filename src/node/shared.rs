@@ -7,7 +7,6 @@ use arc_swap::ArcSwapOption;
 use slog::{Logger, o};
 use tokio::sync::{mpsc, watch};
 
-use super::discovery;
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::heartbeat::Heartbeat;
 use crate::actors::handles::watcher::Watcher;
@@ -35,6 +34,7 @@ use crate::actors::view::life_view::{LifePublisher, LifeView};
 use crate::actors::view::replica::Replica;
 use crate::actors::view::ring_view::RingView;
 use crate::config::Config;
+use crate::discovery::{Consul, Discovery, Seeds};
 use crate::dynamo::membership::lifecycle::{Me, Refusal};
 use crate::dynamo::node_id::NodeId;
 use crate::http::console_api::ConsoleApi;
@@ -106,7 +106,10 @@ impl Shared {
     ) -> Addr<Lifecycle> {
         let parts = LifecycleParts {
             seeds: config.seeds.clone(),
-            permitted: discovery::permitted_at_first(config),
+            permitted: match config.consul {
+                Some(_) => Consul::AT_FIRST,
+                None => Seeds::AT_FIRST,
+            },
             dice: random_u64,
             exit,
         };

@@ -8,6 +8,7 @@ mod ahead;
 mod compaction;
 mod failure;
 mod journal;
+mod layout;
 mod opened;
 mod space;
 mod torn;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::final_reads::converge;
 use super::history::RecordedFault;
 use super::members::Change;
-use super::move_fault::inject;
+use super::move_fault::{inject, link_names};
 use super::operator::{Operator, status};
 use super::recorder::Recorder;
 use super::schedule::{Fault, FaultKind, Step};
@@ -175,14 +175,6 @@ fn target(cluster: &Cluster, fault: &Fault) -> String {
             names.join(" ")
         }
     }
-}
-
-pub(super) fn link_names(cluster: &Cluster, links: &[(usize, usize)]) -> String {
-    let name = |node: &usize| cluster.name(*node);
-    let each = links
-        .iter()
-        .map(|(a, b)| format!("{}>{}", name(a), name(b)));
-    each.collect::<Vec<_>>().join(" ")
 }
 
 impl Begun {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::schedule::millis;
 use crate::lab::random::Random;
 
 /// How long a fault in the middle of a change lasts, in milliseconds.
@@ -164,11 +163,11 @@ impl Members {
         let n = self.kills;
         self.kills += 1;
         MoveFault {
-            after: millis(random, (0, ASKED_MS)),
+            after: random.millis((0, ASKED_MS)),
             when: nth(&MOMENTS, n),
             kill: Some(nth(&ROLES, n)),
             cut: Vec::new(),
-            hold: millis(random, HOLD_MS),
+            hold: random.millis(HOLD_MS),
         }
     }
 
@@ -182,7 +181,7 @@ impl Members {
             when: nth(&MOMENTS, 1 + random.below(3)),
             kill: n.is_multiple_of(2).then(|| nth(&ROLES, n / 2)),
             cut,
-            hold: millis(random, HOLD_MS),
+            hold: random.millis(HOLD_MS),
         }
     }
 }

@@ -7,7 +7,6 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::answer::ask_json;
-use super::faults::link_names;
 use super::history::RecordedFault;
 use super::members::{Change, Moment, MoveFault, Role};
 use super::operator::{OVER_WITHIN, Operator, commit, send};
@@ -240,6 +239,14 @@ async fn still_moves(cluster: &Cluster, operator: &mut Operator) -> bool {
         }
     }
     false
+}
+
+pub(super) fn link_names(cluster: &Cluster, links: &[(usize, usize)]) -> String {
+    let name = |node: &usize| cluster.name(*node);
+    let each = links
+        .iter()
+        .map(|(a, b)| format!("{}>{}", name(a), name(b)));
+    each.collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

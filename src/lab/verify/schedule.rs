@@ -137,7 +137,7 @@ pub(super) fn schedule(kinds: &[FaultKind], nodes: usize, seed: u64, time: Durat
     let mut first = kinds.to_vec();
     let mut from = LEAD;
     while !kinds.is_empty() {
-        let until = from + millis(&mut random, FAULT_MS);
+        let until = from + random.millis(FAULT_MS);
         if until + LEAD > time {
             break;
         }
@@ -182,7 +182,7 @@ pub(super) fn schedule(kinds: &[FaultKind], nodes: usize, seed: u64, time: Durat
                 fault: single(kind, node, &before, &mut random),
             });
         }
-        from = until + millis(&mut random, CALM_MS);
+        from = until + random.millis(CALM_MS);
     }
     out
 }
@@ -199,12 +199,6 @@ fn make_room(
     }
     let full = kind.changes_members() && !shrinks && !members.may_grow();
     full.then(|| (FaultKind::Leave, members.leave(random)))
-}
-
-/// A time from the first number of milliseconds up to the second.
-pub(super) fn millis(random: &mut Random, (least, most): (usize, usize)) -> Duration {
-    let ms = least + random.below(most - least);
-    Duration::from_millis(u64::try_from(ms).unwrap_or(u64::MAX))
 }
 
 /// What is done to any member, or who comes and goes.

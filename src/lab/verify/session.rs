@@ -11,7 +11,6 @@ use tokio::time::{Instant, sleep};
 
 use super::history::{Action, Operation, Outcome};
 use super::recorder::{Recorder, perform};
-use super::schedule::millis;
 use super::workload::{Keys, Turn, Workload};
 use crate::client::{Client, Credentials};
 use crate::lab::harness::Endpoints;
@@ -86,7 +85,7 @@ impl Session {
     /// Works until the end.
     pub(super) async fn run(mut self) {
         while Instant::now() < self.plan.end || !self.plan.over.get() {
-            sleep(millis(&mut self.random, PAUSE_MS)).await;
+            sleep(self.random.millis(PAUSE_MS)).await;
             // Nobody stays with a node that is no member any more.
             let is_gone = !self.plan.endpoints.borrow().contains(&self.client.endpoint);
             if is_gone || self.plan.moves && self.random.below(4) == 0 {

@@ -18,10 +18,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
 
 use super::failure::is_full;
-use super::journal::{self, MAGIC};
+use super::journal;
+use super::layout::{MAGIC, ZEROS};
 
 /// Written at once; the commit that it falls to takes so much longer.
-pub(super) const CHUNK: usize = 512 * 1024;
+pub(super) const CHUNK: usize = ZEROS.len();
 
 /// Blocks for so much are always kept for the node's metadata. It is a thousand small commits.
 pub(super) const SPARE: u64 = 128 * 1024;
@@ -31,8 +32,6 @@ const BLOCK: u64 = 4096;
 
 /// What is tried in turn when the disk has no room for more.
 const SIZES: [usize; 3] = [CHUNK, CHUNK / 8, CHUNK / 64];
-
-pub(super) static ZEROS: [u8; CHUNK] = [0; CHUNK];
 
 /// How much of the journal has its blocks.
 #[derive(Debug)]

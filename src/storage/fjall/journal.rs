@@ -15,7 +15,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use super::ahead::ZEROS;
+use super::layout::{END_BYTES, MAGIC, ZEROS};
 use super::torn;
 use crate::storage::EngineError;
 
@@ -27,12 +27,6 @@ const CLEAR: u8 = 4;
 const LAST_KIND: u8 = 2;
 /// The one compression there is; 0 is none.
 const LZ4: u8 = 1;
-/// Ends every batch.
-pub(super) const MAGIC: [u8; 4] = *b"FJL\x03";
-/// Length of a start mark.
-pub(super) const START_BYTES: usize = 1 + 4 + 8;
-/// Length of an end mark.
-pub(super) const END_BYTES: usize = 1 + 8 + MAGIC.len();
 /// Numbers of batches rise, and not by more than this from one to the next.
 const LARGEST_STEP: u64 = 1 << 24;
 

@@ -42,7 +42,7 @@ fn end_of(journal: &Path) -> u64 {
     let bytes = std::fs::read(journal).unwrap();
     // In steps, because most of a journal is zeros.
     let mut steps = bytes.chunks(STEP);
-    let Some(step) = steps.rposition(|step| !ahead::ZEROS.starts_with(step)) else {
+    let Some(step) = steps.rposition(|step| !layout::ZEROS.starts_with(step)) else {
         return 0;
     };
     let mut used = bytes.iter().take((step + 1) * STEP);

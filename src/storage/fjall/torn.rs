@@ -14,7 +14,7 @@ use std::path::Path;
 
 use xxhash_rust::xxh3::Xxh3;
 
-use super::journal::{END_BYTES, START_BYTES};
+use super::layout::{END_BYTES, START_BYTES};
 
 /// What a disk writes as a whole.
 const SECTOR: usize = 512;

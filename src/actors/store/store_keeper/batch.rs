@@ -9,8 +9,8 @@ use slog::error;
 use tokio::time::Instant;
 
 use super::recent::Known;
-use super::store::{Entry, Place, Store, presence};
-use super::upkeep::{Redigest, mark};
+use super::store::{Entry, Place, Store, mark, presence};
+use super::upkeep::Redigest;
 use crate::actors::store::store_keeper::Recover;
 use crate::actors::view::replica::{MintReply, ReplicaContext, ReplicaMint, ReplicaWrite};
 use crate::actors::view::ring_view::View;

@@ -9,12 +9,11 @@ use tokio::time::Instant;
 
 use super::recent::{Known, Recent};
 use super::request_times::RequestTimes;
-use super::upkeep::mark;
 use crate::actors::store::local_reader::{LocalRecords, Stored};
 use crate::actors::view::health::HealthBoard;
 use crate::clock::monotonic;
 use crate::dynamo::key::Key;
-use crate::dynamo::merkle::{Mark, Tree};
+use crate::dynamo::merkle::{Mark, Tree, record_digest};
 use crate::dynamo::node_id::{Incarnation, NodeId};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::{Actor, Context, State, is_amnesia};
@@ -354,5 +353,16 @@ pub(super) fn presence(state: &State) -> Presence {
         Presence::Absent
     } else {
         Presence::Deleted
+    }
+}
+
+/// What stands for a record in the digests.
+pub(super) fn mark(key: &Key, presence: Presence, state: &Bytes) -> Mark {
+    match presence {
+        Presence::Absent => Mark::NOTHING,
+        Presence::Live | Presence::Deleted => Mark {
+            digest: record_digest(key.as_bytes(), state),
+            has_value: presence == Presence::Live,
+        },
     }
 }

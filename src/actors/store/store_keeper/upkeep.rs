@@ -8,10 +8,10 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::StoreKeeper;
-use super::store::{Entry, Store, presence};
+use super::store::{Entry, Store, mark, presence};
 use crate::dynamo::key::{Key, PARTITIONS, Partition};
-use crate::dynamo::merkle::{Digest, LeafDigests, Mark, Tree, record_digest};
-use crate::storage::{Counts, EngineError, Presence};
+use crate::dynamo::merkle::{Digest, LeafDigests, Mark, Tree};
+use crate::storage::{Counts, EngineError};
 use crate::wire::record::decode_record;
 use crate::wire::state::decode_state;
 
@@ -78,17 +78,6 @@ impl Redigest {
             Self::Replace { key, old, new } => tree.replace(&key, old, new),
             Self::Forget(partition) => tree.forget(partition),
         }
-    }
-}
-
-/// What stands for a record in the digests.
-pub(super) fn mark(key: &Key, presence: Presence, state: &Bytes) -> Mark {
-    match presence {
-        Presence::Absent => Mark::NOTHING,
-        Presence::Live | Presence::Deleted => Mark {
-            digest: record_digest(key.as_bytes(), state),
-            has_value: presence == Presence::Live,
-        },
     }
 }
 
