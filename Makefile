@@ -1,7 +1,7 @@
 # The project's commands. `make test` changes nothing in the project; `make fix` does.
 
 .PHONY: test test-quick test-clients test-packages lint fix bench faults soak mutants image pictures \
-	packages tools programs rust
+	bench-large packages tools programs rust
 
 # What the tests drive beside Quorate itself: the program, and the Debian package it comes in.
 PROGRAMS = ip:iproute2 nft:nftables faketime:faketime strace:strace curl:curl \
@@ -54,10 +54,22 @@ fix: rust
 	cargo clippy --fix --allow-dirty --allow-staged --all-targets --features components
 	cargo fmt
 
-# What a cluster reaches beside what the machine allows; about two minutes after the build.
-bench: rust
+# A cluster beside what the machine allows, a release, and etcd and Redis if they are installed; about
+# four minutes after the builds. Fails if a target is missed. RELEASE is any commit.
+RELEASE = 78c1cc9
+bench: rust $(TOOLS)/release-$(RELEASE)
 	cargo build --release
-	cargo run --release --example limits
+	cargo run --release --example limits -- --release $(TOOLS)/release-$(RELEASE)/bin/quorate
+
+$(TOOLS)/release-%:
+	cargo install --locked --git file://$(CURDIR) --rev $$(git rev-parse $*) --root $@.new quorate
+	mv $@.new $@
+
+# With more keys and more nodes; then import, lists, export and expiry of a million records.
+bench-large: rust
+	cargo build --release
+	cargo run --release --example limits -- growth --seconds 15
+	benches/everyday.sh target/release/quorate
 
 # What faults cost, and how long repair takes; about six minutes after the build.
 faults: rust

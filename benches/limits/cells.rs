@@ -1,14 +1,14 @@
-//! The measurements: every system in turn, all of it several times over.
+//! One system under one load.
 
 use std::io::{BufRead, BufReader, Read};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use serde::Deserialize;
 
 use super::Outcome;
-use super::process::{MachineTime, Processes, cpu_seconds, largest_rss};
-use super::systems::{self, System};
+use super::process::{MachineTime, cpu_seconds, disk_kb};
+use super::systems::System;
 
 /// What to do.
 #[derive(Debug)]
@@ -19,6 +19,8 @@ pub(crate) struct Plan {
     pub(crate) repeats: u32,
     /// The program whose nodes are measured, and whose `bench` measures.
     pub(crate) quorate: PathBuf,
+    /// An earlier program to compare it with.
+    pub(crate) release: Option<PathBuf>,
 }
 
 /// One system under one load, once.
@@ -29,54 +31,56 @@ pub(crate) struct Cell {
     pub(crate) p99_ms: f64,
     /// Seconds of CPU of all the system's processes for a thousand operations.
     pub(crate) cpu_per_1000: f64,
+    /// Written to the disk for one operation, by anything on the machine.
+    pub(crate) disk_kb: f64,
     pub(crate) failed: f64,
     pub(crate) stolen: f64,
 }
 
-/// One repeat.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Repeat {
-    pub(crate) echo_put: Cell,
-    pub(crate) bare_put: Cell,
-    pub(crate) put: Cell,
-    pub(crate) echo_get: Cell,
-    pub(crate) get: Cell,
-    pub(crate) put_alone: Cell,
-    pub(crate) get_alone: Cell,
-}
-
-/// All that was measured.
-#[derive(Debug)]
-pub(crate) struct Measured {
-    pub(crate) repeats: Vec<Repeat>,
-    /// MiB of the largest node once it held 10 000 keys, and at the end of all load.
-    pub(crate) loaded_mib: f64,
-    pub(crate) final_mib: f64,
-}
-
 /// A kind of load.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Load {
-    op: &'static str,
-    connections: &'static str,
-    keys: &'static str,
+    pub(crate) name: &'static str,
+    pub(crate) op: &'static str,
+    pub(crate) connections: usize,
+    pub(crate) keys: usize,
+    pub(crate) value_bytes: usize,
+    /// Operations a second, if not as many as will go.
+    pub(crate) rate: Option<u32>,
 }
 
 pub(crate) const PUT: Load = Load {
+    name: "PUT c=64",
     op: "put",
-    connections: "64",
-    keys: "10000",
+    connections: 64,
+    keys: 10_000,
+    value_bytes: 100,
+    rate: None,
 };
-pub(crate) const GET: Load = Load { op: "get", ..PUT };
+pub(crate) const GET: Load = Load {
+    name: "GET c=64",
+    op: "get",
+    ..PUT
+};
 /// Writing 10 000 keys over one connection would take longer than measuring it.
-const PUT_ALONE: Load = Load {
-    op: "put",
-    connections: "1",
-    keys: "200",
+pub(crate) const PUT_ALONE: Load = Load {
+    name: "PUT c=1",
+    connections: 1,
+    keys: 200,
+    ..PUT
 };
-const GET_ALONE: Load = Load {
+pub(crate) const GET_ALONE: Load = Load {
+    name: "GET c=1",
     op: "get",
     ..PUT_ALONE
+};
+/// Hardly any two of these share a sync.
+pub(crate) const PUT_SLOWLY: Load = Load {
+    name: "PUT 500/s",
+    keys: 200,
+    value_bytes: 200,
+    rate: Some(500),
+    ..PUT
 };
 
 #[derive(Deserialize)]
@@ -92,50 +96,22 @@ struct Latencies {
     p99_ms: f64,
 }
 
-/// Starts the systems, measures, and leaves ending them to the caller.
-pub(crate) fn measure(plan: &Plan, dir: &Path, processes: &Processes) -> Outcome<Measured> {
-    let cluster = systems::cluster(processes, dir, &plan.quorate, &[])?;
-    let fill = Plan {
-        seconds: 2,
-        repeats: 1,
-        quorate: plan.quorate.clone(),
-    };
-    cell(&fill, &cluster, GET)?;
-    let loaded_mib = largest_rss(&cluster.ids)?;
-    let echo = systems::echo(processes)?;
-    let bare = systems::bare(processes, dir)?;
-    let mut repeats = Vec::new();
-    for _ in 0..plan.repeats {
-        repeats.push(Repeat {
-            echo_put: cell(plan, &echo, PUT)?,
-            bare_put: cell(plan, &bare, PUT)?,
-            put: cell(plan, &cluster, PUT)?,
-            echo_get: cell(plan, &echo, GET)?,
-            get: cell(plan, &cluster, GET)?,
-            put_alone: cell(plan, &cluster, PUT_ALONE)?,
-            get_alone: cell(plan, &cluster, GET_ALONE)?,
-        });
-    }
-    Ok(Measured {
-        repeats,
-        loaded_mib,
-        final_mib: largest_rss(&cluster.ids)?,
-    })
-}
-
 /// Runs `quorate bench`. It says once a second how much it has done; the CPU time is taken from
 /// its first such word to its last.
 pub(crate) fn cell(plan: &Plan, system: &System, load: Load) -> Outcome<Cell> {
     let before = MachineTime::now()?;
     let mut bench = Command::new(&plan.quorate)
-        .args(["bench", "-o", "json", "--value-size", "100"])
-        .args(["--op", load.op, "--connections", load.connections])
-        .args(["--keys", load.keys, "--seconds", &plan.seconds.to_string()])
+        .args(["bench", "-o", "json", "--op", load.op])
+        .arg(format!("--value-size={}", load.value_bytes))
+        .arg(format!("--connections={}", load.connections))
+        .arg(format!("--keys={}", load.keys))
+        .arg(format!("--seconds={}", plan.seconds))
+        .args(load.rate.map(|rate| format!("--rate={rate}")))
         .args(["--endpoints", &system.endpoints.join(",")])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()?;
-    let (said, cpu) = listen(bench.stderr.take(), system)?;
+    let (said, cpu, disk_kb) = listen(bench.stderr.take(), system)?;
     let mut report = String::new();
     if let Some(mut out) = bench.stdout.take() {
         out.read_to_string(&mut report)?;
@@ -150,14 +126,15 @@ pub(crate) fn cell(plan: &Plan, system: &System, load: Load) -> Outcome<Cell> {
         p50_ms: latencies.p50_ms,
         p99_ms: latencies.p99_ms,
         cpu_per_1000: cpu,
+        disk_kb,
         failed: report.failed,
         stolen: MachineTime::now()?.stolen_since(before),
     })
 }
 
-/// Everything that was said, and the CPU seconds for a thousand operations.
-fn listen(progress: Option<impl Read>, system: &System) -> Outcome<(String, f64)> {
-    let (mut said, mut first, mut last, mut done) = (String::new(), None, 0.0, 0.0);
+/// Everything that was said, the CPU seconds for a thousand operations, and the KB written for one.
+fn listen(progress: Option<impl Read>, system: &System) -> Outcome<(String, f64, f64)> {
+    let (mut said, mut first, mut last, mut done) = (String::new(), None, (0.0, 0.0), 0.0);
     for line in progress
         .map(BufReader::new)
         .into_iter()
@@ -165,7 +142,7 @@ fn listen(progress: Option<impl Read>, system: &System) -> Outcome<(String, f64)
     {
         let line = line?;
         if let Some((count, _)) = line.trim().split_once("/s,") {
-            last = cpu_seconds(&system.ids)?;
+            last = (cpu_seconds(&system.ids)?, disk_kb().unwrap_or(f64::NAN));
             match first {
                 None => first = Some(last),
                 Some(_) => done += count.parse::<f64>()?,
@@ -174,6 +151,7 @@ fn listen(progress: Option<impl Read>, system: &System) -> Outcome<(String, f64)
         said.push_str(&line);
         said.push('\n');
     }
-    let cpu = last - first.unwrap_or(last);
-    Ok((said, 1000.0 * cpu / done))
+    let first = first.unwrap_or(last);
+    let (cpu, disk) = (last.0 - first.0, last.1 - first.1);
+    Ok((said, 1000.0 * cpu / done, disk / done))
 }

@@ -6,10 +6,10 @@ use std::path::Path;
 use super::Outcome;
 use super::cells::{Cell, GET, Load, PUT, Plan, cell};
 use super::process::Processes;
+use super::spread::Spread;
 use super::systems::{self, System};
-use super::table::Spread;
 
-const LOADS: [(&str, Load); 2] = [("PUT c=64", PUT), ("GET c=64", GET)];
+const LOADS: [Load; 2] = [PUT, GET];
 
 /// Each cluster is a program and its flags, separated by blanks. All run all the time, and are
 /// driven in turn, in each repeat in the opposite order to the one before.
@@ -26,11 +26,11 @@ pub(crate) fn measure(
             return Err(super::USAGE.into());
         };
         let (own, program) = (dir.join(i.to_string()), Path::new(program));
-        systems.push(systems::cluster(processes, &own, program, flags)?);
+        systems.push(systems::cluster(processes, &own, program, 3, flags)?);
     }
     let mut cells: Vec<Vec<Cell>> = vec![Vec::new(); systems.len() * LOADS.len()];
     for repeat in 0..plan.repeats {
-        for (row, (_, load)) in LOADS.iter().enumerate() {
+        for (row, load) in LOADS.iter().enumerate() {
             let mut turns: Vec<(usize, &System)> = systems.iter().enumerate().collect();
             if repeat % 2 == 1 {
                 turns.reverse();
@@ -50,7 +50,7 @@ fn render(clusters: &[&str], cells: &[Vec<Cell>]) -> Result<String, std::fmt::Er
         "| cluster | load | ops/s | p99 ms | CPU-s/1000 | CPU, of the first\'s | ops/s, of the first\'s | failed | stolen % |\n\
          |---|---|---|---|---|---|---|---|---|\n",
     );
-    for ((load, _), rows) in LOADS.iter().zip(cells.chunks(clusters.len())) {
+    for (Load { name: load, .. }, rows) in LOADS.iter().zip(cells.chunks(clusters.len())) {
         let Some(first) = rows.first() else { continue };
         for (said, row) in clusters.iter().zip(rows) {
             let of = |figure: fn(&Cell) -> f64| Spread::of(row.iter().map(figure).collect());

@@ -1,14 +1,17 @@
 //! What the machine allows, beside what a cluster does with it: a bare echo, a coordinator without
-//! logic and a three-node cluster, measured in turn in one run. `make bench` runs it.
+//! logic, a three-node cluster and other stores, measured in turn in one run. `make bench` runs it.
 
 mod bare;
 mod cells;
 mod compare;
 mod echo;
+mod growth;
+mod others;
 mod process;
 mod serving;
+mod spread;
 mod systems;
-mod table;
+mod targets;
 
 use std::error::Error;
 use std::io::Write;
@@ -22,7 +25,8 @@ use process::Processes;
 /// Whatever goes wrong ends the run and is shown.
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-const USAGE: &str = "usage: limits [--seconds S] [--repeats N] [--quorate PATH]
+const USAGE: &str = "usage: limits [--seconds S] [--repeats N] [--quorate PATH] [--release PATH]
+       limits growth [--seconds S] [--quorate PATH]
        limits compare [--seconds S] [--repeats N] PATH[ FLAG…] PATH[ FLAG…]…
        limits echo ADDRESS
        limits bare ADDRESS LOG PEER PEER";
@@ -37,9 +41,13 @@ fn main() -> Outcome<()> {
             let (plan, clusters) = plan(words)?;
             drive(|dir, processes| compare::measure(&plan, &clusters, dir, processes))
         }
+        ["growth", ref words @ ..] => {
+            let (plan, _) = plan(words)?;
+            drive(|dir, processes| growth::measure(&plan, dir, processes))
+        }
         ref words => match plan(words)? {
             (plan, clusters) if clusters.is_empty() => {
-                drive(|dir, processes| Ok(table::render(&cells::measure(&plan, dir, processes)?)?))
+                drive(|dir, processes| targets::measure(&plan, dir, processes))
             }
             _ => Err(USAGE.into()),
         },
@@ -52,6 +60,7 @@ fn plan<'a>(words: &[&'a str]) -> Outcome<(Plan, Vec<&'a str>)> {
         seconds: 3,
         repeats: 3,
         quorate: beside_this_program()?,
+        release: None,
     };
     let mut words = words;
     while let [flag, value, rest @ ..] = words {
@@ -59,6 +68,7 @@ fn plan<'a>(words: &[&'a str]) -> Outcome<(Plan, Vec<&'a str>)> {
             "--seconds" => plan.seconds = value.parse()?,
             "--repeats" => plan.repeats = value.parse()?,
             "--quorate" => plan.quorate = value.into(),
+            "--release" => plan.release = Some(value.into()),
             _ => break,
         }
         words = rest;
@@ -108,5 +118,10 @@ fn drive(measure: impl FnOnce(&Path, &Processes) -> Outcome<String> + Send) -> O
             Err(error) => Err(error.into()),
         }
     });
-    Ok(std::io::stdout().write_all(outcome?.as_bytes())?)
+    let report = outcome?;
+    std::io::stdout().write_all(report.as_bytes())?;
+    if report.contains(targets::MISSED) {
+        return Err("a target is missed in every repeat".into());
+    }
+    Ok(())
 }

@@ -42,8 +42,13 @@ impl Processes {
 
     /// Kills them all, and waits until they are gone. Nothing can be started afterwards.
     pub(crate) fn end(&self) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).ended = true;
+        self.kill_all();
+    }
+
+    /// The same, but others may be started.
+    pub(crate) fn kill_all(&self) {
         let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        list.ended = true;
         for child in &mut list.children {
             // One that is gone already needs no killing.
             drop(child.kill());
@@ -67,6 +72,15 @@ pub(crate) fn cpu_seconds(ids: &[u32]) -> Outcome<f64> {
     }
     // USER_HZ is 100 on Linux.
     Ok(f64::from(ticks) / 100.0)
+}
+
+/// KB written so far to the disk that holds temporary files; nothing if they are on no block device.
+pub(crate) fn disk_kb() -> Option<f64> {
+    let device = rustix::fs::stat(std::env::temp_dir()).ok()?.st_dev;
+    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+    let stat = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
+    let sectors: f64 = stat.split_whitespace().nth(6)?.parse().ok()?;
+    Some(sectors * 0.512)
 }
 
 /// The largest resident set of some processes, in MiB.

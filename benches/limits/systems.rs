@@ -31,7 +31,7 @@ pub(crate) fn echo(processes: &Processes) -> Outcome<System> {
 
 /// The coordinator without logic: three processes.
 pub(crate) fn bare(processes: &Processes, dir: &Path) -> Outcome<System> {
-    let endpoints = three_free_addresses()?;
+    let endpoints = free_addresses(3)?;
     let mut ids = Vec::new();
     for (i, own) in endpoints.iter().enumerate() {
         let mut command = Command::new(std::env::current_exe()?);
@@ -43,15 +43,16 @@ pub(crate) fn bare(processes: &Processes, dir: &Path) -> Outcome<System> {
     Ok(System { endpoints, ids })
 }
 
-/// A cluster: three processes, as an operator would start them, with these flags beside the needed.
+/// A cluster, as an operator would start it, with these flags beside the needed.
 pub(crate) fn cluster(
     processes: &Processes,
     dir: &Path,
     quorate: &Path,
+    nodes: usize,
     flags: &[&str],
 ) -> Outcome<System> {
-    let (endpoints, peers) = (three_free_addresses()?, three_free_addresses()?);
-    let (admins, seeds) = (three_free_addresses()?, peers.join(","));
+    let (endpoints, peers) = (free_addresses(nodes)?, free_addresses(nodes)?);
+    let (admins, seeds) = (free_addresses(nodes)?, peers.join(","));
     let mut ids = Vec::new();
     for (i, ((client, admin), peer)) in endpoints.iter().zip(&admins).zip(&peers).enumerate() {
         let name = format!("n{}", i + 1);
@@ -70,8 +71,8 @@ pub(crate) fn cluster(
     Ok(System { endpoints, ids })
 }
 
-fn three_free_addresses() -> Outcome<Vec<String>> {
-    (0..3).map(|_| free_address()).collect()
+pub(crate) fn free_addresses(count: usize) -> Outcome<Vec<String>> {
+    (0..count).map(|_| free_address()).collect()
 }
 
 /// Free when asked: nobody promises that it stays so, but ports are given out in turn.
@@ -80,7 +81,11 @@ fn free_address() -> Outcome<String> {
     Ok(listener.local_addr()?.to_string())
 }
 
-fn until(processes: &Processes, all: &[String], serves: fn(&str) -> bool) -> Outcome<()> {
+pub(crate) fn until(
+    processes: &Processes,
+    all: &[String],
+    serves: fn(&str) -> bool,
+) -> Outcome<()> {
     for _ in 0..ASKED_AT_MOST {
         if all.iter().all(|address| serves(address)) {
             return Ok(());
@@ -93,7 +98,7 @@ fn until(processes: &Processes, all: &[String], serves: fn(&str) -> bool) -> Out
     Err("a system does not come up".into())
 }
 
-fn connects(address: &str) -> bool {
+pub(crate) fn connects(address: &str) -> bool {
     TcpStream::connect(address).is_ok()
 }
 
