@@ -10,7 +10,7 @@ use std::time::Duration;
 use actix::prelude::{Actor, AsyncContext, Context, WrapFuture};
 use bytes::Bytes;
 use slog::{debug, info};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::actors::ring::node_context::{NodeContext, as_owner};
 use crate::actors::store::store_keeper::RemoveExpired;
@@ -25,6 +25,10 @@ use crate::wire::entropy::{SyncCall, SyncReply};
 
 /// Between two looks at what has expired.
 const PAUSE: Duration = Duration::from_secs(2);
+/// A look passes over removed notes until the engine has merged them away. If it finds nothing, the next
+/// one waits so many times as long as it took, up to [`LONGEST_PAUSE`].
+const IDLE_TIMES: u32 = 200;
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// How much later than the owner before it an owner removes a value, in milliseconds.
 const TURN_MS: u64 = 10_000;
 /// Records looked at together.
@@ -51,7 +55,7 @@ impl Expiry {
     /// Removes what has expired and is this node's to remove; gives how many records had something.
     pub(crate) async fn sweep(&self) -> Result<usize, Fault> {
         let Self(node) = self;
-        let (mut after, mut removed) = (None, 0);
+        let (began, mut after, mut removed) = (stamp().0, None, 0);
         let view = node.view.load();
         let Some(ring) = &view.ring else {
             return Ok(removed);
@@ -62,7 +66,7 @@ impl Expiry {
             notes.retain(|(expires, _)| *expires <= now);
             let is_last = notes.len() < PAGE;
             after = notes.last().cloned();
-            notes.retain(|(expires, key)| self.is_due(ring, *expires, key, now));
+            notes.retain(|(expires, key)| self.is_due(ring, *expires, key, (began, now)));
             if notes.is_empty() && !is_last {
                 sleep(REST).await;
             } else if !notes.is_empty() {
@@ -82,7 +86,7 @@ impl Expiry {
     }
 
     /// Whether it is this node's turn, and most owners agree that it is time.
-    fn is_due(&self, ring: &Ring, expires: u64, key: &Key, now: u64) -> bool {
+    fn is_due(&self, ring: &Ring, expires: u64, key: &Key, (began, now): (u64, u64)) -> bool {
         let me = self.0.me();
         let owners = &ring.placement(key.hash().partition()).owners;
         let Some(place) = owners.iter().position(|owner| *owner == me) else {
@@ -97,7 +101,8 @@ impl Expiry {
         });
         let leads: Vec<Option<i64>> = leads.collect();
         let turn = expires.saturating_add(TURN_MS * place as u64);
-        turn <= now && most_say_over(expires, now, &leads)
+        // A long sweep means that the owners before this one are busy too, not that they have failed.
+        (place == 0 || turn <= began) && most_say_over(expires, now, &leads)
     }
 
     /// An owner that does not hear of it finds out when it compares its records.
@@ -131,8 +136,9 @@ impl Actor for Expiry {
         let sweeping = async move {
             loop {
                 sleep(PAUSE).await;
+                let began = Instant::now();
                 match this.sweep().await {
-                    Ok(0) => {}
+                    Ok(0) => sleep((began.elapsed() * IDLE_TIMES).min(LONGEST_PAUSE)).await,
                     Ok(records) => info!(this.0.log, "removed values that have expired";
                         "event.action" => "expired", "quorate.keys.count" => records),
                     Err(fault) => debug!(this.0.log, "what has expired stays for now";
