@@ -5,7 +5,7 @@
 //! 1 byte version | 4 bytes CRC-32C, big-endian | 1 byte 0, or 1 and 16 bytes actor | state
 //! ```
 
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::version::{Actor, State};
@@ -86,8 +86,11 @@ pub fn decode_record(mut record: Bytes) -> Result<Record, RecordError> {
         WITH_ACTOR => (Some(actor_in(rest).ok_or(RecordError::Truncated)?), 16),
         _ => return Err(RecordError::Header),
     };
-    let state = record.split_off(CHECKED_FROM + 1 + length);
-    Ok(Record { minted, state })
+    record.advance(CHECKED_FROM + 1 + length);
+    Ok(Record {
+        minted,
+        state: record,
+    })
 }
 
 fn put_header(out: &mut Vec<u8>, minted: Option<Actor>) {

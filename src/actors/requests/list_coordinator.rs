@@ -169,8 +169,8 @@ impl ListCoordinator {
             with_hints: !self.list.options.strict,
             left_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
         };
-        let replica = self.worker.replica(&node);
-        let mut sent = pin!(replica.keys.send(ReplicaKeys::now(call)));
+        let replica = self.worker.replica(&node, |to| &to.keys);
+        let mut sent = pin!(replica.send(ReplicaKeys::now(call)));
         loop {
             match timeout(LOOK_EVERY, sent.as_mut()).await {
                 Ok(reply) => return (node, reply.unwrap_or(Err(Fault::Broken))),

@@ -178,7 +178,7 @@ impl ReadCoordinator {
             deadline: self.deadline,
             trace: Some(self.log.trace()),
         };
-        let sent = self.worker.replica(&node).read.send(ReplicaRead {
+        let sent = self.worker.replica(&node, |to| &to.read).send(ReplicaRead {
             key: self.key.clone(),
             terms,
         });

@@ -105,18 +105,16 @@ impl ReplicaRouter {
         self.0.view.load()
     }
 
-    /// The way to a node.
-    #[must_use]
-    pub fn replica(&self, node: &NodeId) -> Replica {
-        if let Some(replica) = self.0.replicas.borrow().get(node) {
-            return replica.clone();
+    /// One of the ways to a node. It is a fresh clone, so a full mailbox never holds its message back.
+    pub fn replica<T: Clone>(&self, node: &NodeId, way: impl Fn(&Replica) -> &T) -> T {
+        let mut replicas = self.0.replicas.borrow_mut();
+        if let Some(replica) = replicas.get(node) {
+            return way(replica).clone();
         }
-        let replica = (self.0.connect)(node);
-        self.0
-            .replicas
-            .borrow_mut()
-            .insert(node.clone(), replica.clone());
-        replica
+        way(replicas
+            .entry(node.clone())
+            .or_insert_with_key(&self.0.connect))
+        .clone()
     }
 
     /// The nodes in the order to ask them: this one, then those that do well, the fastest first,

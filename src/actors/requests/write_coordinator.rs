@@ -225,7 +225,10 @@ impl WriteCoordinator {
             mint: self.as_mint(),
             terms,
         };
-        let sent = self.worker.replica(&minter.node).mint.send(message);
+        let sent = self
+            .worker
+            .replica(&minter.node, |to| &to.mint)
+            .send(message);
         let sent = timely(terms.deadline, sent).into_actor(self);
         let arrived = sent.map(move |outcome, act, ctx| {
             let outcome = outcome.map(|sent| sent.unwrap_or(Err(Fault::Broken)));
@@ -361,7 +364,10 @@ impl WriteCoordinator {
             terms: seat.terms(ring.epoch, deadline, self.log.trace()),
         };
         let epoch = ring.epoch;
-        let taken = self.worker.replica(&seat.node).write.send(message);
+        let taken = self
+            .worker
+            .replica(&seat.node, |to| &to.write)
+            .send(message);
         let taken = timeout_at(deadline, taken).into_actor(self);
         let arrived = taken.map(move |outcome, act, ctx| {
             act.open -= 1;

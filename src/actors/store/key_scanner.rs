@@ -180,10 +180,11 @@ impl Scan<'_> {
                     source.is_read = true;
                     break;
                 }
-                let found = summary(&key, &stored, self.now);
+                let found = summary(&stored, self.now);
                 // Of the keys without a value the last one is enough, to say how far this has come.
                 if found.siblings > 0 || read.peek().is_none() {
-                    source.ahead.push_back(found);
+                    let key = key.as_bytes().clone();
+                    source.ahead.push_back(KeyFound { key, ..found });
                 }
                 let bytes = match stored {
                     Stored::Whole(record) => record.state.len(),
@@ -201,13 +202,9 @@ impl Scan<'_> {
     }
 }
 
-/// What is told of a record. One that cannot be read may have a value: other nodes are asked.
-fn summary(key: &Key, stored: &Stored, now: u64) -> KeyFound {
-    let key = key.as_bytes().clone();
-    let none = KeyFound {
-        key,
-        ..KeyFound::default()
-    };
+/// What is told of a record beside its key. One that cannot be read may have a value: other nodes are asked.
+fn summary(stored: &Stored, now: u64) -> KeyFound {
+    let none = KeyFound::default();
     let unreadable = |none| KeyFound {
         siblings: 1,
         ..none
