@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use slog::{Drain, Level, Logger, Never, OwnedKVList, Record, o};
 
 pub use self::control::{LevelName, LogControl};
-pub use self::fields::{FIELDS, Field, Kind};
+pub use self::fields::{FIELDS, Field, FieldKind};
 
 use self::queue::Queue;
 use self::text::{Text, text};

@@ -36,7 +36,7 @@ use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::replica_router::Quorums;
-use crate::actors::ring::lifecycle::{self, Lifecycle, MeetHandoff, Past};
+use crate::actors::ring::lifecycle::{self, Lifecycle, MeetHandoff, StoredLifecycle};
 use crate::actors::ring::readiness_keeper::{META_SEALED, ReadinessKeeper};
 use crate::actors::ring::ring_keeper::{RestoreError, RingKeeper, Subscribe};
 use crate::actors::store::key_scanner::KeyScanner;
@@ -46,8 +46,8 @@ use crate::actors::view::background::Background;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifePublisher;
 use crate::actors::view::ring_view::{RingPublisher, RingView, View};
-use crate::config::{Config, Founding, Listen, Storage};
-use crate::discovery::{Depart, Presence, Retire};
+use crate::config::{Config, FoundingRule, Listen, Storage};
+use crate::discovery::{Depart, DiscoveryHandle, Retire};
 use crate::dynamo::membership::lifecycle::{Expect, Me, Refusal};
 use crate::dynamo::membership::rollback_detection::Boot;
 use crate::dynamo::ring::{ClusterId, Member};
@@ -132,12 +132,12 @@ pub async fn run(config: Config, log: Logger, logs: LogControl) -> Result<(), No
     }
     close(entrance).await;
     node.lifecycle.do_send(lifecycle::Drain);
-    watcher.do_send(watcher::Drain);
+    watcher.do_send(watcher::CloseEvents);
     handle.stop(end.is_ok()).await;
     if let Ok(Err(failed)) = serving.await {
         error!(log, "a listener failed"; "error.message" => %failed);
     }
-    if let Ok(Err(fault)) = node.shared.store.send(store_keeper::Drain).await {
+    if let Ok(Err(fault)) = node.shared.store.send(store_keeper::CloseStore).await {
         error!(log, "the store was not closed cleanly"; "error.message" => ?fault);
     }
     if let Err(closed) = node.presence.depart.send(Depart).await {
@@ -202,7 +202,7 @@ struct Node {
     retired_partitions: Addr<RetiredPartitions>,
     cluster_query: Addr<ClusterQuery>,
     readiness: Addr<ReadinessKeeper>,
-    presence: Presence,
+    presence: DiscoveryHandle,
     refused: mpsc::Receiver<Refusal>,
 }
 
@@ -220,8 +220,8 @@ impl Node {
         let identity = begin(config, directory.as_ref(), &*engine, log)?;
         let me = member(config, &identity, &Counts::read(&*engine)?);
         let start = this_start(&identity);
-        let past = Past::restore(&*engine, start, named(log, "lifecycle"))?;
-        let kept = retired_partitions::Past::restore(&*engine)?;
+        let past = StoredLifecycle::restore(&*engine, start, named(log, "lifecycle"))?;
+        let kept = retired_partitions::QuarantineHistory::restore(&*engine)?;
         let publisher = RingPublisher::new(first_view(config, &past));
         let view = publisher.view();
         let records = LocalRecords::new(engine.clone(), named(log, "local_reader"));
@@ -334,7 +334,7 @@ fn open_store(config: &Config, log: &Logger) -> Result<Store, NodeError> {
 
 /// Whether the node is to be in a cluster with others.
 fn seeks_others(config: &Config) -> bool {
-    let is_alone = config.founding == Founding::Expect(NonZeroUsize::MIN);
+    let is_alone = config.founding == FoundingRule::Expect(NonZeroUsize::MIN);
     !is_alone && (!config.seeds.is_empty() || config.consul.is_some())
 }
 
@@ -380,7 +380,7 @@ fn start_scanner(records: &LocalRecords, view: &RingView) -> Addr<KeyScanner> {
     KeyScanner::start_in_arbiter(&Arbiter::new().handle(), |_| scanner)
 }
 
-fn first_view(config: &Config, past: &Past) -> View {
+fn first_view(config: &Config, past: &StoredLifecycle) -> View {
     let mut view = View::without_ring(config.name.clone());
     view.doubtful = past.is_doubtful();
     view
@@ -433,9 +433,9 @@ fn member(config: &Config, identity: &Identity, counts: &Counts) -> Me {
         // What is found in Consul counts as one address at least.
         seeds: config.seeds.len().max(usize::from(config.consul.is_some())),
         expect: match config.founding {
-            Founding::Expect(nodes) => Expect::Nodes(nodes.get()),
-            Founding::JoinOnly if config.consul.is_some() => Expect::JoinOnly,
-            Founding::JoinOnly => Expect::IfSeed(config.seeds.len()),
+            FoundingRule::Expect(nodes) => Expect::Nodes(nodes.get()),
+            FoundingRule::JoinOnly if config.consul.is_some() => Expect::JoinOnly,
+            FoundingRule::JoinOnly => Expect::IfSeed(config.seeds.len()),
         },
         replicas: config.replicas.get(),
         cluster: ClusterId(random_u64()),

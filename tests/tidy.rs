@@ -45,6 +45,11 @@ fn no_modules_import_each_other_in_a_circle() {
 }
 
 #[test]
+fn one_type_name_means_one_thing() {
+    none(&shape::namesakes(&source::all()));
+}
+
+#[test]
 fn the_disk_and_the_ring_have_one_owner_each() {
     none(
         &source::all()

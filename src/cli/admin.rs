@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde_json::Value;
 
 use super::endpoints::{AuthorityArgs, TimeoutArgs, ask, host_port};
-use super::failure::Failure;
+use super::failure::CliError;
 use crate::client::Request;
 use crate::terminal::{OutputArgs, Streams};
 
@@ -39,7 +39,7 @@ impl AdminArgs {
         &self,
         path: &str,
         streams: &mut Streams<'_>,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, CliError> {
         self.send("GET", path, None, streams).await
     }
 
@@ -50,7 +50,7 @@ impl AdminArgs {
         path: &str,
         body: Option<&Value>,
         streams: &mut Streams<'_>,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, CliError> {
         let request = Request {
             method,
             path: path.to_owned(),

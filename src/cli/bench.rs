@@ -4,9 +4,9 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;
 
 use super::endpoints::{EndpointArgs, seconds};
-use super::failure::Failure;
+use super::failure::CliError;
 use super::records::ttl;
-use crate::lab::bench::{self, Op, Options};
+use crate::lab::bench::{self, BenchOp, BenchOptions};
 use crate::terminal::{Format, OutputArgs, Streams, line};
 
 /// What `bench` takes.
@@ -15,8 +15,8 @@ pub(super) struct Args {
     #[command(flatten)]
     at: EndpointArgs,
     /// What is measured; mixed is as many reads as writes
-    #[arg(long, value_enum, default_value_t = Op::Mixed)]
-    op: Op,
+    #[arg(long, value_enum, default_value_t = BenchOp::Mixed)]
+    op: BenchOp,
     /// Connections, spread over all endpoints; each has keys of its own, so that no two conflict
     #[arg(long, default_value = "64")]
     connections: NonZeroUsize,
@@ -43,8 +43,8 @@ pub(super) struct Args {
     output: OutputArgs,
 }
 
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Failure> {
-    let options = Options {
+pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    let options = BenchOptions {
         credentials: args.at.credentials()?,
         endpoints: args.at.endpoints,
         timeout: args.at.timeout.timeout,

@@ -2,7 +2,7 @@
 
 use crate::wire::clock::describe;
 
-use super::failure::Failure;
+use super::failure::CliError;
 use crate::terminal::{Streams, line};
 
 /// What can be done with a clock.
@@ -16,7 +16,7 @@ pub(super) enum Verb {
 }
 
 /// Prints what the token claims. Only its own cluster can tell whether it is genuine.
-pub(super) fn run(verb: &Verb, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) fn run(verb: &Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let Verb::Decode { token } = verb;
     let claims = describe(token)?;
     let json = if streams.is_terminal {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::admin::AdminArgs;
-use super::failure::Failure;
+use super::failure::CliError;
 use crate::dynamo::node_id::NodeId;
 use crate::node::NodeError;
 use crate::storage::DataDirectory;
@@ -33,7 +33,7 @@ Its join is then staged, and this command's verbs `plan` and `commit` go on from
 --auto-commit true it becomes a member at once.";
 
 /// Does what was asked for.
-pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
     match verb {
         Verb::Plan { admin } => {
             let plan = admin.get("/cluster/plan", streams).await?;
@@ -103,7 +103,7 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Fai
 }
 
 /// Stages a change and shows the plan with it; or only shows it.
-async fn stage(common: &Common, wanted: Value, streams: &mut Streams<'_>) -> Result<(), Failure> {
+async fn stage(common: &Common, wanted: Value, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let path = if common.dry_run {
         "/cluster/plan"
     } else {
@@ -122,7 +122,7 @@ async fn forget(
     accepts: bool,
     common: &Common,
     streams: &mut Streams<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let wanted = |loss: bool| json!({"change": "forget", "node": node, "accept_data_loss": loss});
     let staged = stage(common, wanted(accepts || common.dry_run), streams).await;
     if refused_with(&staged, &["data_loss_not_accepted"]) {
@@ -138,8 +138,8 @@ async fn forget(
     staged
 }
 
-fn refused_with<T>(answer: &Result<T, Failure>, codes: &[&str]) -> bool {
-    matches!(answer, Err(Failure::Refused { code, .. }) if codes.contains(&code.as_str()))
+fn refused_with<T>(answer: &Result<T, CliError>, codes: &[&str]) -> bool {
+    matches!(answer, Err(CliError::Refused { code, .. }) if codes.contains(&code.as_str()))
 }
 
 /// Makes what is staged, as it was shown: by the epoch that is given, or by the plan that is
@@ -149,7 +149,7 @@ async fn commit(
     without: Option<Vec<String>>,
     common: &Common,
     streams: &mut Streams<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let (admin, dry_run) = (&common.admin, common.dry_run);
     let without = without.map(|nodes| nodes.into_iter().filter(|node| node != "none"));
     let without = without.map(|nodes| json!(nodes.collect::<Vec<_>>()));
@@ -190,7 +190,7 @@ pub(super) async fn act(
     what: &str,
     body: Value,
     streams: &mut Streams<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let made = change(common, what, body, streams).await?;
     conclude(common, &made, show::made, streams).await
 }
@@ -201,7 +201,7 @@ async fn change(
     what: &str,
     mut body: Value,
     streams: &mut Streams<'_>,
-) -> Result<Value, Failure> {
+) -> Result<Value, CliError> {
     let path = format!("/cluster/{what}");
     if let (Some(fields), true) = (body.as_object_mut(), common.dry_run) {
         fields.insert("dry_run".to_owned(), Value::Bool(true));
@@ -217,7 +217,7 @@ async fn conclude(
     done: &Value,
     show: fn(&Value, &mut Streams<'_>) -> io::Result<()>,
     streams: &mut Streams<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let (admin, waits) = (&common.admin, common.wait && !common.dry_run);
     if !waits || admin.output.for_reports(streams) == Format::Table {
         admin.output.report(done, show, streams)?;
@@ -237,7 +237,7 @@ async fn conclude(
 }
 
 /// Until nothing is staged.
-async fn until_committed(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result<(), Failure> {
+async fn until_committed(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let mut told = false;
     while !list(&admin.get("/cluster/plan", streams).await?, "staged").is_empty() {
         if !std::mem::replace(&mut told, true) {
@@ -249,7 +249,7 @@ async fn until_committed(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result
 }
 
 /// Until nothing moves, and whoever has left has ended.
-async fn until_at_rest(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result<(), Failure> {
+async fn until_at_rest(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let mut last = String::new();
     loop {
         let shown = admin.get("/cluster/transfers", streams).await?;
@@ -270,7 +270,7 @@ fn rejoin(
     dry_run: bool,
     output: OutputArgs,
     streams: &mut Streams<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let readmission = DataDirectory::readmission(path, std::process::id());
     let readmission = readmission.map_err(NodeError::from)?;
     if !dry_run {
@@ -298,7 +298,7 @@ fn separate(
     name: &NodeId,
     output: OutputArgs,
     streams: &mut Streams<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let Separation { before, now } = DataDirectory::separate(path, name, std::process::id())?;
     let (before, now) = (before.to_string(), now.to_string());
     let done = json!({"data_dir": path, "cluster": now, "was": before, "name": name.as_str()});

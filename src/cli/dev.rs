@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::failure::Failure;
+use super::failure::CliError;
 use crate::lab;
 use crate::terminal::Streams;
 
@@ -27,7 +27,7 @@ pub(super) struct Args {
     flags: Vec<String>,
 }
 
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let Args {
         nodes,
         base_port,

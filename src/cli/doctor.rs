@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::failure::Failure;
+use super::failure::CliError;
 use super::health::connectable;
 use crate::client::connection::{Broken, Connection, write_request};
 use crate::client::response::header;
@@ -50,7 +50,7 @@ pub(super) struct Args {
 type Finding = Result<String, String>;
 
 /// Looks at everything. Fails if there is something to change.
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let config = Config::load(args.node)?;
     let mut findings: Vec<Finding> = vec![Ok("the settings go together".to_owned())];
     let is_running = runs(&config).await;
@@ -81,7 +81,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Fai
     tell(&config.notices, &findings, args.output, streams)?;
     match findings.iter().filter(|finding| finding.is_err()).count() {
         0 => Ok(()),
-        wrong => Err(Failure::Unwell(wrong)),
+        wrong => Err(CliError::Unwell(wrong)),
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use tokio::time::sleep;
 
-use super::failure::Failure;
+use super::failure::CliError;
 use crate::client::{Answer, Client, Credentials, HTTPS, Request};
 use crate::config::is_host_port;
 use crate::security::certificate::trusting;
@@ -52,7 +52,7 @@ pub(super) struct AuthorityArgs {
 
 impl EndpointArgs {
     /// What the nodes are shown.
-    pub(super) fn credentials(&self) -> Result<Credentials, Failure> {
+    pub(super) fn credentials(&self) -> Result<Credentials, CliError> {
         let token = self.token_file.as_deref();
         self.authority.credentials(&self.endpoints, token)
     }
@@ -64,17 +64,17 @@ impl AuthorityArgs {
         &self,
         endpoints: &[String],
         token: Option<&Path>,
-    ) -> Result<Credentials, Failure> {
+    ) -> Result<Credentials, CliError> {
         let authorization = match token {
             None => String::new(),
             Some(path) => {
-                let text = text::read(path).map_err(|source| Failure::File {
+                let text = text::read(path).map_err(|source| CliError::File {
                     path: path.to_owned(),
                     source,
                 })?;
                 let token = text.trim();
                 if token.is_empty() || !token.bytes().all(|b| b.is_ascii_graphic()) {
-                    return Err(Failure::Usage(
+                    return Err(CliError::Usage(
                         "--token-file: must hold one line of visible ASCII",
                     ));
                 }
@@ -85,7 +85,7 @@ impl AuthorityArgs {
         let tls = needs_tls.then(|| trusting("--ca-file", self.ca_file.as_deref()));
         Ok(Credentials {
             authorization,
-            tls: tls.transpose().map_err(Failure::Trust)?,
+            tls: tls.transpose().map_err(CliError::Trust)?,
         })
     }
 }
@@ -126,7 +126,7 @@ pub(super) fn host_port(text: &str) -> Result<String, &'static str> {
 
 /// The part of an error that every error has.
 #[derive(Debug, Default, Deserialize)]
-struct Complaint {
+struct ErrorBody {
     #[serde(default)]
     message: String,
     #[serde(default)]
@@ -137,9 +137,9 @@ struct Complaint {
 
 impl Answer {
     /// The error that it is.
-    pub(super) fn refusal(&self) -> Failure {
+    pub(super) fn refusal(&self) -> CliError {
         let complaint = self.complaint();
-        Failure::Refused {
+        CliError::Refused {
             status: self.status,
             code: complaint.code,
             message: printable(&complaint.message),
@@ -153,10 +153,10 @@ impl Answer {
     }
 
     /// What an error says of itself. Something between us and the node may answer without saying.
-    fn complaint(&self) -> Complaint {
-        serde_json::from_slice(&self.body).unwrap_or_else(|_| Complaint {
+    fn complaint(&self) -> ErrorBody {
+        serde_json::from_slice(&self.body).unwrap_or_else(|_| ErrorBody {
             message: "an answer that does not come from a node".to_owned(),
-            ..Complaint::default()
+            ..ErrorBody::default()
         })
     }
 }
@@ -170,7 +170,7 @@ pub(super) async fn ask(
     (credentials, timeout): (&Credentials, Duration),
     request: &Request,
     chatter: &mut dyn Write,
-) -> Result<Answer, Failure> {
+) -> Result<Answer, CliError> {
     let mut tried = Vec::new();
     let mut refused = None;
     let mut left = endpoints.iter().peekable();
@@ -193,7 +193,7 @@ pub(super) async fn ask(
             writeln!(chatter, "{endpoint}: {why}; asking {next}")?;
         }
     }
-    refused.ok_or(Failure::Unreachable(tried))
+    refused.ok_or(CliError::Unreachable(tried))
 }
 
 /// How often a cluster is asked that cannot answer, and the pause in between.
@@ -208,7 +208,7 @@ pub(super) struct Asker {
 
 impl Asker {
     /// Asks the first endpoint that answers; each new one begins with the next of them.
-    pub(super) fn new(at: &EndpointArgs, number: usize) -> Result<Self, Failure> {
+    pub(super) fn new(at: &EndpointArgs, number: usize) -> Result<Self, CliError> {
         let credentials = at.credentials()?;
         let clients = at
             .endpoints
@@ -226,16 +226,16 @@ impl Asker {
     }
 
     /// Asks until a node can answer, or for some seconds. A write must carry an `Idempotency-Key`.
-    pub(super) async fn ask(&mut self, request: &Request) -> Result<Answer, Failure> {
+    pub(super) async fn ask(&mut self, request: &Request) -> Result<Answer, CliError> {
         let mut attempts = 1..ATTEMPTS * self.clients.len();
         loop {
             let Some(client) = self.clients.front_mut() else {
-                return Err(Failure::Unreachable(Vec::new()));
+                return Err(CliError::Unreachable(Vec::new()));
             };
             let failure = match client.ask(request, self.timeout).await {
                 Ok(answer) if !matches!(answer.status, 503 | 504) => return Ok(answer),
                 Ok(answer) => answer.refusal(),
-                Err(broken) => Failure::Unreachable(vec![(client.endpoint.clone(), broken)]),
+                Err(broken) => CliError::Unreachable(vec![(client.endpoint.clone(), broken)]),
             };
             let Some(attempt) = attempts.next() else {
                 return Err(failure);

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::admin::AdminArgs;
 use super::cluster::{Common, act};
-use super::failure::Failure;
+use super::failure::CliError;
 use super::records::ttl;
 use crate::terminal::{Streams, cell, list, table, with_head};
 
@@ -40,7 +40,7 @@ pub(super) enum Verb {
 }
 
 /// Shows or changes the rules.
-pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
     match verb {
         Verb::List { admin } => {
             let rules = admin.get("/cluster/expiry", streams).await?;

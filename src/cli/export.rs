@@ -4,7 +4,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use super::failure::Failure;
+use super::failure::CliError;
 use super::pages::RangeArgs;
 use super::records::one_line;
 use crate::terminal::{Progress, Streams, line};
@@ -27,10 +27,10 @@ pub(super) struct Args {
 }
 
 /// Writes every record that there is all the time.
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let (mut after, mut file) = (None, None);
     if let Some(path) = &args.file {
-        let opened = open(path, args.resume).map_err(|source| Failure::File {
+        let opened = open(path, args.resume).map_err(|source| CliError::File {
             path: path.clone(),
             source,
         })?;

@@ -14,7 +14,7 @@ use crate::wire::clock::ClockError;
 
 /// Why a command failed. Displayed to the person who typed it.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
+pub(super) enum CliError {
     /// The node's configuration is refused.
     #[error(transparent)]
     Config(#[from] ConfigError),
@@ -122,7 +122,7 @@ fn refusal(message: &str, code: &str, status: u16, may_appear: bool) -> String {
     }
 }
 
-impl Failure {
+impl CliError {
     /// 1 error, 2 usage, 3 not found, 4 quorum not met, 5 unauthorised, 6 several values.
     pub(super) fn exit_code(&self) -> u8 {
         match self {
@@ -181,7 +181,7 @@ mod tests {
             (500, "", 1),
         ];
         for (status, code, want) in rows {
-            let failure = Failure::Refused {
+            let failure = CliError::Refused {
                 status,
                 code: code.to_owned(),
                 message: String::new(),
@@ -189,9 +189,9 @@ mod tests {
             };
             assert_eq!(failure.exit_code(), want, "{status} {code}");
         }
-        assert_eq!(Failure::Usage("").exit_code(), 2);
-        assert_eq!(Failure::Conflict(2).exit_code(), 6);
-        assert_eq!(Failure::Unreachable(Vec::new()).exit_code(), 1);
+        assert_eq!(CliError::Usage("").exit_code(), 2);
+        assert_eq!(CliError::Conflict(2).exit_code(), 6);
+        assert_eq!(CliError::Unreachable(Vec::new()).exit_code(), 1);
     }
 
     #[test]
@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn only_a_closed_pipe_is_quiet() {
-        let of = |kind| Failure::Stream(io::Error::from(kind)).is_closed_pipe();
+        let of = |kind| CliError::Stream(io::Error::from(kind)).is_closed_pipe();
         assert!(of(io::ErrorKind::BrokenPipe));
         assert!(!of(io::ErrorKind::StorageFull));
     }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde_json::Value;
 
 use super::endpoints::{TimeoutArgs, host_port};
-use super::failure::Failure;
+use super::failure::CliError;
 use crate::client::{Answer, Client, Credentials, HTTPS, Request};
 use crate::security::certificate::pinned;
 use crate::terminal::{Streams, line, printable};
@@ -34,7 +34,7 @@ pub(super) struct Args {
 }
 
 /// Says `ready` or `live`, or fails with what is in the way.
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let path = if args.live { "/livez" } else { "/readyz" };
     let address = connectable(&args.client);
     // Its own machine is asked, whose name is in no certificate: it is known by the whole of it.
@@ -42,7 +42,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Fai
         .tls_cert
         .as_deref()
         .map(|file| pinned("--tls-cert", file));
-    let tls = tls.transpose().map_err(Failure::Trust)?;
+    let tls = tls.transpose().map_err(CliError::Trust)?;
     let endpoint = match (&tls, address.starts_with(HTTPS)) {
         (Some(_), false) => [HTTPS, &address].concat(),
         (Some(_), true) | (None, _) => address.clone(),
@@ -53,7 +53,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Fai
     };
     let mut client = Client::new(endpoint).with(&credentials);
     let answer = client.ask(&Request::get(path), args.timeout.timeout).await;
-    let answer = answer.map_err(|broken| Failure::Unreachable(vec![(address, broken)]))?;
+    let answer = answer.map_err(|broken| CliError::Unreachable(vec![(address, broken)]))?;
     if !answer.is_success() {
         return Err(refusal(&answer));
     }
@@ -76,13 +76,13 @@ pub(super) fn connectable(listen: &str) -> String {
 }
 
 /// The reason a node gives is what an operator looks for.
-fn refusal(answer: &Answer) -> Failure {
+fn refusal(answer: &Answer) -> CliError {
     let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let text = |field| body.get(field).and_then(Value::as_str);
     match (text("reason"), text("waiting_for")) {
-        (Some(reason), None) => Failure::NotServing(printable(reason)),
+        (Some(reason), None) => CliError::NotServing(printable(reason)),
         (Some(reason), Some(waiting)) => {
-            Failure::NotServing(printable(&format!("{reason}, {waiting}")))
+            CliError::NotServing(printable(&format!("{reason}, {waiting}")))
         }
         (None, _) => answer.refusal(),
     }

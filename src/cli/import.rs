@@ -13,7 +13,7 @@ use tokio::sync::{RwLock, mpsc};
 use tokio::time::sleep;
 
 use super::endpoints::{ATTEMPTS, Asker, EndpointArgs, PAUSE};
-use super::failure::Failure;
+use super::failure::CliError;
 use super::records::idempotency_key;
 use crate::client::Request;
 use crate::limits::{IMPORT_AT_ONCE, Limits};
@@ -64,8 +64,8 @@ struct Chunk {
 }
 
 /// Writes all lines, and names those that cannot be written.
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Failure> {
-    let of_file = |source| Failure::File {
+pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    let of_file = |source| CliError::File {
         path: args.file.clone(),
         source,
     };
@@ -97,7 +97,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Fai
         idle.push(asker);
         match sent {
             Ok(report) => total.add(report),
-            Err(why) => break Some(Failure::to_string(&why)),
+            Err(why) => break Some(CliError::to_string(&why)),
         }
         for failure in total.failed.drain(..) {
             failed += 1;
@@ -119,8 +119,8 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Fai
         total.created, total.unchanged, total.merged, total.replaced, total.kept
     )?;
     match stopped {
-        Some(why) => Err(Failure::ImportStopped { why, next_line }),
-        None if failed > 0 => Err(Failure::NotImported(failed)),
+        Some(why) => Err(CliError::ImportStopped { why, next_line }),
+        None if failed > 0 => Err(CliError::NotImported(failed)),
         None => Ok(()),
     }
 }
@@ -194,7 +194,7 @@ async fn send_chunk(
     chunk: &Chunk,
     existing: Existing,
     turns: &RwLock<()>,
-) -> Result<ImportReport, Failure> {
+) -> Result<ImportReport, CliError> {
     let _turn = if chunk.repeats_a_key {
         Either::Left(turns.write().await)
     } else {
@@ -243,7 +243,7 @@ async fn send(
     asker: &mut Asker,
     mut lines: Vec<&Numbered>,
     existing: Existing,
-) -> Result<ImportReport, Failure> {
+) -> Result<ImportReport, CliError> {
     let mut request = Request {
         method: "POST",
         path: format!("/v1/?import={existing:?}").to_lowercase(),
@@ -258,7 +258,7 @@ async fn send(
         let mut report: ImportReport = match answer.status {
             200 => serde_json::from_slice(&answer.body)?,
             405 => {
-                return Err(Failure::Usage(
+                return Err(CliError::Usage(
                     "the node is older than this command: upgrade it",
                 ));
             }

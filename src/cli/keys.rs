@@ -4,7 +4,7 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
-use super::failure::Failure;
+use super::failure::CliError;
 use super::pages::{RangeArgs, encoded};
 use crate::terminal::{OutputArgs, Progress, Streams, line, table, with_head};
 use crate::wire::export::KeyName;
@@ -32,7 +32,7 @@ pub(super) struct Args {
 
 /// A key of a list.
 #[derive(Debug, Serialize, Deserialize)]
-struct ListedKey {
+struct KeyRow {
     bytes: u64,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     expires: Vec<Option<String>>,
@@ -42,17 +42,17 @@ struct ListedKey {
 
 /// What was found so far.
 #[derive(Debug, Default)]
-struct Found {
+struct KeyTally {
     looked_at: usize,
     count: usize,
-    largest: Vec<ListedKey>,
+    largest: Vec<KeyRow>,
     /// Keys that are no line of text.
     encoded: usize,
 }
 
 /// Prints keys, one a line, in the order of their bytes.
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Failure> {
-    let mut found = Found::default();
+pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    let mut found = KeyTally::default();
     let mut pages = args.range.pages(PAGE_KEYS, false, None)?;
     let is_silent = args.count || args.conflicts || args.largest.is_some() || !streams.is_terminal;
     let mut progress = Progress::new();
@@ -75,10 +75,10 @@ impl Args {
     /// Prints the keys of a page, or counts them.
     fn take(
         &self,
-        page: Vec<ListedKey>,
-        found: &mut Found,
+        page: Vec<KeyRow>,
+        found: &mut KeyTally,
         streams: &mut Streams<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         for key in page {
             found.looked_at += 1;
             if self.conflicts && key.siblings < 2 {
@@ -102,8 +102,8 @@ impl Args {
 
     fn show(
         &self,
-        key: &ListedKey,
-        found: &mut Found,
+        key: &KeyRow,
+        found: &mut KeyTally,
         streams: &mut Streams<'_>,
     ) -> io::Result<()> {
         if self.output.is_json() {
@@ -112,7 +112,7 @@ impl Args {
         line(streams.data, found.name(key).as_bytes())
     }
 
-    fn end(&self, found: &Found, streams: &mut Streams<'_>) -> Result<(), Failure> {
+    fn end(&self, found: &KeyTally, streams: &mut Streams<'_>) -> Result<(), CliError> {
         let mut encoded = found.encoded;
         if self.count {
             writeln!(streams.data, "{}", found.count)?;
@@ -121,7 +121,7 @@ impl Args {
                 line(streams.data, &serde_json::to_vec(key)?)?;
             }
         } else if self.largest.is_some() {
-            let mut names = Found::default();
+            let mut names = KeyTally::default();
             let rows = found.largest.iter().map(|key| {
                 let bytes = key.bytes.to_string();
                 vec![bytes, names.name(key)]
@@ -139,9 +139,9 @@ impl Args {
     }
 }
 
-impl Found {
+impl KeyTally {
     /// The key as a line, percent-encoded if it would not be one.
-    fn name(&mut self, entry: &ListedKey) -> String {
+    fn name(&mut self, entry: &KeyRow) -> String {
         match &entry.key {
             KeyName::Text(text) if !text.contains(char::is_control) => text.clone(),
             key @ (KeyName::Text(_) | KeyName::Bytes { .. }) => {
@@ -182,7 +182,7 @@ mod tests {
             chatter: &mut chatter,
             is_terminal: false,
         };
-        let (args, mut found) = (args(words), Found::default());
+        let (args, mut found) = (args(words), KeyTally::default());
         for page in pages {
             let keys = serde_json::from_value(page["keys"].clone()).unwrap();
             args.take(keys, &mut found, &mut streams).unwrap();

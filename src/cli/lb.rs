@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::failure::Failure;
-use crate::config::{Consul, Settings};
+use super::failure::CliError;
+use crate::config::{ConsulConfig, Settings};
 use crate::discovery::consul::agent::Agent;
 use crate::discovery::consul::upstream::{Upstream, ready};
 
@@ -57,8 +57,8 @@ pub(super) struct Args {
 }
 
 /// Renders once, or whenever something changes.
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Failure> {
-    let consul = Consul::of(&Settings {
+pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    let consul = ConsulConfig::of(&Settings {
         consul: args.consul.clone(),
         consul_token_file: args.consul_token_file.clone(),
         service_name: args.service_name.clone(),
@@ -81,10 +81,10 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Fai
 /// written stays: nginx finds out by itself which of the last nodes answer.
 async fn watch(
     args: &Args,
-    consul: &Consul,
+    consul: &ConsulConfig,
     agent: &Agent,
     streams: &mut Streams<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let (mut since, mut trouble) = (None, None);
     // What was written before this start stays too, until some node is READY.
     let mut written = args
@@ -131,7 +131,7 @@ fn names_some(path: &Path) -> bool {
     std::fs::read_to_string(path).is_ok_and(|text| text.contains("max_fails"))
 }
 
-fn apply(args: &Args, nodes: &[String], streams: &mut Streams<'_>) -> Result<(), Failure> {
+fn apply(args: &Args, nodes: &[String], streams: &mut Streams<'_>) -> Result<(), CliError> {
     if let Some(path) = &args.out {
         replace(path, &render(nodes))?;
     }
@@ -160,12 +160,12 @@ fn render(nodes: &[String]) -> String {
 }
 
 /// Nobody ever reads half a file.
-fn replace(path: &Path, text: &str) -> Result<(), Failure> {
+fn replace(path: &Path, text: &str) -> Result<(), CliError> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".new");
     let beside = PathBuf::from(beside);
     let written = std::fs::write(&beside, text).and_then(|()| std::fs::rename(&beside, path));
-    written.map_err(|source| Failure::File {
+    written.map_err(|source| CliError::File {
         path: path.to_owned(),
         source,
     })

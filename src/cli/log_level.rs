@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::admin::AdminArgs;
-use super::failure::Failure;
+use super::failure::CliError;
 use crate::terminal::{Streams, cell, line};
 
 /// What `log-level` takes.
@@ -17,7 +17,7 @@ pub(super) struct Args {
 }
 
 /// Shows or sets how much a node logs.
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let wanted = args.level.map(|level| json!({"level": level}));
     let method = if wanted.is_some() { "PUT" } else { "GET" };
     let answer = args

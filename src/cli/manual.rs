@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Command;
 use clap_complete::Shell;
 
-use super::failure::Failure;
+use super::failure::CliError;
 use crate::terminal::Streams;
 
 /// What `completions` takes.
@@ -27,7 +27,7 @@ pub(super) fn completions(
     Completions { shell }: Completions,
     mut command: Command,
     streams: &mut Streams<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     // Written to a pipe that closes, it would panic.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, "quorate", &mut script);
@@ -35,8 +35,8 @@ pub(super) fn completions(
 }
 
 /// Writes one page for the program and one for each of its commands.
-pub(super) fn manual(Manual { dir }: Manual, command: Command) -> Result<(), Failure> {
+pub(super) fn manual(Manual { dir }: Manual, command: Command) -> Result<(), CliError> {
     let written =
         std::fs::create_dir_all(&dir).and_then(|()| clap_mangen::generate_to(command, &dir));
-    written.map_err(|source| Failure::File { path: dir, source })
+    written.map_err(|source| CliError::File { path: dir, source })
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::admin::AdminArgs;
-use super::failure::Failure;
+use super::failure::CliError;
 use crate::terminal::{Streams, cell, list, table, with_head};
 
 const COLUMNS: [&str; 10] = [
@@ -27,7 +27,7 @@ pub(super) struct Args {
 }
 
 /// Prints the members as the asked node sees them.
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let status = args.admin.get("/status", streams).await?;
     let members = list(&status, "members");
     let show = |_: &Value, streams: &mut Streams<'_>| table(streams.data, &rows(members));

@@ -35,7 +35,7 @@ use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::config::Settings;
 use crate::terminal::Streams;
-use failure::Failure;
+use failure::CliError;
 
 /// A leaderless, always-writable key-value store in the manner of Dynamo
 #[derive(Debug, Parser)]
@@ -195,7 +195,7 @@ pub fn run(cli: Cli) -> ExitCode {
 }
 
 /// A reader that went away has had enough: that is no failure.
-fn report(failure: &Failure, mut stderr: &io::Stderr) -> ExitCode {
+fn report(failure: &CliError, mut stderr: &io::Stderr) -> ExitCode {
     if failure.is_closed_pipe() {
         return ExitCode::SUCCESS;
     }
@@ -205,7 +205,7 @@ fn report(failure: &Failure, mut stderr: &io::Stderr) -> ExitCode {
     }
 }
 
-fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Failure> {
+fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let unknown = environment::unknown(&Cli::command());
     if !matches!(verb, Verb::Server(_)) {
         environment::tell(&unknown, streams)?;
@@ -239,7 +239,7 @@ fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Failure> {
 }
 
 /// Runs a client verb on this thread.
-fn block_on(verb: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+fn block_on(verb: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?

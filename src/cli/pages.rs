@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::endpoints::{Asker, EndpointArgs};
-use super::failure::Failure;
+use super::failure::CliError;
 use super::records::QuorumArgs;
 use crate::client::connection::segment;
 use crate::client::{Answer, Request};
@@ -43,7 +43,7 @@ impl RangeArgs {
         keys: usize,
         with_values: bool,
         after: Option<KeyName>,
-    ) -> Result<Pages, Failure> {
+    ) -> Result<Pages, CliError> {
         let parts = [
             format!("limit={keys}"),
             format!("prefix={}", segment(&self.prefix)),
@@ -61,7 +61,7 @@ impl RangeArgs {
 
 impl Pages {
     /// The next page; nothing behind the last one.
-    pub(super) async fn next(&mut self) -> Result<Option<Answer>, Failure> {
+    pub(super) async fn next(&mut self) -> Result<Option<Answer>, CliError> {
         if self.is_over {
             return Ok(None);
         }
@@ -79,7 +79,7 @@ impl Pages {
     pub(super) fn entries<'a, T: Deserialize<'a>>(
         &mut self,
         page: &'a Answer,
-    ) -> Result<Vec<T>, Failure> {
+    ) -> Result<Vec<T>, CliError> {
         let ListBody { keys, next } = serde_json::from_slice(&page.body)?;
         (self.is_over, self.after) = (next.is_none(), next);
         Ok(keys)

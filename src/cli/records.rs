@@ -10,7 +10,7 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use super::endpoints::{EndpointArgs, ask};
-use super::failure::Failure;
+use super::failure::CliError;
 use crate::client::connection::segment;
 use crate::client::{Answer, Request};
 use crate::terminal::{OutputArgs, Streams, line, printable};
@@ -106,7 +106,7 @@ enum Mode {
 
 /// What a read, or an error that shows the record, says.
 #[derive(Debug, Deserialize)]
-struct Found {
+struct RecordBody {
     /// Every concurrent value.
     #[serde(default)]
     value: Vec<Box<RawValue>>,
@@ -128,13 +128,13 @@ struct Written {
 
 /// Prints the values, one a line, as raw JSON; their clock goes to standard error, and so does how
 /// they are merged if they are several. With `-o json` the whole answer.
-pub(super) async fn get(args: Get, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) async fn get(args: Get, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let answer = args.record.ask("GET", None, None, streams).await?;
     args.record.show_refusal(&answer, streams)?;
-    let found: Found = serde_json::from_slice(&answer.body)?;
+    let found: RecordBody = serde_json::from_slice(&answer.body)?;
     let values = found.value.len();
     if args.one && values > 1 {
-        return Err(Failure::Conflict(values));
+        return Err(CliError::Conflict(values));
     }
     if args.record.output.is_json() {
         return Ok(line(streams.data, &answer.body)?);
@@ -158,13 +158,13 @@ pub(super) async fn get(args: Get, streams: &mut Streams<'_>) -> Result<(), Fail
 }
 
 /// Writes a key that has no value; prints the clock. If it has one, says which.
-pub(super) async fn create(args: Create, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) async fn create(args: Create, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let value = value(&args.value, streams)?;
     let body = body(Some(&value), None)?;
     let answer = args.record.ask("POST", Some(body), args.lasts.ttl, streams);
     let answer = answer.await?;
     if answer.status == 409 && !args.record.output.is_json() {
-        let found: Found = serde_json::from_slice(&answer.body)?;
+        let found: RecordBody = serde_json::from_slice(&answer.body)?;
         for value in &found.value {
             writeln!(streams.chatter, "there is: {}", value.get())?;
         }
@@ -174,7 +174,7 @@ pub(super) async fn create(args: Create, streams: &mut Streams<'_>) -> Result<()
 }
 
 /// Writes a key; prints the clock.
-pub(super) async fn put(args: Put, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) async fn put(args: Put, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let value = value(&args.value, streams)?;
     let clock = match args.clock {
         Some(clock) => clock,
@@ -187,12 +187,12 @@ pub(super) async fn put(args: Put, streams: &mut Streams<'_>) -> Result<(), Fail
 }
 
 /// The clock of what is there now, be it nothing.
-async fn seen(record: &RecordArgs, streams: &mut Streams<'_>) -> Result<String, Failure> {
+async fn seen(record: &RecordArgs, streams: &mut Streams<'_>) -> Result<String, CliError> {
     let answer = record.ask("GET", None, None, streams).await?;
     if answer.status != 404 {
         record.show_refusal(&answer, streams)?;
     }
-    let found: Found = serde_json::from_slice(&answer.body)?;
+    let found: RecordBody = serde_json::from_slice(&answer.body)?;
     if found.value.len() > 1 {
         let n = found.value.len();
         writeln!(
@@ -204,7 +204,7 @@ async fn seen(record: &RecordArgs, streams: &mut Streams<'_>) -> Result<String, 
 }
 
 /// Deletes a key; prints the clock.
-pub(super) async fn delete(args: Delete, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) async fn delete(args: Delete, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let clock = args.clock.as_deref();
     let body = clock.map(|clock| body(None, Some(clock))).transpose()?;
     let answer = args.record.ask("DELETE", body, None, streams).await?;
@@ -229,7 +229,7 @@ impl RecordArgs {
         body: Option<Vec<u8>>,
         ttl: Option<u64>,
         streams: &mut Streams<'_>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<Answer, CliError> {
         let request = Request {
             method,
             path: self.path(ttl),
@@ -252,7 +252,7 @@ impl RecordArgs {
     }
 
     /// Shows what a write did: its clock, for the next one, and the rest beside it.
-    fn show_write(&self, answer: &Answer, streams: &mut Streams<'_>) -> Result<(), Failure> {
+    fn show_write(&self, answer: &Answer, streams: &mut Streams<'_>) -> Result<(), CliError> {
         self.show_refusal(answer, streams)?;
         let written: Written = serde_json::from_slice(&answer.body)?;
         writeln!(streams.chatter, "{}", printable(&written.message))?;
@@ -274,7 +274,7 @@ impl RecordArgs {
     }
 
     /// Ends the command if the answer is a refusal, having shown it where JSON is wanted.
-    fn show_refusal(&self, answer: &Answer, streams: &mut Streams<'_>) -> Result<(), Failure> {
+    fn show_refusal(&self, answer: &Answer, streams: &mut Streams<'_>) -> Result<(), CliError> {
         if answer.is_success() {
             return Ok(());
         }
@@ -304,14 +304,14 @@ pub(super) fn ttl(text: &str) -> Result<u64, &'static str> {
 }
 
 /// A header line with a name for one write.
-pub(super) fn idempotency_key() -> Result<String, Failure> {
+pub(super) fn idempotency_key() -> Result<String, CliError> {
     let mut id = [0; 16];
-    getrandom::fill(&mut id).map_err(Failure::Random)?;
+    getrandom::fill(&mut id).map_err(CliError::Random)?;
     Ok(format!("idempotency-key: {}\r\n", hex(&id)))
 }
 
 /// Says who stands behind an answer.
-fn show_acks(answer: &Answer, streams: &mut Streams<'_>) -> Result<(), Failure> {
+fn show_acks(answer: &Answer, streams: &mut Streams<'_>) -> Result<(), CliError> {
     if let Some(acks) = &answer.acks {
         writeln!(streams.chatter, "acks: {acks}")?;
     }
@@ -319,7 +319,7 @@ fn show_acks(answer: &Answer, streams: &mut Streams<'_>) -> Result<(), Failure> 
 }
 
 /// What is sent: the raw JSON of a value, and a token from an answer.
-fn body(value: Option<&RawValue>, clock: Option<&str>) -> Result<Vec<u8>, Failure> {
+fn body(value: Option<&RawValue>, clock: Option<&str>) -> Result<Vec<u8>, CliError> {
     #[derive(serde::Serialize)]
     struct Body<'a> {
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -337,14 +337,14 @@ pub(super) fn one_line(json: &str) -> String {
 
 /// A value from the command line: itself if it is JSON, a JSON string if it is not, and read from
 /// standard input if it is `-`. Says so if something that looks like JSON is none.
-fn value(argument: &str, streams: &mut Streams<'_>) -> Result<Box<RawValue>, Failure> {
+fn value(argument: &str, streams: &mut Streams<'_>) -> Result<Box<RawValue>, CliError> {
     let mut text = argument.to_owned();
     if argument == "-" {
         let mut bytes = Vec::new();
         std::io::stdin().lock().read_to_end(&mut bytes)?;
         text = decoded(&bytes)?;
         if text.is_empty() {
-            return Err(Failure::Usage(
+            return Err(CliError::Usage(
                 "standard input is empty: an empty text is written as '\"\"'",
             ));
         }

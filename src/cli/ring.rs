@@ -7,7 +7,7 @@ use std::io;
 use serde_json::Value;
 
 use super::admin::AdminArgs;
-use super::failure::Failure;
+use super::failure::CliError;
 use crate::terminal::{Streams, cell, joined, list, table, with_head};
 
 /// What `ring` takes.
@@ -20,7 +20,7 @@ pub(super) struct Args {
 }
 
 /// Prints who owns what, or where one key lives.
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let (path, show): (_, fn(&Value, &mut Streams<'_>) -> io::Result<()>) = match &args.key {
         Some(key) => (format!("/ring/{}", segment(key)), |answer, streams| {
             table(streams.data, &home(answer))

@@ -9,7 +9,7 @@ use crate::config::{Config, Settings};
 use crate::{logging, node};
 
 use super::environment;
-use super::failure::Failure;
+use super::failure::CliError;
 use crate::terminal::Streams;
 
 /// Runs a node until it is told to end. `unknown` tells of variables that have no effect.
@@ -17,7 +17,7 @@ pub(super) fn run(
     flags: Settings,
     unknown: Vec<String>,
     streams: &mut Streams<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let config = match Config::load(flags) {
         Ok(config) => config,
         Err(refused) => {

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::admin::AdminArgs;
-use super::failure::Failure;
+use super::failure::CliError;
 use crate::terminal::{Format, Streams, cell, line, table};
 
 /// What `status` takes.
@@ -18,7 +18,7 @@ pub(super) struct Args {
 
 /// Prints whether all is well, and everything a node says about itself but its members, which have a
 /// verb of their own.
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let status = args.admin.get("/status", streams).await?;
     let summary = verdict::of(&status);
     match args.admin.output.for_reports(streams) {

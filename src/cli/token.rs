@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use super::failure::Failure;
+use super::failure::CliError;
 use crate::security::tokens::{Caller, Grant, Tokens};
 use crate::terminal::{Streams, line};
 
@@ -49,9 +49,9 @@ pub(super) struct New {
 }
 
 /// Makes a token.
-pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let mut random = [0; 32];
-    getrandom::fill(&mut random).map_err(Failure::Random)?;
+    getrandom::fill(&mut random).map_err(CliError::Random)?;
     let token = URL_SAFE_NO_PAD.encode(random);
     let wanted = [
         (args.read, Grant::Read),
@@ -67,7 +67,7 @@ pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), Failure> 
         prefix => prefix.as_bytes().to_vec(),
     });
     let caller = Caller::new(&args.name, token.as_bytes(), grants, prefixes.collect());
-    let caller = caller.map_err(Failure::Trust)?;
+    let caller = caller.map_err(CliError::Trust)?;
     match &args.file {
         Some(path) => {
             add(path, &caller)?;
@@ -87,8 +87,8 @@ pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), Failure> 
 }
 
 /// Adds a line to a file, which then still is one of tokens.
-fn add(path: &Path, caller: &Caller) -> Result<(), Failure> {
-    let of_file = |source| Failure::File {
+fn add(path: &Path, caller: &Caller) -> Result<(), CliError> {
+    let of_file = |source| CliError::File {
         path: path.to_owned(),
         source,
     };
@@ -103,7 +103,7 @@ fn add(path: &Path, caller: &Caller) -> Result<(), Failure> {
     };
     let added = format!("{break_before}{caller}\n");
     let whole = [&there[..], &added].concat();
-    Tokens::parse(&whole).map_err(|why| Failure::Trust(format!("{}: {why}", path.display())))?;
+    Tokens::parse(&whole).map_err(|why| CliError::Trust(format!("{}: {why}", path.display())))?;
     let mut options = OpenOptions::new();
     let file = options.create(true).append(true).mode(0o600).open(path);
     file.and_then(|mut file| file.write_all(added.as_bytes()))

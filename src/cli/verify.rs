@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::endpoints::{AuthorityArgs, host_port, seconds};
-use super::failure::Failure;
-use crate::lab::verify::{self, FaultKind, Options, Workload};
+use super::failure::CliError;
+use crate::lab::verify::{self, FaultKind, VerifyOptions, Workload};
 use crate::terminal::{OutputArgs, Streams};
 
 /// What `verify` takes.
@@ -103,21 +103,21 @@ fn seconds_or_none(text: &str) -> Result<Duration, &'static str> {
 }
 
 /// Runs and checks, or checks a recorded run.
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Failure> {
+pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let format = args.output.for_reports(streams);
     if let Some(path) = &args.check {
         return Ok(verify::check(path, format, streams)?);
     }
     let seed = match args.seed {
         Some(seed) => seed,
-        None => u64::from(getrandom::u32().map_err(Failure::Random)?),
+        None => u64::from(getrandom::u32().map_err(CliError::Random)?),
     };
     let options = args.options(seed)?;
     Ok(verify::run(&options, format, streams).await?)
 }
 
 impl Args {
-    fn options(mut self, seed: u64) -> Result<Options, Failure> {
+    fn options(mut self, seed: u64) -> Result<VerifyOptions, CliError> {
         let faults = self.faults()?;
         if faults.contains(&FaultKind::Clock) {
             // A node whose clock is a day off shows no session.
@@ -125,9 +125,9 @@ impl Args {
         }
         if self.workloads.is_empty() {
             let why = "--workloads w6 goes with no fault that changes clocks";
-            return Err(Failure::Usage(why));
+            return Err(CliError::Usage(why));
         }
-        Ok(Options {
+        Ok(VerifyOptions {
             command: self.command(seed),
             faults,
             seed,
@@ -152,10 +152,10 @@ impl Args {
     }
 
     /// The faults asked for, once each.
-    fn faults(&self) -> Result<Vec<FaultKind>, Failure> {
+    fn faults(&self) -> Result<Vec<FaultKind>, CliError> {
         let mut faults = Vec::new();
         if self.nemesis.contains(&FaultKind::None) && self.nemesis.len() > 1 {
-            return Err(Failure::Usage("--nemesis none goes with no other fault"));
+            return Err(CliError::Usage("--nemesis none goes with no other fault"));
         }
         for fault in self
             .nemesis

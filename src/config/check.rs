@@ -9,7 +9,8 @@ use crate::limits::{HINT_BYTES, IN_FLIGHT, QUARANTINE_SECONDS, TOMBSTONE_GRACE_S
 
 use super::address::{HostPort, Listener};
 use super::{
-    Config, ConfigError, Discovery, Founding, Listen, LogFormat, Settings, YesNo, consul, trust,
+    Config, ConfigError, DiscoveryMethod, FoundingRule, Listen, LogFormat, Settings, YesNo, consul,
+    trust,
 };
 
 const DEFAULT_REPLICAS: u32 = 3;
@@ -90,9 +91,9 @@ fn tombstone_grace(given: Option<u32>) -> Result<Duration, ConfigError> {
 /// by a template and a reload. A node that ends with the process that started it has no balancer.
 fn drain_delay(settings: &Settings) -> Duration {
     let default = match settings.discovery.unwrap_or_default() {
-        Discovery::Consul => 4,
-        Discovery::Seeds if settings.exit_with_stdin => 0,
-        Discovery::Seeds => 2,
+        DiscoveryMethod::Consul => 4,
+        DiscoveryMethod::Seeds if settings.exit_with_stdin => 0,
+        DiscoveryMethod::Seeds => 2,
     };
     Duration::from_secs(settings.drain_delay.unwrap_or(default).into())
 }
@@ -209,7 +210,7 @@ fn listener(
 }
 
 /// The other nodes among the seeds, and what being or not being one of them means.
-fn seeds(settings: &Settings, own: &Listener) -> Result<(Vec<String>, Founding), ConfigError> {
+fn seeds(settings: &Settings, own: &Listener) -> Result<(Vec<String>, FoundingRule), ConfigError> {
     let mut all: Vec<HostPort> = Vec::new();
     let given = settings.seeds.iter().flatten().map(|seed| seed.trim());
     for seed in given.filter(|seed| !seed.is_empty()) {
@@ -231,14 +232,14 @@ fn seeds(settings: &Settings, own: &Listener) -> Result<(Vec<String>, Founding),
         .iter()
         .any(|seed| seed.is_on(&machine, own.listen.port()));
     let nodes = others.len() + usize::from(listed);
-    let in_consul = settings.discovery.unwrap_or_default() == Discovery::Consul;
+    let in_consul = settings.discovery.unwrap_or_default() == DiscoveryMethod::Consul;
     let founding = match settings.bootstrap_expect {
-        Some(expect) => Founding::Expect(count("--bootstrap-expect", expect)?),
+        Some(expect) => FoundingRule::Expect(count("--bootstrap-expect", expect)?),
         // Nodes that are yet to be found in Consul are not none.
         None if listed || named || (all.is_empty() && !in_consul) => {
-            Founding::Expect(NonZeroUsize::new(nodes).unwrap_or(NonZeroUsize::MIN))
+            FoundingRule::Expect(NonZeroUsize::new(nodes).unwrap_or(NonZeroUsize::MIN))
         }
-        None => Founding::JoinOnly,
+        None => FoundingRule::JoinOnly,
     };
     Ok((others, founding))
 }

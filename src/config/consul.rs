@@ -1,14 +1,14 @@
 //! How a node finds others, and is found, in Consul.
 
 use super::address::HostPort;
-use super::{ConfigError, Discovery, Register, Settings};
+use super::{ConfigError, DiscoveryMethod, Register, Settings};
 use crate::security::secret::{self, Secret};
 
 const LONGEST_LABEL: usize = 63;
 
 /// The Consul agent, and what the cluster is called there.
 #[derive(Debug, Clone)]
-pub struct Consul {
+pub struct ConsulConfig {
     /// `host:port` of the agent.
     pub address: String,
     /// Shown with every request.
@@ -21,7 +21,7 @@ pub struct Consul {
     pub registers: bool,
 }
 
-impl Consul {
+impl ConsulConfig {
     /// What the settings say about Consul, which is taken as chosen.
     pub fn of(settings: &Settings) -> Result<Self, ConfigError> {
         consul(settings, &mut Vec::new())
@@ -32,8 +32,8 @@ impl Consul {
 pub(super) fn check(
     settings: &Settings,
     notices: &mut Vec<String>,
-) -> Result<Option<Consul>, ConfigError> {
-    if settings.discovery.unwrap_or_default() == Discovery::Seeds {
+) -> Result<Option<ConsulConfig>, ConfigError> {
+    if settings.discovery.unwrap_or_default() == DiscoveryMethod::Seeds {
         return match without_meaning(settings) {
             Some(flag) => Err(ConfigError(format!("{flag} is for --discovery consul"))),
             None => Ok(None),
@@ -42,7 +42,7 @@ pub(super) fn check(
     Ok(Some(consul(settings, notices)?))
 }
 
-fn consul(settings: &Settings, notices: &mut Vec<String>) -> Result<Consul, ConfigError> {
+fn consul(settings: &Settings, notices: &mut Vec<String>) -> Result<ConsulConfig, ConfigError> {
     let address = settings.consul.as_deref().unwrap_or("127.0.0.1:8500");
     let token = settings.consul_token_file.as_deref();
     let token = token.map(|path| {
@@ -55,7 +55,7 @@ fn consul(settings: &Settings, notices: &mut Vec<String>) -> Result<Consul, Conf
         None => vec!["production".to_owned()],
     };
     let service = settings.service_name.as_deref().unwrap_or("quorate");
-    Ok(Consul {
+    Ok(ConsulConfig {
         address: HostPort::of("--consul", address)?.to_string(),
         token: token.transpose()?,
         service: label("--service-name", service)?,
@@ -104,7 +104,7 @@ mod tests {
         toml::from_str(toml).unwrap()
     }
 
-    fn checked(toml: &str) -> Result<Option<Consul>, String> {
+    fn checked(toml: &str) -> Result<Option<ConsulConfig>, String> {
         check(&settings(toml), &mut Vec::new()).map_err(|error| error.to_string())
     }
 

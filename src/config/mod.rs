@@ -16,9 +16,9 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Addresses;
 
 pub(crate) use address::is_host_port;
-pub use consul::Consul;
+pub use consul::ConsulConfig;
 pub use settings::{
-    Discovery, Durability, LogFormat, LogLevel, Register, Settings, Storage, YesNo,
+    DiscoveryMethod, Durability, LogFormat, LogLevel, Register, Settings, Storage, YesNo,
 };
 pub use trust::Trust;
 
@@ -50,9 +50,9 @@ pub struct Config {
     /// Peer addresses of other nodes, each once, without this node's own.
     pub seeds: Vec<String>,
     /// Where it finds other nodes, and is found, beside the seeds.
-    pub consul: Option<Consul>,
+    pub consul: Option<ConsulConfig>,
     /// Whether it may found a cluster.
-    pub founding: Founding,
+    pub founding: FoundingRule,
     /// N.
     pub replicas: NonZeroUsize,
     /// R, at most N.
@@ -109,7 +109,7 @@ pub struct Listen {
 
 /// Whether a node that belongs to no cluster, and finds none, may found one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Founding {
+pub enum FoundingRule {
     /// Only if one of the seeds turns out to be this node, with as many as there are seeds. Else it
     /// waits until it can join.
     JoinOnly,

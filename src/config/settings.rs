@@ -44,7 +44,7 @@ pub struct Settings {
     pub bootstrap_expect: Option<u32>,
     /// How other nodes are found [default: seeds]
     #[arg(long, env = "QUORATE_DISCOVERY", value_enum)]
-    pub discovery: Option<Discovery>,
+    pub discovery: Option<DiscoveryMethod>,
     /// The Consul agent of this machine [default: 127.0.0.1:8500]
     #[arg(long, env = "QUORATE_CONSUL", value_name = "HOST:PORT")]
     pub consul: Option<String>,
@@ -251,7 +251,7 @@ impl Settings {
 /// How other nodes are found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Discovery {
+pub enum DiscoveryMethod {
     /// By --seeds alone
     #[default]
     Seeds,

@@ -93,7 +93,7 @@ impl fmt::Debug for Surroundings {
 
 /// The started discovery: how the node takes its leave of it.
 #[derive(Debug, Clone)]
-pub struct Presence {
+pub struct DiscoveryHandle {
     /// Out of rotation.
     pub retire: Recipient<Retire>,
     /// Gone.
@@ -105,9 +105,9 @@ pub fn start<D: Discovery>(
     thread: &ArbiterHandle,
     settings: D::Settings,
     surroundings: Surroundings,
-) -> Presence {
+) -> DiscoveryHandle {
     let running: Addr<D> = D::start_in_arbiter(thread, |_| D::new(settings, surroundings));
-    Presence {
+    DiscoveryHandle {
         retire: running.clone().recipient(),
         depart: running.recipient(),
     }

@@ -29,7 +29,7 @@ type LookUp = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 
 /// What is known of a name.
 #[derive(Debug, Clone, Default)]
-pub struct Known {
+pub struct ResolvedName {
     /// The addresses that it had when it was last looked up with success.
     pub addresses: Vec<SocketAddr>,
     /// Why the last look-up brought none.
@@ -46,7 +46,7 @@ pub async fn addresses(name: &str) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Looks up `host:port` anew, and gives what is known after this time at most.
-pub async fn renewed(name: &str, time: Duration) -> Known {
+pub async fn renewed(name: &str, time: Duration) -> ResolvedName {
     NAMES.renewed(name, time).await
 }
 
@@ -68,7 +68,7 @@ impl Resolve for ByName {
 }
 
 struct Names {
-    known: Mutex<HashMap<String, watch::Sender<Known>>>,
+    known: Mutex<HashMap<String, watch::Sender<ResolvedName>>>,
     threads: Arc<Semaphore>,
     look_up: Arc<LookUp>,
 }
@@ -84,7 +84,7 @@ impl Names {
 
     async fn addresses(&self, name: &str) -> io::Result<Vec<SocketAddr>> {
         let mut known = self.follow(name);
-        let is_over = |known: &Known| !known.addresses.is_empty() || !known.is_under_way;
+        let is_over = |known: &ResolvedName| !known.addresses.is_empty() || !known.is_under_way;
         let known = until(&mut known, is_over).await;
         match known.trouble {
             Some(trouble) if known.addresses.is_empty() => Err(io::Error::other(trouble)),
@@ -92,7 +92,7 @@ impl Names {
         }
     }
 
-    async fn renewed(&self, name: &str, time: Duration) -> Known {
+    async fn renewed(&self, name: &str, time: Duration) -> ResolvedName {
         let mut known = self.follow(name);
         let looking = until(&mut known, |known| !known.is_under_way);
         if let Ok(known) = timeout(time, looking).await {
@@ -100,15 +100,15 @@ impl Names {
         }
         let trouble = Some(format!("the name server does not answer within {time:?}"));
         let addresses = known.borrow().addresses.clone();
-        Known {
+        ResolvedName {
             addresses,
             trouble,
-            ..Known::default()
+            ..ResolvedName::default()
         }
     }
 
     /// What is known of a name, now and later. It is looked up anew if that is due.
-    fn follow(&self, name: &str) -> watch::Receiver<Known> {
+    fn follow(&self, name: &str) -> watch::Receiver<ResolvedName> {
         let mut all = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let known = all.entry(name.to_owned()).or_default();
         let (now, begun) = (Instant::now(), known.borrow().begun);
@@ -122,7 +122,7 @@ impl Names {
         known.subscribe()
     }
 
-    fn begin(&self, name: &str, known: &watch::Sender<Known>) {
+    fn begin(&self, name: &str, known: &watch::Sender<ResolvedName>) {
         let Ok(place) = self.threads.clone().try_acquire_owned() else {
             let busy = format!("{MOST_AT_ONCE} other look-ups wait for the name server");
             known.send_modify(|known| known.learn(Err(io::Error::other(busy))));
@@ -142,7 +142,7 @@ impl Names {
     }
 }
 
-impl Known {
+impl ResolvedName {
     fn learn(&mut self, found: io::Result<Vec<SocketAddr>>) {
         self.is_under_way = false;
         self.trouble = None;
@@ -156,7 +156,10 @@ impl Known {
     }
 }
 
-async fn until(known: &mut watch::Receiver<Known>, is_so: impl Fn(&Known) -> bool) -> Known {
+async fn until(
+    known: &mut watch::Receiver<ResolvedName>,
+    is_so: impl Fn(&ResolvedName) -> bool,
+) -> ResolvedName {
     if let Ok(known) = known.wait_for(|known| is_so(known)).await {
         return known.clone();
     }

@@ -8,7 +8,7 @@ use actix::prelude::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Wrap
 use futures_util::future::join_all;
 use slog::{info, warn};
 
-use super::names::{self, Known};
+use super::names::{self, ResolvedName};
 use super::{Depart, Discovery, PeersFound, Retire, Surroundings};
 use crate::dynamo::membership::lifecycle::Permission;
 
@@ -50,7 +50,7 @@ impl Seeds {
     }
 
     /// Each is told once, and so is its end.
-    fn note_troubles(&mut self, found: &[(String, Known)]) {
+    fn note_troubles(&mut self, found: &[(String, ResolvedName)]) {
         let log = &self.surroundings.log;
         for (seed, known) in found {
             match &known.trouble {
@@ -67,8 +67,8 @@ impl Seeds {
     }
 
     /// A round in which no name is known takes nothing back: it is the resolver that is away.
-    fn tell(&mut self, found: &[(String, Known)]) {
-        let at = |known: &Known| known.addresses.iter().map(ToString::to_string).collect();
+    fn tell(&mut self, found: &[(String, ResolvedName)]) {
+        let at = |known: &ResolvedName| known.addresses.iter().map(ToString::to_string).collect();
         let found = found.iter().map(|(seed, known)| (seed.clone(), at(known)));
         let found = PeersFound(found.collect());
         let is_lost = found.addresses().is_empty() && !self.addresses.is_empty();

@@ -29,7 +29,7 @@ pub const FOLLOWED: usize = 4096;
 
 /// The state of a node at one moment, as far as it matters here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Snapshot {
+pub struct SteadinessCheck {
     /// The epoch of its ring.
     pub epoch: u64,
     /// Every other member answered when it was last asked, and the ring is at rest.
@@ -48,7 +48,7 @@ pub struct Steadiness {
 
 impl Steadiness {
     /// Takes in the present state; called several times in every [`STALL`].
-    pub fn observe(&mut self, now: Duration, snapshot: Snapshot) {
+    pub fn observe(&mut self, now: Duration, snapshot: SteadinessCheck) {
         let stalled = now.saturating_sub(self.observed) > STALL;
         if stalled || !snapshot.calm || !snapshot.clear || snapshot.epoch != self.epoch {
             self.since = now;
@@ -165,7 +165,7 @@ mod tests {
     };
 
     const SECOND: Duration = Duration::from_secs(1);
-    const CALM: Snapshot = Snapshot {
+    const CALM: SteadinessCheck = SteadinessCheck {
         epoch: 1,
         calm: true,
         clear: true,
@@ -181,16 +181,16 @@ mod tests {
 
     #[test]
     fn a_node_is_steady_since_the_last_thing_that_happened_to_it() {
-        type Row<'a> = (&'a str, Vec<(u64, Snapshot)>, u64);
-        let restless = Snapshot {
+        type Row<'a> = (&'a str, Vec<(u64, SteadinessCheck)>, u64);
+        let restless = SteadinessCheck {
             calm: false,
             ..CALM
         };
-        let keeps_hints = Snapshot {
+        let keeps_hints = SteadinessCheck {
             clear: false,
             ..CALM
         };
-        let moved = Snapshot { epoch: 2, ..CALM };
+        let moved = SteadinessCheck { epoch: 2, ..CALM };
         // What was seen at each second, and for how long the node is steady at the end.
         let rows: [Row; 6] = [
             ("since its first snapshot", vec![(1, CALM), (2, CALM)], 1),

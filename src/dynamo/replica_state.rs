@@ -69,7 +69,7 @@ pub enum Reads {
 
 /// What can happen to the copy of a partition.
 #[derive(Debug, Clone, Copy)]
-pub enum Event<'a> {
+pub enum ReplicaEvent<'a> {
     /// A newer ring comes into force.
     Ring(NewRing<'a>),
     /// The old records are gone, or an owner keeps them because the others may lack some.
@@ -97,12 +97,12 @@ pub struct NewRing<'a> {
     /// Whether the move under way is the same one.
     pub same_move: bool,
     /// What has happened to the node's store.
-    pub store: Store,
+    pub store: StoreHistory,
 }
 
 /// What has happened to a node's store, as far as a ring shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Store {
+pub enum StoreHistory {
     /// Nothing.
     Intact,
     /// The ring's member of this name has another data directory.
@@ -117,18 +117,20 @@ impl ReplicaState {
     /// The state after an event, at a node for which the ring in force has `row`. `None` where the
     /// event cannot be.
     #[must_use]
-    pub fn next(self, event: Event, row: &Placement, me: &NodeId) -> Option<Self> {
+    pub fn next(self, event: ReplicaEvent, row: &Placement, me: &NodeId) -> Option<Self> {
         use Records::{Complete, Filling, Outdated, Own};
         let (owns, moves) = (row.owners.contains(me), row.incoming.is_some());
         Some(match (event, self) {
-            (Event::Ring(new), _) => self.under(new, row, me),
-            (Event::Settled, Self::Held(Outdated, reads)) => Self::Held(Filling, reads),
-            (Event::Settled, Self::Retired { .. }) => Self::Absent,
-            (Event::Recovered, Self::Held(Filling, reads)) if owns => Self::Held(Own, reads),
-            (Event::Pulled, Self::Held(Filling | Own | Complete, reads)) => {
+            (ReplicaEvent::Ring(new), _) => self.under(new, row, me),
+            (ReplicaEvent::Settled, Self::Held(Outdated, reads)) => Self::Held(Filling, reads),
+            (ReplicaEvent::Settled, Self::Retired { .. }) => Self::Absent,
+            (ReplicaEvent::Recovered, Self::Held(Filling, reads)) if owns => Self::Held(Own, reads),
+            (ReplicaEvent::Pulled, Self::Held(Filling | Own | Complete, reads)) => {
                 Self::Held(Complete, reads)
             }
-            (Event::ReadsEnd { handed_over }, Self::Held(records, reads)) if owns && moves => {
+            (ReplicaEvent::ReadsEnd { handed_over }, Self::Held(records, reads))
+                if owns && moves =>
+            {
                 let end = if handed_over {
                     Reads::HandedOver
                 } else {
@@ -136,14 +138,16 @@ impl ReplicaState {
                 };
                 Self::Held(records, reads.max(end))
             }
-            (Event::Recovered | Event::Pulled | Event::ReadsEnd { .. }, _) => return None,
-            (Event::Sent | Event::RolledBack, Self::Retired { .. }) => {
+            (ReplicaEvent::Recovered | ReplicaEvent::Pulled | ReplicaEvent::ReadsEnd { .. }, _) => {
+                return None;
+            }
+            (ReplicaEvent::Sent | ReplicaEvent::RolledBack, Self::Retired { .. }) => {
                 Self::Retired { unsent: false }
             }
-            (Event::RolledBack, Self::Held(..)) => {
+            (ReplicaEvent::RolledBack, Self::Held(..)) => {
                 Self::Held(Outdated, Self::forgotten(owns && moves))
             }
-            (Event::Settled | Event::Sent | Event::RolledBack, _) => self,
+            (ReplicaEvent::Settled | ReplicaEvent::Sent | ReplicaEvent::RolledBack, _) => self,
         })
     }
 
@@ -161,7 +165,7 @@ impl ReplicaState {
                     unsent: owned
                         && reads != Reads::HandedOver
                         && records != Outdated
-                        && !matches!(new.store, Store::Foreign | Store::Lost),
+                        && !matches!(new.store, StoreHistory::Foreign | StoreHistory::Lost),
                 },
                 Self::Absent | Self::Retired { .. } => self,
             };
@@ -181,8 +185,8 @@ impl ReplicaState {
         };
         let gives = owns && row.incoming.is_some();
         match new.store {
-            Store::Lost => Self::Held(records.min(Filling), Self::forgotten(gives)),
-            Store::RolledBack => {
+            StoreHistory::Lost => Self::Held(records.min(Filling), Self::forgotten(gives)),
+            StoreHistory::RolledBack => {
                 // What it had of the partition under this ring, before it went back, is forgotten.
                 let had = owned || matches!(self, Self::Held(Complete, _));
                 let records = if owns && !had { Outdated } else { records };
@@ -193,7 +197,7 @@ impl ReplicaState {
                 };
                 Self::Held(records, reads)
             }
-            Store::Intact | Store::Foreign => Self::Held(records, reads),
+            StoreHistory::Intact | StoreHistory::Foreign => Self::Held(records, reads),
         }
     }
 }
@@ -245,10 +249,10 @@ impl View {
         let member = ring.member(&self.me);
         let stranger = member.is_some_and(|member| member.data_id != data_id);
         let store = match (self.stranger, self.forgetful) {
-            (true, _) if stranger => Store::Foreign,
-            (true, _) => Store::Lost,
-            (false, true) => Store::RolledBack,
-            (false, false) => Store::Intact,
+            (true, _) if stranger => StoreHistory::Foreign,
+            (true, _) => StoreHistory::Lost,
+            (false, true) => StoreHistory::RolledBack,
+            (false, false) => StoreHistory::Intact,
         };
         let before = self.ring.as_deref();
         let same_move = before.is_some_and(|before| ring.goes_on_from(before));
@@ -274,7 +278,7 @@ impl View {
 
     /// The view after something has happened to a partition; `None` where it cannot have.
     #[must_use]
-    pub fn after(&self, event: Event, partition: Partition) -> Option<Self> {
+    pub fn after(&self, event: ReplicaEvent, partition: Partition) -> Option<Self> {
         let row = self.ring.as_ref()?.placement(partition);
         let state = self.replica(partition).next(event, row, &self.me)?;
         let mut next = self.clone();

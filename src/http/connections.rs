@@ -42,7 +42,7 @@ pub(super) struct Activity {
 
 /// The place of an open connection; free again when dropped.
 #[derive(Debug)]
-pub struct Place {
+pub struct ConnectionPermit {
     all: Arc<Connections>,
     pub(super) activity: Arc<Activity>,
 }
@@ -66,7 +66,7 @@ impl Connections {
 
     /// A place for a new connection. `None` if there is none, and all others are busy.
     #[must_use]
-    pub fn admit(self: &Arc<Self>) -> Option<Place> {
+    pub fn admit(self: &Arc<Self>) -> Option<ConnectionPermit> {
         let activity = Arc::new(Activity {
             start: self.start,
             state: AtomicU64::new(ANSWERING),
@@ -81,7 +81,7 @@ impl Connections {
         }
         list(&mut open, activity.clone(), now);
         drop(open);
-        Some(Place {
+        Some(ConnectionPermit {
             all: self.clone(),
             activity,
         })
@@ -112,7 +112,7 @@ fn end_idlest(open: &mut Open, now: u64) -> bool {
     false
 }
 
-impl Place {
+impl ConnectionPermit {
     /// Waits until the place is taken for a newer connection.
     pub(super) async fn taken(&self) {
         let taken = |cx: &mut Context<'_>| {
@@ -167,7 +167,7 @@ impl Activity {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut open = self.all.lock();
         let listed = self.activity.listed.load(Relaxed);
@@ -186,12 +186,12 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn is_ended(place: &Place) -> bool {
+    fn is_ended(place: &ConnectionPermit) -> bool {
         place.activity.is_ended(&Context::from_waker(&noop_waker()))
     }
 
     /// So many connections, opened a second apart.
-    async fn full(limit: usize) -> (Arc<Connections>, Vec<Place>) {
+    async fn full(limit: usize) -> (Arc<Connections>, Vec<ConnectionPermit>) {
         let connections = Connections::at_most(limit);
         let mut places = Vec::new();
         for _ in 0..limit {
@@ -202,7 +202,7 @@ mod tests {
         (connections, places)
     }
 
-    fn exchange(place: &Place) {
+    fn exchange(place: &ConnectionPermit) {
         assert!(!place.activity.serving());
         place.activity.answering();
         place.activity.answered();

@@ -54,7 +54,11 @@ async fn nothing_here() -> HttpResponse {
     )
 }
 
-async fn serve(Caller(node): Caller, request: HttpRequest, Message(body): Message) -> Answer {
+async fn serve(
+    AuthorizedPeer(node): AuthorizedPeer,
+    request: HttpRequest,
+    Message(body): Message,
+) -> Answer {
     match request.path() {
         "/peer/v1/batch" => batch(&node, &request, &body).await,
         PING_PATH => Ok(HttpResponse::Ok().body(pong(&body, node.view.load().has_losses()))),
@@ -90,7 +94,10 @@ async fn serve(Caller(node): Caller, request: HttpRequest, Message(body): Messag
             Some(node) => told(node.figures().await?),
             None => Err(GoingDown.into()),
         },
-        _ => Err(Refusal(StatusCode::NOT_FOUND, "no such call".to_owned())),
+        _ => Err(CallRefusal(
+            StatusCode::NOT_FOUND,
+            "no such call".to_owned(),
+        )),
     }
 }
 
@@ -106,28 +113,28 @@ async fn batch(node: &PeerHandle, request: &HttpRequest, body: &Bytes) -> Answer
 /// Why a call is not done, in words.
 #[derive(Debug, thiserror::Error)]
 #[error("{1}")]
-struct Refusal(StatusCode, String);
+struct CallRefusal(StatusCode, String);
 
-impl ResponseError for Refusal {
+impl ResponseError for CallRefusal {
     fn status_code(&self) -> StatusCode {
         self.0
     }
 }
 
-impl From<GoingDown> for Refusal {
+impl From<GoingDown> for CallRefusal {
     fn from(going_down: GoingDown) -> Self {
         Self(StatusCode::SERVICE_UNAVAILABLE, going_down.to_string())
     }
 }
 
-type Answer = Result<HttpResponse, Refusal>;
+type Answer = Result<HttpResponse, CallRefusal>;
 
 /// Gives the node to a caller that may call it, and to no other.
-struct Caller(web::Data<PeerHandle>);
+struct AuthorizedPeer(web::Data<PeerHandle>);
 
-impl FromRequest for Caller {
-    type Error = Refusal;
-    type Future = Ready<Result<Self, Refusal>>;
+impl FromRequest for AuthorizedPeer {
+    type Error = CallRefusal;
+    type Future = Ready<Result<Self, CallRefusal>>;
 
     fn from_request(request: &HttpRequest, _: &mut dev::Payload) -> Self::Future {
         ready(match request.app_data::<web::Data<PeerHandle>>() {
@@ -137,7 +144,7 @@ impl FromRequest for Caller {
     }
 }
 
-/// The body of a call. It stands behind [`Caller`] in a handler, so that nothing is taken of it before
+/// The body of a call. It stands behind [`AuthorizedPeer`] in a handler, so that nothing is taken of it before
 /// it is known that the caller may call.
 struct Message(Bytes);
 
@@ -158,7 +165,7 @@ impl FromRequest for Message {
     }
 }
 
-fn decoded<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+fn decoded<T: DeserializeOwned>(body: &[u8]) -> Result<T, CallRefusal> {
     rmp_serde::from_slice(body).or(Err(malformed()))
 }
 
@@ -176,20 +183,20 @@ fn served<T: Serialize>(reply: Result<T, Fault>) -> Answer {
 
 fn encoded(bytes: Result<Vec<u8>, rmp_serde::encode::Error>) -> Answer {
     let broken = |error: rmp_serde::encode::Error| {
-        Refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+        CallRefusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
     };
     Ok(HttpResponse::Ok()
         .content_type("application/msgpack")
         .body(bytes.map_err(broken)?))
 }
 
-fn conflict(why: impl Display) -> Refusal {
-    Refusal(StatusCode::CONFLICT, why.to_string())
+fn conflict(why: impl Display) -> CallRefusal {
+    CallRefusal(StatusCode::CONFLICT, why.to_string())
 }
 
-fn malformed() -> Refusal {
+fn malformed() -> CallRefusal {
     let why = "not a message of the peer protocol".to_owned();
-    Refusal(StatusCode::BAD_REQUEST, why)
+    CallRefusal(StatusCode::BAD_REQUEST, why)
 }
 
 fn header<'a>(request: &'a HttpRequest, name: &str) -> Option<&'a str> {
@@ -199,7 +206,7 @@ fn header<'a>(request: &'a HttpRequest, name: &str) -> Option<&'a str> {
 
 /// Refuses callers without the secret, of another protocol, or of another cluster; and a process that
 /// has a member's name and is not known as that member, save what it takes to become known.
-fn check(node: &PeerHandle, request: &HttpRequest) -> Result<(), Refusal> {
+fn check(node: &PeerHandle, request: &HttpRequest) -> Result<(), CallRefusal> {
     const OPEN: [&str; 5] = [
         "/peer/v1/hello",
         LIFE_PATH,
@@ -210,7 +217,7 @@ fn check(node: &PeerHandle, request: &HttpRequest) -> Result<(), Refusal> {
     let header = |name| header(request, name);
     let is_proved = request.conn_data::<OverTls>().is_some();
     if !is_proved && !node.proof.accepts(header(PROOF_HEADER).unwrap_or_default()) {
-        return Err(Refusal(StatusCode::UNAUTHORIZED, NO_SECRET.to_owned()));
+        return Err(CallRefusal(StatusCode::UNAUTHORIZED, NO_SECRET.to_owned()));
     }
     let theirs = header(PROTOCOL_HEADER).unwrap_or("none");
     if theirs != PROTOCOL {
@@ -219,9 +226,9 @@ fn check(node: &PeerHandle, request: &HttpRequest) -> Result<(), Refusal> {
             "this node runs quorate {version}, which speaks version {PROTOCOL} of the peer \
             protocol, and the caller version {theirs}: they cannot work together"
         );
-        return Err(Refusal(StatusCode::UPGRADE_REQUIRED, message));
+        return Err(CallRefusal(StatusCode::UPGRADE_REQUIRED, message));
     }
-    let misdirected = |message| Err(Refusal(StatusCode::MISDIRECTED_REQUEST, message));
+    let misdirected = |message| Err(CallRefusal(StatusCode::MISDIRECTED_REQUEST, message));
     let view = node.view.load();
     if let Some(wanted) = header(TO_HEADER).filter(|wanted| *wanted != view.me.as_str()) {
         return misdirected(format!("this node is {}, not {wanted}", view.me));

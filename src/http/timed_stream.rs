@@ -11,14 +11,14 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::connections::{Activity, Place};
+use super::connections::{Activity, ConnectionPermit};
 
 /// Fails with `TimedOut` when something begun makes no end in time: what was read since the last
 /// write must be written to, and what is written must be taken. Fails with `ConnectionAborted` when
 /// it is idle and its place is needed for another one.
 pub struct TimedStream<T> {
     inner: T,
-    place: Place,
+    place: ConnectionPermit,
     timeout: Duration,
     /// The first byte read since the last write came at this time.
     begun: Option<Instant>,
@@ -31,7 +31,7 @@ pub struct TimedStream<T> {
 impl<T> TimedStream<T> {
     /// Wraps a fresh connection.
     #[must_use]
-    pub fn new(inner: T, place: Place, timeout: Duration) -> Self {
+    pub fn new(inner: T, place: ConnectionPermit, timeout: Duration) -> Self {
         Self {
             inner,
             place,

@@ -18,10 +18,10 @@ const LAST_LINES: Duration = Duration::from_secs(2);
 
 /// A handle on the log of a process; the clones are about the same one.
 #[derive(Debug, Clone)]
-pub struct LogControl(Arc<Inner>);
+pub struct LogControl(Arc<ControlState>);
 
 #[derive(Debug)]
-struct Inner {
+struct ControlState {
     level: AtomicUsize,
     /// Lines that could not even be formatted.
     unformatted: AtomicU64,
@@ -35,7 +35,7 @@ impl LogControl {
         console: Option<Queue>,
         file: Option<(PathBuf, Queue)>,
     ) -> Self {
-        Self(Arc::new(Inner {
+        Self(Arc::new(ControlState {
             level: AtomicUsize::new(as_slog(level).as_usize()),
             unformatted: AtomicU64::new(0),
             console,

@@ -3,7 +3,7 @@
 
 /// What a field holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum FieldKind {
     /// A time: RFC 3339, UTC, milliseconds.
     Date,
     /// A text to be searched word by word.
@@ -18,7 +18,7 @@ pub enum Kind {
     Boolean,
 }
 
-impl Kind {
+impl FieldKind {
     /// The type of the log store's mapping.
     pub fn mapping(self) -> &'static str {
         match self {
@@ -37,7 +37,7 @@ pub struct Field {
     /// Its name, dots included.
     pub name: &'static str,
     /// What it holds.
-    pub kind: Kind,
+    pub kind: FieldKind,
     /// What that is.
     pub about: &'static str,
 }
@@ -46,7 +46,7 @@ macro_rules! fields {
     ($($name:literal $kind:ident $about:literal,)+) => {
         /// All fields: the first four stand first in every line, in this order.
         pub const FIELDS: &[Field] =
-            &[$(Field { name: $name, kind: Kind::$kind, about: $about }),+];
+            &[$(Field { name: $name, kind: FieldKind::$kind, about: $about }),+];
     };
 }
 

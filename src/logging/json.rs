@@ -17,7 +17,7 @@ const LINE_BYTES: usize = 512;
 
 thread_local! {
     static LINE: RefCell<Vec<u8>> = RefCell::new(Vec::with_capacity(LINE_BYTES));
-    static FORMAT: Json<Line> = format();
+    static FORMAT: Json<LineBuffer> = format();
     static IS_BUSY: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -64,15 +64,15 @@ fn finish(line: &mut Vec<u8>, tail: &[u8]) {
     line.extend_from_slice(tail);
 }
 
-fn format() -> Json<Line> {
-    let format = Json::new(Line).set_newlines(false);
+fn format() -> Json<LineBuffer> {
+    let format = Json::new(LineBuffer).set_newlines(false);
     format.add_key_value(o!(Head)).build()
 }
 
 /// The thread's line.
-struct Line;
+struct LineBuffer;
 
-impl Write for Line {
+impl Write for LineBuffer {
     fn write(&mut self, part: &[u8]) -> io::Result<usize> {
         LINE.with_borrow_mut(|line| line.extend_from_slice(part));
         Ok(part.len())

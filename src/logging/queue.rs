@@ -16,11 +16,11 @@ const GATHERING: Duration = Duration::from_millis(20);
 
 /// Lines on their way to one file; the clones share them.
 #[derive(Debug, Clone)]
-pub(super) struct Queue(Arc<Inner>);
+pub(super) struct Queue(Arc<SharedQueue>);
 
 #[derive(Debug)]
-struct Inner {
-    state: Mutex<State>,
+struct SharedQueue {
+    state: Mutex<QueueState>,
     /// There is something to do for the thread.
     work: Condvar,
     /// The thread has written something.
@@ -29,7 +29,7 @@ struct Inner {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct QueueState {
     lines: Vec<u8>,
     /// Counts what was taken in, and how far the thread has come.
     taken: u64,
@@ -43,7 +43,7 @@ struct State {
 impl Queue {
     /// Starts the thread. It ends with the process.
     pub(super) fn start(name: &str, file: File) -> io::Result<Self> {
-        let queue = Self(Arc::new(Inner {
+        let queue = Self(Arc::new(SharedQueue {
             state: Mutex::default(),
             work: Condvar::new(),
             written: Condvar::new(),
@@ -80,7 +80,7 @@ impl Queue {
         let mark = state.taken;
         state.is_urgent = true;
         self.0.work.notify_one();
-        let waiting = |state: &mut State| state.done < mark;
+        let waiting = |state: &mut QueueState| state.done < mark;
         let waited = self.0.written.wait_timeout_while(state, time, waiting);
         state = waited.unwrap_or_else(PoisonError::into_inner).0;
         state.done >= mark
@@ -110,17 +110,17 @@ impl Write for Queue {
     }
 }
 
-impl Inner {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl SharedQueue {
+    fn state(&self) -> MutexGuard<'_, QueueState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn write_for_ever(&self, file: File) {
-        let (mut page, mut lines) = (Page::new(file), Vec::new());
+        let (mut page, mut lines) = (LogFile::new(file), Vec::new());
         loop {
             let (mark, next) = self.gather(&mut lines);
             if let Some(file) = next {
-                page = Page::new(file);
+                page = LogFile::new(file);
             }
             let lost = page.write(&lines);
             lines.clear();
@@ -132,9 +132,11 @@ impl Inner {
 
     /// Waits for lines, and for more of them, and swaps them for the emptied buffer.
     fn gather(&self, lines: &mut Vec<u8>) -> (u64, Option<File>) {
-        let idle =
-            |state: &mut State| state.lines.is_empty() && state.next.is_none() && !state.is_urgent;
-        let calm = |state: &mut State| !state.is_urgent && state.lines.len() < LOG_QUEUE_BYTES / 2;
+        let idle = |state: &mut QueueState| {
+            state.lines.is_empty() && state.next.is_none() && !state.is_urgent
+        };
+        let calm =
+            |state: &mut QueueState| !state.is_urgent && state.lines.len() < LOG_QUEUE_BYTES / 2;
         let state = self.work.wait_while(self.state(), idle);
         let state = state.unwrap_or_else(PoisonError::into_inner);
         let gathered = self.work.wait_timeout_while(state, GATHERING, calm);
@@ -146,13 +148,13 @@ impl Inner {
 }
 
 /// A file that lines are added to.
-struct Page {
+struct LogFile {
     file: File,
     /// A write stopped in the middle of a line.
     is_torn: bool,
 }
 
-impl Page {
+impl LogFile {
     fn new(file: File) -> Self {
         Self {
             file,
@@ -252,7 +254,7 @@ mod tests {
     #[test]
     fn a_line_cut_off_is_ended_before_the_next() {
         let (_dir, path) = file();
-        let mut page = Page::new(File::create(&path).unwrap());
+        let mut page = LogFile::new(File::create(&path).unwrap());
         assert_eq!(page.write(b"half"), 0);
         assert_eq!(page.write(b"whole\n"), 0);
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "half\nwhole\n");

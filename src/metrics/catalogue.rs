@@ -3,7 +3,7 @@
 
 /// How a metric behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum MetricKind {
     /// It only rises, and begins at zero with the process.
     Counter,
     /// It goes up and down.
@@ -18,7 +18,7 @@ pub struct Spec {
     /// The name, without the `_total` that a counter is shown with.
     pub name: &'static str,
     /// How it behaves.
-    pub kind: Kind,
+    pub kind: MetricKind,
     /// The names of its labels.
     pub labels: &'static [&'static str],
     /// What it means, for people.
@@ -29,8 +29,8 @@ impl Spec {
     /// The name as scraped; a histogram's gets `_bucket`, `_sum` and `_count` besides.
     pub fn exposed(&self) -> String {
         match self.kind {
-            Kind::Counter => format!("{}_total", self.name),
-            Kind::Gauge | Kind::Histogram => self.name.to_owned(),
+            MetricKind::Counter => format!("{}_total", self.name),
+            MetricKind::Gauge | MetricKind::Histogram => self.name.to_owned(),
         }
     }
 
@@ -43,9 +43,9 @@ impl Spec {
     /// The row of the table in the documents.
     pub fn row(&self) -> String {
         let kind = match self.kind {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
-            Kind::Histogram => "histogram",
+            MetricKind::Counter => "counter",
+            MetricKind::Gauge => "gauge",
+            MetricKind::Histogram => "histogram",
         };
         let labels: Vec<String> = self.labels.iter().map(|l| format!("`{l}`")).collect();
         let labels = if labels.is_empty() {
@@ -65,7 +65,7 @@ macro_rules! catalogue {
     ($($id:ident $kind:ident $name:literal [$($label:literal),*] $help:literal;)+) => {
         $(#[doc = $help] pub const $id: &Spec = &Spec {
             name: $name,
-            kind: Kind::$kind,
+            kind: MetricKind::$kind,
             labels: &[$($label),*],
             help: $help,
         };)+

@@ -7,7 +7,7 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::catalogue::{ALL, Kind, Spec};
+use super::catalogue::{ALL, MetricKind, Spec};
 use super::histogram::{MICROS, SIBLINGS, Shown};
 
 /// What the page is served as.
@@ -19,7 +19,7 @@ const SHOWN_DIGITS: [u64; 3] = [1, 2, 5];
 
 /// The numbers of one moment.
 #[derive(Debug, Default)]
-pub struct Page(Vec<Sample>);
+pub struct MetricsPage(Vec<Sample>);
 
 #[derive(Debug)]
 struct Sample {
@@ -39,7 +39,7 @@ enum Value {
     },
 }
 
-impl Page {
+impl MetricsPage {
     /// Adds a whole number; the labels' values in the order of the catalogue.
     pub fn count(&mut self, spec: &'static Spec, labels: &[&str], value: u64) {
         self.add(spec, labels, Value::Count(value));
@@ -104,7 +104,7 @@ impl Page {
     }
 }
 
-impl Collector for Page {
+impl Collector for MetricsPage {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         for spec in ALL {
             let mut samples = self
@@ -140,27 +140,27 @@ impl Sample {
     fn encode_into(&self, encoder: &mut MetricEncoder<'_>) -> fmt::Result {
         use prometheus_client::encoding::NoLabelSet;
         match (self.spec.kind, &self.value) {
-            (Kind::Counter, Value::Count(value)) => {
+            (MetricKind::Counter, Value::Count(value)) => {
                 encoder.encode_counter::<NoLabelSet, _, f64>(value, None)
             }
-            (Kind::Counter, Value::Real(value)) => {
+            (MetricKind::Counter, Value::Real(value)) => {
                 encoder.encode_counter::<NoLabelSet, _, f64>(value, None)
             }
-            (Kind::Gauge, Value::Count(value)) => encoder.encode_gauge(value),
-            (Kind::Gauge, Value::Real(value)) => encoder.encode_gauge(value),
+            (MetricKind::Gauge, Value::Count(value)) => encoder.encode_gauge(value),
+            (MetricKind::Gauge, Value::Real(value)) => encoder.encode_gauge(value),
             (_, Value::Steps { sum, count, steps }) => {
                 encoder.encode_histogram::<NoLabelSet>(*sum, *count, steps, None)
             }
-            (Kind::Histogram, Value::Count(_) | Value::Real(_)) => Err(fmt::Error),
+            (MetricKind::Histogram, Value::Count(_) | Value::Real(_)) => Err(fmt::Error),
         }
     }
 }
 
-fn metric_type(kind: Kind) -> MetricType {
+fn metric_type(kind: MetricKind) -> MetricType {
     match kind {
-        Kind::Counter => MetricType::Counter,
-        Kind::Gauge => MetricType::Gauge,
-        Kind::Histogram => MetricType::Histogram,
+        MetricKind::Counter => MetricType::Counter,
+        MetricKind::Gauge => MetricType::Gauge,
+        MetricKind::Histogram => MetricType::Histogram,
     }
 }
 
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_page_is_openmetrics_text() {
-        let mut page = Page::default();
+        let mut page = MetricsPage::default();
         page.count(OPERATIONS, &["get", "done"], 7);
         page.count(BUILD, &["1.2.3", "always"], 1);
         page.real(PROCESS_CPU, &[], 1.5);
@@ -234,7 +234,7 @@ process_cpu_seconds_total 1.5
         for micros in [1, 60, 70, 160, 300, 20_000_000] {
             histogram.took(Duration::from_micros(micros));
         }
-        let mut page = Page::default();
+        let mut page = MetricsPage::default();
         page.durations(DURATION, &["put"], &histogram.shown());
         let text = page.encode().unwrap();
         let bucket = |le: &str| {
@@ -266,7 +266,7 @@ process_cpu_seconds_total 1.5
         for size in [1, 1, 2, 99] {
             histogram.met(size);
         }
-        let mut page = Page::default();
+        let mut page = MetricsPage::default();
         page.siblings(SIBLINGS, &histogram.shown());
         let text = page.encode().unwrap();
         assert!(

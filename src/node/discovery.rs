@@ -6,7 +6,7 @@ use super::shared::{Shared, named, random_u64};
 use crate::actors::ring::lifecycle::Lifecycle;
 use crate::config::Config;
 use crate::discovery::{
-    self, Consul, ConsulSettings, Presence, Seeds, SeedsSettings, Surroundings,
+    self, Consul, ConsulSettings, DiscoveryHandle, Seeds, SeedsSettings, Surroundings,
 };
 
 /// Starts what the operator chose.
@@ -15,7 +15,7 @@ pub(super) fn start(
     config: &Config,
     shared: &Shared,
     lifecycle: &Addr<Lifecycle>,
-) -> Presence {
+) -> DiscoveryHandle {
     let life = shared.life.clone();
     let surroundings = Surroundings {
         peers: lifecycle.clone().recipient(),

@@ -26,7 +26,7 @@ use crate::http::listener::listen;
 use crate::http::{admin_api, client_api, console_api, peer_api};
 use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES, open_files};
 use crate::metrics::requests::RequestCounts;
-use crate::security::entrance::{Entrance, Refused};
+use crate::security::entrance::{Entrance, RefusalLog};
 use crate::security::tokens::Tokens;
 use crate::security::watched::Watched;
 
@@ -103,7 +103,7 @@ impl Node {
         let entrance = self::entrance(config.trust.admin_tls.as_ref());
         let server = listen(server, ("admin", entrance), sockets.admin, bounds, admin)?;
         let bounds = (&limits, &peers, MAX_PEER_MESSAGE_BYTES);
-        let refused = Refused::told_to(named(&self.shared.log, "http"));
+        let refused = RefusalLog::told_to(named(&self.shared.log, "http"));
         let entrance = Entrance::Peers(self.shared.proof.clone(), refused);
         let server = listen(server, ("peer", entrance), sockets.peer, bounds, peer)?;
         Ok((server.run(), watcher))

@@ -20,8 +20,8 @@ use crate::actors::replication::recovery::Recovery;
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::read_counts::ReadCounts;
-use crate::actors::requests::replica_router::{Means, Quorums, ReplicaRouter};
-use crate::actors::ring::lifecycle::{Lifecycle, LifecycleParts, Past};
+use crate::actors::requests::replica_router::{Quorums, ReplicaRouter, RouterShared};
+use crate::actors::ring::lifecycle::{Lifecycle, LifecycleParts, StoredLifecycle};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::readiness_keeper::{ReadinessKeeper, ReadinessParts};
 use crate::actors::ring::ring_keeper::RingKeeper;
@@ -68,7 +68,7 @@ pub(super) struct Shared {
 
 /// What only the lifecycle gets: who this node is, what it remembers, where its state goes, and
 /// where it says that it cannot take part.
-pub(super) type LifeBegins = (Me, Past, LifePublisher, mpsc::Sender<Refusal>);
+pub(super) type LifeBegins = (Me, StoredLifecycle, LifePublisher, mpsc::Sender<Refusal>);
 
 impl Shared {
     /// Starts an actor on a thread, with the context that it needs there.
@@ -197,7 +197,7 @@ impl Shared {
             }
         };
         let view = self.view.clone();
-        let means = Means {
+        let means = RouterShared {
             health: self.health.clone(),
             life: self.life.clone(),
             counts: self.reads.clone(),

@@ -47,17 +47,17 @@ pub enum Entrance {
     /// TLS with a certificate.
     Certified(Arc<Watched<ServerConfig>>),
     /// Other nodes, as they prove themselves.
-    Peers(PeerIdentity, Refused),
+    Peers(PeerIdentity, RefusalLog),
 }
 
 /// Tells of callers that have another secret, once each.
 #[derive(Clone)]
-pub struct Refused {
+pub struct RefusalLog {
     told: Arc<Mutex<BTreeSet<IpAddr>>>,
     log: Logger,
 }
 
-impl Refused {
+impl RefusalLog {
     /// Tells this log.
     #[must_use]
     pub fn told_to(log: Logger) -> Self {

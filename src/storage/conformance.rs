@@ -8,7 +8,7 @@ use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
 use proptest::test_runner::Config;
 use tempfile::TempDir;
 
-use super::{Change, Engine, Entry, FjallEngine, MemoryEngine, Sync};
+use super::{Engine, Entry, FjallEngine, MemoryEngine, Mutation, Sync};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 
@@ -55,8 +55,8 @@ fn partition(n: u16) -> Partition {
     Partition::new(n).unwrap()
 }
 
-fn put(p: u16, k: &str, record: &'static str) -> Change {
-    Change::Put(partition(p), key(k), Bytes::from(record))
+fn put(p: u16, k: &str, record: &'static str) -> Mutation {
+    Mutation::Put(partition(p), key(k), Bytes::from(record))
 }
 
 fn names(entries: &[Entry]) -> Vec<String> {
@@ -69,7 +69,7 @@ fn a_committed_batch_is_read_back_until_it_is_removed<B: Bench>(new: fn() -> B) 
     let batch = vec![
         put(3, "a", "1"),
         put(4, "a", "2"),
-        Change::Meta("m", "x".into()),
+        Mutation::Meta("m", "x".into()),
     ];
     bench.engine().commit(batch, Sync::Disk).unwrap();
     let bench = bench.reopen();
@@ -79,7 +79,7 @@ fn a_committed_batch_is_read_back_until_it_is_removed<B: Bench>(new: fn() -> B) 
     assert_eq!((get(3, "b"), get(5, "a")), (None, None));
     assert_eq!(bench.engine().meta("m").unwrap(), Some("x".into()));
     assert_eq!(bench.engine().meta("n").unwrap(), None);
-    let batch = vec![Change::Remove(partition(3), key("a")), put(4, "a", "3")];
+    let batch = vec![Mutation::Remove(partition(3), key("a")), put(4, "a", "3")];
     bench.engine().commit(batch, Sync::Os).unwrap();
     bench.engine().sync().unwrap();
     let bench = bench.reopen();
@@ -91,11 +91,11 @@ fn the_last_change_of_a_key_in_a_batch_counts<B: Bench>(new: fn() -> B) {
     let bench = new();
     let again = vec![
         put(0, "a", "1"),
-        Change::Remove(partition(0), key("a")),
+        Mutation::Remove(partition(0), key("a")),
         put(0, "b", "1"),
         put(0, "b", "2"),
-        Change::Meta("m", "x".into()),
-        Change::Meta("m", "y".into()),
+        Mutation::Meta("m", "x".into()),
+        Mutation::Meta("m", "y".into()),
     ];
     bench.engine().commit(again, Sync::Disk).unwrap();
     let bench = bench.reopen();
@@ -107,7 +107,7 @@ fn the_last_change_of_a_key_in_a_batch_counts<B: Bench>(new: fn() -> B) {
 fn pages_follow_one_another_and_stay_in_the_partition<B: Bench>(new: fn() -> B) {
     let bench = new();
     let row = |p: u16, n: usize| (0..n).map(move |i| put(p, &format!("k{i:02}"), "v"));
-    let all: Vec<Change> = row(0, 2)
+    let all: Vec<Mutation> = row(0, 2)
         .chain(row(1, 25))
         .chain(row(2, 1))
         .chain(row(255, 3))
@@ -139,8 +139,8 @@ fn any_bytes_may_be_a_key_or_a_record<B: Bench>(new: fn() -> B) {
     let big = Bytes::from(vec![7; 3 << 20]);
     let last = partition(255);
     let changes = vec![
-        Change::Put(last, longest.clone(), big.clone()),
-        Change::Put(last, zero.clone(), Bytes::new()),
+        Mutation::Put(last, longest.clone(), big.clone()),
+        Mutation::Put(last, zero.clone(), Bytes::new()),
     ];
     bench.engine().commit(changes, Sync::Disk).unwrap();
     let bench = bench.reopen();
@@ -153,8 +153,8 @@ fn node(name: &str) -> NodeId {
     NodeId::new(name).unwrap()
 }
 
-fn put_hint(target: &str, k: &str, record: &'static str) -> Change {
-    Change::PutHint(node(target), key(k), Bytes::from(record))
+fn put_hint(target: &str, k: &str, record: &'static str) -> Mutation {
+    Mutation::PutHint(node(target), key(k), Bytes::from(record))
 }
 
 fn hints_are_kept_by_target_apart_from_records<B: Bench>(new: fn() -> B) {
@@ -162,13 +162,13 @@ fn hints_are_kept_by_target_apart_from_records<B: Bench>(new: fn() -> B) {
     assert_eq!(bench.engine().hint_targets().unwrap(), []);
     let home = key("a").hash().partition();
     let batch = vec![
-        Change::Put(home, key("a"), "record".into()),
+        Mutation::Put(home, key("a"), "record".into()),
         put_hint("n1", "a", "1"),
         put_hint("n10", "a", "10"),
         put_hint("n1", "b", "0"),
         put_hint("n1", "b", "2"),
         put_hint("n.", "c", "3"),
-        Change::RemoveHint(node("n."), key("c")),
+        Mutation::RemoveHint(node("n."), key("c")),
     ];
     bench.engine().commit(batch, Sync::Disk).unwrap();
     let bench = bench.reopen();
@@ -189,9 +189,9 @@ fn hints_are_kept_by_target_apart_from_records<B: Bench>(new: fn() -> B) {
     let record = bench.engine().get(home, &key("a")).unwrap();
     assert_eq!(record, Some("record".into()));
     let batch = vec![
-        Change::RemoveHint(node("n1"), key("a")),
-        Change::RemoveHint(node("n1"), key("b")),
-        Change::RemoveHint(node("n2"), key("b")),
+        Mutation::RemoveHint(node("n1"), key("a")),
+        Mutation::RemoveHint(node("n1"), key("b")),
+        Mutation::RemoveHint(node("n2"), key("b")),
     ];
     bench.engine().commit(batch, Sync::Disk).unwrap();
     let bench = bench.reopen();
@@ -206,11 +206,11 @@ fn notes_of_expiry_come_by_time_and_stand_beside_the_records<B: Bench>(new: fn()
     let bench = new();
     let last = partition(255);
     let notes = [(5, "b"), (5, "a"), (300, "a"), (u64::MAX, "a"), (7, "c")];
-    let put = notes.map(|(expires, k)| Change::PutExpiry(expires, key(k)));
+    let put = notes.map(|(expires, k)| Mutation::PutExpiry(expires, key(k)));
     let batch = put.into_iter().chain([
-        Change::Put(last, key("a"), "record".into()),
-        Change::RemoveExpiry(7, key("c")),
-        Change::RemoveExpiry(7, key("a")),
+        Mutation::Put(last, key("a"), "record".into()),
+        Mutation::RemoveExpiry(7, key("c")),
+        Mutation::RemoveExpiry(7, key("a")),
     ]);
     bench.engine().commit(batch.collect(), Sync::Disk).unwrap();
     let bench = bench.reopen();
@@ -298,10 +298,10 @@ fn follow_the_model(mut bench: impl Bench, batches: Vec<Vec<Op>>) {
             let (p, k) = (partition(p), key(&format!("k{k}")));
             if let Some(record) = record.map(Bytes::from) {
                 model.insert((p, k.clone()), record.clone());
-                changes.push(Change::Put(p, k, record));
+                changes.push(Mutation::Put(p, k, record));
             } else {
                 model.remove(&(p, k.clone()));
-                changes.push(Change::Remove(p, k));
+                changes.push(Mutation::Remove(p, k));
             }
         }
         let sync = if round % 2 == 0 { Sync::Disk } else { Sync::Os };

@@ -3,7 +3,7 @@
 use bytes::{Buf, BufMut};
 
 use super::identity::{VERSION, opened, sealed};
-use super::{Change, Engine, IdentityError};
+use super::{Engine, IdentityError, Mutation};
 
 const COUNTS: &str = "counts";
 
@@ -52,11 +52,11 @@ impl Counts {
     }
 
     /// The change that stores them.
-    pub fn change(&self) -> Change {
+    pub fn change(&self) -> Mutation {
         let mut out = vec![VERSION];
         out.put_u64(self.live);
         out.put_u64(self.deleted);
-        Change::Meta(COUNTS, sealed(out))
+        Mutation::Meta(COUNTS, sealed(out))
     }
 
     fn of(&mut self, presence: Presence) -> Option<&mut u64> {

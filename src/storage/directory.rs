@@ -271,7 +271,7 @@ mod tests {
 
     use super::*;
     use crate::dynamo::key::Key;
-    use crate::storage::{Change, Engine, FjallEngine, Sync};
+    use crate::storage::{Engine, FjallEngine, Mutation, Sync};
 
     fn node(name: &str) -> NodeId {
         NodeId::new(name).unwrap()
@@ -325,7 +325,7 @@ mod tests {
         let opened = open(&dir, "n1").unwrap();
         let engine = FjallEngine::open(&opened.records()).unwrap();
         let key = Key::new("k".into()).unwrap();
-        let record = Change::Put(key.hash().partition(), key, "v".into());
+        let record = Mutation::Put(key.hash().partition(), key, "v".into());
         engine.commit(vec![record], Sync::Disk).unwrap();
         drop((engine, opened));
         refused(&dir, "n2", "belongs to node n1, not to n2");

@@ -8,7 +8,7 @@ use crate::dynamo::node_id::NodeId;
 
 /// One change of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
+pub enum Mutation {
     /// Sets a record.
     Put(Partition, Key, Bytes),
     /// Removes a record.
@@ -88,7 +88,7 @@ pub trait Engine: Send + std::marker::Sync + 'static {
     /// [`EngineError::Full`] when nothing was applied for want of space;
     /// [`EngineError::Interrupted`] when it is not known whether anything was; any other error
     /// leaves the engine unusable.
-    fn commit(&self, changes: Vec<Change>, sync: Sync) -> Result<(), EngineError>;
+    fn commit(&self, changes: Vec<Mutation>, sync: Sync) -> Result<(), EngineError>;
 
     /// Brings everything committed so far to the disk.
     ///

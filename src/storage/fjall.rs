@@ -24,7 +24,7 @@ use bytes::Bytes;
 use fjall::UserValue;
 use rustix::process::setpriority_process;
 
-use super::{Change, Disk, Engine, EngineError, Entry, Sync, keys};
+use super::{Disk, Engine, EngineError, Entry, Mutation, Sync, keys};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use compaction::Compaction;
@@ -61,17 +61,17 @@ impl FjallEngine {
     }
 
     /// Refusing before anything is written is the only refusal that is certain.
-    fn refuse_when_full(&self, opened: &Opened, changes: &[Change]) -> Result<(), EngineError> {
-        let grown = |c: &Change| match c {
-            Change::Put(_, key, record) | Change::PutHint(_, key, record) => {
+    fn refuse_when_full(&self, opened: &Opened, changes: &[Mutation]) -> Result<(), EngineError> {
+        let grown = |c: &Mutation| match c {
+            Mutation::Put(_, key, record) | Mutation::PutHint(_, key, record) => {
                 Some((key.as_bytes().len() + record.len()) as u64)
             }
             // A note comes with its record.
-            Change::Remove(..)
-            | Change::RemoveHint(..)
-            | Change::PutExpiry(..)
-            | Change::RemoveExpiry(..)
-            | Change::Meta(..) => None,
+            Mutation::Remove(..)
+            | Mutation::RemoveHint(..)
+            | Mutation::PutExpiry(..)
+            | Mutation::RemoveExpiry(..)
+            | Mutation::Meta(..) => None,
         };
         let Some(bytes) = changes.iter().filter_map(grown).reduce(|a, b| a + b) else {
             return Ok(());
@@ -247,7 +247,7 @@ impl Engine for FjallEngine {
         self.with(|opened| Ok(opened.meta.get(name)?.map(|value| copied(&value))))
     }
 
-    fn commit(&self, changes: Vec<Change>, sync: Sync) -> Result<(), EngineError> {
+    fn commit(&self, changes: Vec<Mutation>, sync: Sync) -> Result<(), EngineError> {
         self.with(|opened| {
             self.refuse_when_full(opened, &changes)?;
             opened.commit(changes, sync)

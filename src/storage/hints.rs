@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut};
 
 use super::identity::{VERSION, opened_any, sealed};
-use super::{Change, Engine, IdentityError};
+use super::{Engine, IdentityError, Mutation};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 
@@ -41,7 +41,7 @@ impl HintTally {
     }
 
     /// The change that stores them.
-    pub fn change(&self) -> Change {
+    pub fn change(&self) -> Mutation {
         let mut out = vec![VERSION];
         for (target, sum) in &self.0 {
             let name = target.as_str().as_bytes();
@@ -50,7 +50,7 @@ impl HintTally {
             out.put_u64(sum.count);
             out.put_u64(sum.bytes);
         }
-        Change::Meta(HINTS, sealed(out))
+        Mutation::Meta(HINTS, sealed(out))
     }
 
     /// Notes that one hint for the target went from so many bytes to so many; `None` is no hint.
@@ -126,13 +126,13 @@ mod tests {
     fn sums_that_are_cut_off_are_damage() {
         let mut tally = HintTally::default();
         tally.shift(&id("a-node"), None, Some(3));
-        let Change::Meta(name, whole) = tally.change() else {
+        let Mutation::Meta(name, whole) = tally.change() else {
             panic!("not metadata")
         };
         let body = &whole[..whole.len() - 4];
         for cut in 2..body.len() {
             let engine = MemoryEngine::default();
-            let cut = Change::Meta(name, sealed(body[..cut].to_vec()));
+            let cut = Mutation::Meta(name, sealed(body[..cut].to_vec()));
             engine.commit(vec![cut], Sync::Disk).unwrap();
             let read = HintTally::read(&engine);
             assert!(matches!(read, Err(IdentityError::Damaged("hints"))));

@@ -6,7 +6,7 @@
 use bytes::{Buf, BufMut, Bytes};
 
 use super::engine::ADVICE;
-use super::{Change, Engine, EngineError, Place};
+use super::{Engine, EngineError, Mutation, Place};
 use crate::config::Durability;
 use crate::dynamo::membership::lifecycle::Copied;
 use crate::dynamo::node_id::Incarnation;
@@ -42,7 +42,7 @@ pub struct Identity {
 
 /// How a data directory was found at a start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Found {
+pub enum StartState {
     /// It is new.
     New,
     /// It holds all that was ever acknowledged.
@@ -78,27 +78,29 @@ impl Identity {
         durability: Durability,
         place: Place,
         mut random: impl FnMut() -> u64,
-    ) -> Result<(Self, Found), IdentityError> {
+    ) -> Result<(Self, StartState), IdentityError> {
         let before = Place::last(engine)?;
         let last = Self::read(engine)?;
         let is_elsewhere = before.is_some_and(|before| place.is_of_another_file(before));
         let was_stopped = last.is_some_and(|last| last.clean_shutdown);
         let copied = Copied::at_start(copied(engine)?, is_elsewhere, was_stopped);
         let (mut identity, found) = match last {
-            None => (Self::fresh(durability, &mut random), Found::New),
+            None => (Self::fresh(durability, &mut random), StartState::New),
             Some(last) if !last.clean_shutdown && last.durability != Durability::Always => {
-                (last, Found::MayHaveLost)
+                (last, StartState::MayHaveLost)
             }
-            Some(last) if place.may_be_copy(before, last.clean_shutdown) => (last, Found::Copied),
-            Some(last) => (last, Found::Whole),
+            Some(last) if place.may_be_copy(before, last.clean_shutdown) => {
+                (last, StartState::Copied)
+            }
+            Some(last) => (last, StartState::Whole),
         };
-        if matches!(found, Found::MayHaveLost | Found::Copied) {
+        if matches!(found, StartState::MayHaveLost | StartState::Copied) {
             identity.incarnation = Incarnation(random());
         }
         identity.boot += 1;
         identity.clean_shutdown = false;
         identity.durability = durability;
-        let copied = Change::Meta(META_COPIED, copied_bytes(copied));
+        let copied = Mutation::Meta(META_COPIED, copied_bytes(copied));
         let changes = [identity.change(), place.change(), copied];
         let save = || engine.commit(changes.to_vec(), super::Sync::Disk);
         if let Err(EngineError::Full | EngineError::Interrupted(_)) = save() {
@@ -110,7 +112,7 @@ impl Identity {
     }
 
     /// The change that stores it; to be committed with [`Sync::Disk`](super::Sync::Disk).
-    pub fn change(&self) -> Change {
+    pub fn change(&self) -> Mutation {
         let mut out = Vec::with_capacity(48);
         out.put_u8(VERSION);
         out.put_u64(self.data_id);
@@ -124,7 +126,7 @@ impl Identity {
         });
         out.put_u8(u8::from(self.cluster.is_some()));
         out.put_u64(self.cluster.map_or(0, |cluster| cluster.0));
-        Change::Meta(IDENTITY, sealed(out))
+        Mutation::Meta(IDENTITY, sealed(out))
     }
 
     fn fresh(durability: Durability, random: &mut impl FnMut() -> u64) -> Self {
@@ -213,11 +215,14 @@ impl EpochLease {
 
     /// This lease made longer by a block, and the change that must be on the disk before the
     /// longer lease is used.
-    pub fn renewed(self) -> (Self, Change) {
+    pub fn renewed(self) -> (Self, Mutation) {
         let end = self.end + EPOCH_BLOCK;
         let mut out = vec![VERSION];
         out.put_u64(end);
-        (Self { end, ..self }, Change::Meta(EPOCH_LEASE, sealed(out)))
+        (
+            Self { end, ..self },
+            Mutation::Meta(EPOCH_LEASE, sealed(out)),
+        )
     }
 }
 
@@ -278,7 +283,10 @@ mod tests {
         let mut random = counting();
         let (first, found) =
             Identity::begin(&engine, Durability::Always, Place::default(), &mut random).unwrap();
-        assert_eq!((found, first.boot, first.cluster), (Found::New, 1, None));
+        assert_eq!(
+            (found, first.boot, first.cluster),
+            (StartState::New, 1, None)
+        );
         assert_ne!(first.data_id, first.incarnation.0);
         let cluster = Some(ClusterId(7));
         let joined = Identity { cluster, ..first };
@@ -287,19 +295,19 @@ mod tests {
             Identity::begin(&engine, Durability::Always, Place::default(), &mut random).unwrap();
         assert_eq!(
             (found, second),
-            (Found::Whole, Identity { boot: 2, ..joined })
+            (StartState::Whole, Identity { boot: 2, ..joined })
         );
     }
 
     #[test]
     fn the_incarnation_is_new_only_after_a_run_that_may_have_lost_what_it_acknowledged() {
         let rows = [
-            (Durability::Always, false, Found::Whole),
-            (Durability::Always, true, Found::Whole),
-            (Durability::Interval, false, Found::MayHaveLost),
-            (Durability::Interval, true, Found::Whole),
-            (Durability::Os, false, Found::MayHaveLost),
-            (Durability::Os, true, Found::Whole),
+            (Durability::Always, false, StartState::Whole),
+            (Durability::Always, true, StartState::Whole),
+            (Durability::Interval, false, StartState::MayHaveLost),
+            (Durability::Interval, true, StartState::Whole),
+            (Durability::Os, false, StartState::MayHaveLost),
+            (Durability::Os, true, StartState::Whole),
         ];
         for (durability, clean_shutdown, expected) in rows {
             let engine = MemoryEngine::default();
@@ -316,7 +324,7 @@ mod tests {
                 Identity::begin(&engine, Durability::Os, Place::default(), &mut random).unwrap();
             assert_eq!(found, expected, "{row}");
             let renewed = now.incarnation != last.incarnation;
-            assert_eq!(renewed, expected == Found::MayHaveLost, "{row}");
+            assert_eq!(renewed, expected == StartState::MayHaveLost, "{row}");
             assert_eq!((now.data_id, now.boot), (last.data_id, 2), "{row}");
             assert!(
                 !now.clean_shutdown && now.durability == Durability::Os,
@@ -345,7 +353,7 @@ mod tests {
         let engine = MemoryEngine::default();
         let begin = || Identity::begin(&engine, Durability::Always, Place::default(), counting());
         let (identity, _) = begin().unwrap();
-        let Change::Meta(name, good) = identity.change() else {
+        let Mutation::Meta(name, good) = identity.change() else {
             panic!("an identity is metadata")
         };
         let body = &good[..good.len() - 4];
@@ -366,7 +374,7 @@ mod tests {
         ];
         for (row, bytes, expected) in rows {
             engine
-                .commit(vec![Change::Meta(name, bytes)], Sync::Disk)
+                .commit(vec![Mutation::Meta(name, bytes)], Sync::Disk)
                 .unwrap();
             let error = begin().unwrap_err().to_string();
             assert!(error.contains(expected), "{row}: {error}");

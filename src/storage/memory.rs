@@ -6,7 +6,7 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 
-use super::{Change, Engine, EngineError, Entry, Sync, keys};
+use super::{Engine, EngineError, Entry, Mutation, Sync, keys};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 
@@ -38,29 +38,29 @@ impl MemoryEngine {
 }
 
 impl Held {
-    fn apply(&mut self, change: Change) {
+    fn apply(&mut self, change: Mutation) {
         let (table, key, record) = match change {
-            Change::Put(partition, key, record) => {
+            Mutation::Put(partition, key, record) => {
                 let key = keys::of_record(partition, &key);
                 (&mut self.records, key, Some(record))
             }
-            Change::Remove(partition, key) => {
+            Mutation::Remove(partition, key) => {
                 (&mut self.records, keys::of_record(partition, &key), None)
             }
-            Change::PutHint(target, key, record) => {
+            Mutation::PutHint(target, key, record) => {
                 (&mut self.hints, keys::of_hint(&target, &key), Some(record))
             }
-            Change::RemoveHint(target, key) => {
+            Mutation::RemoveHint(target, key) => {
                 (&mut self.hints, keys::of_hint(&target, &key), None)
             }
-            Change::PutExpiry(expires, key) => {
+            Mutation::PutExpiry(expires, key) => {
                 let key = keys::of_expiry(expires, &key);
                 (&mut self.records, key, Some(Bytes::new()))
             }
-            Change::RemoveExpiry(expires, key) => {
+            Mutation::RemoveExpiry(expires, key) => {
                 (&mut self.records, keys::of_expiry(expires, &key), None)
             }
-            Change::Meta(name, value) => {
+            Mutation::Meta(name, value) => {
                 self.meta.insert(name, value);
                 return;
             }
@@ -138,7 +138,7 @@ impl Engine for MemoryEngine {
         Ok(self.read().meta.get(name).cloned())
     }
 
-    fn commit(&self, changes: Vec<Change>, _sync: Sync) -> Result<(), EngineError> {
+    fn commit(&self, changes: Vec<Mutation>, _sync: Sync) -> Result<(), EngineError> {
         let mut held = self.write();
         for change in changes {
             held.apply(change);

@@ -19,9 +19,9 @@ pub use directory::{
     DataDirectory, DirectoryError, META_ACCEPTOR, META_FOUNDING, META_RING, Readmission,
     Separation, SeparationError, is_unused_cluster,
 };
-pub use engine::{Change, Disk, Engine, EngineError, Entry, Space, Sync};
+pub use engine::{Disk, Engine, EngineError, Entry, Mutation, Space, Sync};
 pub use fjall::{FjallEngine, free_space};
 pub use hints::{HintSum, HintTally, hint_bytes};
-pub use identity::{EpochLease, Found, Identity, IdentityError};
+pub use identity::{EpochLease, Identity, IdentityError, StartState};
 pub use memory::MemoryEngine;
 pub use place::Place;

@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut};
 use fnv::FnvHasher;
 
 use super::identity::{IdentityError, VERSION, opened, sealed};
-use super::{Change, Engine};
+use super::{Engine, Mutation};
 
 const PLACE: &str = "place";
 /// Random at every start of the machine.
@@ -66,12 +66,12 @@ impl Place {
         Ok(Some(Self { file, mount }))
     }
 
-    pub(super) fn change(self) -> Change {
+    pub(super) fn change(self) -> Mutation {
         let mut out = vec![VERSION];
         for number in [self.file.0, self.file.1, self.mount.0, self.mount.1] {
             out.put_u64(number);
         }
-        Change::Meta(PLACE, sealed(out))
+        Mutation::Meta(PLACE, sealed(out))
     }
 }
 

@@ -186,7 +186,7 @@ struct ReplyDto<'a> {
 /// What came of an operation; a fault stands beside the others under its own name.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(untagged)]
-enum Verdict {
+enum ResultKind {
     Done(DoneKind),
     Fault(Fault),
 }
@@ -205,7 +205,7 @@ enum DoneKind {
 
 #[derive(Serialize, Deserialize)]
 struct ResultDto<'a> {
-    verdict: Verdict,
+    verdict: ResultKind,
     #[serde(default, with = "serde_bytes", skip_serializing_if = "Option::is_none")]
     state: Option<&'a [u8]>,
     #[serde(default, with = "serde_bytes", skip_serializing_if = "Option::is_none")]
@@ -387,8 +387,8 @@ fn result_to_dto(result: &Result<Done, Fault>) -> ResultDto<'_> {
         Done::RequestReused => (DoneKind::RequestReused, None),
     });
     let (verdict, state) = match done {
-        Ok((kind, state)) => (Verdict::Done(kind), state),
-        Err(fault) => (Verdict::Fault(*fault), None),
+        Ok((kind, state)) => (ResultKind::Done(kind), state),
+        Err(fault) => (ResultKind::Fault(*fault), None),
     };
     ResultDto {
         verdict,
@@ -404,8 +404,8 @@ fn result_from_dto(
     message: &Bytes,
 ) -> Result<Result<Done, Fault>, PeerMessageError> {
     let kind = match dto.verdict {
-        Verdict::Done(kind) => kind,
-        Verdict::Fault(fault) => return Ok(Err(fault)),
+        ResultKind::Done(kind) => kind,
+        ResultKind::Fault(fault) => return Ok(Err(fault)),
     };
     let state = dto.state.map(|state| message.slice_ref(state));
     let or_empty = |state: Option<Bytes>| state.unwrap_or_else(|| encode_state(&State::default()));

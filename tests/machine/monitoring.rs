@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use quorate::metrics::catalogue::{self, Kind};
+use quorate::metrics::catalogue::{self, MetricKind};
 use serde_json::{Value, json};
 
 use crate::support::certificates::Authority;
@@ -304,8 +304,8 @@ fn everything_is_scraped(prometheus: &Prometheus) {
         .collect();
     for spec in catalogue::ALL {
         let name = match spec.kind {
-            Kind::Histogram => format!("{}_count", spec.name),
-            Kind::Counter | Kind::Gauge => spec.exposed(),
+            MetricKind::Histogram => format!("{}_count", spec.name),
+            MetricKind::Counter | MetricKind::Gauge => spec.exposed(),
         };
         let there = names.contains(name.as_str());
         assert!(
@@ -345,8 +345,8 @@ fn exposed() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for spec in catalogue::ALL {
         match spec.kind {
-            Kind::Counter | Kind::Gauge => drop(names.insert(spec.exposed())),
-            Kind::Histogram => {
+            MetricKind::Counter | MetricKind::Gauge => drop(names.insert(spec.exposed())),
+            MetricKind::Histogram => {
                 let parts = ["_bucket", "_sum", "_count"];
                 names.extend(parts.map(|part| format!("{}{part}", spec.name)));
             }

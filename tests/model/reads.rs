@@ -3,7 +3,7 @@
 
 use quorate::dynamo::key::Partition;
 use quorate::dynamo::quorum::{Decision, Fault, ReadQuorum};
-use quorate::dynamo::replica_state::{Event, View};
+use quorate::dynamo::replica_state::{ReplicaEvent, View};
 use quorate::dynamo::ring::OwnerSet;
 use quorate::dynamo::version::State;
 
@@ -52,10 +52,10 @@ impl Tables {
             let row = ring.placement(partition);
             let mut happen = |event| view = view.after(event, partition).expect("it may happen");
             if verified && row.is_gained_by(&id(node)) {
-                happen(Event::Pulled);
+                happen(ReplicaEvent::Pulled);
             }
             if row.owners.contains(&id(node)) && each(flips).any(|r| row.is_gained_by(&id(r))) {
-                happen(Event::ReadsEnd { handed_over: false });
+                happen(ReplicaEvent::ReadsEnd { handed_over: false });
             }
         }
         let sets = [OwnerSet::Current, OwnerSet::Incoming];

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate::dynamo::key::Partition;
 use quorate::dynamo::membership::lifecycle::{
-    Effect, Event, Expect, Hello, Lifecycle, Me, NodeState, RingStamp,
+    Effect, Expect, Hello, LifecycleEvent, LifecycleMachine, Me, NodeState, RingStamp,
 };
 use quorate::dynamo::membership::promise::{
     AcceptReply, Acceptor, Ballot, Loss, PredictReply, Proposal, Proposer, ProposerStep,
@@ -435,12 +435,12 @@ fn wanted(node: u8, ring: &Arc<Ring>, done: bool, heard: Bits) -> Option<Change>
         fresh: true,
         auto_commit: true,
     };
-    let (mut life, mut effects) = Lifecycle::start(me, Some(ring.clone()), None);
+    let (mut life, mut effects) = LifecycleMachine::start(me, Some(ring.clone()), None);
     let epoch = ring.move_epoch();
     if done {
-        effects.extend(life.handle(Event::TransfersDone { epoch }));
+        effects.extend(life.handle(LifecycleEvent::TransfersDone { epoch }));
     }
-    let tick = |now, dice| Event::Tick {
+    let tick = |now, dice| LifecycleEvent::Tick {
         now: Duration::from_secs(now),
         dice,
     };
@@ -458,7 +458,7 @@ fn wanted(node: u8, ring: &Arc<Ring>, done: bool, heard: Bits) -> Option<Change>
             news: Vec::new(),
             fresh: false,
         };
-        effects.extend(life.handle(Event::Heard(Box::new(hello))));
+        effects.extend(life.handle(LifecycleEvent::Heard(Box::new(hello))));
     }
     for now in [2, 4, 8] {
         effects.extend(life.handle(tick(now, 0)));

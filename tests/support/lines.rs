@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
-use quorate::logging::{FIELDS, Kind};
+use quorate::logging::{FIELDS, FieldKind};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 use serde_json::Value;
 
@@ -80,14 +80,14 @@ impl Line {
     }
 }
 
-fn holds(kind: Kind, value: &Value) -> bool {
+fn holds(kind: FieldKind, value: &Value) -> bool {
     let is_word = |value: &Value| value.as_str().is_some_and(|text| !text.is_empty());
     match kind {
-        Kind::Date => value.as_str().is_some_and(is_stamp),
-        Kind::Text | Kind::Keyword => is_word(value),
-        Kind::Keywords => value.as_array().is_some_and(|all| all.iter().all(is_word)),
-        Kind::Long => value.as_u64().is_some_and(|n| i64::try_from(n).is_ok()),
-        Kind::Boolean => value.is_boolean(),
+        FieldKind::Date => value.as_str().is_some_and(is_stamp),
+        FieldKind::Text | FieldKind::Keyword => is_word(value),
+        FieldKind::Keywords => value.as_array().is_some_and(|all| all.iter().all(is_word)),
+        FieldKind::Long => value.as_u64().is_some_and(|n| i64::try_from(n).is_ok()),
+        FieldKind::Boolean => value.is_boolean(),
     }
 }
 

@@ -10,7 +10,7 @@ use std::process::Command;
 use clap::Args;
 use quorate::config::{Config, Settings};
 use quorate::http::api_error::Code;
-use quorate::logging::{FIELDS, Field, Kind};
+use quorate::logging::{FIELDS, Field, FieldKind};
 use quorate::metrics::catalogue;
 
 const EXAMPLE: &str = "docs/quorate.example.toml";
@@ -314,12 +314,12 @@ fn the_table_of_log_fields_is_that_of_the_code() {
     let (table, _) = table.split_once("\n\n").unwrap();
     let row = |field: &Field| {
         let kind = match field.kind {
-            Kind::Date => "date",
-            Kind::Text => "text",
-            Kind::Keyword => "keyword",
-            Kind::Keywords => "keywords",
-            Kind::Long => "whole number",
-            Kind::Boolean => "boolean",
+            FieldKind::Date => "date",
+            FieldKind::Text => "text",
+            FieldKind::Keyword => "keyword",
+            FieldKind::Keywords => "keywords",
+            FieldKind::Long => "whole number",
+            FieldKind::Boolean => "boolean",
         };
         format!("| `{}` | {kind} | {} |", field.name, field.about)
     };

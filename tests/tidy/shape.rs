@@ -1,5 +1,7 @@
 //! How large a file and a function may be, what a file is called, and that it says why it exists.
 
+use std::collections::BTreeMap;
+
 use super::source::Source;
 
 const FILE_LINES: usize = 500;
@@ -29,6 +31,39 @@ pub(crate) fn shape(source: &Source) -> Vec<String> {
         out.push(format!("{path}: does not begin with //! and why it exists"));
     }
     out
+}
+
+/// Types that have the name of another one. Each command has its own `Args` and `Verb`.
+pub(crate) fn namesakes(sources: &[Source]) -> Vec<String> {
+    let mut files = BTreeMap::<&str, Vec<&str>>::new();
+    for source in sources.iter().filter(|source| source.room().is_some()) {
+        for line in source
+            .shipped()
+            .lines()
+            .filter(|line| !line.starts_with(' '))
+        {
+            let mut words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
+            words.find(|word| ["struct", "enum", "trait"].contains(word));
+            if let Some(name) = words.next().filter(|name| !["Args", "Verb"].contains(name)) {
+                files.entry(name).or_default().push(&source.path);
+            }
+        }
+    }
+    files.retain(|_, files| files.len() > 1);
+    let told = |(name, files): (_, Vec<_>)| format!("{name} is a type of {}", files.join(" and "));
+    files.into_iter().map(told).collect()
+}
+
+#[test]
+fn a_second_type_of_one_name_is_found() {
+    let sources = [
+        Source::new("src/a.rs", "pub(super) struct Page<T>(T);\nstruct One;"),
+        Source::new("src/b.rs", "enum Page {}\n// struct One"),
+    ];
+    assert_eq!(
+        namesakes(&sources),
+        ["Page is a type of src/a.rs and src/b.rs"]
+    );
 }
 
 /// Each function's name, and its lines of code between its outer braces.

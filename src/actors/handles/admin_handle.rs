@@ -14,7 +14,7 @@ use crate::actors::requests::read_counts::{ReadCounts, ReadTotals};
 use crate::actors::ring::lifecycle::{Lifecycle, ProposeChange};
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::store_keeper::{
-    GetLeaves, GetRoots, GetStatus, StoreKeeper, StoreStatus,
+    GetLeaves, GetRoots, GetStoreStatus, StoreKeeper, StoreStatus,
 };
 use crate::actors::view::background::Background;
 use crate::actors::view::health::{Health, HealthBoard};
@@ -92,7 +92,7 @@ impl AdminHandle {
     /// # Errors
     /// [`GoingDown`].
     pub async fn store(&self) -> Result<StoreStatus, GoingDown> {
-        self.store.send(GetStatus).await.or(Err(GoingDown))
+        self.store.send(GetStoreStatus).await.or(Err(GoingDown))
     }
 
     /// How far this node and the other owners are apart.
@@ -100,7 +100,7 @@ impl AdminHandle {
     /// # Errors
     /// [`GoingDown`].
     pub async fn entropy(&self) -> Result<EntropyStatus, GoingDown> {
-        let status = self.entropy.send(anti_entropy::GetStatus).await;
+        let status = self.entropy.send(anti_entropy::GetEntropyStatus).await;
         status.or(Err(GoingDown))
     }
 
@@ -111,7 +111,7 @@ impl AdminHandle {
     pub async fn quarantine(&self) -> Result<QuarantineStatus, GoingDown> {
         let status = self
             .retired_partitions
-            .send(retired_partitions::GetStatus)
+            .send(retired_partitions::GetQuarantineStatus)
             .await;
         status.or(Err(GoingDown))
     }
@@ -148,7 +148,7 @@ impl AdminHandle {
     /// # Errors
     /// [`GoingDown`].
     pub async fn reaping(&self) -> Result<ReapingStatus, GoingDown> {
-        let status = self.reaper.send(reaper::GetStatus).await;
+        let status = self.reaper.send(reaper::GetReapingStatus).await;
         status.or(Err(GoingDown))
     }
 

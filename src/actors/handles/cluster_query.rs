@@ -16,8 +16,8 @@ use crate::actors::peers::prober::PING_PATH;
 use crate::actors::replication::handoff::{GetTransfers, Handoff, SetAtOnce};
 use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
 use crate::actors::ring::node_context::NodeContext;
-use crate::actors::store::store_keeper::GetStatus;
-use crate::actors::view::background::{Kind, SetLimits};
+use crate::actors::store::store_keeper::GetStoreStatus;
+use crate::actors::view::background::{SetLimits, WorkKind};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Departure, Member, Ring};
@@ -118,17 +118,17 @@ impl ClusterQuery {
 
     async fn own_burden(&self) -> Burden {
         let (store, background) = (
-            self.node.store.send(GetStatus).await,
+            self.node.store.send(GetStoreStatus).await,
             self.node.background.status().await,
         );
         let kept = self
             .retired_partitions
-            .send(retired_partitions::GetStatus)
+            .send(retired_partitions::GetQuarantineStatus)
             .await;
         let (kept, view) = (kept.unwrap_or_default(), self.node.view.load());
         let transfers = background
             .ok()
-            .and_then(|s| s.get(Kind::Transfers.as_str()).copied());
+            .and_then(|s| s.get(WorkKind::Transfers.as_str()).copied());
         Burden {
             keys: store.as_ref().map_or(0, |store| store.keys),
             bytes: store.as_ref().map_or(0, |store| store.bytes),
@@ -148,7 +148,10 @@ impl ClusterQuery {
         if let Some(at_once) = limits.at_once {
             self.handoff.do_send(SetAtOnce(at_once));
         }
-        let limit = vec![(Kind::Transfers, limits.bytes_s.and_then(NonZeroU64::new))];
+        let limit = vec![(
+            WorkKind::Transfers,
+            limits.bytes_s.and_then(NonZeroU64::new),
+        )];
         // A controller that is gone limits nothing any more.
         drop(self.node.background.limit(SetLimits(limit)).await);
     }

@@ -8,7 +8,7 @@ use slog::{Serde, error, info};
 
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::ring::node_context::NodeContext;
-use crate::actors::store::store_keeper::{GetRoots, GetStatus, StoreStatus};
+use crate::actors::store::store_keeper::{GetRoots, GetStoreStatus, StoreStatus};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::Digest;
 use crate::dynamo::quorum::Fault;
@@ -35,13 +35,13 @@ pub struct Heartbeat {
     /// How log lines name keys.
     keys: KeyNames,
     beats: u64,
-    sampled: Sample,
+    sampled: KeySample,
 }
 
 /// Some keys with a value, and the digests of the records among which they were found: while these
 /// are the same, nobody needs to look again.
 #[derive(Debug, Clone, Default)]
-struct Sample {
+struct KeySample {
     keys: Vec<Key>,
     roots: Vec<Option<Digest>>,
 }
@@ -55,7 +55,7 @@ impl Heartbeat {
             logs,
             keys,
             beats: 0,
-            sampled: Sample::default(),
+            sampled: KeySample::default(),
         }
     }
 
@@ -67,9 +67,9 @@ impl Heartbeat {
     }
 
     /// Tells how the node is, and now and then of its keys. Gives the keys that it named last.
-    async fn tell(mut self) -> Sample {
+    async fn tell(mut self) -> KeySample {
         let store = &self.node.store;
-        let asked = join(store.send(GetStatus), store.send(GetRoots)).await;
+        let asked = join(store.send(GetStoreStatus), store.send(GetRoots)).await;
         // A store that does not answer any more is on its way down, and says so itself.
         if let (Ok(store), Ok(roots)) = asked {
             self.tell_state(&store);
@@ -98,7 +98,7 @@ impl Heartbeat {
     fn tell_keys(&mut self, store: &StoreStatus, roots: Vec<Option<Digest>>) {
         if roots != self.sampled.roots {
             match self.sample() {
-                Ok(keys) => self.sampled = Sample { keys, roots },
+                Ok(keys) => self.sampled = KeySample { keys, roots },
                 Err(fault) => {
                     return error!(self.node.log, "the keys cannot be looked through";
                         "quorate.fault" => ?fault);
@@ -169,7 +169,7 @@ mod tests {
     /// before. Never idle, for then time would go on by itself.
     async fn told(log: &Fixture, store: &Addr<StoreKeeper>) -> (usize, usize) {
         turns().await;
-        let asked = actix::spawn(store.send(GetStatus));
+        let asked = actix::spawn(store.send(GetStoreStatus));
         while !asked.is_finished() {
             yield_now().await;
         }

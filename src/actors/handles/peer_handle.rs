@@ -10,7 +10,7 @@ use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::transfer_source::{GiveDigest, GivePage, TransferSource};
 use crate::actors::requests::action_log::KeyNames;
-use crate::actors::ring::lifecycle::{Found, Greet, Lifecycle, Unrecognised};
+use crate::actors::ring::lifecycle::{FoundCluster, Greet, Lifecycle, Unrecognised};
 use crate::actors::ring::ring_keeper::{Accept, Flip, Predict, RingKeeper};
 use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::LocalRecords;
@@ -340,7 +340,10 @@ impl PeerHandle {
     /// # Errors
     /// [`GoingDown`].
     pub async fn found(&self, call: Founding) -> Result<FoundReply, GoingDown> {
-        self.lifecycle.send(Found(call)).await.or(Err(GoingDown))
+        self.lifecycle
+            .send(FoundCluster(call))
+            .await
+            .or(Err(GoingDown))
     }
 }
 

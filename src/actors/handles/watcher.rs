@@ -29,7 +29,7 @@ pub const LISTENERS: usize = 32;
 
 /// Something that happened, numbered from 1.
 #[derive(Debug, Clone)]
-pub struct Event {
+pub struct ConsoleEvent {
     /// Its number.
     pub seq: u64,
     /// What happened, as a JSON object on one line.
@@ -40,15 +40,15 @@ pub struct Event {
 #[derive(Debug)]
 pub struct Subscription {
     /// The last events beyond the one that was named.
-    pub recent: Vec<Event>,
+    pub recent: Vec<ConsoleEvent>,
     /// Those to come; it ends when the node stops.
-    pub coming: broadcast::Receiver<Event>,
+    pub coming: broadcast::Receiver<ConsoleEvent>,
 }
 
 /// Asks to be told of events; refused when too many listen, or when the node is about to stop.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Option<Subscription>")]
-pub struct Subscribe {
+pub struct SubscribeToEvents {
     /// The number of the last event that is known already.
     pub after: u64,
 }
@@ -56,16 +56,16 @@ pub struct Subscribe {
 /// The node is about to stop: nobody may be kept waiting for events.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct Drain;
+pub struct CloseEvents;
 
 /// The actor; see the module.
 #[derive(Debug)]
 pub struct Watcher {
     node: AdminHandle,
     before: Option<Snapshot>,
-    told: VecDeque<Event>,
+    told: VecDeque<ConsoleEvent>,
     next: u64,
-    tell: Option<broadcast::Sender<Event>>,
+    tell: Option<broadcast::Sender<ConsoleEvent>>,
 }
 
 impl Watcher {
@@ -113,7 +113,7 @@ impl Watcher {
         if let (Value::Object(event), Value::Object(facts)) = (&mut event, facts) {
             event.extend(facts);
         }
-        let event = Event {
+        let event = ConsoleEvent {
             seq: self.next,
             text: event.to_string().into(),
         };
@@ -137,10 +137,14 @@ impl Actor for Watcher {
     }
 }
 
-impl Handler<Subscribe> for Watcher {
-    type Result = MessageResult<Subscribe>;
+impl Handler<SubscribeToEvents> for Watcher {
+    type Result = MessageResult<SubscribeToEvents>;
 
-    fn handle(&mut self, Subscribe { after }: Subscribe, _: &mut Self::Context) -> Self::Result {
+    fn handle(
+        &mut self,
+        SubscribeToEvents { after }: SubscribeToEvents,
+        _: &mut Self::Context,
+    ) -> Self::Result {
         let tell = self.tell.as_ref();
         let tell = tell.filter(|tell| tell.receiver_count() < LISTENERS);
         MessageResult(tell.map(|tell| {
@@ -155,10 +159,10 @@ impl Handler<Subscribe> for Watcher {
     }
 }
 
-impl Handler<Drain> for Watcher {
+impl Handler<CloseEvents> for Watcher {
     type Result = ();
 
-    fn handle(&mut self, _: Drain, _: &mut Self::Context) {
+    fn handle(&mut self, _: CloseEvents, _: &mut Self::Context) {
         self.publish("draining", json!({}));
         self.tell = None;
     }

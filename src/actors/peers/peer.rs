@@ -20,7 +20,7 @@ use actix::prelude::{
 use slog::Logger;
 use tokio::time::Instant;
 
-use self::lane::{Departure, Lane, Queued, ReplyTo};
+use self::lane::{Lane, OutgoingBatch, Queued, ReplyTo};
 use crate::actors::peers::client::PeerClient;
 use crate::actors::view::deferred::Deferred;
 use crate::actors::view::health::Health;
@@ -119,7 +119,7 @@ impl Peer {
         }
     }
 
-    fn send(&mut self, call: Call, departure: Departure, ctx: &mut Context<Self>) {
+    fn send(&mut self, call: Call, departure: OutgoingBatch, ctx: &mut Context<Self>) {
         let (parts, id, attempt) = (
             self.parts.clone(),
             self.id.clone(),

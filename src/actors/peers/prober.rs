@@ -8,10 +8,10 @@ use actix::prelude::{Actor, AsyncContext, Context};
 use slog::{Logger, info, warn};
 
 use crate::actors::peers::client::{PeerClient, PeerClientError, To};
-use crate::actors::view::health::{Change, Health, HealthBoard};
+use crate::actors::view::health::{Health, HealthBoard, HealthChange};
 use crate::actors::view::ring_view::RingView;
 use crate::clock::stamp;
-use crate::dynamo::health::Condition;
+use crate::dynamo::health::Reachability;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{ClusterId, Member};
 
@@ -83,23 +83,23 @@ impl Prober {
     /// The one place that tells of changes, so that each is told once.
     fn review(&self) {
         self.steer();
-        for Change { node, before, now } in self.health.review() {
+        for HealthChange { node, before, now } in self.health.review() {
             let latency = self.health.of(&node).latency();
             let latency_ms = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX);
             let facts = slog::o!("quorate.peer" => node.to_string(),
                 "quorate.latency_ms" => latency_ms);
             let log = self.log.new(facts);
             match (before, now) {
-                (_, Condition::Unreachable) => {
+                (_, Reachability::Unreachable) => {
                     warn!(log, "a member does not answer"; "event.action" => "peer-down");
                 }
-                (Condition::Unreachable, _) => {
+                (Reachability::Unreachable, _) => {
                     info!(log, "a member answers again"; "event.action" => "peer-up");
                 }
-                (_, Condition::Slow) => {
+                (_, Reachability::Slow) => {
                     info!(log, "a member is slow and asked last"; "event.action" => "peer-slow");
                 }
-                (_, Condition::Preferred) => {
+                (_, Reachability::Preferred) => {
                     info!(log, "a member is as fast as the others";
                         "event.action" => "peer-preferred");
                 }

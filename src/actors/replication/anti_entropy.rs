@@ -24,7 +24,7 @@ const ROUND: Duration = Duration::from_secs(1);
 /// Asks how far the owners are apart.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "EntropyStatus")]
-pub struct GetStatus;
+pub struct GetEntropyStatus;
 
 /// How far the owners are apart, as this node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -107,10 +107,10 @@ impl Handler<RoundEnded> for AntiEntropy {
     }
 }
 
-impl Handler<GetStatus> for AntiEntropy {
-    type Result = MessageResult<GetStatus>;
+impl Handler<GetEntropyStatus> for AntiEntropy {
+    type Result = MessageResult<GetEntropyStatus>;
 
-    fn handle(&mut self, _: GetStatus, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: GetEntropyStatus, _: &mut Self::Context) -> Self::Result {
         MessageResult(self.status.clone())
     }
 }

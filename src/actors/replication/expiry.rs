@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::actors::ring::node_context::{NodeContext, as_owner};
 use crate::actors::store::store_keeper::RemoveExpired;
-use crate::actors::view::background::Kind;
+use crate::actors::view::background::WorkKind;
 use crate::clock::stamp;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
@@ -71,7 +71,7 @@ impl Expiry {
                 sleep(REST).await;
             } else if !notes.is_empty() {
                 node.background
-                    .turn(Kind::Reaping, COST * notes.len() as u64)
+                    .turn(WorkKind::Reaping, COST * notes.len() as u64)
                     .await;
                 let terms = as_owner(ring.epoch, CALL_TIME);
                 let done = node.store.send(RemoveExpired { notes, terms }).await;

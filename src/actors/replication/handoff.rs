@@ -18,10 +18,10 @@ use futures_util::stream::{self, StreamExt};
 use slog::{debug, info, warn};
 use tokio::time::{Instant, sleep};
 
-use self::progress::{Board, Reported};
+use self::progress::{Reported, TransferBoard};
 use self::slots::Slots;
 use crate::actors::replication::transfer_receiver::{
-    CALL_TIME, PartitionTransfer, Passes, Progress, TransferError,
+    CALL_TIME, PartitionTransfer, Passes, TransferError, TransferProgress,
 };
 use crate::actors::requests::action_log::nanos;
 use crate::actors::ring::lifecycle::{StartTransfers, TransfersDone};
@@ -30,7 +30,7 @@ use crate::actors::ring::ring_keeper::Flip;
 use crate::actors::store::store_keeper::Clear;
 use crate::dynamo::key::{PARTITIONS, Partition};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::replica_state::Event;
+use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::Ring;
 use crate::wire::transfer::{FlipCall, FlipReply};
 
@@ -47,7 +47,7 @@ pub struct Handoff {
     node: NodeContext,
     done: Recipient<TransfersDone>,
     under_way: Option<u64>,
-    board: Board,
+    board: TransferBoard,
     at_once: usize,
     slots: Arc<Slots>,
 }
@@ -60,7 +60,7 @@ impl Handoff {
             node,
             done,
             under_way: None,
-            board: Board::default(),
+            board: TransferBoard::default(),
             at_once: AT_ONCE,
             slots: Arc::new(Slots::new(AT_ONCE)),
         }
@@ -168,7 +168,7 @@ async fn gain(transfer: &PartitionTransfer<'_>, slots: &Slots) -> bool {
         slots.give_back(slot);
         match gained {
             Ok(true) => {
-                (transfer.report)(Progress::At(TransferStage::Flipped));
+                (transfer.report)(TransferProgress::At(TransferStage::Flipped));
                 return true;
             }
             Ok(false) => {}
@@ -176,7 +176,7 @@ async fn gain(transfer: &PartitionTransfer<'_>, slots: &Slots) -> bool {
                 debug!(transfer.node.log, "a partition transfer waits";
                     "quorate.partition" => transfer.partition.number(),
                     "error.message" => %error);
-                (transfer.report)(Progress::WaitsFor(error.to_string()));
+                (transfer.report)(TransferProgress::WaitsFor(error.to_string()));
             }
         }
         sleep(RETRY_PAUSE).await;
@@ -195,10 +195,10 @@ async fn gain_once(
         passes.clear();
     }
     let is_complete = node.view.load().is_complete(partition);
-    if !is_complete && !transfer.pull(passes, Event::Pulled).await? {
+    if !is_complete && !transfer.pull(passes, ReplicaEvent::Pulled).await? {
         return Ok(false);
     }
-    (transfer.report)(Progress::At(TransferStage::Verified));
+    (transfer.report)(TransferProgress::At(TransferStage::Verified));
     Ok(end_reads(transfer, passes).await)
 }
 
@@ -216,7 +216,8 @@ async fn discard_old_copy(node: &NodeContext, partition: Partition) -> Result<bo
             break;
         }
     }
-    node.note(view.epoch(), partition, Event::Settled).await?;
+    node.note(view.epoch(), partition, ReplicaEvent::Settled)
+        .await?;
     Ok(true)
 }
 
@@ -239,7 +240,7 @@ async fn end_reads(transfer: &PartitionTransfer<'_>, passes: &Passes) -> bool {
     let is_over = row.is_handed_over_with(read, refusing);
     if !is_over {
         let silent = silent.join(", ");
-        (transfer.report)(Progress::WaitsFor(format!(
+        (transfer.report)(TransferProgress::WaitsFor(format!(
             "{silent} to stop serving reads"
         )));
     }

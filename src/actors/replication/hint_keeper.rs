@@ -17,7 +17,7 @@ use crate::actors::requests::action_log::nanos;
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::ring::node_context::{NodeContext, as_owner};
 use crate::actors::store::store_keeper::DropHints;
-use crate::actors::view::background::Kind;
+use crate::actors::view::background::WorkKind;
 use crate::actors::view::replica::ReplicaWrite;
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
@@ -54,7 +54,7 @@ struct Delivery {
 
 /// What became of one pass over the hints for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Pass {
+enum DeliveryOutcome {
     /// Every hint has been looked at, under the ring of this epoch.
     Whole(u64),
     /// It ended early.
@@ -94,8 +94,8 @@ impl HintKeeper {
             ctx.spawn(pass.into_actor(self).map(|(pass, target), act, _| {
                 act.busy.remove(&target);
                 match pass {
-                    Pass::Whole(epoch) => drop(act.settled.insert(target, epoch)),
-                    Pass::CutShort => drop(act.settled.remove(&target)),
+                    DeliveryOutcome::Whole(epoch) => drop(act.settled.insert(target, epoch)),
+                    DeliveryOutcome::CutShort => drop(act.settled.remove(&target)),
                 }
             }));
         }
@@ -111,27 +111,27 @@ impl Delivery {
     }
 
     /// One pass over the hints for a node.
-    async fn hand_over(&self, target: &NodeId) -> Pass {
+    async fn hand_over(&self, target: &NodeId) -> DeliveryOutcome {
         let (mut after, mut handed_over, began) = (None, 0_usize, Instant::now());
         let epoch = self.router.view().epoch();
         let pass = loop {
             let Ok(page) = self.node.records.hints(target, after.as_ref(), PAGE_HINTS) else {
-                break Pass::CutShort;
+                break DeliveryOutcome::CutShort;
             };
             let (hints, rest_begins) = first_bytes(page.entries, page.next_after);
             let bytes = hints
                 .iter()
                 .map(|(key, state)| hint_bytes(key, state))
                 .sum();
-            self.node.background.turn(Kind::Hints, bytes).await;
+            self.node.background.turn(WorkKind::Hints, bytes).await;
             let (taken, failed) = self.deliver(target, hints).await;
             handed_over += taken.len();
             if !self.forget(target, taken).await || failed {
-                break Pass::CutShort;
+                break DeliveryOutcome::CutShort;
             }
             after = rest_begins;
             if after.is_none() {
-                break Pass::Whole(epoch);
+                break DeliveryOutcome::Whole(epoch);
             }
         };
         if handed_over > 0 {

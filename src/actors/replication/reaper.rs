@@ -19,7 +19,7 @@ pub use answers::{AnswerReap, AnswerSteady};
 
 use crate::actors::ring::node_context::NodeContext;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::reaping::{Snapshot, Steadiness};
+use crate::dynamo::reaping::{Steadiness, SteadinessCheck};
 use sweep::Sweeps;
 
 /// Between two checks whether this node is steady.
@@ -30,7 +30,7 @@ const SWEEPS: u32 = 4;
 /// Asks how far reaping is.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "ReapingStatus")]
-pub struct GetStatus;
+pub struct GetReapingStatus;
 
 /// How far reaping is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -100,14 +100,14 @@ impl Reaper {
     }
 }
 
-fn snapshot(node: &NodeContext) -> Snapshot {
+fn snapshot(node: &NodeContext) -> SteadinessCheck {
     let view = node.view.load();
     let reaches = |id: &NodeId| *id == view.me || node.health.of(id).is_reachable();
     let ring = view.ring.as_ref();
     let calm = ring.is_some_and(|ring| {
         !ring.is_moving() && ring.members.iter().all(|member| reaches(&member.id))
     });
-    Snapshot {
+    SteadinessCheck {
         epoch: view.epoch(),
         calm,
         clear: !view.has_losses() && !node.records.holds_hints(),
@@ -152,10 +152,10 @@ impl Handler<Swept> for Reaper {
     }
 }
 
-impl Handler<GetStatus> for Reaper {
-    type Result = MessageResult<GetStatus>;
+impl Handler<GetReapingStatus> for Reaper {
+    type Result = MessageResult<GetReapingStatus>;
 
-    fn handle(&mut self, _: GetStatus, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: GetReapingStatus, _: &mut Self::Context) -> Self::Result {
         MessageResult(ReapingStatus {
             grace_seconds: self.grace.as_secs(),
             steady_seconds: self.steady().as_secs(),

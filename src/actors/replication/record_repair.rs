@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use crate::actors::ring::node_context::{NodeContext, as_owner};
 use crate::actors::store::store_keeper::Recover;
-use crate::actors::view::background::Kind;
+use crate::actors::view::background::WorkKind;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
@@ -75,7 +75,7 @@ impl RecordRepair {
         let board = self.0.records.damage();
         loop {
             let key = board.next().await;
-            self.0.background.turn(Kind::Repair, MEND_COST).await;
+            self.0.background.turn(WorkKind::Repair, MEND_COST).await;
             let hash = format!("{:016x}", key.hash().as_u64());
             match self.mend(&key).await {
                 Ok(Mended::Whole) => {

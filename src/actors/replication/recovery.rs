@@ -32,7 +32,7 @@ use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::{Discard, DiscardHints};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::replica_state::Event;
+use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::Ring;
 
 /// Between two looks at what is to be recovered, and before what did not work is tried again.
@@ -125,7 +125,7 @@ impl Recovery {
                 partition: *partition,
                 report: &|_| (),
             };
-            let recovered = transfer.pull(passes, Event::Recovered).await;
+            let recovered = transfer.pull(passes, ReplicaEvent::Recovered).await;
             recovered.unwrap_or_else(|error| {
                 debug!(node.log, "a partition waits to be recovered";
                     "quorate.partition" => partition.number(), "error.message" => %error);
@@ -192,7 +192,7 @@ impl Recovery {
         }
         if fate != Fate::Open {
             self.node
-                .note(ring.epoch, partition, Event::Settled)
+                .note(ring.epoch, partition, ReplicaEvent::Settled)
                 .await?;
         }
         Ok(fate)

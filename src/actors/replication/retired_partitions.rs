@@ -18,14 +18,14 @@ use tokio::time::{Instant, sleep};
 use self::owed::give_owed;
 use crate::actors::replication::transfer_receiver::digest_of;
 use crate::actors::ring::node_context::NodeContext;
-use crate::actors::store::local_reader::Page;
+use crate::actors::store::local_reader::RecordPage;
 use crate::actors::store::store_keeper::{Clear, GetCounts, SaveMeta};
-use crate::actors::view::background::Kind;
+use crate::actors::view::background::WorkKind;
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quarantine::{Kept, Observation, Quarantine};
-use crate::dynamo::replica_state::Event;
+use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::Ring;
 use crate::storage::{Counts, Engine, EngineError};
 use crate::wire::reaping::{SteadyCall, SteadyReply};
@@ -44,18 +44,18 @@ pub struct RetiredPartitions {
     node: NodeContext,
     /// How long copies are kept.
     time: Duration,
-    past: Past,
+    past: QuarantineHistory,
     status: QuarantineStatus,
 }
 
 /// What had been kept before this start, and for how long.
 #[derive(Debug, Clone, Default)]
-pub struct Past(Vec<(Partition, Kept)>);
+pub struct QuarantineHistory(Vec<(Partition, Kept)>);
 
 /// Asks how the quarantine is.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "QuarantineStatus")]
-pub struct GetStatus;
+pub struct GetQuarantineStatus;
 
 /// The old copies of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -76,17 +76,17 @@ pub struct QuarantineStatus {
 
 #[derive(Message)]
 #[rtype(result = "()")]
-struct RoundEnded(QuarantineStatus);
+struct QuarantineChecked(QuarantineStatus);
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Note {
+struct StoredQuarantine {
     partition: u16,
     epoch: u64,
     acknowledged: bool,
     waited_ms: u64,
 }
 
-impl Past {
+impl QuarantineHistory {
     /// Reads back what was stored.
     ///
     /// # Errors
@@ -95,7 +95,7 @@ impl Past {
         let Some(bytes) = engine.meta(META_QUARANTINE)? else {
             return Ok(Self::default());
         };
-        let notes: Vec<Note> = rmp_serde::from_slice(&bytes)
+        let notes: Vec<StoredQuarantine> = rmp_serde::from_slice(&bytes)
             .map_err(|unreadable| EngineError::Broken(Box::new(unreadable)))?;
         let kept = notes.into_iter().filter_map(|note| {
             let kept = Kept {
@@ -112,7 +112,7 @@ impl Past {
 impl RetiredPartitions {
     /// One that keeps old copies for this time.
     #[must_use]
-    pub fn new(node: NodeContext, time: Duration, past: Past) -> Self {
+    pub fn new(node: NodeContext, time: Duration, past: QuarantineHistory) -> Self {
         let status = QuarantineStatus {
             seconds: time.as_secs(),
             ..QuarantineStatus::default()
@@ -131,7 +131,7 @@ impl Actor for RetiredPartitions {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let past = std::mem::take(&mut self.past);
-        let mut rounds = Rounds::new(self.node.clone(), self.time, past);
+        let mut rounds = QuarantineRounds::new(self.node.clone(), self.time, past);
         let pause = (self.time / ROUNDS).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
         let me = ctx.address().downgrade();
         let going_through = async move {
@@ -139,7 +139,7 @@ impl Actor for RetiredPartitions {
             loop {
                 let found = rounds.run().await;
                 let Some(me) = me.upgrade() else { return };
-                me.do_send(RoundEnded(found));
+                me.do_send(QuarantineChecked(found));
                 sleep(pause).await;
             }
         };
@@ -155,25 +155,25 @@ impl Actor for RetiredPartitions {
     }
 }
 
-impl Handler<RoundEnded> for RetiredPartitions {
+impl Handler<QuarantineChecked> for RetiredPartitions {
     type Result = ();
 
-    fn handle(&mut self, RoundEnded(status): RoundEnded, _: &mut Self::Context) {
+    fn handle(&mut self, QuarantineChecked(status): QuarantineChecked, _: &mut Self::Context) {
         self.status = status;
     }
 }
 
-impl Handler<GetStatus> for RetiredPartitions {
+impl Handler<GetQuarantineStatus> for RetiredPartitions {
     type Result = ResponseFuture<QuarantineStatus>;
 
-    fn handle(&mut self, _: GetStatus, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: GetQuarantineStatus, _: &mut Self::Context) -> Self::Result {
         let (node, found) = (self.node.clone(), self.status.clone());
         Box::pin(async move { counted(&node, found).await })
     }
 }
 
 /// Goes through the old copies of one node, again and again.
-struct Rounds {
+struct QuarantineRounds {
     node: NodeContext,
     time: Duration,
     quarantine: Quarantine,
@@ -183,8 +183,8 @@ struct Rounds {
     removed: u64,
 }
 
-impl Rounds {
-    fn new(node: NodeContext, time: Duration, past: Past) -> Self {
+impl QuarantineRounds {
+    fn new(node: NodeContext, time: Duration, past: QuarantineHistory) -> Self {
         let quarantine = Quarantine::new(time, past.0);
         Self {
             saved: quarantine.clone(),
@@ -260,7 +260,7 @@ impl Rounds {
         let node = &self.node;
         let mut bytes = 0;
         loop {
-            node.background.turn(Kind::Reaping, bytes).await;
+            node.background.turn(WorkKind::Reaping, bytes).await;
             let removed = node.store.send(Clear(partition)).await;
             let Ok(Ok(removed)) = removed else {
                 return Err("this node's own store".into());
@@ -280,13 +280,13 @@ impl Rounds {
         if self.saved == self.quarantine {
             return;
         }
-        let note = |(partition, kept): (Partition, Kept)| Note {
+        let note = |(partition, kept): (Partition, Kept)| StoredQuarantine {
             partition: partition.number(),
             epoch: kept.epoch,
             acknowledged: kept.acknowledged,
             waited_ms: u64::try_from(kept.waited.as_millis()).unwrap_or(u64::MAX),
         };
-        let notes: Vec<Note> = self.quarantine.kept().map(note).collect();
+        let notes: Vec<StoredQuarantine> = self.quarantine.kept().map(note).collect();
         let Ok(value) = rmp_serde::to_vec_named(&notes) else {
             return;
         };
@@ -330,7 +330,7 @@ async fn full(node: &NodeContext, view: &View) -> Vec<Partition> {
         // Damaged records are not counted, and not to be left behind.
         let is_empty = || {
             let page = node.records.scan(partition, None, 1);
-            page.is_ok_and(|page| page == Page::default())
+            page.is_ok_and(|page| page == RecordPage::default())
         };
         if counted == Some(Counts::default()) && is_empty() {
             forget(node, view.epoch(), partition).await;
@@ -343,7 +343,7 @@ async fn full(node: &NodeContext, view: &View) -> Vec<Partition> {
 
 async fn forget(node: &NodeContext, epoch: u64, partition: Partition) {
     // If the ring keeper cannot store it, the next round finds the partition again.
-    drop(node.note(epoch, partition, Event::Settled).await);
+    drop(node.note(epoch, partition, ReplicaEvent::Settled).await);
 }
 
 /// The members that are not known to be at this epoch.

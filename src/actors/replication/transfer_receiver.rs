@@ -11,11 +11,11 @@ use crate::actors::peers::call::AskError;
 use crate::actors::replication::transfer_source::{CALL_COST, digest};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::merging::MergeError;
-use crate::actors::view::background::Kind;
+use crate::actors::view::background::WorkKind;
 use crate::actors::view::ring_view::KeeperError;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::replica_state::Event;
+use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::{Placement, Pulls, Ring};
 use crate::wire::transfer::{DigestReply, PartitionCall, PullCall, PullReply};
 use crate::wire::transfers::TransferStage;
@@ -33,12 +33,12 @@ pub(crate) struct PartitionTransfer<'a> {
     pub(crate) ring: &'a Ring,
     pub(crate) partition: Partition,
     /// Gets every progress.
-    pub(crate) report: &'a dyn Fn(Progress),
+    pub(crate) report: &'a dyn Fn(TransferProgress),
 }
 
 /// What an operator may want to know of a transfer.
 #[derive(Debug)]
-pub(crate) enum Progress {
+pub(crate) enum TransferProgress {
     /// The owner has `total` records, of which `done` have been pulled.
     From {
         owner: NodeId,
@@ -54,11 +54,11 @@ pub(crate) enum Progress {
 }
 
 /// How far the records of each owner have been pulled. The next attempt goes on from there.
-pub(crate) type Passes = BTreeMap<NodeId, Pass>;
+pub(crate) type Passes = BTreeMap<NodeId, TransferPass>;
 
 /// One pass over the records of an owner.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Pass {
+pub(crate) struct TransferPass {
     /// The last key that was pulled.
     after: Option<Bytes>,
     /// Records pulled.
@@ -125,7 +125,7 @@ impl<'a> PartitionTransfer<'a> {
     pub(crate) async fn pull(
         &self,
         passes: &mut Passes,
-        then: Event<'static>,
+        then: ReplicaEvent<'static>,
     ) -> Result<bool, TransferError> {
         let (row, view) = (self.row(), self.node.view.load());
         let (mut pulls, mut silent) = (Pulls::default(), Vec::new());
@@ -159,7 +159,7 @@ impl<'a> PartitionTransfer<'a> {
         }
         if !is_whole(pulls) {
             let silent = silent.join(", ");
-            (self.report)(Progress::WaitsFor(format!("{silent} to answer")));
+            (self.report)(TransferProgress::WaitsFor(format!("{silent} to answer")));
             return Ok(false);
         }
         self.node
@@ -170,10 +170,14 @@ impl<'a> PartitionTransfer<'a> {
 
     /// Pulls from one owner until it holds nothing that is not here. Gives whether that owner
     /// itself has lost nothing.
-    async fn pull_from(&self, owner: &NodeId, pass: &mut Pass) -> Result<bool, TransferError> {
+    async fn pull_from(
+        &self,
+        owner: &NodeId,
+        pass: &mut TransferPass,
+    ) -> Result<bool, TransferError> {
         let digest = || digest_of(self.node, self.ring, self.partition, owner);
         let mut theirs = digest().await?;
-        (self.report)(Progress::From {
+        (self.report)(TransferProgress::From {
             owner: owner.clone(),
             total: theirs.records,
             done: pass.seen,
@@ -188,7 +192,10 @@ impl<'a> PartitionTransfer<'a> {
             }
             let is_of_whole = pass.is_of_whole;
             let missing = self.finish(owner, pass).await?;
-            self.node.background.turn(Kind::Transfers, CALL_COST).await;
+            self.node
+                .background
+                .turn(WorkKind::Transfers, CALL_COST)
+                .await;
             theirs = digest().await?;
             // Another owner, or a write under way, may have given this node more than that one has.
             // The digests then differ although every record of that owner is here.
@@ -203,14 +210,21 @@ impl<'a> PartitionTransfer<'a> {
     async fn agrees(&self, theirs: &DigestReply) -> Result<bool, TransferError> {
         let ours = digest(self.node, self.partition).await;
         let (ours, cost) = ours.or(Err(TransferError::NotStored))?;
-        self.node.background.charge(Kind::Transfers, cost);
+        self.node.background.charge(WorkKind::Transfers, cost);
         Ok(ours.agrees(theirs))
     }
 
     /// Pulls page by page to the end of a pass. Gives how many records were missing here.
-    async fn finish(&self, owner: &NodeId, pass: &mut Pass) -> Result<usize, TransferError> {
+    async fn finish(
+        &self,
+        owner: &NodeId,
+        pass: &mut TransferPass,
+    ) -> Result<usize, TransferError> {
         loop {
-            self.node.background.turn(Kind::Transfers, CALL_COST).await;
+            self.node
+                .background
+                .turn(WorkKind::Transfers, CALL_COST)
+                .await;
             let call = PullCall {
                 epoch: self.ring.epoch,
                 partition: self.partition.number(),
@@ -224,8 +238,8 @@ impl<'a> PartitionTransfer<'a> {
                 return Err(AskError::Damaged.into());
             }
             let (records, bytes) = (page.records.len() as u64, page.bytes());
-            self.node.background.charge(Kind::Transfers, bytes);
-            (self.report)(Progress::Page { records, bytes });
+            self.node.background.charge(WorkKind::Transfers, bytes);
+            (self.report)(TransferProgress::Page { records, bytes });
             let (is_last, damaged) = (page.last, page.damaged);
             let after = page.records.last().map(|(key, _)| key.clone());
             // The next attempt begins behind what was stored, not behind what was sent.
@@ -238,12 +252,12 @@ impl<'a> PartitionTransfer<'a> {
             pass.after = after;
         }
         match std::mem::take(pass) {
-            Pass {
+            TransferPass {
                 damaged: 0,
                 missing,
                 ..
             } => Ok(missing),
-            Pass { damaged, .. } => Err(TransferError::NotWhole(damaged)),
+            TransferPass { damaged, .. } => Err(TransferError::NotWhole(damaged)),
         }
     }
 

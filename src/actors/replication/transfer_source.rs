@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::{GetDigest, Settle};
-use crate::actors::view::background::Kind;
+use crate::actors::view::background::WorkKind;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::{Digest, record_digest};
 use crate::dynamo::quorum::Fault;
@@ -63,7 +63,7 @@ impl TransferSource {
 
     /// Whether the turn came in time. What the call costs beyond is charged once it is known.
     async fn turn(&self) -> bool {
-        let turn = self.0.background.turn(Kind::Transfers, CALL_COST);
+        let turn = self.0.background.turn(WorkKind::Transfers, CALL_COST);
         timeout(TURN_TIME, turn).await.is_ok()
     }
 
@@ -170,7 +170,10 @@ impl Handler<GivePage> for TransferSource {
                 SMALL_PAGE_BYTES
             };
             let page = source.page(call, most_bytes).await?;
-            source.0.background.charge(Kind::Transfers, page.bytes());
+            source
+                .0
+                .background
+                .charge(WorkKind::Transfers, page.bytes());
             Ok(page)
         })
     }
@@ -191,7 +194,7 @@ impl Handler<GiveDigest> for TransferSource {
             }
             source.check(ask.epoch, ask.partition)?;
             let (digest, cost) = digest(&source.0, ask.partition).await?;
-            source.0.background.charge(Kind::Transfers, cost);
+            source.0.background.charge(WorkKind::Transfers, cost);
             Ok(DigestReply {
                 recovering: view.is_recovering(ask.partition),
                 unsure: source.is_unsure(ask.partition),

@@ -66,7 +66,7 @@ pub struct ActionLog {
 
 /// An operation that is to be noted when it ends.
 #[derive(Debug, Clone)]
-pub struct Action {
+pub struct LoggedOperation {
     log: Logger,
     keys: KeyNames,
     name: &'static str,
@@ -105,13 +105,13 @@ impl ActionLog {
 
     /// A read begins.
     #[must_use]
-    pub fn read(&self, read: &Read) -> Option<Action> {
+    pub fn read(&self, read: &Read) -> Option<LoggedOperation> {
         self.begin("get", &read.key, &read.options)
     }
 
     /// A write begins.
     #[must_use]
-    pub fn write(&self, write: &Write) -> Option<Action> {
+    pub fn write(&self, write: &Write) -> Option<LoggedOperation> {
         let name = match write.kind {
             WriteKind::Create => "set",
             WriteKind::Put => "update",
@@ -141,12 +141,12 @@ impl ActionLog {
             "quorate.keys.count" => answer.as_ref().map_or(0, |page| page.keys.len()));
     }
 
-    fn begin(&self, name: &'static str, key: &Key, options: &Options) -> Option<Action> {
+    fn begin(&self, name: &'static str, key: &Key, options: &Options) -> Option<LoggedOperation> {
         let log = self
             .log
             .as_ref()
             .filter(|log| log.is_enabled(Level::Info))?;
-        Some(Action {
+        Some(LoggedOperation {
             log: log.clone(),
             keys: self.keys,
             name,
@@ -157,7 +157,7 @@ impl ActionLog {
     }
 }
 
-impl Action {
+impl LoggedOperation {
     /// The read ends.
     pub fn read_ends(&self, answer: &Result<ReadAnswer, Failure>, took: Duration) {
         let end = match answer {
@@ -215,7 +215,7 @@ impl End {
 
 /// The line's own fields.
 struct Facts<'a> {
-    action: &'a Action,
+    action: &'a LoggedOperation,
     end: End,
     took: Duration,
 }

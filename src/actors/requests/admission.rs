@@ -9,7 +9,7 @@ use actix::prelude::{Actor, Context, Handler, ResponseFuture};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::actors::requests::action_log::{Action, ActionLog};
+use crate::actors::requests::action_log::{ActionLog, LoggedOperation};
 use crate::actors::requests::list_coordinator::ListCoordinator;
 use crate::actors::requests::read_coordinator::ReadCoordinator;
 use crate::actors::requests::replica_router::ReplicaRouter;
@@ -24,12 +24,12 @@ use crate::metrics::operations::{Operation, OperationCounts, Outcome};
 /// Counts the requests in flight on a node, over all its workers, and how they ended.
 #[derive(Debug, Clone)]
 pub struct InFlight {
-    shared: Arc<Shared>,
+    shared: Arc<InFlightCounts>,
     most: usize,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct InFlightCounts {
     now: AtomicUsize,
     counts: OperationCounts,
 }
@@ -45,7 +45,7 @@ pub struct Deadlines {
 
 /// One request's place; given back when dropped.
 #[derive(Debug)]
-struct Place(Arc<Shared>);
+struct RequestPermit(Arc<InFlightCounts>);
 
 impl InFlight {
     /// At most so many at once.
@@ -75,16 +75,21 @@ impl InFlight {
         self.most
     }
 
-    fn take(&self) -> Option<Place> {
-        let place = Place(self.shared.clone());
+    fn take(&self) -> Option<RequestPermit> {
+        let place = RequestPermit(self.shared.clone());
         let before = self.shared.now.fetch_add(1, Ordering::Relaxed);
         (before < self.most).then_some(place)
     }
 }
 
-impl Place {
+impl RequestPermit {
     /// Counts how the request ended that had the place, and gives it back.
-    fn leave<T: Answered>(self, operation: Operation, answer: &Result<T, Failure>, took: Duration) {
+    fn leave<T: CountedAnswer>(
+        self,
+        operation: Operation,
+        answer: &Result<T, Failure>,
+        took: Duration,
+    ) {
         let counts = &self.0.counts;
         counts.took(operation, took);
         match answer {
@@ -95,11 +100,11 @@ impl Place {
 }
 
 /// An answer that met its quorum, as it is counted.
-trait Answered {
+trait CountedAnswer {
     fn count(&self, operation: Operation, counts: &OperationCounts);
 }
 
-impl Answered for ReadAnswer {
+impl CountedAnswer for ReadAnswer {
     fn count(&self, operation: Operation, counts: &OperationCounts) {
         let siblings = self.state.live().len();
         counts.showed(siblings);
@@ -115,7 +120,7 @@ impl Answered for ReadAnswer {
     }
 }
 
-impl Answered for WriteAnswer {
+impl CountedAnswer for WriteAnswer {
     fn count(&self, operation: Operation, counts: &OperationCounts) {
         if self.acks.hinted > 0 {
             counts.hinted(operation);
@@ -124,13 +129,13 @@ impl Answered for WriteAnswer {
     }
 }
 
-impl Answered for ListAnswer {
+impl CountedAnswer for ListAnswer {
     fn count(&self, operation: Operation, counts: &OperationCounts) {
         counts.ended(operation, Outcome::Done);
     }
 }
 
-impl Drop for Place {
+impl Drop for RequestPermit {
     fn drop(&mut self) {
         self.0.now.fetch_sub(1, Ordering::Relaxed);
     }
@@ -173,7 +178,7 @@ impl Admission {
         clippy::result_large_err,
         reason = "a refusal is moved once, to whoever waits for it"
     )]
-    fn take_place(&self, operation: Operation) -> Result<Place, Failure> {
+    fn take_place(&self, operation: Operation) -> Result<RequestPermit, Failure> {
         let place = if self.worker.view().ring_to_serve().is_none() {
             Err(Failure::NotServing)
         } else {
@@ -197,7 +202,7 @@ impl Handler<Read> for Admission {
         let action = self.actions.read(&read);
         let place = match self.take_place(Operation::Get) {
             Ok(place) => place,
-            Err(failure) => return refuse(action.as_ref(), Action::read_ends, failure),
+            Err(failure) => return refuse(action.as_ref(), LoggedOperation::read_ends, failure),
         };
         let (reply, answer) = oneshot::channel();
         let (began, background) = (Instant::now(), self.background.clone());
@@ -231,7 +236,7 @@ impl Handler<Write> for Admission {
         let action = self.actions.write(&write);
         let place = match self.take_place(operation) {
             Ok(place) => place,
-            Err(failure) => return refuse(action.as_ref(), Action::write_ends, failure),
+            Err(failure) => return refuse(action.as_ref(), LoggedOperation::write_ends, failure),
         };
         let (reply, answer) = oneshot::channel();
         let (began, background) = (Instant::now(), self.background.clone());
@@ -282,8 +287,8 @@ impl Handler<List> for Admission {
 }
 
 fn refuse<T: 'static>(
-    action: Option<&Action>,
-    ends: fn(&Action, &Result<T, Failure>, Duration),
+    action: Option<&LoggedOperation>,
+    ends: fn(&LoggedOperation, &Result<T, Failure>, Duration),
     failure: Failure,
 ) -> ResponseFuture<Result<T, Failure>> {
     let answer = Err(failure);

@@ -7,10 +7,10 @@ use serde::Serialize;
 
 /// Counters that all workers of a node share.
 #[derive(Debug, Clone, Default)]
-pub struct ReadCounts(Arc<Counters>);
+pub struct ReadCounts(Arc<ReadCounters>);
 
 #[derive(Debug, Default)]
-struct Counters {
+struct ReadCounters {
     hedged: AtomicU64,
     written_back: AtomicU64,
     repaired: AtomicU64,

@@ -38,7 +38,7 @@ pub struct Quorums {
 
 /// What the workers of a node share.
 #[derive(Debug, Clone)]
-pub struct Means {
+pub struct RouterShared {
     /// How the other nodes do.
     pub health: HealthBoard,
     /// What the other nodes run.
@@ -51,12 +51,12 @@ pub struct Means {
 
 /// A handle to the thread's means; cheap to clone, not to be sent.
 #[derive(Clone)]
-pub struct ReplicaRouter(Rc<Inner>);
+pub struct ReplicaRouter(Rc<RouterState>);
 
-struct Inner {
+struct RouterState {
     view: RingView,
     quorums: Quorums,
-    means: Means,
+    means: RouterShared,
     hedge: RefCell<Hedge>,
     replicas: RefCell<BTreeMap<NodeId, Replica>>,
     connect: Box<dyn Fn(&NodeId) -> Replica>,
@@ -81,12 +81,12 @@ impl ReplicaRouter {
     pub fn new(
         view: RingView,
         quorums: Quorums,
-        means: Means,
+        means: RouterShared,
         connect: Box<dyn Fn(&NodeId) -> Replica>,
         log: Logger,
     ) -> Self {
         let (replicas, reads) = (RefCell::default(), Cell::new(0));
-        Self(Rc::new(Inner {
+        Self(Rc::new(RouterState {
             view,
             quorums,
             means,

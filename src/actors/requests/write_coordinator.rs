@@ -7,7 +7,7 @@
 
 mod answer;
 mod follow_up;
-mod seat;
+mod target;
 #[cfg(test)]
 mod tests;
 
@@ -20,7 +20,7 @@ use slog::{debug, warn};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use self::seat::Seat;
+use self::target::ReplicaTarget;
 use crate::actors::requests::read_coordinator::ReadCoordinator;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
 use crate::actors::requests::request::{Applied, Failure, Read, ReadAnswer, Write, WriteAnswer};
@@ -264,7 +264,7 @@ impl WriteCoordinator {
 
     fn mint_outcome(
         &mut self,
-        minter: &Seat,
+        minter: &ReplicaTarget,
         outcome: Result<MintReply, Fault>,
         ctx: &mut Context<Self>,
     ) {
@@ -347,13 +347,13 @@ impl WriteCoordinator {
             } else {
                 None
             };
-            let seat = fallback.unwrap_or_else(|| Seat::home(owner.clone()));
-            self.send(seat, &ring, ctx);
+            let target = fallback.unwrap_or_else(|| ReplicaTarget::home(owner.clone()));
+            self.send(target, &ring, ctx);
         }
         self.decide(self.quorum.decide(), ctx);
     }
 
-    fn send(&mut self, seat: Seat, ring: &Ring, ctx: &mut Context<Self>) {
+    fn send(&mut self, target: ReplicaTarget, ring: &Ring, ctx: &mut Context<Self>) {
         let Some(done) = &self.minted else {
             return;
         };
@@ -361,18 +361,18 @@ impl WriteCoordinator {
         let message = ReplicaWrite {
             key: self.write.key.clone(),
             state: done.state.clone(),
-            terms: seat.terms(ring.epoch, deadline, self.log.trace()),
+            terms: target.terms(ring.epoch, deadline, self.log.trace()),
         };
         let epoch = ring.epoch;
         let taken = self
             .worker
-            .replica(&seat.node, |to| &to.write)
+            .replica(&target.node, |to| &to.write)
             .send(message);
         let taken = timeout_at(deadline, taken).into_actor(self);
         let arrived = taken.map(move |outcome, act, ctx| {
             act.open -= 1;
             let outcome = outcome.map(|taken| taken.unwrap_or(Err(Fault::Broken)));
-            act.write_outcome(epoch, &seat, outcome.unwrap_or(Err(Fault::TimedOut)), ctx);
+            act.write_outcome(epoch, &target, outcome.unwrap_or(Err(Fault::TimedOut)), ctx);
         });
         self.open += 1;
         ctx.spawn(arrived);
@@ -381,7 +381,7 @@ impl WriteCoordinator {
     fn write_outcome(
         &mut self,
         epoch: u64,
-        seat: &Seat,
+        target: &ReplicaTarget,
         outcome: Result<(), Fault>,
         ctx: &mut Context<Self>,
     ) {
@@ -396,17 +396,17 @@ impl WriteCoordinator {
         }
         if let Err(fault) = outcome {
             debug!(self.log.open(), "a replica did not take a write";
-                "quorate.peer" => %seat.node, "quorate.fault" => ?fault);
-            self.replace(seat, fault, ctx);
+                "quorate.peer" => %target.node, "quorate.fault" => ?fault);
+            self.replace(target, fault, ctx);
         } else {
-            seat.record(&mut self.quorum, outcome);
+            target.record(&mut self.quorum, outcome);
         }
         self.decide(self.quorum.decide(), ctx);
     }
 
     /// Asks the next fallback in the place of a node that failed, and when there is none, the owner
     /// itself if that has not been tried.
-    fn replace(&mut self, failed: &Seat, fault: Fault, ctx: &mut Context<Self>) {
+    fn replace(&mut self, failed: &ReplicaTarget, fault: Fault, ctx: &mut Context<Self>) {
         let Some(ring) = self.view.ring.clone() else {
             return;
         };
@@ -418,8 +418,8 @@ impl WriteCoordinator {
         }
         let untried = self.quorum.outcome(owner).is_none();
         let next = self.fallback_for(owner, &ring);
-        if let Some(seat) = next.or_else(|| untried.then(|| Seat::home(owner.clone()))) {
-            self.send(seat, &ring, ctx);
+        if let Some(target) = next.or_else(|| untried.then(|| ReplicaTarget::home(owner.clone()))) {
+            self.send(target, &ring, ctx);
         }
     }
 

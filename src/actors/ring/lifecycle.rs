@@ -31,7 +31,8 @@ use crate::actors::store::store_keeper::SaveMeta;
 use crate::actors::view::life_view::LifePublisher;
 use crate::discovery::{PeersFound, Permitted};
 use crate::dynamo::membership::lifecycle::{
-    Copied, Effect, Event, FoundRefusal, Founding, Lifecycle as Rules, Me, Permission, Refusal,
+    Copied, Effect, FoundRefusal, Founding, LifecycleEvent, LifecycleMachine, Me, Permission,
+    Refusal,
 };
 use crate::dynamo::membership::promise::{Ballot, Loss};
 use crate::dynamo::membership::rollback_detection::Boot;
@@ -61,7 +62,7 @@ pub struct LifecycleParts {
 /// The actor; see the module.
 #[derive(Debug)]
 pub struct Lifecycle {
-    life: Rules,
+    life: LifecycleMachine,
     node: NodeContext,
     parts: LifecycleParts,
     publisher: LifePublisher,
@@ -91,7 +92,7 @@ pub struct Greet(pub HelloCall);
 /// A founder asks for a promise.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "FoundReply")]
-pub struct Found(pub Founding);
+pub struct FoundCluster(pub Founding);
 
 /// Starts to bring what this node gains in the move of this epoch; already under way is fine.
 #[derive(Debug, Clone, Copy, Message)]
@@ -122,21 +123,21 @@ pub struct Drain;
 /// Something came of an effect.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-struct Happened(Event);
+struct Happened(LifecycleEvent);
 
 /// A proposal has ended.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-struct Ended(Result<(), Loss>);
+struct ProposalEnded(Result<(), Loss>);
 
 /// What a life begins with that was on the disk.
 #[derive(Debug)]
-pub struct Past {
+pub struct StoredLifecycle {
     founding: Option<Founding>,
     starts: Starts,
 }
 
-impl Past {
+impl StoredLifecycle {
     /// Reads back what was stored; `own` is the start that begins now.
     ///
     /// # Errors
@@ -166,7 +167,7 @@ impl Lifecycle {
         node: NodeContext,
         me: Me,
         ring: Option<Arc<Ring>>,
-        past: Past,
+        past: StoredLifecycle,
         publisher: LifePublisher,
         parts: LifecycleParts,
     ) -> Self {
@@ -177,10 +178,10 @@ impl Lifecycle {
             Some((member.id.clone(), last.life))
         });
         let processes = processes.collect();
-        let (mut life, mut first) = Rules::start(me, ring.clone(), past.founding);
-        first.extend(life.handle(Event::Permitted(parts.permitted)));
+        let (mut life, mut first) = LifecycleMachine::start(me, ring.clone(), past.founding);
+        first.extend(life.handle(LifecycleEvent::Permitted(parts.permitted)));
         let seeds = PeersFound::at(&parts.seeds).0;
-        first.extend(life.handle(Event::SeedsFound(seeds)));
+        first.extend(life.handle(LifecycleEvent::SeedsFound(seeds)));
         Self {
             life,
             node,
@@ -201,7 +202,7 @@ impl Lifecycle {
         }
     }
 
-    fn happened(&mut self, event: Event, ctx: &mut Context<Self>) {
+    fn happened(&mut self, event: LifecycleEvent, ctx: &mut Context<Self>) {
         let effects = self.life.handle(event);
         self.perform(effects, ctx);
         self.show();
@@ -308,7 +309,7 @@ impl Lifecycle {
             return;
         }
         let keeps = self.node.records.holds_hints();
-        self.happened(Event::KeepsForOthers(keeps), ctx);
+        self.happened(LifecycleEvent::KeepsForOthers(keeps), ctx);
     }
 
     fn start_transfers(&self) {
@@ -331,20 +332,20 @@ impl Lifecycle {
         let me = ctx.address();
         let Some(ring) = self.ring.clone().filter(|ring| ring.epoch + 1 == epoch) else {
             let current = self.ring.as_ref().map_or(0, |ring| ring.epoch);
-            return me.do_send(Ended(Err(Loss::WrongEpoch { current })));
+            return me.do_send(ProposalEnded(Err(Loss::WrongEpoch { current })));
         };
         let ballot = Ballot::above(self.ballot.as_ref(), self.me.id.clone());
         self.ballot = Some(ballot.clone());
         info!(self.node.log, "proposing a change of the ring"; "quorate.ring.epoch" => epoch);
         let node = self.node.clone();
         actix::spawn(async move {
-            me.do_send(Ended(propose(&node, ring, ballot, change).await));
+            me.do_send(ProposalEnded(propose(&node, ring, ballot, change).await));
         });
     }
 
     fn report_recovery(&mut self, ctx: &mut Context<Self>) {
         let recovering = self.node.view.load().recovering().count();
-        self.happened(Event::Recovering(recovering), ctx);
+        self.happened(LifecycleEvent::Recovering(recovering), ctx);
     }
 }
 
@@ -364,7 +365,7 @@ impl Lifecycle {
             let (now, dice) = (act.started.elapsed(), (act.parts.dice)());
             act.report_recovery(ctx);
             act.look_after_hints(ctx);
-            act.happened(Event::Tick { now, dice }, ctx);
+            act.happened(LifecycleEvent::Tick { now, dice }, ctx);
             act.may_mint_now();
             if act.starts.is_doubtful() {
                 act.life.greet_soon();
@@ -381,27 +382,31 @@ impl Handler<Happened> for Lifecycle {
     }
 }
 
-impl Handler<Ended> for Lifecycle {
+impl Handler<ProposalEnded> for Lifecycle {
     type Result = ();
 
-    fn handle(&mut self, Ended(end): Ended, ctx: &mut Self::Context) {
+    fn handle(&mut self, ProposalEnded(end): ProposalEnded, ctx: &mut Self::Context) {
         if let Err(loss) = &end {
             info!(self.node.log, "the proposal did not win"; "error.message" => %loss);
         }
         if let Err(Loss::Outbid(by)) = &end {
             self.ballot = self.ballot.take().max(Some(by.clone()));
         }
-        self.happened(Event::ProposalEnded(end), ctx);
+        self.happened(LifecycleEvent::ProposalEnded(end), ctx);
     }
 }
 
-impl Handler<Found> for Lifecycle {
+impl Handler<FoundCluster> for Lifecycle {
     type Result = ResponseFuture<FoundReply>;
 
-    fn handle(&mut self, Found(founding): Found, ctx: &mut Self::Context) -> Self::Result {
+    fn handle(
+        &mut self,
+        FoundCluster(founding): FoundCluster,
+        ctx: &mut Self::Context,
+    ) -> Self::Result {
         let (founder, answer) = oneshot::channel();
         self.founder = Some(founder);
-        self.happened(Event::FoundAsked(founding), ctx);
+        self.happened(LifecycleEvent::FoundAsked(founding), ctx);
         Box::pin(async move {
             // Not stored means not promised; the founder asks again.
             answer
@@ -418,7 +423,7 @@ impl Handler<RingChanged> for Lifecycle {
         self.ring = Some(ring.clone());
         // First of all: a ring that makes this node a member may find it without its records.
         self.report_recovery(ctx);
-        self.happened(Event::RingChanged(ring), ctx);
+        self.happened(LifecycleEvent::RingChanged(ring), ctx);
     }
 }
 
@@ -426,7 +431,7 @@ impl Handler<TransfersDone> for Lifecycle {
     type Result = ();
 
     fn handle(&mut self, TransfersDone { epoch }: TransfersDone, ctx: &mut Self::Context) {
-        self.happened(Event::TransfersDone { epoch }, ctx);
+        self.happened(LifecycleEvent::TransfersDone { epoch }, ctx);
     }
 }
 
@@ -445,7 +450,7 @@ impl Handler<PeersFound> for Lifecycle {
 
     fn handle(&mut self, found: PeersFound, ctx: &mut Self::Context) {
         self.parts.seeds = found.addresses();
-        self.happened(Event::SeedsFound(found.0), ctx);
+        self.happened(LifecycleEvent::SeedsFound(found.0), ctx);
     }
 }
 
@@ -453,7 +458,7 @@ impl Handler<Permitted> for Lifecycle {
     type Result = ();
 
     fn handle(&mut self, Permitted(permission): Permitted, ctx: &mut Self::Context) {
-        self.happened(Event::Permitted(permission), ctx);
+        self.happened(LifecycleEvent::Permitted(permission), ctx);
     }
 }
 
@@ -461,6 +466,6 @@ impl Handler<Drain> for Lifecycle {
     type Result = ();
 
     fn handle(&mut self, _: Drain, ctx: &mut Self::Context) {
-        self.happened(Event::Drain, ctx);
+        self.happened(LifecycleEvent::Drain, ctx);
     }
 }

@@ -24,7 +24,7 @@ use crate::actors::view::replica::ReplicaContext;
 use crate::actors::view::ring_view::{KeeperError, RingView};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::replica_state::Event;
+use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::{OwnerSet, Ring};
 
 /// The parts of a node that every background actor needs. Its connections belong to the thread on
@@ -85,7 +85,7 @@ impl NodeContext {
         &self,
         epoch: u64,
         partition: Partition,
-        event: Event<'static>,
+        event: ReplicaEvent<'static>,
     ) -> Result<(), KeeperError> {
         let changed = CopyChanged {
             epoch,

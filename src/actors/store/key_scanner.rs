@@ -13,7 +13,7 @@ use actix::{Actor, Context, Handler};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::actors::store::local_reader::{LocalRecords, Shelf, Stored};
+use crate::actors::store::local_reader::{KeySource, LocalRecords, Stored};
 use crate::actors::view::replica::ReplicaKeys;
 use crate::actors::view::ring_view::RingView;
 use crate::clock::stamp;
@@ -51,7 +51,7 @@ struct Scan<'a> {
 
 /// One partition, or the hints for one node in it. Its next key decides its place in the heap.
 struct Source {
-    shelf: Shelf,
+    shelf: KeySource,
     /// Read and not looked at yet; keys without a value among them.
     ahead: VecDeque<KeyFound>,
     /// Where to read on.
@@ -86,10 +86,10 @@ impl Handler<ReplicaKeys> for KeyScanner {
         let roles: Vec<u8> = Partition::all().map(|p| view.roles(p)).collect();
         let served =
             (Partition::all().zip(&roles)).filter(|(_, r)| **r & (SERVES | SERVES_NEXT) != 0);
-        let mut shelves: Vec<Shelf> = served.map(|(p, _)| Shelf::Records(p)).collect();
+        let mut shelves: Vec<KeySource> = served.map(|(p, _)| KeySource::Records(p)).collect();
         let with_hints = call.with_hints && view.trusts_its_hints();
         for target in self.records.hint_targets().iter().filter(|_| with_hints) {
-            shelves.extend(Partition::all().map(|p| Shelf::Hints(target.clone(), p)));
+            shelves.extend(Partition::all().map(|p| KeySource::Hints(target.clone(), p)));
         }
         // A second read of a shelf costs as much as a dozen records, so few are to need one.
         let mean = call.limit.div_ceil(shelves.len().max(1));
@@ -112,7 +112,7 @@ impl Handler<ReplicaKeys> for KeyScanner {
 impl Scan<'_> {
     fn page(
         &mut self,
-        shelves: Vec<Shelf>,
+        shelves: Vec<KeySource>,
         limit: usize,
         time: Duration,
     ) -> Result<KeyReply, Fault> {

@@ -47,7 +47,7 @@ pub(crate) enum Stored {
 
 /// Where records are in the order of their keys.
 #[derive(Debug, Clone)]
-pub(crate) enum Shelf {
+pub(crate) enum KeySource {
     /// This node's own records of a partition.
     Records(Partition),
     /// What is kept of a partition for another node.
@@ -56,7 +56,7 @@ pub(crate) enum Shelf {
 
 /// Some records of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Page {
+pub struct RecordPage {
     /// Keys and encoded states, in key order. Damaged records are left out.
     pub entries: Vec<(Key, Bytes)>,
     /// How many damaged records were left out.
@@ -145,7 +145,7 @@ impl LocalRecords {
         partition: Partition,
         after: Option<&Key>,
         limit: usize,
-    ) -> Result<Page, Fault> {
+    ) -> Result<RecordPage, Fault> {
         let found = self.engine_said(self.engine.page(partition, after, limit))?;
         let full = found.len() == limit;
         let next_after = found.last().filter(|_| full).map(|(key, _)| key.clone());
@@ -159,7 +159,7 @@ impl LocalRecords {
                 }
             }
         }
-        Ok(Page {
+        Ok(RecordPage {
             entries,
             damaged,
             next_after,
@@ -172,20 +172,20 @@ impl LocalRecords {
     /// [`Fault::Damaged`], [`Fault::Broken`] when the engine cannot tell.
     pub(crate) fn entries(
         &self,
-        source: &Shelf,
+        source: &KeySource,
         after: Option<&Key>,
         limit: usize,
     ) -> Result<Vec<(Key, Stored)>, Fault> {
         let found = match source {
-            Shelf::Records(partition) => self.engine.page(*partition, after, limit),
-            Shelf::Hints(target, partition) => {
+            KeySource::Records(partition) => self.engine.page(*partition, after, limit),
+            KeySource::Hints(target, partition) => {
                 self.engine.hints(target, Some(*partition), after, limit)
             }
         };
         let opened = |(key, record)| {
             let stored = match source {
-                Shelf::Records(_) => self.opened(&key, record),
-                Shelf::Hints(..) => self
+                KeySource::Records(_) => self.opened(&key, record),
+                KeySource::Hints(..) => self
                     .readable_hint(&key, record)
                     .map_or(Stored::Absent, Stored::Whole),
             };

@@ -21,7 +21,7 @@ mod work;
 pub use discard::{Clear, Discard, DiscardHints, Removed};
 pub use expiry::RemoveExpired;
 pub use reap::Reap;
-pub use status::{GetStatus, StoreStatus};
+pub use status::{GetStoreStatus, StoreStatus};
 pub(crate) use upkeep::record_mark;
 pub use upkeep::{GetCounts, GetDigest, GetLeaves, GetRoots, RebuildDigests};
 
@@ -45,9 +45,9 @@ use crate::storage::{
     Counts, Durability, Engine, EngineError, EpochLease, HintSum, HintTally, Identity,
     IdentityError,
 };
-use batch::Batch;
+use batch::GroupCommit;
 pub use messages::{
-    Apply, CountOn, Drain, DropHints, HintStatus, NoteCluster, NoteClusterError, Recover,
+    Apply, CloseStore, CountOn, DropHints, HintStatus, NoteCluster, NoteClusterError, Recover,
     RenewIncarnation, SaveMeta, Settle, StoreOp, StoreReply,
 };
 use recent::Recent;
@@ -109,7 +109,7 @@ pub struct StoreKeeper {
     /// Operations in the last commit.
     last_commit: usize,
     gathered: bool,
-    ended: Option<Ended>,
+    ended: Option<StoreEnd>,
     operations: u64,
     hints_delivered: u64,
     shrinkage: Shrinkage,
@@ -117,7 +117,7 @@ pub struct StoreKeeper {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Ended {
+enum StoreEnd {
     Drained,
     Broken,
 }
@@ -248,8 +248,8 @@ impl StoreKeeper {
         let group = self.take_group();
         self.last_commit = group.iter().map(Work::operations).sum();
         match self.ended {
-            Some(Ended::Drained) => group.into_iter().for_each(Work::refuse),
-            Some(Ended::Broken) => {}
+            Some(StoreEnd::Drained) => group.into_iter().for_each(Work::refuse),
+            Some(StoreEnd::Broken) => {}
             None => {
                 if let Err(error) = self.commit_group(group) {
                     self.failed(&error);
@@ -261,7 +261,7 @@ impl StoreKeeper {
     /// On an error nobody of the group is answered: what became of it is not known. Where the disk
     /// is merely full, everybody is.
     fn commit_group(&mut self, group: Vec<Work>) -> Result<(), EngineError> {
-        let mut batch = Batch::new(
+        let mut batch = GroupCommit::new(
             &mut self.store,
             self.view.load(),
             Instant::now(),
@@ -291,7 +291,7 @@ impl StoreKeeper {
     }
 
     fn end_broken(&mut self, error: &EngineError) {
-        self.ended = Some(Ended::Broken);
+        self.ended = Some(StoreEnd::Broken);
         self.pending.clear();
         let reason = format!("the store of this node cannot be trusted any longer: {error}");
         crit!(self.store.log, "the storage engine failed; this node ends";
@@ -438,13 +438,13 @@ impl Handler<CountOn> for StoreKeeper {
     }
 }
 
-impl Handler<Drain> for StoreKeeper {
+impl Handler<CloseStore> for StoreKeeper {
     type Result = Result<(), Fault>;
 
-    fn handle(&mut self, _: Drain, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, _: CloseStore, _: &mut Context<Self>) -> Self::Result {
         match self.ended {
-            Some(Ended::Drained) => return Ok(()),
-            Some(Ended::Broken) => return Err(Fault::Broken),
+            Some(StoreEnd::Drained) => return Ok(()),
+            Some(StoreEnd::Broken) => return Err(Fault::Broken),
             None => {}
         }
         match self.finish() {
@@ -462,7 +462,7 @@ impl Handler<Drain> for StoreKeeper {
         if self.ended.is_some() {
             return Err(Fault::Broken);
         }
-        self.ended = Some(Ended::Drained);
+        self.ended = Some(StoreEnd::Drained);
         Ok(())
     }
 }

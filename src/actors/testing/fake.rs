@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::actors::requests::read_counts::ReadCounts;
-use crate::actors::requests::replica_router::{Means, Quorums, ReplicaRouter};
+use crate::actors::requests::replica_router::{Quorums, ReplicaRouter, RouterShared};
 use crate::actors::requests::request::{Options, Read, Write};
 use crate::actors::testing::fake_node::member;
 use crate::actors::view::background::tests::background;
@@ -24,7 +24,7 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::{Incarnation, NodeId};
 use crate::dynamo::quorum::{Acks, Fault};
-use crate::dynamo::replica_state::Event;
+use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::ring::Ring;
 use crate::dynamo::version::{
@@ -135,7 +135,7 @@ impl Stage {
         let worker = ReplicaRouter::new(
             view,
             quorums,
-            Means {
+            RouterShared {
                 health: board,
                 life: life.view(),
                 counts: ReadCounts::default(),
@@ -165,7 +165,7 @@ impl Stage {
     pub(crate) fn flip(&self) {
         let mut view = View::clone(&self.worker.view());
         for partition in Partition::all() {
-            let ends = Event::ReadsEnd { handed_over: false };
+            let ends = ReplicaEvent::ReadsEnd { handed_over: false };
             view = view.after(ends, partition).unwrap_or(view);
         }
         self.publisher.publish(view);

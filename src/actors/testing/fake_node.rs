@@ -20,7 +20,7 @@ use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
 use crate::actors::replication::transfer_source::TransferSource;
 use crate::actors::requests::replica_router::Quorums;
-use crate::actors::ring::lifecycle::{Lifecycle, LifecycleParts, Past};
+use crate::actors::ring::lifecycle::{Lifecycle, LifecycleParts, StoredLifecycle};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::ring_keeper::RingKeeper;
 use crate::actors::store::key_scanner::KeyScanner;
@@ -162,7 +162,7 @@ impl FakeNode {
             number: identity.boot,
             life: 1,
         };
-        let past = Past::restore(&*over, own, quiet()).unwrap();
+        let past = StoredLifecycle::restore(&*over, own, quiet()).unwrap();
         let context = context((&view, &records), &store, &ring_keeper);
         let life = Lifecycle::new(context, me, None, past, LifePublisher::default(), parts);
         Self {
@@ -260,7 +260,7 @@ impl FakeNode {
 
     /// What operators ask of all members.
     pub(crate) fn cluster_query(&self) -> Addr<ClusterQuery> {
-        let past = retired_partitions::Past::default();
+        let past = retired_partitions::QuarantineHistory::default();
         let old_copies = RetiredPartitions::new(self.context(), PATIENCE, past);
         let handoff = Handoff::new(self.context(), self.lifecycle.clone().recipient());
         ClusterQuery::new(self.context(), (handoff.start(), old_copies.start())).start()

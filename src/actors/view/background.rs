@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::actors::view::life_view::GoingDown;
-pub use crate::dynamo::pacing::Kind;
+pub use crate::dynamo::pacing::WorkKind;
 use crate::dynamo::pacing::{Foreground, Pacing, SAMPLE_EVERY, Tail};
 use crate::metrics::histogram::{Histogram, MICROS};
 
@@ -28,7 +28,7 @@ pub const CROWD: usize = 256;
 #[derive(Debug, Clone)]
 pub struct Background {
     pacer: Addr<Pacer>,
-    waiting: Arc<[AtomicUsize; Kind::ALL.len()]>,
+    waiting: Arc<[AtomicUsize; WorkKind::ALL.len()]>,
     latency: Arc<Latency>,
 }
 
@@ -69,7 +69,7 @@ pub type BackgroundStatus = BTreeMap<&'static str, KindShown>;
 /// New limits of some kinds, in bytes per second; `None` takes a limit away.
 #[derive(Debug, Clone, PartialEq, Eq, Message)]
 #[rtype(result = "BackgroundStatus")]
-pub struct SetLimits(pub Vec<(Kind, Option<NonZeroU64>)>);
+pub struct SetLimits(pub Vec<(WorkKind, Option<NonZeroU64>)>);
 
 /// Asks how background work is.
 #[derive(Debug, Clone, Copy, Message)]
@@ -79,7 +79,7 @@ pub struct GetBackground;
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct Ask {
-    kind: Kind,
+    kind: WorkKind,
     bytes: u64,
     who: oneshot::Sender<()>,
 }
@@ -87,14 +87,14 @@ struct Ask {
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct Charge {
-    kind: Kind,
+    kind: WorkKind,
     bytes: u64,
 }
 
 /// Counts one that waits, until it is dropped.
-struct Waiting<'a>(&'a AtomicUsize);
+struct WaitGuard<'a>(&'a AtomicUsize);
 
-impl Drop for Waiting<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -124,7 +124,7 @@ impl Background {
 
     /// Waits until a unit of work of about so many bytes may be done. The caller bounds how many
     /// wait at the same time. A future that is dropped gives its place up.
-    pub async fn turn(&self, kind: Kind, bytes: u64) {
+    pub async fn turn(&self, kind: WorkKind, bytes: u64) {
         let _waiting = self.counted(kind);
         let (who, turn) = oneshot::channel();
         self.pacer.do_send(Ask { kind, bytes, who });
@@ -134,14 +134,14 @@ impl Background {
 
     /// Tells what a unit of work cost, if that was not known when it asked for its turn: the next
     /// ones wait for it.
-    pub fn charge(&self, kind: Kind, bytes: u64) {
+    pub fn charge(&self, kind: WorkKind, bytes: u64) {
         self.pacer.do_send(Charge { kind, bytes });
     }
 
     /// Whether so much of a kind waits already that a unit which may as well not be done should
     /// not be.
     #[must_use]
-    pub fn is_crowded(&self, kind: Kind) -> bool {
+    pub fn is_crowded(&self, kind: WorkKind) -> bool {
         self.waiting_of(kind).load(Ordering::Relaxed) >= CROWD
     }
 
@@ -171,14 +171,14 @@ impl Background {
         self.pacer.send(limits).await.or(Err(GoingDown))
     }
 
-    fn counted(&self, kind: Kind) -> Waiting<'_> {
+    fn counted(&self, kind: WorkKind) -> WaitGuard<'_> {
         let waiting = self.waiting_of(kind);
         waiting.fetch_add(1, Ordering::Relaxed);
-        Waiting(waiting)
+        WaitGuard(waiting)
     }
 
     #[expect(clippy::indexing_slicing, reason = "there is a number for each kind")]
-    fn waiting_of(&self, kind: Kind) -> &AtomicUsize {
+    fn waiting_of(&self, kind: WorkKind) -> &AtomicUsize {
         &self.waiting[kind as usize]
     }
 }
@@ -208,7 +208,7 @@ impl Pacer {
     }
 
     fn status(&self) -> BackgroundStatus {
-        let shown = |kind: Kind| {
+        let shown = |kind: WorkKind| {
             let status = self.pacing.status(kind);
             let shown = KindShown {
                 rate_bytes_s: status.rate,
@@ -218,7 +218,7 @@ impl Pacer {
             };
             (kind.as_str(), shown)
         };
-        Kind::ALL.into_iter().map(shown).collect()
+        WorkKind::ALL.into_iter().map(shown).collect()
     }
 }
 
@@ -288,13 +288,13 @@ pub(crate) mod tests {
         let background = background();
         let started = Instant::now();
         for _ in 0..4 {
-            background.turn(Kind::Hints, FIRST_TO_MEND).await;
+            background.turn(WorkKind::Hints, FIRST_TO_MEND).await;
         }
         let took = started.elapsed().as_millis();
         assert!((1500..3000).contains(&took), "{took} ms");
         let waits = tokio::spawn({
             let background = background.clone();
-            async move { background.turn(Kind::Hints, 1).await }
+            async move { background.turn(WorkKind::Hints, 1).await }
         });
         settle().await;
         let shown = background.status().await.unwrap()["hints"];
@@ -309,12 +309,12 @@ pub(crate) mod tests {
     async fn a_limit_set_at_run_time_is_felt_by_those_who_wait() {
         tokio::time::pause();
         let background = background();
-        let limits = |rate| SetLimits(vec![(Kind::Repair, NonZeroU64::new(rate))]);
+        let limits = |rate| SetLimits(vec![(WorkKind::Repair, NonZeroU64::new(rate))]);
         let shown = background.limit(limits(1000)).await.unwrap();
         assert_eq!(shown["repair"].rate_bytes_s, 1000);
         assert_eq!(shown["hints"].limit_bytes_s, None);
-        background.turn(Kind::Repair, 20_000).await;
-        let second = background.turn(Kind::Repair, 20_000);
+        background.turn(WorkKind::Repair, 20_000).await;
+        let second = background.turn(WorkKind::Repair, 20_000);
         tokio::pin!(second);
         let early = timeout(Duration::from_secs(10), &mut second).await;
         assert!(early.is_err(), "20 s of bytes");
@@ -330,7 +330,7 @@ pub(crate) mod tests {
         let crowd: Vec<_> = (0..1000)
             .map(|_| {
                 let background = background.clone();
-                tokio::spawn(async move { background.turn(Kind::Transfers, 1 << 20).await })
+                tokio::spawn(async move { background.turn(WorkKind::Transfers, 1 << 20).await })
             })
             .collect();
         for _ in 0..3 {
@@ -352,21 +352,21 @@ pub(crate) mod tests {
         tokio::time::pause();
         let background = background();
         let mut crowd = Vec::new();
-        background.turn(Kind::Repair, FIRST_TO_MEND * 10).await;
+        background.turn(WorkKind::Repair, FIRST_TO_MEND * 10).await;
         for _ in 0..CROWD {
-            assert!(!background.is_crowded(Kind::Repair));
+            assert!(!background.is_crowded(WorkKind::Repair));
             let background = background.clone();
             crowd.push(tokio::spawn(async move {
-                background.turn(Kind::Repair, 1).await;
+                background.turn(WorkKind::Repair, 1).await;
             }));
             tokio::task::yield_now().await;
         }
-        assert!(background.is_crowded(Kind::Repair));
-        assert!(!background.is_crowded(Kind::Hints));
+        assert!(background.is_crowded(WorkKind::Repair));
+        assert!(!background.is_crowded(WorkKind::Hints));
         for one in crowd {
             one.abort();
         }
         settle().await;
-        assert!(!background.is_crowded(Kind::Repair));
+        assert!(!background.is_crowded(WorkKind::Repair));
     }
 }

@@ -14,18 +14,18 @@ const REMEMBERED: usize = 65_536;
 
 /// The damaged records of a node; cheap to clone, and shared by all its threads.
 #[derive(Debug, Clone, Default)]
-pub struct DamageBoard(Arc<Inner>);
+pub struct DamageBoard(Arc<DamageState>);
 
 #[derive(Debug, Default)]
-struct Inner {
-    known: Mutex<Known>,
+struct DamageState {
+    known: Mutex<DamagedKeys>,
     arrived: Notify,
     found: AtomicU64,
     mended: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct DamagedKeys {
     keys: BTreeSet<Key>,
     queue: VecDeque<Key>,
 }
@@ -83,7 +83,7 @@ impl DamageBoard {
         self.0.mended.load(Ordering::Relaxed)
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, DamagedKeys> {
         self.0.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -9,13 +9,13 @@ use actix::dev::{MessageResponse, OneshotSender};
 use actix::{Actor, Message};
 
 /// A handler's result that is not there yet.
-pub struct Deferred<T>(Rc<Cell<Slot<T>>>);
+pub struct Deferred<T>(Rc<Cell<ReplySlot<T>>>);
 
 /// The other end of a [`Deferred`]. Dropped unused, it tells the sender that the mailbox is
 /// closed.
-pub struct Reply<T>(Rc<Cell<Slot<T>>>);
+pub struct Reply<T>(Rc<Cell<ReplySlot<T>>>);
 
-enum Slot<T> {
+enum ReplySlot<T> {
     Empty,
     Asked(OneshotSender<T>),
     Answered(T),
@@ -25,7 +25,7 @@ impl<T> Deferred<T> {
     /// Both ends.
     #[must_use]
     pub fn new() -> (Reply<T>, Self) {
-        let slot = Rc::new(Cell::new(Slot::Empty));
+        let slot = Rc::new(Cell::new(ReplySlot::Empty));
         (Reply(Rc::clone(&slot)), Self(slot))
     }
 }
@@ -41,10 +41,10 @@ impl<T> Reply<T> {
     /// # Errors
     /// The answer itself, if the sender no longer waits.
     pub fn deliver(self, value: T) -> Result<(), T> {
-        match self.0.replace(Slot::Empty) {
-            Slot::Asked(sender) => sender.send(value),
-            Slot::Empty | Slot::Answered(_) => {
-                self.0.set(Slot::Answered(value));
+        match self.0.replace(ReplySlot::Empty) {
+            ReplySlot::Asked(sender) => sender.send(value),
+            ReplySlot::Empty | ReplySlot::Answered(_) => {
+                self.0.set(ReplySlot::Answered(value));
                 Ok(())
             }
         }
@@ -53,8 +53,8 @@ impl<T> Reply<T> {
     /// Whether anybody may still wait for the answer.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
-        let slot = self.0.replace(Slot::Empty);
-        let gone = matches!(&slot, Slot::Asked(sender) if sender.is_closed());
+        let slot = self.0.replace(ReplySlot::Empty);
+        let gone = matches!(&slot, ReplySlot::Asked(sender) if sender.is_closed());
         self.0.set(slot);
         !gone
     }
@@ -72,9 +72,11 @@ where
     M: Message,
 {
     fn handle(self, _: &mut A::Context, sender: Option<OneshotSender<M::Result>>) {
-        match (self.0.replace(Slot::Empty), sender) {
-            (Slot::Answered(value), Some(sender)) => drop(sender.send(value)),
-            (Slot::Empty | Slot::Asked(_), Some(sender)) => self.0.set(Slot::Asked(sender)),
+        match (self.0.replace(ReplySlot::Empty), sender) {
+            (ReplySlot::Answered(value), Some(sender)) => drop(sender.send(value)),
+            (ReplySlot::Empty | ReplySlot::Asked(_), Some(sender)) => {
+                self.0.set(ReplySlot::Asked(sender));
+            }
             (_, None) => {}
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::time::Instant;
 
-use crate::dynamo::health::{Call, Condition, Detector, review};
+use crate::dynamo::health::{Call, Detector, Reachability, review};
 use crate::dynamo::node_id::NodeId;
 use crate::metrics::calls::{CallCounts, CallKind, CallOutcome};
 
@@ -47,13 +47,13 @@ pub struct Attempt {
 
 /// A node does otherwise than at the last review.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
+pub struct HealthChange {
     /// Which.
     pub node: NodeId,
     /// How it did.
-    pub before: Condition,
+    pub before: Reachability,
     /// How it does.
-    pub now: Condition,
+    pub now: Reachability,
 }
 
 impl Health {
@@ -117,24 +117,24 @@ impl Health {
 
     /// How the node does.
     #[must_use]
-    pub fn condition(&self) -> Condition {
+    pub fn condition(&self) -> Reachability {
         match self.condition.load(Ordering::Relaxed) {
-            0 => Condition::Preferred,
-            1 => Condition::Slow,
-            _ => Condition::Unreachable,
+            0 => Reachability::Preferred,
+            1 => Reachability::Slow,
+            _ => Reachability::Unreachable,
         }
     }
 
     /// Whether it is not known to be dead, nor avoided; a node never tried counts as reachable.
     #[must_use]
     pub fn is_reachable(&self) -> bool {
-        self.condition() != Condition::Unreachable && !self.is_avoided()
+        self.condition() != Reachability::Unreachable && !self.is_avoided()
     }
 
     /// Since when it has been out of reach, if it is.
     #[must_use]
     pub fn lost_since(&self) -> Option<Instant> {
-        if self.condition() != Condition::Unreachable {
+        if self.condition() != Reachability::Unreachable {
             return None;
         }
         let lost = self.detector().lost_since();
@@ -144,7 +144,7 @@ impl Health {
     /// Whether it answers, and in normal time.
     #[must_use]
     pub fn is_preferred(&self) -> bool {
-        self.condition() == Condition::Preferred && !self.is_avoided()
+        self.condition() == Reachability::Preferred && !self.is_avoided()
     }
 
     /// Whether an operator has requests steered round it.
@@ -215,9 +215,9 @@ impl Health {
 
     fn show(&self, detector: &Detector) {
         let condition = match detector.condition() {
-            Condition::Preferred => 0,
-            Condition::Slow => 1,
-            Condition::Unreachable => 2,
+            Reachability::Preferred => 0,
+            Reachability::Slow => 1,
+            Reachability::Unreachable => 2,
         };
         self.condition.store(condition, Ordering::Relaxed);
         let pace = detector.pace(Call::Light).unwrap_or_default();
@@ -251,10 +251,10 @@ impl Drop for Attempt {
 
 /// The health of every node met so far; shared by all workers of this one.
 #[derive(Debug, Clone)]
-pub struct HealthBoard(Arc<Board>);
+pub struct HealthBoard(Arc<HealthTable>);
 
 #[derive(Debug)]
-struct Board {
+struct HealthTable {
     began: Instant,
     nodes: ArcSwap<BTreeMap<NodeId, Arc<Health>>>,
     last: Mutex<Last>,
@@ -264,13 +264,13 @@ struct Board {
 #[derive(Debug)]
 struct Last {
     at: Instant,
-    conditions: BTreeMap<NodeId, Condition>,
+    conditions: BTreeMap<NodeId, Reachability>,
 }
 
 impl Default for HealthBoard {
     fn default() -> Self {
         let began = Instant::now();
-        Self(Arc::new(Board {
+        Self(Arc::new(HealthTable {
             began,
             nodes: ArcSwap::default(),
             last: Mutex::new(Last {
@@ -301,7 +301,7 @@ impl HealthBoard {
     /// Judges all nodes by the time that has passed and by each other's pace, and gives what has
     /// changed since the last time. To be done every the interval of the prober or so.
     #[must_use]
-    pub fn review(&self) -> Vec<Change> {
+    pub fn review(&self) -> Vec<HealthChange> {
         let nodes = self.0.nodes.load();
         let mut last = self.0.last.lock().unwrap_or_else(PoisonError::into_inner);
         let stood_still = last.at.elapsed() > STANDSTILL;
@@ -321,10 +321,10 @@ impl HealthBoard {
             node.show(detector);
             let now = detector.condition();
             let before = last.conditions.insert(id.clone(), now);
-            let before = before.unwrap_or(Condition::Preferred);
+            let before = before.unwrap_or(Reachability::Preferred);
             if before != now {
                 let node = id.clone();
-                changes.push(Change { node, before, now });
+                changes.push(HealthChange { node, before, now });
             }
         }
         changes
@@ -379,11 +379,11 @@ mod tests {
         }
         let b = |before, now| {
             let node = id("b");
-            Change { node, before, now }
+            HealthChange { node, before, now }
         };
         let expected = [
-            b(Condition::Preferred, Condition::Slow),
-            b(Condition::Slow, Condition::Unreachable),
+            b(Reachability::Preferred, Reachability::Slow),
+            b(Reachability::Slow, Reachability::Unreachable),
         ];
         assert_eq!(told, expected);
         assert!(!silent.is_reachable() && well.is_preferred());

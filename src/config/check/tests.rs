@@ -11,8 +11,8 @@ fn refusal(toml: &str) -> String {
     check(settings(toml)).map_or_else(|e| e.to_string(), |c| format!("accepted: {c:?}"))
 }
 
-fn expect(n: usize) -> Founding {
-    Founding::Expect(NonZeroUsize::new(n).unwrap())
+fn expect(n: usize) -> FoundingRule {
+    FoundingRule::Expect(NonZeroUsize::new(n).unwrap())
 }
 
 #[test]
@@ -153,7 +153,7 @@ impl Settings {
 fn a_node_founds_a_cluster_only_if_it_is_one_of_the_seeds_or_told_to() {
     let own = "127.0.0.1:8082";
     let named = format!("{}:8082", machine_name());
-    let rows: [(String, Founding, &[&str]); 10] = [
+    let rows: [(String, FoundingRule, &[&str]); 10] = [
         // By the machine's name; greeted all the same.
         (format!("seeds = [\"{named}\"]"), expect(1), &[&named]),
         (
@@ -177,7 +177,7 @@ fn a_node_founds_a_cluster_only_if_it_is_one_of_the_seeds_or_told_to() {
         ),
         (
             "seeds = [\"a:1\", \"b:2\"]".into(),
-            Founding::JoinOnly,
+            FoundingRule::JoinOnly,
             &["a:1", "b:2"],
         ),
         (

@@ -9,7 +9,7 @@ use awc::{ClientRequest, SendClientRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::config::Consul;
+use crate::config::ConsulConfig;
 use crate::discovery::names;
 
 /// How long the agent may take. It is on this machine, but some answers come from a server that is
@@ -55,12 +55,12 @@ pub enum ConsulError {
 #[derive(Clone)]
 pub struct Agent {
     client: awc::Client,
-    consul: Consul,
+    consul: ConsulConfig,
 }
 
 impl Agent {
     /// Makes the client of this thread.
-    pub fn new(consul: Consul) -> Self {
+    pub fn new(consul: ConsulConfig) -> Self {
         let connector = awc::Connector::new().connector(names::connector());
         let client = awc::ClientBuilder::new()
             .connector(connector)

@@ -10,8 +10,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::agent::{Agent, ConsulError};
-use super::complaint::Complaint;
-use super::entry::Entry;
+use super::complaint::RepeatedError;
+use super::entry::ServiceEntry;
 use super::{ConsulSettings, Surroundings, entry, rest};
 use crate::discovery::PeersFound;
 
@@ -22,7 +22,7 @@ const WAIT_TIME: Duration = Duration::from_secs(30);
 
 /// What the other tasks want to know of the catalogue.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct CatalogueView {
     /// Since when it is answered, and has this node; nothing while it is not.
     pub(super) since: Option<Instant>,
     /// What this node is called there.
@@ -35,7 +35,7 @@ pub(super) struct Catalogue {
     settings: ConsulSettings,
     surroundings: Surroundings,
     told: Option<Vec<String>>,
-    complaint: Complaint,
+    complaint: RepeatedError,
 }
 
 impl Catalogue {
@@ -44,7 +44,7 @@ impl Catalogue {
         settings: ConsulSettings,
         surroundings: Surroundings,
     ) -> Self {
-        let complaint = Complaint::new(surroundings.log.clone(), "catalogue");
+        let complaint = RepeatedError::new(surroundings.log.clone(), "catalogue");
         Self {
             agent,
             settings,
@@ -55,7 +55,7 @@ impl Catalogue {
     }
 
     /// Goes on for as long as the node lives.
-    pub(super) async fn follow(mut self, seen: watch::Sender<Seen>) {
+    pub(super) async fn follow(mut self, seen: watch::Sender<CatalogueView>) {
         let mut index = None;
         loop {
             let looked = self.look(index, &seen).await;
@@ -72,13 +72,13 @@ impl Catalogue {
     async fn look(
         &mut self,
         index: Option<u64>,
-        seen: &watch::Sender<Seen>,
+        seen: &watch::Sender<CatalogueView>,
     ) -> Result<u64, ConsulError> {
         let service = &self.settings.consul.service;
         let wait = index.map(|index| format!("?index={index}&wait={}s", WAIT.as_secs()));
         let path = format!("/v1/health/service/{service}{}", wait.unwrap_or_default());
         let answer = self.agent.get_indexed(&path, WAIT_TIME).await?;
-        let (entries, index): (Vec<Entry>, u64) = answer.unwrap_or_default();
+        let (entries, index): (Vec<ServiceEntry>, u64) = answer.unwrap_or_default();
         let own = self.own_in(&entries).map(|entry| entry.service.id.clone());
         if seen.borrow().own != own && !self.settings.consul.registers {
             info!(self.surroundings.log, "this node in the catalogue"; "quorate.consul.service" => &own);
@@ -94,9 +94,9 @@ impl Catalogue {
         Ok(index)
     }
 
-    fn own_in<'a>(&self, entries: &'a [Entry]) -> Option<&'a Entry> {
+    fn own_in<'a>(&self, entries: &'a [ServiceEntry]) -> Option<&'a ServiceEntry> {
         let id = entry::id(&self.settings);
-        let is_own = |entry: &&Entry| {
+        let is_own = |entry: &&ServiceEntry| {
             if self.settings.consul.registers {
                 entry.service.id == id
             } else {
@@ -118,11 +118,11 @@ impl Catalogue {
 }
 
 /// The other nodes' peer addresses.
-fn peers(entries: &[Entry], settings: &ConsulSettings) -> Vec<String> {
+fn peers(entries: &[ServiceEntry], settings: &ConsulSettings) -> Vec<String> {
     let ours = entries
         .iter()
         .filter(|entry| entry.has_tags(&settings.consul.tags));
-    let peers: BTreeSet<&str> = ours.filter_map(Entry::peer).collect();
+    let peers: BTreeSet<&str> = ours.filter_map(ServiceEntry::peer).collect();
     let others = peers
         .into_iter()
         .filter(|peer| *peer != settings.advertise.peer);
@@ -171,7 +171,7 @@ mod tests {
             {"Service": {"ID": "no meta", "Tags": ["production"]}},
             {"Service": {"ID": "null", "Tags": null, "Meta": null}},
         ]);
-        let entries: Vec<Entry> = serde_json::from_value(entries).unwrap();
+        let entries: Vec<ServiceEntry> = serde_json::from_value(entries).unwrap();
         let found = peers(&entries, &settings("127.0.0.1:1"));
         assert_eq!(found, ["10.0.0.2:8082", "10.0.0.3:8082"]);
     }

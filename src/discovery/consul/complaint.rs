@@ -6,13 +6,13 @@ use slog::{Logger, info, warn};
 
 /// What was last told of something that is tried again and again.
 #[derive(Debug)]
-pub(super) struct Complaint {
+pub(super) struct RepeatedError {
     log: Logger,
     what: &'static str,
     told: Option<String>,
 }
 
-impl Complaint {
+impl RepeatedError {
     pub(super) fn new(log: Logger, what: &'static str) -> Self {
         Self {
             log,

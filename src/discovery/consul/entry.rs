@@ -63,15 +63,15 @@ pub(super) struct Service {
 /// An instance in the catalogue.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(super) struct Entry {
-    pub(super) node: Agent,
+pub(super) struct ServiceEntry {
+    pub(super) node: CatalogueNode,
     pub(super) service: Service,
 }
 
 /// The machine whose agent knows it.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(super) struct Agent {
+pub(super) struct CatalogueNode {
     #[serde(rename = "ID")]
     id: String,
     pub(super) node: String,
@@ -81,7 +81,7 @@ pub(super) struct Agent {
 /// An agent, as the agents know each other.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(super) struct Member {
+pub(super) struct GossipMember {
     pub(super) name: String,
     addr: String,
     tags: BTreeMap<String, String>,
@@ -146,17 +146,17 @@ impl Registration {
     }
 }
 
-impl Member {
+impl GossipMember {
     /// Whether the catalogue has another agent by its name. At another address it may be another
     /// machine's, which is not ours to remove.
-    pub(super) fn is_kept_out_by(&self, known: &Agent) -> bool {
+    pub(super) fn is_kept_out_by(&self, known: &CatalogueNode) -> bool {
         let id = self.tags.get("id");
         let differs = id.is_some_and(|id| !known.id.is_empty() && *id != known.id);
         differs && self.addr == known.address
     }
 }
 
-impl Entry {
+impl ServiceEntry {
     /// Where other nodes reach it.
     pub(super) fn peer(&self) -> Option<&str> {
         let meta = self.service.meta.as_ref()?;

@@ -27,7 +27,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use self::agent::Agent;
-use self::catalogue::{Catalogue, Seen};
+use self::catalogue::{Catalogue, CatalogueView};
 use self::registrar::Registrar;
 use self::turns::Turns;
 use super::{Depart, Discovery, Retire, Surroundings};
@@ -43,7 +43,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub struct ConsulSettings {
     /// The agent, and the service whose instances are the cluster's nodes.
-    pub consul: config::Consul,
+    pub consul: config::ConsulConfig,
     /// The node's name.
     pub name: NodeId,
     /// Its zone.
@@ -61,7 +61,7 @@ pub struct ConsulSettings {
 pub struct Consul {
     settings: ConsulSettings,
     surroundings: Surroundings,
-    seen: watch::Sender<Seen>,
+    seen: watch::Sender<CatalogueView>,
     leaving: watch::Sender<bool>,
     registering: Option<JoinHandle<()>>,
 }

@@ -8,8 +8,8 @@ use slog::{Logger, info};
 use tokio::sync::watch;
 
 use super::agent::{Agent, ConsulError};
-use super::complaint::Complaint;
-use super::entry::{AgentCheck, Entry, Member, Registration, Service};
+use super::complaint::RepeatedError;
+use super::entry::{AgentCheck, GossipMember, Registration, Service, ServiceEntry};
 use super::{ConsulSettings, Surroundings, rest};
 use crate::dynamo::membership::lifecycle::NodeState;
 
@@ -42,8 +42,8 @@ impl Registrar {
     /// Goes on until the node leaves.
     pub(super) async fn keep(mut self, mut leaving: watch::Receiver<bool>) {
         let log = self.surroundings.log.clone();
-        let mut complaint = Complaint::new(log.clone(), "registration");
-        let mut of_agent = Complaint::new(log.clone(), "entry of this machine's agent");
+        let mut complaint = RepeatedError::new(log.clone(), "registration");
+        let mut of_agent = RepeatedError::new(log.clone(), "entry of this machine's agent");
         let mut looks = (0..LOOKS).cycle();
         while !*leaving.borrow() {
             let looked = self.look(&log).await;
@@ -98,10 +98,10 @@ impl Registrar {
         let Some(own) = checks.find(|check| check.service == self.registration.id) else {
             return Ok(());
         };
-        let members: Option<Vec<Member>> = self.agent.get("/v1/agent/members").await?;
+        let members: Option<Vec<GossipMember>> = self.agent.get("/v1/agent/members").await?;
         let mut members = members.unwrap_or_default().into_iter();
         let path = format!("/v1/catalog/node/{}", own.node);
-        let known: Option<Option<Entry>> = self.agent.get(&path).await?;
+        let known: Option<Option<ServiceEntry>> = self.agent.get(&path).await?;
         let agent = members.find(|member| member.name == own.node);
         let (Some(agent), Some(known)) = (agent, known.flatten()) else {
             return Ok(());

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::agent::{ANSWER_TIME, ConsulError};
 use super::*;
 use crate::discovery::conformance::{Told, surroundings};
-use crate::discovery::{self, Presence};
+use crate::discovery::{self, DiscoveryHandle};
 use crate::dynamo::membership::lifecycle::NodeState;
 
 /// How long anything here may take.
@@ -34,8 +34,8 @@ pub(in crate::discovery) fn settings(address: &str) -> ConsulSettings {
     }
 }
 
-fn consul(address: &str) -> config::Consul {
-    config::Consul {
+fn consul(address: &str) -> config::ConsulConfig {
+    config::ConsulConfig {
         address: address.to_owned(),
         token: None,
         service: "quorate".to_owned(),
@@ -190,11 +190,11 @@ async fn answer(
 }
 
 /// A node's discovery beside its agent.
-fn start(agent: &FakeAgent, state: NodeState) -> (Told, Presence) {
+fn start(agent: &FakeAgent, state: NodeState) -> (Told, DiscoveryHandle) {
     started(settings(&agent.address), state)
 }
 
-fn started(settings: ConsulSettings, state: NodeState) -> (Told, Presence) {
+fn started(settings: ConsulSettings, state: NodeState) -> (Told, DiscoveryHandle) {
     let (told, surroundings) = surroundings(state);
     let thread = actix::Arbiter::current();
     (

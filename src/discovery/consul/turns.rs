@@ -8,8 +8,8 @@ use slog::{Logger, info, warn};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::catalogue::Seen;
-use super::complaint::Complaint;
+use super::catalogue::CatalogueView;
+use super::complaint::RepeatedError;
 use super::join_lock::{Hold, JoinLock, NoAnswer, Release};
 use super::{ConsulSettings, Surroundings, rest};
 use crate::discovery::Permitted;
@@ -27,24 +27,24 @@ const STEP_BACK: Duration = Duration::from_secs(10);
 pub(super) struct Turns {
     lock: Addr<JoinLock>,
     surroundings: Surroundings,
-    seen: watch::Receiver<Seen>,
-    turn: Turn,
+    seen: watch::Receiver<CatalogueView>,
+    turn: LockTurn,
     told: Option<Permission>,
-    complaint: Complaint,
+    complaint: RepeatedError,
 }
 
 impl Turns {
     pub(super) fn new(
         settings: ConsulSettings,
         surroundings: Surroundings,
-        seen: watch::Receiver<Seen>,
+        seen: watch::Receiver<CatalogueView>,
     ) -> Self {
         Self {
             lock: JoinLock::start(settings),
             seen,
-            turn: Turn::default(),
+            turn: LockTurn::default(),
             told: None,
-            complaint: Complaint::new(surroundings.log.clone(), "join lock"),
+            complaint: RepeatedError::new(surroundings.log.clone(), "join lock"),
             surroundings,
         }
     }
@@ -61,15 +61,15 @@ impl Turns {
         let state = (self.surroundings.state)();
         let (now, since) = (Instant::now(), self.seen.borrow().since);
         match self.turn.next(state, now) {
-            Step::Hold => {
+            LockStep::Hold => {
                 let answer = self.lock.send(Hold).await;
                 let answer = answer.unwrap_or(Err(NoAnswer));
                 self.complaint.note(&answer);
                 self.turn
                     .answered(answer, state, now, &self.surroundings.log);
             }
-            Step::Release => drop(self.lock.send(Release).await),
-            Step::Rest => {}
+            LockStep::Release => drop(self.lock.send(Release).await),
+            LockStep::Rest => {}
         }
         let permission = Permission {
             found: since.is_some_and(|since| now - since >= CALM),
@@ -84,7 +84,7 @@ impl Turns {
 
 /// What to do about the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum LockStep {
     Hold,
     Release,
     Rest,
@@ -92,33 +92,37 @@ enum Step {
 
 /// Whether this node has the lock, and when it may try again.
 #[derive(Debug, Default)]
-struct Turn {
+struct LockTurn {
     held_since: Option<Instant>,
     not_before: Option<Instant>,
     /// Whether Consul may still believe that this node has it.
     asked: bool,
 }
 
-impl Turn {
-    fn next(&mut self, state: NodeState, now: Instant) -> Step {
+impl LockTurn {
+    fn next(&mut self, state: NodeState, now: Instant) -> LockStep {
         let overdue = |since: Instant| state == NodeState::New && now - since >= MAX_TURN;
         match state {
             NodeState::New | NodeState::Pending if self.held_since.is_some_and(overdue) => {
                 self.held_since = None;
                 self.not_before = Some(now + STEP_BACK);
-                Step::Release
+                LockStep::Release
             }
             NodeState::New | NodeState::Pending if self.not_before.is_some_and(|at| now < at) => {
-                Step::Rest
+                LockStep::Rest
             }
             NodeState::New | NodeState::Pending => {
                 self.asked = true;
-                Step::Hold
+                LockStep::Hold
             }
             NodeState::Ready | NodeState::Leaving => {
                 self.held_since = None;
                 let asked = std::mem::take(&mut self.asked);
-                if asked { Step::Release } else { Step::Rest }
+                if asked {
+                    LockStep::Release
+                } else {
+                    LockStep::Rest
+                }
             }
         }
     }
@@ -157,22 +161,22 @@ mod tests {
 
     #[tokio::test]
     async fn the_lock_is_held_while_new_and_pending_and_given_back_when_ready() {
-        let (mut turn, now) = (Turn::default(), Instant::now());
-        assert_eq!(turn.next(NodeState::New, now), Step::Hold);
+        let (mut turn, now) = (LockTurn::default(), Instant::now());
+        assert_eq!(turn.next(NodeState::New, now), LockStep::Hold);
         turn.answered(Ok(false), NodeState::New, now, &quiet());
         assert_eq!(turn.held_since, None);
         turn.answered(Ok(true), NodeState::New, now, &quiet());
         assert_eq!(turn.held_since, Some(now));
         let later = now + MAX_TURN * 2;
-        assert_eq!(turn.next(NodeState::Pending, later), Step::Hold);
-        assert_eq!(turn.next(NodeState::Ready, later), Step::Release);
-        assert_eq!(turn.next(NodeState::Ready, later), Step::Rest);
+        assert_eq!(turn.next(NodeState::Pending, later), LockStep::Hold);
+        assert_eq!(turn.next(NodeState::Ready, later), LockStep::Release);
+        assert_eq!(turn.next(NodeState::Ready, later), LockStep::Rest);
     }
 
     #[tokio::test]
     async fn a_lock_that_is_not_confirmed_is_lost_at_once() {
         for lost in [Ok(false), Err(NoAnswer)] {
-            let (mut turn, now) = (Turn::default(), Instant::now());
+            let (mut turn, now) = (LockTurn::default(), Instant::now());
             turn.answered(Ok(true), NodeState::New, now, &quiet());
             turn.answered(lost, NodeState::New, now, &quiet());
             assert_eq!(turn.held_since, None, "{lost:?}");
@@ -181,11 +185,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_that_gets_nowhere_lets_others_try() {
-        let (mut turn, now) = (Turn::default(), Instant::now());
+        let (mut turn, now) = (LockTurn::default(), Instant::now());
         turn.answered(Ok(true), NodeState::New, now, &quiet());
         let late = now + MAX_TURN;
-        assert_eq!(turn.next(NodeState::New, late), Step::Release);
-        assert_eq!(turn.next(NodeState::New, late), Step::Rest);
-        assert_eq!(turn.next(NodeState::New, late + STEP_BACK), Step::Hold);
+        assert_eq!(turn.next(NodeState::New, late), LockStep::Release);
+        assert_eq!(turn.next(NodeState::New, late), LockStep::Rest);
+        assert_eq!(turn.next(NodeState::New, late + STEP_BACK), LockStep::Hold);
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::agent::{Agent, ConsulError};
-use super::entry::Entry;
+use super::entry::ServiceEntry;
 
 /// How long Consul waits for news before it answers anyway.
 const WAIT: Duration = Duration::from_mins(1);
@@ -31,12 +31,14 @@ pub async fn ready(
         None => String::new(),
     };
     let path = format!("/v1/health/service/{service}?passing=1{wait}");
-    let answer = agent.get_indexed::<Vec<Entry>>(&path, WAIT_TIME).await?;
+    let answer = agent
+        .get_indexed::<Vec<ServiceEntry>>(&path, WAIT_TIME)
+        .await?;
     let (mut entries, index) = answer.unwrap_or_default();
     entries.sort_by(|a, b| (&a.node.node, &a.service.id).cmp(&(&b.node.node, &b.service.id)));
     let ready = entries.iter().filter(|entry| entry.has_tags(tags));
     Ok(Upstream {
-        nodes: ready.map(Entry::client).collect(),
+        nodes: ready.map(ServiceEntry::client).collect(),
         index,
     })
 }

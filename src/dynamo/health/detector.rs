@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::pace::Pace;
-use super::{CALM, Call, Condition, DEAD_AFTER, LONGEST_CALM, SILENT_AFTER, STUCK_AFTER};
+use super::{CALM, Call, DEAD_AFTER, LONGEST_CALM, Reachability, SILENT_AFTER, STUCK_AFTER};
 
 /// How long a node must have been well for its troubles to be forgotten.
 const FORGIVEN_AFTER: Duration = Duration::from_mins(1);
@@ -11,22 +11,22 @@ const FORGIVEN_AFTER: Duration = Duration::from_mins(1);
 /// Judges one node.
 #[derive(Debug, Clone)]
 pub struct Detector {
-    light: Line,
-    durable: Line,
+    light: CallHistory,
+    durable: CallHistory,
     /// The last word was that no call can be made.
     failed: bool,
     /// The last moment of trouble.
     troubled: Option<Duration>,
     /// For how long there must be none.
     calm: Duration,
-    condition: Condition,
+    condition: Reachability,
     /// Since when it has been out of reach.
     lost: Option<Duration>,
 }
 
 /// The calls of one kind.
 #[derive(Debug, Clone, Copy, Default)]
-struct Line {
+struct CallHistory {
     out: usize,
     /// Since when an answer has been waited for without any other coming in.
     waiting: Option<Duration>,
@@ -36,12 +36,12 @@ struct Line {
 impl Default for Detector {
     fn default() -> Self {
         Self {
-            light: Line::default(),
-            durable: Line::default(),
+            light: CallHistory::default(),
+            durable: CallHistory::default(),
             failed: false,
             troubled: None,
             calm: CALM,
-            condition: Condition::Preferred,
+            condition: Reachability::Preferred,
             lost: None,
         }
     }
@@ -95,7 +95,7 @@ impl Detector {
 
     /// How the node does.
     #[must_use]
-    pub fn condition(&self) -> Condition {
+    pub fn condition(&self) -> Reachability {
         self.condition
     }
 
@@ -121,7 +121,7 @@ impl Detector {
 
     /// Judges the node by what is known and by how long it has been silent.
     pub fn judge(&mut self, now: Duration) {
-        let silence = |line: &Line| {
+        let silence = |line: &CallHistory| {
             line.waiting
                 .map_or(Duration::ZERO, |t| now.saturating_sub(t))
         };
@@ -130,22 +130,22 @@ impl Detector {
         let slow = self.light.pace.is_slow(now) || self.durable.pace.is_slow(now);
         self.condition = if self.failed || light >= DEAD_AFTER {
             self.trouble(now);
-            Condition::Unreachable
+            Reachability::Unreachable
         } else if late || slow {
             self.trouble(now);
-            Condition::Slow
+            Reachability::Slow
         } else if self.is_recovering(now) {
-            Condition::Slow
+            Reachability::Slow
         } else {
-            Condition::Preferred
+            Reachability::Preferred
         };
-        let is_lost = self.condition == Condition::Unreachable;
+        let is_lost = self.condition == Reachability::Unreachable;
         self.lost = is_lost.then(|| self.lost.unwrap_or(now));
     }
 
     /// Trouble that comes back soon asks for a longer calm the next time.
     fn trouble(&mut self, now: Duration) {
-        if self.condition == Condition::Preferred {
+        if self.condition == Reachability::Preferred {
             let well = self.troubled.map(|t| now.saturating_sub(t));
             self.calm = match well {
                 Some(well) if well < FORGIVEN_AFTER => LONGEST_CALM.min(self.calm * 2),
@@ -160,7 +160,7 @@ impl Detector {
         since.is_some_and(|since| since < self.calm)
     }
 
-    fn line(&mut self, call: Call) -> &mut Line {
+    fn line(&mut self, call: Call) -> &mut CallHistory {
         match call {
             Call::Light => &mut self.light,
             Call::Durable => &mut self.durable,

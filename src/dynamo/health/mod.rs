@@ -25,7 +25,7 @@ pub const LONGEST_CALM: Duration = Duration::from_secs(16);
 
 /// What is known of a node, from worst to best of use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Condition {
+pub enum Reachability {
     /// It answers in normal time, or was never tried.
     Preferred,
     /// It answers, but late, or it has just begun to answer again.

@@ -1,7 +1,7 @@
 //! Nodes that do what a table says, in a time that passes as the test wants.
 
 use super::*;
-use Condition::{Preferred, Slow, Unreachable};
+use Reachability::{Preferred, Slow, Unreachable};
 
 const MILLI: Duration = Duration::from_millis(1);
 
@@ -41,7 +41,7 @@ fn happen(node: &mut Detector, now: Duration, event: Event) {
 }
 
 /// A moment in ms, what happens, and the condition from then on.
-type Observation = (u32, Event, Condition);
+type Observation = (u32, Event, Reachability);
 
 const STORIES: &[(&str, &[Observation])] = &[
     (

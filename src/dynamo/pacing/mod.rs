@@ -40,7 +40,7 @@ const LEAST_COST: u64 = 256;
 
 /// What is done in the background.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Kind {
+pub enum WorkKind {
     /// Giving hints to the owners they were kept for.
     Hints,
     /// Repair of single records: stale ones that a read found, and damaged ones.
@@ -53,7 +53,7 @@ pub enum Kind {
     Transfers,
 }
 
-impl Kind {
+impl WorkKind {
     /// Every kind there is.
     pub const ALL: [Self; 5] = [
         Self::Hints,
@@ -118,7 +118,7 @@ pub struct KindStatus {
 pub struct Pacing<T> {
     mending: Budget,
     sweeping: Budget,
-    lanes: [Lane<T>; Kind::ALL.len()],
+    lanes: [WorkQueue<T>; WorkKind::ALL.len()],
     reads: Trend,
     writes: Trend,
 }
@@ -126,7 +126,7 @@ pub struct Pacing<T> {
 /// The rate that some kinds share.
 #[derive(Debug)]
 struct Budget {
-    kinds: Vec<Kind>,
+    kinds: Vec<WorkKind>,
     /// Whose turn is next.
     next: usize,
     first: u64,
@@ -141,7 +141,9 @@ struct Budget {
 
 impl Budget {
     fn new(mends: bool) -> Self {
-        let kinds = Kind::ALL.into_iter().filter(|kind| kind.mends() == mends);
+        let kinds = WorkKind::ALL
+            .into_iter()
+            .filter(|kind| kind.mends() == mends);
         let first = if mends { FIRST_TO_MEND } else { FIRST };
         Self {
             kinds: kinds.collect(),
@@ -158,7 +160,7 @@ impl Budget {
     fn grant_one<T>(
         &mut self,
         now: Duration,
-        lanes: &mut [Lane<T>],
+        lanes: &mut [WorkQueue<T>],
         is_gone: impl Fn(&T) -> bool,
     ) -> Option<T> {
         let kind = *self.kinds.get(self.next)?;
@@ -197,7 +199,7 @@ impl Budget {
 }
 
 #[derive(Debug)]
-struct Lane<T> {
+struct WorkQueue<T> {
     limit: Option<NonZeroU64>,
     paid: Duration,
     waiting: VecDeque<(T, u64)>,
@@ -206,7 +208,7 @@ struct Lane<T> {
     done: u64,
 }
 
-impl<T> Default for Lane<T> {
+impl<T> Default for WorkQueue<T> {
     fn default() -> Self {
         Self {
             limit: None,
@@ -218,7 +220,7 @@ impl<T> Default for Lane<T> {
     }
 }
 
-impl<T> Lane<T> {
+impl<T> WorkQueue<T> {
     fn charge(&mut self, now: Duration, bytes: u64) {
         if let Some(limit) = self.limit {
             self.paid = self.paid.max(now) + time_for(bytes, limit.get());
@@ -241,7 +243,7 @@ impl<T> Default for Pacing<T> {
 
 impl<T> Pacing<T> {
     /// A unit of work begins to wait.
-    pub fn ask(&mut self, now: Duration, kind: Kind, bytes: u64, who: T) {
+    pub fn ask(&mut self, now: Duration, kind: WorkKind, bytes: u64, who: T) {
         let lane = self.lane_mut(kind);
         if lane.waiting.is_empty() {
             lane.served = lane.served.max(now);
@@ -267,7 +269,7 @@ impl<T> Pacing<T> {
     }
 
     /// Adds what a unit turned out to cost beyond what it asked for: those after it pay for it.
-    pub fn charge(&mut self, now: Duration, kind: Kind, bytes: u64) {
+    pub fn charge(&mut self, now: Duration, kind: WorkKind, bytes: u64) {
         self.lane_mut(kind).charge(now, bytes);
         let budget = if kind.mends() {
             &mut self.mending
@@ -291,7 +293,7 @@ impl<T> Pacing<T> {
 
     /// Sets a kind's own limit, or takes it away. What it was let through before is forgotten, so
     /// that a raised limit is felt at once.
-    pub fn limit(&mut self, kind: Kind, limit: Option<NonZeroU64>) {
+    pub fn limit(&mut self, kind: WorkKind, limit: Option<NonZeroU64>) {
         let lane = self.lane_mut(kind);
         lane.limit = limit;
         lane.paid = Duration::ZERO;
@@ -299,7 +301,7 @@ impl<T> Pacing<T> {
 
     /// How a kind is.
     #[must_use]
-    pub fn status(&self, kind: Kind) -> KindStatus {
+    pub fn status(&self, kind: WorkKind) -> KindStatus {
         let lane = self.lane(kind);
         let limit = lane.limit.map_or(u64::MAX, NonZeroU64::get);
         KindStatus {
@@ -310,7 +312,7 @@ impl<T> Pacing<T> {
         }
     }
 
-    const fn budget(&self, kind: Kind) -> &Budget {
+    const fn budget(&self, kind: WorkKind) -> &Budget {
         if kind.mends() {
             &self.mending
         } else {
@@ -319,12 +321,12 @@ impl<T> Pacing<T> {
     }
 
     #[expect(clippy::indexing_slicing, reason = "there is a lane for each kind")]
-    fn lane(&self, kind: Kind) -> &Lane<T> {
+    fn lane(&self, kind: WorkKind) -> &WorkQueue<T> {
         &self.lanes[kind as usize]
     }
 
     #[expect(clippy::indexing_slicing, reason = "there is a lane for each kind")]
-    fn lane_mut(&mut self, kind: Kind) -> &mut Lane<T> {
+    fn lane_mut(&mut self, kind: WorkKind) -> &mut WorkQueue<T> {
         &mut self.lanes[kind as usize]
     }
 }

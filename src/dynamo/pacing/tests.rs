@@ -17,8 +17,8 @@ fn quick() -> Foreground {
 
 /// Bytes let through in a time, of units of a size that always wait.
 fn through(
-    pacing: &mut Pacing<Kind>,
-    kinds: &[Kind],
+    pacing: &mut Pacing<WorkKind>,
+    kinds: &[WorkKind],
     bytes: u64,
     from: Duration,
     time: Duration,
@@ -51,7 +51,10 @@ fn through(
 fn work_goes_at_the_rate_whatever_the_size_of_its_units() {
     for bytes in [512, 10_000, 300_000, 1 << 20] {
         let mut pacing = Pacing::default();
-        for (kind, rate) in [(Kind::Transfers, FIRST), (Kind::Repair, FIRST_TO_MEND)] {
+        for (kind, rate) in [
+            (WorkKind::Transfers, FIRST),
+            (WorkKind::Repair, FIRST_TO_MEND),
+        ] {
             let done = through(&mut pacing, &[kind], bytes, SECOND, SECOND * 10);
             let expected = rate * 10..=rate * 11 + bytes;
             assert!(expected.contains(&done), "{kind:?}, {bytes}: {done}");
@@ -62,20 +65,20 @@ fn work_goes_at_the_rate_whatever_the_size_of_its_units() {
 #[test]
 fn what_a_unit_cost_beyond_its_asking_is_paid_by_those_after_it() {
     let mut pacing = Pacing::default();
-    let unit = |pacing: &mut Pacing<Kind>, now| {
-        pacing.ask(now, Kind::Transfers, 0, Kind::Transfers);
+    let unit = |pacing: &mut Pacing<WorkKind>, now| {
+        pacing.ask(now, WorkKind::Transfers, 0, WorkKind::Transfers);
         !pacing.grant(now, |_| false).is_empty()
     };
     assert!(
         (0..100).all(|_| unit(&mut pacing, SECOND)),
         "next to nothing"
     );
-    pacing.charge(SECOND, Kind::Transfers, FIRST * 3);
+    pacing.charge(SECOND, WorkKind::Transfers, FIRST * 3);
     assert!(!unit(&mut pacing, SECOND * 3), "three seconds' worth");
     assert!(unit(&mut pacing, SECOND * 4), "paid");
-    assert!(pacing.status(Kind::Transfers).done >= FIRST * 3);
-    pacing.limit(Kind::Transfers, NonZeroU64::new(FIRST / 10));
-    pacing.charge(SECOND * 9, Kind::Transfers, FIRST);
+    assert!(pacing.status(WorkKind::Transfers).done >= FIRST * 3);
+    pacing.limit(WorkKind::Transfers, NonZeroU64::new(FIRST / 10));
+    pacing.charge(SECOND * 9, WorkKind::Transfers, FIRST);
     assert!(!unit(&mut pacing, SECOND * 18), "the limit holds as well");
     assert!(unit(&mut pacing, SECOND * 20));
 }
@@ -83,9 +86,13 @@ fn what_a_unit_cost_beyond_its_asking_is_paid_by_those_after_it() {
 #[test]
 fn kinds_of_one_rate_that_wait_share_it_and_leave_the_other_alone() {
     let mut pacing = Pacing::default();
-    through(&mut pacing, &Kind::ALL, 10_000, SECOND, SECOND * 10);
+    through(&mut pacing, &WorkKind::ALL, 10_000, SECOND, SECOND * 10);
     for mends in [true, false] {
-        let kinds = || Kind::ALL.into_iter().filter(|kind| kind.mends() == mends);
+        let kinds = || {
+            WorkKind::ALL
+                .into_iter()
+                .filter(|kind| kind.mends() == mends)
+        };
         let share = |kind| pacing.status(kind).done;
         let rate = if mends { FIRST_TO_MEND } else { FIRST };
         let whole: u64 = kinds().map(share).sum();
@@ -99,34 +106,34 @@ fn kinds_of_one_rate_that_wait_share_it_and_leave_the_other_alone() {
 fn a_limit_holds_for_its_kind_and_until_it_is_taken_away() {
     let mut pacing = Pacing::default();
     let limit = NonZeroU64::new(100_000);
-    pacing.limit(Kind::Hints, limit);
+    pacing.limit(WorkKind::Hints, limit);
     assert_eq!(
         (
-            pacing.status(Kind::Hints).rate,
-            pacing.status(Kind::Hints).limit
+            pacing.status(WorkKind::Hints).rate,
+            pacing.status(WorkKind::Hints).limit
         ),
         (100_000, limit)
     );
-    let done = through(&mut pacing, &[Kind::Hints], 1000, SECOND, SECOND * 10);
+    let done = through(&mut pacing, &[WorkKind::Hints], 1000, SECOND, SECOND * 10);
     assert!((1_000_000..1_100_000).contains(&done), "{done}");
-    let other = through(&mut pacing, &[Kind::Repair], 1000, SECOND * 11, SECOND);
+    let other = through(&mut pacing, &[WorkKind::Repair], 1000, SECOND * 11, SECOND);
     assert!(other >= FIRST_TO_MEND, "{other}");
-    pacing.limit(Kind::Hints, None);
-    let free = through(&mut pacing, &[Kind::Hints], 1000, SECOND * 12, SECOND);
+    pacing.limit(WorkKind::Hints, None);
+    let free = through(&mut pacing, &[WorkKind::Hints], 1000, SECOND * 12, SECOND);
     assert!(free > FIRST_TO_MEND / 2, "{free}");
 }
 
 /// Looks at the clients after work had to wait for the rate, or with none.
-fn adjust(pacing: &mut Pacing<Kind>, now: Duration, clients: Foreground, used: bool) -> u64 {
+fn adjust(pacing: &mut Pacing<WorkKind>, now: Duration, clients: Foreground, used: bool) -> u64 {
     if used {
-        for kind in [Kind::Transfers; 3] {
+        for kind in [WorkKind::Transfers; 3] {
             pacing.ask(now, kind, FASTEST * 4, kind);
         }
         pacing.grant(now, |_| false);
         pacing.grant(now, |_| true);
     }
     pacing.adjust(clients);
-    pacing.status(Kind::Transfers).rate
+    pacing.status(WorkKind::Transfers).rate
 }
 
 #[test]
@@ -154,7 +161,7 @@ fn a_rate_that_is_used_in_part_falls_to_twice_that_part() {
         adjust(pacing, SECOND, quick(), true);
     }
     for (per_sample, expected) in [(FASTEST, FASTEST), (FIRST, FIRST * 4), (FIRST / 8, FIRST)] {
-        pacing.charge(SECOND, Kind::Transfers, per_sample);
+        pacing.charge(SECOND, WorkKind::Transfers, per_sample);
         assert_eq!(adjust(pacing, SECOND, quick(), false), expected);
     }
 }
@@ -171,7 +178,7 @@ fn a_rate_that_nobody_uses_goes_back_to_the_first() {
     assert_eq!(adjust(pacing, SECOND, SLOW, false), SLOWEST);
     assert_eq!(adjust(pacing, SECOND, quick(), false), SLOWEST + RISE);
     assert_eq!(
-        pacing.status(Kind::Hints).rate,
+        pacing.status(WorkKind::Hints).rate,
         FIRST_TO_MEND / 4 + RISE,
         "which has further to go"
     );
@@ -181,11 +188,11 @@ fn a_rate_that_nobody_uses_goes_back_to_the_first() {
 #[test]
 fn no_kind_pauses_for_longer_than_a_minute() {
     let mut pacing = Pacing::default();
-    pacing.limit(Kind::Reaping, NonZeroU64::new(1));
+    pacing.limit(WorkKind::Reaping, NonZeroU64::new(1));
     let (minutes, unit) = (10, 1 << 20);
     let done = through(
         &mut pacing,
-        &[Kind::Reaping],
+        &[WorkKind::Reaping],
         unit,
         SECOND,
         SECOND * 60 * minutes,
@@ -198,17 +205,17 @@ fn no_kind_pauses_for_longer_than_a_minute() {
 fn those_who_wait_no_longer_cost_nothing() {
     let mut pacing = Pacing::default();
     for who in 0..3 {
-        pacing.ask(SECOND, Kind::Transfers, FIRST, who);
+        pacing.ask(SECOND, WorkKind::Transfers, FIRST, who);
     }
     assert_eq!(pacing.grant(SECOND, |who| *who == 0), [1]);
-    assert_eq!(pacing.status(Kind::Transfers).done, FIRST);
-    assert_eq!(pacing.status(Kind::Transfers).waiting, 1);
+    assert_eq!(pacing.status(WorkKind::Transfers).done, FIRST);
+    assert_eq!(pacing.status(WorkKind::Transfers).waiting, 1);
 }
 
 #[test]
 fn names_lead_back_to_their_kinds() {
-    for kind in Kind::ALL {
-        assert_eq!(Kind::named(kind.as_str()), Some(kind));
+    for kind in WorkKind::ALL {
+        assert_eq!(WorkKind::named(kind.as_str()), Some(kind));
     }
-    assert_eq!(Kind::named("moves"), None);
+    assert_eq!(WorkKind::named("moves"), None);
 }

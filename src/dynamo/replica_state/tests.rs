@@ -76,8 +76,8 @@ fn a_node_serves_what_the_ring_of_the_request_gives_it() {
     for (row, (me, epoch, set, marked, read, write)) in rows.into_iter().enumerate() {
         let mut view = view(me);
         if marked {
-            let ends = Event::ReadsEnd { handed_over: false };
-            for event in [ends, Event::Pulled] {
+            let ends = ReplicaEvent::ReadsEnd { handed_over: false };
+            for event in [ends, ReplicaEvent::Pulled] {
                 view = view.after(event, p).unwrap_or(view);
             }
         }
@@ -217,13 +217,16 @@ fn who_left_before_deletes_were_forgotten_is_outdated_until_its_name_is_a_member
 /// The way of a copy at node a, from one event to the next.
 #[test]
 fn a_copy_goes_its_way_from_ring_to_ring() {
-    type Step<'a> = (Result<&'a Ring, Event<'static>>, Option<ReplicaState>);
+    type Step<'a> = (
+        Result<&'a Ring, ReplicaEvent<'static>>,
+        Option<ReplicaState>,
+    );
     let rest = |owners: &[&str]| ring(owners, None);
     let moves = ring(&["a", "b"], Some(&["b", "c"]));
     let gains = ring(&["b", "c"], Some(&["a", "b"]));
     let retired = |unsent| ReplicaState::Retired { unsent };
     let refuses = |reads| ReplicaState::Held(Records::Own, reads);
-    let ends = |handed_over| Err(Event::ReadsEnd { handed_over });
+    let ends = |handed_over| Err(ReplicaEvent::ReadsEnd { handed_over });
     let (ab, bc) = (rest(&["a", "b"]), rest(&["b", "c"]));
     let steps: [Step; 17] = [
         (Ok(&ab), Some(held(Records::Own))),
@@ -234,16 +237,16 @@ fn a_copy_goes_its_way_from_ring_to_ring() {
         (ends(false), Some(refuses(Reads::HandedOver))),
         (Ok(&bc), Some(retired(false))),
         (Ok(&gains), Some(held(Records::Outdated))),
-        (Err(Event::Pulled), None),
-        (Err(Event::Settled), Some(held(Records::Filling))),
-        (Err(Event::Pulled), Some(held(Records::Complete))),
+        (Err(ReplicaEvent::Pulled), None),
+        (Err(ReplicaEvent::Settled), Some(held(Records::Filling))),
+        (Err(ReplicaEvent::Pulled), Some(held(Records::Complete))),
         (Ok(&ab), Some(held(Records::Own))),
-        (Err(Event::RolledBack), Some(held(Records::Outdated))),
-        (Err(Event::Settled), Some(held(Records::Filling))),
-        (Err(Event::Recovered), Some(held(Records::Own))),
+        (Err(ReplicaEvent::RolledBack), Some(held(Records::Outdated))),
+        (Err(ReplicaEvent::Settled), Some(held(Records::Filling))),
+        (Err(ReplicaEvent::Recovered), Some(held(Records::Own))),
         // Nobody has pulled from it.
         (Ok(&bc), Some(retired(true))),
-        (Err(Event::Sent), Some(retired(false))),
+        (Err(ReplicaEvent::Sent), Some(retired(false))),
     ];
     let p = Partition::new(77).unwrap();
     let mut view = View::without_ring(id("a"));

@@ -32,7 +32,7 @@ struct Share {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Bounds {
+struct QuotaRange {
     low: i128,
     high: i128,
 }
@@ -49,16 +49,16 @@ pub(super) fn quotas(members: &[Member], n: usize, have: &[usize], spared: &[boo
         members_of[zone].push(i);
     }
     let bounds = |spared: &[bool]| {
-        let cap = |(&is_spared, &held): (&bool, &usize)| Bounds {
+        let cap = |(&is_spared, &held): (&bool, &usize)| QuotaRange {
             low: 0,
             high: if is_spared { wide(held) } else { rows(1) },
         };
-        let caps: Vec<Bounds> = spared.iter().zip(have).map(cap).collect();
-        let zone = |there: &Vec<usize>| Bounds {
+        let caps: Vec<QuotaRange> = spared.iter().zip(have).map(cap).collect();
+        let zone = |there: &Vec<usize>| QuotaRange {
             low: i128::from(names.len() <= n) * rows(1),
             high: rows(there.len().min(1 + doubles)).min(there.iter().map(|&i| caps[i].high).sum()),
         };
-        let zones: Vec<Bounds> = members_of.iter().map(zone).collect();
+        let zones: Vec<QuotaRange> = members_of.iter().map(zone).collect();
         (caps, zones)
     };
     let mut spared = spared.to_vec();
@@ -92,8 +92,8 @@ fn shares(
     members: &[Member],
     n: usize,
     members_of: &[Vec<usize>],
-    zones: &[Bounds],
-    caps: &[Bounds],
+    zones: &[QuotaRange],
+    caps: &[QuotaRange],
 ) -> Vec<Share> {
     let total = Share {
         num: rows(n),
@@ -110,7 +110,7 @@ fn shares(
         .zip(share_out(&zone_weights, total, zones))
     {
         let weights: Vec<i128> = there.iter().map(|&i| weights[i]).collect();
-        let caps: Vec<Bounds> = there.iter().map(|&i| caps[i]).collect();
+        let caps: Vec<QuotaRange> = there.iter().map(|&i| caps[i]).collect();
         for (&i, own) in there.iter().zip(share_out(&weights, share, &caps)) {
             shares[i] = own;
         }
@@ -121,7 +121,7 @@ fn shares(
 /// Divides `total` in proportion to the weights within each one's bounds, which must allow it.
 /// Each round settles those beyond a bound on the side where more is beyond, as a flexible box
 /// layout does, and divides the rest anew.
-fn share_out(weights: &[i128], total: Share, bounds: &[Bounds]) -> Vec<Share> {
+fn share_out(weights: &[i128], total: Share, bounds: &[QuotaRange]) -> Vec<Share> {
     let mut settled: Vec<Option<i128>> = vec![None; weights.len()];
     loop {
         let spent: i128 = settled.iter().flatten().sum();
@@ -161,7 +161,7 @@ fn round(
     shares: &[Share],
     n: usize,
     zone_of: &[usize],
-    zones: &[Bounds],
+    zones: &[QuotaRange],
     have: &[usize],
 ) -> Vec<usize> {
     let mut out: Vec<i128> = shares.iter().map(|s| s.num / s.den).collect();
@@ -175,7 +175,7 @@ fn round(
         .map(|i| (out[i] > 0, wide(have[i]) <= out[i], i))
         .collect();
     order.sort_unstable();
-    for limit in [|b: &Bounds| b.low, |b: &Bounds| b.high] {
+    for limit in [|b: &QuotaRange| b.low, |b: &QuotaRange| b.high] {
         order.retain(|&(_, _, i)| {
             let zone = zone_of[i];
             let gets_one = left > 0 && in_zone[zone] < limit(&zones[zone]);

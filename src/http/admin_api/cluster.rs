@@ -102,7 +102,7 @@ async fn revert(api: Api, Json(wanted): Json<Revert>) -> Answer {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Commit {
+struct CommitRequest {
     epoch: u64,
     /// Members that get nothing by it, as the plan showed.
     without: Option<Vec<Name>>,
@@ -110,8 +110,8 @@ struct Commit {
     dry_run: bool,
 }
 
-async fn commit(api: Api, Json(wanted): Json<Commit>) -> Answer {
-    let Commit {
+async fn commit(api: Api, Json(wanted): Json<CommitRequest>) -> Answer {
+    let CommitRequest {
         epoch,
         without,
         dry_run,

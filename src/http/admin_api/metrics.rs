@@ -15,13 +15,13 @@ use crate::metrics::calls::{CallKind, CallOutcome};
 use crate::metrics::catalogue as is;
 use crate::metrics::counter::Label;
 use crate::metrics::operations::{Operation, OperationCounts, Outcome};
-use crate::metrics::page::{CONTENT_TYPE, Page};
+use crate::metrics::page::{CONTENT_TYPE, MetricsPage};
 use crate::metrics::process::Process;
 
 pub(super) async fn metrics(api: Api) -> Result<HttpResponse, ApiError> {
     let node = &api.node;
     let store = node.store().await?;
-    let mut page = Page::default();
+    let mut page = MetricsPage::default();
     let counts = &api.requests;
     counts.each(|labels, count| page.count(is::HTTP_REQUESTS, &labels, count));
     operations(&mut page, node.in_flight.counts());
@@ -44,7 +44,7 @@ pub(super) async fn metrics(api: Api) -> Result<HttpResponse, ApiError> {
     })
 }
 
-fn operations(page: &mut Page, counts: &OperationCounts) {
+fn operations(page: &mut MetricsPage, counts: &OperationCounts) {
     for operation in Operation::ALL {
         let name = operation.as_str();
         for outcome in Outcome::ALL {
@@ -62,7 +62,7 @@ fn operations(page: &mut Page, counts: &OperationCounts) {
 }
 
 /// What waits, what is lost, and what reads did beside reading.
-fn work(page: &mut Page, api: &Api, store: &StoreStatus) {
+fn work(page: &mut MetricsPage, api: &Api, store: &StoreStatus) {
     let (depth, capacity) = api.node.in_flight();
     let (open, most) = api.connections.count();
     for (queue, depth, capacity) in [
@@ -81,7 +81,7 @@ fn work(page: &mut Page, api: &Api, store: &StoreStatus) {
     page.count(is::READS_WRITTEN_BACK, &[], reads.written_back);
 }
 
-fn stored(page: &mut Page, store: &StoreStatus) {
+fn stored(page: &mut MetricsPage, store: &StoreStatus) {
     let labels = [env!("CARGO_PKG_VERSION"), store.durability];
     page.count(is::BUILD, &labels, 1);
     page.count(is::KEYS, &[], store.keys);
@@ -100,7 +100,7 @@ fn stored(page: &mut Page, store: &StoreStatus) {
     page.count(is::MENDED, &[], store.mended);
 }
 
-fn hints(page: &mut Page, store: &StoreStatus, limit: u64) {
+fn hints(page: &mut MetricsPage, store: &StoreStatus, limit: u64) {
     for (peer, hints) in &store.hints {
         page.count(is::HINTS, &[peer], hints.count);
         page.count(is::HINT_BYTES, &[peer], hints.bytes);
@@ -110,7 +110,7 @@ fn hints(page: &mut Page, store: &StoreStatus, limit: u64) {
     page.count(is::HINT_LIMIT, &[], limit);
 }
 
-fn repair(page: &mut Page, entropy: &EntropyStatus, reaping: &ReapingStatus) {
+fn repair(page: &mut MetricsPage, entropy: &EntropyStatus, reaping: &ReapingStatus) {
     page.count(is::ENTROPY_ROUNDS, &[], entropy.rounds);
     page.count(is::ENTROPY_EXCHANGES, &[], entropy.exchanges);
     for pair in &entropy.pairs {
@@ -132,7 +132,7 @@ fn repair(page: &mut Page, entropy: &EntropyStatus, reaping: &ReapingStatus) {
     }
 }
 
-fn ring(page: &mut Page, api: &Api) {
+fn ring(page: &mut MetricsPage, api: &Api) {
     let (view, life) = (api.node.view(), api.node.life());
     let now = view.state(life.state);
     for state in STATES {
@@ -177,7 +177,7 @@ const STATES: [NodeState; 4] = [
     NodeState::Leaving,
 ];
 
-fn members(page: &mut Page, node: &AdminHandle) {
+fn members(page: &mut MetricsPage, node: &AdminHandle) {
     let view = node.view();
     let Some(ring) = &view.ring else { return };
     for state in STATES {
@@ -192,7 +192,7 @@ fn members(page: &mut Page, node: &AdminHandle) {
     }
 }
 
-fn peer(page: &mut Page, name: &str, health: &Health) {
+fn peer(page: &mut MetricsPage, name: &str, health: &Health) {
     page.flag(is::MEMBER_REACHABLE, &[name], health.is_reachable());
     page.flag(is::MEMBER_PREFERRED, &[name], health.is_preferred());
     page.count(is::PEER_QUEUE, &[name], health.queued() as u64);
@@ -207,7 +207,7 @@ fn peer(page: &mut Page, name: &str, health: &Health) {
     }
 }
 
-fn process(page: &mut Page) {
+fn process(page: &mut MetricsPage) {
     let process = Process::look();
     page.real(is::PROCESS_CPU, &[], process.cpu_seconds);
     page.count(is::PROCESS_RESIDENT, &[], process.resident_bytes);

@@ -8,7 +8,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::api::{Api, Json};
-use crate::actors::view::background::{Kind, SetLimits};
+use crate::actors::view::background::{SetLimits, WorkKind};
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 use crate::http::body::fields;
@@ -44,9 +44,11 @@ pub(super) async fn limit_background(
     api: Api,
     Json(wanted): Json<Box<RawValue>>,
 ) -> Result<HttpResponse, ApiError> {
-    let fields = fields(wanted.get().as_bytes(), |name| Kind::named(name).is_some())?;
+    let fields = fields(wanted.get().as_bytes(), |name| {
+        WorkKind::named(name).is_some()
+    })?;
     let limits = fields.iter().filter_map(|(name, value)| {
-        let (kind, limit) = (Kind::named(name)?, serde_json::from_str(value.get()));
+        let (kind, limit) = (WorkKind::named(name)?, serde_json::from_str(value.get()));
         let invalid = || {
             let name = kind.as_str();
             Code::FieldInvalid.about(format!("{name} must be a positive integer or null"))
@@ -57,6 +59,6 @@ pub(super) async fn limit_background(
                 .map_err(|_invalid| invalid()),
         )
     });
-    let limits = limits.collect::<Result<Vec<(Kind, Option<NonZeroU64>)>, ApiError>>()?;
+    let limits = limits.collect::<Result<Vec<(WorkKind, Option<NonZeroU64>)>, ApiError>>()?;
     Ok(line(&api.node.background.limit(SetLimits(limits)).await?))
 }

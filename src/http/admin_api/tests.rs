@@ -57,7 +57,7 @@ pub(super) fn api_of(node: &FakeNode, token: Option<&[u8]>) -> AdminApi {
         retired_partitions: RetiredPartitions::new(
             node.context(),
             PATIENCE,
-            retired_partitions::Past::default(),
+            retired_partitions::QuarantineHistory::default(),
         )
         .start(),
         cluster_query: node.cluster_query(),

@@ -10,7 +10,7 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::timeout;
 
-use crate::actors::handles::watcher::{Event, Subscribe, Subscription, Watcher};
+use crate::actors::handles::watcher::{ConsoleEvent, SubscribeToEvents, Subscription, Watcher};
 use crate::http::api_error::{ApiError, Code};
 use crate::http::request_parts::parameter;
 
@@ -27,7 +27,7 @@ pub(super) async fn events(
         let number = parameter("after", query)?.parse();
         number.map_err(|_no_number| Code::ParameterInvalid.about("after"))
     })?;
-    let subscribed = watcher.send(Subscribe { after }).await;
+    let subscribed = watcher.send(SubscribeToEvents { after }).await;
     let Ok(Some(Subscription { recent, coming })) = subscribed else {
         return Err(Code::Overloaded.into());
     };
@@ -47,7 +47,7 @@ pub(super) async fn events(
 }
 
 /// The next event, or a sign of life; `None` when the node is about to stop.
-async fn next(coming: &mut Receiver<Event>) -> Option<String> {
+async fn next(coming: &mut Receiver<ConsoleEvent>) -> Option<String> {
     match timeout(SILENCE, coming.recv()).await {
         Ok(Ok(event)) => Some(block(&event)),
         Ok(Err(RecvError::Closed)) => None,
@@ -56,6 +56,6 @@ async fn next(coming: &mut Receiver<Event>) -> Option<String> {
     }
 }
 
-fn block(Event { seq, text }: &Event) -> String {
+fn block(ConsoleEvent { seq, text }: &ConsoleEvent) -> String {
     format!("id: {seq}\ndata: {text}\n\n")
 }

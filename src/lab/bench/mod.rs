@@ -16,7 +16,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Error;
 use crate::client::Credentials;
-pub(crate) use tally::Report;
+pub(crate) use tally::BenchReport;
 use tally::Tally;
 use worker::Worker;
 
@@ -27,12 +27,12 @@ const WARM_UP: Duration = Duration::from_millis(500);
 const MIN_VALUE_BYTES: usize = 2;
 
 /// What is measured, and how.
-pub(crate) struct Options {
+pub(crate) struct BenchOptions {
     pub(crate) endpoints: Vec<String>,
     pub(crate) credentials: Credentials,
     /// How long an answer may take.
     pub(crate) timeout: Duration,
-    pub(crate) op: Op,
+    pub(crate) op: BenchOp,
     pub(crate) connections: NonZeroUsize,
     pub(crate) time: Duration,
     pub(crate) value_size: usize,
@@ -45,7 +45,7 @@ pub(crate) struct Options {
 
 /// What is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Op {
+pub(crate) enum BenchOp {
     /// Writes, each with the clock of the key's last one
     Put,
     /// Reads
@@ -57,7 +57,10 @@ pub(crate) enum Op {
 }
 
 /// Writes every key once, and then measures.
-pub(crate) async fn run(options: Options, chatter: &mut dyn Write) -> Result<Report, Error> {
+pub(crate) async fn run(
+    options: BenchOptions,
+    chatter: &mut dyn Write,
+) -> Result<BenchReport, Error> {
     if options.connections > options.keys {
         return Err(Error::Usage("--keys must be at least --connections"));
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use super::Op;
+use super::BenchOp;
 use crate::terminal::table;
 
 /// Latencies are kept in microseconds, up to an hour, to three digits.
@@ -30,7 +30,7 @@ pub(super) struct Tally {
 
 /// What a benchmark found. Throughput counts what succeeded.
 #[derive(Debug, Serialize)]
-pub(crate) struct Report {
+pub(crate) struct BenchReport {
     seconds: f64,
     pub(super) operations: u64,
     per_second: f64,
@@ -86,11 +86,11 @@ impl Default for Tally {
 
 impl Tally {
     /// An operation that succeeded; it was due so long after the beginning.
-    pub(super) fn success(&mut self, op: Op, due: Duration, took: Duration) {
+    pub(super) fn success(&mut self, op: BenchOp, due: Duration, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
         let histogram = match op {
-            Op::Put => &mut self.put,
-            Op::Get | Op::Mixed | Op::List => &mut self.get,
+            BenchOp::Put => &mut self.put,
+            BenchOp::Get | BenchOp::Mixed | BenchOp::List => &mut self.get,
         };
         histogram.saturating_record(micros);
         self.done += 1;
@@ -129,7 +129,7 @@ impl Tally {
         std::mem::take(&mut self.errors)
     }
 
-    pub(super) fn report(&self, over: Duration) -> Report {
+    pub(super) fn report(&self, over: Duration) -> BenchReport {
         let of_op = |(op, of): (_, &Histogram<u64>)| Latencies {
             op: Some(op),
             p999_ms: Some(quantile(of, 0.999)),
@@ -143,7 +143,7 @@ impl Tally {
         let ops = [("put", &self.put), ("get", &self.get)];
         let measured = ops.into_iter().filter(|(_, of)| !of.is_empty());
         let seconds = over.as_secs_f64();
-        Report {
+        BenchReport {
             seconds,
             operations: self.done,
             per_second: (as_float(self.done) / seconds * 100.0).round() / 100.0,
@@ -198,7 +198,7 @@ fn as_float(number: u64) -> f64 {
     number as f64
 }
 
-impl Report {
+impl BenchReport {
     /// Writes it for people, every second for itself if that is wanted.
     pub(crate) fn table(&self, timeline: bool, out: &mut dyn Write) -> io::Result<()> {
         let (rate, seconds) = (self.per_second, self.seconds);
@@ -234,7 +234,7 @@ mod tests {
         let mut tally = Tally::default();
         for ms in 1..=1000 {
             let due = Duration::from_secs(if ms > 900 { 2 } else { 0 });
-            tally.success(Op::Put, due, Duration::from_millis(ms));
+            tally.success(BenchOp::Put, due, Duration::from_millis(ms));
         }
         tally.error(None, "503".to_owned());
         tally.error(Some(Duration::from_millis(1999)), "503".to_owned());
@@ -281,7 +281,7 @@ mod tests {
     fn latencies_beyond_all_bounds_are_kept_at_the_bound() {
         let mut tally = Tally::default();
         for took in [0, 100_000] {
-            tally.success(Op::Get, Duration::ZERO, Duration::from_secs(took));
+            tally.success(BenchOp::Get, Duration::ZERO, Duration::from_secs(took));
         }
         assert_eq!(tally.report(Duration::from_secs(1)).operations, 2);
     }

@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use super::*;
 
-fn options(op: Op, connections: usize, keys: usize) -> Options {
-    Options {
+fn options(op: BenchOp, connections: usize, keys: usize) -> BenchOptions {
+    BenchOptions {
         credentials: Credentials::default(),
         endpoints: Vec::new(),
         timeout: Duration::from_secs(5),
@@ -98,7 +98,7 @@ fn answer(head: &str, body: &[u8], book: &mut Book) -> (u16, String) {
     )
 }
 
-async fn bench(mut options: Options, book: &Arc<Mutex<Book>>) -> Result<Value, Error> {
+async fn bench(mut options: BenchOptions, book: &Arc<Mutex<Book>>) -> Result<Value, Error> {
     options.endpoints = vec![server(book), server(book)];
     let mut chatter = Vec::new();
     let whole = run(options, &mut chatter);
@@ -109,7 +109,7 @@ async fn bench(mut options: Options, book: &Arc<Mutex<Book>>) -> Result<Value, E
 #[tokio::test]
 async fn every_put_carries_the_clock_of_the_keys_last_answer() {
     let book = Arc::new(Mutex::new(Book::default()));
-    let report = bench(options(Op::Put, 4, 10), &book).await.unwrap();
+    let report = bench(options(BenchOp::Put, 4, 10), &book).await.unwrap();
     let book = book.lock().unwrap();
     assert_eq!((book.stale, book.writes.len()), (0, 10));
     assert!(report["operations"].as_u64().unwrap() > 10, "{report}");
@@ -121,7 +121,7 @@ async fn every_put_carries_the_clock_of_the_keys_last_answer() {
 #[tokio::test]
 async fn mixed_is_reads_and_writes() {
     let book = Arc::new(Mutex::new(Book::default()));
-    let report = bench(options(Op::Mixed, 2, 2), &book).await.unwrap();
+    let report = bench(options(BenchOp::Mixed, 2, 2), &book).await.unwrap();
     let of = |n: usize| report["latencies"][n]["operations"].as_u64().unwrap();
     let (puts, gets) = (of(0), of(1));
     assert!(
@@ -133,7 +133,7 @@ async fn mixed_is_reads_and_writes() {
 #[tokio::test]
 async fn a_rate_is_kept() {
     let book = Arc::new(Mutex::new(Book::default()));
-    let mut options = options(Op::Get, 3, 3);
+    let mut options = options(BenchOp::Get, 3, 3);
     options.rate = NonZeroU32::new(100);
     let report = bench(options, &book).await.unwrap();
     let done = report["operations"].as_u64().unwrap() + report["unsent"].as_u64().unwrap();
@@ -143,12 +143,12 @@ async fn a_rate_is_kept() {
 #[tokio::test]
 async fn refusals_are_counted_by_status_and_are_no_throughput() {
     let book = Arc::new(Mutex::new(Book::default()));
-    bench(options(Op::Get, 2, 2), &book).await.unwrap();
+    bench(options(BenchOp::Get, 2, 2), &book).await.unwrap();
     book.lock().unwrap().refuse_puts = true;
-    let report = bench(options(Op::Mixed, 2, 2), &book).await.unwrap();
+    let report = bench(options(BenchOp::Mixed, 2, 2), &book).await.unwrap();
     assert!(report["errors"]["503"].as_u64().unwrap() > 0, "{report}");
     assert_eq!(report["latencies"][0]["op"], "get");
-    let nothing = bench(options(Op::Put, 1, 1), &book).await;
+    let nothing = bench(options(BenchOp::Put, 1, 1), &book).await;
     assert!(
         matches!(nothing, Err(Error::NothingMeasured)),
         "{nothing:?}"
@@ -158,8 +158,8 @@ async fn refusals_are_counted_by_status_and_are_no_throughput() {
 #[tokio::test]
 async fn arguments_that_do_not_go_together_are_refused() {
     let book = Arc::new(Mutex::new(Book::default()));
-    let too_few = options(Op::Mixed, 3, 2);
-    let mut too_small = options(Op::Mixed, 2, 2);
+    let too_few = options(BenchOp::Mixed, 3, 2);
+    let mut too_small = options(BenchOp::Mixed, 2, 2);
     too_small.value_size = 1;
     for options in [too_few, too_small] {
         let got = bench(options, &book).await;

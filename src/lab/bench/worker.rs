@@ -10,7 +10,7 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::tally::Tally;
-use super::{Op, Options};
+use super::{BenchOp, BenchOptions};
 use crate::client::connection::Broken;
 use crate::client::{Answer, Client, Request};
 use crate::lab::random::Random;
@@ -22,7 +22,7 @@ const AFTER_FAILURE: Duration = Duration::from_millis(50);
 pub(super) const CANNOT_CONNECT: &str = "cannot connect";
 
 /// One key.
-struct Slot {
+struct BenchKey {
     path: String,
     /// Of its last answer; empty when that has to be read first.
     clock: String,
@@ -30,10 +30,10 @@ struct Slot {
 
 /// One connection.
 pub(super) struct Worker {
-    options: Rc<Options>,
+    options: Rc<BenchOptions>,
     /// Which of the connections this is.
     place: usize,
-    slots: Vec<Slot>,
+    slots: Vec<BenchKey>,
     client: Client,
     /// How many connections it has given up.
     failures: usize,
@@ -45,7 +45,7 @@ pub(super) struct Worker {
 
 /// What an answer says that matters here.
 #[derive(Deserialize)]
-struct Seen<'a> {
+struct BenchAnswer<'a> {
     #[serde(borrow)]
     clock: Cow<'a, str>,
     #[serde(default)]
@@ -53,8 +53,8 @@ struct Seen<'a> {
 }
 
 impl Worker {
-    pub(super) fn new(options: Rc<Options>, place: usize, tally: Rc<RefCell<Tally>>) -> Self {
-        let slot = |n: usize| Slot {
+    pub(super) fn new(options: Rc<BenchOptions>, place: usize, tally: Rc<RefCell<Tally>>) -> Self {
+        let slot = |n: usize| BenchKey {
             path: format!("/v1/bench-{n:08}"),
             clock: String::new(),
         };
@@ -115,14 +115,14 @@ impl Worker {
     async fn operate(&mut self, from: Instant, begin: Instant) {
         let at = self.random.below(self.slots.len());
         let op = match self.options.op {
-            Op::Mixed if self.random.next() & 1 == 0 => Op::Put,
-            Op::Mixed => Op::Get,
-            op @ (Op::Put | Op::Get | Op::List) => op,
+            BenchOp::Mixed if self.random.next() & 1 == 0 => BenchOp::Put,
+            BenchOp::Mixed => BenchOp::Get,
+            op @ (BenchOp::Put | BenchOp::Get | BenchOp::List) => op,
         };
         let result = match op {
-            Op::Put => self.put(at).await,
-            Op::Get | Op::Mixed => self.get(at).await,
-            Op::List => self.list(at).await,
+            BenchOp::Put => self.put(at).await,
+            BenchOp::Get | BenchOp::Mixed => self.get(at).await,
+            BenchOp::List => self.list(at).await,
         };
         let due = from.checked_duration_since(begin);
         let mut tally = self.tally.borrow_mut();
@@ -204,7 +204,7 @@ impl Worker {
         let answer = self.ask(&request).await?;
         let slot = self.slots.get_mut(at).ok_or(NO_CLOCK)?;
         if matches!(answer.status, 200 | 404) {
-            let seen: Seen<'_> =
+            let seen: BenchAnswer<'_> =
                 serde_json::from_slice(&answer.body).map_err(|_not_an_answer| NO_CLOCK)?;
             slot.clock.clear();
             if seen.siblings <= 1 {
@@ -232,7 +232,7 @@ fn int(connections: usize) -> u32 {
     u32::try_from(connections).unwrap_or(u32::MAX)
 }
 
-fn endpoint(options: &Options, n: usize) -> &str {
+fn endpoint(options: &BenchOptions, n: usize) -> &str {
     let place = n % options.endpoints.len().max(1);
     options.endpoints.get(place).map_or("", String::as_str)
 }

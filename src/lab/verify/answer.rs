@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::time::timeout;
 
-use super::history::{Action, Outcome};
+use super::history::{ClientAction, ClientOutcome};
 use crate::client::connection::Broken;
 use crate::client::{self, Client, Request};
 
@@ -20,10 +20,10 @@ const ANSWER_TIME: Duration = Duration::from_secs(6);
 
 /// What is known after an operation.
 #[derive(Debug, Default)]
-pub(super) struct Answer {
+pub(super) struct ObservedAnswer {
     /// In a word or two, for people.
     pub(super) text: String,
-    pub(super) result: Outcome,
+    pub(super) result: ClientOutcome,
     /// Fallbacks among those that acknowledged.
     pub(super) hinted: Option<u32>,
     /// The values shown, as they were sent.
@@ -34,7 +34,7 @@ pub(super) struct Answer {
 
 /// The fields of any body.
 #[derive(Debug, Default, Deserialize)]
-struct Body {
+struct AnswerBody {
     #[serde(default)]
     value: Vec<Box<RawValue>>,
     clock: Option<String>,
@@ -61,32 +61,36 @@ pub(super) async fn ask_json<T: for<'a> Deserialize<'a>>(
     is_ok.then(|| serde_json::from_slice(&answer.body).ok())?
 }
 
-impl Answer {
+impl ObservedAnswer {
     /// Of what came back, or did not.
-    pub(super) fn of(op: Action, reply: Result<client::Answer, Broken>) -> Self {
+    pub(super) fn of(op: ClientAction, reply: Result<client::Answer, Broken>) -> Self {
         let reply = match reply {
             Ok(reply) => reply,
             Err(broken) => {
                 let unsent = matches!(broken, Broken::Connect(_));
                 return Self {
                     text: broken.to_string(),
-                    result: if unsent { Outcome::Fail } else { Outcome::Info },
+                    result: if unsent {
+                        ClientOutcome::Fail
+                    } else {
+                        ClientOutcome::Info
+                    },
                     ..Self::default()
                 };
             }
         };
         let status = reply.status;
         // A body that says nothing leaves everything open but what the status says.
-        let body: Body = serde_json::from_slice(&reply.body).unwrap_or_default();
+        let body: AnswerBody = serde_json::from_slice(&reply.body).unwrap_or_default();
         let absent = status == 404 && body.code == "not_found";
         let result = match status {
-            200..=299 => Outcome::Ok,
-            _ if absent && op == Action::Get => Outcome::Ok,
-            400..=499 => Outcome::Fail,
-            _ if body.outcome == "not_applied" => Outcome::Fail,
-            _ => Outcome::Info,
+            200..=299 => ClientOutcome::Ok,
+            _ if absent && op == ClientAction::Get => ClientOutcome::Ok,
+            400..=499 => ClientOutcome::Fail,
+            _ if body.outcome == "not_applied" => ClientOutcome::Fail,
+            _ => ClientOutcome::Info,
         };
-        let shows = absent || status == 409 || (op == Action::Get && status == 200);
+        let shows = absent || status == 409 || (op == ClientAction::Get && status == 200);
         Self {
             text: format!("{status} {}", body.code).trim_end().to_owned(),
             result,
@@ -118,29 +122,47 @@ mod tests {
     #[test]
     fn an_answer_tells_what_is_known_of_the_effect_and_what_was_there() {
         let rows = [
-            (Action::Get, 200, FOUND, Outcome::Ok, Some(2)),
-            (Action::Get, 404, ABSENT, Outcome::Ok, Some(0)),
-            (Action::Delete, 404, ABSENT, Outcome::Fail, Some(0)),
-            (Action::Delete, 200, r#"{"clock":"c"}"#, Outcome::Ok, None),
+            (ClientAction::Get, 200, FOUND, ClientOutcome::Ok, Some(2)),
+            (ClientAction::Get, 404, ABSENT, ClientOutcome::Ok, Some(0)),
             (
-                Action::Put,
+                ClientAction::Delete,
+                404,
+                ABSENT,
+                ClientOutcome::Fail,
+                Some(0),
+            ),
+            (
+                ClientAction::Delete,
+                200,
+                r#"{"clock":"c"}"#,
+                ClientOutcome::Ok,
+                None,
+            ),
+            (
+                ClientAction::Put,
                 200,
                 r#"{"clock":"c","siblings":2}"#,
-                Outcome::Ok,
+                ClientOutcome::Ok,
                 None,
             ),
-            (Action::Post, 409, EXISTS, Outcome::Fail, Some(1)),
             (
-                Action::Put,
+                ClientAction::Post,
+                409,
+                EXISTS,
+                ClientOutcome::Fail,
+                Some(1),
+            ),
+            (
+                ClientAction::Put,
                 400,
                 r#"{"code":"clock_invalid"}"#,
-                Outcome::Fail,
+                ClientOutcome::Fail,
                 None,
             ),
-            (Action::Put, 503, UNMET, Outcome::Info, None),
-            (Action::Put, 503, BUSY, Outcome::Fail, None),
-            (Action::Put, 502, "<html>", Outcome::Info, None),
-            (Action::Get, 503, UNMET, Outcome::Info, None),
+            (ClientAction::Put, 503, UNMET, ClientOutcome::Info, None),
+            (ClientAction::Put, 503, BUSY, ClientOutcome::Fail, None),
+            (ClientAction::Put, 502, "<html>", ClientOutcome::Info, None),
+            (ClientAction::Get, 503, UNMET, ClientOutcome::Info, None),
         ];
         for (op, status, body, result, values) in rows {
             let reply = client::Answer {
@@ -148,7 +170,7 @@ mod tests {
                 acks: None,
                 body: body.as_bytes().to_vec(),
             };
-            let answer = Answer::of(op, Ok(reply));
+            let answer = ObservedAnswer::of(op, Ok(reply));
             assert_eq!(answer.result, result, "{op:?} {status} {body}");
             assert_eq!(
                 answer.values.map(|v| v.len()),
@@ -162,13 +184,13 @@ mod tests {
     fn only_what_was_never_sent_is_surely_not_done() {
         let refused = || std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
         let rows = [
-            (Broken::Connect(refused()), Outcome::Fail),
-            (Broken::Io(refused()), Outcome::Info),
-            (Broken::Closed, Outcome::Info),
-            (Broken::TimedOut, Outcome::Info),
+            (Broken::Connect(refused()), ClientOutcome::Fail),
+            (Broken::Io(refused()), ClientOutcome::Info),
+            (Broken::Closed, ClientOutcome::Info),
+            (Broken::TimedOut, ClientOutcome::Info),
         ];
         for (broken, want) in rows {
-            let answer = Answer::of(Action::Put, Err(broken));
+            let answer = ObservedAnswer::of(ClientAction::Put, Err(broken));
             assert_eq!(answer.result, want, "{}", answer.text);
         }
     }

@@ -39,7 +39,7 @@ pub(super) enum Verdict {
 
 /// What was found.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct Report {
+pub(super) struct CheckReport {
     pub(super) verdict: Verdict,
     /// Each broken promise once for each value.
     pub(super) violations: Vec<Violation>,
@@ -49,7 +49,7 @@ pub(super) struct Report {
 }
 
 /// Checks a history. Fails if it contradicts itself.
-pub(super) fn check(history: &History) -> Result<Report, Error> {
+pub(super) fn check(history: &History) -> Result<CheckReport, Error> {
     let mut by_key: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
     for operation in &history.operations {
         by_key.entry(&operation.key).or_default().push(operation);
@@ -69,7 +69,7 @@ pub(super) fn check(history: &History) -> Result<Report, Error> {
         (true, false) => Verdict::Void,
         (true, true) => Verdict::Ok,
     };
-    Ok(Report {
+    Ok(CheckReport {
         verdict,
         violations,
         void,

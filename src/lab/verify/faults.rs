@@ -9,11 +9,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::final_reads::converge;
 use super::history::RecordedFault;
-use super::members::Change;
+use super::members::MembershipChange;
 use super::move_fault::{inject, link_names};
 use super::operator::{Operator, status};
 use super::recorder::Recorder;
-use super::schedule::{Fault, FaultKind, Step};
+use super::schedule::{FaultKind, InjectedFault, ScheduledFault};
 use crate::lab::Error;
 use crate::lab::harness::relay::Treatment;
 use crate::lab::harness::{Cluster, fake_time};
@@ -36,7 +36,7 @@ pub(super) struct Faults<'a, 'b> {
 
 /// A fault that has begun.
 struct Begun {
-    fault: Fault,
+    fault: InjectedFault,
     record: RecordedFault,
     /// How much the relay had disturbed before.
     disturbed: u64,
@@ -49,7 +49,7 @@ impl Faults<'_, '_> {
     /// nothing fails any more ends everything; it is given in words.
     pub(super) async fn run(
         mut self,
-        steps: &[Step],
+        steps: &[ScheduledFault],
         begin: Instant,
     ) -> Result<Option<String>, Error> {
         let mut steps = steps.iter().peekable();
@@ -71,10 +71,13 @@ impl Faults<'_, '_> {
         Ok(None)
     }
 
-    async fn begin(&mut self, step: &Step) -> Result<Begun, Error> {
+    async fn begin(&mut self, step: &ScheduledFault) -> Result<Begun, Error> {
         self.cluster.check()?;
         let (kind, fault) = self.spare_the_disk(step).await?;
-        self.disk_lost |= matches!(fault, Fault::Wipe(_) | Fault::Change(Change::Forget(_), _));
+        self.disk_lost |= matches!(
+            fault,
+            InjectedFault::Wipe(_) | InjectedFault::Change(MembershipChange::Forget(_), _)
+        );
         let (kind, target) = (kind.name(), target(self.cluster, &fault));
         let (from, until) = (step.from.as_secs_f32(), step.until.as_secs_f32());
         let chatter = &mut self.streams.chatter;
@@ -102,18 +105,21 @@ impl Faults<'_, '_> {
 
     /// What to do instead to a node that is about to lose its disk, if what the last one lost is not
     /// repaired in time: two lost disks at once may hold all that W nodes acknowledged.
-    async fn spare_the_disk(&mut self, step: &Step) -> Result<(FaultKind, Fault), Error> {
+    async fn spare_the_disk(
+        &mut self,
+        step: &ScheduledFault,
+    ) -> Result<(FaultKind, InjectedFault), Error> {
         let asked = (step.kind, step.fault.clone());
-        let (node, milder) = if let Fault::Wipe(node) = step.fault {
-            (node, (FaultKind::Kill, Fault::Kill(node)))
-        } else if let Fault::Change(Change::Forget(node), middle) = &step.fault {
+        let (node, milder) = if let InjectedFault::Wipe(node) = step.fault {
+            (node, (FaultKind::Kill, InjectedFault::Kill(node)))
+        } else if let InjectedFault::Change(MembershipChange::Forget(node), middle) = &step.fault {
             let is_plain = middle.is_none();
             let kind = if is_plain {
                 FaultKind::Leave
             } else {
                 step.kind
             };
-            let leave = Fault::Change(Change::Leave(*node), middle.clone());
+            let leave = InjectedFault::Change(MembershipChange::Leave(*node), middle.clone());
             (*node, (kind, leave))
         } else {
             return Ok(asked);
@@ -161,15 +167,15 @@ async fn has_no_hints(admins: &[(String, String)]) -> bool {
 }
 
 /// Whom a fault hits, in words.
-fn target(cluster: &Cluster, fault: &Fault) -> String {
+fn target(cluster: &Cluster, fault: &InjectedFault) -> String {
     match fault {
-        Fault::Kill(node) | Fault::Pause(node) | Fault::Wipe(node) => {
+        InjectedFault::Kill(node) | InjectedFault::Pause(node) | InjectedFault::Wipe(node) => {
             cluster.name(*node).to_owned()
         }
-        Fault::Clock(node, days) => format!("{} by {days} days", cluster.name(*node)),
-        Fault::RestartStorm => "all nodes".to_owned(),
-        Fault::Links(links, _) => link_names(cluster, links),
-        Fault::Change(change, _) => {
+        InjectedFault::Clock(node, days) => format!("{} by {days} days", cluster.name(*node)),
+        InjectedFault::RestartStorm => "all nodes".to_owned(),
+        InjectedFault::Links(links, _) => link_names(cluster, links),
+        InjectedFault::Change(change, _) => {
             let both = change.old_one().into_iter().chain(change.new_one());
             let names: Vec<&str> = both.map(|node| cluster.name(node)).collect();
             names.join(" ")
@@ -181,15 +187,15 @@ impl Begun {
     /// Does the fault, and notes whether it found something to harm.
     async fn inject(&mut self, cluster: &mut Cluster) -> Result<(), Error> {
         self.record.bit = match &self.fault {
-            Fault::Kill(node) => cluster.kill(*node)?,
-            Fault::Pause(node) => cluster.signal(*node, Signal::STOP)?,
-            Fault::Wipe(node) => cluster.kill(*node)? && cluster.wipe(*node)?,
-            Fault::Clock(node, days) => {
+            InjectedFault::Kill(node) => cluster.kill(*node)?,
+            InjectedFault::Pause(node) => cluster.signal(*node, Signal::STOP)?,
+            InjectedFault::Wipe(node) => cluster.kill(*node)? && cluster.wipe(*node)?,
+            InjectedFault::Clock(node, days) => {
                 let killed = cluster.kill(*node)?;
                 cluster.start_node(*node, &[], &fake_time(*days)?)?;
                 killed
             }
-            Fault::RestartStorm => {
+            InjectedFault::RestartStorm => {
                 let mut all = true;
                 for node in cluster.members() {
                     all &= cluster.kill(node)?;
@@ -198,11 +204,11 @@ impl Begun {
                 }
                 all
             }
-            Fault::Links(links, treatment) => {
+            InjectedFault::Links(links, treatment) => {
                 cluster.treat(links, *treatment);
                 true
             }
-            Fault::Change(change, middle) => {
+            InjectedFault::Change(change, middle) => {
                 let mut operator = Operator::begin(cluster, *change, middle.is_some())?;
                 let bit = match middle {
                     None => operator.until_agreed(cluster).await?,
@@ -218,22 +224,22 @@ impl Begun {
     /// Ends the fault; `false` if it turns out that it disturbed nobody.
     fn repair(&self, cluster: &mut Cluster) -> Result<bool, Error> {
         match &self.fault {
-            Fault::Kill(node) | Fault::Wipe(node) => {
+            InjectedFault::Kill(node) | InjectedFault::Wipe(node) => {
                 cluster.start_node(*node, &[], &[])?;
                 Ok(true)
             }
-            Fault::Pause(node) => cluster.signal(*node, Signal::CONT),
-            Fault::Clock(node, _) => {
+            InjectedFault::Pause(node) => cluster.signal(*node, Signal::CONT),
+            InjectedFault::Clock(node, _) => {
                 let ran = cluster.kill(*node)?;
                 cluster.start_node(*node, &[], &[])?;
                 Ok(ran)
             }
-            Fault::Links(..) => {
+            InjectedFault::Links(..) => {
                 cluster.treat(&[], Treatment::Cut);
                 Ok(cluster.disturbed() > self.disturbed)
             }
             // The operator has waited for the end of a change.
-            Fault::RestartStorm | Fault::Change(..) => Ok(true),
+            InjectedFault::RestartStorm | InjectedFault::Change(..) => Ok(true),
         }
     }
 }

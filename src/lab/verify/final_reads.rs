@@ -11,8 +11,8 @@ use serde_json::value::RawValue;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::answer::{Answer, ask_json};
-use super::history::{Action, Convergence, Operation, Outcome, Phase};
+use super::answer::{ObservedAnswer, ask_json};
+use super::history::{ClientAction, ClientOutcome, Convergence, Operation, RunPhase};
 use super::recorder::{Recorder, perform};
 use crate::client::connection::segment;
 use crate::client::{Client, Credentials, Request};
@@ -41,7 +41,7 @@ struct Home {
 
 /// A page of a list.
 #[derive(Deserialize)]
-struct Page {
+struct ListedPage {
     keys: Vec<ListedKey>,
     next: Option<String>,
 }
@@ -120,7 +120,7 @@ async fn is_equal(key: &str, admins: &mut Admins) -> Option<bool> {
 
 /// Reads every key from every node, alone and in a list.
 pub(super) async fn read_all(
-    phase: Phase,
+    phase: RunPhase,
     (endpoints, credentials): (&[String], &Credentials),
     recorder: &Rc<RefCell<Recorder>>,
 ) {
@@ -157,11 +157,11 @@ pub(super) async fn read_all(
                     endpoint: client.endpoint.clone(),
                     ..Operation::default()
                 };
-                let answer = Answer {
+                let answer = ObservedAnswer {
                     text: "listed".to_owned(),
-                    result: Outcome::Ok,
+                    result: ClientOutcome::Ok,
                     values: Some(values),
-                    ..Answer::default()
+                    ..ObservedAnswer::default()
                 };
                 recorder.borrow_mut().listed(operation, &answer);
             }
@@ -175,7 +175,7 @@ async fn list(client: &mut Client, prefix: &str) -> Option<Listed> {
     let (mut listed, mut behind, mut failures) = (Listed::new(), String::new(), 0);
     loop {
         let path = format!("/v1/?values=true&prefix={}{behind}", segment(prefix));
-        let page: Option<Page> = ask_json(client, &Request::get(path)).await;
+        let page: Option<ListedPage> = ask_json(client, &Request::get(path)).await;
         let Some(page) = page else {
             failures += 1;
             if failures == ATTEMPTS {
@@ -206,18 +206,18 @@ async fn read(
     client: &mut Client,
     recorder: &RefCell<Recorder>,
     key: &str,
-    (phase, session): (Phase, u32),
+    (phase, session): (RunPhase, u32),
 ) {
     for _ in 0..ATTEMPTS {
         let operation = Operation {
             session,
             phase,
             key: key.to_owned(),
-            op: Action::Get,
+            op: ClientAction::Get,
             ..Operation::default()
         };
         let (_, answer) = perform(recorder, client, operation, None).await;
-        if answer.result == Outcome::Ok {
+        if answer.result == ClientOutcome::Ok {
             return;
         }
         sleep(AFTER_FAILURE).await;

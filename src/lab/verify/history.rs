@@ -3,13 +3,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::members::{Moment, Role};
+use super::members::{ChangeStage, MoveRole};
 use crate::lab::Error;
 
 /// One line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "line", rename_all = "snake_case")]
-pub(super) enum Line {
+pub(super) enum HistoryLine {
     /// The first: what was run.
     Run(Run),
     Op(Operation),
@@ -36,9 +36,9 @@ pub(super) struct Operation {
     /// Which client: its operations follow each other.
     pub(super) session: u32,
     pub(super) endpoint: String,
-    pub(super) phase: Phase,
+    pub(super) phase: RunPhase,
     pub(super) key: String,
-    pub(super) op: Action,
+    pub(super) op: ClientAction,
     /// Whether only owners were to serve.
     #[serde(default, skip_serializing_if = "is_false")]
     pub(super) strict: bool,
@@ -54,7 +54,7 @@ pub(super) struct Operation {
     pub(super) invoked: u64,
     /// When its answer was there, or when it was given up.
     pub(super) completed: u64,
-    pub(super) result: Outcome,
+    pub(super) result: ClientOutcome,
     /// What exactly was answered, or why nothing was.
     pub(super) answer: String,
     /// Of the acknowledgements, how many came from fallbacks.
@@ -71,7 +71,7 @@ pub(super) struct Operation {
 /// When in the run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Phase {
+pub(super) enum RunPhase {
     /// No fault is there.
     #[default]
     Calm,
@@ -85,7 +85,7 @@ pub(super) enum Phase {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub(super) enum Action {
+pub(super) enum ClientAction {
     #[default]
     Get,
     /// A write of a key without a value.
@@ -97,7 +97,7 @@ pub(super) enum Action {
 /// What is known of an operation's effect.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Outcome {
+pub(super) enum ClientOutcome {
     /// Done.
     Ok,
     /// Not done, never: 4xx, `not_applied`, or nothing was sent.
@@ -120,10 +120,10 @@ pub(super) struct RecordedFault {
     pub(super) bit: bool,
     /// The part that the node had which was killed in the middle of a change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) role: Option<Role>,
+    pub(super) role: Option<MoveRole>,
     /// How far the change had come.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) moment: Option<Moment>,
+    pub(super) moment: Option<ChangeStage>,
 }
 
 /// What became of the replicas once all was well again, asked one by one.
@@ -156,13 +156,13 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn add(&mut self, line: Line) {
+    pub(super) fn add(&mut self, line: HistoryLine) {
         match line {
-            Line::Run(run) => self.run = Some(run),
-            Line::Op(operation) => self.operations.push(operation),
-            Line::Fault(fault) => self.faults.push(fault),
-            Line::Convergence(convergence) => self.convergence = Some(convergence),
-            Line::Rest(rest) => self.rest = Some(rest),
+            HistoryLine::Run(run) => self.run = Some(run),
+            HistoryLine::Op(operation) => self.operations.push(operation),
+            HistoryLine::Fault(fault) => self.faults.push(fault),
+            HistoryLine::Convergence(convergence) => self.convergence = Some(convergence),
+            HistoryLine::Rest(rest) => self.rest = Some(rest),
         }
     }
 
@@ -180,17 +180,17 @@ impl History {
 impl Operation {
     /// Whether it is a write or delete that was acknowledged.
     pub(super) fn is_acked(&self) -> bool {
-        self.op != Action::Get && self.result == Outcome::Ok
+        self.op != ClientAction::Get && self.result == ClientOutcome::Ok
     }
 
     /// Whether it is a read that was answered.
     pub(super) fn is_read(&self) -> bool {
-        self.op == Action::Get && self.result == Outcome::Ok
+        self.op == ClientAction::Get && self.result == ClientOutcome::Ok
     }
 
     /// Whether it is one of the final reads, answered or not.
     pub(super) fn is_final(&self) -> bool {
-        matches!(self.phase, Phase::Final1 | Phase::Final2)
+        matches!(self.phase, RunPhase::Final1 | RunPhase::Final2)
     }
 }
 
@@ -219,11 +219,11 @@ mod tests {
         for (n, text) in LINES.lines().enumerate() {
             history.add_text(n + 1, text).unwrap();
         }
-        let mut written = vec![Line::Run(history.run.clone().unwrap())];
-        written.extend(history.operations.iter().cloned().map(Line::Op));
-        written.extend(history.faults.iter().cloned().map(Line::Fault));
-        written.extend(history.convergence.clone().map(Line::Convergence));
-        written.extend(history.rest.clone().map(Line::Rest));
+        let mut written = vec![HistoryLine::Run(history.run.clone().unwrap())];
+        written.extend(history.operations.iter().cloned().map(HistoryLine::Op));
+        written.extend(history.faults.iter().cloned().map(HistoryLine::Fault));
+        written.extend(history.convergence.clone().map(HistoryLine::Convergence));
+        written.extend(history.rest.clone().map(HistoryLine::Rest));
         let text = written
             .iter()
             .map(|line| serde_json::to_string(line).unwrap());

@@ -18,7 +18,7 @@ const REPLICAS: usize = 3;
 
 /// A change of who is a member, of nodes by their places.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Change {
+pub(super) enum MembershipChange {
     Join(usize),
     /// One hands over what it owns, and leaves.
     Leave(usize),
@@ -34,11 +34,11 @@ pub(super) enum Change {
 /// A fault in the middle of a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MoveFault {
-    pub(super) when: Moment,
-    /// For [`Moment::Asked`]: so long after the change was asked for.
+    pub(super) when: ChangeStage,
+    /// For [`ChangeStage::Asked`]: so long after the change was asked for.
     pub(super) after: Duration,
     /// The node that is killed, and started again.
-    pub(super) kill: Option<Role>,
+    pub(super) kill: Option<MoveRole>,
     /// What the first node of each pair sends to the second does not arrive.
     pub(super) cut: Vec<(usize, usize)>,
     pub(super) hold: Duration,
@@ -47,7 +47,7 @@ pub(super) struct MoveFault {
 /// How far a change has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Moment {
+pub(super) enum ChangeStage {
     /// It was asked for, and nobody has said yet that it is agreed.
     Asked,
     /// Partitions have begun to move.
@@ -61,7 +61,7 @@ pub(super) enum Moment {
 /// A part that a node has in a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Role {
+pub(super) enum MoveRole {
     /// It was asked for the change.
     Proposer,
     /// Another node pulls from it.
@@ -71,8 +71,13 @@ pub(super) enum Role {
 }
 
 /// In the order in which they are killed, each at the next of the moments.
-const ROLES: [Role; 3] = [Role::Proposer, Role::Giver, Role::Receiver];
-const MOMENTS: [Moment; 4] = [Moment::Asked, Moment::Begun, Moment::Half, Moment::Late];
+const ROLES: [MoveRole; 3] = [MoveRole::Proposer, MoveRole::Giver, MoveRole::Receiver];
+const MOMENTS: [ChangeStage; 4] = [
+    ChangeStage::Asked,
+    ChangeStage::Begun,
+    ChangeStage::Half,
+    ChangeStage::Late,
+];
 
 /// Who is a member, of all nodes that there are.
 #[derive(Debug, Clone)]
@@ -113,27 +118,27 @@ impl Members {
         !self.outside.is_empty()
     }
 
-    pub(super) fn join(&mut self) -> Option<Change> {
-        self.enter().map(Change::Join)
+    pub(super) fn join(&mut self) -> Option<MembershipChange> {
+        self.enter().map(MembershipChange::Join)
     }
 
-    pub(super) fn leave(&mut self, random: &mut Random) -> Change {
-        Change::Leave(self.exit(random))
+    pub(super) fn leave(&mut self, random: &mut Random) -> MembershipChange {
+        MembershipChange::Leave(self.exit(random))
     }
 
-    pub(super) fn forget(&mut self, random: &mut Random) -> Change {
-        Change::Forget(self.exit(random))
+    pub(super) fn forget(&mut self, random: &mut Random) -> MembershipChange {
+        MembershipChange::Forget(self.exit(random))
     }
 
-    pub(super) fn replace(&mut self, random: &mut Random) -> Option<Change> {
+    pub(super) fn replace(&mut self, random: &mut Random) -> Option<MembershipChange> {
         let new = self.outside.first().copied()?;
         let old = self.exit(random);
         self.enter();
-        Some(Change::Replace { old, new })
+        Some(MembershipChange::Replace { old, new })
     }
 
     /// Any change.
-    pub(super) fn any(&mut self, random: &mut Random) -> Change {
+    pub(super) fn any(&mut self, random: &mut Random) -> MembershipChange {
         let change = match random.below(4) {
             0 => self.join(),
             1 if self.may_shrink() => Some(self.leave(random)),
@@ -186,7 +191,7 @@ impl Members {
     }
 }
 
-impl Role {
+impl MoveRole {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Proposer => "proposer",
@@ -201,7 +206,7 @@ fn nth<T: Copy, const LEN: usize>(of: &[T; LEN], n: usize) -> T {
     of[n % LEN]
 }
 
-impl Change {
+impl MembershipChange {
     /// Who comes.
     pub(super) fn new_one(self) -> Option<usize> {
         match self {
@@ -269,10 +274,10 @@ mod tests {
         let mut met = [false; 4];
         for _ in 0..60 {
             let kind = match members.any(&mut random) {
-                Change::Join(_) => 0,
-                Change::Leave(_) => 1,
-                Change::Replace { .. } => 2,
-                Change::Forget(_) => 3,
+                MembershipChange::Join(_) => 0,
+                MembershipChange::Leave(_) => 1,
+                MembershipChange::Replace { .. } => 2,
+                MembershipChange::Forget(_) => 3,
             };
             met[kind] = true;
         }

@@ -32,11 +32,11 @@ use crate::terminal::{Format, Streams, line};
 use crate::text;
 use check::Verdict;
 use faults::Faults;
-use history::{History, Line, Phase, Rest, Run};
+use history::{History, HistoryLine, Rest, Run, RunPhase};
 use operator::{OVER_WITHIN, still_moving};
 use recorder::Recorder;
 pub(crate) use schedule::FaultKind;
-use session::{Plan, Session};
+use session::{Session, SessionPlan};
 use workload::Keys;
 pub(crate) use workload::Workload;
 
@@ -44,7 +44,7 @@ pub(crate) use workload::Workload;
 const LEAST_TO_CHANGE: u16 = 3;
 
 /// What is run, and how.
-pub(crate) struct Options {
+pub(crate) struct VerifyOptions {
     /// The clients of a cluster that is there; if empty, one is started.
     pub(crate) endpoints: Vec<String>,
     pub(crate) credentials: Credentials,
@@ -71,7 +71,7 @@ pub(crate) struct Options {
 
 /// Runs, and checks what was recorded. Whatever was started ends with it, however it ends.
 pub(crate) async fn run(
-    options: &Options,
+    options: &VerifyOptions,
     format: Format,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
@@ -87,7 +87,7 @@ pub(crate) async fn run(
 }
 
 async fn run_and_check(
-    options: &Options,
+    options: &VerifyOptions,
     format: Format,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
@@ -111,7 +111,7 @@ async fn run_and_check(
         history.display()
     )?;
     let recorder = Rc::new(RefCell::new(Recorder::create(&history)?));
-    recorder.borrow_mut().record(Line::Run(Run {
+    recorder.borrow_mut().record(HistoryLine::Run(Run {
         seed,
         command: options.command.clone(),
         faults: kinds.iter().map(|kind| kind.name()).collect(),
@@ -137,7 +137,7 @@ async fn run_and_check(
 
 /// Runs a cluster of its own, which ends with the run.
 async fn with_faults(
-    options: &Options,
+    options: &VerifyOptions,
     dir: &Path,
     recorder: &Rc<RefCell<Recorder>>,
     streams: &mut Streams<'_>,
@@ -182,7 +182,7 @@ async fn with_faults(
         let mut restless = still_moving(&cluster, within).await;
         restless.extend(stuck);
         let after = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
-        let rest = Line::Rest(Rest { after, restless });
+        let rest = HistoryLine::Rest(Rest { after, restless });
         recorder.borrow_mut().record(rest);
     }
     cluster.ready().await?;
@@ -190,7 +190,9 @@ async fn with_faults(
         writeln!(streams.chatter, "comparing the replicas")?;
         let keys = recorder.borrow().keys.clone();
         let converged = final_reads::converge(&keys, &cluster.admins(), options.converge).await;
-        recorder.borrow_mut().record(Line::Convergence(converged));
+        recorder
+            .borrow_mut()
+            .record(HistoryLine::Convergence(converged));
     }
     let endpoints = endpoints.borrow().clone();
     read_finally(options, &endpoints, recorder, streams).await?;
@@ -199,7 +201,7 @@ async fn with_faults(
 
 /// Lets the clients work, until their time is up and the last fault is over.
 async fn work(
-    options: &Options,
+    options: &VerifyOptions,
     endpoints: &Endpoints,
     over: &Rc<Cell<bool>>,
     recorder: &Rc<RefCell<Recorder>>,
@@ -223,7 +225,7 @@ async fn work(
         let Some((workload, keys)) = workloads.get(n % of) else {
             continue;
         };
-        let plan = Plan {
+        let plan = SessionPlan {
             number,
             workload: *workload,
             strict: n / of % 2 == 1,
@@ -243,7 +245,7 @@ async fn work(
 
 /// Reads everything from every node, and again later.
 async fn read_finally(
-    options: &Options,
+    options: &VerifyOptions,
     endpoints: &[String],
     recorder: &Rc<RefCell<Recorder>>,
     streams: &mut Streams<'_>,
@@ -251,10 +253,10 @@ async fn read_finally(
     let keys = recorder.borrow().keys.len();
     writeln!(streams.chatter, "reading {keys} keys from every node")?;
     let nodes = (endpoints, &options.credentials);
-    final_reads::read_all(Phase::Final1, nodes, recorder).await;
+    final_reads::read_all(RunPhase::Final1, nodes, recorder).await;
     sleep(options.settle).await;
     writeln!(streams.chatter, "reading them again")?;
-    final_reads::read_all(Phase::Final2, nodes, recorder).await;
+    final_reads::read_all(RunPhase::Final2, nodes, recorder).await;
     Ok(())
 }
 

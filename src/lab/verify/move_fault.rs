@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::answer::ask_json;
 use super::history::RecordedFault;
-use super::members::{Change, Moment, MoveFault, Role};
+use super::members::{ChangeStage, MembershipChange, MoveFault, MoveRole};
 use super::operator::{OVER_WITHIN, Operator, commit, send};
 use crate::client::{Client, Request};
 use crate::lab::Error;
@@ -23,12 +23,12 @@ const TOLD_WITHIN: Duration = Duration::from_secs(20);
 /// What is on its way, as one member says.
 #[derive(Debug, Deserialize)]
 struct Transfers {
-    transfers: Vec<Transfer>,
+    transfers: Vec<ListedTransfer>,
 }
 
 /// One partition on its way.
 #[derive(Debug, Deserialize)]
-struct Transfer {
+struct ListedTransfer {
     from: Option<String>,
     to: String,
     step: String,
@@ -55,7 +55,7 @@ pub(super) async fn inject(
         if operator.is_over(cluster, &status) {
             break;
         }
-        if fault.when == Moment::Asked && operator.is_staged(cluster, &status) {
+        if fault.when == ChangeStage::Asked && operator.is_staged(cluster, &status) {
             bit = while_asked(cluster, operator, status.ring.epoch, fault, record).await?;
             break;
         }
@@ -73,7 +73,7 @@ pub(super) async fn inject(
     Ok(bit)
 }
 
-async fn transfers(cluster: &Cluster, operator: &Operator) -> Vec<Transfer> {
+async fn transfers(cluster: &Cluster, operator: &Operator) -> Vec<ListedTransfer> {
     let Some(contact) = operator.contact(cluster) else {
         return Vec::new();
     };
@@ -106,19 +106,19 @@ async fn slow_down(cluster: &Cluster, operator: &Operator, slow: bool) {
 }
 
 /// The partitions that have not flipped yet.
-fn left(all: &[Transfer]) -> impl Iterator<Item = &Transfer> {
+fn left(all: &[ListedTransfer]) -> impl Iterator<Item = &ListedTransfer> {
     all.iter().filter(|t| t.step != "flipped")
 }
 
 /// Whether the move has come so far. `most` is how many partitions have been under way at once.
-fn is_now(when: Moment, all: &[Transfer], most: &mut usize) -> bool {
+fn is_now(when: ChangeStage, all: &[ListedTransfer], most: &mut usize) -> bool {
     let left = left(all).count();
     *most = left.max(*most);
     match when {
         // By itself, before anybody could be hit while it was asked.
-        Moment::Asked | Moment::Begun => left > 0,
-        Moment::Half => *most > 0 && left * 2 <= *most,
-        Moment::Late => *most > 0 && left * 10 <= *most,
+        ChangeStage::Asked | ChangeStage::Begun => left > 0,
+        ChangeStage::Half => *most > 0 && left * 2 <= *most,
+        ChangeStage::Late => *most > 0 && left * 10 <= *most,
     }
 }
 
@@ -130,7 +130,7 @@ async fn while_asked(
     fault: &MoveFault,
     record: &mut RecordedFault,
 ) -> Result<bool, Error> {
-    let role = fault.kill.unwrap_or(Role::Proposer);
+    let role = fault.kill.unwrap_or(MoveRole::Proposer);
     let node = with_role(cluster, operator, &[], role);
     let asked = operator.contact(cluster).unwrap_or_default();
     let admin = cluster.admin(asked);
@@ -158,7 +158,7 @@ async fn while_asked(
 async fn in_move(
     cluster: &mut Cluster,
     operator: &mut Operator,
-    all: &[Transfer],
+    all: &[ListedTransfer],
     fault: &MoveFault,
     record: &mut RecordedFault,
 ) -> Result<bool, Error> {
@@ -187,7 +187,8 @@ async fn in_move(
     } else {
         cluster.disturbed() > disturbed
     };
-    let victim = |(role, node): (Role, _)| format!("{}, the {}", cluster.name(node), role.name());
+    let victim =
+        |(role, node): (MoveRole, _)| format!("{}, the {}", cluster.name(node), role.name());
     let links = (!fault.cut.is_empty()).then(|| link_names(cluster, &fault.cut));
     let hit: Vec<String> = links.into_iter().chain(killed.map(victim)).collect();
     record.target = format!(
@@ -199,7 +200,7 @@ async fn in_move(
     );
     record.role = killed.map(|(role, _)| role);
     // A move that began by itself was not there to be hit while it was asked for.
-    record.moment = Some(fault.when.max(Moment::Begun));
+    record.moment = Some(fault.when.max(ChangeStage::Begun));
     Ok(moves && bites)
 }
 
@@ -213,18 +214,23 @@ fn restart(cluster: &mut Cluster, operator: &Operator, node: usize) -> Result<()
 }
 
 /// The node that has this part now, or will have it if nothing moves yet.
-fn with_role(cluster: &Cluster, operator: &Operator, all: &[Transfer], role: Role) -> usize {
+fn with_role(
+    cluster: &Cluster,
+    operator: &Operator,
+    all: &[ListedTransfer],
+    role: MoveRole,
+) -> usize {
     let change = operator.change;
     let asked = operator.contact(cluster).unwrap_or_default();
     // Whoever is to be forgotten is dead already.
-    let is_there = |node: &usize| change != Change::Forget(*node);
+    let is_there = |node: &usize| change != MembershipChange::Forget(*node);
     let place = |name: &String| cluster.place(name).filter(is_there);
     let mut moving = left(all).chain(all);
     let named = match role {
-        Role::Proposer => Some(asked),
-        Role::Giver => (moving.find_map(|t| t.from.as_ref().and_then(place)))
+        MoveRole::Proposer => Some(asked),
+        MoveRole::Giver => (moving.find_map(|t| t.from.as_ref().and_then(place)))
             .or(change.old_one().filter(is_there)),
-        Role::Receiver => moving.find_map(|t| place(&t.to)).or(change.new_one()),
+        MoveRole::Receiver => moving.find_map(|t| place(&t.to)).or(change.new_one()),
     };
     // Any other member gives or receives where nobody is named.
     let other = || cluster.running().into_iter().find(|node| *node != asked);
@@ -255,7 +261,7 @@ mod tests {
 
     #[test]
     fn a_move_is_struck_at_its_beginning_in_its_middle_or_just_before_its_end() {
-        let transfers = |left: usize| -> Vec<Transfer> {
+        let transfers = |left: usize| -> Vec<ListedTransfer> {
             let step = |n| if n < left { "pulling" } else { "flipped" };
             let one = |n| serde_json::json!({"from": null, "to": "n1", "step": step(n)});
             let all = (0..40).map(|n| serde_json::from_value(one(n)));
@@ -270,7 +276,7 @@ mod tests {
             (4, [true, true, true]),
             (0, [false, true, true]),
         ];
-        let moments = [Moment::Begun, Moment::Half, Moment::Late];
+        let moments = [ChangeStage::Begun, ChangeStage::Half, ChangeStage::Late];
         for (moment, column) in moments.iter().zip(0..) {
             let mut most = 0;
             for (left, want) in &rows {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::answer::ask_json;
-use super::members::Change;
+use super::members::MembershipChange;
 use crate::client::{Client, Request};
 use crate::lab::Error;
 use crate::lab::harness::Cluster;
@@ -25,7 +25,7 @@ pub(super) const OVER_WITHIN: Duration = Duration::from_mins(1);
 
 /// Has one change made.
 pub(super) struct Operator {
-    pub(super) change: Change,
+    pub(super) change: MembershipChange,
     /// Whether a node that comes waits to be committed; otherwise it joins by itself.
     staged: bool,
     /// The members take turns in being asked.
@@ -36,7 +36,7 @@ pub(super) struct Operator {
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Status {
     pub(super) ring: RingStatus,
-    members: Vec<Member>,
+    members: Vec<ListedMember>,
     /// By the node they are for.
     pub(super) hints: BTreeMap<String, Value>,
 }
@@ -50,7 +50,7 @@ pub(super) struct RingStatus {
 }
 
 #[derive(Debug, Deserialize)]
-struct Member {
+struct ListedMember {
     name: String,
 }
 
@@ -58,15 +58,15 @@ impl Operator {
     /// Starts whoever comes, and ends whoever is to be forgotten.
     pub(super) fn begin(
         cluster: &mut Cluster,
-        change: Change,
+        change: MembershipChange,
         staged: bool,
     ) -> Result<Self, Error> {
         if let Some(new) = change.new_one() {
-            let is_staged = staged || change != Change::Join(new);
+            let is_staged = staged || change != MembershipChange::Join(new);
             let flags = ["--auto-commit", "false"];
             cluster.start_node(new, if is_staged { &flags } else { &[] }, &[])?;
         }
-        if let Change::Forget(old) = change {
+        if let MembershipChange::Forget(old) = change {
             cluster.kill(old)?;
         }
         if let Some(old) = change.old_one() {
@@ -83,10 +83,12 @@ impl Operator {
     pub(super) fn words(&self, cluster: &Cluster) -> String {
         let name = |node| cluster.name(node);
         match self.change {
-            Change::Join(new) => format!("join {}", name(new)),
-            Change::Leave(old) => format!("leave {}", name(old)),
-            Change::Replace { old, new } => format!("replace {} {}", name(old), name(new)),
-            Change::Forget(old) => format!("forget {}", name(old)),
+            MembershipChange::Join(new) => format!("join {}", name(new)),
+            MembershipChange::Leave(old) => format!("leave {}", name(old)),
+            MembershipChange::Replace { old, new } => {
+                format!("replace {} {}", name(old), name(new))
+            }
+            MembershipChange::Forget(old) => format!("forget {}", name(old)),
         }
     }
 
@@ -117,7 +119,7 @@ impl Operator {
 
     /// Asks for what is next: that it is staged, or that it is committed.
     pub(super) async fn push(&mut self, cluster: &Cluster, status: &Status) {
-        let joins_by_itself = matches!(self.change, Change::Join(_)) && !self.staged;
+        let joins_by_itself = matches!(self.change, MembershipChange::Join(_)) && !self.staged;
         if status.ring.moving > 0 || joins_by_itself {
             return;
         }
@@ -132,12 +134,12 @@ impl Operator {
                 return;
             }
             // It stages itself when it has found the members.
-            Change::Join(_) => return,
-            Change::Leave(node) => json!({"change": "leave", "node": name(node)}),
-            Change::Replace { old, new } => {
+            MembershipChange::Join(_) => return,
+            MembershipChange::Leave(node) => json!({"change": "leave", "node": name(node)}),
+            MembershipChange::Replace { old, new } => {
                 json!({"change": "replace", "old": name(old), "new": name(new)})
             }
-            Change::Forget(node) => {
+            MembershipChange::Forget(node) => {
                 json!({"change": "forget", "node": name(node), "accept_data_loss": true})
             }
         };

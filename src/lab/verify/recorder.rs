@@ -12,8 +12,8 @@ use fnv::FnvHasher;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::answer::{Answer, ask};
-use super::history::{Action, History, Line, Operation, Phase, RecordedFault};
+use super::answer::{ObservedAnswer, ask};
+use super::history::{ClientAction, History, HistoryLine, Operation, RecordedFault, RunPhase};
 use crate::client::connection::segment;
 use crate::client::{Client, Request};
 use crate::lab::Error;
@@ -50,7 +50,7 @@ pub(super) async fn perform(
     client: &mut Client,
     mut operation: Operation,
     body: Option<Vec<u8>>,
-) -> (u64, Answer) {
+) -> (u64, ObservedAnswer) {
     recorder.borrow_mut().begins(&mut operation);
     operation.endpoint.clone_from(&client.endpoint);
     let mode = if operation.strict { "&mode=strict" } else { "" };
@@ -60,16 +60,16 @@ pub(super) async fn perform(
         .replacen('&', "?", 1);
     let request = Request {
         method: match operation.op {
-            Action::Get => "GET",
-            Action::Post => "POST",
-            Action::Put => "PUT",
-            Action::Delete => "DELETE",
+            ClientAction::Get => "GET",
+            ClientAction::Post => "POST",
+            ClientAction::Put => "PUT",
+            ClientAction::Delete => "DELETE",
         },
         path: format!("/v1/{}{query}", segment(&operation.key)),
         fields: format!("x-correlation-id: verify-{}\r\n", operation.id),
         body,
     };
-    let answer = Answer::of(operation.op, ask(client, &request).await);
+    let answer = ObservedAnswer::of(operation.op, ask(client, &request).await);
     let id = operation.id;
     recorder.borrow_mut().ends(operation, &answer);
     (id, answer)
@@ -102,11 +102,11 @@ impl Recorder {
         operation.id = self.next;
         operation.invoked = self.now();
         if self.faults > 0 && !operation.is_final() {
-            operation.phase = Phase::Faults;
+            operation.phase = RunPhase::Faults;
         }
     }
 
-    fn ends(&mut self, mut operation: Operation, answer: &Answer) {
+    fn ends(&mut self, mut operation: Operation, answer: &ObservedAnswer) {
         let shown = answer.values.as_ref();
         operation.completed = self.now();
         operation.result = answer.result;
@@ -114,14 +114,14 @@ impl Recorder {
         operation.hinted = answer.hinted;
         operation.values = shown.map(|v| v.iter().map(|v| self.name(v.get())).collect());
         operation.token.clone_from(&answer.token);
-        if operation.op != Action::Get {
+        if operation.op != ClientAction::Get {
             self.keys.insert(operation.key.clone());
         }
-        self.record(Line::Op(operation));
+        self.record(HistoryLine::Op(operation));
     }
 
     /// Records what a list says of a key, as a read of it.
-    pub(super) fn listed(&mut self, mut operation: Operation, answer: &Answer) {
+    pub(super) fn listed(&mut self, mut operation: Operation, answer: &ObservedAnswer) {
         self.begins(&mut operation);
         self.ends(operation, answer);
     }
@@ -140,14 +140,14 @@ impl Recorder {
         }
     }
 
-    pub(super) fn record(&mut self, mut line: Line) {
+    pub(super) fn record(&mut self, mut line: HistoryLine) {
         let written = serde_json::to_writer(&mut self.out, &line).map_err(io::Error::from);
         if let Err(error) = written.and_then(|()| self.out.write_all(b"\n")) {
             self.failed.get_or_insert(error);
         }
         // A long run reads a million times, and verdicts show the clocks of writes.
-        if let Line::Op(operation) = &mut line
-            && operation.op == Action::Get
+        if let HistoryLine::Op(operation) = &mut line
+            && operation.op == ClientAction::Get
         {
             operation.token = None;
         }
@@ -168,7 +168,7 @@ impl Recorder {
     pub(super) fn fault_ends(&mut self, mut fault: RecordedFault) {
         self.faults = self.faults.saturating_sub(1);
         fault.until = self.now();
-        self.record(Line::Fault(fault));
+        self.record(HistoryLine::Fault(fault));
     }
 
     /// Brings everything to the file; fails if any of it could not be written.
@@ -215,11 +215,11 @@ mod tests {
             recorder.begins(&mut operation);
             operation.phase
         };
-        assert_eq!(phase(&mut recorder), Phase::Calm);
+        assert_eq!(phase(&mut recorder), RunPhase::Calm);
         let fault = recorder.fault_begins("kill".to_owned(), "n1".to_owned());
-        assert_eq!(phase(&mut recorder), Phase::Faults);
+        assert_eq!(phase(&mut recorder), RunPhase::Faults);
         recorder.fault_ends(fault);
-        assert_eq!(phase(&mut recorder), Phase::Calm);
+        assert_eq!(phase(&mut recorder), RunPhase::Calm);
         recorder.finish().unwrap();
         let mut again = History::default();
         for line in std::fs::read_to_string(&path).unwrap().lines() {

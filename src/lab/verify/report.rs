@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 
-use super::check::{Report, Verdict};
+use super::check::{CheckReport, Verdict};
 use super::history::{Convergence, History};
 
 /// So many broken promises are shown to a person; a program gets them all.
@@ -14,7 +14,7 @@ const SHOWN: usize = 20;
 #[derive(Serialize)]
 struct Said<'a> {
     #[serde(flatten)]
-    report: &'a Report,
+    report: &'a CheckReport,
     #[serde(skip_serializing_if = "Option::is_none")]
     seed: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -24,7 +24,7 @@ struct Said<'a> {
 }
 
 /// For programs: one JSON object.
-pub(super) fn json(report: &Report, history: &History) -> Result<Vec<u8>, serde_json::Error> {
+pub(super) fn json(report: &CheckReport, history: &History) -> Result<Vec<u8>, serde_json::Error> {
     let run = history.run.as_ref();
     serde_json::to_vec(&Said {
         report,
@@ -45,7 +45,7 @@ fn converged(convergence: &Convergence) -> Option<f64> {
 }
 
 /// For people.
-pub(super) fn text(out: &mut dyn Write, report: &Report, history: &History) -> io::Result<()> {
+pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History) -> io::Result<()> {
     let n = &report.counts;
     writeln!(
         out,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use super::members::{Change, Members, MoveFault};
+use super::members::{Members, MembershipChange, MoveFault};
 use crate::lab::harness::relay::Treatment;
 use crate::lab::random::Random;
 
@@ -60,7 +60,7 @@ pub(crate) enum FaultKind {
 
 /// One fault, on nodes by their places.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(super) enum InjectedFault {
     Kill(usize),
     Pause(usize),
     Wipe(usize),
@@ -70,16 +70,16 @@ pub(super) enum Fault {
     /// What becomes of what the first node of each pair sends to the second.
     Links(Vec<(usize, usize)>, Treatment),
     /// Members change, and perhaps something fails in the middle of it.
-    Change(Change, Option<MoveFault>),
+    Change(MembershipChange, Option<MoveFault>),
 }
 
 /// A fault and its time, from the start of the run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct ScheduledFault {
     pub(super) from: Duration,
     pub(super) until: Duration,
     pub(super) kind: FaultKind,
-    pub(super) fault: Fault,
+    pub(super) fault: InjectedFault,
 }
 
 impl FaultKind {
@@ -130,7 +130,12 @@ pub(super) fn spares(kinds: &[FaultKind]) -> u16 {
 /// Fills the time with faults, one after the other: every kind once, in any order, then at random.
 /// In the middle of one of three another one begins, elsewhere, and ends with it. In the order of
 /// their beginning.
-pub(super) fn schedule(kinds: &[FaultKind], nodes: usize, seed: u64, time: Duration) -> Vec<Step> {
+pub(super) fn schedule(
+    kinds: &[FaultKind],
+    nodes: usize,
+    seed: u64,
+    time: Duration,
+) -> Vec<ScheduledFault> {
     let mut random = Random::new(seed);
     let mut members = Members::new(nodes, usize::from(spares(kinds)));
     let mut out = Vec::new();
@@ -151,17 +156,20 @@ pub(super) fn schedule(kinds: &[FaultKind], nodes: usize, seed: u64, time: Durat
             Some((other, room)) => {
                 // Its turn comes once there is room for it.
                 first.push(kind);
-                (other, Fault::Change(room, None))
+                (other, InjectedFault::Change(room, None))
             }
             None => (kind, fault(kind, &mut members, &mut random)),
         };
         let hit = match fault {
-            Fault::Kill(node) | Fault::Pause(node) | Fault::Wipe(node) | Fault::Clock(node, _) => {
-                Some(node)
+            InjectedFault::Kill(node)
+            | InjectedFault::Pause(node)
+            | InjectedFault::Wipe(node)
+            | InjectedFault::Clock(node, _) => Some(node),
+            InjectedFault::RestartStorm | InjectedFault::Links(..) | InjectedFault::Change(..) => {
+                None
             }
-            Fault::RestartStorm | Fault::Links(..) | Fault::Change(..) => None,
         };
-        out.push(Step {
+        out.push(ScheduledFault {
             from,
             until,
             kind,
@@ -175,7 +183,7 @@ pub(super) fn schedule(kinds: &[FaultKind], nodes: usize, seed: u64, time: Durat
         let elsewhere: Vec<usize> = before.iter().copied().filter(still).collect();
         let node = elsewhere.get(random.below(elsewhere.len())).copied();
         if let (Some(kind), Some(node)) = (other, node) {
-            out.push(Step {
+            out.push(ScheduledFault {
                 from: (from + until) / 2,
                 until,
                 kind,
@@ -192,7 +200,7 @@ fn make_room(
     kind: FaultKind,
     members: &mut Members,
     random: &mut Random,
-) -> Option<(FaultKind, Change)> {
+) -> Option<(FaultKind, MembershipChange)> {
     let shrinks = matches!(kind, FaultKind::Leave | FaultKind::Forget);
     if shrinks && !members.may_shrink() {
         return members.join().map(|join| (FaultKind::Join, join));
@@ -206,7 +214,7 @@ fn make_room(
     clippy::wildcard_enum_match_arm,
     reason = "all others are done to a single member"
 )]
-fn fault(kind: FaultKind, members: &mut Members, random: &mut Random) -> Fault {
+fn fault(kind: FaultKind, members: &mut Members, random: &mut Random) -> InjectedFault {
     let change = match kind {
         FaultKind::Join => members.join(),
         FaultKind::Leave => Some(members.leave(random)),
@@ -214,7 +222,7 @@ fn fault(kind: FaultKind, members: &mut Members, random: &mut Random) -> Fault {
         FaultKind::Forget => Some(members.forget(random)),
         FaultKind::KillDuringMove => {
             let change = members.any(random);
-            return Fault::Change(change, Some(members.kill(random)));
+            return InjectedFault::Change(change, Some(members.kill(random)));
         }
         FaultKind::PartitionDuringMove => {
             let mut all = members.inside.clone();
@@ -222,35 +230,35 @@ fn fault(kind: FaultKind, members: &mut Members, random: &mut Random) -> Fault {
             all.extend(change.new_one());
             let node = random.below(all.len());
             let links = partition(&all, node, random);
-            return Fault::Change(change, Some(members.cut(links, random)));
+            return InjectedFault::Change(change, Some(members.cut(links, random)));
         }
         _ => None,
     };
     match change {
-        Some(change) => Fault::Change(change, None),
+        Some(change) => InjectedFault::Change(change, None),
         None => single(kind, members.pick(random), &members.inside, random),
     }
 }
 
 /// What is done to one node of these, or to links around it.
 #[expect(clippy::wildcard_enum_match_arm, reason = "all others are kills")]
-fn single(kind: FaultKind, node: usize, nodes: &[usize], random: &mut Random) -> Fault {
+fn single(kind: FaultKind, node: usize, nodes: &[usize], random: &mut Random) -> InjectedFault {
     let touching = || {
         let links = links(nodes).into_iter();
         links.filter(|(a, b)| *a == node || *b == node).collect()
     };
     match kind {
-        FaultKind::Pause => Fault::Pause(node),
-        FaultKind::Wipe => Fault::Wipe(node),
-        FaultKind::RestartStorm => Fault::RestartStorm,
-        FaultKind::Clock => Fault::Clock(node, if random.below(2) == 0 { -1 } else { 1 }),
+        FaultKind::Pause => InjectedFault::Pause(node),
+        FaultKind::Wipe => InjectedFault::Wipe(node),
+        FaultKind::RestartStorm => InjectedFault::RestartStorm,
+        FaultKind::Clock => InjectedFault::Clock(node, if random.below(2) == 0 { -1 } else { 1 }),
         FaultKind::Partition => {
             let place = nodes.iter().position(|n| *n == node).unwrap_or(0);
-            Fault::Links(partition(nodes, place, random), Treatment::Cut)
+            InjectedFault::Links(partition(nodes, place, random), Treatment::Cut)
         }
-        FaultKind::Slow => Fault::Links(touching(), Treatment::Slow),
-        FaultKind::Lossy => Fault::Links(touching(), Treatment::Lossy),
-        _ => Fault::Kill(node),
+        FaultKind::Slow => InjectedFault::Links(touching(), Treatment::Slow),
+        FaultKind::Lossy => InjectedFault::Links(touching(), Treatment::Lossy),
+        _ => InjectedFault::Kill(node),
     }
 }
 
@@ -311,7 +319,7 @@ mod tests {
         for seed in 0..50 {
             let time = Duration::from_mins(4);
             let steps = schedule(kinds(), 5, seed, time);
-            let mut last: Option<&Step> = None;
+            let mut last: Option<&ScheduledFault> = None;
             for step in &steps {
                 assert!(
                     step.from >= LEAD && step.until > step.from,
@@ -341,7 +349,7 @@ mod tests {
     fn a_partition_never_cuts_all_links_of_the_cluster() {
         for seed in 0..200 {
             for step in schedule(&[FaultKind::Partition], 5, seed, MINUTE) {
-                let Fault::Links(pairs, treatment) = step.fault else {
+                let InjectedFault::Links(pairs, treatment) = step.fault else {
                     panic!("{:?} is done to links", step.kind);
                 };
                 assert_eq!(treatment, Treatment::Cut);
@@ -357,7 +365,7 @@ mod tests {
         for seed in 0..20 {
             let steps = schedule(kinds(), 5, seed, 30 * MINUTE);
             let kills = steps.iter().filter_map(|step| {
-                let Fault::Change(_, Some(fault)) = &step.fault else {
+                let InjectedFault::Change(_, Some(fault)) = &step.fault else {
                     return None;
                 };
                 let kill = fault.kill.filter(|_| fault.cut.is_empty());
@@ -376,14 +384,17 @@ mod tests {
             let mut inside: BTreeSet<usize> = (0..5).collect();
             for step in schedule(kinds(), 5, seed, 4 * MINUTE) {
                 match &step.fault {
-                    Fault::Kill(n) | Fault::Pause(n) | Fault::Wipe(n) | Fault::Clock(n, _) => {
+                    InjectedFault::Kill(n)
+                    | InjectedFault::Pause(n)
+                    | InjectedFault::Wipe(n)
+                    | InjectedFault::Clock(n, _) => {
                         assert!(inside.contains(n), "{seed}: {step:?}");
                     }
-                    Fault::Links(pairs, _) => {
+                    InjectedFault::Links(pairs, _) => {
                         assert!(!pairs.is_empty(), "{seed}: {step:?}");
                     }
-                    Fault::RestartStorm => {}
-                    Fault::Change(change, fault) => {
+                    InjectedFault::RestartStorm => {}
+                    InjectedFault::Change(change, fault) => {
                         changes += 1;
                         struck += usize::from(fault.is_some());
                         assert!(change.new_one().is_none_or(|n| inside.insert(n)), "{seed}");

@@ -9,9 +9,9 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::history::{Action, Operation, Outcome};
+use super::history::{ClientAction, ClientOutcome, Operation};
 use super::recorder::{Recorder, perform};
-use super::workload::{Keys, Turn, Workload};
+use super::workload::{Keys, NextOperation, Workload};
 use crate::client::{Client, Credentials};
 use crate::lab::harness::Endpoints;
 use crate::lab::random::Random;
@@ -26,7 +26,7 @@ const AFTER_FAILURE: Duration = Duration::from_millis(200);
 const BULK_KEYS: u64 = 2000;
 
 /// What kind of client it is.
-pub(super) struct Plan {
+pub(super) struct SessionPlan {
     pub(super) number: u32,
     pub(super) workload: Workload,
     /// Whether it asks owners only.
@@ -44,7 +44,7 @@ pub(super) struct Plan {
 
 /// What a client saw of a key: an answer with its clock, and what that clock covers.
 #[derive(Clone)]
-struct Seen {
+struct LastRead {
     op: u64,
     token: String,
     values: Vec<Value>,
@@ -52,19 +52,19 @@ struct Seen {
 
 /// One client.
 pub(super) struct Session {
-    plan: Plan,
+    plan: SessionPlan,
     client: Client,
     random: Random,
     recorder: Rc<RefCell<Recorder>>,
     keys: Rc<RefCell<Keys>>,
-    seen: HashMap<String, Seen>,
+    seen: HashMap<String, LastRead>,
     writes: u64,
 }
 
 impl Session {
     /// A client that begins at a node of its own.
     pub(super) fn new(
-        plan: Plan,
+        plan: SessionPlan,
         recorder: Rc<RefCell<Recorder>>,
         keys: Rc<RefCell<Keys>>,
     ) -> Self {
@@ -113,20 +113,20 @@ impl Session {
         let (turn, key) = self.choose();
         let known = self.seen.get(&key).cloned();
         let (op, with) = match turn {
-            Turn::Read => (Action::Get, None),
-            Turn::Merge => match self.perform(Action::Get, &key, None).await {
-                Some(seen) => (Action::Put, Some(seen)),
+            NextOperation::Read => (ClientAction::Get, None),
+            NextOperation::Merge => match self.perform(ClientAction::Get, &key, None).await {
+                Some(seen) => (ClientAction::Put, Some(seen)),
                 None => return,
             },
-            Turn::Write => (Action::Put, known),
-            Turn::Create => (Action::Post, None),
-            Turn::DeleteSeen => (Action::Delete, known),
-            Turn::Delete => (Action::Delete, None),
+            NextOperation::Write => (ClientAction::Put, known),
+            NextOperation::Create => (ClientAction::Post, None),
+            NextOperation::DeleteSeen => (ClientAction::Delete, known),
+            NextOperation::Delete => (ClientAction::Delete, None),
         };
         self.perform(op, &key, with).await;
     }
 
-    fn choose(&mut self) -> (Turn, String) {
+    fn choose(&mut self) -> (NextOperation, String) {
         let (workload, bulk) = (self.plan.workload, self.bulk_by_now());
         let random = &mut self.random;
         let mut keys = self.keys.borrow_mut();
@@ -136,10 +136,10 @@ impl Session {
             return (turn, key);
         }
         // They are spread over the whole run, so that every fault meets some.
-        if workload.turn(random, false) == Turn::Create && keys.made() <= bulk {
-            (Turn::Create, keys.fresh())
+        if workload.turn(random, false) == NextOperation::Create && keys.made() <= bulk {
+            (NextOperation::Create, keys.fresh())
         } else {
-            (Turn::Read, keys.any(random))
+            (NextOperation::Read, keys.any(random))
         }
     }
 
@@ -150,10 +150,15 @@ impl Session {
     }
 
     /// Does one operation; gives what it showed, if it was answered.
-    async fn perform(&mut self, op: Action, key: &str, with: Option<Seen>) -> Option<Seen> {
+    async fn perform(
+        &mut self,
+        op: ClientAction,
+        key: &str,
+        with: Option<LastRead>,
+    ) -> Option<LastRead> {
         let value = match op {
-            Action::Post | Action::Put => Some(self.new_value(with.as_ref())),
-            Action::Get | Action::Delete => None,
+            ClientAction::Post | ClientAction::Put => Some(self.new_value(with.as_ref())),
+            ClientAction::Get | ClientAction::Delete => None,
         };
         let operation = Operation {
             session: self.plan.number,
@@ -167,13 +172,13 @@ impl Session {
         };
         let body = body(value.as_ref().map(|(_, value)| value), with.as_ref());
         let (id, answer) = perform(&self.recorder, &mut self.client, operation, body).await;
-        if answer.result != Outcome::Ok && answer.token.is_none() {
+        if answer.result != ClientOutcome::Ok && answer.token.is_none() {
             if self.plan.moves {
                 self.move_on();
             }
             sleep(AFTER_FAILURE).await;
         }
-        let written = value.filter(|_| answer.result == Outcome::Ok);
+        let written = value.filter(|_| answer.result == ClientOutcome::Ok);
         let values = match answer.values {
             Some(shown) => shown
                 .iter()
@@ -181,7 +186,7 @@ impl Session {
                 .collect(),
             None => written.into_iter().map(|(_, value)| value).collect(),
         };
-        let seen = Seen {
+        let seen = LastRead {
             op: id,
             token: answer.token?,
             values,
@@ -191,7 +196,7 @@ impl Session {
     }
 
     /// A value that nobody else writes, and its name.
-    fn new_value(&mut self, with: Option<&Seen>) -> (String, Value) {
+    fn new_value(&mut self, with: Option<&LastRead>) -> (String, Value) {
         self.writes += 1;
         let name = format!("s{}.{}", self.plan.number, self.writes);
         let seen = with.map_or(&[][..], |seen| &seen.values);
@@ -202,7 +207,7 @@ impl Session {
 }
 
 /// The body of a request, if it has one. Values are written as the recorder hashed them.
-fn body(value: Option<&Value>, with: Option<&Seen>) -> Option<Vec<u8>> {
+fn body(value: Option<&Value>, with: Option<&LastRead>) -> Option<Vec<u8>> {
     let value = value.map(|value| format!("\"value\":{value}"));
     let clock = with.map(|seen| format!("\"clock\":\"{}\"", seen.token));
     let fields: Vec<String> = value.into_iter().chain(clock).collect();

@@ -30,7 +30,7 @@ const SESSION_SECONDS: u64 = 3;
 
 /// What a session does next with a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(super) enum NextOperation {
     Read,
     /// Reads it, merges what is there, writes the result.
     Merge,
@@ -45,27 +45,27 @@ pub(super) enum Turn {
 
 impl Workload {
     /// The next turn; what needs something seen becomes a merge when nothing is.
-    pub(super) fn turn(self, random: &mut Random, has_seen: bool) -> Turn {
+    pub(super) fn turn(self, random: &mut Random, has_seen: bool) -> NextOperation {
         let roll = random.below(100);
         let turn = match (self, roll) {
             (Self::W1, 0..25)
             | (Self::W2 | Self::W3, 0..20)
             | (Self::W4, 0..10)
             | (Self::W5, 50..)
-            | (Self::W6, 0..50) => Turn::Read,
+            | (Self::W6, 0..50) => NextOperation::Read,
             (Self::W1, 25..55)
             | (Self::W2, 20..)
             | (Self::W3, 20..35)
             | (Self::W4, 10..60)
-            | (Self::W6, 50..70) => Turn::Merge,
-            (Self::W1, 55..) | (Self::W4, 60..) => Turn::Write,
-            (Self::W3, 35..65) | (Self::W5, 0..50) | (Self::W6, 70..) => Turn::Create,
-            (Self::W3, 65..85) => Turn::DeleteSeen,
-            (Self::W3, 85..) => Turn::Delete,
+            | (Self::W6, 50..70) => NextOperation::Merge,
+            (Self::W1, 55..) | (Self::W4, 60..) => NextOperation::Write,
+            (Self::W3, 35..65) | (Self::W5, 0..50) | (Self::W6, 70..) => NextOperation::Create,
+            (Self::W3, 65..85) => NextOperation::DeleteSeen,
+            (Self::W3, 85..) => NextOperation::Delete,
         };
-        let needs_clock = matches!(turn, Turn::Write | Turn::DeleteSeen);
+        let needs_clock = matches!(turn, NextOperation::Write | NextOperation::DeleteSeen);
         if needs_clock && !has_seen {
-            Turn::Merge
+            NextOperation::Merge
         } else {
             turn
         }
@@ -215,7 +215,7 @@ mod tests {
             for _ in 0..500 {
                 let turn = workload.turn(&mut random, false);
                 assert!(
-                    !matches!(turn, Turn::Write | Turn::DeleteSeen),
+                    !matches!(turn, NextOperation::Write | NextOperation::DeleteSeen),
                     "{workload:?}"
                 );
             }

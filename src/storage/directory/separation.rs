@@ -16,7 +16,7 @@ use crate::dynamo::membership::promise::Acceptor;
 use crate::dynamo::node_id::{Incarnation, NodeId};
 use crate::dynamo::ring::ClusterId;
 use crate::storage::identity::{self, Identity, opened_any, sealed};
-use crate::storage::{Change, Engine, FjallEngine, Sync};
+use crate::storage::{Engine, FjallEngine, Mutation, Sync};
 use crate::wire::ring::{decode_ring, encode_ring};
 
 /// Which name the cluster was separated under, so that doing it again changes nothing.
@@ -71,9 +71,9 @@ fn separate(engine: &dyn Engine, name: &NodeId) -> Result<Separation, Failure> {
     note.put_slice(name.as_str().as_bytes());
     let acceptor = rmp_serde::to_vec_named(&Acceptor::default())?;
     let changes = vec![
-        Change::Meta(META_RING, encode_ring(&ring)?.into()),
-        Change::Meta(META_ACCEPTOR, acceptor.into()),
-        Change::Meta(META_SEPARATED, sealed(note)),
+        Mutation::Meta(META_RING, encode_ring(&ring)?.into()),
+        Mutation::Meta(META_ACCEPTOR, acceptor.into()),
+        Mutation::Meta(META_SEPARATED, sealed(note)),
         identity.change(),
     ];
     engine.commit(changes, Sync::Disk)?;
@@ -132,7 +132,7 @@ mod tests {
         let (engine, ring) = (MemoryEngine::default(), ring(&["n1", "n2", "n3"]));
         let begun = Identity::begin(&engine, Durability::Always, Place::default(), || data_id);
         assert!(begun.is_ok());
-        let stored = Change::Meta(META_RING, encode_ring(&ring).unwrap().into());
+        let stored = Mutation::Meta(META_RING, encode_ring(&ring).unwrap().into());
         engine.commit(vec![stored], Sync::Disk).unwrap();
         (engine, ring)
     }

@@ -82,29 +82,29 @@ mod tests {
     use crate::dynamo::key::Key;
     use crate::dynamo::membership::fixture::{id, join, ring};
     use crate::dynamo::ring::{Ring, plan};
-    use crate::storage::{Change, Durability, Identity, Place, Sync};
+    use crate::storage::{Durability, Identity, Mutation, Place, Sync};
     use crate::wire::ring::encode_ring;
 
     /// A store in which a node has begun, with these changes.
-    fn store(dir: &TempDir, changes: Vec<Change>) {
+    fn store(dir: &TempDir, changes: Vec<Mutation>) {
         let opened = DataDirectory::open(dir.path(), &id("typo"), 1).unwrap();
         let engine = FjallEngine::open(&opened.records()).unwrap();
         Identity::begin(&engine, Durability::Always, Place::default(), || 7).unwrap();
         engine.commit(changes, Sync::Disk).unwrap();
     }
 
-    fn meta(name: &'static str) -> Change {
-        Change::Meta(name, "x".into())
+    fn meta(name: &'static str) -> Mutation {
+        Mutation::Meta(name, "x".into())
     }
 
-    fn stored(ring: &Ring) -> Change {
-        Change::Meta(META_RING, encode_ring(ring).unwrap().into())
+    fn stored(ring: &Ring) -> Mutation {
+        Mutation::Meta(META_RING, encode_ring(ring).unwrap().into())
     }
 
     #[test]
     fn a_directory_is_another_nodes_once_it_has_a_record_a_cluster_or_a_promise() {
         let key = || Key::new("k".into()).unwrap();
-        let put = Change::Put(key().hash().partition(), key(), "v".into());
+        let put = Mutation::Put(key().hash().partition(), key(), "v".into());
         let alone = ring(&["typo"]);
         let joined = plan(Some(&alone), &join("n2")).unwrap();
         let rows = [
@@ -123,7 +123,7 @@ mod tests {
             ),
             (
                 "a hint",
-                vec![Change::PutHint(id("n2"), key(), "v".into())],
+                vec![Mutation::PutHint(id("n2"), key(), "v".into())],
                 false,
             ),
             ("a founding", vec![meta(META_FOUNDING)], false),
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn a_cluster_of_one_that_nobody_used_is_given_up_for_another() {
         let key = || Key::new("k".into()).unwrap();
-        let put = Change::Put(key().hash().partition(), key(), "v".into());
+        let put = Mutation::Put(key().hash().partition(), key(), "v".into());
         let alone = || stored(&ring(&["typo"]));
         let rows = [
             (vec![], false),

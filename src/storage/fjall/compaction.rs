@@ -8,7 +8,7 @@ use rustix::process::setpriority_process;
 
 use super::failure::of_io;
 use super::opened::{NICE, Opened};
-use crate::storage::{Change, EngineError, Sync};
+use crate::storage::{EngineError, Mutation, Sync};
 
 /// Larger stores are left to the engine's own merges. Those wait during a full compaction, and writes
 /// stop once about 200 MiB of them are unmerged.
@@ -72,7 +72,7 @@ impl Compaction {
 /// Lets the engine drop old values and merged tables. It does so only after a later write, when it
 /// begins a new memtable.
 fn release(opened: &Opened) -> Result<(), EngineError> {
-    opened.commit(vec![Change::Meta("compacted", "".into())], Sync::Disk)?;
+    opened.commit(vec![Mutation::Meta("compacted", "".into())], Sync::Disk)?;
     let rotated = opened.meta.rotate_memtable();
     rotated.map(drop).map_err(|why| opened.failure(why))
 }

@@ -13,9 +13,9 @@ use crate::storage::EngineError;
 static LAST_CRASH: Mutex<String> = Mutex::new(String::new());
 
 /// Takes from the engine's log why its worker threads fail.
-struct Listener;
+struct EngineLog;
 
-impl Log for Listener {
+impl Log for EngineLog {
     fn enabled(&self, line: &Metadata<'_>) -> bool {
         line.level() == Level::Error && line.target() == "fjall::worker_pool"
     }
@@ -32,7 +32,7 @@ impl Log for Listener {
 /// Begins to listen to the engines of this process.
 pub(super) fn listen() {
     // Refused from the second time on.
-    if log::set_logger(&Listener).is_ok() {
+    if log::set_logger(&EngineLog).is_ok() {
         log::set_max_level(LevelFilter::Error);
     }
 }

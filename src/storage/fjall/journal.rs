@@ -39,7 +39,7 @@ struct Walk {
 
 /// What is at a place of a journal.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Found {
+enum JournalItem {
     /// A batch, or a part of one, whose framing makes sense.
     Sound,
     /// What a crash may leave, if nothing follows it.
@@ -61,12 +61,12 @@ pub(super) fn inspect(folder: &Path) -> Result<(), EngineError> {
     let newest = journals.last().cloned();
     for path in journals {
         match verdict(&path).map_err(unreadable(&path))? {
-            Verdict::Sound => {}
+            JournalState::Sound => {}
             // Another one was begun only after this one was synced whole.
-            Verdict::Torn(at) if newest.as_ref() == Some(&path) => {
+            JournalState::Torn(at) if newest.as_ref() == Some(&path) => {
                 torn::cut(&path, at).map_err(unreadable(&path))?;
             }
-            Verdict::Torn(at) | Verdict::Damaged(at) => {
+            JournalState::Torn(at) | JournalState::Damaged(at) => {
                 let damage = format!("{} is damaged at byte {at}", path.display());
                 return Err(EngineError::Damaged(damage.into()));
             }
@@ -94,7 +94,7 @@ fn number(path: &Path) -> Option<u64> {
 }
 
 /// What a journal is, and from where on.
-enum Verdict {
+enum JournalState {
     /// As it was written, or so that the engine sees for itself where it ends.
     Sound,
     /// Its last batch never reached the disk whole.
@@ -103,58 +103,58 @@ enum Verdict {
     Damaged(u64),
 }
 
-fn verdict(path: &Path) -> io::Result<Verdict> {
+fn verdict(path: &Path) -> io::Result<JournalState> {
     let reader = BufReader::with_capacity(1 << 16, File::open(path)?);
     let mut walk = Walk { reader, last: None };
     let (mut before, mut at) = (0, 0);
     let found = loop {
         match walk.batch()? {
-            Found::Sound => (before, at) = (at, walk.reader.stream_position()?),
-            found @ (Found::Short | Found::Wrong) => break found,
+            JournalItem::Sound => (before, at) = (at, walk.reader.stream_position()?),
+            found @ (JournalItem::Short | JournalItem::Wrong) => break found,
         }
     };
     let seen = walk.reader.stream_position()?;
     walk.reader.seek(SeekFrom::Start(at))?;
     let rest = walk.rest()?;
     let goes_on = at + rest.len() as u64 > seen;
-    if found == Found::Short && !goes_on && !walk.has_an_end(&rest) {
+    if found == JournalItem::Short && !goes_on && !walk.has_an_end(&rest) {
         let last = torn::between(walk.reader.get_ref(), before, at)?;
         let torn = torn::lacks_a_sector(before, &last) && !torn::is_whole(&last);
         return Ok(if torn {
-            Verdict::Torn(before)
+            JournalState::Torn(before)
         } else {
-            Verdict::Sound
+            JournalState::Sound
         });
     }
     let torn = torn::lacks_a_sector(at, &rest) && !walk.has_a_batch_behind(&rest);
     Ok(if torn {
-        Verdict::Torn(at)
+        JournalState::Torn(at)
     } else {
-        Verdict::Damaged(at)
+        JournalState::Damaged(at)
     })
 }
 
 impl Walk {
-    fn batch(&mut self) -> io::Result<Found> {
+    fn batch(&mut self) -> io::Result<JournalItem> {
         match self.read_batch() {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Found::Short),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(JournalItem::Short),
             other => other,
         }
     }
 
-    fn read_batch(&mut self) -> io::Result<Found> {
+    fn read_batch(&mut self) -> io::Result<JournalItem> {
         match self.u8()? {
             START => {}
             tag => return Ok(unwritten(tag)),
         }
         let (items, number) = (self.u32()?, self.u64()?);
         if !self.may_follow(number) {
-            return Ok(Found::Short);
+            return Ok(JournalItem::Short);
         }
         for _ in 0..items {
             match self.skip_item()? {
-                Found::Sound => {}
-                broken @ (Found::Short | Found::Wrong) => return Ok(broken),
+                JournalItem::Sound => {}
+                broken @ (JournalItem::Short | JournalItem::Wrong) => return Ok(broken),
             }
         }
         match self.u8()? {
@@ -164,14 +164,14 @@ impl Walk {
         let (_checksum, magic) = (self.u64()?, self.bytes::<4>()?);
         if magic == MAGIC {
             self.last = Some(number);
-            return Ok(Found::Sound);
+            return Ok(JournalItem::Sound);
         }
         let same = magic.iter().zip(MAGIC).take_while(|(a, b)| **a == *b);
         let zeros = magic.iter().rev().take_while(|byte| **byte == 0);
         Ok(if same.count() + zeros.count() < MAGIC.len() {
-            Found::Wrong
+            JournalItem::Wrong
         } else {
-            Found::Short
+            JournalItem::Short
         })
     }
 
@@ -180,24 +180,24 @@ impl Walk {
             .is_none_or(|last| number > last && number - last <= LARGEST_STEP)
     }
 
-    fn skip_item(&mut self) -> io::Result<Found> {
+    fn skip_item(&mut self) -> io::Result<JournalItem> {
         match self.u8()? {
             ITEM => {
                 let (kind, compression, _keyspace) = (self.u8()?, self.u8()?, self.u64()?);
                 let key = i64::from(u16::from_le_bytes(self.bytes()?));
                 let (value, stored) = (self.u32()?, self.u32()?);
                 if kind > LAST_KIND || compression > LZ4 {
-                    return Ok(Found::Wrong);
+                    return Ok(JournalItem::Wrong);
                 }
                 if compression != LZ4 && value != stored {
-                    return Ok(Found::Short);
+                    return Ok(JournalItem::Short);
                 }
                 self.reader.seek_relative(key + i64::from(stored))?;
-                Ok(Found::Sound)
+                Ok(JournalItem::Sound)
             }
             CLEAR => {
                 self.u64()?;
-                Ok(Found::Sound)
+                Ok(JournalItem::Sound)
             }
             tag => Ok(unwritten(tag)),
         }
@@ -266,6 +266,10 @@ fn behind_ends(rest: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// A zero where a tag should be was never written; any other byte there was.
-fn unwritten(tag: u8) -> Found {
-    if tag == 0 { Found::Short } else { Found::Wrong }
+fn unwritten(tag: u8) -> JournalItem {
+    if tag == 0 {
+        JournalItem::Short
+    } else {
+        JournalItem::Wrong
+    }
 }

@@ -15,7 +15,7 @@ use super::ahead::{Ahead, CHUNK, SPARE};
 use super::failure::{listen, of_io};
 use super::space;
 use crate::mutant::Mutant;
-use crate::storage::{Change, EngineError, Sync, keys};
+use crate::storage::{EngineError, Mutation, Sync, keys};
 
 const MIB: u64 = 1024 * 1024;
 /// What records may take in memory before they are written out as a table.
@@ -120,7 +120,7 @@ impl Opened {
         tables + self.database.write_buffer_size()
     }
 
-    pub(super) fn commit(&self, changes: Vec<Change>, sync: Sync) -> Result<(), EngineError> {
+    pub(super) fn commit(&self, changes: Vec<Mutation>, sync: Sync) -> Result<(), EngineError> {
         self.await_workers(&changes)?;
         self.prepare_journal(&changes)?;
         let mut batch = self.database.batch().durability(Some(match sync {
@@ -129,23 +129,23 @@ impl Opened {
         }));
         for change in changes {
             match change {
-                Change::Put(p, key, record) => {
+                Mutation::Put(p, key, record) => {
                     batch.insert(&self.records, keys::of_record(p, &key), &*record);
                 }
-                Change::Remove(p, key) => batch.remove(&self.records, keys::of_record(p, &key)),
-                Change::PutHint(target, key, record) => {
+                Mutation::Remove(p, key) => batch.remove(&self.records, keys::of_record(p, &key)),
+                Mutation::PutHint(target, key, record) => {
                     batch.insert(&self.hints, keys::of_hint(&target, &key), &*record);
                 }
-                Change::RemoveHint(target, key) => {
+                Mutation::RemoveHint(target, key) => {
                     batch.remove(&self.hints, keys::of_hint(&target, &key));
                 }
-                Change::PutExpiry(expires, key) => {
+                Mutation::PutExpiry(expires, key) => {
                     batch.insert(&self.records, keys::of_expiry(expires, &key), "");
                 }
-                Change::RemoveExpiry(expires, key) => {
+                Mutation::RemoveExpiry(expires, key) => {
                     batch.remove(&self.records, keys::of_expiry(expires, &key));
                 }
-                Change::Meta(name, value) => batch.insert(&self.meta, name, &*value),
+                Mutation::Meta(name, value) => batch.insert(&self.meta, name, &*value),
             }
         }
         batch.commit().map_err(|error| {
@@ -178,21 +178,21 @@ impl Opened {
     }
 
     /// Returns when the engine will not hold the changes up.
-    fn await_workers(&self, changes: &[Change]) -> Result<(), EngineError> {
-        let touches = |is: fn(&Change) -> bool| changes.iter().any(is);
+    fn await_workers(&self, changes: &[Mutation]) -> Result<(), EngineError> {
+        let touches = |is: fn(&Mutation) -> bool| changes.iter().any(is);
         let written = [
             (
                 &self.records,
                 touches(|c| {
-                    use Change::{Put, PutExpiry, Remove, RemoveExpiry};
+                    use Mutation::{Put, PutExpiry, Remove, RemoveExpiry};
                     matches!(c, Put(..) | Remove(..) | PutExpiry(..) | RemoveExpiry(..))
                 }),
             ),
             (
                 &self.hints,
-                touches(|c| matches!(c, Change::PutHint(..) | Change::RemoveHint(..))),
+                touches(|c| matches!(c, Mutation::PutHint(..) | Mutation::RemoveHint(..))),
             ),
-            (&self.meta, touches(|c| matches!(c, Change::Meta(..)))),
+            (&self.meta, touches(|c| matches!(c, Mutation::Meta(..)))),
         ];
         // Without workers nothing is added.
         let added = if self.rests { 0 } else { ADDED };
@@ -211,9 +211,9 @@ impl Opened {
 
     /// Sees to it that the journal has room for the changes, whoever fills the disk meanwhile. Only
     /// metadata gets the last of it.
-    fn prepare_journal(&self, changes: &[Change]) -> Result<(), EngineError> {
+    fn prepare_journal(&self, changes: &[Mutation]) -> Result<(), EngineError> {
         let bytes = journal_bytes(changes);
-        let is_meta = changes.iter().all(|c| matches!(c, Change::Meta(..)));
+        let is_meta = changes.iter().all(|c| matches!(c, Mutation::Meta(..)));
         let spare = if is_meta { 0 } else { SPARE };
         let is_ready = self.ahead.prepare(bytes) >= bytes + spare;
         if !is_ready && space::free(&self.folder).map_err(of_io)?.free < bytes + CHUNK as u64 {
@@ -225,18 +225,18 @@ impl Opened {
 }
 
 /// What a batch takes in the journal, about.
-fn journal_bytes(changes: &[Change]) -> u64 {
-    let one = |change: &Change| {
+fn journal_bytes(changes: &[Mutation]) -> u64 {
+    let one = |change: &Mutation| {
         ITEM_BYTES
             + match change {
-                Change::Put(_, key, record) | Change::PutHint(_, key, record) => {
+                Mutation::Put(_, key, record) | Mutation::PutHint(_, key, record) => {
                     key.as_bytes().len() + record.len()
                 }
-                Change::Remove(_, key)
-                | Change::RemoveHint(_, key)
-                | Change::PutExpiry(_, key)
-                | Change::RemoveExpiry(_, key) => key.as_bytes().len(),
-                Change::Meta(name, value) => name.len() + value.len(),
+                Mutation::Remove(_, key)
+                | Mutation::RemoveHint(_, key)
+                | Mutation::PutExpiry(_, key)
+                | Mutation::RemoveExpiry(_, key) => key.as_bytes().len(),
+                Mutation::Meta(name, value) => name.len() + value.len(),
             }
     };
     changes.iter().map(one).sum::<usize>() as u64

@@ -27,7 +27,7 @@ fn batches(dir: &TempDir, count: usize) -> (PathBuf, Vec<u64>) {
     let journal = journals(dir).into_iter().max().unwrap();
     let mut begins = vec![end_of(&journal)];
     for n in 0..count {
-        let put = Change::Put(partition(), key(n), format!("value {n}").into());
+        let put = Mutation::Put(partition(), key(n), format!("value {n}").into());
         engine.commit(vec![put], Sync::Disk).unwrap();
         begins.push(end_of(&journal));
     }
@@ -121,7 +121,7 @@ fn unwrite(journal: &Path, batch: std::ops::Range<u64>, is_lost: impl Fn(u64) ->
 fn a_large_batch_at_the_end(dir: &TempDir) -> (PathBuf, Vec<u64>) {
     let (journal, mut begins) = batches(dir, 2);
     let engine = open(dir);
-    let large = (2..8).map(|n| Change::Put(partition(), key(n), vec![b'v'; 500].into()));
+    let large = (2..8).map(|n| Mutation::Put(partition(), key(n), vec![b'v'; 500].into()));
     engine.commit(large.collect(), Sync::Disk).unwrap();
     drop(engine);
     begins.push(end_of(&journal));
@@ -157,7 +157,7 @@ fn p1_a_last_batch_of_which_sectors_never_reached_the_disk_is_left_out() {
             let before = (Some("value 0".into()), Some("value 1".into()));
             assert_eq!((get(0), get(1)), before, "lost {lost:b}");
             assert!((2..8).all(|n| get(n).is_none()), "lost {lost:b}");
-            let put = Change::Put(partition(), key(0), "value 0".into());
+            let put = Mutation::Put(partition(), key(0), "value 0".into());
             engine.commit(vec![put], Sync::Disk).unwrap();
         }
     }
@@ -168,7 +168,7 @@ fn p11_a_lost_sector_that_was_synced_is_refused() {
     let dir = TempDir::new().unwrap();
     let (journal, begins) = a_large_batch_at_the_end(&dir);
     let engine = open(&dir);
-    let put = Change::Put(partition(), key(9), "later".into());
+    let put = Mutation::Put(partition(), key(9), "later".into());
     engine.commit(vec![put], Sync::Disk).unwrap();
     drop(engine);
     let name = journal.strip_prefix(dir.path()).unwrap();
@@ -189,7 +189,7 @@ fn a_journal_is_filled_with_zeros_ahead_of_its_batches() {
     let value = Bytes::from(vec![b'v'; 40_000]);
     let (mut least, mut written) = (u64::MAX, 0);
     for n in 0..40 {
-        let put = Change::Put(partition(), key(n), value.clone());
+        let put = Mutation::Put(partition(), key(n), value.clone());
         engine.commit(vec![put], Sync::Disk).unwrap();
         written += value.len() as u64;
         let journal = ahead::newest(&dir.path().join("records")).unwrap().unwrap();
@@ -249,7 +249,7 @@ fn p1_nothing_is_written_over_data_whatever_the_file_system_says_of_holes() {
 fn a_journal_that_is_written_again_is_what_it_was_and_takes_no_more_space() {
     let dir = TempDir::new().unwrap();
     let engine = open(&dir);
-    let put = Change::Put(partition(), key(1), vec![b'v'; 9000].into());
+    let put = Mutation::Put(partition(), key(1), vec![b'v'; 9000].into());
     engine.commit(vec![put], Sync::Disk).unwrap();
     let journal = ahead::newest(&dir.path().join("records")).unwrap().unwrap();
     let look = || {
@@ -270,7 +270,7 @@ fn p13_an_engine_that_a_full_disk_has_stopped_is_opened_anew_in_the_same_process
     let engine = open(&dir);
     assert!(!engine.tend().unwrap(), "there is nothing to do");
     for round in 0..5 {
-        let put = |n| Change::Put(partition(), key(n), format!("value {n}").into());
+        let put = |n| Mutation::Put(partition(), key(n), format!("value {n}").into());
         engine.commit(vec![put(round)], Sync::Disk).unwrap();
         let stop = |opened: &Opened| {
             opened.failed.store(true, Ordering::Relaxed);
@@ -389,12 +389,12 @@ fn a_disk_that_is_almost_full_takes_metadata_and_removals_only() {
     let engine = open(&dir);
     engine.reserve.store(u64::MAX, Ordering::Relaxed);
     let (partition, key) = (partition(), key(1));
-    let meta = Change::Meta("m", "1".into());
-    let put = Change::Put(partition, key.clone(), "1".into());
+    let meta = Mutation::Meta("m", "1".into());
+    let put = Mutation::Put(partition, key.clone(), "1".into());
     let refused = engine.commit(vec![meta.clone(), put], Sync::Disk);
     assert!(matches!(refused, Err(EngineError::Full)));
     assert_eq!(engine.meta("m").unwrap(), None);
-    let remove = Change::Remove(partition, key);
+    let remove = Mutation::Remove(partition, key);
     engine.commit(vec![meta, remove], Sync::Disk).unwrap();
     assert_eq!(engine.meta("m").unwrap(), Some("1".into()));
 }
@@ -426,9 +426,9 @@ fn bytes_below(path: &Path) -> u64 {
 async fn a_compaction_frees_the_files_of_removed_records_and_keeps_all_others() {
     let dir = TempDir::new().unwrap();
     let (engine, tables) = (open(&dir), dir.path().join("records/keyspaces"));
-    let put = |n| Change::Put(partition(), key(n), vec![7; 2000].into());
+    let put = |n| Mutation::Put(partition(), key(n), vec![7; 2000].into());
     let mut written = 1000;
-    let mut compact_after = async |changes: Vec<Change>| {
+    let mut compact_after = async |changes: Vec<Mutation>| {
         engine.commit(changes, Sync::Disk).unwrap();
         engine.compact(true).unwrap();
         engine.commit(vec![put(written)], Sync::Disk).unwrap();
@@ -440,7 +440,7 @@ async fn a_compaction_frees_the_files_of_removed_records_and_keeps_all_others() 
     };
     compact_after((0..1000).map(put).collect()).await;
     assert!(engine.bytes() > 2_000_000);
-    let removals = (10..1000).map(|n| Change::Remove(partition(), key(n)));
+    let removals = (10..1000).map(|n| Mutation::Remove(partition(), key(n)));
     compact_after(removals.collect()).await;
     assert!(bytes_below(&tables) < 200_000, "{}", bytes_below(&tables));
     drop(engine);

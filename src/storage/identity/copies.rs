@@ -52,7 +52,7 @@ impl Node {
     fn start(disk: Disk, place: u64, dice: &mut Dice) -> Self {
         let engine = MemoryEngine::default();
         let facts = disk.facts.into_iter();
-        let facts = facts.map(|(name, value)| super::Change::Meta(name, value));
+        let facts = facts.map(|(name, value)| super::Mutation::Meta(name, value));
         engine.commit(facts.collect(), Sync::Disk).unwrap();
         let random = || dice.roll();
         let at = Place::numbered(place);

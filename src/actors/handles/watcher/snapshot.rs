@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::view::life_view::GoingDown;
-use crate::dynamo::health::Condition;
+use crate::dynamo::health::Reachability;
 use crate::dynamo::membership::lifecycle::NodeState;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
@@ -22,7 +22,7 @@ pub(super) struct Snapshot {
     /// Every member, this node too, and how far it has come.
     members: BTreeMap<NodeId, NodeState>,
     /// How the others do.
-    conditions: BTreeMap<NodeId, Condition>,
+    conditions: BTreeMap<NodeId, Reachability>,
     /// How many writes are kept for whom.
     hints: BTreeMap<String, u64>,
     /// Counters since the start, each by what its rise is called.
@@ -112,13 +112,13 @@ impl Snapshot {
     fn conditions(&self, now: &Self, news: &mut Vec<News>) {
         for (id, condition) in &now.conditions {
             let before = self.conditions.get(id).copied();
-            let before = before.unwrap_or(Condition::Preferred);
+            let before = before.unwrap_or(Reachability::Preferred);
             let action = match (before, condition) {
                 (before, now) if before == *now => continue,
-                (_, Condition::Unreachable) => "peer-down",
-                (Condition::Unreachable, _) => "peer-up",
-                (_, Condition::Slow) => "peer-slow",
-                (_, Condition::Preferred) => continue,
+                (_, Reachability::Unreachable) => "peer-down",
+                (Reachability::Unreachable, _) => "peer-up",
+                (_, Reachability::Slow) => "peer-slow",
+                (_, Reachability::Preferred) => continue,
             };
             news.push((action, json!({ "member": id.as_str() })));
         }
@@ -156,7 +156,7 @@ mod tests {
             state: Some(NodeState::Ready),
             epoch: 3,
             members: BTreeMap::from([(id("a"), NodeState::Ready), (id("b"), NodeState::Ready)]),
-            conditions: BTreeMap::from([(id("b"), Condition::Preferred)]),
+            conditions: BTreeMap::from([(id("b"), Reachability::Preferred)]),
             counters: BTreeMap::from([("read-repair", 5)]),
             ..Snapshot::default()
         }
@@ -198,13 +198,13 @@ mod tests {
             ),
             (
                 |s| {
-                    s.conditions.insert(id("b"), Condition::Unreachable);
+                    s.conditions.insert(id("b"), Reachability::Unreachable);
                 },
                 &[r#"peer-down {"member":"b"}"#],
             ),
             (
                 |s| {
-                    s.conditions.insert(id("b"), Condition::Slow);
+                    s.conditions.insert(id("b"), Reachability::Slow);
                 },
                 &[r#"peer-slow {"member":"b"}"#],
             ),
@@ -229,11 +229,11 @@ mod tests {
     #[test]
     fn what_went_wrong_is_told_to_be_well_again() {
         let mut worse = snapshot();
-        worse.conditions.insert(id("b"), Condition::Unreachable);
+        worse.conditions.insert(id("b"), Reachability::Unreachable);
         worse.hints.insert("b".to_owned(), 7);
         worse.members.insert(id("b"), NodeState::Pending);
         let better = told(&worse, |s| {
-            s.conditions.insert(id("b"), Condition::Slow);
+            s.conditions.insert(id("b"), Reachability::Slow);
             s.hints.clear();
             s.members.insert(id("b"), NodeState::Ready);
         });

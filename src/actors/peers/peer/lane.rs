@@ -48,19 +48,19 @@ pub(super) struct Queued {
 struct Flight {
     number: u64,
     since: Instant,
-    waiting: Vec<Waiting>,
+    waiting: Vec<AwaitedReply>,
 }
 
 /// Who waits for an operation that is out, until its deadline.
 #[derive(Debug)]
-struct Waiting {
+struct AwaitedReply {
     terms: ReplicaContext,
     reply: Option<ReplyTo>,
 }
 
 /// A batch to be sent.
 #[derive(Debug)]
-pub(super) struct Departure {
+pub(super) struct OutgoingBatch {
     pub(super) number: u64,
     pub(super) batch: Batch,
     /// When the answer is of no use to any of its operations.
@@ -105,7 +105,7 @@ impl Lane {
     }
 
     /// The next batch, if one may be sent: operations of one epoch whose answer is still of use.
-    pub(super) fn depart(&mut self, now: Instant) -> Option<Departure> {
+    pub(super) fn depart(&mut self, now: Instant) -> Option<OutgoingBatch> {
         let stalled = self.flights.iter().all(|flight| flight.is_stalled(now));
         if !stalled || self.flights.len() >= MAX_PEER_FLIGHTS {
             return None;
@@ -133,7 +133,7 @@ impl Lane {
                 action,
             });
             let reply = Some(reply);
-            waiting.push(Waiting { terms, reply });
+            waiting.push(AwaitedReply { terms, reply });
         }
         Some(self.take_off(epoch, (ops, waiting), now, deadline))
     }
@@ -144,17 +144,17 @@ impl Lane {
     }
 
     /// A batch of nothing but what was heard.
-    pub(super) fn depart_with_news(&mut self, epoch: u64, now: Instant) -> Departure {
+    pub(super) fn depart_with_news(&mut self, epoch: u64, now: Instant) -> OutgoingBatch {
         self.take_off(epoch, (Vec::new(), Vec::new()), now, now + NEWS_TIME)
     }
 
     fn take_off(
         &mut self,
         epoch: u64,
-        (ops, waiting): (Vec<Op>, Vec<Waiting>),
+        (ops, waiting): (Vec<Op>, Vec<AwaitedReply>),
         now: Instant,
         deadline: Instant,
-    ) -> Departure {
+    ) -> OutgoingBatch {
         let heard = std::mem::take(&mut self.heard);
         self.next_number += 1;
         let number = self.next_number;
@@ -163,7 +163,7 @@ impl Lane {
             since: now,
             waiting,
         });
-        Departure {
+        OutgoingBatch {
             number,
             batch: Batch { epoch, ops, heard },
             deadline,
@@ -205,7 +205,7 @@ impl Lane {
         };
         let waiting = self.flights.swap_remove(at).waiting;
         let mut again = Vec::new();
-        for ((Waiting { terms, reply }, op), result) in
+        for ((AwaitedReply { terms, reply }, op), result) in
             waiting.into_iter().zip(batch.ops).zip(results)
         {
             let Some(reply) = reply else { continue };

@@ -18,7 +18,7 @@ use crate::actors::peers::call::AskError;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::merging::MergeError;
 use crate::actors::store::store_keeper::{GetLeaves, GetRoots, RebuildDigests};
-use crate::actors::view::background::Kind;
+use crate::actors::view::background::WorkKind;
 use crate::dynamo::entropy::Pair;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::{Digest, LEAVES, Leaf};
@@ -173,7 +173,7 @@ impl Comparison<'_> {
     async fn compare_leaves(&mut self, partitions: &[Partition]) -> Result<(), ComparisonError> {
         let bytes = partitions.len() * LEAVES * 8;
         let background = &self.node.background;
-        background.turn(Kind::AntiEntropy, bytes as u64).await;
+        background.turn(WorkKind::AntiEntropy, bytes as u64).await;
         let call = LeavesCall {
             epoch: self.ring.epoch,
             partitions: partitions.iter().map(|p| p.number()).collect(),
@@ -252,7 +252,7 @@ impl Comparison<'_> {
             }
         }
         let background = &self.node.background;
-        background.turn(Kind::AntiEntropy, bytes as u64).await;
+        background.turn(WorkKind::AntiEntropy, bytes as u64).await;
         let (these, rest) = keys.split_at(records.len());
         let call = SyncCall::new(self.ring.epoch, records);
         let reply: SyncReply = self.exchange("/peer/v1/merkle/sync", &call).await?;

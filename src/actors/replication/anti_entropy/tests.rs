@@ -10,7 +10,7 @@ use crate::actors::testing::fake_node::{FakeNode, Wire, ring_of, socket};
 use crate::dynamo::entropy::HOT_ROUNDS;
 use crate::dynamo::key::Key;
 use crate::dynamo::version::{Body, State};
-use crate::storage::{Change, Engine, Sync};
+use crate::storage::{Engine, Mutation, Sync};
 use crate::wire::entropy::{RootsCall, RootsReply};
 use crate::wire::record::encode_record;
 use crate::wire::state::encode_state;
@@ -147,7 +147,7 @@ async fn digests_that_say_something_else_than_the_records_are_built_anew() {
     let (a, b) = two().await;
     a.write(&key("k"), &state(&[1])).await;
     let record = encode_record(&encode_state(&state(&[1])), None);
-    let behind = Change::Put(key("k").hash().partition(), key("k"), record);
+    let behind = Mutation::Put(key("k").hash().partition(), key("k"), record);
     b.engine.commit(vec![behind], Sync::Disk).unwrap();
     let mut rounds = rounds(&b);
     for _ in 0..=ROUNDS {
@@ -226,7 +226,7 @@ async fn the_status_follows_the_rounds() {
     let (a, _b) = two().await;
     let entropy = a.entropy(Duration::from_millis(1)).start();
     loop {
-        let status = entropy.send(GetStatus).await.unwrap();
+        let status = entropy.send(GetEntropyStatus).await.unwrap();
         if status.rounds > 1 {
             assert_eq!(status.pairs.len(), 1);
             assert_eq!(status.pairs[0].peer, "b");

@@ -7,7 +7,7 @@ use crate::actors::testing::fake::{key, state};
 use crate::actors::testing::fake_node::{FakeNode, ring_of, socket};
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::version::{Body, State};
-use crate::storage::{Change, Engine, Sync};
+use crate::storage::{Engine, Mutation, Sync};
 
 const DAY: i64 = 86_400_000;
 
@@ -97,7 +97,7 @@ async fn the_second_owner_waits_for_the_first() {
 #[actix::test]
 async fn a_note_without_its_record_goes() {
     let [a, _b] = two().await;
-    let notes = (0..2 * PAGE as u64).map(|expires| Change::PutExpiry(expires, key("none")));
+    let notes = (0..2 * PAGE as u64).map(|expires| Mutation::PutExpiry(expires, key("none")));
     a.engine.commit(notes.collect(), Sync::Disk).unwrap();
     assert_eq!(expiry(&a, "b", 0).sweep().await, Ok(0));
     assert_eq!(a.engine.expiries(None, 9).unwrap(), []);
@@ -109,7 +109,7 @@ async fn notes_that_have_to_wait_cost_next_to_nothing() {
     let at = [("a", "127.0.0.1:1"), ("b", "127.0.0.1:1")];
     let node = FakeNode::new("c");
     node.install(ring_of(&at, &["a", "b"], None)).await;
-    let notes = (0..10 * PAGE as u64).map(|expires| Change::PutExpiry(expires, key("k")));
+    let notes = (0..10 * PAGE as u64).map(|expires| Mutation::PutExpiry(expires, key("k")));
     node.engine.commit(notes.collect(), Sync::Disk).unwrap();
     pause();
     let began = Instant::now();

@@ -6,14 +6,14 @@ use actix::prelude::{Context, Handler, Message, MessageResult};
 use tokio::time::Instant;
 
 use super::Handoff;
-use crate::actors::replication::transfer_receiver::Progress;
+use crate::actors::replication::transfer_receiver::TransferProgress;
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 pub use crate::wire::transfers::{Transfer, TransferStage};
 
 /// The partitions that this node gains, of the last move that it took part in.
 #[derive(Debug, Default)]
-pub(super) struct Board {
+pub(super) struct TransferBoard {
     epoch: u64,
     /// Each with the time at which its current owner was asked first.
     transfers: BTreeMap<u16, (Transfer, Instant)>,
@@ -24,7 +24,7 @@ pub(super) struct Board {
 #[rtype(result = "()")]
 pub(super) struct Reported {
     pub(super) partition: Partition,
-    pub(super) progress: Progress,
+    pub(super) progress: TransferProgress,
 }
 
 /// Asks how far the partitions are that this node gains.
@@ -32,7 +32,7 @@ pub(super) struct Reported {
 #[rtype(result = "Vec<Transfer>")]
 pub struct GetTransfers;
 
-impl Board {
+impl TransferBoard {
     /// The transfers of a move begin, or go on after another change of the ring.
     pub(super) fn begin(&mut self, epoch: u64, me: &NodeId, partitions: &[Partition]) {
         if self.epoch != epoch {
@@ -56,13 +56,13 @@ impl Handler<Reported> for Handoff {
             return;
         };
         match reported.progress {
-            Progress::From { owner, total, done } => {
+            TransferProgress::From { owner, total, done } => {
                 transfer.from = Some(owner.to_string());
                 (transfer.step, transfer.done, transfer.total) =
                     (TransferStage::Pulling, done, total);
                 (transfer.bytes, *since) = (0, Instant::now());
             }
-            Progress::Page { records, bytes } => {
+            TransferProgress::Page { records, bytes } => {
                 transfer.done += records;
                 transfer.bytes += bytes;
                 transfer.total = transfer.total.max(transfer.done);
@@ -70,7 +70,7 @@ impl Handler<Reported> for Handoff {
                 let rate = u128::from(transfer.bytes) * 1000 / millis;
                 transfer.rate_bytes_s = u64::try_from(rate).unwrap_or(u64::MAX);
             }
-            Progress::At(step) => {
+            TransferProgress::At(step) => {
                 // The next attempt may wait for the same, so this is shown until a stage is
                 // reached.
                 if transfer.step != step {
@@ -79,7 +79,7 @@ impl Handler<Reported> for Handoff {
                 transfer.step = step;
                 transfer.done = transfer.total;
             }
-            Progress::WaitsFor(reason) => transfer.waiting_for = Some(reason),
+            TransferProgress::WaitsFor(reason) => transfer.waiting_for = Some(reason),
         }
     }
 }

@@ -17,9 +17,9 @@ use crate::actors::testing::fake_node::{Call, FakeNode, PATIENCE, Wire, ring_of,
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::tests::{all, id};
-use crate::dynamo::replica_state::{Event, View};
+use crate::dynamo::replica_state::{ReplicaEvent, View};
 use crate::dynamo::ring::Placement;
-use crate::storage::{Change, Engine, MemoryEngine, Sync};
+use crate::storage::{Engine, MemoryEngine, Mutation, Sync};
 use crate::wire::state::encode_state;
 use crate::wire::transfer::{DigestReply, PullCall, PullReply};
 
@@ -199,7 +199,7 @@ async fn damaged_records_do_not_hide_the_sound_ones_behind_them() {
     mine.sort();
     let sound = mine.pop().unwrap();
     a.write(&sound, &state(&[1])).await;
-    let damaged = |key: &Key| Change::Put(moving(), key.clone(), Bytes::from_static(b"rot"));
+    let damaged = |key: &Key| Mutation::Put(moving(), key.clone(), Bytes::from_static(b"rot"));
     let damage = mine.iter().map(damaged).collect();
     engine.commit(damage, Sync::Disk).unwrap();
     let transfer_source = TransferSource::new(a.context()).start();
@@ -478,7 +478,7 @@ async fn p7_an_old_copy_is_gone_before_anything_is_pulled() {
     let given = CopyChanged {
         epoch: 4,
         partition: moving(),
-        event: Event::Sent,
+        event: ReplicaEvent::Sent,
     };
     old.ring_keeper.send(given).await.unwrap().unwrap();
     owners[0].write(kept, &state(&[1, 2])).await;

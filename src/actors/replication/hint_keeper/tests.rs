@@ -9,7 +9,7 @@ use crate::actors::testing::fake_node::{FakeNode, PATIENCE, member};
 use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::ring::{OwnerSet, Ring};
 use crate::dynamo::version::{State, sync};
-use crate::storage::{Change, Engine, Sync};
+use crate::storage::{Engine, Mutation, Sync};
 use crate::wire::state::encode_state;
 
 const MEMBERS: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -161,7 +161,7 @@ async fn while_a_partition_moves_its_new_owners_get_the_hint_as_well() {
 async fn an_unreadable_hint_is_dropped_and_sent_to_nobody() {
     let mut scene = Scene::new(&["b", "c", "d"], &["b"]).await;
     scene.keep("b", &state(&[7])).await;
-    let damage = Change::PutHint(id("b"), key("k"), "noise".into());
+    let damage = Mutation::PutHint(id("b"), key("k"), "noise".into());
     scene.node.engine.commit(vec![damage], Sync::Disk).unwrap();
     let b = scene.stage.health.of(&id("b"));
     b.answered(Duration::from_millis(1));

@@ -15,7 +15,7 @@ use crate::actors::peers::call::AskError;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::merging::MergeError;
 use crate::actors::store::store_keeper::{GetCounts, Reap};
-use crate::actors::view::background::Kind;
+use crate::actors::view::background::WorkKind;
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::record_digest;
@@ -115,7 +115,7 @@ impl Sweeps {
             return Err(SweepError::Blocked(why));
         }
         let before = self.candidates.forget(partition);
-        let mut pass = Pass {
+        let mut pass = TombstonePass {
             sweeps: self,
             ring,
             partition,
@@ -161,7 +161,7 @@ impl Sweeps {
             let bytes = tombstones.iter().map(|(k, s)| k.as_bytes().len() + s.len());
             let background = &self.node.background;
             background
-                .turn(Kind::Reaping, bytes.sum::<usize>() as u64)
+                .turn(WorkKind::Reaping, bytes.sum::<usize>() as u64)
                 .await;
             let sent = (tombstones.iter())
                 .map(|(key, state)| (key.as_bytes().clone(), Some(state.clone())));
@@ -264,7 +264,7 @@ fn restless(node: &NodeContext, ring: &Ring) -> Option<Blocked> {
 }
 
 /// The tombstones of one partition, page by page.
-struct Pass<'a> {
+struct TombstonePass<'a> {
     sweeps: &'a Sweeps,
     ring: &'a Ring,
     partition: Partition,
@@ -273,7 +273,7 @@ struct Pass<'a> {
     reaped: u64,
 }
 
-impl Pass<'_> {
+impl TombstonePass<'_> {
     /// Asks the other owners of those that are new, and of those that were agreed on long enough ago;
     /// these are removed if they still agree.
     async fn run(
@@ -321,7 +321,7 @@ impl Pass<'_> {
             if after.is_none() || self.followed.len() >= FOLLOWED {
                 return Ok(());
             }
-            node.background.turn(Kind::Reaping, bytes as u64).await;
+            node.background.turn(WorkKind::Reaping, bytes as u64).await;
         }
     }
 }

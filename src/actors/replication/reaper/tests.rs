@@ -7,7 +7,7 @@ use crate::actors::store::store_keeper::GetRoots;
 use crate::actors::testing::fake::{key, state};
 use crate::actors::testing::fake_node::{FakeNode, PATIENCE, ring_of, socket};
 use crate::dynamo::version::{Body, State};
-use crate::storage::{Change, Engine, Sync};
+use crate::storage::{Engine, Mutation, Sync};
 use crate::wire::record::encode_record;
 use crate::wire::state::encode_state;
 
@@ -149,7 +149,7 @@ async fn p7_nothing_is_forgotten_while_a_member_may_still_know_better() {
         node.write(&key("k"), &tombstone()).await;
     }
     // As after a move away from it.
-    let left = Change::Put(partition, key("k"), record);
+    let left = Mutation::Put(partition, key("k"), record);
     c.engine.commit(vec![left], Sync::Disk).unwrap();
     c.store
         .send(crate::actors::store::store_keeper::RebuildDigests(

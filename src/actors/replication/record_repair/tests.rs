@@ -4,12 +4,12 @@ use bytes::Bytes;
 
 use super::*;
 use crate::actors::ring::ring_keeper::Flip;
-use crate::actors::store::store_keeper::GetStatus;
+use crate::actors::store::store_keeper::GetStoreStatus;
 use crate::actors::testing::fake::{key, state};
 use crate::actors::testing::fake_node::{FakeNode, PATIENCE, ring_of, socket};
 use crate::config::LogLevel;
 use crate::logging::tests::Fixture;
-use crate::storage::{Change, Engine, Sync};
+use crate::storage::{Engine, Mutation, Sync};
 use crate::wire::transfer::FlipReply;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -36,7 +36,7 @@ async fn three(serving: &[&str]) -> Vec<FakeNode> {
 
 fn rot(node: &FakeNode, name: &str) {
     let key = key(name);
-    let rot = Change::Put(key.hash().partition(), key, Bytes::from_static(b"rot"));
+    let rot = Mutation::Put(key.hash().partition(), key, Bytes::from_static(b"rot"));
     node.engine.commit(vec![rot], Sync::Disk).unwrap();
 }
 
@@ -78,7 +78,7 @@ async fn p11_a_damaged_record_is_no_reply_and_is_mended_from_the_other_owners() 
             .unwrap(),
         None
     );
-    let status = nodes[0].store.send(GetStatus).await.unwrap();
+    let status = nodes[0].store.send(GetStoreStatus).await.unwrap();
     assert_eq!((status.damaged, status.mended), (2, 2), "found once each");
 }
 

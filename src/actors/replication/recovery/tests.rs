@@ -10,7 +10,7 @@ use crate::actors::view::replica::{ReplicaContext, ReplicaRead, ReplicaWrite};
 use crate::dynamo::key::PARTITIONS;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::tests::{all, id};
-use crate::dynamo::replica_state::{Event, View};
+use crate::dynamo::replica_state::{ReplicaEvent, View};
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
 use crate::wire::state::encode_state;
 
@@ -120,7 +120,7 @@ async fn p1_a_recovery_that_was_cut_short_goes_on_after_a_restart() {
     let recovered = CopyChanged {
         epoch: ring.epoch,
         partition: first,
-        event: Event::Recovered,
+        event: ReplicaEvent::Recovered,
     };
     a.ring_keeper.send(recovered).await.unwrap().unwrap();
     let again = FakeNode::start("a", a.engine.clone());
@@ -191,7 +191,7 @@ async fn two_that_recover_at_once_end_each_other_s_wait() {
         let settled = CopyChanged {
             epoch: ring.epoch,
             partition,
-            event: Event::Settled,
+            event: ReplicaEvent::Settled,
         };
         c.ring_keeper.send(settled).await.unwrap().unwrap();
     }

@@ -12,12 +12,12 @@ use crate::actors::replication::hint_keeper::first_bytes;
 use crate::actors::replication::transfer_receiver::CALL_TIME;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::GetLeaves;
-use crate::actors::view::background::Kind;
+use crate::actors::view::background::WorkKind;
 use crate::dynamo::key::Partition;
 use crate::dynamo::merkle::{Leaf, LeafDigests};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::replica_state::Event;
+use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::Ring;
 use crate::wire::entropy::{LeavesCall, LeavesReply, SyncCall, SyncReply, decode_leaves};
 
@@ -48,7 +48,7 @@ pub(super) async fn give_owed(node: &NodeContext) {
     for (partition, _) in view.retired().filter(|(_, unsent)| *unsent) {
         match give(node, ring, partition).await {
             // If the ring keeper cannot store it, the partition is given again.
-            Ok(()) => drop(node.note(ring.epoch, partition, Event::Sent).await),
+            Ok(()) => drop(node.note(ring.epoch, partition, ReplicaEvent::Sent).await),
             Err(why) => {
                 debug!(node.log, "a partition is still to be given to its owners";
                         "quorate.partition" => partition.number(), "error.message" => %why);
@@ -125,7 +125,9 @@ async fn send(
     let weigh =
         |(key, state): &(Bytes, Option<Bytes>)| key.len() + state.as_ref().map_or(0, Bytes::len);
     let bytes: usize = records.iter().map(weigh).sum();
-    node.background.turn(Kind::Transfers, bytes as u64).await;
+    node.background
+        .turn(WorkKind::Transfers, bytes as u64)
+        .await;
     let call = SyncCall::new(ring.epoch, records);
     let path = "/peer/v1/merkle/sync";
     let _merged: SyncReply = node.ask((ring, owner), path, &call, CALL_TIME).await?;

@@ -10,7 +10,7 @@ use crate::actors::testing::fake::{key, state};
 use crate::actors::testing::fake_node::{FakeNode, ring_of, socket};
 use crate::actors::view::replica::{ReplicaContext, ReplicaWrite};
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::replica_state::Event;
+use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::replica_state::tests::all;
 use crate::dynamo::ring::OwnerSet;
 use crate::wire::state::encode_state;
@@ -78,9 +78,9 @@ async fn owned(silent: &[&str]) -> ([FakeNode; 3], [Ring; 4]) {
     (nodes, rings)
 }
 
-fn rounds(node: &FakeNode, time: Duration) -> Rounds {
-    let past = Past::restore(&*node.engine).unwrap();
-    Rounds::new(node.context(), time, past)
+fn rounds(node: &FakeNode, time: Duration) -> QuarantineRounds {
+    let past = QuarantineHistory::restore(&*node.engine).unwrap();
+    QuarantineRounds::new(node.context(), time, past)
 }
 
 /// Until all digests are there.
@@ -114,7 +114,7 @@ async fn old_copies_are_removed_once_all_members_and_owners_answer() {
     assert_eq!(nodes[0].view.load().retired().count(), 0);
     let status = nodes[0]
         .store
-        .send(crate::actors::store::store_keeper::GetStatus)
+        .send(crate::actors::store::store_keeper::GetStoreStatus)
         .await;
     assert_eq!(status.unwrap().keys, 0);
     assert_eq!(rounds.run().await.removed, 600);
@@ -180,7 +180,7 @@ async fn p7_an_old_copy_is_discarded_before_its_partition_is_owned_again() {
         partition,
         event,
     };
-    let noted = changed(partition, Event::Pulled);
+    let noted = changed(partition, ReplicaEvent::Pulled);
     assert!(a.ring_keeper.send(noted).await.unwrap().is_err());
     // A crash forgets nothing of it.
     let again = FakeNode::start("a", a.engine.clone());
@@ -191,7 +191,7 @@ async fn p7_an_old_copy_is_discarded_before_its_partition_is_owned_again() {
         while !a.store.send(Clear(p)).await.unwrap().unwrap().is_empty {}
         assert_eq!(
             a.ring_keeper
-                .send(changed(p, Event::Settled))
+                .send(changed(p, ReplicaEvent::Settled))
                 .await
                 .unwrap(),
             Ok(())

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::ReadCoordinator;
 use crate::actors::requests::read_counts::Counted;
 use crate::actors::requests::request::{Applied, Failure, ReadAnswer};
-use crate::actors::view::background::Kind;
+use crate::actors::view::background::WorkKind;
 use crate::actors::view::replica::{ReplicaContext, ReplicaWrite};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault, ReadFollowUp};
@@ -129,7 +129,7 @@ impl ReadCoordinator {
         let state = encode_state(&merged);
         for node in stale {
             // What has no turn soon is left to a later read, or to anti-entropy.
-            if self.worker.background().is_crowded(Kind::Repair) {
+            if self.worker.background().is_crowded(WorkKind::Repair) {
                 self.worker.counts().count(Counted::RepairDropped);
                 continue;
             }
@@ -146,7 +146,7 @@ impl ReadCoordinator {
         let trace = Some(self.log.trace());
         async move {
             let bytes = u64::try_from(state.len()).unwrap_or(u64::MAX);
-            worker.background().turn(Kind::Repair, bytes).await;
+            worker.background().turn(WorkKind::Repair, bytes).await;
             let deadline = Instant::now() + REPAIR_TIME;
             let terms = ReplicaContext {
                 epoch,

@@ -8,7 +8,7 @@ use slog::{debug, warn};
 use tokio::time::{Instant, timeout_at};
 
 use super::WriteCoordinator;
-use super::seat::Seat;
+use super::target::ReplicaTarget;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
 use crate::actors::view::replica::ReplicaWrite;
 use crate::dynamo::key::Key;
@@ -80,7 +80,7 @@ impl Left {
     async fn ask(&self, keeper: &NodeId, owner: &NodeId) -> Result<(), Fault> {
         let view = self.worker.view();
         let number = view.ring.as_ref().and_then(|ring| ring.number_of(owner));
-        let place = Seat::fallback(
+        let place = ReplicaTarget::fallback(
             keeper.clone(),
             owner.clone(),
             number.ok_or(Fault::NotOwner)?,

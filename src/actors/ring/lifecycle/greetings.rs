@@ -13,7 +13,7 @@ use crate::actors::peers::client::To;
 use crate::actors::peers::prober::PING_PATH;
 use crate::actors::ring::ring_keeper::{Announced, BeginRecovery, EpochHeard};
 use crate::actors::store::store_keeper::{DiscardHints, RenewIncarnation};
-use crate::dynamo::membership::lifecycle::{Answerer, Claimant, Effect, Event, Refusal};
+use crate::dynamo::membership::lifecycle::{Answerer, Claimant, Effect, LifecycleEvent, Refusal};
 use crate::dynamo::membership::rollback_detection::Boot;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{ClusterId, Member};
@@ -22,7 +22,7 @@ use crate::wire::hello::{HelloCall, HelloReply, Program};
 /// A greeting of this node was answered.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(super) struct Answered {
+pub(super) struct GreetingAnswered {
     /// Where.
     pub(super) address: String,
     /// This node's start, as it was when it greeted.
@@ -126,7 +126,7 @@ impl Lifecycle {
         self.programs.insert(hello.from.id.clone(), program);
         self.processes.insert(hello.from.id.clone(), boot.life);
         self.announce(&hello.from);
-        self.happened(Event::Heard(Box::new(hello)), ctx);
+        self.happened(LifecycleEvent::Heard(Box::new(hello)), ctx);
         HelloReply::Hello {
             hello: Box::new(self.life.hello()),
             rolled_back,
@@ -215,7 +215,7 @@ impl Lifecycle {
             | Refusal::OtherCluster { .. }
             | Refusal::NotEmpty { .. } => {}
         }
-        self.happened(Event::Refused(why), ctx);
+        self.happened(LifecycleEvent::Refused(why), ctx);
     }
 
     fn is_members(&self, address: &str) -> bool {
@@ -275,11 +275,11 @@ impl Handler<Greet> for Lifecycle {
     }
 }
 
-impl Handler<Answered> for Lifecycle {
+impl Handler<GreetingAnswered> for Lifecycle {
     type Result = ();
 
-    fn handle(&mut self, answered: Answered, ctx: &mut Context<Self>) {
-        let Answered {
+    fn handle(&mut self, answered: GreetingAnswered, ctx: &mut Context<Self>) {
+        let GreetingAnswered {
             address,
             boot,
             reply,
@@ -311,7 +311,7 @@ impl Handler<Answered> for Lifecycle {
             heard,
         };
         self.judged(judgement, ctx);
-        self.happened(Event::Heard(hello), ctx);
+        self.happened(LifecycleEvent::Heard(hello), ctx);
     }
 }
 

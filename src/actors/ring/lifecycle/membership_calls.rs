@@ -4,14 +4,14 @@
 use actix::prelude::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use slog::{debug, warn};
 
-use super::greetings::Answered;
+use super::greetings::GreetingAnswered;
 use super::waiting::Greeted;
 use super::{HELLO_TIME, Happened, Lifecycle};
 use crate::actors::peers::client::{PeerClientError, To};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::CountOn;
 use crate::actors::view::ring_view::InstallRing;
-use crate::dynamo::membership::lifecycle::{Event, FoundRefusal, Founding};
+use crate::dynamo::membership::lifecycle::{FoundRefusal, Founding, LifecycleEvent};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Member, Ring};
 use crate::wire::hello::{FoundReply, HelloCall, HelloReply, Program};
@@ -57,7 +57,7 @@ impl Lifecycle {
                 let answer = understood::<HelloReply>(answer);
                 me.do_send(Greeted::new(&address, &answer, &greeter));
                 if let Ok(reply) = answer {
-                    me.do_send(Answered {
+                    me.do_send(GreetingAnswered {
                         address,
                         boot,
                         reply,
@@ -114,7 +114,7 @@ impl Lifecycle {
                 Err(_silent) => return,
             };
             let from: NodeId = node.id;
-            me.do_send(Happened(Event::FoundAnswered {
+            me.do_send(Happened(LifecycleEvent::FoundAnswered {
                 from,
                 attempt,
                 answer,

@@ -9,7 +9,7 @@ use slog::{debug, info, warn};
 use super::Lifecycle;
 use crate::actors::peers::client::{NO_SECRET, PeerClientError};
 use crate::actors::view::life_view::Life;
-use crate::dynamo::membership::lifecycle::{Event, NodeState, Outcome};
+use crate::dynamo::membership::lifecycle::{LifecycleEvent, NodeState, SeedOutcome};
 use crate::dynamo::ring::Member;
 use crate::security::entrance::TLS_ONLY;
 use crate::wire::hello::HelloReply;
@@ -23,7 +23,7 @@ const SETTLED: Duration = Duration::from_secs(1);
 #[rtype(result = "()")]
 pub(super) struct Greeted {
     address: String,
-    outcome: Outcome,
+    outcome: SeedOutcome,
     error: Option<PeerClientError>,
 }
 
@@ -41,25 +41,25 @@ impl Greeted {
     }
 }
 
-fn outcome(answer: &Result<HelloReply, PeerClientError>, greeter: &Member) -> Outcome {
+fn outcome(answer: &Result<HelloReply, PeerClientError>, greeter: &Member) -> SeedOutcome {
     match answer {
-        Ok(HelloReply::Hello { hello, .. }) if hello.from == *greeter => Outcome::Itself,
-        Ok(HelloReply::Hello { hello, .. }) if hello.state == NodeState::New => Outcome::New,
-        Ok(HelloReply::Hello { .. } | HelloReply::Refused(_)) => Outcome::Member,
+        Ok(HelloReply::Hello { hello, .. }) if hello.from == *greeter => SeedOutcome::Itself,
+        Ok(HelloReply::Hello { hello, .. }) if hello.state == NodeState::New => SeedOutcome::New,
+        Ok(HelloReply::Hello { .. } | HelloReply::Refused(_)) => SeedOutcome::Member,
         Err(PeerClientError::Refused { message, .. })
             if [NO_SECRET, TLS_ONLY].contains(&&**message) =>
         {
-            Outcome::OtherSecret
+            SeedOutcome::OtherSecret
         }
-        Err(PeerClientError::Refused { status: 426, .. }) => Outcome::OtherProtocol,
-        Err(PeerClientError::Refused { status: ..500, .. }) => Outcome::Stranger,
+        Err(PeerClientError::Refused { status: 426, .. }) => SeedOutcome::OtherProtocol,
+        Err(PeerClientError::Refused { status: ..500, .. }) => SeedOutcome::Stranger,
         // A node that goes down refuses too.
         Err(
             PeerClientError::Refused { .. }
             | PeerClientError::Unreachable
             | PeerClientError::Broken
             | PeerClientError::TimedOut,
-        ) => Outcome::Silent,
+        ) => SeedOutcome::Silent,
     }
 }
 
@@ -127,7 +127,7 @@ impl Handler<Greeted> for Lifecycle {
                 "quorate.address.peer" => &address, "error.message" => %error),
             None => {}
         }
-        self.happened(Event::Greeted { address, outcome }, ctx);
+        self.happened(LifecycleEvent::Greeted { address, outcome }, ctx);
     }
 }
 

@@ -10,7 +10,7 @@ use crate::actors::store::store_keeper::DiscardHints;
 use crate::actors::view::ring_view::{KeeperError, View};
 use crate::dynamo::key::Partition;
 use crate::dynamo::membership::promise::VoteSuspension;
-use crate::dynamo::replica_state::{Event, Reads, Records, ReplicaState};
+use crate::dynamo::replica_state::{Reads, Records, ReplicaEvent, ReplicaState};
 use crate::dynamo::ring::Ring;
 use crate::storage::{Engine, EngineError};
 use crate::wire::transfer::FlipReply;
@@ -30,7 +30,7 @@ pub struct CopyChanged {
     /// Which partition.
     pub partition: Partition,
     /// What.
-    pub event: Event<'static>,
+    pub event: ReplicaEvent<'static>,
 }
 
 /// Asks this node, as an old owner, to serve no more reads of a partition.
@@ -54,7 +54,7 @@ pub struct BeginRecovery;
 
 /// The states that do not follow from the ring, as lists of partitions.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Note {
+struct StoredReplicas {
     outdated: Vec<u16>,
     filling: Vec<u16>,
     complete: Vec<u16>,
@@ -63,7 +63,7 @@ struct Note {
     unsent: Vec<u16>,
 }
 
-impl Note {
+impl StoredReplicas {
     fn of(view: &View) -> Self {
         let mut note = Self::default();
         for partition in Partition::all() {
@@ -186,7 +186,7 @@ pub(super) fn restore(engine: &dyn Engine, view: &mut View) -> Result<(), Restor
     };
     let note = match read(engine, META_REPLICAS)? {
         Some(note) => note,
-        None => Note::of_old_notes(engine, &ring, view)?,
+        None => StoredReplicas::of_old_notes(engine, &ring, view)?,
     };
     for partition in Partition::all() {
         let is_here =
@@ -208,7 +208,7 @@ fn has_records(engine: &dyn Engine, partition: Partition) -> Result<bool, Engine
 
 /// What is to be stored of a view.
 pub(super) fn note(view: &View) -> (&'static str, Option<Vec<u8>>) {
-    (META_REPLICAS, encoded(&Note::of(view)))
+    (META_REPLICAS, encoded(&StoredReplicas::of(view)))
 }
 
 impl RingKeeper {
@@ -267,7 +267,7 @@ impl Handler<Flip> for RingKeeper {
         if view.epoch() != flip.epoch {
             return ready(Ok(FlipReply::WrongEpoch));
         }
-        let event = Event::ReadsEnd {
+        let event = ReplicaEvent::ReadsEnd {
             handed_over: flip.pulled,
         };
         match view.after(event, flip.partition) {
@@ -284,7 +284,7 @@ impl Handler<BeginRecovery> for RingKeeper {
         let mut view = View::clone(&self.view());
         view.forgetful = true;
         for partition in Partition::all() {
-            if let Some(next) = view.after(Event::RolledBack, partition) {
+            if let Some(next) = view.after(ReplicaEvent::RolledBack, partition) {
                 view = next;
             }
         }

@@ -11,7 +11,7 @@ use crate::actors::store::store_keeper;
 use crate::actors::testing::fake_node::{FakeNode, PATIENCE, member, ring_of};
 use crate::dynamo::key::Partition;
 use crate::dynamo::membership::promise::{Ballot, Proposal};
-use crate::dynamo::replica_state::Event;
+use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::replica_state::tests::{all, id};
 use crate::dynamo::ring::{Change, ClusterId, plan};
 use crate::wire::transfer::FlipReply;
@@ -97,7 +97,7 @@ async fn a_node_that_starts_again_keeps_its_ring_and_its_moves() {
     let verified = CopyChanged {
         epoch: 5,
         partition: q,
-        event: Event::Pulled,
+        event: ReplicaEvent::Pulled,
     };
     assert_eq!(node.ring_keeper.send(verified).await.unwrap(), Ok(()));
 
@@ -179,7 +179,10 @@ async fn the_notes_of_the_first_release_are_read_once() {
 #[actix::test]
 async fn what_cannot_be_stored_is_neither_promised_nor_shown() {
     let node = node_with(moving()).await;
-    assert_eq!(node.store.send(store_keeper::Drain).await.unwrap(), Ok(()));
+    assert_eq!(
+        node.store.send(store_keeper::CloseStore).await.unwrap(),
+        Ok(())
+    );
     let keeper = &node.ring_keeper;
     for round in [9, 2] {
         // Had the first been kept, the second would be told that it is outbid.
@@ -295,7 +298,7 @@ async fn what_was_verified_for_another_epoch_is_refused() {
     let verified = CopyChanged {
         epoch: 4,
         partition: partition(0),
-        event: Event::Pulled,
+        event: ReplicaEvent::Pulled,
     };
     let answer = node.ring_keeper.send(verified).await.unwrap();
     assert_eq!(answer, Err(KeeperError::OtherEpoch { current: 5 }));

@@ -28,7 +28,7 @@ pub struct EpochHeard {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Note {
+struct StoredSuspension {
     heard: Vec<(String, u64)>,
     through: Option<u64>,
 }
@@ -41,7 +41,7 @@ pub(super) fn restore(
     let Some(bytes) = engine.meta(META_SUSPENSION)? else {
         return Ok(None);
     };
-    let note: Note = rmp_serde::from_slice(&bytes)?;
+    let note: StoredSuspension = rmp_serde::from_slice(&bytes)?;
     let named = |(name, epoch): (String, u64)| NodeId::new(&name).ok().map(|id| (id, epoch));
     let heard = note.heard.into_iter().filter_map(named);
     let suspension = VoteSuspension::from_parts(heard, note.through);
@@ -52,7 +52,7 @@ pub(super) fn restore(
 /// What is to be stored of a suspension.
 pub(super) fn note(suspension: &VoteSuspension) -> (&'static str, Option<Vec<u8>>) {
     let named = |(id, epoch): (&NodeId, u64)| (id.to_string(), epoch);
-    let note = Note {
+    let note = StoredSuspension {
         heard: suspension.heard().map(named).collect(),
         through: suspension.through(),
     };

@@ -166,7 +166,7 @@ async fn a_page_ends_when_its_time_is_over_and_has_a_key_at_least() {
         share: 9,
         read: (0, 0),
     };
-    let shelves = Partition::all().map(Shelf::Records).collect();
+    let shelves = Partition::all().map(KeySource::Records).collect();
     let page = scan.page(shelves, 9, Duration::ZERO).unwrap();
     let first = own.iter().min().map(|name| Bytes::from(name.clone()));
     assert_eq!((page.keys, page.until), (Vec::new(), first));

@@ -12,7 +12,7 @@ use crate::actors::handles::heartbeat::Heartbeat;
 use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::hint_keeper::HintKeeper;
 use crate::actors::replication::reaper::Reaper;
-use crate::actors::replication::retired_partitions::{Past, RetiredPartitions};
+use crate::actors::replication::retired_partitions::{QuarantineHistory, RetiredPartitions};
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::store::store_keeper::{DropHints, GetRoots};
 use crate::actors::testing::fake::{Stage, key, state};
@@ -20,7 +20,7 @@ use crate::actors::testing::fake_node::{FakeNode, ring_of};
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::version::Body;
 use crate::logging::LogControl;
-use crate::storage::{Change, Entry, MemoryEngine, Sync};
+use crate::storage::{Entry, MemoryEngine, Mutation, Sync};
 
 /// Counts what is read of an engine.
 #[derive(Default)]
@@ -80,7 +80,7 @@ impl Engine for Counted {
         self.read().meta(name)
     }
 
-    fn commit(&self, changes: Vec<Change>, sync: Sync) -> Result<(), EngineError> {
+    fn commit(&self, changes: Vec<Mutation>, sync: Sync) -> Result<(), EngineError> {
         self.inner.commit(changes, sync)
     }
 
@@ -139,7 +139,7 @@ fn start_all(node: &FakeNode, stage: &Stage) -> Known {
     (
         Reaper::new(node.context(), second).every(second).start(),
         node.entropy(second).start(),
-        RetiredPartitions::new(node.context(), day, Past::default()).start(),
+        RetiredPartitions::new(node.context(), day, QuarantineHistory::default()).start(),
     )
 }
 

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use slog::error;
 use tokio::time::Instant;
 
-use super::recent::Known;
-use super::store::{Entry, Place, Store, mark, presence};
+use super::recent::CachedRecord;
+use super::store::{Destination, StagedRecord, Store, mark, presence};
 use super::upkeep::Redigest;
 use crate::actors::store::store_keeper::Recover;
 use crate::actors::view::replica::{MintReply, ReplicaContext, ReplicaMint, ReplicaWrite};
@@ -20,11 +20,11 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::{Reason, Remembered, sync};
 use crate::mutant::Mutant;
-use crate::storage::{Change, Counts, EngineError, HintTally, Presence, hint_bytes};
+use crate::storage::{Counts, EngineError, HintTally, Mutation, Presence, hint_bytes};
 use crate::wire::state::{decode_state, encode_state};
 
 /// What an operation is answered once its batch is committed.
-pub(super) struct Answer<T> {
+pub(super) struct PendingReply<T> {
     result: Result<T, Fault>,
     /// Whether it stands on something that only this batch makes durable.
     depends: bool,
@@ -41,12 +41,12 @@ pub(super) enum Committed {
 }
 
 /// What a batch leaves of the records it has looked at.
-struct Records {
-    changes: Vec<Change>,
+struct RecordChanges {
+    changes: Vec<Mutation>,
     digests: Vec<Redigest>,
     counts: Counts,
     /// What is to be remembered of each, once it is committed.
-    known: Vec<(Key, Known)>,
+    known: Vec<(Key, CachedRecord)>,
 }
 
 /// Why an operation has no reply.
@@ -58,19 +58,19 @@ pub(super) enum Stop {
 }
 
 /// A batch in the making.
-pub(super) struct Batch<'a> {
+pub(super) struct GroupCommit<'a> {
     pub(super) store: &'a mut Store,
     pub(super) view: Arc<View>,
     pub(super) now: Instant,
-    entries: HashMap<Key, Entry>,
-    hints: HashMap<(NodeId, Key), Entry>,
+    entries: HashMap<Key, StagedRecord>,
+    hints: HashMap<(NodeId, Key), StagedRecord>,
     tally: HintTally,
-    meta: Vec<Change>,
+    meta: Vec<Mutation>,
 }
 
-impl<T> Answer<T> {
-    pub(super) fn map<U>(self, change: impl FnOnce(T) -> U) -> Answer<U> {
-        Answer {
+impl<T> PendingReply<T> {
+    pub(super) fn map<U>(self, change: impl FnOnce(T) -> U) -> PendingReply<U> {
+        PendingReply {
             result: self.result.map(change),
             depends: self.depends,
         }
@@ -100,7 +100,7 @@ impl From<EngineError> for Stop {
     }
 }
 
-impl<'a> Batch<'a> {
+impl<'a> GroupCommit<'a> {
     /// A batch of about so many operations.
     pub(super) fn new(
         store: &'a mut Store,
@@ -125,19 +125,19 @@ impl<'a> Batch<'a> {
     }
 
     /// Has a change written with the others that belongs to no record.
-    pub(super) fn note(&mut self, change: Change) {
+    pub(super) fn note(&mut self, change: Mutation) {
         self.meta.push(change);
     }
 
     pub(super) fn save_meta(&mut self, name: &'static str, value: Bytes) {
-        self.note(Change::Meta(name, value));
+        self.note(Mutation::Meta(name, value));
     }
 
     /// Merges a state, into the record or, as a fallback, into the hint.
     ///
     /// # Errors
     /// [`EngineError`] when the engine failed; then the batch must not be committed.
-    pub(super) fn write(&mut self, write: &ReplicaWrite) -> Result<Answer<()>, EngineError> {
+    pub(super) fn write(&mut self, write: &ReplicaWrite) -> Result<PendingReply<()>, EngineError> {
         let admitted = self.admit(&write.key, &write.terms, View::admit_write);
         self.on_entry(&write.key, admitted, |batch, entry| {
             entry.check_whole()?;
@@ -163,7 +163,7 @@ impl<'a> Batch<'a> {
     ///
     /// # Errors
     /// [`EngineError`] when the engine failed; then the batch must not be committed.
-    pub(super) fn recover(&mut self, recover: Recover) -> Result<Answer<()>, EngineError> {
+    pub(super) fn recover(&mut self, recover: Recover) -> Result<PendingReply<()>, EngineError> {
         let admitted = self.admit(&recover.key, &recover.terms, View::admit_write);
         self.on_entry(&recover.key, admitted, |_, entry| {
             if entry.damaged {
@@ -186,7 +186,7 @@ impl<'a> Batch<'a> {
         &mut self,
         mint: &ReplicaMint,
         afar: bool,
-    ) -> Result<Answer<MintReply>, EngineError> {
+    ) -> Result<PendingReply<MintReply>, EngineError> {
         let admitted = self.admit(&mint.key, &mint.terms, View::admit_mint);
         self.on_entry(&mint.key, admitted, |batch, entry| {
             batch.mint_on(entry, &mint.mint, afar)
@@ -201,8 +201,8 @@ impl<'a> Batch<'a> {
     pub(super) fn remember(
         &mut self,
         mint: &ReplicaMint,
-        place: Place,
-    ) -> Result<Answer<()>, EngineError> {
+        place: Destination,
+    ) -> Result<PendingReply<()>, EngineError> {
         self.on_entry(&mint.key, Ok(place), |_, entry| {
             entry.check_whole()?;
             let mut state = entry.state.clone();
@@ -221,8 +221,8 @@ impl<'a> Batch<'a> {
         target: &NodeId,
         key: &Key,
         acknowledged: &Bytes,
-    ) -> Result<Answer<()>, EngineError> {
-        self.on_entry(key, Ok(Place::Hint(target.clone())), |_, entry| {
+    ) -> Result<PendingReply<()>, EngineError> {
+        self.on_entry(key, Ok(Destination::Hint(target.clone())), |_, entry| {
             let is_the_same = encode_state(&entry.state) == *acknowledged
                 || Mutant::HintDroppedUnacknowledged.is_chosen();
             if entry.state.is_empty() || is_the_same {
@@ -272,8 +272,8 @@ impl<'a> Batch<'a> {
         }
     }
 
-    fn records(&mut self) -> Records {
-        let mut out = Records {
+    fn records(&mut self) -> RecordChanges {
+        let mut out = RecordChanges {
             changes: Vec::with_capacity(self.entries.len() + 1),
             digests: Vec::with_capacity(self.entries.len()),
             counts: self.store.counts,
@@ -289,9 +289,9 @@ impl<'a> Batch<'a> {
                 out.digests.push(Redigest::of(&key, &entry, stands_for));
                 out.changes.extend(entry.ends_changed(&key));
                 out.changes.push(match is {
-                    Presence::Absent => Change::Remove(partition, key.clone()),
+                    Presence::Absent => Mutation::Remove(partition, key.clone()),
                     Presence::Live | Presence::Deleted => {
-                        Change::Put(partition, key.clone(), record)
+                        Mutation::Put(partition, key.clone(), record)
                     }
                 });
             }
@@ -305,12 +305,12 @@ impl<'a> Batch<'a> {
     }
 
     /// The changed hints, and their sums.
-    fn hints(&mut self) -> Vec<Change> {
+    fn hints(&mut self) -> Vec<Mutation> {
         let dirty = self.hints.drain().filter(|(_, entry)| entry.changed);
-        let mut changes: Vec<Change> = dirty
+        let mut changes: Vec<Mutation> = dirty
             .map(|((target, key), mut entry)| match entry.weight {
-                None => Change::RemoveHint(target, key),
-                Some(_) => Change::PutHint(target, key, entry.encode().0.clone()),
+                None => Mutation::RemoveHint(target, key),
+                Some(_) => Mutation::PutHint(target, key, entry.encode().0.clone()),
             })
             .collect();
         if self.tally != self.store.hints {
@@ -325,7 +325,7 @@ impl<'a> Batch<'a> {
         key: &Key,
         terms: &ReplicaContext,
         rule: fn(&View, Partition, u64, OwnerSet) -> Result<(), Fault>,
-    ) -> Result<Place, Fault> {
+    ) -> Result<Destination, Fault> {
         if terms.deadline <= self.now {
             return Err(Fault::Overloaded);
         }
@@ -334,29 +334,29 @@ impl<'a> Batch<'a> {
     }
 
     /// Where an operation under these terms is done.
-    pub(super) fn place(&self, terms: &ReplicaContext) -> Place {
+    pub(super) fn place(&self, terms: &ReplicaContext) -> Destination {
         let target = self.view.stands_for(terms.set).cloned();
-        target.map_or(Place::Record, Place::Hint)
+        target.map_or(Destination::Record, Destination::Hint)
     }
 
     /// The entry in the overlay, which is made from what the engine has when it is not there yet.
-    fn take(&mut self, place: &Place, key: &Key) -> Result<Entry, EngineError> {
+    fn take(&mut self, place: &Destination, key: &Key) -> Result<StagedRecord, EngineError> {
         let known = match place {
-            Place::Record => self.entries.remove(key),
-            Place::Hint(target) => self.hints.remove(&(target.clone(), key.clone())),
+            Destination::Record => self.entries.remove(key),
+            Destination::Hint(target) => self.hints.remove(&(target.clone(), key.clone())),
         };
         known.map_or_else(|| self.store.load(place, key), Ok)
     }
 
-    fn put_back(&mut self, place: Place, key: &Key, entry: Entry) {
+    fn put_back(&mut self, place: Destination, key: &Key, entry: StagedRecord) {
         match place {
-            Place::Record => self.entries.insert(key.clone(), entry),
-            Place::Hint(target) => self.hints.insert((target, key.clone()), entry),
+            Destination::Record => self.entries.insert(key.clone(), entry),
+            Destination::Hint(target) => self.hints.insert((target, key.clone()), entry),
         };
     }
 
     /// Weighs a hint that an operation has changed; one that grows must find room.
-    fn weigh(&mut self, target: &NodeId, key: &Key, entry: &mut Entry) -> Result<(), Fault> {
+    fn weigh(&mut self, target: &NodeId, key: &Key, entry: &mut StagedRecord) -> Result<(), Fault> {
         let was = entry.weight;
         let is = (!entry.state.is_empty()).then(|| hint_bytes(key, &entry.encode().0));
         let others = self.tally.bytes().saturating_sub(was.unwrap_or(0));
@@ -372,13 +372,13 @@ impl<'a> Batch<'a> {
     pub(super) fn on_entry<T>(
         &mut self,
         key: &Key,
-        admitted: Result<Place, Fault>,
-        operation: impl FnOnce(&mut Self, &mut Entry) -> Result<T, Stop>,
-    ) -> Result<Answer<T>, EngineError> {
+        admitted: Result<Destination, Fault>,
+        operation: impl FnOnce(&mut Self, &mut StagedRecord) -> Result<T, Stop>,
+    ) -> Result<PendingReply<T>, EngineError> {
         let place = match admitted {
             Ok(place) => place,
             Err(fault) => {
-                return Ok(Answer {
+                return Ok(PendingReply {
                     result: Err(fault),
                     depends: false,
                 });
@@ -386,7 +386,7 @@ impl<'a> Batch<'a> {
         };
         let mut entry = self.take(&place, key)?;
         let mut done;
-        if let Place::Hint(target) = &place {
+        if let Destination::Hint(target) = &place {
             let before = entry.clone();
             done = operation(self, &mut entry);
             if entry.changed
@@ -401,11 +401,11 @@ impl<'a> Batch<'a> {
         let depends = entry.changed;
         self.put_back(place, key, entry);
         match done {
-            Ok(reply) => Ok(Answer {
+            Ok(reply) => Ok(PendingReply {
                 result: Ok(reply),
                 depends,
             }),
-            Err(Stop::Refuse(fault)) => Ok(Answer {
+            Err(Stop::Refuse(fault)) => Ok(PendingReply {
                 result: Err(fault),
                 depends: false,
             }),

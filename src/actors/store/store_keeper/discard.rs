@@ -8,7 +8,7 @@ use super::store::{Store, presence};
 use crate::dynamo::key::Partition;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::State;
-use crate::storage::{Change, EngineError, Presence, hint_bytes};
+use crate::storage::{EngineError, Mutation, Presence, hint_bytes};
 use crate::wire::record::decode_record;
 use crate::wire::state::decode_state;
 
@@ -53,7 +53,7 @@ impl Store {
                 let mut changes = Vec::with_capacity(page.len() + 1);
                 for (key, record) in page {
                     tally.shift(&target, Some(hint_bytes(&key, &record)), None);
-                    changes.push(Change::RemoveHint(target.clone(), key));
+                    changes.push(Mutation::RemoveHint(target.clone(), key));
                 }
                 if changes.is_empty() {
                     break;
@@ -88,10 +88,10 @@ impl Store {
             // One that cannot be read was never counted off either.
             let was = state.as_ref().map_or(Presence::Absent, presence);
             let ends = state.iter().flat_map(State::ends);
-            changes.extend(ends.map(|end| Change::RemoveExpiry(end, key.clone())));
+            changes.extend(ends.map(|end| Mutation::RemoveExpiry(end, key.clone())));
             counts.shift(was, Presence::Absent);
             self.recent.take(&key);
-            changes.push(Change::Remove(partition, key));
+            changes.push(Mutation::Remove(partition, key));
         }
         if !changes.is_empty() {
             changes.push(counts.change());

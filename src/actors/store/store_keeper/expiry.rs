@@ -6,13 +6,13 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::StoreKeeper;
-use super::batch::{Answer, Batch};
+use super::batch::{GroupCommit, PendingReply};
 use crate::actors::view::replica::{MintReply, ReplicaContext};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::{Body, Clock, Mint, RequestId, WriteKind};
-use crate::storage::{Change, EngineError};
+use crate::storage::{EngineError, Mutation};
 
 /// Removes what these records have that has expired by the moment of their note, and the notes. Gives
 /// the records that it has changed with their encoded states, which are durable.
@@ -25,20 +25,20 @@ pub struct RemoveExpired {
     pub terms: ReplicaContext,
 }
 
-impl Batch<'_> {
+impl GroupCommit<'_> {
     fn remove_expired(
         &mut self,
         expires: u64,
         key: &Key,
         terms: &ReplicaContext,
-    ) -> Result<Answer<Option<Bytes>>, EngineError> {
+    ) -> Result<PendingReply<Option<Bytes>>, EngineError> {
         let admitted = self.admit(key, terms, View::admit_mint);
         self.on_entry(key, admitted, |batch, entry| {
             entry.check_whole()?;
             let over = entry.state.expired(expires);
             if over.is_empty() {
                 // A damaged record was replaced, and nobody knew what had been noted of it.
-                batch.note(Change::RemoveExpiry(expires, key.clone()));
+                batch.note(Mutation::RemoveExpiry(expires, key.clone()));
                 return Ok(None);
             }
             // A put of nothing: a delete would find that there is no value any more.
@@ -70,7 +70,7 @@ impl StoreKeeper {
         RemoveExpired { notes, terms }: RemoveExpired,
     ) -> Result<Vec<(Key, Bytes)>, EngineError> {
         let view = self.view.load();
-        let mut batch = Batch::new(&mut self.store, view, Instant::now(), notes.len());
+        let mut batch = GroupCommit::new(&mut self.store, view, Instant::now(), notes.len());
         let mut answers = Vec::with_capacity(notes.len());
         for (expires, key) in notes {
             let answer = batch.remove_expired(expires, &key, &terms)?;

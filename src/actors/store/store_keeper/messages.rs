@@ -114,7 +114,7 @@ pub struct CountOn;
 /// Asks for everything to be finished and marked as whole, after which nothing more is taken.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), Fault>")]
-pub struct Drain;
+pub struct CloseStore;
 
 /// What is kept for one other node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::batch::{Batch, Stop};
-use super::store::Entry;
+use super::batch::{GroupCommit, Stop};
+use super::store::StagedRecord;
 use crate::actors::view::replica::{MintReply, Minted};
 use crate::clock::stamp;
 use crate::dynamo::version::{
@@ -36,10 +36,10 @@ fn bounds() -> Bounds {
     }
 }
 
-impl Batch<'_> {
+impl GroupCommit<'_> {
     pub(super) fn mint_on(
         &mut self,
-        entry: &mut Entry,
+        entry: &mut StagedRecord,
         mint: &Mint,
         afar: bool,
     ) -> Result<MintReply, Stop> {
@@ -128,7 +128,7 @@ fn wraps(body: &Body, state: &State) -> bool {
     live.is_some() && live.map(Value::Array) == body.value().and_then(|value| parsed(value))
 }
 
-fn minted(entry: &mut Entry, decided: Decided, wraps: bool) -> Minted {
+fn minted(entry: &mut StagedRecord, decided: Decided, wraps: bool) -> Minted {
     entry.become_state(decided.state, decided.minted);
     Minted {
         state: entry.encode().1.clone(),

@@ -4,12 +4,12 @@ use actix::{Context, Handler, Message};
 use bytes::Bytes;
 
 use super::StoreKeeper;
-use super::store::{Place, Store};
+use super::store::{Destination, Store};
 use super::upkeep::Redigest;
 use crate::dynamo::key::Key;
 use crate::dynamo::merkle::Mark;
 use crate::dynamo::quorum::Fault;
-use crate::storage::{Change, EngineError, Presence};
+use crate::storage::{EngineError, Mutation, Presence};
 use crate::wire::state::encode_state;
 
 /// Removes records whose encoded states are exactly these; gives how many of the keys have no
@@ -23,14 +23,14 @@ impl Store {
         let (mut gone, mut counts) = (0, self.counts);
         let (mut changes, mut digests) = (Vec::new(), Vec::new());
         for (key, state) in records {
-            let held = self.load(&Place::Record, &key)?;
+            let held = self.load(&Destination::Record, &key)?;
             let absent = held.was == Presence::Absent && !held.damaged;
             let exact = held.was == Presence::Deleted && encode_state(&held.state) == state;
             gone += u64::from(absent || exact);
             if exact {
                 counts.shift(Presence::Deleted, Presence::Absent);
                 digests.push(Redigest::of(&key, &held, Mark::NOTHING));
-                changes.push(Change::Remove(key.hash().partition(), key));
+                changes.push(Mutation::Remove(key.hash().partition(), key));
             }
         }
         if !changes.is_empty() {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::dynamo::key::Key;
 use crate::dynamo::merkle::Mark;
 use crate::dynamo::version::{Actor, Body, State};
-use crate::storage::Change;
+use crate::storage::Mutation;
 use crate::wire::state::size_hint;
 
 /// What an entry takes beside its key and its state, about.
@@ -20,7 +20,7 @@ const LARGEST: usize = 16 << 10;
 
 /// What is known of a record.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Known {
+pub(super) struct CachedRecord {
     pub(super) state: State,
     pub(super) minted: Option<Actor>,
     /// What stands for it in the digests.
@@ -34,11 +34,11 @@ pub(super) struct Recent {
     /// By the younger.
     used: usize,
     generation: u64,
-    slots: HashMap<Key, Slot>,
+    slots: HashMap<Key, CacheSlot>,
 }
 
-struct Slot {
-    known: Known,
+struct CacheSlot {
+    known: CachedRecord,
     bytes: usize,
     generation: u64,
 }
@@ -55,7 +55,7 @@ impl Recent {
     }
 
     /// Takes out the record of a key, if it was written lately.
-    pub(super) fn take(&mut self, key: &Key) -> Option<Known> {
+    pub(super) fn take(&mut self, key: &Key) -> Option<CachedRecord> {
         let slot = self.slots.remove(key)?;
         if slot.generation == self.generation {
             self.used -= slot.bytes;
@@ -64,7 +64,7 @@ impl Recent {
     }
 
     /// Puts in what the engine holds under a key.
-    pub(super) fn put(&mut self, key: &Key, mut known: Known) {
+    pub(super) fn put(&mut self, key: &Key, mut known: CachedRecord) {
         let bytes = OVERHEAD + key.as_bytes().len() + size_hint(&known.state);
         if bytes > LARGEST.min(self.capacity) {
             return;
@@ -77,7 +77,7 @@ impl Recent {
         self.used += bytes;
         detach(&mut known.state);
         let generation = self.generation;
-        let slot = Slot {
+        let slot = CacheSlot {
             known,
             bytes,
             generation,
@@ -86,14 +86,14 @@ impl Recent {
     }
 
     /// Whether a change is of a record that is in here.
-    pub(super) fn holds(&self, change: &Change) -> bool {
+    pub(super) fn holds(&self, change: &Mutation) -> bool {
         match change {
-            Change::Put(_, key, _) | Change::Remove(_, key) => self.slots.contains_key(key),
-            Change::PutHint(..)
-            | Change::RemoveHint(..)
-            | Change::PutExpiry(..)
-            | Change::RemoveExpiry(..)
-            | Change::Meta(..) => false,
+            Mutation::Put(_, key, _) | Mutation::Remove(_, key) => self.slots.contains_key(key),
+            Mutation::PutHint(..)
+            | Mutation::RemoveHint(..)
+            | Mutation::PutExpiry(..)
+            | Mutation::RemoveExpiry(..)
+            | Mutation::Meta(..) => false,
         }
     }
 
@@ -122,8 +122,8 @@ mod tests {
         Key::new(Bytes::copy_from_slice(name.as_bytes())).unwrap()
     }
 
-    fn known(n: u64) -> Known {
-        Known {
+    fn known(n: u64) -> CachedRecord {
+        CachedRecord {
             state: state(&[n]),
             minted: None,
             mark: Mark {
@@ -147,9 +147,9 @@ mod tests {
         recent.put(&key("a"), known(3));
         assert_eq!(recent.take(&key("a")), Some(known(3)));
         let partition = Partition::new(0).unwrap();
-        assert!(recent.holds(&Change::Remove(partition, key("b"))));
+        assert!(recent.holds(&Mutation::Remove(partition, key("b"))));
         recent.forget();
-        assert!(!recent.holds(&Change::Put(partition, key("b"), Bytes::new())));
+        assert!(!recent.holds(&Mutation::Put(partition, key("b"), Bytes::new())));
         assert_eq!(recent.take(&key("b")), None);
     }
 

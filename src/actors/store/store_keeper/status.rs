@@ -13,7 +13,7 @@ use crate::storage::{Disk, Durability};
 /// Asks how the store is.
 #[derive(Debug, Message)]
 #[rtype(result = "StoreStatus")]
-pub struct GetStatus;
+pub struct GetStoreStatus;
 
 /// How the store is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -58,10 +58,10 @@ pub struct StoreStatus {
     pub durability: &'static str,
 }
 
-impl Handler<GetStatus> for StoreKeeper {
-    type Result = MessageResult<GetStatus>;
+impl Handler<GetStoreStatus> for StoreKeeper {
+    type Result = MessageResult<GetStoreStatus>;
 
-    fn handle(&mut self, _: GetStatus, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, _: GetStoreStatus, _: &mut Context<Self>) -> Self::Result {
         let store = &self.store;
         MessageResult(StoreStatus {
             depth: self.pending.iter().map(Work::operations).sum(),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use slog::{Logger, warn};
 use tokio::time::Instant;
 
-use super::recent::{Known, Recent};
+use super::recent::{CachedRecord, Recent};
 use super::request_times::RequestTimes;
 use crate::actors::store::local_reader::{LocalRecords, Stored};
 use crate::actors::view::health::HealthBoard;
@@ -20,7 +20,7 @@ use crate::dynamo::version::{Actor, Context, State, is_amnesia};
 use crate::metrics::histogram::Histogram;
 use crate::mutant::Mutant;
 use crate::storage::{
-    Change, Counts, Disk, Durability, Engine, EngineError, EpochLease, HintTally, Identity,
+    Counts, Disk, Durability, Engine, EngineError, EpochLease, HintTally, Identity, Mutation,
     Presence, Sync, hint_bytes,
 };
 use crate::wire::record::encode_state_record;
@@ -78,7 +78,7 @@ impl Default for Times {
 }
 
 /// Where a state is kept.
-pub(super) enum Place {
+pub(super) enum Destination {
     /// With this node's own records.
     Record,
     /// Among the hints for this node.
@@ -87,7 +87,7 @@ pub(super) enum Place {
 
 /// A record or hint as a batch will leave it.
 #[derive(Clone, Default)]
-pub(super) struct Entry {
+pub(super) struct StagedRecord {
     pub(super) state: State,
     pub(super) minted: Option<Actor>,
     /// What it was before the batch.
@@ -110,7 +110,7 @@ pub(super) struct Entry {
 
 impl Store {
     /// Commits changes of records, as durably as this run promises.
-    pub(super) fn commit(&mut self, changes: Vec<Change>) -> Result<(), EngineError> {
+    pub(super) fn commit(&mut self, changes: Vec<Mutation>) -> Result<(), EngineError> {
         match self.identity.durability {
             Durability::Always if !Mutant::NoSyncBeforeAck.is_chosen() => {
                 self.commit_synced(changes)
@@ -124,13 +124,13 @@ impl Store {
     }
 
     /// Commits changes that must be on the disk whatever this run promises.
-    pub(super) fn commit_synced(&mut self, changes: Vec<Change>) -> Result<(), EngineError> {
+    pub(super) fn commit_synced(&mut self, changes: Vec<Mutation>) -> Result<(), EngineError> {
         self.commit_to(changes, Sync::Disk)?;
         self.syncs += 1;
         Ok(())
     }
 
-    fn commit_to(&mut self, changes: Vec<Change>, sync: Sync) -> Result<(), EngineError> {
+    fn commit_to(&mut self, changes: Vec<Mutation>, sync: Sync) -> Result<(), EngineError> {
         if self.outdated {
             return Err(EngineError::Full);
         }
@@ -176,7 +176,7 @@ impl Store {
     /// Begins a new incarnation if a context knows writes of this node that the node does not.
     pub(super) fn heed_amnesia(
         &mut self,
-        entry: &Entry,
+        entry: &StagedRecord,
         heard: &Context,
     ) -> Result<(), EngineError> {
         let me = self.identity.incarnation;
@@ -226,14 +226,18 @@ impl Store {
     }
 
     /// The state of a key as the engine has it. A damaged hint counts as missing.
-    pub(super) fn load(&mut self, place: &Place, key: &Key) -> Result<Entry, EngineError> {
-        let mut entry = Entry::default();
+    pub(super) fn load(
+        &mut self,
+        place: &Destination,
+        key: &Key,
+    ) -> Result<StagedRecord, EngineError> {
+        let mut entry = StagedRecord::default();
         let stored = match place {
-            Place::Record => match self.recent.take(key) {
+            Destination::Record => match self.recent.take(key) {
                 Some(known) => return Ok(known.into()),
                 None => self.records.record(key.hash().partition(), key)?,
             },
-            Place::Hint(target) => {
+            Destination::Hint(target) => {
                 let stored = match self.engine.hint(target, key) {
                     Err(EngineError::Damaged(_)) => Some(Bytes::new()),
                     other => other?,
@@ -268,8 +272,8 @@ impl Store {
     }
 }
 
-impl From<Known> for Entry {
-    fn from(known: Known) -> Self {
+impl From<CachedRecord> for StagedRecord {
+    fn from(known: CachedRecord) -> Self {
         Self {
             was: presence(&known.state),
             ends: known.state.ends().collect(),
@@ -281,11 +285,11 @@ impl From<Known> for Entry {
     }
 }
 
-impl Entry {
+impl StagedRecord {
     /// What is to be remembered of a record once it is committed, with what then stands for it in
     /// the digests; nothing of one that is gone or damaged.
-    pub(super) fn known(self, mark: Mark) -> Option<Known> {
-        (!self.damaged && !self.state.is_empty()).then_some(Known {
+    pub(super) fn known(self, mark: Mark) -> Option<CachedRecord> {
+        (!self.damaged && !self.state.is_empty()).then_some(CachedRecord {
             state: self.state,
             minted: self.minted,
             mark,
@@ -293,12 +297,12 @@ impl Entry {
     }
 
     /// What the batch changes in the notes of when the record expires.
-    pub(super) fn ends_changed(&self, key: &Key) -> Vec<Change> {
+    pub(super) fn ends_changed(&self, key: &Key) -> Vec<Mutation> {
         let ends: Vec<u64> = self.state.ends().collect();
         let gone = self.ends.iter().filter(|end| !ends.contains(end));
         let new = ends.iter().filter(|end| !self.ends.contains(end));
-        let gone = gone.map(|end| Change::RemoveExpiry(*end, key.clone()));
-        let new = new.map(|end| Change::PutExpiry(*end, key.clone()));
+        let gone = gone.map(|end| Mutation::RemoveExpiry(*end, key.clone()));
+        let new = new.map(|end| Mutation::PutExpiry(*end, key.clone()));
         gone.chain(new).collect()
     }
 

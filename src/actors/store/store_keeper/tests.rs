@@ -21,7 +21,7 @@ use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::ring::ClusterId;
 use crate::dynamo::version::{Body, Clock, Reason, Remembered, State, WriteKind};
 use crate::limits::{SIBLINGS_BYTES, SIBLINGS_MAX};
-use crate::storage::{Change, Sync};
+use crate::storage::{Mutation, Sync};
 use crate::wire::record::encode_record;
 use crate::wire::state::{decode_state, encode_state};
 use fixture::{FakeEngine, apply, delete, key, minted, put, run, terms, write, written};
@@ -217,7 +217,7 @@ async fn p11_a_damaged_record_takes_nothing_until_it_is_recovered_and_then_a_new
         .into_iter()
         .enumerate()
     {
-        let change = Change::Put(partition, key("k"), rot.into());
+        let change = Mutation::Put(partition, key("k"), rot.into());
         engine.inner.commit(vec![change], Sync::Disk).unwrap();
         // What was written lately is not read again: damage shows when the node starts anew.
         let run = fixture::run(engine.clone(), Durability::Always);
@@ -236,7 +236,7 @@ async fn p11_a_damaged_record_takes_nothing_until_it_is_recovered_and_then_a_new
         let (minted, after) = run.put("k", Clock::default()).await;
         assert_ne!(before.actor, after.actor, "{n}");
         assert_eq!(minted.siblings, 2, "{n}");
-        let status = run.keeper.send(GetStatus).await.unwrap();
+        let status = run.keeper.send(GetStoreStatus).await.unwrap();
         assert_eq!((status.damaged, status.mended, status.keys), (1, 1, 1));
     }
 }
@@ -250,7 +250,7 @@ async fn a_state_with_unknown_writes_of_this_node_begins_a_new_incarnation() {
     assert_eq!(run.keeper.send(write("k", &later)).await.unwrap(), Ok(()));
     let (_, next) = run.put("k", Clock::default()).await;
     assert_ne!(next.actor.incarnation, me);
-    let status = run.keeper.send(GetStatus).await.unwrap();
+    let status = run.keeper.send(GetStoreStatus).await.unwrap();
     assert_eq!(status.incarnation, next.actor.incarnation.to_string());
     let again = fixture::run(engine, Durability::Always);
     assert_eq!(again.identity.incarnation, next.actor.incarnation);
@@ -268,12 +268,12 @@ async fn status_counts_keys_and_tombstones_across_restarts() {
     let (seen, _) = run.put("b", Clock::default()).await;
     let all = decode_state(&seen.state).unwrap();
     minted(run.mint(delete("b", Clock::of(&all))).await.unwrap());
-    let now = run.keeper.send(GetStatus).await.unwrap();
+    let now = run.keeper.send(GetStoreStatus).await.unwrap();
     assert_eq!((now.keys, now.tombstones, now.operations), (2, 1, 5));
     assert_eq!((now.depth, now.boot, now.durability), (0, 1, "always"));
     assert!(now.bytes > 0 && now.commits == now.syncs);
     let again = fixture::run(engine, Durability::Always);
-    let then = again.keeper.send(GetStatus).await.unwrap();
+    let then = again.keeper.send(GetStoreStatus).await.unwrap();
     assert_eq!((then.keys, then.tombstones, then.boot), (2, 1, 2));
 }
 
@@ -289,7 +289,7 @@ async fn the_cluster_is_noted_once_and_for_good() {
     assert_eq!(note(7).await.unwrap(), Ok(()));
     let other = Err(NoteClusterError::Other(ClusterId(7)));
     assert_eq!(note(8).await.unwrap(), other);
-    assert_eq!(run.keeper.send(Drain).await.unwrap(), Ok(()));
+    assert_eq!(run.keeper.send(CloseStore).await.unwrap(), Ok(()));
     assert_eq!(note(7).await.unwrap(), Err(NoteClusterError::Ended));
     let again = fixture::run(engine, Durability::Always);
     assert_eq!(again.identity.cluster, Some(ClusterId(7)));
@@ -338,7 +338,7 @@ async fn a_scan_pages_through_a_partition_and_leaves_damage_out() {
     let record = encode_record(&encode_state(&written(7, 1, 1)), None);
     let put = |(i, key): (usize, &Key)| {
         let cut = record.slice(..record.len() - usize::from(i == 1));
-        Change::Put(partition, key.clone(), cut)
+        Mutation::Put(partition, key.clone(), cut)
     };
     let changes = keys.iter().enumerate().map(put).collect();
     engine.inner.commit(changes, Sync::Disk).unwrap();

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::StoreKeeper;
-use super::store::{Entry, Store, mark, presence};
+use super::store::{StagedRecord, Store, mark, presence};
 use crate::dynamo::key::{Key, PARTITIONS, Partition};
 use crate::dynamo::merkle::{Digest, LeafDigests, Mark, Tree};
 use crate::storage::{Counts, EngineError};
@@ -62,7 +62,7 @@ pub(super) enum Redigest {
 
 impl Redigest {
     /// A damaged record's digest is not known, so its partition is built anew.
-    pub(super) fn of(key: &Key, before: &Entry, new: Mark) -> Self {
+    pub(super) fn of(key: &Key, before: &StagedRecord, new: Mark) -> Self {
         if before.was_damaged {
             return Self::Forget(key.hash().partition());
         }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::batch::{Answer, Batch, Committed};
-use super::store::Place;
+use super::batch::{Committed, GroupCommit, PendingReply};
+use super::store::Destination;
 use super::{DropHints, Recover, SaveMeta, StoreOp, StoreReply};
 use crate::actors::view::deferred::Reply;
 use crate::actors::view::replica::{MintReply, ReplicaMint, ReplicaWrite};
@@ -25,16 +25,16 @@ pub(super) enum Work {
     Recover(Box<Recover>, Reply<Result<(), Fault>>),
     /// A mint that is durable, whose coordinator went on to the next owner before it heard so: the
     /// two attempts must be told for one even when the value of this one has been replaced.
-    Remember(Box<ReplicaMint>, Place),
+    Remember(Box<ReplicaMint>, Destination),
 }
 
 /// The same, decided and not yet answered.
-pub(super) enum Decided {
-    Write(Answer<()>, Reply<Result<(), Fault>>),
+pub(super) enum DecidedWork {
+    Write(PendingReply<()>, Reply<Result<(), Fault>>),
     Mint(Box<Tried>, Reply<Result<MintReply, Fault>>),
-    Batch(Vec<Answer<StoreReply>>, Reply<Replies>),
+    Batch(Vec<PendingReply<StoreReply>>, Reply<Replies>),
     Meta(Reply<Result<(), Fault>>),
-    DropHints(Vec<Answer<()>>, Reply<Result<(), Fault>>),
+    DropHints(Vec<PendingReply<()>>, Reply<Result<(), Fault>>),
     /// Nobody waits for it.
     Nothing,
 }
@@ -42,8 +42,8 @@ pub(super) enum Decided {
 /// A mint and what became of it, and where.
 pub(super) struct Tried {
     mint: Box<ReplicaMint>,
-    place: Place,
-    answer: Answer<MintReply>,
+    place: Destination,
+    answer: PendingReply<MintReply>,
 }
 
 impl Work {
@@ -76,11 +76,11 @@ impl Work {
     }
 
     /// Decides on top of what is in the batch already.
-    pub(super) fn decide(self, batch: &mut Batch<'_>) -> Result<Decided, EngineError> {
+    pub(super) fn decide(self, batch: &mut GroupCommit<'_>) -> Result<DecidedWork, EngineError> {
         Ok(match self {
-            Self::Write(write, reply) => Decided::Write(batch.write(&write)?, reply),
+            Self::Write(write, reply) => DecidedWork::Write(batch.write(&write)?, reply),
             // Whoever asked has gone to the next owner: one attempt less to be told for the same.
-            Self::Mint(_, reply) if !reply.is_awaited() => Decided::Nothing,
+            Self::Mint(_, reply) if !reply.is_awaited() => DecidedWork::Nothing,
             Self::Mint(mint, reply) => {
                 let (place, answer) = (batch.place(&mint.terms), batch.mint(&mint, false)?);
                 let tried = Tried {
@@ -88,29 +88,29 @@ impl Work {
                     place,
                     answer,
                 };
-                Decided::Mint(Box::new(tried), reply)
+                DecidedWork::Mint(Box::new(tried), reply)
             }
             Self::Batch(ops, reply) => {
                 let answers: Result<Vec<_>, EngineError> =
                     ops.iter().map(|op| decide_op(op, batch)).collect();
-                Decided::Batch(answers?, reply)
+                DecidedWork::Batch(answers?, reply)
             }
             Self::Meta(SaveMeta(meta), reply) => {
                 for (name, value) in meta {
                     batch.save_meta(name, value);
                 }
-                Decided::Meta(reply)
+                DecidedWork::Meta(reply)
             }
             Self::DropHints(drop, reply) => {
                 let one = |(key, state): &(Key, Bytes)| batch.drop_hint(&drop.target, key, state);
                 let answers: Result<Vec<_>, EngineError> =
                     drop.acknowledged.iter().map(one).collect();
-                Decided::DropHints(answers?, reply)
+                DecidedWork::DropHints(answers?, reply)
             }
-            Self::Recover(recover, reply) => Decided::Write(batch.recover(*recover)?, reply),
+            Self::Recover(recover, reply) => DecidedWork::Write(batch.recover(*recover)?, reply),
             Self::Remember(mint, place) => {
                 batch.remember(&mint, place)?;
-                Decided::Nothing
+                DecidedWork::Nothing
             }
         })
     }
@@ -133,7 +133,7 @@ impl Work {
     }
 }
 
-impl Decided {
+impl DecidedWork {
     /// Answers, now that the batch has been committed. Returns what is still to be done because
     /// nobody heard the answer.
     pub(super) fn answer(self, committed: Committed) -> Option<Work> {
@@ -169,7 +169,10 @@ impl Tried {
     }
 }
 
-fn decide_op(op: &StoreOp, batch: &mut Batch<'_>) -> Result<Answer<StoreReply>, EngineError> {
+fn decide_op(
+    op: &StoreOp,
+    batch: &mut GroupCommit<'_>,
+) -> Result<PendingReply<StoreReply>, EngineError> {
     Ok(match op {
         StoreOp::Write(write) => batch.write(write)?.map(|()| StoreReply::Written),
         StoreOp::Mint(mint) => batch.mint(mint, true)?.map(StoreReply::Minted),

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Lifecycle;
+use super::LifecycleMachine;
 use super::hello::{Hello, Refusal, same_node};
 use super::limits::CLAIM;
 use crate::dynamo::node_id::NodeId;
@@ -101,7 +101,7 @@ fn since_when(
     since
 }
 
-impl Lifecycle {
+impl LifecycleMachine {
     /// Judges a greeting of the member `known` by a process that is not the one that was heard last,
     /// or is elsewhere. `answerer` is what answers at the known address; `among_copies` if this node's
     /// own data directory was copied too.
@@ -181,12 +181,12 @@ impl Lifecycle {
 mod tests {
     use std::sync::Arc;
 
-    use super::super::{Event, Expect, Me};
+    use super::super::{Expect, LifecycleEvent, Me};
     use super::*;
     use crate::dynamo::membership::fixture::{member, ring};
     use crate::dynamo::ring::ClusterId;
 
-    fn n1() -> Lifecycle {
+    fn n1() -> LifecycleMachine {
         let me = Me {
             member: member("n1"),
             seeds: 1,
@@ -196,7 +196,7 @@ mod tests {
             fresh: false,
             auto_commit: false,
         };
-        Lifecycle::start(me, Some(Arc::new(ring(&["n1", "n2", "n3"]))), None).0
+        LifecycleMachine::start(me, Some(Arc::new(ring(&["n1", "n2", "n3"]))), None).0
     }
 
     /// What becomes of greetings as n2, a moment after the other: at which time, of which process,
@@ -221,7 +221,7 @@ mod tests {
         let (mut life, n2) = (n1(), member("n2"));
         for (at, process, from, answerer, expected) in rows {
             let (now, dice) = (Duration::from_secs(at), 0);
-            life.handle(Event::Tick { now, dice });
+            life.handle(LifecycleEvent::Tick { now, dice });
             let claimant = Claimant {
                 process,
                 at: from,
@@ -262,7 +262,7 @@ mod tests {
             let mut life = n1();
             let mut judged = |now| {
                 let (now, dice) = (Duration::from_secs(now), 0);
-                life.handle(Event::Tick { now, dice });
+                life.handle(LifecycleEvent::Tick { now, dice });
                 let claimant = Claimant {
                     process: 1,
                     at: "elsewhere:8082",

@@ -14,7 +14,7 @@ use std::time::Duration;
 use super::hello::{FoundRefusal, Founding, Hello, same_node};
 use super::limits::{FOUNDER_PATIENCE, LOOK_AROUND};
 use super::neighbours::Neighbours;
-use super::{Effect, Lifecycle};
+use super::{Effect, LifecycleMachine};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{ClusterId, Member};
 
@@ -152,7 +152,7 @@ fn given_up(kept: &Founding, seen: &Neighbours) -> bool {
     })
 }
 
-impl Lifecycle {
+impl LifecycleMachine {
     pub(super) fn found(&mut self, asks: bool, out: &mut Vec<Effect>) {
         let me = &self.me.member;
         let mut visible = self.seen.new_ones(self.now);

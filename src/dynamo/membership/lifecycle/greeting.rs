@@ -2,10 +2,10 @@
 
 use super::hello::{Hello, Refusal, RingStamp};
 use super::limits::{STARTING, YOUNG};
-use super::{Effect, Lifecycle};
+use super::{Effect, LifecycleMachine};
 use crate::dynamo::ring::{Departed, Member};
 
-impl Lifecycle {
+impl LifecycleMachine {
     /// What this node says of itself.
     #[must_use]
     pub fn hello(&self) -> Hello {

@@ -2,11 +2,11 @@
 
 use super::hello::{NodeState, Refusal, same_node};
 use super::limits::{COURTESY, GAINERS_FIRST, LOOK_AROUND, pause};
-use super::{Effect, Lifecycle};
+use super::{Effect, LifecycleMachine};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Change, Departed, Member, MemberChange, Ring};
 
-impl Lifecycle {
+impl LifecycleMachine {
     /// A member that owns nothing yet is PENDING; one that gains more beside what it serves stays
     /// READY.
     pub(super) fn current_state(&self) -> NodeState {
@@ -164,7 +164,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use super::super::{Event, Expect, Me};
+    use super::super::{Expect, LifecycleEvent, Me};
     use super::*;
     use crate::dynamo::membership::fixture::{id, member, ring};
     use crate::dynamo::ring::{ClusterId, plan};
@@ -177,7 +177,7 @@ mod tests {
         Arc::new(changes.iter().fold(ring(&OLD), next))
     }
 
-    fn life(name: &str, ring: Arc<Ring>) -> Lifecycle {
+    fn life(name: &str, ring: Arc<Ring>) -> LifecycleMachine {
         let me = Me {
             member: member(name),
             seeds: 1,
@@ -187,20 +187,20 @@ mod tests {
             fresh: true,
             auto_commit: false,
         };
-        Lifecycle::start(me, Some(ring), None).0
+        LifecycleMachine::start(me, Some(ring), None).0
     }
 
     fn leave() -> MemberChange {
         MemberChange::Leave(id("n4"))
     }
 
-    fn tick(life: &mut Lifecycle, seconds: u64) -> Vec<Effect> {
+    fn tick(life: &mut LifecycleMachine, seconds: u64) -> Vec<Effect> {
         let (now, dice) = (Duration::from_secs(seconds), 0);
-        life.handle(Event::Tick { now, dice })
+        life.handle(LifecycleEvent::Tick { now, dice })
     }
 
     #[track_caller]
-    fn waits(life: &Lifecycle, expected: &str) {
+    fn waits(life: &LifecycleMachine, expected: &str) {
         let waiting = life.waiting_for().unwrap();
         assert!(waiting.contains(expected), "{waiting}");
     }
@@ -213,7 +213,7 @@ mod tests {
         let mut joiner = life("n5", moving.clone());
         waits(&joiner, &format!("pulling {gains} partitions"));
         waits(&life("n6", moving.clone()), "waiting for n5 to pull");
-        joiner.handle(Event::TransfersDone {
+        joiner.handle(LifecycleEvent::TransfersDone {
             epoch: moving.move_epoch(),
         });
         waits(&joiner, "a majority of n1, n2, n3, n4, n5 to end the move");
@@ -230,10 +230,12 @@ mod tests {
             change: stage.clone(),
         };
         assert!(effects.collect::<Vec<_>>().contains(&proposed));
-        joiner.handle(Event::RingChanged(after(std::slice::from_ref(&stage))));
+        joiner.handle(LifecycleEvent::RingChanged(after(std::slice::from_ref(
+            &stage,
+        ))));
         waits(&joiner, "quorate cluster plan, then commit");
         let reverted = after(&[stage, Change::Revert(None)]);
-        joiner.handle(Event::RingChanged(reverted));
+        joiner.handle(LifecycleEvent::RingChanged(reverted));
         waits(&joiner, "start it again");
     }
 
@@ -243,7 +245,7 @@ mod tests {
         let left = after(&[Change::Stage(leave()), commit, Change::Retire]);
         let mut gone = life("n4", left);
         waits(&gone, "the hints that it keeps to their owners");
-        gone.handle(Event::KeepsForOthers(false));
+        gone.handle(LifecycleEvent::KeepsForOthers(false));
         let ends = tick(&mut gone, 1);
         assert!(
             ends.iter()

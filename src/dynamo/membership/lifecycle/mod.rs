@@ -22,7 +22,7 @@ mod tests;
 
 pub use claims::{Answerer, Claimant, Copied};
 pub use hello::{FoundRefusal, Founding, Hello, NO_MEMBER, NodeState, Refusal, RingStamp};
-pub use seeds::{Expect, Outcome};
+pub use seeds::{Expect, SeedOutcome};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ use founding::Pledge;
 use hello::same_node;
 use limits::{CALM_HELLO, HELLO, pause};
 use neighbours::Neighbours;
-use seeds::Seeds;
+use seeds::SeedOutcomes;
 
 /// What a node is started with.
 #[derive(Debug, Clone)]
@@ -60,7 +60,7 @@ pub struct Me {
 
 /// What the lifecycle is told.
 #[derive(Debug, Clone)]
-pub enum Event {
+pub enum LifecycleEvent {
     /// Time goes on; several times a second.
     Tick {
         /// Since this node started.
@@ -79,7 +79,7 @@ pub enum Event {
         /// Which.
         address: String,
         /// What is there.
-        outcome: Outcome,
+        outcome: SeedOutcome,
     },
     /// The ring keeper has a ring, and has stored it.
     RingChanged(Arc<Ring>),
@@ -139,7 +139,7 @@ impl Permission {
 /// What the caller does, in this order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
-    /// Send [`Lifecycle::hello`] to every seed and to these; feed each answer back.
+    /// Send [`LifecycleMachine::hello`] to every seed and to these; feed each answer back.
     SayHello {
         /// The members, and the NEW nodes heard of lately.
         known: Vec<Member>,
@@ -186,12 +186,12 @@ pub enum Effect {
     clippy::struct_excessive_bools,
     reason = "independent facts, of which every combination occurs"
 )]
-pub struct Lifecycle {
+pub struct LifecycleMachine {
     me: Me,
     ring: Option<Arc<Ring>>,
     pledge: Pledge,
     seen: Neighbours,
-    seeds: Seeds,
+    seeds: SeedOutcomes,
     state: NodeState,
     draining: bool,
     now: Duration,
@@ -223,7 +223,7 @@ pub struct Lifecycle {
     retirable_since: Option<Duration>,
 }
 
-impl Lifecycle {
+impl LifecycleMachine {
     /// Starts a node with what it was given and what is on its disk; and says what to do at once.
     #[must_use]
     pub fn start(
@@ -236,7 +236,7 @@ impl Lifecycle {
             ring: None,
             pledge: Pledge::from_disk(founding),
             seen: Neighbours::default(),
-            seeds: Seeds::default(),
+            seeds: SeedOutcomes::default(),
             state: NodeState::New,
             draining: false,
             now: Duration::ZERO,
@@ -257,7 +257,7 @@ impl Lifecycle {
             keeps_for_others: true,
             retirable_since: None,
         };
-        let effects = ring.map_or_else(Vec::new, |r| life.handle(Event::RingChanged(r)));
+        let effects = ring.map_or_else(Vec::new, |r| life.handle(LifecycleEvent::RingChanged(r)));
         (life, effects)
     }
 
@@ -268,27 +268,29 @@ impl Lifecycle {
     }
 
     /// Takes an event and says what to do about it.
-    pub fn handle(&mut self, event: Event) -> Vec<Effect> {
+    pub fn handle(&mut self, event: LifecycleEvent) -> Vec<Effect> {
         let mut out = Vec::new();
         match event {
-            Event::Tick { now, dice } => self.tick(now, dice, &mut out),
-            Event::Heard(hello) => self.heard(*hello, &mut out),
-            Event::Refused(refusal) => self.refused(refusal, &mut out),
-            Event::SeedsFound(seeds) => self.seeds.found(seeds, &self.me.member.addresses.peer),
-            Event::Greeted { address, outcome } => self.seeds.greeted(address, outcome),
-            Event::RingChanged(ring) => self.ring_changed(ring, &mut out),
-            Event::FoundAsked(founding) => self.found_asked(founding, &mut out),
-            Event::FoundAnswered {
+            LifecycleEvent::Tick { now, dice } => self.tick(now, dice, &mut out),
+            LifecycleEvent::Heard(hello) => self.heard(*hello, &mut out),
+            LifecycleEvent::Refused(refusal) => self.refused(refusal, &mut out),
+            LifecycleEvent::SeedsFound(seeds) => {
+                self.seeds.found(seeds, &self.me.member.addresses.peer);
+            }
+            LifecycleEvent::Greeted { address, outcome } => self.seeds.greeted(address, outcome),
+            LifecycleEvent::RingChanged(ring) => self.ring_changed(ring, &mut out),
+            LifecycleEvent::FoundAsked(founding) => self.found_asked(founding, &mut out),
+            LifecycleEvent::FoundAnswered {
                 from,
                 attempt,
                 answer,
             } => self.found_answered(&from, attempt, answer, &mut out),
-            Event::ProposalEnded(end) => self.proposal_ended(end, &mut out),
-            Event::TransfersDone { epoch } => self.pulled = self.pulled.max(Some(epoch)),
-            Event::Recovering(partitions) => self.recovering = partitions,
-            Event::Permitted(permission) => self.permitted = permission,
-            Event::KeepsForOthers(keeps) => self.keeps_for_others = keeps,
-            Event::Drain => self.draining = true,
+            LifecycleEvent::ProposalEnded(end) => self.proposal_ended(end, &mut out),
+            LifecycleEvent::TransfersDone { epoch } => self.pulled = self.pulled.max(Some(epoch)),
+            LifecycleEvent::Recovering(partitions) => self.recovering = partitions,
+            LifecycleEvent::Permitted(permission) => self.permitted = permission,
+            LifecycleEvent::KeepsForOthers(keeps) => self.keeps_for_others = keeps,
+            LifecycleEvent::Drain => self.draining = true,
         }
         self.show_state(&mut out);
         out

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::Lifecycle;
+use super::LifecycleMachine;
 use crate::dynamo::ring::Member;
 
 /// Seeds that are told one by one; the others are counted.
@@ -25,7 +25,7 @@ pub enum Expect {
 /// What was found at a seed. One with several addresses is what comes first here of what is at
 /// them: nobody may listen at some, and a name that leads to other nodes too is not this node's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Outcome {
+pub enum SeedOutcome {
     /// A member of a cluster.
     Member,
     /// A node that is in no cluster either.
@@ -44,7 +44,7 @@ pub enum Outcome {
     Nowhere,
 }
 
-impl fmt::Display for Outcome {
+impl fmt::Display for SeedOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Member => "is in a cluster",
@@ -66,21 +66,21 @@ impl fmt::Display for Outcome {
 
 /// The seeds, and what came of the last greeting to each address.
 #[derive(Debug, Default)]
-pub(super) struct Seeds {
+pub(super) struct SeedOutcomes {
     /// The addresses of each seed.
     addresses: BTreeMap<String, BTreeSet<String>>,
     /// By address, of members too.
-    outcomes: BTreeMap<String, Outcome>,
+    outcomes: BTreeMap<String, SeedOutcome>,
 }
 
-impl Seeds {
+impl SeedOutcomes {
     /// Takes the seeds as they are now. The node does not greet its own address.
     pub(super) fn found(&mut self, seeds: BTreeMap<String, BTreeSet<String>>, own: &str) {
         self.addresses = seeds;
-        self.outcomes.insert(own.to_owned(), Outcome::Itself);
+        self.outcomes.insert(own.to_owned(), SeedOutcome::Itself);
     }
 
-    pub(super) fn greeted(&mut self, address: String, outcome: Outcome) {
+    pub(super) fn greeted(&mut self, address: String, outcome: SeedOutcome) {
         self.outcomes.insert(address, outcome);
     }
 
@@ -100,15 +100,15 @@ impl Seeds {
     fn include_this_node(&self) -> bool {
         let many = self.addresses.len() > 1;
         self.addresses.values().any(|all| {
-            let is_own = self.outcome(all) == Some(Outcome::Itself);
+            let is_own = self.outcome(all) == Some(SeedOutcome::Itself);
             is_own && (many || all.iter().all(|address| is_loopback(address)))
         })
     }
 
     /// Nothing if it was not greeted yet.
-    fn outcome(&self, addresses: &BTreeSet<String>) -> Option<Outcome> {
+    fn outcome(&self, addresses: &BTreeSet<String>) -> Option<SeedOutcome> {
         if addresses.is_empty() {
-            return Some(Outcome::Nowhere);
+            return Some(SeedOutcome::Nowhere);
         }
         let outcomes = addresses.iter().filter_map(|at| self.outcomes.get(at));
         outcomes.min().copied()
@@ -121,10 +121,10 @@ fn is_loopback(address: &str) -> bool {
 }
 
 /// What is in the way comes first.
-impl fmt::Display for Seeds {
+impl fmt::Display for SeedOutcomes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seeds = self.addresses.iter();
-        let mut told: Vec<(Outcome, String)> = seeds
+        let mut told: Vec<(SeedOutcome, String)> = seeds
             .filter_map(|(seed, all)| {
                 let place = match all.first() {
                     Some(one) if all.len() == 1 && one != seed => format!("{seed} ({one})"),
@@ -145,10 +145,10 @@ impl fmt::Display for Seeds {
     }
 }
 
-impl Lifecycle {
+impl LifecycleMachine {
     /// What came of the last greeting to an address.
     #[must_use]
-    pub fn outcome_at(&self, address: &str) -> Option<Outcome> {
+    pub fn outcome_at(&self, address: &str) -> Option<SeedOutcome> {
         self.seeds.outcomes.get(address).copied()
     }
 
@@ -171,16 +171,16 @@ mod tests {
     /// Seeds with their addresses, what came of greeting these, and whether this node is a seed.
     type Row<'a> = (
         &'a [(&'a str, &'a [&'a str])],
-        &'a [(&'a str, Outcome)],
+        &'a [(&'a str, SeedOutcome)],
         bool,
     );
 
-    fn seeds(all: &[(&str, &[&str])], outcomes: &[(&str, Outcome)]) -> Seeds {
+    fn seeds(all: &[(&str, &[&str])], outcomes: &[(&str, SeedOutcome)]) -> SeedOutcomes {
         let owned = |all: &[&str]| all.iter().map(ToString::to_string).collect();
         let found = all
             .iter()
             .map(|(seed, all)| ((*seed).to_owned(), owned(all)));
-        let mut seeds = Seeds::default();
+        let mut seeds = SeedOutcomes::default();
         seeds.found(found.collect(), OWN);
         for (address, outcome) in outcomes {
             seeds.greeted((*address).to_owned(), *outcome);
@@ -193,7 +193,7 @@ mod tests {
         let other: (&str, &[&str]) = ("n2:1", &["10.0.0.2:1"]);
         let (both, v6) = (
             ["127.0.0.1:8082", "[::1]:8082"],
-            ("[::1]:8082", Outcome::Silent),
+            ("[::1]:8082", SeedOutcome::Silent),
         );
         let rows: [Row<'_>; 8] = [
             // A name of its own address, which is not greeted.
@@ -201,26 +201,26 @@ mod tests {
             (&[("n1:8082", &["10.0.0.9:8082"]), other], &[], false),
             (
                 &[("n1:8082", &["10.0.0.9:8082"]), other],
-                &[("10.0.0.9:8082", Outcome::Itself)],
+                &[("10.0.0.9:8082", SeedOutcome::Itself)],
                 true,
             ),
             // IPv4 and IPv6, of which it listens on one.
             (
                 &[("n1:8082", &both), other],
-                &[("127.0.0.1:8082", Outcome::Itself), v6],
+                &[("127.0.0.1:8082", SeedOutcome::Itself), v6],
                 true,
             ),
             // A name that all nodes have in common.
             (
                 &[("all:8082", &[OWN, "10.0.0.3:8082"]), other],
-                &[("10.0.0.3:8082", Outcome::New)],
+                &[("10.0.0.3:8082", SeedOutcome::New)],
                 false,
             ),
             // The same, as long as nobody else is there.
             (&[("all:8082", &[OWN])], &[], false),
             (
                 &[("n1:8082", &both)],
-                &[("127.0.0.1:8082", Outcome::Itself), v6],
+                &[("127.0.0.1:8082", SeedOutcome::Itself), v6],
                 true,
             ),
             (&[], &[], false),
@@ -246,8 +246,8 @@ mod tests {
         let seeds = seeds(
             &all,
             &[
-                ("10.0.0.2:1", Outcome::New),
-                ("10.0.0.4:1", Outcome::Silent),
+                ("10.0.0.2:1", SeedOutcome::New),
+                ("10.0.0.4:1", SeedOutcome::Silent),
             ],
         );
         assert_eq!(
@@ -263,10 +263,10 @@ mod tests {
         let own = names
             .iter()
             .map(|name| (name.clone(), BTreeSet::from([name.clone()])));
-        let mut seeds = Seeds::default();
+        let mut seeds = SeedOutcomes::default();
         seeds.found(own.collect(), OWN);
         for name in &names {
-            seeds.greeted(name.clone(), Outcome::Silent);
+            seeds.greeted(name.clone(), SeedOutcome::Silent);
         }
         assert!(
             seeds.to_string().ends_with("; and 12 more seeds"),

@@ -4,7 +4,7 @@ use crate::dynamo::seeds;
 use std::time::Duration;
 
 use super::sim::Sim;
-use super::{Event, FoundRefusal, NodeState, Permission, Refusal};
+use super::{FoundRefusal, LifecycleEvent, NodeState, Permission, Refusal};
 use crate::dynamo::membership::fixture::{id, member};
 use crate::dynamo::ring::{ClusterId, Member, Ring};
 
@@ -413,11 +413,11 @@ fn a_lost_disk_waits_for_a_majority_of_members_that_remember() {
 fn a_node_that_recovers_is_pending_until_it_is_done() {
     let mut sim = running(1, &[]);
     let mut life = sim.take("n1");
-    life.handle(Event::Recovering(7));
+    life.handle(LifecycleEvent::Recovering(7));
     assert_eq!(life.state(), NodeState::Pending);
     let waiting = life.waiting_for().unwrap();
     assert!(waiting.contains("recovering 7 partitions"));
-    life.handle(Event::Recovering(0));
+    life.handle(LifecycleEvent::Recovering(0));
     assert_eq!(life.state(), NodeState::Ready);
 }
 

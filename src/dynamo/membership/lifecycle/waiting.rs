@@ -1,10 +1,10 @@
 //! What a node that does not serve yet waits for, in words for its operator.
 
-use super::Lifecycle;
+use super::LifecycleMachine;
 use super::hello::NodeState;
 use crate::dynamo::node_id::NodeId;
 
-impl Lifecycle {
+impl LifecycleMachine {
     /// What this node waits for and what is in the way; nothing when it is READY or leaving.
     #[must_use]
     pub fn waiting_for(&self) -> Option<String> {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::history::{Action, Operation, Outcome};
+use super::super::history::{ClientAction, ClientOutcome, Operation};
 use super::key::{KeyHistory, had_expired};
 use super::violation::{Breach, Findings, describe, shows};
 
@@ -43,7 +43,7 @@ fn foreign(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
                 format!("{value} had expired before, and is there: written by {write}; {read}")
             });
         }
-        if let Some(write) = write.filter(|w| w.result == Outcome::Fail) {
+        if let Some(write) = write.filter(|w| w.result == ClientOutcome::Fail) {
             findings.note(Breach::Dirty, read, (value, Some(write)), || {
                 let write = describe(write);
                 let read = shows(read);
@@ -87,7 +87,8 @@ fn is_firm(write: &Operation) -> bool {
 /// A strict read without something that owners had acknowledged before it.
 fn stale(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     let explained = key.explained_by(read);
-    let due = key.places(|w| is_firm(w) && w.op != Action::Delete && w.completed < read.invoked);
+    let due =
+        key.places(|w| is_firm(w) && w.op != ClientAction::Delete && w.completed < read.invoked);
     for (_, write) in key.among(&due).filter(|(n, _)| !explained.contains(*n)) {
         findings.note_write(Breach::Stale, read, write, write, |value| {
             format!(

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::history::{Action, History, Operation, Phase};
+use super::super::history::{ClientAction, History, Operation, RunPhase};
 use super::key::KeyHistory;
 use super::violation::{Breach, Findings, describe, shows};
 
@@ -21,7 +21,7 @@ pub(super) fn check(key: &KeyHistory<'_>, findings: &mut Findings) {
 /// Acknowledged, and neither there nor replaced by anything that had seen it.
 fn lost(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     let explained = key.explained_by(read);
-    let acked = key.places(|w| w.is_acked() && w.op != Action::Delete);
+    let acked = key.places(|w| w.is_acked() && w.op != ClientAction::Delete);
     for (_, write) in key.among(&acked).filter(|(n, _)| !explained.contains(*n)) {
         findings.note_write(Breach::Lost, read, write, write, |value| {
             format!(
@@ -37,7 +37,7 @@ fn lost(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
 /// There, although an acknowledged write or delete had covered it.
 fn returned(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     for (place, write) in key.among(&key.shown(read)) {
-        let deleted = key.acked_cover(place, |o| o.op == Action::Delete);
+        let deleted = key.acked_cover(place, |o| o.op == ClientAction::Delete);
         let (breach, verb, cover) = match (deleted, key.acked_cover(place, |_| true)) {
             (Some(cover), _) => (Breach::Resurrected, "deleted", cover),
             (None, Some(cover)) => (Breach::FalseSibling, "replaced", cover),
@@ -62,7 +62,7 @@ fn compare(key: &KeyHistory<'_>, finals: &[&Operation], findings: &mut Findings)
         values.filter(lasts).cloned().collect()
     };
     let differ = |one: &Operation, other: &Operation| set(one) != set(other);
-    let mut rounds: BTreeMap<Phase, &Operation> = BTreeMap::new();
+    let mut rounds: BTreeMap<RunPhase, &Operation> = BTreeMap::new();
     let mut nodes: BTreeMap<&str, &Operation> = BTreeMap::new();
     for &read in finals {
         let first = *rounds.entry(read.phase).or_insert(read);

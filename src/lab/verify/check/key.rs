@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use super::super::history::{Action, Operation, Outcome};
+use super::super::history::{ClientAction, ClientOutcome, Operation};
 use super::bits::Bits;
 use crate::lab::Error;
 
@@ -122,10 +122,10 @@ impl<'a> KeyHistory<'a> {
 
     /// Values must be unique, or nobody can tell who wrote what.
     fn name_writes(&mut self, key: &str) -> Result<(), Error> {
-        for write in self.operations.iter().filter(|o| o.op != Action::Get) {
+        for write in self.operations.iter().filter(|o| o.op != ClientAction::Get) {
             let (id, place) = (write.id, self.writes.len());
             self.writes.push((*write, Bits::default()));
-            if write.op == Action::Delete {
+            if write.op == ClientAction::Delete {
                 continue;
             }
             let value = write.value.as_deref().ok_or_else(|| {
@@ -171,12 +171,12 @@ impl<'a> KeyHistory<'a> {
     /// to have completed, any write at all.
     fn collect_deletes(&mut self) {
         for (delete, covers) in &self.writes {
-            if delete.op != Action::Delete || delete.result == Outcome::Fail {
+            if delete.op != ClientAction::Delete || delete.result == ClientOutcome::Fail {
                 continue;
             }
             let mut reach = covers.clone();
             if delete.clock.is_none() {
-                let is_open = delete.result == Outcome::Info;
+                let is_open = delete.result == ClientOutcome::Info;
                 reach.join(&self.places(|w| is_open || w.invoked < delete.completed));
             }
             self.deletes.push((delete, reach));

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::super::history::{Action, History, Operation, Outcome, Phase};
+use super::super::history::{ClientAction, ClientOutcome, History, Operation, RunPhase};
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::version::{
     Actor, Body, Bounds, Clock, Mint, Refused, RequestId, State, WriteKind, decide, sync,
@@ -28,14 +28,14 @@ impl Script {
     }
 
     /// Appends an operation and gives its id; `then` makes of it what it should be.
-    pub(super) fn op(&mut self, op: Action, then: impl FnOnce(&mut Operation)) -> u64 {
+    pub(super) fn op(&mut self, op: ClientAction, then: impl FnOnce(&mut Operation)) -> u64 {
         self.now += 10;
         let id = self.history.operations.len() as u64;
         let mut operation = Operation {
             id,
             session: 1,
             endpoint: "n1".to_owned(),
-            phase: Phase::Calm,
+            phase: RunPhase::Calm,
             key: "k".to_owned(),
             op,
             strict: true,
@@ -44,7 +44,7 @@ impl Script {
             clock: None,
             invoked: self.now,
             completed: self.now + 5,
-            result: Outcome::Ok,
+            result: ClientOutcome::Ok,
             answer: "200".to_owned(),
             hinted: Some(0),
             values: None,
@@ -57,9 +57,9 @@ impl Script {
 
     /// Reads the values from three nodes, twice.
     pub(super) fn finals(&mut self, values: &[&str]) {
-        for phase in [Phase::Final1, Phase::Final2] {
+        for phase in [RunPhase::Final1, RunPhase::Final2] {
             for node in ["n1", "n2", "n3"] {
-                self.op(Action::Get, |o| {
+                self.op(ClientAction::Get, |o| {
                     o.endpoint = node.to_owned();
                     o.phase = phase;
                     o.strict = false;
@@ -142,7 +142,7 @@ impl Model {
         self.copy(other, r);
         let id = self
             .script
-            .op(Action::Get, |o| o.values = Some(values(&state)));
+            .op(ClientAction::Get, |o| o.values = Some(values(&state)));
         self.clocks.push((id, Clock::of(&state)));
     }
 
@@ -157,28 +157,28 @@ impl Model {
             id: id as u128,
         };
         let (result, done) = match how % 8 {
-            0 => (Outcome::Fail, None),
-            1 => (Outcome::Info, None),
+            0 => (ClientOutcome::Fail, None),
+            1 => (ClientOutcome::Info, None),
             2 => {
                 self.late.push(wish.clone());
-                (Outcome::Info, None)
+                (ClientOutcome::Info, None)
             }
             // The minter has it, and nobody else.
-            3 => (Outcome::Info, Some(self.apply(at.0, at.1, &wish))),
+            3 => (ClientOutcome::Info, Some(self.apply(at.0, at.1, &wish))),
             _ => {
                 let done = self.apply(at.0, at.1, &wish);
                 if done.is_ok() {
                     self.copy(at.0, at.1);
                 }
-                (Outcome::Ok, Some(done))
+                (ClientOutcome::Ok, Some(done))
             }
         };
         let action = match kind {
-            WriteKind::Create => Action::Post,
-            WriteKind::Put => Action::Put,
-            WriteKind::Delete => Action::Delete,
+            WriteKind::Create => ClientAction::Post,
+            WriteKind::Put => ClientAction::Put,
+            WriteKind::Delete => ClientAction::Delete,
         };
-        let answered = done.filter(|_| result == Outcome::Ok);
+        let answered = done.filter(|_| result == ClientOutcome::Ok);
         let shown = match &answered {
             Some(Err(refused)) => Some(values(refused)),
             Some(Ok(_)) | None => None,
@@ -187,7 +187,7 @@ impl Model {
         let id = self.script.op(action, |o| {
             o.value = wish.value;
             o.clock = clock.map(|(source, _)| source);
-            o.result = if refused { Outcome::Fail } else { result };
+            o.result = if refused { ClientOutcome::Fail } else { result };
             o.values = shown;
         });
         match answered {

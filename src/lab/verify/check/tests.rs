@@ -3,17 +3,22 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::super::history::{Action, Convergence, Operation, Outcome, Phase};
+use super::super::history::{ClientAction, ClientOutcome, Convergence, Operation, RunPhase};
 use super::model::{self, Script};
 use super::violation::Breach;
 use super::*;
 
 pub(super) fn put(script: &mut Script, value: &str, clock: Option<u64>) -> u64 {
-    put_as(script, value, clock, Outcome::Ok)
+    put_as(script, value, clock, ClientOutcome::Ok)
 }
 
-pub(super) fn put_as(script: &mut Script, value: &str, clock: Option<u64>, result: Outcome) -> u64 {
-    script.op(Action::Put, |o| {
+pub(super) fn put_as(
+    script: &mut Script,
+    value: &str,
+    clock: Option<u64>,
+    result: ClientOutcome,
+) -> u64 {
+    script.op(ClientAction::Put, |o| {
         o.value = Some(value.to_owned());
         o.clock = clock;
         o.result = result;
@@ -21,13 +26,13 @@ pub(super) fn put_as(script: &mut Script, value: &str, clock: Option<u64>, resul
 }
 
 pub(super) fn get(script: &mut Script, values: &[&str]) -> u64 {
-    script.op(Action::Get, |o| {
+    script.op(ClientAction::Get, |o| {
         o.values = Some(values.iter().map(ToString::to_string).collect());
     })
 }
 
-fn delete(script: &mut Script, clock: Option<u64>, result: Outcome) -> u64 {
-    script.op(Action::Delete, |o| {
+fn delete(script: &mut Script, clock: Option<u64>, result: ClientOutcome) -> u64 {
+    script.op(ClientAction::Delete, |o| {
         o.clock = clock;
         o.result = result;
     })
@@ -35,13 +40,13 @@ fn delete(script: &mut Script, clock: Option<u64>, result: Outcome) -> u64 {
 
 /// Writes a value that lasts for three seconds.
 fn session(script: &mut Script, value: &str, clock: Option<u64>) -> u64 {
-    script.op(Action::Put, |o| {
+    script.op(ClientAction::Put, |o| {
         (o.value, o.clock, o.ttl) = (Some(value.to_owned()), clock, Some(3));
     })
 }
 
 /// Changes the final reads of one node, or of all, in one round or both.
-fn change_finals(history: &mut History, node: &str, phase: Option<Phase>, values: &[&str]) {
+fn change_finals(history: &mut History, node: &str, phase: Option<RunPhase>, values: &[&str]) {
     let is_meant = |o: &&mut Operation| {
         o.is_final() && o.endpoint.contains(node) && phase.is_none_or(|p| p == o.phase)
     };
@@ -72,13 +77,13 @@ const CORRECT: [(&str, Write); 14] = [
         "a sloppy read may show what a write with fallbacks had replaced",
         |s| {
             let a = put(s, "a", None);
-            s.op(Action::Put, |o| {
+            s.op(ClientAction::Put, |o| {
                 o.value = Some("b".to_owned());
                 o.clock = Some(a);
                 o.strict = false;
                 o.hinted = Some(1);
             });
-            s.op(Action::Get, |o| {
+            s.op(ClientAction::Get, |o| {
                 o.strict = false;
                 o.values = Some(vec!["a".to_owned(), "b".to_owned()]);
             });
@@ -103,18 +108,18 @@ const CORRECT: [(&str, Write); 14] = [
         "an unknown write that took effect covers what it saw",
         |s| {
             let a = put(s, "a", None);
-            put_as(s, "b", Some(a), Outcome::Info);
+            put_as(s, "b", Some(a), ClientOutcome::Info);
             s.finals(&["b"]);
         },
     ),
     ("an unknown write that did not leaves it", |s| {
         let a = put(s, "a", None);
-        put_as(s, "b", Some(a), Outcome::Info);
+        put_as(s, "b", Some(a), ClientOutcome::Info);
         s.finals(&["a"]);
     }),
     ("a chain through an unknown write that somebody read", |s| {
         let a = put(s, "a", None);
-        put_as(s, "b", Some(a), Outcome::Info);
+        put_as(s, "b", Some(a), ClientOutcome::Info);
         let seen = get(s, &["b"]);
         put(s, "c", Some(seen));
         s.finals(&["c"]);
@@ -122,25 +127,25 @@ const CORRECT: [(&str, Write); 14] = [
     ("a delete with a clock leaves concurrent writes", |s| {
         let a = put(s, "a", None);
         put(s, "b", None);
-        delete(s, Some(a), Outcome::Ok);
+        delete(s, Some(a), ClientOutcome::Ok);
         s.finals(&["b"]);
     }),
     ("a delete without a clock may take all before it", |s| {
         put(s, "a", None);
         put(s, "b", None);
-        delete(s, None, Outcome::Ok);
+        delete(s, None, ClientOutcome::Ok);
         s.finals(&[]);
     }),
     ("an unknown delete may take what comes after it", |s| {
-        delete(s, None, Outcome::Info);
+        delete(s, None, ClientOutcome::Info);
         put(s, "a", None);
         s.finals(&[]);
     }),
     ("a delete that found nothing covers nothing", |s| {
         let nothing = get(s, &[]);
-        s.op(Action::Delete, |o| {
+        s.op(ClientAction::Delete, |o| {
             o.clock = Some(nothing);
-            o.result = Outcome::Fail;
+            o.result = ClientOutcome::Fail;
             o.values = Some(Vec::new());
         });
         put(s, "a", Some(1));
@@ -148,9 +153,9 @@ const CORRECT: [(&str, Write); 14] = [
     }),
     ("a refused create shows what there is", |s| {
         put(s, "a", None);
-        let refused = s.op(Action::Post, |o| {
+        let refused = s.op(ClientAction::Post, |o| {
             o.value = Some("b".to_owned());
-            o.result = Outcome::Fail;
+            o.result = ClientOutcome::Fail;
             o.values = Some(vec!["a".to_owned()]);
         });
         put(s, "c", Some(refused));
@@ -159,7 +164,7 @@ const CORRECT: [(&str, Write); 14] = [
     (
         "what a stand-in acknowledged may be missing from a strict read",
         |s| {
-            s.op(Action::Put, |o| {
+            s.op(ClientAction::Put, |o| {
                 o.value = Some("a".to_owned());
                 o.strict = false;
                 o.hinted = Some(1);
@@ -171,7 +176,7 @@ const CORRECT: [(&str, Write); 14] = [
     (
         "a read that began before an acknowledgement may miss it",
         |s| {
-            s.op(Action::Put, |o| {
+            s.op(ClientAction::Put, |o| {
                 o.value = Some("a".to_owned());
                 o.completed += 100;
             });
@@ -192,7 +197,7 @@ fn correct_histories_pass() {
             .history
             .operations
             .iter()
-            .all(|o| o.result != Outcome::Info);
+            .all(|o| o.result != ClientOutcome::Info);
         assert_eq!(report.verdict == Verdict::Ok, known, "{name}: {report:#?}");
     }
 }
@@ -202,7 +207,7 @@ const PLANTED: [(Breach, &str, Write); 20] = [
     (Breach::FalseSibling, "a", |s| {
         let a = put(s, "a", None);
         put(s, "b", Some(a));
-        s.op(Action::Get, |o| {
+        s.op(ClientAction::Get, |o| {
             o.strict = false;
             o.values = Some(vec!["a".to_owned(), "b".to_owned()]);
         });
@@ -215,7 +220,7 @@ const PLANTED: [(Breach, &str, Write); 20] = [
     (Breach::Lost, "b", |s| {
         put(s, "a", None);
         put(s, "b", None);
-        let seen = s.op(Action::Get, |o| {
+        let seen = s.op(ClientAction::Get, |o| {
             o.strict = false;
             o.values = Some(vec!["a".to_owned()]);
         });
@@ -224,23 +229,23 @@ const PLANTED: [(Breach, &str, Write); 20] = [
     }),
     (Breach::Lost, "a", |s| {
         let a = put(s, "a", None);
-        put_as(s, "b", Some(a), Outcome::Fail);
+        put_as(s, "b", Some(a), ClientOutcome::Fail);
         s.finals(&[]);
     }),
     (Breach::Lost, "a", |s| {
         let a = put(s, "a", None);
-        delete(s, Some(a), Outcome::Fail);
+        delete(s, Some(a), ClientOutcome::Fail);
         s.finals(&[]);
     }),
     (Breach::Lost, "a", |s| {
-        delete(s, None, Outcome::Ok);
+        delete(s, None, ClientOutcome::Ok);
         put(s, "a", None);
         s.finals(&[]);
     }),
     (Breach::Lost, "b", |s| {
         let a = put(s, "a", None);
         put(s, "b", None);
-        delete(s, Some(a), Outcome::Ok);
+        delete(s, Some(a), ClientOutcome::Ok);
         s.finals(&[]);
     }),
     (Breach::Phantom, "x", |s| {
@@ -254,12 +259,12 @@ const PLANTED: [(Breach, &str, Write); 20] = [
     }),
     (Breach::Dirty, "b", |s| {
         put(s, "a", None);
-        put_as(s, "b", None, Outcome::Fail);
+        put_as(s, "b", None, ClientOutcome::Fail);
         s.finals(&["a", "b"]);
     }),
     (Breach::Resurrected, "a", |s| {
         let a = put(s, "a", None);
-        delete(s, Some(a), Outcome::Ok);
+        delete(s, Some(a), ClientOutcome::Ok);
         s.finals(&["a"]);
     }),
     (Breach::FalseSibling, "a", |s| {
@@ -269,7 +274,7 @@ const PLANTED: [(Breach, &str, Write); 20] = [
     }),
     (Breach::FalseSibling, "a", |s| {
         let a = put(s, "a", None);
-        put_as(s, "b", Some(a), Outcome::Info);
+        put_as(s, "b", Some(a), ClientOutcome::Info);
         get(s, &["a", "b"]);
         s.finals(&["b"]);
     }),
@@ -291,15 +296,15 @@ const PLANTED: [(Breach, &str, Write); 20] = [
     }),
     (Breach::Diverged, "", |s| {
         put(s, "a", None);
-        put_as(s, "b", None, Outcome::Info);
+        put_as(s, "b", None, ClientOutcome::Info);
         s.finals(&["a"]);
         change_finals(&mut s.history, "n2", None, &["a", "b"]);
     }),
     (Breach::Flapping, "", |s| {
         put(s, "a", None);
-        put_as(s, "b", None, Outcome::Info);
+        put_as(s, "b", None, ClientOutcome::Info);
         s.finals(&["a"]);
-        change_finals(&mut s.history, "", Some(Phase::Final2), &["a", "b"]);
+        change_finals(&mut s.history, "", Some(RunPhase::Final2), &["a", "b"]);
     }),
     (Breach::Stale, "a", |s| {
         put(s, "a", None);
@@ -307,7 +312,7 @@ const PLANTED: [(Breach, &str, Write); 20] = [
         s.finals(&["a"]);
     }),
     (Breach::NonMonotonic, "a", |s| {
-        put_as(s, "a", None, Outcome::Info);
+        put_as(s, "a", None, ClientOutcome::Info);
         get(s, &["a"]);
         get(s, &[]);
         put(s, "b", None);
@@ -398,7 +403,7 @@ fn a_history_that_contradicts_itself_is_refused() {
             put(s, "a", Some(7));
         }),
         ("is a write without a value", |s| {
-            s.op(Action::Put, |_| {});
+            s.op(ClientAction::Put, |_| {});
         }),
     ];
     for (reason, write) in rows {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::super::history::{Action, History, Operation, Outcome, Phase};
+use super::super::history::{ClientAction, ClientOutcome, History, Operation, RunPhase};
 
 /// Of the operations while a fault is there, so many of a hundred must have a known result.
 const DETERMINATE_IN_FAULTS: usize = 30;
@@ -57,13 +57,13 @@ impl Counts {
         }
         self.operations += 1;
         match operation.result {
-            Outcome::Ok => self.ok += 1,
-            Outcome::Fail => self.fail += 1,
-            Outcome::Info => self.info += 1,
+            ClientOutcome::Ok => self.ok += 1,
+            ClientOutcome::Fail => self.fail += 1,
+            ClientOutcome::Info => self.info += 1,
         }
-        if operation.phase == Phase::Faults {
+        if operation.phase == RunPhase::Faults {
             self.in_faults += 1;
-            self.determinate_in_faults += usize::from(operation.result != Outcome::Info);
+            self.determinate_in_faults += usize::from(operation.result != ClientOutcome::Info);
         }
         self.acked_writes += usize::from(operation.is_acked());
         self.strict_reads += usize::from(operation.is_read() && operation.strict);
@@ -120,15 +120,18 @@ fn unread(history: &History) -> Vec<(&str, &str)> {
         nodes.insert("any node");
     }
     let answered = finals().filter(|o| o.is_read());
-    let answered: BTreeSet<(&str, &str, Phase)> = answered
+    let answered: BTreeSet<(&str, &str, RunPhase)> = answered
         .map(|o| (o.key.as_str(), o.endpoint.as_str(), o.phase))
         .collect();
-    let written = history.operations.iter().filter(|o| o.op != Action::Get);
+    let written = history
+        .operations
+        .iter()
+        .filter(|o| o.op != ClientAction::Get);
     let written: BTreeSet<&str> = written.map(|o| o.key.as_str()).collect();
     let mut out = Vec::new();
     for key in written {
         for &node in &nodes {
-            for round in [Phase::Final1, Phase::Final2] {
+            for round in [RunPhase::Final1, RunPhase::Final2] {
                 if !answered.contains(&(key, node, round)) {
                     out.push((key, node));
                 }
@@ -169,21 +172,25 @@ mod tests {
         ("only 8 of 10 operations have a known result", |s| {
             put(s, "a", None);
             for n in 0..9 {
-                let result = if n < 7 { Outcome::Fail } else { Outcome::Info };
+                let result = if n < 7 {
+                    ClientOutcome::Fail
+                } else {
+                    ClientOutcome::Info
+                };
                 put_as(s, &format!("b{n}"), None, result);
             }
             s.finals(&["a"]);
         }),
         ("only 1 of 4 operations during faults", |s| {
             for n in 0..40 {
-                put_as(s, &format!("x{n}"), None, Outcome::Fail);
+                put_as(s, &format!("x{n}"), None, ClientOutcome::Fail);
             }
             put(s, "a", None);
             for n in 0..3 {
-                put_as(s, &format!("b{n}"), None, Outcome::Info);
+                put_as(s, &format!("b{n}"), None, ClientOutcome::Info);
             }
             for operation in &mut s.history.operations[40..] {
-                operation.phase = Phase::Faults;
+                operation.phase = RunPhase::Faults;
             }
             s.finals(&["a"]);
         }),
@@ -197,7 +204,7 @@ mod tests {
             put(s, "a", None);
             s.finals(&["a"]);
             if let Some(last) = s.history.operations.last_mut() {
-                last.result = Outcome::Info;
+                last.result = ClientOutcome::Info;
             }
         }),
     ];

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Serialize, Serializer};
 
-use super::super::history::{Action, Operation};
+use super::super::history::{ClientAction, Operation};
 
 /// How a promise was broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -176,12 +176,12 @@ pub(super) fn describe(operation: &Operation) -> String {
         ..
     } = operation;
     let verb = match op {
-        Action::Get if operation.is_final() => "final GET",
-        Action::Get if operation.strict => "strict GET",
-        Action::Get => "GET",
-        Action::Post => "POST",
-        Action::Put => "PUT",
-        Action::Delete => "DELETE",
+        ClientAction::Get if operation.is_final() => "final GET",
+        ClientAction::Get if operation.strict => "strict GET",
+        ClientAction::Get => "GET",
+        ClientAction::Post => "POST",
+        ClientAction::Put => "PUT",
+        ClientAction::Delete => "DELETE",
     };
     let (from, until) = (seconds(operation.invoked), seconds(operation.completed));
     let clock = operation.clock;

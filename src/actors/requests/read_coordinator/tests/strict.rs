@@ -1,7 +1,7 @@
 //! Strict reads, and what reads leave for later.
 
 use super::*;
-use crate::actors::view::background::{CROWD, Kind};
+use crate::actors::view::background::{CROWD, WorkKind};
 
 fn start_strict(stage: &Stage) -> (Addr<ReadCoordinator>, Outcome) {
     let (reply, outcome) = oneshot::channel();
@@ -155,10 +155,10 @@ async fn repairs_are_dropped_and_counted_while_too_many_wait_for_their_turn() {
     pause();
     let mut stage = Stage::new(&["a", "b"], None);
     let background = stage.worker.background();
-    background.turn(Kind::Repair, u64::MAX).await;
+    background.turn(WorkKind::Repair, u64::MAX).await;
     for _ in 0..CROWD {
         let background = background.clone();
-        actix::spawn(async move { background.turn(Kind::Repair, 1).await });
+        actix::spawn(async move { background.turn(WorkKind::Repair, 1).await });
     }
     settle().await;
     let (coordinator, outcome) = start(&stage);

@@ -162,7 +162,7 @@ async fn a_restored_backup_recovers_what_a_newer_ring_says_is_its_own() {
     let verified = CopyChanged {
         epoch: 5,
         partition: p,
-        event: Event::Pulled,
+        event: ReplicaEvent::Pulled,
     };
     assert_eq!(node.ring_keeper.send(verified).await.unwrap(), Ok(()));
     node.install(at(6)).await;

@@ -86,7 +86,7 @@ async fn p11_a_damaged_record_leaves_the_digests() {
     let (engine, run) = always();
     run.put("k", Clock::default()).await;
     let (sound, partition) = (built(&run).await, key("k").hash().partition());
-    let garbage = Change::Put(partition, key("k"), "garbage".into());
+    let garbage = Mutation::Put(partition, key("k"), "garbage".into());
     engine.inner.commit(vec![garbage], Sync::Disk).unwrap();
     assert_eq!(built(&run).await, sound, "nobody has read it yet");
     run.keeper.send(RebuildDigests(partition)).await.unwrap();
@@ -125,7 +125,7 @@ async fn p7_a_delete_is_forgotten_only_in_exactly_the_state_that_was_agreed_on()
     for name in ["newer", "live"] {
         assert!(run.state(name).is_some(), "{name}");
     }
-    let status = run.keeper.send(GetStatus).await.unwrap();
+    let status = run.keeper.send(GetStoreStatus).await.unwrap();
     assert_eq!((status.keys, status.tombstones), (1, 1));
     assert_eq!(built(&run).await, from_scratch(&run));
     let counts = run.keeper.send(GetCounts).await.unwrap();

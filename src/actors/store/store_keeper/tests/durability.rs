@@ -12,12 +12,12 @@ use futures_util::future::join_all;
 use super::fixture::{self, FakeEngine, Gate, apply, key, put, run, terms, write, written};
 use crate::actors::store::local_reader::LocalReader;
 use crate::actors::store::store_keeper::{
-    COMMIT_OPERATIONS, Drain, GetStatus, SaveMeta, Settle, StoreKeeper, StoreOp,
+    COMMIT_OPERATIONS, CloseStore, GetStoreStatus, SaveMeta, Settle, StoreKeeper, StoreOp,
 };
 use crate::actors::view::replica::ReplicaRead;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::{Clock, Dot};
-use crate::storage::{Change, Durability, Engine, FjallEngine, Found, MemoryEngine, Sync};
+use crate::storage::{Durability, Engine, FjallEngine, MemoryEngine, Mutation, StartState, Sync};
 
 #[actix::test]
 async fn concurrent_writes_share_one_sync_and_none_is_answered_before_it() {
@@ -102,10 +102,10 @@ async fn each_durability_syncs_as_often_as_it_says() {
         let meta = SaveMeta(vec![("ring", "r".into())]);
         assert_eq!(run.keeper.send(meta).await.unwrap(), Ok(()));
         tokio::time::advance(Duration::from_millis(201)).await;
-        run.keeper.send(GetStatus).await.unwrap();
+        run.keeper.send(GetStoreStatus).await.unwrap();
         assert_eq!(engine.counted(), expected, "{durability:?}");
         tokio::time::advance(Duration::from_millis(201)).await;
-        run.keeper.send(GetStatus).await.unwrap();
+        run.keeper.send(GetStoreStatus).await.unwrap();
         assert_eq!(engine.counted(), expected, "{durability:?}, idle");
     }
 }
@@ -117,7 +117,7 @@ async fn no_dot_is_used_twice_whatever_is_forgotten_or_restarted() {
     for round in 0..12 {
         if round % 3 == 2 {
             // Between two runs, since a run remembers what it wrote last.
-            let forget = Change::Remove(key("a").hash().partition(), key("a"));
+            let forget = Mutation::Remove(key("a").hash().partition(), key("a"));
             engine.commit(vec![forget], Sync::Disk).unwrap();
         }
         let run = run(Arc::clone(&engine), Durability::Always);
@@ -140,7 +140,10 @@ async fn a_broken_engine_ends_the_node_and_nothing_is_acknowledged() {
     engine.failure.store(0, Ordering::SeqCst);
     let later = run.keeper.send(put("c", "1", Clock::default())).await;
     assert_eq!(later, Err(MailboxError::Closed));
-    assert_eq!(run.keeper.send(Drain).await.unwrap(), Err(Fault::Broken));
+    assert_eq!(
+        run.keeper.send(CloseStore).await.unwrap(),
+        Err(Fault::Broken)
+    );
     let told = run.fatal.lock().unwrap().clone();
     assert_eq!(told.len(), 1);
     assert!(told[0].contains("a torn sector"), "{told:?}");
@@ -164,7 +167,7 @@ async fn p13_a_disk_that_fills_up_during_a_write_ends_nothing_and_the_store_know
             );
         }
         let (_, dot) = run.put("d", Clock::default()).await;
-        let status = run.keeper.send(GetStatus).await.unwrap();
+        let status = run.keeper.send(GetStoreStatus).await.unwrap();
         assert_eq!((status.keys, status.boot), (4, 2), "{durability:?}");
         let is_new = dot.actor.incarnation != run.identity.incarnation;
         assert_eq!(is_new, durability == Durability::Interval);
@@ -184,7 +187,7 @@ async fn p13_a_store_without_any_space_says_so_and_still_stops_cleanly() {
     assert_eq!(written.unwrap(), full);
     assert_eq!(run.keeper.send(meta()).await.unwrap(), full);
     assert!(run.state("a").is_some(), "reads go on");
-    assert_eq!(run.keeper.send(Drain).await.unwrap(), Ok(()));
+    assert_eq!(run.keeper.send(CloseStore).await.unwrap(), Ok(()));
     assert_eq!(*run.fatal.lock().unwrap(), Vec::<String>::new());
 }
 
@@ -198,7 +201,7 @@ async fn a_timed_sync_that_fails_ends_the_node() {
     engine.failure.store(2, Ordering::SeqCst);
     for _ in 0..2 {
         tokio::time::advance(Duration::from_millis(201)).await;
-        run.keeper.send(GetStatus).await.unwrap();
+        run.keeper.send(GetStoreStatus).await.unwrap();
     }
     assert_eq!(run.fatal.lock().unwrap().len(), 1);
 }
@@ -207,22 +210,22 @@ async fn a_timed_sync_that_fails_ends_the_node() {
 async fn draining_finishes_what_waits_and_leaves_a_whole_store() {
     let engine = Arc::new(FakeEngine::default());
     let first = run(engine.clone(), Durability::Interval);
-    assert_eq!(first.found, Found::New);
+    assert_eq!(first.found, StartState::New);
     let last = first.keeper.send(write("a", &written(7, 1, 1)));
-    let drained = first.keeper.send(Drain);
+    let drained = first.keeper.send(CloseStore);
     let (last, drained) = tokio::join!(last, drained);
     assert_eq!((last.unwrap(), drained.unwrap()), (Ok(()), Ok(())));
     let late = first.keeper.send(write("b", &written(7, 1, 1))).await;
     assert_eq!(late.unwrap(), Err(Fault::Overloaded));
     let late = first.mint(put("b", "1", Clock::default())).await;
     assert_eq!(late, Err(Fault::Overloaded));
-    assert_eq!(first.keeper.send(Drain).await.unwrap(), Ok(()));
+    assert_eq!(first.keeper.send(CloseStore).await.unwrap(), Ok(()));
 
     let second = run(engine.clone(), Durability::Interval);
-    assert_eq!(second.found, Found::Whole);
+    assert_eq!(second.found, StartState::Whole);
     assert_eq!(second.identity.incarnation, first.identity.incarnation);
     let third = run(engine, Durability::Interval);
-    assert_eq!(third.found, Found::MayHaveLost);
+    assert_eq!(third.found, StartState::MayHaveLost);
     assert_ne!(third.identity.incarnation, first.identity.incarnation);
 }
 
@@ -242,7 +245,7 @@ async fn seed_defect_24_an_acknowledged_write_is_in_the_files() {
         Arc::new(FjallEngine::open(&copy).unwrap()),
         Durability::Always,
     );
-    assert_eq!((again.found, again.identity.boot), (Found::Whole, 2));
+    assert_eq!((again.found, again.identity.boot), (StartState::Whole, 2));
     for i in 0..20 {
         let name = format!("k{i}");
         assert!(again.state(&name).is_some(), "{name}");

@@ -25,8 +25,8 @@ use crate::dynamo::version::{
     Actor as Writer, Body, Clock, Context, Dot, Mint, RequestId, Sibling, State, WriteKind,
 };
 use crate::storage::{
-    Change, Counts, Durability, Engine, EngineError, Entry, EpochLease, Found, HintTally, Identity,
-    MemoryEngine, Place, Sync,
+    Counts, Durability, Engine, EngineError, Entry, EpochLease, HintTally, Identity, MemoryEngine,
+    Mutation, Place, StartState, Sync,
 };
 use crate::wire::state::{decode_state, encode_state};
 
@@ -92,8 +92,8 @@ impl Engine for FakeEngine {
         self.inner.meta(name)
     }
 
-    fn commit(&self, changes: Vec<Change>, sync: Sync) -> Result<(), EngineError> {
-        let grows = |c: &&Change| matches!(c, Change::Put(..) | Change::PutHint(..));
+    fn commit(&self, changes: Vec<Mutation>, sync: Sync) -> Result<(), EngineError> {
+        let grows = |c: &&Mutation| matches!(c, Mutation::Put(..) | Mutation::PutHint(..));
         let records = changes.iter().filter(grows);
         let records = records.count();
         if let (Some((entered, go_on)), Sync::Disk) = (&self.gate, sync) {
@@ -152,7 +152,7 @@ pub(super) struct Run {
     pub(super) records: LocalRecords,
     pub(super) publisher: RingPublisher,
     pub(super) identity: Identity,
-    pub(super) found: Found,
+    pub(super) found: StartState,
     /// What the keeper said when it ended the process.
     pub(super) fatal: Arc<Mutex<Vec<String>>>,
     /// Whether the other members are there.
@@ -197,7 +197,7 @@ pub(super) type Around = (
     LocalRecords,
     RingPublisher,
     Identity,
-    Found,
+    StartState,
     Arc<Mutex<Vec<String>>>,
     HealthBoard,
 );

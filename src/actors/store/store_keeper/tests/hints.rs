@@ -7,14 +7,14 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::fixture::{FakeEngine, HINT_LIMIT, Run, key, minted, put, run, write, written};
-use crate::actors::store::store_keeper::{DropHints, GetStatus, HintStatus};
+use crate::actors::store::store_keeper::{DropHints, GetStoreStatus, HintStatus};
 use crate::actors::testing::fake_node::member;
 use crate::actors::view::ring_view::View;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
 use crate::dynamo::version::{Body, Clock, Dot, State, sync};
-use crate::storage::{Change, Durability, Engine, Sync};
+use crate::storage::{Durability, Engine, Mutation, Sync};
 use crate::wire::state::{decode_state, encode_state};
 
 /// n1, whose members are n1 to n4, and these own everything.
@@ -79,7 +79,7 @@ impl Run {
 
     /// Counts and bytes by node.
     async fn sums(&self) -> Vec<(String, u64, u64)> {
-        let status = self.keeper.send(GetStatus).await.unwrap();
+        let status = self.keeper.send(GetStoreStatus).await.unwrap();
         let sum = |(name, s): (String, HintStatus)| (name, s.count, s.bytes);
         status.hints.into_iter().map(sum).collect()
     }
@@ -164,7 +164,7 @@ async fn a_hint_goes_only_when_exactly_its_state_was_acknowledged() {
     assert!(!run.records.holds_hints());
     // One that cannot be read is of no use to anybody.
     run.hint("k", 2, &old).await.unwrap();
-    let damage = Change::PutHint(id("n2"), key("k"), "noise".into());
+    let damage = Mutation::PutHint(id("n2"), key("k"), "noise".into());
     engine.inner.commit(vec![damage], Sync::Disk).unwrap();
     let page = run.records.hints(&id("n2"), None, 9).unwrap();
     assert_eq!(page.entries, [(key("k"), Bytes::new())]);

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::fixture::{self, Around, FakeEngine, apply, key, minted, put, write, written};
-use crate::actors::store::store_keeper::{COMMIT_OPERATIONS, GetStatus, StoreKeeper, StoreOp};
+use crate::actors::store::store_keeper::{COMMIT_OPERATIONS, GetStoreStatus, StoreKeeper, StoreOp};
 use crate::dynamo::version::{Clock, State};
 use crate::storage::Durability;
 use crate::wire::state::decode_state;
@@ -49,7 +49,7 @@ impl Held {
 
     /// The record, once nothing is left to be done.
     async fn state(&mut self, name: &str) -> Option<State> {
-        let status = self.keeper.send(GetStatus).await.unwrap();
+        let status = self.keeper.send(GetStoreStatus).await.unwrap();
         assert_eq!(status.depth, 0);
         assert!(self.commits.try_recv().is_err(), "another commit");
         let encoded = self.around.0.peek(&key(name)).unwrap();

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    Effect, Event, Expect, FoundRefusal, Founding, Lifecycle, Me, NodeState, Permission, Refusal,
+    Effect, Expect, FoundRefusal, Founding, LifecycleEvent, LifecycleMachine, Me, NodeState,
+    Permission, Refusal,
 };
 use crate::dynamo::key::Partition;
 use crate::dynamo::membership::fixture::{Dice, member};
@@ -33,7 +34,7 @@ pub(super) struct Host {
 }
 
 struct Process {
-    life: Lifecycle,
+    life: LifecycleMachine,
     started: Duration,
     proposer: Option<(Proposer, Duration)>,
     outbid_by: Option<Ballot>,
@@ -127,7 +128,7 @@ impl Sim {
         let host = self.hosts.get_mut(&at).unwrap();
         host.me.cluster = ClusterId(self.dice.roll());
         let (ring, founding) = (host.ring.clone(), host.founding.clone());
-        let (life, effects) = Lifecycle::start(host.me.clone(), ring, founding);
+        let (life, effects) = LifecycleMachine::start(host.me.clone(), ring, founding);
         host.process = Some(Process {
             life,
             started: self.now,
@@ -153,22 +154,22 @@ impl Sim {
     }
 
     pub(super) fn drain(&mut self, name: &str) {
-        self.tell(&member(name).addresses.peer, Event::Drain, None);
+        self.tell(&member(name).addresses.peer, LifecycleEvent::Drain, None);
     }
 
     pub(super) fn permit(&mut self, name: &str, permission: Permission) {
         let at = member(name).addresses.peer;
-        self.tell(&at, Event::Permitted(permission), None);
+        self.tell(&at, LifecycleEvent::Permitted(permission), None);
     }
 
     pub(super) fn refuse(&mut self, name: &str, why: &Refusal) {
-        let event = Event::Refused(why.clone());
+        let event = LifecycleEvent::Refused(why.clone());
         self.tell(&member(name).addresses.peer, event, None);
     }
 
     pub(super) fn ask_to_found(&mut self, name: &str, f: Founding) -> Result<(), FoundRefusal> {
         let life = &mut self.host(name).process.as_mut().unwrap().life;
-        let effects = life.handle(Event::FoundAsked(f));
+        let effects = life.handle(LifecycleEvent::FoundAsked(f));
         let [Effect::AnswerFounder(answer)] = effects.as_slice() else {
             panic!("{effects:?}")
         };
@@ -195,12 +196,12 @@ impl Sim {
         self.host(name).me.fresh = true;
     }
 
-    pub(super) fn life(&mut self, name: &str) -> &Lifecycle {
+    pub(super) fn life(&mut self, name: &str) -> &LifecycleMachine {
         &self.host(name).process.as_ref().unwrap().life
     }
 
     /// A life of its own, out of the simulation.
-    pub(super) fn take(&mut self, name: &str) -> Lifecycle {
+    pub(super) fn take(&mut self, name: &str) -> LifecycleMachine {
         self.host(name).process.take().unwrap().life
     }
 
@@ -301,8 +302,8 @@ impl Sim {
             return;
         }
         let mut events = vec![
-            Event::KeepsForOthers(false),
-            Event::Tick {
+            LifecycleEvent::KeepsForOthers(false),
+            LifecycleEvent::Tick {
                 now: now.saturating_sub(p.started),
                 dice,
             },
@@ -310,20 +311,20 @@ impl Sim {
         if let Some((epoch, _)) = p.transfer.take_if(|(_, done)| *done <= now) {
             let id = p.life.hello().from.id;
             self.pulled.insert((id, epoch));
-            events.push(Event::TransfersDone { epoch });
+            events.push(LifecycleEvent::TransfersDone { epoch });
         }
         if p.proposer
             .take_if(|(_, deadline)| *deadline <= now)
             .is_some()
         {
-            events.push(Event::ProposalEnded(Err(Loss::NoMajority)));
+            events.push(LifecycleEvent::ProposalEnded(Err(Loss::NoMajority)));
         }
         for event in events {
             self.tell(at, event, None);
         }
     }
 
-    fn tell(&mut self, at: &str, event: Event, asker: Option<(&str, u64)>) {
+    fn tell(&mut self, at: &str, event: LifecycleEvent, asker: Option<(&str, u64)>) {
         let process = self.hosts.get_mut(at).and_then(|h| h.process.as_mut());
         let effects = process.map_or_else(Vec::new, |p| p.life.handle(event));
         self.carry_out(at, effects, asker);
@@ -392,7 +393,7 @@ impl Sim {
                 self.joined.push(m.id.clone());
             }
         }
-        self.tell(at, Event::RingChanged(ring), None);
+        self.tell(at, LifecycleEvent::RingChanged(ring), None);
     }
 
     /// One ring an epoch, and none that retires a move before every gainer has pulled.

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use super::{Process, Sim};
 use crate::dynamo::membership::fixture::member;
-use crate::dynamo::membership::lifecycle::{Event, FoundRefusal, Founding, Hello, Refusal};
+use crate::dynamo::membership::lifecycle::{
+    FoundRefusal, Founding, Hello, LifecycleEvent, Refusal,
+};
 use crate::dynamo::membership::promise::{
     AcceptReply, Ballot, Loss, PredictReply, Proposal, Proposer, ProposerStep,
 };
@@ -68,7 +70,7 @@ impl Sim {
         if ring.epoch + 1 != epoch {
             let current = ring.epoch;
             let end = Err(Loss::WrongEpoch { current });
-            return self.tell(at, Event::ProposalEnded(end), None);
+            return self.tell(at, LifecycleEvent::ProposalEnded(end), None);
         }
         match Proposer::new(ring, ballot.clone(), change) {
             Ok(proposer) => {
@@ -78,7 +80,7 @@ impl Sim {
             }
             Err(why) => {
                 let end = Err(Loss::CannotFollow(why));
-                self.tell(at, Event::ProposalEnded(end), None);
+                self.tell(at, LifecycleEvent::ProposalEnded(end), None);
             }
         }
     }
@@ -115,14 +117,14 @@ impl Sim {
             ProposerStep::Committed { ring, .. } => {
                 p.proposer = None;
                 self.install(at, Arc::new(*ring));
-                self.tell(at, Event::ProposalEnded(Ok(())), None);
+                self.tell(at, LifecycleEvent::ProposalEnded(Ok(())), None);
             }
             ProposerStep::Lost(why) => {
                 p.proposer = None;
                 if let Loss::Outbid(by) = &why {
                     p.outbid_by = p.outbid_by.take().max(Some(by.clone()));
                 }
-                self.tell(at, Event::ProposalEnded(Err(why)), None);
+                self.tell(at, LifecycleEvent::ProposalEnded(Err(why)), None);
             }
         }
     }
@@ -139,8 +141,10 @@ impl Sim {
         }
         match body {
             Body::Hello(hello) => self.greeted(&from, &to, hello),
-            Body::HelloBack(Ok(hello)) => self.tell(&to, Event::Heard(Box::new(hello)), None),
-            Body::HelloBack(Err(why)) => self.tell(&to, Event::Refused(why), None),
+            Body::HelloBack(Ok(hello)) => {
+                self.tell(&to, LifecycleEvent::Heard(Box::new(hello)), None);
+            }
+            Body::HelloBack(Err(why)) => self.tell(&to, LifecycleEvent::Refused(why), None),
             Body::Fetch => {
                 if let Some(ring) = host.ring.clone() {
                     self.send(&to, &from, &Body::RingIs(ring));
@@ -149,10 +153,10 @@ impl Sim {
             Body::RingIs(ring) => self.install(&to, ring),
             Body::Found(founding) => {
                 let asker = Some((from.as_str(), founding.attempt));
-                self.tell(&to, Event::FoundAsked(founding), asker);
+                self.tell(&to, LifecycleEvent::FoundAsked(founding), asker);
             }
             Body::FoundBack(attempt, answer) => {
-                let event = Event::FoundAnswered {
+                let event = LifecycleEvent::FoundAnswered {
                     from: sender,
                     attempt,
                     answer,
@@ -184,7 +188,7 @@ impl Sim {
         let process = self.hosts.get_mut(at).unwrap().process.as_mut();
         let admitted = process.unwrap().life.admit(&hello);
         if admitted.is_ok() {
-            self.tell(at, Event::Heard(Box::new(hello)), None);
+            self.tell(at, LifecycleEvent::Heard(Box::new(hello)), None);
         }
         let life = &self.hosts[at].process.as_ref().unwrap().life;
         let answer = admitted.map(|()| life.hello());

@@ -11,13 +11,13 @@ use crate::wire::trace::TraceId;
 
 /// A node in a slot.
 #[derive(Debug, Clone)]
-pub(super) struct Seat {
+pub(super) struct ReplicaTarget {
     pub(super) node: NodeId,
     /// The owner it stands in for, and that one's number in the ring.
     stands_for: Option<(NodeId, MemberNumber)>,
 }
 
-impl Seat {
+impl ReplicaTarget {
     pub(super) fn home(node: NodeId) -> Self {
         Self {
             node,
@@ -62,14 +62,14 @@ impl Seat {
 
 impl WriteCoordinator {
     /// An owner that seems to be there, then a fallback, then an owner that seems not to be.
-    pub(super) fn next_minter(&mut self, ring: &Ring) -> Option<Seat> {
+    pub(super) fn next_minter(&mut self, ring: &Ring) -> Option<ReplicaTarget> {
         if let Some(owner) = self.untried.pop() {
-            return Some(Seat::home(owner));
+            return Some(ReplicaTarget::home(owner));
         }
         self.call_fallbacks(ring);
         let vacant = self.quorum.vacancy().cloned();
         let fallback = vacant.and_then(|owner| self.fallback_for(&owner, ring));
-        fallback.or_else(|| self.last_resort.pop().map(Seat::home))
+        fallback.or_else(|| self.last_resort.pop().map(ReplicaTarget::home))
     }
 
     /// A node that keeps silent must leave a fallback, where there may be one, half of the time.
@@ -98,9 +98,9 @@ impl WriteCoordinator {
         self.quorum.stand_by(fallbacks);
     }
 
-    pub(super) fn fallback_for(&mut self, owner: &NodeId, ring: &Ring) -> Option<Seat> {
+    pub(super) fn fallback_for(&mut self, owner: &NodeId, ring: &Ring) -> Option<ReplicaTarget> {
         let number = ring.number_of(owner)?;
         let node = self.quorum.call_up(owner)?;
-        Some(Seat::fallback(node, owner.clone(), number))
+        Some(ReplicaTarget::fallback(node, owner.clone(), number))
     }
 }
