@@ -1,5 +1,7 @@
 //! The `quorate` command: one file for the verbs on a key, and one for each other verb. Data goes to standard output, chatter to standard error,
 //! and the exit code says what happened.
+//!
+//! Nothing imports this room. Flags, variables, exit codes and JSON must stay compatible.
 
 mod admin;
 mod bench;

@@ -1,5 +1,7 @@
 //! What a node is told by its operator: read once as [`Settings`], checked once into a [`Config`],
 //! and never looked at again in its raw form.
+//!
+//! A new setting also needs its line in `docs/quorate.example.toml`.
 
 mod address;
 mod check;

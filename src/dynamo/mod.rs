@@ -1,4 +1,7 @@
 //! The pure core: decides, and never waits, logs, or reads a clock.
+//!
+//! Laws and tables test each module, so its inside can change freely. Hashes, digests and
+//! serialized fields are stored and sent, and must stay as they are.
 
 pub mod entropy;
 pub mod health;

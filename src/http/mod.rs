@@ -1,5 +1,8 @@
 //! The edge: listeners, and what is spoken on them. Everything that can be refused is refused here,
 //! and nothing is kept here.
+//!
+//! `docs/openapi.json` is the contract, and `tests/bad_input` holds the answers against it.
+//! Whatever keeps that contract can change here alone.
 
 pub mod access;
 pub mod admin_api;

@@ -1,5 +1,7 @@
 //! The testing tools behind `quorate dev`, `quorate bench` and `quorate verify`. They run real nodes
 //! and speak to them as any client does.
+//!
+//! No node depends on this room. Only the JSON of reports and histories must stay compatible.
 
 pub(crate) mod bench;
 pub(crate) mod dev;

@@ -1,6 +1,9 @@
 //! Who may speak to whom. Nodes prove themselves by the cluster's secret, callers by tokens; TLS
 //! keeps both from listeners. Files are read again when they change, so everything can be replaced
 //! while the node runs.
+//!
+//! The formats of the files, and the keys derived from a secret, must stay as released nodes expect
+//! them.
 
 use rustls::crypto::CryptoProvider;
 

@@ -1,4 +1,6 @@
 //! How things look outside memory: between nodes and on the disk. Conversion and validation only.
+//!
+//! Add only optional fields, and rename none: `tests/golden` holds the bytes of released versions.
 
 pub mod clock;
 pub mod entropy;

@@ -1,4 +1,7 @@
 //! What `http` may call.
+//!
+//! A handle forwards to actors and gathers their answers. Only `http` and `node` depend on this
+//! room, but the fields of a status are JSON that users rely on.
 
 pub mod admin_handle;
 pub mod cluster_query;

@@ -1,4 +1,7 @@
 //! Connections to other nodes: calls, batches of replica operations, and probes of their health.
+//!
+//! Batching and timing can change here alone. Paths, headers and messages must stay readable for
+//! released nodes.
 
 pub mod call;
 pub mod client;

@@ -1,5 +1,8 @@
 //! Everything that makes replicas equal again: hints, anti-entropy, transfers, recovery, repair. And what
 //! removes records from all of them: deletes that nobody needs, values that have expired.
+//!
+//! Each actor runs by itself and writes through the store keeper, so its pace can change here
+//! alone. What may be removed, and when, is decided in `dynamo`.
 
 pub mod anti_entropy;
 pub mod expiry;

@@ -1,4 +1,7 @@
 //! A client's request from its admission to its answer.
+//!
+//! `request.rs` is the contract with `http`. Behind it, the order and timing of calls to replicas
+//! can change here alone. `dynamo::quorum` decides when enough have answered.
 
 pub mod action_log;
 pub mod admission;

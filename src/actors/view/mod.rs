@@ -1,5 +1,7 @@
 //! What every actor of a node may read: the ring in force, the health of peers, the state of this
 //! node, and the pace of background work. Snapshots are replaced as a whole and never change.
+//!
+//! All other rooms import this one, so check the readers of a value before you change its meaning.
 
 pub mod background;
 pub mod damage;
