@@ -13,6 +13,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quorate::clock::monotonic;
+use quorate::dynamo::key::fmix64;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -336,7 +337,8 @@ fn the_space_of_expired_values_comes_back_without_further_writes() {
         &node.admin,
     ];
     assert_eq!(node.command_line(&rule).0, 0);
-    let session = |n| json!({"key": format!("s/{n}"), "value": ["x".repeat(4000)]}).to_string();
+    let noise = |n: u64| (0..200).map(|at| fmix64(200 * n + at)).collect::<Vec<_>>();
+    let session = |n| json!({"key": format!("s/{n}"), "value": [noise(n)]}).to_string();
     let sessions: Vec<String> = (0..3000).map(session).collect();
     let lasting = lines("k", 0..100);
     write(&file, format!("{lasting}{}", sessions.join("\n"))).unwrap();

@@ -6,6 +6,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use tempfile::TempDir;
 
 use super::*;
+use crate::dynamo::key::fmix64;
 use crate::dynamo::seeds;
 
 fn open(dir: &TempDir) -> FjallEngine {
