@@ -85,7 +85,8 @@ pub(crate) fn all() -> Vec<Source> {
     }
     let of_tests: BTreeSet<String> = sources.iter().flat_map(test_files).collect();
     for source in &mut sources {
-        if of_tests.contains(&source.path) {
+        let is_below = |file: &String| source.path.starts_with(&file.replace(".rs", "/"));
+        if of_tests.contains(&source.path) || of_tests.iter().any(is_below) {
             source.tests = 0;
         }
     }

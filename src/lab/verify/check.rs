@@ -23,7 +23,7 @@ use serde::Serialize;
 use super::history::{History, Operation};
 use crate::lab::Error;
 use key::KeyHistory;
-use validity::Counts;
+use validity::RunCounts;
 use violation::{Findings, Violation};
 
 /// What a run shows.
@@ -45,7 +45,7 @@ pub(super) struct CheckReport {
     pub(super) violations: Vec<Violation>,
     /// Why the run shows nothing; empty if it does.
     pub(super) void: Vec<String>,
-    pub(super) counts: Counts,
+    pub(super) counts: RunCounts,
 }
 
 /// Checks a history. Fails if it contradicts itself.
@@ -62,7 +62,7 @@ pub(super) fn check(history: &History) -> Result<CheckReport, Error> {
     }
     finals::check_whole(history, &mut findings);
     let violations = findings.into_violations();
-    let counts = Counts::of(history);
+    let counts = RunCounts::of(history);
     let void = validity::check(history, &counts);
     let verdict = match (violations.is_empty(), void.is_empty()) {
         (false, _) => Verdict::Violated,

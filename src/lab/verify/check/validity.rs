@@ -14,7 +14,7 @@ const DETERMINATE: usize = 90;
 
 /// What there was to check.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub(in super::super) struct Counts {
+pub(in super::super) struct RunCounts {
     pub(in super::super) keys: usize,
     /// All but the final reads: done, surely not done, and those of which nobody knows.
     pub(in super::super) operations: usize,
@@ -34,7 +34,7 @@ pub(in super::super) struct Counts {
     pub(in super::super) faults: BTreeMap<String, usize>,
 }
 
-impl Counts {
+impl RunCounts {
     pub(super) fn of(history: &History) -> Self {
         let keys: BTreeSet<&str> = history.operations.iter().map(|o| o.key.as_str()).collect();
         let mut out = Self {
@@ -71,7 +71,7 @@ impl Counts {
 }
 
 /// The reasons why the run shows nothing.
-pub(super) fn check(history: &History, counts: &Counts) -> Vec<String> {
+pub(super) fn check(history: &History, counts: &RunCounts) -> Vec<String> {
     let mut out = Vec::new();
     if counts.acked_writes == 0 {
         out.push("no write was acknowledged".to_owned());
