@@ -12,7 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use self::secure::Secure;
 use super::Error;
-use super::harness::node::Node;
+use super::harness::node::NodeProcess;
 use super::harness::not_ready;
 use crate::client::Credentials;
 use crate::dynamo::membership::lifecycle::NO_MEMBER;
@@ -67,10 +67,10 @@ pub(crate) async fn run(
     let own = secure.iter().flat_map(Secure::flags);
     let flags: Vec<String> = own.chain(flags.iter().cloned()).collect();
     let mut nodes = existing_members(nodes, base_port, &dir, streams)?;
-    nodes.iter().try_for_each(Node::check_ports)?;
+    nodes.iter().try_for_each(NodeProcess::check_ports)?;
     writeln!(streams.chatter, "data and logs: {}", dir.display())?;
     let mut events = Events::listen()?;
-    let seeds: Vec<u16> = nodes.iter().map(Node::seen_port).collect();
+    let seeds: Vec<u16> = nodes.iter().map(NodeProcess::seen_port).collect();
     let started = nodes
         .iter_mut()
         .try_for_each(|n| n.start(&seeds, &flags, &[]));
@@ -89,9 +89,9 @@ fn existing_members(
     base_port: u16,
     dir: &Path,
     streams: &mut Streams<'_>,
-) -> Result<Vec<Node>, Error> {
+) -> Result<Vec<NodeProcess>, Error> {
     let mut members = Vec::new();
-    for node in Node::layout(nodes, base_port, false, dir)? {
+    for node in NodeProcess::layout(nodes, base_port, false, dir)? {
         match DataDirectory::why_left(&node.dir)? {
             Some(why) => writeln!(streams.chatter, "{} is not started: {why}", node.name)?,
             None => members.push(node),
@@ -105,7 +105,7 @@ fn existing_members(
 
 /// From the start of the nodes to the wish to end them.
 async fn attend(
-    nodes: &mut Vec<Node>,
+    nodes: &mut Vec<NodeProcess>,
     secure: Option<&Secure>,
     events: &mut Events,
     streams: &mut Streams<'_>,
@@ -130,7 +130,7 @@ async fn attend(
 /// Waits until every node says that it is ready; `false` if the cluster is to end before. The others
 /// go on without one that they have forgotten.
 async fn until_ready(
-    nodes: &mut Vec<Node>,
+    nodes: &mut Vec<NodeProcess>,
     credentials: Option<&Credentials>,
     events: &mut Events,
     streams: &mut Streams<'_>,
@@ -165,7 +165,7 @@ async fn until_ready(
 }
 
 /// Takes out the nodes whose process has ended, each with how.
-fn take_ended(nodes: &mut Vec<Node>) -> Result<Vec<(Node, ExitStatus)>, Error> {
+fn take_ended(nodes: &mut Vec<NodeProcess>) -> Result<Vec<(NodeProcess, ExitStatus)>, Error> {
     let (mut ended, mut left) = (Vec::new(), Vec::new());
     for mut node in nodes.drain(..) {
         match node.ended()? {
@@ -177,7 +177,11 @@ fn take_ended(nodes: &mut Vec<Node>) -> Result<Vec<(Node, ExitStatus)>, Error> {
     Ok(ended)
 }
 
-fn show(nodes: &[Node], secure: Option<&Secure>, streams: &mut Streams<'_>) -> Result<(), Error> {
+fn show(
+    nodes: &[NodeProcess],
+    secure: Option<&Secure>,
+    streams: &mut Streams<'_>,
+) -> Result<(), Error> {
     let mut rows = vec![
         ["NAME", "PID", "CLIENT", "ADMIN"]
             .map(str::to_owned)
@@ -215,7 +219,7 @@ fn show(nodes: &[Node], secure: Option<&Secure>, streams: &mut Streams<'_>) -> R
 
 /// Ends every node: asked first, and forced when its time is over.
 async fn stop(
-    nodes: &mut Vec<Node>,
+    nodes: &mut Vec<NodeProcess>,
     events: &mut Events,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {

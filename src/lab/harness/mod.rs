@@ -16,7 +16,7 @@ use super::Error;
 use super::random::Random;
 use crate::client::{Client, Credentials, HTTPS, Request};
 use crate::terminal::printable;
-use node::Node;
+use node::NodeProcess;
 use relay::{Relay, Treatment};
 
 /// How long all nodes may take until they serve.
@@ -47,7 +47,7 @@ pub(super) type Endpoints = Rc<RefCell<Vec<String>>>;
 /// Some nodes, and perhaps a relay between them. A node goes by its place; once it has left, another
 /// one may take that.
 pub(super) struct Cluster {
-    nodes: Vec<Node>,
+    nodes: Vec<NodeProcess>,
     flags: Vec<String>,
     members: BTreeSet<usize>,
     /// Those whose process was ended on purpose, or may end by itself.
@@ -230,7 +230,7 @@ impl Cluster {
 
 /// The nodes that do not serve, and what they say.
 pub(super) async fn not_ready(
-    nodes: impl Iterator<Item = &Node>,
+    nodes: impl Iterator<Item = &NodeProcess>,
     credentials: Option<&Credentials>,
 ) -> Vec<String> {
     let mut waiting = Vec::new();
@@ -263,13 +263,16 @@ pub(super) fn fake_time(days: i8) -> Result<[(&'static str, String); 3], Error> 
 }
 
 /// Nodes on ports that nobody uses.
-fn free_layout(nodes: u16, relayed: bool, dir: &Path) -> Result<Vec<Node>, Error> {
+fn free_layout(nodes: u16, relayed: bool, dir: &Path) -> Result<Vec<NodeProcess>, Error> {
     let mut random = Random::new(getrandom::u64().map_err(Error::Random)?);
     let mut tries = 0..50;
     loop {
         let place = u16::try_from(random.below(usize::from(PORTS / 10 - nodes))).unwrap_or(0);
-        let layout = Node::layout(nodes, FIRST_PORT + 10 * place, relayed, dir)?;
-        match (layout.iter().try_for_each(Node::check_ports), tries.next()) {
+        let layout = NodeProcess::layout(nodes, FIRST_PORT + 10 * place, relayed, dir)?;
+        match (
+            layout.iter().try_for_each(NodeProcess::check_ports),
+            tries.next(),
+        ) {
             (Ok(()), _) => return Ok(layout),
             (Err(taken), None) => return Err(taken),
             (Err(_), Some(_)) => {}

@@ -29,7 +29,7 @@ const NOT_INHERITED: [&str; 6] = [
 /// standard input. One that is stopped is continued by the kernel then, because nobody is left who
 /// could continue its process group.
 #[derive(Debug)]
-pub(in crate::lab) struct Node {
+pub(in crate::lab) struct NodeProcess {
     pub(in crate::lab) name: String,
     /// Clients are served here, operators on the next port, nodes on the one after.
     port: u16,
@@ -42,7 +42,7 @@ pub(in crate::lab) struct Node {
     process: Option<Child>,
 }
 
-impl Node {
+impl NodeProcess {
     /// Node i has the ports from base + 10·i on, and its files in the directory.
     pub(in crate::lab) fn layout(
         nodes: u16,
@@ -222,7 +222,7 @@ impl Node {
     }
 }
 
-impl Drop for Node {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         // Nobody is left to be told; and the process ends with our end of its standard input.
         drop(self.kill());
@@ -257,8 +257,8 @@ fn tail(log: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn layout(nodes: u16, base: u16) -> Result<Vec<Node>, Error> {
-        Node::layout(nodes, base, false, Path::new("d"))
+    fn layout(nodes: u16, base: u16) -> Result<Vec<NodeProcess>, Error> {
+        NodeProcess::layout(nodes, base, false, Path::new("d"))
     }
 
     #[test]

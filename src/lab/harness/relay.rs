@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::node::Node;
+use super::node::NodeProcess;
 use crate::client::response::header;
 use crate::lab::random::Random;
 use crate::wire::peer::FROM_HEADER;
@@ -61,7 +61,7 @@ struct Links {
 }
 
 impl Relay {
-    pub(super) async fn start(nodes: &[Node]) -> io::Result<Self> {
+    pub(super) async fn start(nodes: &[NodeProcess]) -> io::Result<Self> {
         let ports = nodes.iter().map(|n| (n.seen_port(), n.peer_port()));
         let names = nodes.iter().map(|n| n.name.clone()).collect();
         Self::between(names, ports).await
