@@ -23,6 +23,8 @@ const RECORDS_MEMTABLE: u64 = 8 * MIB;
 /// The same for hints.
 const HINTS_MEMTABLE: u64 = 4 * MIB;
 const META_MEMTABLE: u64 = MIB;
+/// A block of a table holds at least so much before it is compressed.
+const BLOCK: u64 = 4096;
 /// Blocks kept in memory for reads; the operating system's own cache comes on top.
 /// With these sizes a node takes less than 100 MiB of memory.
 const BLOCK_CACHE: u64 = 16 * MIB;
@@ -111,7 +113,13 @@ impl Opened {
     /// What must be free so that all that is in memory can be written out, and then be merged with
     /// the tables that are there.
     pub(super) fn needs(&self) -> u64 {
-        let tables = self.records.disk_space().max(self.hints.disk_space());
+        // A full compaction compresses its tables, and the next merge may write them out plainly.
+        let version = self.records.tree.current_version();
+        let plain = version
+            .iter_tables()
+            .map(|table| table.metadata.data_block_count * BLOCK);
+        let records = self.records.disk_space().max(plain.sum());
+        let tables = records.max(self.hints.disk_space());
         space::needed(self.database.write_buffer_size(), tables)
     }
 

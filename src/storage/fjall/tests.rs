@@ -427,7 +427,9 @@ fn bytes_below(path: &Path) -> u64 {
 async fn a_compaction_frees_the_files_of_removed_records_and_keeps_all_others() {
     let dir = TempDir::new().unwrap();
     let (engine, tables) = (open(&dir), dir.path().join("records/keyspaces"));
-    let put = |n| Mutation::Put(partition(), key(n), vec![7; 2000].into());
+    // The engine compresses what it can.
+    let noise = |n: u64| (0..250).flat_map(move |at| fmix64(250 * n + at).to_be_bytes());
+    let put = |n| Mutation::Put(partition(), key(n), noise(n as u64).collect());
     let mut written = 1000;
     let mut compact_after = async |changes: Vec<Mutation>| {
         engine.commit(changes, Sync::Disk).unwrap();
