@@ -197,8 +197,8 @@ pub(super) async fn ask(
 }
 
 /// How often a cluster is asked that cannot answer, and the pause in between.
-pub(super) const ATTEMPTS: usize = 5;
-pub(super) const PAUSE: Duration = Duration::from_secs(1);
+const ATTEMPTS: usize = 5;
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// Asks the endpoints again and again, over connections that stay open.
 pub(super) struct Asker {

@@ -6,13 +6,14 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::future::Either;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use tokio::sync::{RwLock, mpsc};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::endpoints::{ATTEMPTS, Asker, EndpointArgs, PAUSE};
+use super::endpoints::{Asker, EndpointArgs};
 use super::failure::CliError;
 use super::records::idempotency_key;
 use crate::client::Request;
@@ -28,6 +29,11 @@ const PASSING: [&str; 4] = [
     "quorum_not_met",
     "deadline_exceeded",
 ];
+
+/// Lines are given up when none of their request has succeeded for so long.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// After a request in which none has.
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// What `import` takes.
 #[derive(Debug, clap::Args)]
@@ -250,7 +256,7 @@ async fn send(
         fields: idempotency_key()?,
         body: None,
     };
-    let (mut total, mut attempts) = (ImportReport::default(), 1);
+    let (mut total, mut until) = (ImportReport::default(), Instant::now() + PATIENCE);
     while !lines.is_empty() {
         let texts: Vec<&[u8]> = lines.iter().map(|(_, line)| &line[..]).collect();
         request.body = Some(texts.concat());
@@ -268,15 +274,17 @@ async fn send(
         report.failed.retain_mut(|failed| {
             let sent = lines.get(failed.line.wrapping_sub(1)).copied();
             failed.line = sent.map_or(0, |(number, _)| *number);
-            let repeated = sent.filter(|_| attempts < ATTEMPTS && PASSING.contains(&&*failed.code));
+            let repeated =
+                sent.filter(|_| Instant::now() < until && PASSING.contains(&&*failed.code));
             again.extend(repeated);
             repeated.is_none()
         });
         total.add(report);
         if again.len() == lines.len() {
-            attempts += 1;
             asker.try_another();
             sleep(PAUSE).await;
+        } else {
+            until = Instant::now() + PATIENCE;
         }
         lines = again;
     }

@@ -25,6 +25,9 @@ use crate::security::tokens::{Caller, Grant};
 use crate::text::without_mark;
 use crate::wire::export::{Existing, ExportLine, FailedLine, ImportReport, Imported, KeyName};
 
+/// One request takes at most this part of the operations that a node allows in flight.
+const SHARE: usize = 8;
+
 /// One request's lines, and how to write them.
 #[derive(Debug)]
 pub(super) struct Import {
@@ -112,7 +115,7 @@ impl Import {
         let one = &one;
         let mut outcomes = stream::iter(numbered)
             .map(|(number, line)| async move { (number, one(line).await) })
-            .buffered(IMPORT_AT_ONCE);
+            .buffered((limits.in_flight / SHARE).clamp(1, IMPORT_AT_ONCE));
         let mut report = ImportReport::default();
         while let Some((line, outcome)) = outcomes.next().await {
             match outcome {

@@ -288,7 +288,7 @@ fn a_rule_for_a_prefix_says_how_long_its_values_last_at_every_node() {
 
 #[test]
 fn an_import_outlasts_a_killed_node_and_goes_on_where_it_was_interrupted() {
-    // Fewer than the import wants at once.
+    // Fewer than the second import wants at once.
     let mut cluster = Cluster::start_with(3, &["--max-in-flight", "100"]);
     let endpoints: Vec<&str> = cluster.nodes.iter().map(|n| &*n.client).collect();
     let mut import = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -317,7 +317,10 @@ fn an_import_outlasts_a_killed_node_and_goes_on_where_it_was_interrupted() {
     let file = cluster.dir.path().join("whole");
     write(&file, &whole).unwrap();
     let file = file.to_str().unwrap();
-    quorate(&cluster.nodes[0], &["import", file, "--from-line", next]);
+    quorate(
+        &cluster.nodes[0],
+        &["import", file, "--from-line", next, "--at-once", "1280"],
+    );
     assert!(quorate(&cluster.nodes[1], &["export", "--quorum", "3"]).0 == whole);
     let (_, told) = quorate(&cluster.nodes[2], &["import", file, "--from-line", "7001"]);
     assert!(told.contains("0 created, 1 unchanged"), "{told}");
