@@ -50,7 +50,7 @@ impl Signals {
             }
             let Some(path) = logs.file() else { return };
             match logs.reopen() {
-                Ok(()) => info!(log, "the log file is opened again";
+                Ok(()) => info!(log, "log file reopened";
                     "event.action" => "log-reopened"),
                 Err(why) => {
                     error!(log, "the log file cannot be opened again; all goes on in the old";
@@ -63,10 +63,10 @@ impl Signals {
     fn look(&self, log: &Logger) {
         for read in self.files.iter().filter_map(|file| file.look()) {
             match read {
-                Ok(file) => info!(log, "a changed file is in force"; "event.action" => "reloaded",
+                Ok(file) => info!(log, "file reloaded"; "event.action" => "reloaded",
                     "file.path" => file),
                 Err(why) => {
-                    error!(log, "a changed file is refused: what it said before stays in force";
+                    error!(log, "file reload failed; the previous content stays in use";
                         "error.message" => why);
                 }
             }

@@ -213,7 +213,7 @@ fn tells_it_once(node: &Node) {
         lines("heartbeat") >= beats + 2
     });
     // A late answer may be some more.
-    for what in ["a node does not talk to this one", "\"waiting\""] {
+    for what in ["greeting refused by another node", "\"waiting\""] {
         let told = lines(what);
         assert!((1..10).contains(&told), "{told} times {what}");
     }

@@ -184,7 +184,7 @@ impl AdminHandle {
     /// Sets the level of the log. That is told at whichever level tells more.
     pub fn set_log_level(&self, level: LevelName) {
         let tell = || {
-            info!(self.log, "the log level is set"; "event.action" => "log-level-set",
+            info!(self.log, "log level changed"; "event.action" => "log-level-set",
                 "quorate.log.level" => level.as_str());
         };
         if level.0 < self.logs.level() {

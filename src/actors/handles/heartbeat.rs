@@ -86,7 +86,7 @@ impl Heartbeat {
         let is_there = |id: &&_| **id == view.me || self.node.health.of(id).is_reachable();
         let reachable = members.clone().map(|member| &member.id).filter(is_there);
         let hints: u64 = store.hints.values().map(|hints| hints.count).sum();
-        info!(self.node.log, "this node is there"; "event.action" => "heartbeat",
+        info!(self.node.log, "heartbeat"; "event.action" => "heartbeat",
             "service.state" => view.state(life.state).to_string(),
             "quorate.ring.epoch" => view.epoch(),
             "quorate.ring.members" => members.count(),
@@ -100,7 +100,7 @@ impl Heartbeat {
             match self.sample() {
                 Ok(keys) => self.sampled = KeySample { keys, roots },
                 Err(fault) => {
-                    return error!(self.node.log, "the keys cannot be looked through";
+                    return error!(self.node.log, "key sampling failed";
                         "quorate.fault" => ?fault);
                 }
             }

@@ -74,7 +74,7 @@ impl Prober {
             let (health, avoided) = (self.health.of(&member.id), ring.is_down(&member.id));
             if health.is_avoided() != avoided {
                 health.avoid(avoided);
-                info!(self.log, "requests are steered by an operator's will";
+                info!(self.log, "member marked down or up by an operator";
                     "quorate.peer" => %member.id, "quorate.avoided" => avoided);
             }
         }
@@ -100,7 +100,7 @@ impl Prober {
                     info!(log, "a member is slow and asked last"; "event.action" => "peer-slow");
                 }
                 (_, Reachability::Preferred) => {
-                    info!(log, "a member is as fast as the others";
+                    info!(log, "member no longer slow";
                         "event.action" => "peer-preferred");
                 }
             }

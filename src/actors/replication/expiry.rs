@@ -139,7 +139,7 @@ impl Actor for Expiry {
                 let began = Instant::now();
                 match this.sweep().await {
                     Ok(0) => sleep((began.elapsed() * IDLE_TIMES).min(LONGEST_PAUSE)).await,
-                    Ok(records) => info!(this.0.log, "removed values that have expired";
+                    Ok(records) => info!(this.0.log, "expired values removed";
                         "event.action" => "expired", "quorate.keys.count" => records),
                     Err(fault) => debug!(this.0.log, "what has expired stays for now";
                         "quorate.fault" => ?fault),

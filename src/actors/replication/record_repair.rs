@@ -80,7 +80,7 @@ impl RecordRepair {
             match self.mend(&key).await {
                 Ok(Mended::Whole) => {
                     board.done(&key, true);
-                    info!(self.0.log, "a damaged record is mended"; "event.action" => "mended",
+                    info!(self.0.log, "damaged record repaired"; "event.action" => "mended",
                         "quorate.key.hash" => hash);
                 }
                 Ok(Mended::NotOurs) => board.done(&key, false),

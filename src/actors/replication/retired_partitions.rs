@@ -293,7 +293,7 @@ impl QuarantineRounds {
         let save = SaveMeta(vec![(META_QUARANTINE, value.into())]);
         match self.node.store.send(save).await {
             Ok(Ok(())) => self.saved = self.quarantine.clone(),
-            other => warn!(self.node.log, "the quarantine was not noted";
+            other => warn!(self.node.log, "saving the quarantine state failed";
                 "error.message" => ?other),
         }
     }

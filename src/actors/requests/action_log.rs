@@ -135,7 +135,7 @@ impl ActionLog {
             Ok(_) => ("success", "ok"),
             Err(failure) => ("failure", failure.code()),
         };
-        info!(log, "a client's operation"; "event.action" => "list",
+        info!(log, "client operation"; "event.action" => "list",
             "event.outcome" => outcome, "event.duration" => nanos(took),
             "trace.id" => options.trace.as_str(), "quorate.result" => result,
             "quorate.keys.count" => answer.as_ref().map_or(0, |page| page.keys.len()));
@@ -195,7 +195,7 @@ impl LoggedOperation {
             end,
             took,
         };
-        info!(self.log, "a client's operation"; facts);
+        info!(self.log, "client operation"; facts);
     }
 }
 

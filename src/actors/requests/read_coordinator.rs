@@ -254,7 +254,7 @@ impl ReadCoordinator {
         let outcome = outcome.and_then(|reply| match reply {
             None => Ok(State::default()),
             Some(bytes) => decode_state(&bytes).map_err(|error| {
-                warn!(self.log.open(), "a state does not decode";
+                warn!(self.log.open(), "invalid record state from a replica";
                     "quorate.peer" => %node, "error.message" => %error);
                 Fault::Broken
             }),

@@ -321,7 +321,7 @@ impl WriteCoordinator {
         match decode_state(state) {
             Ok(state) => self.fail(failure(state.at(stamp().0).into_owned(), acks), ctx),
             Err(error) => {
-                warn!(self.log.open(), "a minter's state does not decode";
+                warn!(self.log.open(), "invalid record state from the writing owner";
                     "error.message" => %error);
                 self.fail_short(self.quorum.shortfall(), ctx);
             }

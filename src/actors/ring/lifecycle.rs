@@ -387,7 +387,7 @@ impl Handler<ProposalEnded> for Lifecycle {
 
     fn handle(&mut self, ProposalEnded(end): ProposalEnded, ctx: &mut Self::Context) {
         if let Err(loss) = &end {
-            info!(self.node.log, "the proposal did not win"; "error.message" => %loss);
+            info!(self.node.log, "ring proposal rejected"; "error.message" => %loss);
         }
         if let Err(Loss::Outbid(by)) = &end {
             self.ballot = self.ballot.take().max(Some(by.clone()));

@@ -184,7 +184,7 @@ impl Handler<RingChanged> for ReadinessKeeper {
         let log = self.node.log.clone();
         actix::spawn(async move {
             if let Ok(Err(refused)) = noting.await {
-                error!(log, "the cluster was not noted"; "error.message" => %refused);
+                error!(log, "saving the cluster id failed"; "error.message" => %refused);
             }
         });
     }

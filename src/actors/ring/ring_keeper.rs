@@ -261,7 +261,7 @@ impl Handler<InstallRing> for RingKeeper {
         if let Some(current) = &self.view().ring {
             if current.epoch == ring.epoch && current.hash() != ring.hash() {
                 let (ours, theirs) = (current.hash(), ring.hash());
-                error!(self.log, "two rings are said to be of one epoch; the other was refused";
+                error!(self.log, "conflicting ring of the same epoch refused";
                     "quorate.ring.epoch" => ring.epoch, "quorate.ring.hash" => %ours,
                     "quorate.ring.refused_hash" => %theirs);
                 return ready(Err(KeeperError::OtherRing { epoch: ring.epoch }));
@@ -348,7 +348,7 @@ impl Handler<Announced> for RingKeeper {
         let ring = Arc::new(ring);
         view.ring = Some(ring.clone());
         self.stored(vec![(META_RING, encode_ring(&ring).ok())], move |act| {
-            info!(act.log, "a member is reached elsewhere"; "quorate.peer" => %announced.id,
+            info!(act.log, "member address changed"; "quorate.peer" => %announced.id,
                 "quorate.address.peer" => &announced.addresses.peer);
             act.publisher.publish(view);
             // The proposer of the next ring goes by these addresses, and hands them on.

@@ -448,7 +448,7 @@ impl Handler<CloseStore> for StoreKeeper {
             None => {}
         }
         match self.finish() {
-            Ok(()) => info!(self.store.log, "the store is on the disk"),
+            Ok(()) => info!(self.store.log, "store closed cleanly"),
             // All that was acknowledged is in the journal, as durable as this run promises. The next
             // start finds no note of a clean end, and takes this one for a crash.
             Err(EngineError::Full | EngineError::Interrupted(_)) => {

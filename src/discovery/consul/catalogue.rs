@@ -81,7 +81,7 @@ impl Catalogue {
         let (entries, index): (Vec<ServiceEntry>, u64) = answer.unwrap_or_default();
         let own = self.own_in(&entries).map(|entry| entry.service.id.clone());
         if seen.borrow().own != own && !self.settings.consul.registers {
-            info!(self.surroundings.log, "this node in the catalogue"; "quorate.consul.service" => &own);
+            info!(self.surroundings.log, "Consul catalogue status changed"; "quorate.consul.service" => &own);
         }
         seen.send_modify(|seen| {
             seen.since = seen.since.filter(|_| own.is_some());

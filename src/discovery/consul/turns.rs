@@ -138,7 +138,7 @@ impl LockTurn {
         let held = answer.unwrap_or(false);
         match (self.held_since, held) {
             (None, true) => {
-                info!(log, "it is this node's turn to join"; "event.action" => "lock-taken");
+                info!(log, "join lock acquired"; "event.action" => "lock-taken");
                 self.held_since = Some(now);
             }
             (Some(_), false) => {

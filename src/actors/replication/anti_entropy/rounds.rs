@@ -230,7 +230,7 @@ impl Comparison<'_> {
         while !rest.is_empty() {
             rest = self.exchange_states(rest).await?;
         }
-        info!(self.node.log, "brought owners into agreement"; "quorate.peer" => %self.peer,
+        info!(self.node.log, "anti-entropy repaired keys"; "quorate.peer" => %self.peer,
             "event.action" => "repair", "quorate.partition" => partition.number(),
             "quorate.keys.count" => differing.len());
         Ok(())

@@ -133,7 +133,7 @@ impl Sweeps {
         self.candidates.follow(partition, followed);
         self.reaped += reaped;
         if reaped > 0 {
-            info!(self.node.log, "forgot deletes that nobody needs"; "event.action" => "reaped",
+            info!(self.node.log, "tombstones removed"; "event.action" => "reaped",
                 "quorate.partition" => partition.number(), "quorate.keys.count" => reaped);
             return swept;
         }

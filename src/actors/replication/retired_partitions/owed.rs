@@ -110,7 +110,7 @@ async fn give_to(
         }
     }
     if given > 0 {
-        info!(node.log, "gave an owner what this node had as one"; "quorate.peer" => %owner,
+        info!(node.log, "old partition copy sent to an owner"; "quorate.peer" => %owner,
                 "quorate.partition" => partition.number(), "quorate.keys.count" => given);
     }
     Ok(())

@@ -73,7 +73,7 @@ impl Left {
                     "quorate.fault" => ?fault),
             }
         }
-        warn!(self.log.open(), "nobody keeps a hint for an owner that missed a write";
+        warn!(self.log.open(), "no hint stored for an owner that missed a write";
             "quorate.owner" => %owner);
     }
 

@@ -253,25 +253,32 @@ impl Handler<Greet> for Lifecycle {
             let answerer = who_answers(&peers, cluster, &known, life).await;
             (answerer, known)
         };
-        Box::pin(looking.into_actor(self).map(move |(answerer, known), act, ctx| {
-            let at = call.hello.from.addresses.peer.as_str();
-            let claimant = Claimant {
-                process: life,
-                at,
-                copied: call.copied,
-                is_older: act.starts.is_older(known.data_id, call.boot),
-            };
-            let among_copies = act.starts.copied().is_some();
-            match act.life.judge_process(&known, claimant, answerer, among_copies) {
-                Ok(()) => act.greeted(call, ctx),
-                Err(refusal) => {
-                    warn!(act.node.log, "a process greets as a member, and is not known as it";
+        Box::pin(
+            looking
+                .into_actor(self)
+                .map(move |(answerer, known), act, ctx| {
+                    let at = call.hello.from.addresses.peer.as_str();
+                    let claimant = Claimant {
+                        process: life,
+                        at,
+                        copied: call.copied,
+                        is_older: act.starts.is_older(known.data_id, call.boot),
+                    };
+                    let among_copies = act.starts.copied().is_some();
+                    match act
+                        .life
+                        .judge_process(&known, claimant, answerer, among_copies)
+                    {
+                        Ok(()) => act.greeted(call, ctx),
+                        Err(refusal) => {
+                            warn!(act.node.log, "unknown process uses a member's name";
                         "quorate.peer" => %known.id, "quorate.address.peer" => at,
                         "error.message" => %refusal);
-                    HelloReply::Refused(refusal)
-                }
-            }
-        }))
+                            HelloReply::Refused(refusal)
+                        }
+                    }
+                }),
+        )
     }
 }
 

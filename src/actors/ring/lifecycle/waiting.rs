@@ -120,7 +120,7 @@ impl Handler<Greeted> for Lifecycle {
         // The same trouble at the next greeting is no news.
         match error.filter(|_| self.life.outcome_at(&address) != Some(outcome)) {
             Some(PeerClientError::Refused { message, .. }) => {
-                warn!(self.node.log, "a node does not talk to this one";
+                warn!(self.node.log, "greeting refused by another node";
                     "quorate.address.peer" => &address, "error.message" => message);
             }
             Some(error) => debug!(self.node.log, "no answer to a hello";
