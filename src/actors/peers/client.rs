@@ -171,7 +171,7 @@ impl PeerClient {
 
     /// Posts a message and gives the answer's body. A connection that the other side had closed
     /// is replaced once: every message between nodes may be delivered twice. Both attempts together
-    /// take no longer than the time.
+    /// take no longer than the time, and an error is that of the last one.
     ///
     /// # Errors
     /// [`PeerClientError`].
@@ -184,16 +184,28 @@ impl PeerClient {
         time: Duration,
     ) -> Result<Bytes, PeerClientError> {
         let (body, deadline) = (Bytes::from(body), Instant::now() + time);
-        let call = self.ready(address, path, to)?;
-        let exchanges = async {
-            match exchange(call.send_body(body.clone())).await {
-                Err(PeerClientError::Broken) if Instant::now() < deadline => {
-                    exchange(call.send_body(body)).await
-                }
-                other => other,
+        match self
+            .post_once(address, path, body.clone(), to, deadline)
+            .await
+        {
+            Err(PeerClientError::Broken) if Instant::now() < deadline => {
+                self.post_once(address, path, body, to, deadline).await
             }
-        };
-        let outcome = timely(deadline, exchanges).await;
+            other => other,
+        }
+    }
+
+    /// Posts a message once, for a caller that must know whether it may have been delivered.
+    pub(super) async fn post_once(
+        &self,
+        address: &str,
+        path: &str,
+        body: Bytes,
+        to: To<'_>,
+        deadline: Instant,
+    ) -> Result<Bytes, PeerClientError> {
+        let call = self.ready(address, path, to)?;
+        let outcome = timely(deadline, exchange(call.send_body(body))).await;
         outcome.unwrap_or(Err(PeerClientError::TimedOut))
     }
 

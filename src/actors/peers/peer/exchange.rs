@@ -11,11 +11,11 @@ use super::PeerParts;
 use crate::actors::peers::client::{PeerClientError, To};
 use crate::actors::view::health::Attempt;
 use crate::actors::view::replica::ReplicaKeys;
-use crate::actors::view::ring_view::InstallRing;
+use crate::actors::view::ring_view::{InstallRing, View};
 use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::wire::peer::{Batch, BatchReply, Done, KEYS_PATH};
+use crate::wire::peer::{Action, Batch, BatchReply, Done, KEYS_PATH};
 use crate::wire::ring::{decode_ring, encode_ring};
 
 /// How long the exchange of a ring may take, beside an operation.
@@ -72,7 +72,7 @@ impl PeerParts {
         deadline: Instant,
         attempt: Attempt,
     ) -> Result<Vec<Result<Done, Fault>>, PeerClientError> {
-        let outcome = self.send_once(id, batch, deadline).await;
+        let outcome = self.deliver(id, batch, deadline).await;
         match &outcome {
             Ok(_) => attempt.answered(),
             // Its silence is measured by the board, and goes on.
@@ -97,7 +97,7 @@ impl PeerParts {
         if !reply.results.iter().any(behind) || !self.push_ring(id, deadline).await {
             return Ok(reply.results);
         }
-        let again = match self.send_once(id, batch, deadline).await {
+        let again = match self.deliver(id, batch, deadline).await {
             Ok(again) => again.results,
             Err(error) => vec![Err(Fault::from(&error)); reply.results.len()],
         };
@@ -107,20 +107,33 @@ impl PeerParts {
             .collect())
     }
 
-    async fn send_once(
+    /// Sends a batch, and once more if the connection breaks. The node may then have applied it the first
+    /// time, so no later refusal means that a client's write was not applied.
+    async fn deliver(
         &self,
         id: &NodeId,
         batch: &Batch,
         deadline: Instant,
     ) -> Result<BatchReply, PeerClientError> {
-        let body = batch.encode().or(Err(PeerClientError::Unreachable))?;
-        let answer = self.post(id, "/peer/v1/batch", body, deadline).await?;
-        let reply = BatchReply::decode(&answer).or(Err(PeerClientError::Broken))?;
-        if reply.results.len() == batch.ops.len() {
-            Ok(reply)
-        } else {
-            Err(PeerClientError::Broken)
+        let body = Bytes::from(batch.encode().or(Err(PeerClientError::Unreachable))?);
+        let view = self.view.load();
+        let (address, to) = addressed(&view, id)?;
+        let post = || (self.link).post_once(address, "/peer/v1/batch", body.clone(), to, deadline);
+        let mut answer = post().await;
+        let is_repeated = answer == Err(PeerClientError::Broken) && Instant::now() < deadline;
+        if is_repeated {
+            answer = post().await.or(answer);
         }
+        let mut reply = BatchReply::decode(&answer?).or(Err(PeerClientError::Broken))?;
+        if reply.results.len() != batch.ops.len() {
+            return Err(PeerClientError::Broken);
+        }
+        for (op, result) in batch.ops.iter().zip(&mut reply.results) {
+            if is_repeated && result.is_err() && matches!(op.action, Action::Mint(_)) {
+                *result = Err(Fault::Broken);
+            }
+        }
+        Ok(reply)
     }
 
     async fn fetch_ring(&self, id: &NodeId, deadline: Instant) -> Result<(), PeerClientError> {
@@ -163,14 +176,14 @@ impl PeerParts {
         deadline: Instant,
     ) -> Result<Bytes, PeerClientError> {
         let view = self.view.load();
-        let ring = view.ring.as_ref();
-        let member = ring
-            .and_then(|ring| ring.member(id))
-            .ok_or(PeerClientError::Unreachable)?;
+        let (address, to) = addressed(&view, id)?;
         let left = deadline.saturating_duration_since(Instant::now());
-        let to = To::node(ring.map(|ring| ring.cluster), id);
-        self.link
-            .post(&member.addresses.peer, path, body, to, left)
-            .await
+        self.link.post(address, path, body, to, left).await
     }
+}
+
+fn addressed<'a>(view: &'a View, id: &'a NodeId) -> Result<(&'a str, To<'a>), PeerClientError> {
+    let ring = view.ring.as_ref().ok_or(PeerClientError::Unreachable)?;
+    let member = ring.member(id).ok_or(PeerClientError::Unreachable)?;
+    Ok((&member.addresses.peer, To::node(Some(ring.cluster), id)))
 }
