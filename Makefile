@@ -56,7 +56,7 @@ fix: rust
 
 # A cluster beside what the machine allows, a release, and etcd and Redis if they are installed; about
 # four minutes after the builds. Fails if a target is missed. RELEASE is any commit.
-RELEASE = 78c1cc9
+RELEASE = 9ecf692
 bench: rust $(TOOLS)/release-$(RELEASE)
 	cargo build --release
 	cargo run --release --example limits -- --release $(TOOLS)/release-$(RELEASE)/bin/quorate
