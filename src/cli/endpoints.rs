@@ -10,6 +10,7 @@ use serde::Deserialize;
 use tokio::time::sleep;
 
 use super::failure::CliError;
+use crate::client::connection::Broken;
 use crate::client::{Answer, Client, Credentials, HTTPS, Request};
 use crate::config::is_host_port;
 use crate::security::certificate::trusting;
@@ -184,6 +185,10 @@ pub(super) async fn ask(
             }
             Ok(answer) => return Ok(answer),
             Err(broken) => {
+                if request.method != "GET" && !matches!(broken, Broken::Connect(_)) {
+                    // Another node's refusal says nothing about this attempt.
+                    writeln!(chatter, "{endpoint} may have done it without answering")?;
+                }
                 let why = broken.to_string();
                 tried.push((endpoint.clone(), broken));
                 why
@@ -303,6 +308,23 @@ mod tests {
             assert_eq!(answer.status, status, "{endpoints:?}");
             let noted = String::from_utf8(chatter).unwrap();
             assert_eq!(noted.lines().count(), notes, "{noted}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_write_that_was_sent_and_not_answered_is_said_to_be_in_doubt() {
+        for (method, first, is_in_doubt) in [
+            ("PUT", server(""), true),
+            ("PUT", nobody(), false),
+            ("GET", server(""), false),
+        ] {
+            let (request, mut chatter) = (Request { method, ..get() }, Vec::new());
+            let how = (&Credentials::default(), TIMEOUT);
+            ask(&[first, server(BUSY)], how, &request, &mut chatter)
+                .await
+                .unwrap();
+            let noted = String::from_utf8(chatter).unwrap();
+            assert_eq!(noted.contains("may have done it"), is_in_doubt, "{noted}");
         }
     }
 
