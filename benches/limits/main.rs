@@ -58,7 +58,7 @@ fn main() -> Outcome<()> {
 fn plan<'a>(words: &[&'a str]) -> Outcome<(Plan, Vec<&'a str>)> {
     let mut plan = Plan {
         seconds: 3,
-        repeats: 3,
+        repeats: 5,
         quorate: beside_this_program()?,
         release: None,
     };
