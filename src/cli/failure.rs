@@ -110,6 +110,10 @@ fn list(tried: &[(String, Broken)]) -> String {
 /// What a node said, or something that is no node, or the wrong one of a node's listeners.
 fn refusal(message: &str, code: &str, status: u16, may_appear: bool) -> String {
     match code {
+        "" if status == 404 => format!(
+            "this address does not serve commands (status {status}): by default --endpoints takes \
+             port 8080 and --admin port 8081; port 8082 is for other nodes"
+        ),
         "" => format!("{message} (status {status})"),
         "no_such_resource" => format!(
             "{message} ({code}, {status}): --endpoints takes client addresses, --admin takes admin \
@@ -208,6 +212,7 @@ mod tests {
         for (code, may_appear, want) in rows {
             assert_eq!(refusal("Text", code, 503, may_appear), want);
         }
+        assert!(refusal("Text", "", 404, false).contains("port 8080"));
         assert!(refusal("Text", "no_such_resource", 404, false).contains("--admin"));
     }
 
