@@ -1,11 +1,12 @@
-//! Nodes that answer 503: for which requests the balancer goes on to use them.
+//! Nodes that refuse requests: for which ones the balancer goes on to use them, and what it tells clients.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpListener;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::edges::register;
 use crate::support::balancer::Balancer;
@@ -16,27 +17,40 @@ const SOON: Duration = Duration::from_secs(20);
 /// More than it takes for nginx to leave out a node that fails.
 const REQUESTS: usize = 10;
 
+/// A node that gives a status and a body for the head of a request, or breaks off.
+fn node(
+    consul: &Consul,
+    name: &str,
+    answer: impl Fn(&str) -> Option<(u16, Value)> + Send + 'static,
+) {
+    let socket = TcpListener::bind("127.0.0.1:0").unwrap();
+    register(consul, name, &socket.local_addr().unwrap().to_string());
+    std::thread::spawn(move || {
+        for stream in socket.incoming() {
+            let (mut stream, mut head) = (stream.unwrap(), vec![0; 4096]);
+            let read = stream.read(&mut head).unwrap();
+            let Some((status, body)) = answer(&String::from_utf8_lossy(&head[..read])) else {
+                continue;
+            };
+            let body = body.to_string();
+            let length = body.len();
+            let lines = "content-type: application/json\r\nconnection: close\r\n";
+            let head = format!("HTTP/1.1 {status} -\r\n{lines}content-length: {length}\r\n");
+            write!(stream, "{head}\r\n{body}").unwrap();
+        }
+    });
+}
+
 /// Two nodes that answer with their names. These refuse requests with this text in their head.
 fn two_nodes(consul: &Consul, refusing: &[&str], text: &'static str, code: &'static str) {
     for name in ["n1", "n2"] {
-        let refused = refusing.contains(&name).then_some(text);
-        let socket = TcpListener::bind("127.0.0.1:0").unwrap();
-        register(consul, name, &socket.local_addr().unwrap().to_string());
-        std::thread::spawn(move || {
-            for stream in socket.incoming() {
-                let (mut stream, mut head) = (stream.unwrap(), vec![0; 4096]);
-                let read = stream.read(&mut head).unwrap();
-                let head = String::from_utf8_lossy(&head[..read]);
-                let (status, body) = if refused.is_some_and(|text| head.contains(text)) {
-                    ("503 Service Unavailable", json!({"code": code}))
-                } else {
-                    ("200 OK", json!({"node": name}))
-                };
-                let body = body.to_string();
-                let length = body.len();
-                let lines = format!("content-length: {length}\r\nconnection: close\r\n");
-                write!(stream, "HTTP/1.1 {status}\r\n{lines}\r\n{body}").unwrap();
-            }
+        let refuses = refusing.contains(&name);
+        node(consul, name, move |head| {
+            Some(if refuses && head.contains(text) {
+                (503, json!({"code": code}))
+            } else {
+                (200, json!({"node": name}))
+            })
         });
     }
 }
@@ -106,5 +120,43 @@ fn what_an_overloaded_node_refuses_is_sent_to_another_one() {
     });
     for url in [url.clone(), format!("{url}?quorum=2")] {
         assert_eq!(served(&url), names(["n2"]), "{url}");
+    }
+}
+
+/// P6.
+#[test]
+fn a_refusal_after_an_attempt_that_may_be_stored_has_an_unknown_outcome() {
+    let said = |outcome: &str| json!({"outcome": outcome, "value": [{"outcome": "not_applied"}]});
+    let consul = Consul::start();
+    // The status for each attempt, the last one first; with 0 the node breaks off.
+    let script = Arc::new(Mutex::new(Vec::new()));
+    for name in ["n1", "n2"] {
+        let script = script.clone();
+        node(&consul, name, move |_| {
+            let status = script.lock().unwrap().pop().unwrap_or(200);
+            (status > 0).then(|| (status, said("not_applied")))
+        });
+    }
+    let balancer = Balancer::start("nginx-1.22", &consul);
+    let (client, url) = (Client::new(), balancer.url("/v1/key"));
+    eventually(SOON, "nginx uses both nodes", || {
+        balancer.rotation().len() == 2 && client.get(&url).status == 200
+    });
+    for (is_write, attempts, outcome) in [
+        (true, vec![409], "not_applied"),
+        (false, vec![404, 503], "not_applied"),
+        (true, vec![200, 503], "not_applied"),
+        (true, vec![409, 503], "unknown"),
+        (true, vec![507, 0], "unknown"),
+        (true, vec![503, 503, 503], "unknown"),
+    ] {
+        script.lock().unwrap().clone_from(&attempts);
+        let answer = if is_write {
+            client.try_put(&url, &json!(1), "").unwrap()
+        } else {
+            client.get(&url)
+        };
+        let seen = (answer.status, answer.json());
+        assert_eq!(seen, (attempts[0], said(outcome)), "{attempts:?}");
     }
 }

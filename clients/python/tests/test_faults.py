@@ -198,3 +198,12 @@ def test_an_error_after_a_lost_answer_leaves_the_outcome_open(lossy: tuple[Clien
     assert error.value.outcome == "unknown"
     to_lose.clear()
     assert client.read("open").values == [1]
+
+
+def test_a_conflict_after_a_lost_answer_leaves_the_outcome_open(lossy: tuple[Client, list[str]]) -> None:
+    client, to_lose = lossy
+    client.create("taken", 1)
+    to_lose.append("answer")
+    with pytest.raises(QuorateError) as error:
+        client.create("taken", 2)
+    assert (error.value.status, error.value.outcome) == (409, "unknown")

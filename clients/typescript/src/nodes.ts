@@ -74,8 +74,8 @@ export class Nodes {
       if (answer.outcome === "unknown") outcome = "unknown";
       if (![0, 502, 503, 504].includes(answer.status)) {
         node.restsUntil = 0;
-        // An answer with the values of the key also settles the outcome of earlier attempts.
-        throw answer.found ? answer : new QuorateError(answer.message, { ...answer, outcome });
+        // An earlier attempt may be stored on a node that this answer has not heard from.
+        throw new QuorateError(answer.message, { ...answer, outcome });
       }
       // An earlier failure tells more than an attempt that the deadline cut short.
       if (!failure || left()) failure = answer;

@@ -122,6 +122,7 @@ test("a write whose answer was lost is tried again and done once", async () => {
   await through.update("adds", (sum) => sum + 5, counter);
   expect(await through.delete("created")).toBe(true);
   expect(lost).toBe(8);
+  await expect(through.create("once", 2)).rejects.toMatchObject({ outcome: "unknown", found: { values: [1] } });
   expect((await client.read("once")).values).toEqual([1]);
   expect(await client.get("adds", counter)).toBe(5);
 });

@@ -275,7 +275,7 @@ class Call:
             may_be_done |= error.outcome == "unknown"
             if not isinstance(error, Unavailable):
                 node.works()
-                if may_be_done and not isinstance(error, Conflict):
+                if may_be_done:
                     error.outcome = "unknown"
                 raise error
             if failure is None or error.status:  # what a node says tells more than a broken connection
