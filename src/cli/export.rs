@@ -50,7 +50,11 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
             line(out, text.as_bytes())?;
             records += 1;
         }
-        progress.tell(&format!("{records} records"), None, streams.chatter)?;
+        progress.tell(
+            &format!("{records} records"),
+            pages.percent(),
+            streams.chatter,
+        )?;
     }
     if let Some(file) = file {
         file.into_inner().map_err(io::Error::from)?.sync_all()?;

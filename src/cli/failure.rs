@@ -63,6 +63,9 @@ pub(super) enum CliError {
     /// An answer that no version of this program gives.
     #[error("the answer cannot be understood: {0}")]
     Answer(#[from] serde_json::Error),
+    /// By Ctrl-C.
+    #[error("interrupted")]
+    Interrupted,
     /// An import has not reached the end of its input.
     #[error("{why}; to go on, import again with --from-line {next_line}")]
     ImportStopped {
@@ -148,6 +151,7 @@ impl CliError {
             | Self::NotServing(_)
             | Self::Unwell(_)
             | Self::Answer(_)
+            | Self::Interrupted
             | Self::ImportStopped { .. }
             | Self::NotImported(_)
             | Self::File { .. }

@@ -1,6 +1,7 @@
 //! `quorate keys`.
 
 use std::io;
+use std::pin::pin;
 
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,9 @@ pub(super) struct Args {
     /// Only the N keys with the longest values, and their bytes
     #[arg(long, value_name = "N", conflicts_with = "count")]
     largest: Option<usize>,
+    /// Go on where an interrupted count has ended; it names this
+    #[arg(long, value_name = "COUNT:KEY", value_parser = resume_point, requires = "count")]
+    resume: Option<(usize, KeyName)>,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -52,23 +56,53 @@ struct KeyTally {
 
 /// Prints keys, one a line, in the order of their bytes.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let mut found = KeyTally::default();
-    let mut pages = args.range.pages(PAGE_KEYS, false, None)?;
+    let (count, after) = args.resume.clone().unzip();
+    let mut found = KeyTally {
+        count: count.unwrap_or(0),
+        ..KeyTally::default()
+    };
+    let mut pages = args.range.pages(PAGE_KEYS, false, after)?;
     let is_silent = args.count || args.conflicts || args.largest.is_some() || !streams.is_terminal;
     let mut progress = Progress::new();
-    while let Some(answer) = pages.next().await? {
+    let mut interrupted = pin!(tokio::signal::ctrl_c());
+    let ended = loop {
+        let page = tokio::select! {
+            page = pages.next() => page,
+            _ = &mut interrupted, if args.count => Err(CliError::Interrupted),
+        };
+        let Ok(Some(answer)) = page else { break page };
         args.take(pages.entries(&answer)?, &mut found, streams)?;
         // For whoever reads along.
         streams.data.flush()?;
         if is_silent {
             let keys = format!("{} keys", found.looked_at);
-            progress.tell(&keys, None, streams.chatter)?;
+            progress.tell(&keys, pages.percent(), streams.chatter)?;
         }
-    }
+    };
     if is_silent {
         progress.end(streams.chatter)?;
     }
+    if let Some(key) = pages.position().filter(|_| args.count) {
+        let count = found.count;
+        writeln!(
+            streams.chatter,
+            "to go on, count again with --resume {count}:{key}"
+        )?;
+    }
+    ended?;
     args.end(&found, streams)
+}
+
+fn resume_point(text: &str) -> Result<(usize, KeyName), &'static str> {
+    let is_encoded = |byte: u8| byte.is_ascii_alphanumeric() || b"%-._~/".contains(&byte);
+    let parts = text
+        .split_once(':')
+        .filter(|(_, key)| key.bytes().all(is_encoded));
+    let point = parts.and_then(|(count, key)| {
+        let encoded = key.to_owned();
+        Some((count.parse().ok()?, KeyName::Bytes { encoded }))
+    });
+    point.ok_or("give it as the interrupted count has printed it")
 }
 
 impl Args {

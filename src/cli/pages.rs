@@ -28,12 +28,18 @@ pub(super) struct Pages {
     /// Behind which key.
     after: Option<KeyName>,
     is_over: bool,
+    /// Keys of the pages so far.
+    listed: u64,
+    /// About how many there are in all, once a node has told.
+    estimate: Option<u64>,
+    is_estimated: bool,
 }
 
 #[derive(Deserialize)]
 struct ListBody<T> {
     keys: Vec<T>,
     next: Option<KeyName>,
+    estimate: Option<u64>,
 }
 
 impl RangeArgs {
@@ -55,6 +61,9 @@ impl RangeArgs {
             query: parts.join("&"),
             after,
             is_over: false,
+            listed: 0,
+            estimate: None,
+            is_estimated: false,
         })
     }
 }
@@ -65,9 +74,16 @@ impl Pages {
         if self.is_over {
             return Ok(None);
         }
-        let after = self.after.take();
-        let after = after.map(|after| format!("&after={}", encoded(&after)));
+        let after = self.position().map(|after| format!("&after={after}"));
         let path = format!("/v1/?{}{}", self.query, after.unwrap_or_default());
+        if self.listed > 0 && !std::mem::replace(&mut self.is_estimated, true) {
+            let asked = Request::get(format!("{path}&estimate=true"));
+            let answer = self.asker.ask(&asked).await?;
+            // An older node does not know the parameter.
+            if answer.is_success() {
+                return Ok(Some(answer));
+            }
+        }
         let answer = self.asker.ask(&Request::get(path)).await?;
         if !answer.is_success() {
             return Err(answer.refusal());
@@ -80,9 +96,25 @@ impl Pages {
         &mut self,
         page: &'a Answer,
     ) -> Result<Vec<T>, CliError> {
-        let ListBody { keys, next } = serde_json::from_slice(&page.body)?;
+        let ListBody {
+            keys,
+            next,
+            estimate,
+        } = serde_json::from_slice(&page.body)?;
         (self.is_over, self.after) = (next.is_none(), next);
+        self.estimate = self.estimate.or(estimate.map(|left| self.listed + left));
+        self.listed += keys.len() as u64;
         Ok(keys)
+    }
+
+    /// The key behind which the next page begins, percent-encoded.
+    pub(super) fn position(&self) -> Option<String> {
+        self.after.as_ref().map(encoded)
+    }
+
+    /// About how many percent of the keys have been listed.
+    pub(super) fn percent(&self) -> Option<u64> {
+        Some((self.listed * 100).checked_div(self.estimate?)?.min(99))
     }
 }
 

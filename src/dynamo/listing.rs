@@ -50,6 +50,9 @@ pub struct KeyCall {
     pub limit: usize,
     /// Whether the writes that the node keeps for others count.
     pub with_hints: bool,
+    /// Whether only [`KeyReply::estimate`] is wanted. A node asks that of itself alone.
+    #[serde(skip)]
+    pub estimate: bool,
     /// The answer is of no use after so many milliseconds.
     pub left_ms: u64,
 }
@@ -66,6 +69,9 @@ pub struct KeyReply {
     pub keys: Vec<KeyFound>,
     /// The last key that the node has looked at; `None` if there are no more.
     pub until: Option<Bytes>,
+    /// About how many keys all nodes together have in the range.
+    #[serde(skip)]
+    pub estimate: Option<u64>,
 }
 
 /// A key with a value on one node.
@@ -291,6 +297,8 @@ pub struct Page<T> {
     pub prefixes: Vec<Bytes>,
     /// The key or prefix behind which the next page begins; `None` if this is the last one.
     pub next: Option<Bytes>,
+    /// About how many keys there are from this page on, if that was asked and can be told.
+    pub estimate: Option<u64>,
 }
 
 impl<T> Default for Page<T> {
@@ -300,6 +308,7 @@ impl<T> Default for Page<T> {
             keys,
             prefixes,
             next: None,
+            estimate: None,
         }
     }
 }

@@ -6,7 +6,8 @@
 //! restart, reached all others, kept no hints, knew the same ring at rest, and had nothing to
 //! recover), and no other member has records of the partition. A message that was sent before the
 //! grace has then been taken or refused. The owners must have agreed a grace ago and agree again: a
-//! record only ever gains, so it was the same in between.
+//! record only ever gains, so it was the same in between. Only a tombstone of nothing but expired values
+//! need not be that old.
 //!
 //! Removing happens at each owner by itself, and only of exactly that state. If some did and some
 //! did not, nothing is lost: a value created anew is minted under a new epoch, which no tombstone

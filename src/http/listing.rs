@@ -41,6 +41,7 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
         within: Vec::new(),
         limit: USUAL,
         with_values: false,
+        with_estimate: false,
         options: Options {
             quorum: None,
             strict: false,
@@ -63,14 +64,15 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
             b"mode" if value == b"strict" => list.options.strict = true,
             b"limit" => list.limit = positive("limit", &value)?.min(MOST),
             b"values" if value == b"true" => list.with_values = true,
-            b"values" if value == b"false" => list.with_values = false,
+            b"estimate" if value == b"true" => list.with_estimate = true,
+            b"values" | b"estimate" if value == b"false" => {}
             b"prefix" | b"after" | b"delimiter" if value.len() > MAX_KEY_BYTES => {
                 return Err(invalid());
             }
             b"prefix" => list.range.prefix = value.into(),
             b"after" => after = Some(value.into()),
             b"delimiter" if !value.is_empty() => list.range.delimiter = value.into(),
-            b"mode" | b"values" | b"delimiter" => return Err(invalid()),
+            b"mode" | b"values" | b"estimate" | b"delimiter" => return Err(invalid()),
             other => return Err(Code::ParameterUnknown.about(excerpt(other))),
         }
         if given.contains(&name) {
@@ -119,6 +121,9 @@ pub(super) fn shown(page: &ListAnswer, with_prefixes: bool, clocks: &ClockCodec)
     if with_prefixes {
         let prefixes: Vec<Value> = page.prefixes.iter().map(|prefix| name(prefix)).collect();
         body = body.with("prefixes", prefixes);
+    }
+    if let Some(estimate) = page.estimate {
+        body = body.with("estimate", estimate);
     }
     match &page.next {
         None => body,

@@ -8,7 +8,7 @@ use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
 use proptest::test_runner::Config;
 use tempfile::TempDir;
 
-use super::{Engine, Entry, FjallEngine, MemoryEngine, Mutation, Sync};
+use super::{Engine, Entry, FjallEngine, KeySource, MemoryEngine, Mutation, Sync};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 
@@ -196,36 +196,50 @@ fn hints_are_kept_by_target_apart_from_records<B: Bench>(new: fn() -> B) {
     bench.engine().commit(batch, Sync::Disk).unwrap();
     let bench = bench.reopen();
     assert_eq!(bench.engine().hint_targets().unwrap(), [node("n10")]);
-    assert_eq!(
-        bench.engine().hints(&node("n1"), None, None, 9).unwrap(),
-        []
-    );
+    assert_eq!(bench.engine().hints(&node("n1"), None, 9).unwrap(), []);
 }
 
-fn notes_of_expiry_come_by_time_and_stand_beside_the_records<B: Bench>(new: fn() -> B) {
-    let bench = new();
-    let last = partition(255);
-    let notes = [(5, "b"), (5, "a"), (300, "a"), (u64::MAX, "a"), (7, "c")];
-    let put = notes.map(|(expires, k)| Mutation::PutExpiry(expires, key(k)));
-    let batch = put.into_iter().chain([
-        Mutation::Put(last, key("a"), "record".into()),
-        Mutation::RemoveExpiry(7, key("c")),
-        Mutation::RemoveExpiry(7, key("a")),
-    ]);
-    bench.engine().commit(batch.collect(), Sync::Disk).unwrap();
-    let bench = bench.reopen();
-    let notes = |after, limit| bench.engine().expiries(after, limit).unwrap();
-    let all = [
-        (5, key("a")),
-        (5, key("b")),
-        (300, key("a")),
-        (u64::MAX, key("a")),
+fn a_scan_shows_the_keys_with_its_prefix_after_any_key<B: Bench>(new: fn() -> B) {
+    let (bench, own) = (new(), key("b/1").hash().partition());
+    let all = ["a", "b", "b/", "b/1", "b/2", "b0"];
+    let records = all.map(|name| put(own.number(), name, "record"));
+    let hints = [
+        put_hint("n1", "b/1", "hint"),
+        put_hint("n10", "b/1", "hint"),
     ];
-    assert_eq!(notes(None, 9), all);
-    assert_eq!(notes(None, 2), all[..2]);
-    assert_eq!(notes(Some(&all[1]), 9), all[2..]);
-    assert_eq!(notes(Some(&all[3]), 9), []);
-    assert_eq!(names(&bench.engine().page(last, None, 9).unwrap()), ["a"]);
+    bench
+        .engine()
+        .commit([&records[..], &hints].concat(), Sync::Os)
+        .unwrap();
+    let sources = [
+        (KeySource::Records(own), &all[..], "record"),
+        (KeySource::Hints(node("n1"), own), &["b/1"], "hint"),
+        (
+            KeySource::Hints(node("n1"), partition(own.number() ^ 1)),
+            &[],
+            "",
+        ),
+    ];
+    for (source, held, value) in sources {
+        for prefix in ["", "b", "b/", "c"] {
+            for after in all.map(Some).into_iter().chain([None, Some("z")]) {
+                let mut shown = Vec::new();
+                let visit = &mut |key: &[u8], record: &[u8]| {
+                    shown.push(String::from_utf8(key.to_vec()).unwrap());
+                    assert_eq!(record, value.as_bytes());
+                    true
+                };
+                let from = after.map(key);
+                bench
+                    .engine()
+                    .scan(&source, prefix.as_bytes(), from.as_ref(), visit)
+                    .unwrap();
+                let mut wanted = held.to_vec();
+                wanted.retain(|name| name.starts_with(prefix) && Some(*name) > after);
+                assert_eq!(shown, wanted, "{source:?} {prefix} {after:?}");
+            }
+        }
+    }
 }
 
 fn pages_of_hints_follow_one_another_and_stay_with_their_target<B: Bench>(new: fn() -> B) {
@@ -239,7 +253,7 @@ fn pages_of_hints_follow_one_another_and_stay_with_their_target<B: Bench>(new: f
     loop {
         let page = bench
             .engine()
-            .hints(&node("n1"), None, last.as_ref(), 10)
+            .hints(&node("n1"), last.as_ref(), 10)
             .unwrap();
         let Some((key, _)) = page.last() else {
             break;
@@ -249,30 +263,10 @@ fn pages_of_hints_follow_one_another_and_stay_with_their_target<B: Bench>(new: f
     }
     let place = |key: &Key| (key.hash().partition(), key.clone());
     assert!(seen.is_sorted_by_key(place), "{seen:?}");
-    for last in [None, Some(&key("k11"))] {
-        let hints = |p| {
-            bench
-                .engine()
-                .hints(&node("n1"), Some(p), last, 99)
-                .unwrap()
-        };
-        let listed: Vec<Key> = Partition::all()
-            .flat_map(|p| hints(p).into_iter().map(|(key, _)| key))
-            .collect();
-        let behind = seen.iter().filter(|key| Some(*key) > last);
-        assert!(behind.eq(&listed), "behind {last:?}: {listed:?}");
-    }
     seen.sort_unstable();
     let expected: Vec<Key> = (0..25).map(|i| key(&format!("k{i:02}"))).collect();
     assert_eq!(seen, expected);
-    assert_eq!(
-        bench
-            .engine()
-            .hints(&node("n"), None, None, 9)
-            .unwrap()
-            .len(),
-        2
-    );
+    assert_eq!(bench.engine().hints(&node("n"), None, 9).unwrap().len(), 2);
 }
 
 fn batches_behave_like_a_map<B: Bench>(new: fn() -> B) {
@@ -339,7 +333,7 @@ macro_rules! conforms {
             any_bytes_may_be_a_key_or_a_record,
             hints_are_kept_by_target_apart_from_records,
             pages_of_hints_follow_one_another_and_stay_with_their_target,
-            notes_of_expiry_come_by_time_and_stand_beside_the_records,
+            a_scan_shows_the_keys_with_its_prefix_after_any_key,
             batches_behave_like_a_map
         );
     };

@@ -17,10 +17,6 @@ pub enum Mutation {
     PutHint(NodeId, Key, Bytes),
     /// Removes a hint.
     RemoveHint(NodeId, Key),
-    /// Notes that a record has a value that lasts until this moment.
-    PutExpiry(u64, Key),
-    /// Removes that note.
-    RemoveExpiry(u64, Key),
     /// Sets a named piece of the node's own metadata.
     Meta(&'static str, Bytes),
 }
@@ -37,8 +33,20 @@ pub enum Sync {
 /// A key and its record, as a scan gives them.
 pub type Entry = (Key, Bytes);
 
-/// A store of records by partition and key, of hints by the node they are kept for and key, of notes of
-/// when records expire, and of a little metadata by name. None of them mix.
+/// Where records are in the order of their keys.
+#[derive(Debug, Clone)]
+pub enum KeySource {
+    /// This node's own records of a partition.
+    Records(Partition),
+    /// What is kept of a partition for another node.
+    Hints(NodeId, Partition),
+}
+
+/// Is shown a key and its record, and says whether the scan goes on.
+pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
+
+/// A store of records by partition and key, of hints by the node they are kept for and key, and of a little
+/// metadata by name. None of them mix.
 ///
 /// Reads may come from any thread at any time, and see exactly the batches whose commit has
 /// returned, and perhaps one that is about to, but never one that a commit with [`Sync::Disk`] has
@@ -47,37 +55,50 @@ pub trait Engine: Send + std::marker::Sync + 'static {
     /// The record of a key.
     fn get(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError>;
 
+    /// Shows the records with this prefix in key order, after the given key, without copying them.
+    fn scan(
+        &self,
+        source: &KeySource,
+        prefix: &[u8],
+        after: Option<&Key>,
+        visit: Visitor<'_>,
+    ) -> Result<(), EngineError>;
+
     /// The records of a partition in key order, after the given key, at most `limit` of them.
     fn page(
         &self,
         partition: Partition,
         after: Option<&Key>,
         limit: usize,
-    ) -> Result<Vec<Entry>, EngineError>;
+    ) -> Result<Vec<Entry>, EngineError> {
+        let mut page = Vec::new();
+        self.scan(
+            &KeySource::Records(partition),
+            &[],
+            after,
+            &mut |key, record| {
+                let key = Key::new(Bytes::copy_from_slice(key)).ok();
+                page.push(key.map(|key| (key, Bytes::copy_from_slice(record))));
+                page.len() < limit
+            },
+        )?;
+        let page = page.into_iter().take(limit);
+        page.map(|entry| entry.ok_or_else(not_a_key)).collect()
+    }
 
     /// The hint for a node and a key.
     fn hint(&self, target: &NodeId, key: &Key) -> Result<Option<Bytes>, EngineError>;
 
-    /// The hints for a node by partition and key, after the given key, at most `limit` of them; of one
-    /// partition, or of all.
+    /// The hints for a node by partition and key, after the given key, at most `limit` of them.
     fn hints(
         &self,
         target: &NodeId,
-        partition: Option<Partition>,
         after: Option<&Key>,
         limit: usize,
     ) -> Result<Vec<Entry>, EngineError>;
 
     /// The nodes that there are hints for, by name.
     fn hint_targets(&self) -> Result<Vec<NodeId>, EngineError>;
-
-    /// The noted records, by when they have something that expires, after the given one, at most `limit`
-    /// of them.
-    fn expiries(
-        &self,
-        after: Option<&(u64, Key)>,
-        limit: usize,
-    ) -> Result<Vec<(u64, Key)>, EngineError>;
 
     /// A named piece of metadata.
     fn meta(&self, name: &'static str) -> Result<Option<Bytes>, EngineError>;
@@ -104,9 +125,12 @@ pub trait Engine: Send + std::marker::Sync + 'static {
         None
     }
 
-    /// Gives the space of removed records back, step by step: begins with it if asked to, and goes on with
-    /// what was begun. Returns whether steps are left. To be called now and then by the thread that commits.
-    fn compact(&self, _begin: bool) -> Result<bool, EngineError> {
+    /// Asks for the space of removed records to be given back, by [`Engine::compact`].
+    fn want_compaction(&self) {}
+
+    /// Takes the next step of a compaction, and returns whether steps are left. To be called now and then by
+    /// the thread that commits.
+    fn compact(&self) -> Result<bool, EngineError> {
         Ok(false)
     }
 
@@ -167,4 +191,8 @@ pub enum EngineError {
     /// Anything else; the engine must not be used further.
     #[error("the storage engine failed: {0}")]
     Broken(#[source] Box<dyn std::error::Error + Send + std::marker::Sync>),
+}
+
+pub(super) fn not_a_key() -> EngineError {
+    EngineError::Broken("a stored key is none that this program makes".into())
 }

@@ -9,6 +9,7 @@ mod compaction;
 mod failure;
 mod journal;
 mod layout;
+mod old_index;
 mod opened;
 mod space;
 mod torn;
@@ -24,7 +25,8 @@ use bytes::Bytes;
 use fjall::UserValue;
 use rustix::process::setpriority_process;
 
-use super::{Disk, Engine, EngineError, Entry, Mutation, Sync, keys};
+use super::engine::not_a_key;
+use super::{Disk, Engine, EngineError, Entry, KeySource, Mutation, Sync, Visitor, keys};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use compaction::Compaction;
@@ -66,12 +68,7 @@ impl FjallEngine {
             Mutation::Put(_, key, record) | Mutation::PutHint(_, key, record) => {
                 Some((key.as_bytes().len() + record.len()) as u64)
             }
-            // A note comes with its record.
-            Mutation::Remove(..)
-            | Mutation::RemoveHint(..)
-            | Mutation::PutExpiry(..)
-            | Mutation::RemoveExpiry(..)
-            | Mutation::Meta(..) => None,
+            Mutation::Remove(..) | Mutation::RemoveHint(..) | Mutation::Meta(..) => None,
         };
         let Some(bytes) = changes.iter().filter_map(grown).reduce(|a, b| a + b) else {
             return Ok(());
@@ -179,19 +176,28 @@ impl Engine for FjallEngine {
         })
     }
 
-    fn page(
+    fn scan(
         &self,
-        partition: Partition,
+        source: &KeySource,
+        prefix: &[u8],
         after: Option<&Key>,
-        limit: usize,
-    ) -> Result<Vec<Entry>, EngineError> {
+        visit: Visitor<'_>,
+    ) -> Result<(), EngineError> {
         self.with(|opened| {
-            let range = opened.records.range(keys::records(partition, after));
-            let page = range.take(limit).map(|guard| {
+            let keyspace = match source {
+                KeySource::Records(_) => &opened.records,
+                KeySource::Hints(..) => &opened.hints,
+            };
+            let Some((range, front)) = keys::of_source(source, prefix, after) else {
+                return Ok(());
+            };
+            for guard in keyspace.range(range) {
                 let (key, record) = guard.into_inner()?;
-                keys::record(&key, copied(&record)).ok_or_else(not_a_key)
-            });
-            page.collect()
+                if !visit(key.get(front..).ok_or_else(not_a_key)?, &record) {
+                    break;
+                }
+            }
+            Ok(())
         })
     }
 
@@ -205,12 +211,11 @@ impl Engine for FjallEngine {
     fn hints(
         &self,
         target: &NodeId,
-        partition: Option<Partition>,
         after: Option<&Key>,
         limit: usize,
     ) -> Result<Vec<Entry>, EngineError> {
         self.with(|opened| {
-            let range = opened.hints.range(keys::hints(target, partition, after));
+            let range = opened.hints.range(keys::hints(target, after));
             let page = range.take(limit).map(|guard| {
                 let (key, hint) = guard.into_inner()?;
                 let hint = keys::hint(&key, copied(&hint));
@@ -228,18 +233,6 @@ impl Engine for FjallEngine {
                 found.push(target);
             }
             Ok(found)
-        })
-    }
-
-    fn expiries(
-        &self,
-        after: Option<&(u64, Key)>,
-        limit: usize,
-    ) -> Result<Vec<(u64, Key)>, EngineError> {
-        self.with(|opened| {
-            let range = opened.records.range(keys::expiries(after)).take(limit);
-            let notes = range.map(|guard| keys::expiry(&guard.key()?).ok_or_else(not_a_key));
-            notes.collect()
         })
     }
 
@@ -268,13 +261,17 @@ impl Engine for FjallEngine {
         Some(space::disk(&sizes, self.reserve(), takes.unwrap_or(false)))
     }
 
-    fn compact(&self, begin: bool) -> Result<bool, EngineError> {
+    fn want_compaction(&self) {
         let mut compaction = self.compaction();
         if matches!(*compaction, Compaction::Idle) {
-            if !begin {
-                return Ok(false);
-            }
             *compaction = Compaction::Wanted;
+        }
+    }
+
+    fn compact(&self) -> Result<bool, EngineError> {
+        let mut compaction = self.compaction();
+        if matches!(*compaction, Compaction::Idle) {
+            return Ok(false);
         }
         self.with(|opened| {
             let free = space::free(&self.path).map_err(of_io)?.free;
@@ -315,10 +312,6 @@ impl Engine for FjallEngine {
 /// a copy costs here.
 fn copied(record: &UserValue) -> Bytes {
     Bytes::copy_from_slice(record)
-}
-
-fn not_a_key() -> EngineError {
-    EngineError::Broken("a stored key is none that this program makes".into())
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 
-use super::{Engine, EngineError, Entry, Mutation, Sync, keys};
+use super::{Engine, EngineError, Entry, KeySource, Mutation, Sync, Visitor, keys};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 
@@ -53,13 +53,6 @@ impl Held {
             Mutation::RemoveHint(target, key) => {
                 (&mut self.hints, keys::of_hint(&target, &key), None)
             }
-            Mutation::PutExpiry(expires, key) => {
-                let key = keys::of_expiry(expires, &key);
-                (&mut self.records, key, Some(Bytes::new()))
-            }
-            Mutation::RemoveExpiry(expires, key) => {
-                (&mut self.records, keys::of_expiry(expires, &key), None)
-            }
             Mutation::Meta(name, value) => {
                 self.meta.insert(name, value);
                 return;
@@ -82,18 +75,23 @@ impl Engine for MemoryEngine {
         Ok(self.read().records.get(&record).cloned())
     }
 
-    fn page(
+    fn scan(
         &self,
-        partition: Partition,
+        source: &KeySource,
+        prefix: &[u8],
         after: Option<&Key>,
-        limit: usize,
-    ) -> Result<Vec<Entry>, EngineError> {
+        visit: Visitor<'_>,
+    ) -> Result<(), EngineError> {
         let held = self.read();
-        let range = held.records.range(keys::records(partition, after));
-        let entries = range.take(limit);
-        Ok(entries
-            .filter_map(|(key, record)| keys::record(key, record.clone()))
-            .collect())
+        let table = match source {
+            KeySource::Records(_) => &held.records,
+            KeySource::Hints(..) => &held.hints,
+        };
+        if let Some((range, front)) = keys::of_source(source, prefix, after) {
+            let mut entries = table.range(range);
+            entries.all(|(key, record)| visit(key.split_at(front).1, record));
+        }
+        Ok(())
     }
 
     fn hint(&self, target: &NodeId, key: &Key) -> Result<Option<Bytes>, EngineError> {
@@ -103,15 +101,11 @@ impl Engine for MemoryEngine {
     fn hints(
         &self,
         target: &NodeId,
-        partition: Option<Partition>,
         after: Option<&Key>,
         limit: usize,
     ) -> Result<Vec<Entry>, EngineError> {
         let held = self.read();
-        let range = held
-            .hints
-            .range(keys::hints(target, partition, after))
-            .take(limit);
+        let range = held.hints.range(keys::hints(target, after)).take(limit);
         let entries = range.filter_map(|(key, hint)| keys::hint(key, hint.clone()));
         Ok(entries.map(|(_, entry)| entry).collect())
     }
@@ -122,16 +116,6 @@ impl Engine for MemoryEngine {
             found.extend(keys::hint(key, hint.clone()).map(|(target, _)| target));
         }
         Ok(found)
-    }
-
-    fn expiries(
-        &self,
-        after: Option<&(u64, Key)>,
-        limit: usize,
-    ) -> Result<Vec<(u64, Key)>, EngineError> {
-        let held = self.read();
-        let range = held.records.range(keys::expiries(after)).take(limit);
-        Ok(range.filter_map(|(key, _)| keys::expiry(key)).collect())
     }
 
     fn meta(&self, name: &'static str) -> Result<Option<Bytes>, EngineError> {

@@ -22,7 +22,7 @@ pub use directory::{
     DataDirectory, DirectoryError, META_ACCEPTOR, META_FOUNDING, META_RING, Readmission,
     Separation, SeparationError, is_unused_cluster,
 };
-pub use engine::{Disk, Engine, EngineError, Entry, Mutation, Space, Sync};
+pub use engine::{Disk, Engine, EngineError, Entry, KeySource, Mutation, Space, Sync, Visitor};
 pub use fjall::{FjallEngine, free_space};
 pub use hints::{HintSum, HintTally, hint_bytes};
 pub use identity::{EpochLease, Identity, IdentityError, StartState};

@@ -72,6 +72,16 @@ pub fn encode_state_record(state: &State, minted: Option<Actor>) -> (Bytes, Byte
 /// # Errors
 /// [`RecordError`]; never panics, whatever the bytes.
 pub fn decode_record(mut record: Bytes) -> Result<Record, RecordError> {
+    let (minted, state) = record_parts(&record)?;
+    record.advance(record.len() - state.len());
+    Ok(Record {
+        minted,
+        state: record,
+    })
+}
+
+/// The actor and the encoded state of a record that stays where it is.
+pub fn record_parts(record: &[u8]) -> Result<(Option<Actor>, &[u8]), RecordError> {
     let (&version, rest) = record.split_first().ok_or(RecordError::Truncated)?;
     if version != RECORD_VERSION {
         return Err(RecordError::UnknownVersion(version));
@@ -86,11 +96,7 @@ pub fn decode_record(mut record: Bytes) -> Result<Record, RecordError> {
         WITH_ACTOR => (Some(actor_in(rest).ok_or(RecordError::Truncated)?), 16),
         _ => return Err(RecordError::Header),
     };
-    record.advance(CHECKED_FROM + 1 + length);
-    Ok(Record {
-        minted,
-        state: record,
-    })
+    Ok((minted, rest.split_at(length).1))
 }
 
 fn put_header(out: &mut Vec<u8>, minted: Option<Actor>) {

@@ -8,7 +8,8 @@
 
 use std::fmt::Write as _;
 use std::fs::{read_to_string, write};
-use std::io::Write as _;
+use std::io::{Read, Write as _};
+use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -76,6 +77,11 @@ fn a_list_is_whole_and_true_while_a_node_is_lost_and_others_write() {
     assert_eq!(
         (&page["keys"][0]["value"], &page["next"]),
         (&json!([1000]), &json!("cart/1000"))
+    );
+    let page = client.get(&cluster.nodes[0].url("?prefix=cart/&limit=1&estimate=true"));
+    assert!(
+        page.json()["estimate"].as_u64().unwrap().abs_diff(1000) < 150,
+        "{page:?}"
     );
     load.check(&cluster.nodes[0].client);
 }
@@ -354,4 +360,40 @@ fn the_space_of_expired_values_comes_back_without_further_writes() {
     cluster.spawn_dead();
     cluster.wait_ready();
     assert_eq!(quorate(&cluster.nodes[0], &["export"]).0, lasting);
+}
+
+#[test]
+fn an_interrupted_count_goes_on_where_it_says() {
+    let cluster = Cluster::start(1);
+    let (node, file) = (&cluster.nodes[0], cluster.dir.path().join("keys"));
+    write(&file, lines("a b&", 0..10)).unwrap();
+    quorate(node, &["import", file.to_str().unwrap()]);
+    // Stands in for the node: gives its first four keys, and then no answer.
+    let relay = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = relay.local_addr().unwrap().to_string();
+    let mut count = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    count.args(["keys", "--count", "--endpoints", &address]);
+    let count = count
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let (mut asked, mut head) = (relay.accept().unwrap().0, [0; 4096]);
+    assert!(asked.read(&mut head).unwrap() > 0);
+    let page = Client::new().get(&node.url("?limit=4")).json().to_string();
+    write!(
+        asked,
+        "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{page}",
+        page.len()
+    )
+    .unwrap();
+    let length = asked.read(&mut head).unwrap();
+    assert!(String::from_utf8_lossy(&head[..length]).contains("estimate=true"));
+    kill_process(Pid::from_child(&count), Signal::INT).unwrap();
+    let ended = count.wait_with_output().unwrap();
+    assert_eq!((ended.status.code(), ended.stdout), (Some(1), Vec::new()));
+    let told = String::from_utf8(ended.stderr).unwrap();
+    let point = told.split_whitespace().find(|word| word.starts_with("4:"));
+    let (count, _) = quorate(node, &["keys", "--count", "--resume", point.unwrap()]);
+    assert_eq!(count, "10\n");
 }

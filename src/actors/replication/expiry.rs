@@ -1,8 +1,8 @@
 //! Removes values that have expired, once most of their owners agree that the time is over. Readers are
 //! not shown them from that moment on, wherever they still are.
 //!
-//! The first owner in ring order removes a value, and tells the others. Each of those waits a while
-//! longer, and does it if the ones before it have not.
+//! A partition is scanned once its first value has expired. The first reachable owner in ring order does
+//! that, and tells the others. Each of those waits a while longer, and removes what is still there.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,32 +10,28 @@ use std::time::Duration;
 use actix::prelude::{Actor, AsyncContext, Context, WrapFuture};
 use bytes::Bytes;
 use slog::{debug, info};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::actors::ring::node_context::{NodeContext, as_owner};
 use crate::actors::store::store_keeper::RemoveExpired;
 use crate::actors::view::background::WorkKind;
 use crate::clock::stamp;
-use crate::dynamo::key::Key;
+use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
 use crate::dynamo::version::most_say_over;
 use crate::wire::entropy::{SyncCall, SyncReply};
+use crate::wire::state::decode_state;
 
-/// Between two looks at what has expired.
+/// Between two sweeps.
 const PAUSE: Duration = Duration::from_secs(2);
-/// A look passes over removed notes until the engine has merged them away. If it finds nothing, the next
-/// one waits so many times as long as it took, up to [`LONGEST_PAUSE`].
-const IDLE_TIMES: u32 = 200;
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// How much later than the owner before it an owner removes a value, in milliseconds.
-const TURN_MS: u64 = 10_000;
-/// Records looked at together.
+const TURN_MS: u64 = 300_000;
+/// Records read together.
 const PAGE: usize = 256;
-/// After a page of which nothing is this node's to remove yet: a hundred times what a look takes. Old copies
-/// and silent owners may leave a million of those.
-const REST: Duration = Duration::from_millis(20);
+/// After each record that was read and not changed: about a hundred times what reading it takes.
+const REST: Duration = Duration::from_micros(150);
 /// What removing one record is taken to cost.
 const COST: u64 = 512;
 /// How long one call may take.
@@ -53,42 +49,80 @@ impl Expiry {
     }
 
     /// Removes what has expired and is this node's to remove; gives how many records had something.
-    pub(crate) async fn sweep(&self) -> Result<usize, Fault> {
-        let Self(node) = self;
-        let (began, mut after, mut removed) = (stamp().0, None, 0);
-        let view = node.view.load();
-        let Some(ring) = &view.ring else {
-            return Ok(removed);
-        };
-        loop {
-            let now = stamp().0;
-            let mut notes = node.records.expiries(after.as_ref(), PAGE)?;
-            notes.retain(|(expires, _)| *expires <= now);
-            let is_last = notes.len() < PAGE;
-            after = notes.last().cloned();
-            notes.retain(|(expires, key)| self.is_due(ring, *expires, key, (began, now)));
-            if notes.is_empty() && !is_last {
-                sleep(REST).await;
-            } else if !notes.is_empty() {
-                node.background
-                    .turn(WorkKind::Reaping, COST * notes.len() as u64)
-                    .await;
-                let terms = as_owner(ring.epoch, CALL_TIME);
-                let done = node.store.send(RemoveExpired { notes, terms }).await;
-                let done = done.or(Err(Fault::Broken))??;
-                removed += done.len();
-                self.tell_others(ring, done).await;
+    pub(crate) async fn sweep(&self) -> usize {
+        let (next, mut removed) = (self.0.records.next_expiry(), 0);
+        for partition in Partition::all() {
+            let Some(ring) = self.0.view.load().ring.clone() else {
+                break;
+            };
+            let Some(first) = next.take(partition) else {
+                continue;
+            };
+            if !self.is_due(&ring, partition, first) {
+                next.note(partition, [first]);
+            } else if let Err(fault) = self.sweep_one(&ring, partition, &mut removed).await {
+                next.note(partition, [first]);
+                debug!(self.0.log, "expired values stay for now";
+                    "quorate.partition" => partition.number(), "quorate.fault" => ?fault);
             }
-            if is_last {
-                return Ok(removed);
+        }
+        removed
+    }
+
+    /// Scans a partition, and notes when the values expire that are left.
+    async fn sweep_one(
+        &self,
+        ring: &Ring,
+        partition: Partition,
+        removed: &mut usize,
+    ) -> Result<(), Fault> {
+        let (node, next, mut after) = (&self.0, self.0.records.next_expiry(), None);
+        loop {
+            let page = node.records.scan(partition, after.as_ref(), PAGE)?;
+            let (read, mut due) = (page.entries.len(), Vec::new());
+            for (key, state) in page.entries {
+                let state = decode_state(&state).unwrap_or_default();
+                let over = state
+                    .ends()
+                    .filter(|end| self.is_due(ring, partition, *end))
+                    .max();
+                next.note(partition, state.ends().filter(|end| Some(*end) > over));
+                due.extend(over.map(|end| (end, key)));
+            }
+            let (asked, first) = (due.len(), due.iter().map(|(end, _)| *end).min());
+            let done = self.remove(ring, due).await?;
+            // The store may have refused some.
+            next.note(partition, first.filter(|_| done < asked));
+            *removed += done;
+            sleep(REST * u32::try_from(read - done).unwrap_or(0)).await;
+            after = page.next_after;
+            if after.is_none() {
+                return Ok(());
             }
         }
     }
 
+    /// Gives how many of the records it has changed.
+    async fn remove(&self, ring: &Ring, due: Vec<(u64, Key)>) -> Result<usize, Fault> {
+        if due.is_empty() {
+            return Ok(0);
+        }
+        let cost = COST * due.len() as u64;
+        self.0.background.turn(WorkKind::Reaping, cost).await;
+        let terms = as_owner(ring.epoch, CALL_TIME);
+        let done = self.0.store.send(RemoveExpired { due, terms }).await;
+        let done = done.or(Err(Fault::Broken))??;
+        self.tell_others(ring, &done).await;
+        Ok(done.len())
+    }
+
     /// Whether it is this node's turn, and most owners agree that it is time.
-    fn is_due(&self, ring: &Ring, expires: u64, key: &Key, (began, now): (u64, u64)) -> bool {
-        let me = self.0.me();
-        let owners = &ring.placement(key.hash().partition()).owners;
+    fn is_due(&self, ring: &Ring, partition: Partition, expires: u64) -> bool {
+        let now = stamp().0;
+        if now < expires {
+            return false;
+        }
+        let (me, owners) = (self.0.me(), &ring.placement(partition).owners);
         let Some(place) = owners.iter().position(|owner| *owner == me) else {
             return false;
         };
@@ -100,15 +134,14 @@ impl Expiry {
             health.clock_lead().filter(|_| health.is_reachable())
         });
         let leads: Vec<Option<i64>> = leads.collect();
-        let turn = expires.saturating_add(TURN_MS * place as u64);
-        // A long sweep means that the owners before this one are busy too, not that they have failed.
-        (place == 0 || turn <= began) && most_say_over(expires, now, &leads)
+        let before = leads.iter().take(place).flatten().count() as u64;
+        now - expires >= TURN_MS * before && most_say_over(expires, now, &leads)
     }
 
     /// An owner that does not hear of it finds out when it compares its records.
-    async fn tell_others(&self, ring: &Ring, changed: Vec<(Key, Bytes)>) {
+    async fn tell_others(&self, ring: &Ring, changed: &[(Key, Bytes)]) {
         let (me, mut told) = (self.0.me(), BTreeMap::<&NodeId, Vec<_>>::new());
-        for (key, state) in &changed {
+        for (key, state) in changed {
             let writers = ring.placement(key.hash().partition()).writers();
             for owner in writers.filter(|owner| **owner != me) {
                 let record = (key.as_bytes().clone(), Some(state.clone()));
@@ -136,13 +169,10 @@ impl Actor for Expiry {
         let sweeping = async move {
             loop {
                 sleep(PAUSE).await;
-                let began = Instant::now();
-                match this.sweep().await {
-                    Ok(0) => sleep((began.elapsed() * IDLE_TIMES).min(LONGEST_PAUSE)).await,
-                    Ok(records) => info!(this.0.log, "expired values removed";
-                        "event.action" => "expired", "quorate.keys.count" => records),
-                    Err(fault) => debug!(this.0.log, "what has expired stays for now";
-                        "quorate.fault" => ?fault),
+                let records = this.sweep().await;
+                if records > 0 {
+                    info!(this.0.log, "expired values removed";
+                        "event.action" => "expired", "quorate.keys.count" => records);
                 }
             }
         };

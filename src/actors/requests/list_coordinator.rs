@@ -28,7 +28,8 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
 use crate::wire::peer::LISTS;
 
-/// After this time without a quorum all nodes are asked.
+/// All nodes are asked so long after the first reply, and at the latest after twice that time. A page that is
+/// slow on every node gains nothing by it.
 const HEDGE_AFTER: Duration = Duration::from_millis(150);
 /// How often it is looked whether a silent node has become unreachable.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -79,6 +80,9 @@ impl ListCoordinator {
         let (mut page, mut range) = (ListAnswer::default(), self.list.range.clone());
         let left = self.deadline.saturating_duration_since(Instant::now());
         let soon = Instant::now() + left / 2;
+        if self.list.with_estimate {
+            page.estimate = timeout(left / 3, self.estimate()).await.ok().flatten();
+        }
         let after = self.list.range.after.clone().unwrap_or_default();
         let is_behind = |prefix: &&Bytes| last_of(prefix).is_some_and(|l| l.as_bytes() > &after);
         let mut within = self.list.within.iter().filter(is_behind).peekable();
@@ -102,6 +106,17 @@ impl ListCoordinator {
             }
         }
         Ok(page)
+    }
+
+    /// About how many keys are left that the client may read, by this node's own records.
+    async fn estimate(&self) -> Option<u64> {
+        let (view, mut keys) = (self.worker.view(), 0);
+        for prefix in &self.list.within {
+            let mut call = self.call(view.epoch(), &self.list.range);
+            (call.range.prefix, call.estimate) = (prefix.clone(), true);
+            keys += self.keys(view.me.clone(), call).await.1.ok()?.estimate?;
+        }
+        Some(keys)
     }
 
     /// The next keys that may have a value, and the last one that was looked at.
@@ -135,14 +150,17 @@ impl ListCoordinator {
             .collect();
         let mut order = self.worker.by_preference(&members);
         let mut others = order.split_off(survey.enough(&order));
-        let first = order.into_iter().map(|id| self.keys(id, ring, range));
+        let first = order
+            .into_iter()
+            .map(|id| self.keys(id, self.call(ring.epoch, range)));
         let mut asked: FuturesUnordered<_> = first.collect();
-        let hedge = Instant::now() + HEDGE_AFTER;
+        let mut hedge = Instant::now() + 2 * HEDGE_AFTER;
         while let Some(shortfall) = survey.shortfall() {
             let answer = tokio::select! {
                 answer = asked.next() => answer,
                 () = sleep_until(hedge), if !others.is_empty() => None,
             };
+            hedge = hedge.min(Instant::now() + HEDGE_AFTER);
             let is_late = answer.as_ref().is_none_or(|(_, reply)| reply.is_err());
             match answer {
                 Some((node, Ok(reply))) => survey.add(node, reply),
@@ -153,22 +171,30 @@ impl ListCoordinator {
                 Some(_) | None => return Err(Failure::QuorumNotMet(shortfall, Applied::No)),
             }
             if is_late || asked.is_empty() {
-                asked.extend(others.drain(..).map(|id| self.keys(id, ring, range)));
+                asked.extend(
+                    others
+                        .drain(..)
+                        .map(|id| self.keys(id, self.call(ring.epoch, range))),
+                );
             }
         }
         Ok(())
     }
 
-    /// What a node says of its keys. One that has become unreachable is not waited for.
-    async fn keys(&self, node: NodeId, ring: &Ring, range: &KeyRange) -> Asked {
+    fn call(&self, epoch: u64, range: &KeyRange) -> KeyCall {
         let left = self.deadline.saturating_duration_since(Instant::now());
-        let call = KeyCall {
-            epoch: ring.epoch,
+        KeyCall {
+            epoch,
             range: range.clone(),
             limit: self.list.limit,
             with_hints: !self.list.options.strict,
+            estimate: false,
             left_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
-        };
+        }
+    }
+
+    /// What a node says of its keys. One that has become unreachable is not waited for.
+    async fn keys(&self, node: NodeId, call: KeyCall) -> Asked {
         let replica = self.worker.replica(&node, |to| &to.keys);
         let mut sent = pin!(replica.send(ReplicaKeys::now(call)));
         loop {

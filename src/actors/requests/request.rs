@@ -122,6 +122,8 @@ pub struct List {
     pub limit: usize,
     /// Whether the values are wanted too.
     pub with_values: bool,
+    /// Whether [`Page::estimate`] is wanted.
+    pub with_estimate: bool,
     /// How: a page says of each key what a read with the same options would.
     pub options: Options,
 }

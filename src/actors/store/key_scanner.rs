@@ -10,16 +10,18 @@ use std::collections::vec_deque::VecDeque;
 use std::time::Duration;
 
 use actix::{Actor, Context, Handler};
+use bytes::Bytes;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::actors::store::local_reader::{KeySource, LocalRecords, Stored};
+use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::view::replica::ReplicaKeys;
 use crate::actors::view::ring_view::RingView;
 use crate::clock::stamp;
-use crate::dynamo::key::{Key, Partition};
+use crate::dynamo::key::{Key, PARTITIONS, Partition};
 use crate::dynamo::listing::{KeyFound, KeyRange, KeyReply, SERVES, SERVES_NEXT, last_of};
 use crate::dynamo::quorum::Fault;
+use crate::storage::KeySource;
 use crate::wire::state::{decode_state, is_deleted};
 
 /// Part of its time after which a page ends where it is. The rest is for the answer, and for what the
@@ -27,8 +29,11 @@ use crate::wire::state::{decode_state, is_deleted};
 const TIME_SHARE: u32 = 4;
 
 /// Records read from one partition at once, at most and in bytes: what is read ahead may be in vain.
-const READ_AHEAD: usize = 256;
+const READ_AHEAD: usize = 512;
 const READ_AHEAD_BYTES: usize = 256 * 1024;
+
+/// Keys that are counted for an estimate. With so many it is usually right within a twentieth.
+const SAMPLE: u64 = 2000;
 
 /// One for each node.
 #[derive(Debug)]
@@ -43,15 +48,13 @@ struct Scan<'a> {
     range: KeyRange,
     /// The present, in milliseconds since 1970.
     now: u64,
-    /// How many records a shelf is read for at first.
+    /// How many keys with a value are read of each source at first.
     share: usize,
-    /// The records read so far, and their bytes.
-    read: (usize, usize),
 }
 
 /// One partition, or the hints for one node in it. Its next key decides its place in the heap.
-struct Source {
-    shelf: KeySource,
+struct KeyCursor {
+    source: KeySource,
     /// Read and not looked at yet; keys without a value among them.
     ahead: VecDeque<KeyFound>,
     /// Where to read on.
@@ -86,21 +89,27 @@ impl Handler<ReplicaKeys> for KeyScanner {
         let roles: Vec<u8> = Partition::all().map(|p| view.roles(p)).collect();
         let served =
             (Partition::all().zip(&roles)).filter(|(_, r)| **r & (SERVES | SERVES_NEXT) != 0);
-        let mut shelves: Vec<KeySource> = served.map(|(p, _)| KeySource::Records(p)).collect();
+        let mut sources: Vec<KeySource> = served.map(|(p, _)| KeySource::Records(p)).collect();
         let with_hints = call.with_hints && view.trusts_its_hints();
         for target in self.records.hint_targets().iter().filter(|_| with_hints) {
-            shelves.extend(Partition::all().map(|p| KeySource::Hints(target.clone(), p)));
+            sources.extend(Partition::all().map(|p| KeySource::Hints(target.clone(), p)));
         }
-        // A second read of a shelf costs as much as a dozen records, so few are to need one.
-        let mean = call.limit.div_ceil(shelves.len().max(1));
-        let mut scan = Scan {
+        // A second read of a source costs as much as a dozen records, so few are to need one.
+        let mean = call.limit.div_ceil(sources.len().max(1));
+        let scan = Scan {
             records: &self.records,
             range: call.range,
             now: stamp().0,
             share: mean + mean.isqrt() + 2,
-            read: (0, 0),
         };
-        let page = scan.page(shelves, call.limit, left / TIME_SHARE)?;
+        if call.estimate {
+            let estimate = scan.estimate(&sources, left / TIME_SHARE)?;
+            return Ok(KeyReply {
+                estimate,
+                ..KeyReply::default()
+            });
+        }
+        let page = scan.page(sources, call.limit, left / TIME_SHARE)?;
         Ok(KeyReply {
             roles: roles.into(),
             with_hints,
@@ -111,30 +120,30 @@ impl Handler<ReplicaKeys> for KeyScanner {
 
 impl Scan<'_> {
     fn page(
-        &mut self,
-        shelves: Vec<KeySource>,
+        &self,
+        sources: Vec<KeySource>,
         limit: usize,
         time: Duration,
     ) -> Result<KeyReply, Fault> {
         let (start, mut page) = (self.range.start(), KeyReply::default());
-        let mut sources = BinaryHeap::with_capacity(shelves.len());
-        for shelf in shelves {
-            let mut source = Source {
-                shelf,
+        let mut cursors = BinaryHeap::with_capacity(sources.len());
+        for source in sources {
+            let mut cursor = KeyCursor {
+                source,
                 ahead: VecDeque::new(),
                 after: start.clone(),
                 is_read: false,
                 reads: 0,
             };
-            self.fill(&mut source)?;
-            sources.push(source);
+            self.fill(&mut cursor)?;
+            cursors.push(cursor);
         }
         // From here on, or a page of long records would have none.
         let end = Instant::now() + time;
         let mut folded: Option<Key> = None;
         loop {
-            let left = sources.len();
-            let Some(mut first) = sources.peek_mut() else {
+            let left = cursors.len();
+            let Some(mut first) = cursors.peek_mut() else {
                 return Ok(page);
             };
             let Some(found) = first.ahead.pop_front() else {
@@ -158,71 +167,81 @@ impl Scan<'_> {
     }
 
     /// Reads on if nothing is left of what was read; more each time.
-    fn fill(&mut self, source: &mut Source) -> Result<(), Fault> {
-        while source.ahead.is_empty() && !source.is_read {
-            let (records, bytes) = self.read;
-            let usual = bytes
-                .checked_div(records)
-                .unwrap_or(READ_AHEAD_BYTES)
-                .max(1);
-            let wanted = match source.reads {
-                0 => self.share,
-                reads => self.share.isqrt() << reads.min(8),
-            };
-            let wanted = wanted.min(READ_AHEAD);
-            let most = wanted.min(READ_AHEAD_BYTES / usual).max(1);
-            source.reads += 1;
-            let read = (self.records).entries(&source.shelf, source.after.as_ref(), most)?;
-            source.is_read = read.len() < most;
-            let mut read = read.into_iter().peekable();
-            while let Some((key, stored)) = read.next() {
-                if !key.as_bytes().starts_with(&self.range.prefix) {
-                    source.is_read = true;
-                    break;
+    fn fill(&self, cursor: &mut KeyCursor) -> Result<(), Fault> {
+        if !cursor.ahead.is_empty() || cursor.is_read {
+            return Ok(());
+        }
+        let wanted = match cursor.reads {
+            0 => self.share,
+            reads => self.share.isqrt() << reads.min(8),
+        };
+        cursor.reads += 1;
+        let (after, mut records, mut bytes) = (cursor.after.take(), 0, 0);
+        let range = (&self.range.prefix[..], after.as_ref());
+        self.records.visit(&cursor.source, range, |key, state| {
+            let found = summary(state, self.now);
+            (records, bytes) = (records + 1, bytes + state.map_or(0, <[u8]>::len));
+            let live = cursor.ahead.len() + usize::from(found.siblings > 0);
+            let is_last = live >= wanted || records >= READ_AHEAD || bytes >= READ_AHEAD_BYTES;
+            // Of the keys without a value the last one is enough, to say how far this has come.
+            if found.siblings > 0 || is_last {
+                let key = Bytes::copy_from_slice(key);
+                if is_last {
+                    cursor.after = Key::new(key.clone()).ok();
                 }
-                let found = summary(&stored, self.now);
-                // Of the keys without a value the last one is enough, to say how far this has come.
-                if found.siblings > 0 || read.peek().is_none() {
-                    let key = key.as_bytes().clone();
-                    source.ahead.push_back(KeyFound { key, ..found });
-                }
-                let bytes = match stored {
-                    Stored::Whole(record) => record.state.len(),
-                    Stored::Absent | Stored::Damaged => 0,
-                };
-                self.read = (self.read.0 + 1, self.read.1 + bytes);
-                source.after = Some(key);
+                cursor.ahead.push_back(KeyFound { key, ..found });
             }
-            if source.ahead.iter().all(|found| found.siblings == 0) {
-                // Where there are only deleted keys, more of them are likely.
-                source.reads += 6;
+            !is_last
+        })?;
+        cursor.is_read = cursor.after.is_none();
+        Ok(())
+    }
+
+    /// About how many keys the whole cluster has in the range. Each partition is a random sample of them.
+    /// `None` if not even one could be counted in the time.
+    fn estimate(&self, sources: &[KeySource], time: Duration) -> Result<Option<u64>, Fault> {
+        let (start, end) = (self.range.start(), Instant::now() + time);
+        let (mut keys, mut partitions) = (0, 0);
+        for source in sources
+            .iter()
+            .filter(|source| matches!(source, KeySource::Records(_)))
+        {
+            let mut found = 0;
+            self.records
+                .visit(source, (&self.range.prefix, start.as_ref()), |_, state| {
+                    found += u64::from(summary(state, self.now).siblings > 0);
+                    Instant::now() < end
+                })?;
+            if Instant::now() >= end {
+                break;
+            }
+            (keys, partitions) = (keys + found, partitions + 1);
+            if keys >= SAMPLE {
+                break;
             }
         }
-        Ok(())
+        Ok((keys * u64::from(PARTITIONS)).checked_div(partitions))
     }
 }
 
 /// What is told of a record beside its key. One that cannot be read may have a value: other nodes are asked.
-fn summary(stored: &Stored, now: u64) -> KeyFound {
+fn summary(encoded: Option<&[u8]>, now: u64) -> KeyFound {
     let none = KeyFound::default();
-    let unreadable = |none| KeyFound {
-        siblings: 1,
-        ..none
-    };
-    let record = match stored {
-        Stored::Absent => return none,
-        Stored::Damaged => return unreadable(none),
-        Stored::Whole(record) if is_deleted(&record.state) => return none,
-        Stored::Whole(record) => record,
-    };
-    let Ok(state) = decode_state(&record.state) else {
-        return unreadable(none);
+    if encoded.is_some_and(is_deleted) {
+        return none;
+    }
+    let encoded = Bytes::copy_from_slice(encoded.unwrap_or_default());
+    let Ok(state) = decode_state(&encoded) else {
+        return KeyFound {
+            siblings: 1,
+            ..none
+        };
     };
     let state = state.at(now);
     let live = state.live();
     KeyFound {
         // Nodes need not agree on the function: a key whose digests differ is read.
-        digest: xxh3_64(&record.state),
+        digest: xxh3_64(&encoded),
         expiries: state.expiries(),
         siblings: live.len(),
         bytes: live.iter().map(|(_, value)| value.len() as u64).sum(),
@@ -230,7 +249,7 @@ fn summary(stored: &Stored, now: u64) -> KeyFound {
     }
 }
 
-impl Source {
+impl KeyCursor {
     /// Passes over the keys up to the last one of a folded prefix.
     fn pass(&mut self, last: Option<&Key>) {
         let is_passed = |found: &KeyFound| last.is_some_and(|last| found.key <= last.as_bytes());
@@ -245,23 +264,23 @@ impl Source {
     }
 }
 
-/// The source with the first key is the greatest, as a heap wants it; one without any is greater yet.
-impl Ord for Source {
+/// The cursor with the first key is the greatest, as a heap wants it; one without any is greater yet.
+impl Ord for KeyCursor {
     fn cmp(&self, other: &Self) -> Ordering {
         other.next().cmp(&self.next())
     }
 }
 
-impl PartialOrd for Source {
+impl PartialOrd for KeyCursor {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Source {
+impl PartialEq for KeyCursor {
     fn eq(&self, other: &Self) -> bool {
         self.next() == other.next()
     }
 }
 
-impl Eq for Source {}
+impl Eq for KeyCursor {}

@@ -13,6 +13,7 @@ use slog::{Logger, error, warn};
 use tokio::time::Instant;
 
 use crate::actors::view::damage::DamageBoard;
+use crate::actors::view::next_expiry::NextExpiry;
 use crate::actors::view::replica::{ReadReply, ReplicaRead};
 use crate::actors::view::ring_view::{RingView, View};
 use crate::dynamo::key::{Key, Partition};
@@ -20,8 +21,8 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::{State, sync};
-use crate::storage::{Engine, EngineError, HintTally};
-use crate::wire::record::{Record, RecordError, decode_record};
+use crate::storage::{Engine, EngineError, HintTally, KeySource};
+use crate::wire::record::{Record, RecordError, decode_record, record_parts};
 use crate::wire::state::{decode_state, encode_state};
 
 /// This node's records, for reading. Cheap to clone; the clones know of damage and hints together.
@@ -29,6 +30,7 @@ use crate::wire::state::{decode_state, encode_state};
 pub struct LocalRecords {
     engine: Arc<dyn Engine>,
     damage: DamageBoard,
+    next_expiry: NextExpiry,
     /// The nodes that hints are kept for: to find them in the engine takes a look at every hint that
     /// was delivered lately.
     hinted: Arc<ArcSwap<Vec<NodeId>>>,
@@ -43,15 +45,6 @@ pub(crate) enum Stored {
     Whole(Record),
     /// Something that is not what was written.
     Damaged,
-}
-
-/// Where records are in the order of their keys.
-#[derive(Debug, Clone)]
-pub(crate) enum KeySource {
-    /// This node's own records of a partition.
-    Records(Partition),
-    /// What is kept of a partition for another node.
-    Hints(NodeId, Partition),
 }
 
 /// Some records of a partition.
@@ -87,6 +80,7 @@ impl LocalRecords {
         Self {
             engine,
             damage: DamageBoard::default(),
+            next_expiry: NextExpiry::default(),
             hinted: Arc::default(),
             log,
         }
@@ -110,16 +104,10 @@ impl LocalRecords {
         self.state(partition, &read.key)
     }
 
-    /// Records that have something that expires, in the order of time, after the given one.
-    ///
-    /// # Errors
-    /// [`Fault::Broken`] when the engine cannot tell.
-    pub fn expiries(
-        &self,
-        after: Option<&(u64, Key)>,
-        limit: usize,
-    ) -> Result<Vec<(u64, Key)>, Fault> {
-        self.engine_said(self.engine.expiries(after, limit))
+    /// When the first value of each partition expires.
+    #[must_use]
+    pub fn next_expiry(&self) -> &NextExpiry {
+        &self.next_expiry
     }
 
     /// This node's own state of a key, whatever the ring says, encoded.
@@ -166,32 +154,25 @@ impl LocalRecords {
         })
     }
 
-    /// At most `limit` keys of a shelf, after the given one, and what is held under them.
-    ///
-    /// # Errors
-    /// [`Fault::Damaged`], [`Fault::Broken`] when the engine cannot tell.
-    pub(crate) fn entries(
+    /// Shows keys and their encoded states as [`Engine::scan`] does; `None` for a damaged record. Damaged
+    /// hints are left out.
+    pub(crate) fn visit(
         &self,
         source: &KeySource,
-        after: Option<&Key>,
-        limit: usize,
-    ) -> Result<Vec<(Key, Stored)>, Fault> {
-        let found = match source {
-            KeySource::Records(partition) => self.engine.page(*partition, after, limit),
-            KeySource::Hints(target, partition) => {
-                self.engine.hints(target, Some(*partition), after, limit)
+        (prefix, after): (&[u8], Option<&Key>),
+        mut visit: impl FnMut(&[u8], Option<&[u8]>) -> bool,
+    ) -> Result<(), Fault> {
+        let checked = &mut |key: &[u8], record: &[u8]| match (record_parts(record), source) {
+            (Ok((_, state)), _) => visit(key, Some(state)),
+            (Err(_), KeySource::Hints(..)) => true,
+            (Err(why), KeySource::Records(_)) => {
+                if let Ok(key) = Key::new(Bytes::copy_from_slice(key)) {
+                    self.note_damage(&key, &why);
+                }
+                visit(key, None)
             }
         };
-        let opened = |(key, record)| {
-            let stored = match source {
-                KeySource::Records(_) => self.opened(&key, record),
-                KeySource::Hints(..) => self
-                    .readable_hint(&key, record)
-                    .map_or(Stored::Absent, Stored::Whole),
-            };
-            (key, stored)
-        };
-        Ok(self.engine_said(found)?.into_iter().map(opened).collect())
+        self.engine_said(self.engine.scan(source, prefix, after, checked))
     }
 
     /// The merged hints for a key, whomever they are for, encoded.
@@ -236,7 +217,7 @@ impl LocalRecords {
         after: Option<&Key>,
         limit: usize,
     ) -> Result<HintPage, Fault> {
-        let found = self.engine_said(self.engine.hints(target, None, after, limit))?;
+        let found = self.engine_said(self.engine.hints(target, after, limit))?;
         let full = found.len() == limit;
         let next_after = found.last().filter(|_| full).map(|(key, _)| key.clone());
         let readable = found.into_iter().map(|(key, record)| {
@@ -279,7 +260,7 @@ impl LocalRecords {
     }
 
     /// The parts of a record, if it is what was written.
-    pub(crate) fn opened(&self, key: &Key, record: Bytes) -> Stored {
+    fn opened(&self, key: &Key, record: Bytes) -> Stored {
         match decode_record(record) {
             Ok(record) => Stored::Whole(record),
             Err(why) => {

@@ -8,6 +8,7 @@ pub mod damage;
 pub mod deferred;
 pub mod health;
 pub mod life_view;
+pub mod next_expiry;
 pub mod replica;
 pub mod ring_view;
 pub mod timely;

@@ -6,7 +6,19 @@ use std::borrow::Cow;
 use super::{Body, Context, Sibling, State};
 use crate::mutant::Mutant;
 
+/// The request's fingerprint in a tombstone that covers expired values and no other write.
+pub const ONLY_EXPIRED: u64 = u64::from_be_bytes(*b"expired.");
+
 impl State {
+    /// Whether every value that the key ever had was removed because it expired. One that comes back is not
+    /// shown, so its tombstone protects nothing.
+    #[must_use]
+    pub fn has_only_expired(&self) -> bool {
+        let is_of_expiry =
+            |s: &Sibling| s.body == Body::Tombstone && s.request.fingerprint == ONLY_EXPIRED;
+        !self.siblings.is_empty() && self.siblings.iter().all(is_of_expiry)
+    }
+
     /// What a reader sees at this moment: what has expired reads as deleted. Only to be shown, never to
     /// be merged: of one write every owner holds the same.
     #[must_use]

@@ -22,7 +22,7 @@ mod update;
 pub use clock::Clock;
 pub use condition::Condition;
 pub use context::Context;
-pub use expiry::most_say_over;
+pub use expiry::{ONLY_EXPIRED, most_say_over};
 pub use retries::Moment;
 pub use state::{Body, Reason, Remembered, RequestId, Sibling, State, tag_of};
 pub use sync::sync;

@@ -109,6 +109,7 @@ fn page(keys: &[&'static [u8]], next: Option<&'static [u8]>) -> ListAnswer {
         state: None,
     };
     Page {
+        estimate: None,
         keys: keys.iter().map(listed).collect(),
         prefixes: vec![Bytes::from_static(b"a/")],
         next: next.map(Bytes::from_static),

@@ -5,6 +5,7 @@
 //! is written but the journal, whose blocks are there before they are needed.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use fjall::{AbstractTree, Database, Error, Keyspace, KeyspaceCreateOptions, Pers
 
 use super::ahead::{Ahead, CHUNK, SPARE};
 use super::failure::{listen, of_io};
-use super::space;
+use super::{old_index, space};
 use crate::mutant::Mutant;
 use crate::storage::{EngineError, Mutation, Sync, keys};
 
@@ -73,6 +74,7 @@ impl Opened {
             .max_journaling_size(JOURNALS)
             .worker_threads_unchecked(if rests { 0 } else { WORKERS })
             .max_cached_files(Some(crate::limits::open_tables()))
+            .with_compaction_filter_factories(Arc::new(old_index::filter_of))
             .open()?;
         let sized = |bytes| move || KeyspaceCreateOptions::default().max_memtable_size(bytes);
         let records = database.keyspace("records", sized(RECORDS_MEMTABLE))?;
@@ -147,12 +149,6 @@ impl Opened {
                 Mutation::RemoveHint(target, key) => {
                     batch.remove(&self.hints, keys::of_hint(&target, &key));
                 }
-                Mutation::PutExpiry(expires, key) => {
-                    batch.insert(&self.records, keys::of_expiry(expires, &key), "");
-                }
-                Mutation::RemoveExpiry(expires, key) => {
-                    batch.remove(&self.records, keys::of_expiry(expires, &key));
-                }
                 Mutation::Meta(name, value) => batch.insert(&self.meta, name, &*value),
             }
         }
@@ -191,10 +187,7 @@ impl Opened {
         let written = [
             (
                 &self.records,
-                touches(|c| {
-                    use Mutation::{Put, PutExpiry, Remove, RemoveExpiry};
-                    matches!(c, Put(..) | Remove(..) | PutExpiry(..) | RemoveExpiry(..))
-                }),
+                touches(|c| matches!(c, Mutation::Put(..) | Mutation::Remove(..))),
             ),
             (
                 &self.hints,
@@ -240,10 +233,7 @@ fn journal_bytes(changes: &[Mutation]) -> u64 {
                 Mutation::Put(_, key, record) | Mutation::PutHint(_, key, record) => {
                     key.as_bytes().len() + record.len()
                 }
-                Mutation::Remove(_, key)
-                | Mutation::RemoveHint(_, key)
-                | Mutation::PutExpiry(_, key)
-                | Mutation::RemoveExpiry(_, key) => key.as_bytes().len(),
+                Mutation::Remove(_, key) | Mutation::RemoveHint(_, key) => key.as_bytes().len(),
                 Mutation::Meta(name, value) => name.len() + value.len(),
             }
     };

@@ -433,11 +433,11 @@ async fn a_compaction_frees_the_files_of_removed_records_and_keeps_all_others() 
     let mut written = 1000;
     let mut compact_after = async |changes: Vec<Mutation>| {
         engine.commit(changes, Sync::Disk).unwrap();
-        engine.compact(true).unwrap();
+        engine.want_compaction();
         engine.commit(vec![put(written)], Sync::Disk).unwrap();
         written += 1;
         let mut ticks = tokio::time::interval(Duration::from_millis(20));
-        while engine.compact(false).unwrap() {
+        while engine.compact().unwrap() {
             ticks.tick().await;
         }
     };
@@ -448,4 +448,23 @@ async fn a_compaction_frees_the_files_of_removed_records_and_keeps_all_others() 
     assert!(bytes_below(&tables) < 200_000, "{}", bytes_below(&tables));
     drop(engine);
     assert_eq!(open(&dir).page(partition(), None, 99).unwrap().len(), 12);
+}
+
+#[test]
+fn the_expiry_index_of_earlier_releases_is_no_record_and_goes_with_a_merge() {
+    let dir = TempDir::new().unwrap();
+    let (engine, last) = (open(&dir), Partition::new(255).unwrap());
+    let key = Key::new(vec![u8::MAX; 9].into()).unwrap();
+    let put = Mutation::Put(last, key.clone(), "record".into());
+    engine.commit(vec![put], Sync::Disk).unwrap();
+    let records = engine.with(|opened| Ok(opened.records.clone())).unwrap();
+    records
+        .insert(b"\xff\xff\0\0\0\0\0\0\0\x07key", "")
+        .unwrap();
+    let held = [(key, "record".into())];
+    assert_eq!(engine.page(last, None, 9).unwrap(), held);
+    records.rotate_memtable_and_wait().unwrap();
+    records.major_compact().unwrap();
+    assert_eq!(records.len().unwrap(), 1);
+    assert_eq!(engine.page(last, None, 9).unwrap(), held);
 }

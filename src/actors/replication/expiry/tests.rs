@@ -3,11 +3,12 @@
 use tokio::time::{Instant, pause};
 
 use super::*;
+use crate::actors::store::store_keeper::GetRoots;
 use crate::actors::testing::fake::{key, state};
 use crate::actors::testing::fake_node::{FakeNode, ring_of, socket};
+use crate::actors::view::ring_view::View;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::version::{Body, State};
-use crate::storage::{Engine, Mutation, Sync};
 
 const DAY: i64 = 86_400_000;
 
@@ -46,16 +47,15 @@ async fn what_has_expired_goes_from_all_owners_and_what_stays_is_untouched() {
         node.write(&key("both"), &expired(&[1, 2], 1)).await;
         node.write(&key("kept"), &kept).await;
     }
-    assert_eq!(expiry(&a, "b", 0).sweep().await, Ok(2));
+    assert_eq!(expiry(&a, "b", 0).sweep().await, 2);
     for node in [&a, &b] {
         let held = |name| node.state(&key(name)).unwrap();
         assert!(!held("gone").is_live());
         assert_eq!(held("both").live().len(), 1);
         assert_eq!(held("kept"), kept);
-        assert_eq!(node.engine.expiries(None, 9).unwrap(), []);
     }
     assert_eq!(a.state(&key("gone")), b.state(&key("gone")));
-    assert_eq!(expiry(&a, "b", 0).sweep().await, Ok(0));
+    assert_eq!(expiry(&a, "b", 0).sweep().await, 0);
 }
 
 #[actix::test]
@@ -66,7 +66,7 @@ async fn a_value_that_was_renewed_meanwhile_stays() {
     renewed.siblings.remove(0);
     a.write(&key("k"), &old).await;
     b.write(&key("k"), &renewed).await;
-    assert_eq!(expiry(&a, "b", 0).sweep().await, Ok(1));
+    assert_eq!(expiry(&a, "b", 0).sweep().await, 1);
     assert_eq!(b.state(&key("k")).unwrap().live(), renewed.live());
 }
 
@@ -75,11 +75,11 @@ async fn one_clock_that_is_wrong_or_unknown_removes_nothing() {
     let [a, b] = two().await;
     a.write(&key("k"), &expired(&[1], 1)).await;
     for behind in [-DAY, -1000] {
-        assert_eq!(expiry(&a, "b", behind).sweep().await, Ok(0));
+        assert_eq!(expiry(&a, "b", behind).sweep().await, 0);
     }
-    assert_eq!(Expiry::new(a.context()).sweep().await, Ok(0));
+    assert_eq!(Expiry::new(a.context()).sweep().await, 0);
     assert!(a.state(&key("k")).unwrap().is_live());
-    assert_eq!(expiry(&a, "b", DAY).sweep().await, Ok(1));
+    assert_eq!(expiry(&a, "b", DAY).sweep().await, 1);
     drop(b);
 }
 
@@ -88,31 +88,86 @@ async fn the_second_owner_waits_for_the_first() {
     let [_a, b] = two().await;
     b.write(&key("new"), &expired(&[1], TURN_MS / 2)).await;
     b.write(&key("old"), &expired(&[1], TURN_MS)).await;
-    assert_eq!(expiry(&b, "a", 0).sweep().await, Ok(1));
+    assert_eq!(expiry(&b, "a", 0).sweep().await, 1);
     assert!(b.state(&key("new")).unwrap().is_live());
     assert!(!b.state(&key("old")).unwrap().is_live());
 }
 
-/// As when a damaged record was replaced.
 #[actix::test]
-async fn a_note_without_its_record_goes() {
-    let [a, _b] = two().await;
-    let notes = (0..2 * PAGE as u64).map(|expires| Mutation::PutExpiry(expires, key("none")));
-    a.engine.commit(notes.collect(), Sync::Disk).unwrap();
-    assert_eq!(expiry(&a, "b", 0).sweep().await, Ok(0));
-    assert_eq!(a.engine.expiries(None, 9).unwrap(), []);
+async fn the_second_owner_does_not_wait_for_one_that_is_not_heard() {
+    let (at, node) = (
+        ["a", "b", "c"].map(|name| (name, "127.0.0.1:1")),
+        FakeNode::new("b"),
+    );
+    node.install(ring_of(&at, &["a", "b", "c"], None)).await;
+    node.write(&key("k"), &expired(&[1], 1)).await;
+    assert_eq!(expiry(&node, "c", 0).sweep().await, 1);
 }
 
-/// As old copies leave them after a move, for a day.
+/// P7: the value that was replaced would be shown if it came back.
 #[actix::test]
-async fn notes_that_have_to_wait_cost_next_to_nothing() {
-    let at = [("a", "127.0.0.1:1"), ("b", "127.0.0.1:1")];
-    let node = FakeNode::new("c");
-    node.install(ring_of(&at, &["a", "b"], None)).await;
-    let notes = (0..10 * PAGE as u64).map(|expires| Mutation::PutExpiry(expires, key("k")));
-    node.engine.commit(notes.collect(), Sync::Disk).unwrap();
+async fn only_a_key_that_never_had_other_values_needs_no_grace() {
+    let [a, b] = two().await;
+    let mut replaced = expired(&[1, 2], 1);
+    replaced.siblings.pop();
+    a.write(&key("once"), &expired(&[1], 1)).await;
+    a.write(&key("replaced"), &replaced).await;
+    a.write(&key("deleted"), &expired(&[1], 1)).await;
+    let mut deleted = state(&[2]);
+    deleted.siblings[0].body = Body::Tombstone;
+    b.write(&key("deleted"), &deleted).await;
+    assert_eq!(expiry(&a, "b", 0).sweep().await, 3);
+    for (name, goes_early) in [("once", true), ("replaced", false), ("deleted", false)] {
+        let held = b.state(&key(name)).unwrap();
+        assert_eq!(
+            (held.is_live(), held.has_only_expired()),
+            (false, goes_early),
+            "{name}"
+        );
+    }
+}
+
+/// A node that owns everything alone.
+async fn alone(node: FakeNode) -> (Expiry, FakeNode) {
+    node.install(ring_of(&[("a", "127.0.0.1:1")], &["a"], None))
+        .await;
+    (Expiry::new(node.context()), node)
+}
+
+#[actix::test]
+async fn values_that_were_stored_before_a_start_are_found() {
+    let (_, before) = alone(FakeNode::new("a")).await;
+    before.write(&key("k"), &expired(&[1], 1)).await;
+    let (view, engine) = (View::without_ring(id("a")), &before.engine);
+    let (expiry, node) = alone(FakeNode::start_over(view, engine.clone(), engine.clone())).await;
+    let mut ticks = tokio::time::interval(Duration::from_millis(10));
+    while node
+        .context()
+        .store
+        .send(GetRoots)
+        .await
+        .unwrap()
+        .contains(&None)
+    {
+        ticks.tick().await;
+    }
+    assert_eq!(expiry.sweep().await, 1);
+}
+
+#[actix::test]
+async fn a_scan_for_a_renewed_value_rests_and_is_not_repeated_before_the_next_end() {
+    let (expiry, node) = alone(FakeNode::new("a")).await;
+    let (partition, tomorrow) = (key("k").hash().partition(), stamp().0 + DAY.unsigned_abs());
+    let mut renewed = state(&[1, 2]);
+    renewed.siblings.remove(0);
+    renewed.siblings[0].body = Body::Expiring("1".into(), tomorrow);
+    node.write(&key("k"), &expired(&[1], 1)).await;
+    node.write(&key("k"), &renewed).await;
     pause();
-    let began = Instant::now();
-    assert_eq!(Expiry::new(node.context()).sweep().await, Ok(0));
-    assert!(began.elapsed() >= 10 * REST, "{:?}", began.elapsed());
+    for is_scanned in [true, false] {
+        let began = Instant::now();
+        assert_eq!(expiry.sweep().await, 0);
+        assert_eq!(began.elapsed() >= REST, is_scanned);
+    }
+    assert_eq!(node.records.next_expiry().take(partition), Some(tomorrow));
 }

@@ -286,14 +286,17 @@ impl TombstonePass<'_> {
         let (node, now) = (&sweeps.node, sweeps.started.elapsed());
         let owners = &ring.placement(partition).owners;
         let place = owners.iter().position(|id| *id == view.me).unwrap_or(0);
-        let wait = sweeps.grace * (1 + u32::try_from(place).unwrap_or(u32::MAX - 1));
+        let turn = sweeps.grace * u32::try_from(place).unwrap_or(u32::MAX);
         let (mut after, mut is_allowed) = (None, false);
         loop {
             let page = node.records.scan(partition, after.as_ref(), PAGE);
             let page = page.map_err(SweepError::Store)?;
             let bytes: usize = page.entries.iter().map(|(_, state)| state.len()).sum();
             let (mut new, mut due) = (Records::new(), Records::new());
-            for (key, state) in page.entries.into_iter().filter(is_tombstone) {
+            for (key, state) in page.entries {
+                let Some(wait) = grace_of(&state, sweeps.grace).map(|grace| turn + grace) else {
+                    continue;
+                };
                 let digest = record_digest(key.as_bytes(), &state);
                 match before.get(&digest) {
                     None => new.push((key, state)),
@@ -326,9 +329,13 @@ impl TombstonePass<'_> {
     }
 }
 
-/// Whether only the delete of a key is left.
-fn is_tombstone((_, state): &(Key, Bytes)) -> bool {
-    decode_state(state).is_ok_and(|state| !state.is_live() && !state.is_empty())
+/// For how long all owners must have agreed on a record before it goes; `None` if it is no tombstone.
+fn grace_of(state: &Bytes, grace: Duration) -> Option<Duration> {
+    let state = decode_state(state).ok()?;
+    if state.has_only_expired() {
+        return Some(Duration::ZERO);
+    }
+    (!state.is_live() && !state.is_empty()).then_some(grace)
 }
 
 fn member_status(reply: SteadyReply) -> MemberStatus {

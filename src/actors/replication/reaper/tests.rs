@@ -6,7 +6,7 @@ use super::*;
 use crate::actors::store::store_keeper::GetRoots;
 use crate::actors::testing::fake::{key, state};
 use crate::actors::testing::fake_node::{FakeNode, PATIENCE, ring_of, socket};
-use crate::dynamo::version::{Body, State};
+use crate::dynamo::version::{Body, ONLY_EXPIRED, State};
 use crate::storage::{Engine, Mutation, Sync};
 use crate::wire::record::encode_record;
 use crate::wire::state::encode_state;
@@ -232,4 +232,26 @@ async fn p7_nothing_is_forgotten_while_the_partition_is_on_its_way_to_another_ow
     assert!(refused.unwrap().is_err());
     assert_eq!(b.state(&key("k")), Some(tombstone()));
     assert_eq!(c.state(&key("k")), None);
+}
+
+#[actix::test]
+async fn a_tombstone_of_expired_values_alone_waits_for_steady_members_but_not_for_its_own_age() {
+    let mut expired = tombstone();
+    expired.siblings[0].request.fingerprint = ONLY_EXPIRED;
+    // A node that is alone answers for its own steadiness.
+    let alone = FakeNode::new("a");
+    alone
+        .install(ring_of(&[("a", "127.0.0.1:1")], &["a"], None))
+        .await;
+    while alone.store.send(GetRoots).await.unwrap().contains(&None) {
+        yield_now().await;
+    }
+    alone.write(&key("expired"), &expired).await;
+    alone.write(&key("deleted"), &tombstone()).await;
+    let mut sweeps = Sweeps::new(alone.context(), STEADY);
+    for (steady, reaped) in [(STEADY, 0), (STEADY / 2, 0), (STEADY, 1)] {
+        assert_eq!(sweeps.sweep(steady).await.reaped, reaped);
+    }
+    assert_eq!(alone.state(&key("expired")), None);
+    assert_eq!(alone.state(&key("deleted")), Some(tombstone()));
 }

@@ -33,6 +33,7 @@ fn start(stage: &Stage, list: List) -> JoinHandle<Result<ListAnswer, Failure>> {
 
 fn all() -> List {
     List {
+        with_estimate: false,
         range: KeyRange::default(),
         within: vec![Bytes::new()],
         limit: 3,
@@ -52,6 +53,7 @@ fn told(keys: &[(&'static str, u64)], until: Option<&'static str>) -> Result<Key
         bytes: 3,
     };
     Ok(KeyReply {
+        estimate: None,
         roles: vec![SERVES; usize::from(PARTITIONS)].into(),
         with_hints: true,
         keys: keys.iter().map(found).collect(),

@@ -34,6 +34,7 @@ fn call(range: KeyRange, limit: usize) -> ReplicaKeys {
         range,
         limit,
         with_hints: true,
+        estimate: false,
         left_ms: u64::try_from(PATIENCE.as_millis()).unwrap(),
     })
 }
@@ -150,24 +151,59 @@ async fn a_node_tells_nothing_under_another_ring_or_too_late() {
 }
 
 #[actix::test]
-async fn a_page_ends_when_its_time_is_over_and_has_a_key_at_least() {
+async fn a_page_of_deleted_keys_ends_when_its_time_is_over_and_says_how_far_it_has_come() {
     let node = node().await;
-    let own: Vec<String> = (0..100)
-        .map(|n| format!("k{n}"))
-        .filter(|n| is_own(n))
-        .collect();
-    for name in &own {
+    let names = (0..999_999).map(|n| format!("k{n:06}"));
+    let names = names.filter(|name| key(name).hash().partition().number() == 1);
+    let mut names: Vec<String> = names.take(READ_AHEAD + 2).collect();
+    let live = names.pop().unwrap();
+    for name in &names {
         node.write(&key(name), &deleted()).await;
     }
-    let mut scan = Scan {
+    node.write(&key(&live), &state(&[1])).await;
+    let scan = Scan {
         now: 0,
         records: &node.records,
         range: KeyRange::default(),
         share: 9,
-        read: (0, 0),
     };
-    let shelves = Partition::all().map(KeySource::Records).collect();
-    let page = scan.page(shelves, 9, Duration::ZERO).unwrap();
-    let first = own.iter().min().map(|name| Bytes::from(name.clone()));
-    assert_eq!((page.keys, page.until), (Vec::new(), first));
+    let sources = Partition::all().map(KeySource::Records).collect();
+    let page = scan.page(sources, 9, Duration::ZERO).unwrap();
+    let reached = Bytes::from(names[READ_AHEAD - 1].clone());
+    assert_eq!((page.keys, page.until), (Vec::new(), Some(reached)));
+    assert_eq!(listed(&node, KeyRange::default(), 9).0, [live]);
+}
+
+#[actix::test]
+async fn a_node_with_half_of_the_keys_estimates_all_in_a_range() {
+    let node = node().await;
+    for (n, name) in (0..4000)
+        .map(|n| (n, format!("{n:04}")))
+        .filter(|(_, name)| is_own(name))
+    {
+        let state = if n % 4 == 0 { deleted() } else { state(&[1]) };
+        node.write(&key(&name), &state).await;
+    }
+    for (prefix, after, keys) in [
+        ("", None, 3000),
+        ("1", None, 750),
+        ("", Some("2"), 1500),
+        ("x", None, 0),
+    ] {
+        let (prefix, after) = (prefix.into(), after.map(Bytes::from));
+        let mut asked = call(
+            KeyRange {
+                prefix,
+                after,
+                ..KeyRange::default()
+            },
+            1,
+        );
+        asked.call.estimate = true;
+        let estimate = ask(&node, asked).unwrap().estimate.unwrap();
+        assert!(
+            estimate.abs_diff(keys) <= keys / 10,
+            "{estimate} for {keys}"
+        );
+    }
 }

@@ -20,7 +20,7 @@ use crate::actors::testing::fake_node::{FakeNode, ring_of};
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::version::Body;
 use crate::logging::LogControl;
-use crate::storage::{Entry, MemoryEngine, Mutation, Sync};
+use crate::storage::{Entry, KeySource, MemoryEngine, Mutation, Sync, Visitor};
 
 /// Counts what is read of an engine.
 #[derive(Default)]
@@ -41,13 +41,14 @@ impl Engine for Counted {
         self.read().get(partition, key)
     }
 
-    fn page(
+    fn scan(
         &self,
-        partition: Partition,
+        source: &KeySource,
+        prefix: &[u8],
         after: Option<&Key>,
-        limit: usize,
-    ) -> Result<Vec<Entry>, EngineError> {
-        self.read().page(partition, after, limit)
+        visit: Visitor<'_>,
+    ) -> Result<(), EngineError> {
+        self.read().scan(source, prefix, after, visit)
     }
 
     fn hint(&self, target: &NodeId, key: &Key) -> Result<Option<Bytes>, EngineError> {
@@ -57,23 +58,14 @@ impl Engine for Counted {
     fn hints(
         &self,
         target: &NodeId,
-        partition: Option<Partition>,
         after: Option<&Key>,
         limit: usize,
     ) -> Result<Vec<Entry>, EngineError> {
-        self.read().hints(target, partition, after, limit)
+        self.read().hints(target, after, limit)
     }
 
     fn hint_targets(&self) -> Result<Vec<NodeId>, EngineError> {
         self.read().hint_targets()
-    }
-
-    fn expiries(
-        &self,
-        after: Option<&(u64, Key)>,
-        limit: usize,
-    ) -> Result<Vec<(u64, Key)>, EngineError> {
-        self.read().expiries(after, limit)
     }
 
     fn meta(&self, name: &'static str) -> Result<Option<Bytes>, EngineError> {

@@ -124,13 +124,8 @@ impl<'a> GroupCommit<'a> {
         (self.store.random)()
     }
 
-    /// Has a change written with the others that belongs to no record.
-    pub(super) fn note(&mut self, change: Mutation) {
-        self.meta.push(change);
-    }
-
     pub(super) fn save_meta(&mut self, name: &'static str, value: Bytes) {
-        self.note(Mutation::Meta(name, value));
+        self.meta.push(Mutation::Meta(name, value));
     }
 
     /// Merges a state, into the record or, as a fallback, into the hint.
@@ -257,6 +252,8 @@ impl<'a> GroupCommit<'a> {
                     digest.apply(&mut self.store.tree);
                 }
                 for (key, known) in records.known {
+                    let next_expiry = self.store.records.next_expiry();
+                    next_expiry.note(key.hash().partition(), known.state.ends());
                     self.store.recent.put(&key, known);
                 }
                 self.store.note_hints(tally, now);
@@ -287,7 +284,6 @@ impl<'a> GroupCommit<'a> {
                 let (record, state) = entry.encode().clone();
                 stands_for = mark(&key, is, &state);
                 out.digests.push(Redigest::of(&key, &entry, stands_for));
-                out.changes.extend(entry.ends_changed(&key));
                 out.changes.push(match is {
                     Presence::Absent => Mutation::Remove(partition, key.clone()),
                     Presence::Live | Presence::Deleted => {

@@ -7,7 +7,6 @@ use super::StoreKeeper;
 use super::store::{Store, presence};
 use crate::dynamo::key::Partition;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::State;
 use crate::storage::{EngineError, Mutation, Presence, hint_bytes};
 use crate::wire::record::decode_record;
 use crate::wire::state::decode_state;
@@ -47,7 +46,7 @@ impl Store {
         for target in self.engine.hint_targets()? {
             let mut after = None;
             loop {
-                let page = self.engine.hints(&target, None, after.as_ref(), PAGE)?;
+                let page = self.engine.hints(&target, after.as_ref(), PAGE)?;
                 after = page.last().map(|(key, _)| key.clone());
                 let mut tally = self.hints.clone();
                 let mut changes = Vec::with_capacity(page.len() + 1);
@@ -87,8 +86,6 @@ impl Store {
             let state = state.and_then(|record| decode_state(&record.state).ok());
             // One that cannot be read was never counted off either.
             let was = state.as_ref().map_or(Presence::Absent, presence);
-            let ends = state.iter().flat_map(State::ends);
-            changes.extend(ends.map(|end| Mutation::RemoveExpiry(end, key.clone())));
             counts.shift(was, Presence::Absent);
             self.recent.take(&key);
             changes.push(Mutation::Remove(partition, key));

@@ -72,9 +72,9 @@ impl StoreKeeper {
 
     /// Gives the space of removed records back.
     fn compact(&mut self) -> Result<(), EngineError> {
-        let is_running = self.store.engine.compact(false)?;
+        let is_running = self.store.engine.compact()?;
         if !is_running && self.shrinkage.observe(self.store.counts) {
-            self.store.engine.compact(true)?;
+            self.store.engine.want_compaction();
         }
         Ok(())
     }

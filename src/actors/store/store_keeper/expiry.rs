@@ -11,16 +11,16 @@ use crate::actors::view::replica::{MintReply, ReplicaContext};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Body, Clock, Mint, RequestId, WriteKind};
-use crate::storage::{EngineError, Mutation};
+use crate::dynamo::version::{Body, Clock, Mint, ONLY_EXPIRED, RequestId, WriteKind};
+use crate::storage::EngineError;
 
-/// Removes what these records have that has expired by the moment of their note, and the notes. Gives
-/// the records that it has changed with their encoded states, which are durable.
+/// Removes the values of these records that have expired. Gives the records that it has changed with their
+/// encoded states, which are durable.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<Vec<(Key, Bytes)>, Fault>")]
 pub struct RemoveExpired {
-    /// As the engine has them.
-    pub notes: Vec<(u64, Key)>,
+    /// Each key, with the moment up to which its values are removed.
+    pub due: Vec<(u64, Key)>,
     /// Under which ring.
     pub terms: ReplicaContext,
 }
@@ -37,10 +37,13 @@ impl GroupCommit<'_> {
             entry.check_whole()?;
             let over = entry.state.expired(expires);
             if over.is_empty() {
-                // A damaged record was replaced, and nobody knew what had been noted of it.
-                batch.note(Mutation::RemoveExpiry(expires, key.clone()));
                 return Ok(None);
             }
+            let fingerprint = if over == entry.state.context {
+                ONLY_EXPIRED
+            } else {
+                0
+            };
             // A put of nothing: a delete would find that there is no value any more.
             let mint = Mint {
                 kind: WriteKind::Put,
@@ -49,7 +52,7 @@ impl GroupCommit<'_> {
                 body: Body::Tombstone,
                 request: RequestId {
                     id: batch.random().into(),
-                    fingerprint: batch.random(),
+                    fingerprint,
                 },
                 remember: None,
                 merged: None,
@@ -67,12 +70,12 @@ impl GroupCommit<'_> {
 impl StoreKeeper {
     fn remove_expired(
         &mut self,
-        RemoveExpired { notes, terms }: RemoveExpired,
+        RemoveExpired { due, terms }: RemoveExpired,
     ) -> Result<Vec<(Key, Bytes)>, EngineError> {
         let view = self.view.load();
-        let mut batch = GroupCommit::new(&mut self.store, view, Instant::now(), notes.len());
-        let mut answers = Vec::with_capacity(notes.len());
-        for (expires, key) in notes {
+        let mut batch = GroupCommit::new(&mut self.store, view, Instant::now(), due.len());
+        let mut answers = Vec::with_capacity(due.len());
+        for (expires, key) in due {
             let answer = batch.remove_expired(expires, &key, &terms)?;
             answers.push((key, answer));
         }

@@ -89,11 +89,7 @@ impl Recent {
     pub(super) fn holds(&self, change: &Mutation) -> bool {
         match change {
             Mutation::Put(_, key, _) | Mutation::Remove(_, key) => self.slots.contains_key(key),
-            Mutation::PutHint(..)
-            | Mutation::RemoveHint(..)
-            | Mutation::PutExpiry(..)
-            | Mutation::RemoveExpiry(..)
-            | Mutation::Meta(..) => false,
+            Mutation::PutHint(..) | Mutation::RemoveHint(..) | Mutation::Meta(..) => false,
         }
     }
 

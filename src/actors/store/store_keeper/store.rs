@@ -104,8 +104,6 @@ pub(super) struct StagedRecord {
     pub(super) encoded: Option<(Bytes, Bytes)>,
     /// What stood for it in the digests before the batch.
     pub(super) mark: Mark,
-    /// When it had values that expire, before the batch.
-    pub(super) ends: Vec<u64>,
 }
 
 impl Store {
@@ -258,7 +256,6 @@ impl Store {
         match decode_state(&record.state) {
             Ok(state) => {
                 entry.was = presence(&state);
-                entry.ends = state.ends().collect();
                 entry.state = state;
                 entry.minted = record.minted;
                 entry.mark = mark(key, entry.was, &record.state);
@@ -276,7 +273,6 @@ impl From<CachedRecord> for StagedRecord {
     fn from(known: CachedRecord) -> Self {
         Self {
             was: presence(&known.state),
-            ends: known.state.ends().collect(),
             state: known.state,
             minted: known.minted,
             mark: known.mark,
@@ -294,16 +290,6 @@ impl StagedRecord {
             minted: self.minted,
             mark,
         })
-    }
-
-    /// What the batch changes in the notes of when the record expires.
-    pub(super) fn ends_changed(&self, key: &Key) -> Vec<Mutation> {
-        let ends: Vec<u64> = self.state.ends().collect();
-        let gone = self.ends.iter().filter(|end| !ends.contains(end));
-        let new = ends.iter().filter(|end| !self.ends.contains(end));
-        let gone = gone.map(|end| Mutation::RemoveExpiry(*end, key.clone()));
-        let new = new.map(|end| Mutation::PutExpiry(*end, key.clone()));
-        gone.chain(new).collect()
     }
 
     /// Leaves nothing behind, damage neither.

@@ -1,5 +1,5 @@
 //! Keeps the digests of the store: what a commit changes in them, and the scan that builds them in
-//! short slices between the commits.
+//! short slices between the commits. After a start that scan also finds out when values expire.
 
 use std::time::Duration;
 
@@ -105,7 +105,12 @@ impl Store {
     /// A damaged record counts as missing, so that it is repaired.
     fn marked(&mut self, (key, record): (Key, Bytes)) -> (Key, Mark) {
         let mark = match decode_record(record) {
-            Ok(record) => record_mark(&key, &record.state),
+            Ok(record) => decode_state(&record.state).map_or(Mark::NOTHING, |state| {
+                self.records
+                    .next_expiry()
+                    .note(key.hash().partition(), state.ends());
+                mark(&key, presence(&state), &record.state)
+            }),
             Err(why) => {
                 self.records.note_damage(&key, &why);
                 self.recent.forget();

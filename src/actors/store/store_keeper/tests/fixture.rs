@@ -25,8 +25,8 @@ use crate::dynamo::version::{
     Actor as Writer, Body, Clock, Context, Dot, Mint, RequestId, Sibling, State, WriteKind,
 };
 use crate::storage::{
-    Counts, Durability, Engine, EngineError, Entry, EpochLease, HintTally, Identity, MemoryEngine,
-    Mutation, Place, StartState, Sync,
+    Counts, Durability, Engine, EngineError, Entry, EpochLease, HintTally, Identity, KeySource,
+    MemoryEngine, Mutation, Place, StartState, Sync, Visitor,
 };
 use crate::wire::state::{decode_state, encode_state};
 
@@ -53,13 +53,14 @@ impl Engine for FakeEngine {
         self.inner.get(partition, key)
     }
 
-    fn page(
+    fn scan(
         &self,
-        partition: Partition,
+        source: &KeySource,
+        prefix: &[u8],
         after: Option<&Key>,
-        limit: usize,
-    ) -> Result<Vec<Entry>, EngineError> {
-        self.inner.page(partition, after, limit)
+        visit: Visitor<'_>,
+    ) -> Result<(), EngineError> {
+        self.inner.scan(source, prefix, after, visit)
     }
 
     fn hint(&self, target: &NodeId, key: &Key) -> Result<Option<Bytes>, EngineError> {
@@ -69,23 +70,14 @@ impl Engine for FakeEngine {
     fn hints(
         &self,
         target: &NodeId,
-        partition: Option<Partition>,
         after: Option<&Key>,
         limit: usize,
     ) -> Result<Vec<Entry>, EngineError> {
-        self.inner.hints(target, partition, after, limit)
+        self.inner.hints(target, after, limit)
     }
 
     fn hint_targets(&self) -> Result<Vec<NodeId>, EngineError> {
         self.inner.hint_targets()
-    }
-
-    fn expiries(
-        &self,
-        after: Option<&(u64, Key)>,
-        limit: usize,
-    ) -> Result<Vec<(u64, Key)>, EngineError> {
-        self.inner.expiries(after, limit)
     }
 
     fn meta(&self, name: &'static str) -> Result<Option<Bytes>, EngineError> {

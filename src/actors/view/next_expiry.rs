@@ -1,0 +1,34 @@
+//! For each partition a moment before which none of its stored values expires. It is kept in memory only:
+//! an index on the disk would cost every write of such a value two more entries.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::dynamo::key::Partition;
+
+/// Cheap to clone; the clones share their moments.
+#[derive(Debug, Clone)]
+pub struct NextExpiry(Arc<[AtomicU64]>);
+
+const NEVER: u64 = u64::MAX;
+
+impl Default for NextExpiry {
+    fn default() -> Self {
+        Self(Partition::all().map(|_| AtomicU64::new(NEVER)).collect())
+    }
+}
+
+impl NextExpiry {
+    /// Notes when values expire. They must be readable already, or a scan after [`Self::take`] could miss them.
+    pub fn note(&self, partition: Partition, ends: impl IntoIterator<Item = u64>) {
+        if let (Some(first), Some(next)) = (ends.into_iter().min(), self.0.get(partition.index())) {
+            next.fetch_min(first, Ordering::SeqCst);
+        }
+    }
+
+    /// Takes the moment out. The caller notes it again, or those of all values that the partition still has.
+    pub fn take(&self, partition: Partition) -> Option<u64> {
+        let next = self.0.get(partition.index())?.swap(NEVER, Ordering::SeqCst);
+        (next != NEVER).then_some(next)
+    }
+}
