@@ -17,6 +17,10 @@ pub enum Mutant {
     LeaseResumedInside,
     /// A record goes on under an actor of which others know more writes than it does.
     EpochNotReopened,
+    /// After a crash a record goes on under an actor whose last writes only other nodes have.
+    DotReusedAfterCrash,
+    /// A minter counts for the quorum while it still syncs.
+    MinterCountsUnsynced,
     /// Whatever an owner answers is an acknowledgement.
     FaultCountsAsAck,
     /// Whatever a fallback answers is an acknowledgement.
@@ -53,13 +57,15 @@ pub const VARIABLE: &str = "MUTANT_OF_QUORATE";
 impl Mutant {
     /// Every one.
     #[cfg(feature = "mutants")]
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 21] = [
         Self::NoSyncBeforeAck,
         Self::EngineIgnoresSync,
         Self::LastWriteWins,
         Self::LeaseNotDurable,
         Self::LeaseResumedInside,
         Self::EpochNotReopened,
+        Self::DotReusedAfterCrash,
+        Self::MinterCountsUnsynced,
         Self::FaultCountsAsAck,
         Self::HintFaultCountsAsAck,
         Self::AnyStatusIsAnAnswer,
@@ -86,6 +92,8 @@ impl Mutant {
             Self::LeaseNotDurable => "lease-not-durable",
             Self::LeaseResumedInside => "lease-resumed-inside",
             Self::EpochNotReopened => "epoch-not-reopened",
+            Self::DotReusedAfterCrash => "dot-reused-after-crash",
+            Self::MinterCountsUnsynced => "minter-counts-unsynced",
             Self::FaultCountsAsAck => "fault-counts-as-ack",
             Self::HintFaultCountsAsAck => "hint-fault-counts-as-ack",
             Self::AnyStatusIsAnAnswer => "any-status-is-an-answer",

@@ -43,7 +43,7 @@ enum Ended {
 }
 
 /// Each mutant, the rule that it breaks, and the tests that are there to notice.
-const RULES: [(Mutant, &str, &[Test]); 19] = [
+const RULES: [(Mutant, &str, &[Test]); 21] = [
     (
         Mutant::NoSyncBeforeAck,
         "P1: W nodes have synced before the 2xx",
@@ -90,6 +90,26 @@ const RULES: [(Mutant, &str, &[Test]); 19] = [
         "P2: a clock swallows no later write",
         &[lib(
             "dynamo::version::tests::seed_defect_08_a_clock_from_the_future_swallows_no_write",
+        )],
+    ),
+    (
+        Mutant::DotReusedAfterCrash,
+        "P2: a dot names one write",
+        &[
+            lib(
+                "actors::store::store_keeper::tests::ahead::a_dot_that_went_ahead_and_was_lost_is_not_used_again",
+            ),
+            (
+                "model",
+                "syncs::no_crash_between_two_steps_of_a_write_loses_one",
+            ),
+        ],
+    ),
+    (
+        Mutant::MinterCountsUnsynced,
+        "P1: W nodes have synced before the 2xx",
+        &[lib(
+            "actors::requests::write_coordinator::tests::ahead::a_minter_counts_only_once_it_has_synced",
         )],
     ),
     (

@@ -21,6 +21,8 @@ pub const META_COPIED: &str = "copied";
 
 const IDENTITY: &str = "identity";
 const EPOCH_LEASE: &str = "epoch_lease";
+/// Where the lease ended at the last crash.
+const SINCE_CRASH: &str = "epoch_since_crash";
 pub(super) const VERSION: u8 = 1;
 
 /// Who this node is, as its data directory knows it.
@@ -101,8 +103,11 @@ impl Identity {
         identity.clean_shutdown = false;
         identity.durability = durability;
         let copied = Mutation::Meta(META_COPIED, copied_bytes(copied));
-        let changes = [identity.change(), place.change(), copied];
-        let save = || engine.commit(changes.to_vec(), super::Sync::Disk);
+        let mut changes = vec![identity.change(), place.change(), copied];
+        if !was_stopped && let Some(end) = engine.meta(EPOCH_LEASE)? {
+            changes.push(Mutation::Meta(SINCE_CRASH, end));
+        }
+        let save = || engine.commit(changes.clone(), super::Sync::Disk);
         if let Err(EngineError::Full | EngineError::Interrupted(_)) = save() {
             // The disk has filled up since the engine was opened. It needs little space for this.
             engine.tend()?;
@@ -181,18 +186,29 @@ pub fn copied_bytes(copied: Option<Copied>) -> Bytes {
 pub struct EpochLease {
     next: u64,
     end: u64,
+    since_crash: u64,
 }
 
 impl EpochLease {
-    /// The lease of a new run: empty, at the end of the last one's.
+    /// The lease of a new run, after [`Identity::begin`]: empty, at the end of the last one's.
     pub fn resume(engine: &dyn Engine) -> Result<Self, IdentityError> {
-        let end = match engine.meta(EPOCH_LEASE)? {
-            Some(stored) => opened(EPOCH_LEASE, &stored, 8)?.get_u64(),
-            None => 1,
+        let epoch = |name| match engine.meta(name)? {
+            Some(stored) => opened(name, &stored, 8).map(|mut fields| fields.get_u64()),
+            None => Ok(1),
         };
+        let (end, since_crash) = (epoch(EPOCH_LEASE)?, epoch(SINCE_CRASH)?);
         let inside = u64::from(Mutant::LeaseResumedInside.is_chosen()) * EPOCH_BLOCK;
         let next = end.saturating_sub(inside).max(1);
-        Ok(Self { next, end })
+        Ok(Self {
+            next,
+            end,
+            since_crash,
+        })
+    }
+
+    /// The first epoch after the last run that did not end cleanly.
+    pub fn since_crash(&self) -> u64 {
+        self.since_crash
     }
 
     /// The first epoch that was never opened.

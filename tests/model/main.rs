@@ -27,6 +27,7 @@ mod calm;
 mod numbers;
 mod reads;
 mod steps;
+mod syncs;
 mod tables;
 mod world;
 

@@ -161,7 +161,12 @@ impl PeerHandle {
                     None
                 }
                 Action::Mint(mint) => {
-                    ops.push(StoreOp::Mint(ReplicaMint { key, mint, terms }));
+                    ops.push(StoreOp::Mint(ReplicaMint {
+                        key,
+                        mint,
+                        terms,
+                        ahead: None,
+                    }));
                     None
                 }
             });

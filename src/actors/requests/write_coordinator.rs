@@ -1,10 +1,11 @@
 //! One write, from the client's request to its answer and the replicas' last words.
 //!
 //! Look (a quorum read, for the rules that need one) → mint at one owner → replicate to the
-//! others → answer at the quorum → wait for the late replicas → leave a hint for owners that went
-//! without. Unless the request is strict, a fallback takes the place of an owner that is away, in
-//! each of these steps. A ring that changes in between is followed within the deadline.
+//! others, if possible while the minter syncs → answer at the quorum → wait for the late replicas →
+//! leave a hint for owners that went without. Unless the request is strict, a fallback takes the place
+//! of an owner that is away, in each of these steps. A ring that changes in between is followed.
 
+mod ahead;
 mod answer;
 mod follow_up;
 mod target;
@@ -64,6 +65,8 @@ pub struct WriteCoordinator {
     stand_by: bool,
     /// Whether some attempt to mint may have succeeded unseen.
     doubtful: bool,
+    /// Whether this node's own store is minting, and may tell the new state before it syncs.
+    mints_here: bool,
     minted: Option<Minted>,
     quorum: WriteQuorum,
     /// Until when the owners' own acknowledgements are preferred to hints.
@@ -106,6 +109,7 @@ impl WriteCoordinator {
             last_resort: Vec::new(),
             stand_by: false,
             doubtful: false,
+            mints_here: false,
             minted: None,
             quorum: WriteQuorum::new(&nowhere, 1),
             owners_until: deadline,
@@ -220,10 +224,13 @@ impl WriteCoordinator {
         let others = self.untried.len() + self.quorum.spare() + self.last_resort.len();
         let share = left / u32::try_from(others + 1).unwrap_or(u32::MAX);
         let terms = minter.terms(ring.epoch, Instant::now() + share, self.log.trace());
+        self.mints_here =
+            *minter.owner() == self.view.me && minter.node == self.view.me && self.needed > 1;
         let message = ReplicaMint {
             key: self.write.key.clone(),
             mint: self.as_mint(),
             terms,
+            ahead: self.mints_here.then(|| ctx.address().recipient()),
         };
         let sent = self
             .worker
@@ -232,7 +239,12 @@ impl WriteCoordinator {
         let sent = timely(terms.deadline, sent).into_actor(self);
         let arrived = sent.map(move |outcome, act, ctx| {
             let outcome = outcome.map(|sent| sent.unwrap_or(Err(Fault::Broken)));
-            act.mint_outcome(&minter, outcome.unwrap_or(Err(Fault::TimedOut)), ctx);
+            let outcome = outcome.unwrap_or(Err(Fault::TimedOut));
+            act.mints_here = false;
+            match act.minted {
+                None => act.mint_outcome(&minter, outcome, ctx),
+                Some(_) => act.synced(terms.epoch, minter, &outcome, ctx),
+            }
         });
         ctx.spawn(arrived);
     }
@@ -336,7 +348,7 @@ impl WriteCoordinator {
         self.owners_until = Instant::now() + OWNERS_FIRST;
         let placement = ring.placement(self.write.key.hash().partition());
         for owner in placement.writers() {
-            if self.quorum.is_filled(owner) {
+            if self.quorum.is_filled(owner) || self.mints_here && *owner == self.view.me {
                 continue;
             }
             let is_silent =

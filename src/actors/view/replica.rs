@@ -63,7 +63,14 @@ pub struct ReplicaMint {
     pub mint: Mint,
     /// Under which ring.
     pub terms: ReplicaContext,
+    /// Whom the node's own store may tell the new state before it syncs.
+    pub ahead: Option<Recipient<MintedAhead>>,
 }
+
+/// A write is decided and not durable yet. It may be sent to other replicas.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub struct MintedAhead(pub Minted);
 
 /// What became of a write at its minter.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,7 +87,7 @@ pub enum MintReply {
     RequestReused,
 }
 
-/// A write that is durable at its minter.
+/// A write that its minter has decided.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Minted {
     /// The record's new state, encoded: what the other owners are sent.

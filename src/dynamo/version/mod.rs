@@ -4,6 +4,7 @@
 //! one writer's serial order on one record; `n` counts its writes to that record without gaps,
 //! which is what lets a vector entry claim "all of 1..n".
 
+mod ahead;
 #[cfg(test)]
 mod algebra;
 mod clock;
@@ -19,6 +20,7 @@ mod sync;
 pub(crate) mod tests;
 mod update;
 
+pub use ahead::MOST_ACTORS_AHEAD;
 pub use clock::Clock;
 pub use condition::Condition;
 pub use context::Context;

@@ -62,7 +62,7 @@ impl Bounds {
 /// A write that is done, now or earlier.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decided {
-    /// The record's new state, to be persisted before anything is sent or answered.
+    /// The record's new state, to be persisted before it is sent, unless it [`State::may_go_ahead`].
     pub state: State,
     /// The minter's actor for this record from now on; local, never sent.
     pub minted: Option<Actor>,

@@ -82,7 +82,12 @@ impl Bench {
         };
         let terms = terms(PATIENCE);
         let key = key("k");
-        actix::spawn(self.peer.send(ReplicaMint { key, mint, terms }))
+        actix::spawn(self.peer.send(ReplicaMint {
+            key,
+            mint,
+            terms,
+            ahead: None,
+        }))
     }
 
     async fn batch(&mut self) -> (Batch, Call) {
@@ -166,6 +171,7 @@ async fn each_operation_gets_its_own_result() {
         panic!("not a mint: {batch:?}")
     };
     let asked = ReplicaMint {
+        ahead: None,
         key: key("k"),
         mint: asked,
         terms: terms(PATIENCE),

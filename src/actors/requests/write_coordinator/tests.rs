@@ -1,5 +1,6 @@
 //! One write, step by step, against replicas that answer what each test says.
 
+mod ahead;
 mod looks;
 mod sloppy;
 

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use actix::Recipient;
 use bytes::Bytes;
 use slog::error;
 use tokio::time::Instant;
@@ -12,7 +13,9 @@ use super::recent::CachedRecord;
 use super::store::{Destination, StagedRecord, Store, mark, presence};
 use super::upkeep::Redigest;
 use crate::actors::store::store_keeper::Recover;
-use crate::actors::view::replica::{MintReply, ReplicaContext, ReplicaMint, ReplicaWrite};
+use crate::actors::view::replica::{
+    MintReply, MintedAhead, ReplicaContext, ReplicaMint, ReplicaWrite,
+};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
@@ -66,6 +69,8 @@ pub(super) struct GroupCommit<'a> {
     hints: HashMap<(NodeId, Key), StagedRecord>,
     tally: HintTally,
     meta: Vec<Mutation>,
+    /// Told just before the commit.
+    ahead: Vec<(Recipient<MintedAhead>, MintedAhead)>,
 }
 
 impl<T> PendingReply<T> {
@@ -116,6 +121,7 @@ impl<'a> GroupCommit<'a> {
             entries: HashMap::with_capacity(operations),
             hints: HashMap::new(),
             meta: Vec::new(),
+            ahead: Vec::new(),
         }
     }
 
@@ -184,7 +190,15 @@ impl<'a> GroupCommit<'a> {
     ) -> Result<PendingReply<MintReply>, EngineError> {
         let admitted = self.admit(&mint.key, &mint.terms, View::admit_mint);
         self.on_entry(&mint.key, admitted, |batch, entry| {
-            batch.mint_on(entry, &mint.mint, afar)
+            let reply = batch.mint_on(entry, &mint.mint, afar)?;
+            if let (Some(coordinator), MintReply::Minted(minted)) = (&mint.ahead, &reply)
+                && entry.state.may_go_ahead()
+            {
+                batch
+                    .ahead
+                    .push((coordinator.clone(), MintedAhead(minted.clone())));
+            }
+            Ok(reply)
         })
     }
 
@@ -232,6 +246,10 @@ impl<'a> GroupCommit<'a> {
     /// # Errors
     /// [`EngineError`] when it is not known what was written.
     pub(super) fn commit(mut self) -> Result<Committed, EngineError> {
+        let went_ahead = !self.ahead.is_empty() && self.store.syncs_with_room();
+        for (coordinator, minted) in self.ahead.drain(..).filter(|_| went_ahead) {
+            coordinator.do_send(minted);
+        }
         let meta = std::mem::take(&mut self.meta);
         let records = self.records();
         let hints = self.hints();
@@ -258,6 +276,10 @@ impl<'a> GroupCommit<'a> {
                 }
                 self.store.note_hints(tally, now);
                 Ok(Committed::All)
+            }
+            // Others have dots that this node loses. The store goes on as after a crash.
+            Err(full @ EngineError::Full) if went_ahead => {
+                Err(EngineError::Interrupted(full.into()))
             }
             Err(EngineError::Full) if synced => match self.store.commit_synced(meta) {
                 Ok(()) => Ok(Committed::OnlyMeta),

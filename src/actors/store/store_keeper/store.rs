@@ -21,7 +21,7 @@ use crate::metrics::histogram::Histogram;
 use crate::mutant::Mutant;
 use crate::storage::{
     Counts, Disk, Durability, Engine, EngineError, EpochLease, HintTally, Identity, Mutation,
-    Presence, Sync, hint_bytes,
+    Presence, Space, Sync, hint_bytes,
 };
 use crate::wire::record::encode_state_record;
 use crate::wire::state::decode_state;
@@ -151,6 +151,16 @@ impl Store {
         }
     }
 
+    /// Whether the next commit waits for a disk that is sure to have room for it.
+    pub(super) fn syncs_with_room(&self) -> bool {
+        self.identity.durability == Durability::Always
+            && !self.outdated
+            && self
+                .engine
+                .disk()
+                .is_none_or(|disk| disk.space == Space::Ample)
+    }
+
     pub(super) fn sync(&mut self) -> Result<(), EngineError> {
         let began = monotonic();
         self.engine.sync()?;
@@ -256,8 +266,8 @@ impl Store {
         match decode_state(&record.state) {
             Ok(state) => {
                 entry.was = presence(&state);
+                entry.minted = state.actor_after_crash(record.minted, self.lease.since_crash());
                 entry.state = state;
-                entry.minted = record.minted;
                 entry.mark = mark(key, entry.was, &record.state);
             }
             Err(why) => {

@@ -196,10 +196,11 @@ pub(super) type Around = (
 
 /// Starts a keeper on the test's own thread.
 pub(super) fn run(engine: Arc<dyn Engine>, durability: Durability) -> Run {
+    let (parts, around) = parts(engine, durability);
+    let engine = Arc::clone(&parts.engine);
     let lease = EpochLease::resume(&*engine).unwrap();
     let counts = Counts::read(&*engine).unwrap();
     let hints = HintTally::read(&*engine).unwrap();
-    let (parts, around) = parts(engine, durability);
     let (records, publisher, identity, found, fatal, health) = around;
     Run {
         keeper: StoreKeeper::new(parts, lease, counts, hints).start(),
@@ -241,6 +242,7 @@ pub(super) fn put(text: &str, value: &'static str, seen: Clock) -> ReplicaMint {
             merged: None,
         },
         terms: terms(),
+        ahead: None,
     }
 }
 

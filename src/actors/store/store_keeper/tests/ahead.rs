@@ -1,0 +1,89 @@
+//! Writes that leave the store before their sync, and what a crash then does to dots.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use actix::{Actor, Context, Handler};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+
+use super::fixture::{FakeEngine, Run, put, run, write, written};
+use crate::actors::store::store_keeper::CloseStore;
+use crate::actors::view::replica::MintedAhead;
+use crate::dynamo::version::{Clock, MOST_ACTORS_AHEAD, State};
+use crate::storage::Durability;
+use crate::wire::state::decode_state;
+
+struct Listener(UnboundedSender<MintedAhead>);
+
+impl Actor for Listener {
+    type Context = Context<Self>;
+}
+
+impl Handler<MintedAhead> for Listener {
+    type Result = ();
+
+    fn handle(&mut self, minted: MintedAhead, _: &mut Context<Self>) {
+        self.0.send(minted).unwrap();
+    }
+}
+
+/// Replaces the value of k. Gives the state that went ahead, and whether the store has answered.
+async fn put_ahead(run: &Run) -> (Option<State>, bool) {
+    let (tell, mut told) = unbounded_channel();
+    let mut mint = put("k", "2", Clock::of(&run.state("k").unwrap_or_default()));
+    mint.ahead = Some(Listener(tell).start().recipient());
+    let is_answered = run.keeper.send(mint).await.is_ok();
+    let state = told
+        .recv()
+        .await
+        .map(|MintedAhead(minted)| decode_state(&minted.state).unwrap());
+    (state, is_answered)
+}
+
+#[actix::test]
+async fn a_dot_that_went_ahead_and_was_lost_is_not_used_again() {
+    // A full disk or a broken one, and how many other actors arrive before the next write.
+    for (failure, actors) in [(1, 0), (2, 0), (2, MOST_ACTORS_AHEAD as u64)] {
+        let engine = Arc::new(FakeEngine::default());
+        let mut node = run(engine.clone(), Durability::Always);
+        node.put("k", Clock::default()).await;
+        engine.failure.store(failure, Ordering::SeqCst);
+        let (lost, is_answered) = put_ahead(&node).await;
+        assert!(!is_answered, "no answer may say that it was not applied");
+        engine.failure.store(0, Ordering::SeqCst);
+        if failure == 2 {
+            node = run(engine.clone(), Durability::Always);
+            for epoch in 1..=actors {
+                let merged = node.keeper.send(write("k", &written(7, epoch, 1))).await;
+                assert_eq!(merged, Ok(Ok(())));
+            }
+            // A clean stop does not make the crash forgotten.
+            assert_eq!(node.keeper.send(CloseStore).await, Ok(Ok(())));
+            node = run(engine, Durability::Always);
+        }
+        let (lost, (_, dot)) = (lost.unwrap(), node.put("k", Clock::default()).await);
+        assert!(!lost.context.covers(dot), "{failure} {actors}: {dot:?}");
+        // When it comes back, that is no sign of a restored backup.
+        assert_eq!(node.keeper.send(write("k", &lost)).await, Ok(Ok(())));
+        assert!(node.state("k").unwrap().holds(lost.siblings[0].dot));
+        let (_, next) = node.put("k", Clock::default()).await;
+        assert_eq!(next.actor, dot.actor);
+    }
+}
+
+#[actix::test]
+async fn clean_restarts_add_no_actor_to_a_clock_and_crashes_only_a_few() {
+    for (is_clean, actors) in [(true, 1), (false, MOST_ACTORS_AHEAD + 1)] {
+        let (engine, mut last) = (Arc::new(FakeEngine::default()), 0);
+        for _ in 0..2 * MOST_ACTORS_AHEAD {
+            let node = run(engine.clone(), Durability::Always);
+            let (ahead, _) = put_ahead(&node).await;
+            last = node.state("k").unwrap().context.vector().len();
+            assert_eq!(ahead.is_some(), last <= MOST_ACTORS_AHEAD);
+            if is_clean {
+                assert_eq!(node.keeper.send(CloseStore).await, Ok(Ok(())));
+            }
+        }
+        assert_eq!(last, actors);
+    }
+}

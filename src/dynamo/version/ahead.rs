@@ -1,0 +1,28 @@
+//! When a write may be sent to the other owners while its minter still syncs it.
+//!
+//! The write then takes the time of one sync instead of two. But a minter that crashes forgets a dot that
+//! others have, and must not use it again: it goes on under a new actor. Each actor stays in the record's
+//! clock for good. So a record with many actors is synced first, and keeps its actor after a crash.
+
+use super::{Actor, State};
+use crate::mutant::Mutant;
+
+/// Crashes add actors to a record only while it has at most so many.
+pub const MOST_ACTORS_AHEAD: usize = 16;
+
+impl State {
+    /// Whether this state may leave its minter before it is durable there. A record never loses an actor,
+    /// so the same is true of all its earlier states.
+    #[must_use]
+    pub fn may_go_ahead(&self) -> bool {
+        self.context.vector().len() <= MOST_ACTORS_AHEAD
+    }
+
+    /// The actor under which this stored record goes on, if any. Epochs below `since_crash` were opened before
+    /// the node's last crash. To be asked before the record changes in any way.
+    #[must_use]
+    pub fn actor_after_crash(&self, minted: Option<Actor>, since_crash: u64) -> Option<Actor> {
+        let is_whole = |actor: &Actor| actor.epoch >= since_crash || !self.may_go_ahead();
+        minted.filter(|actor| is_whole(actor) || Mutant::DotReusedAfterCrash.is_chosen())
+    }
+}
