@@ -19,15 +19,15 @@ use crate::mutant::Mutant;
 use crate::storage::{EngineError, Mutation, Sync, keys};
 
 const MIB: u64 = 1024 * 1024;
-/// What records may take in memory before they are written out as a table.
-const RECORDS_MEMTABLE: u64 = 8 * MIB;
+/// What records may take in memory before they are written out as a table. Every fourth table is merged with up
+/// to 256 MiB of older ones, so small tables multiply what is written. A store keeps the size it was made with.
+const RECORDS_MEMTABLE: u64 = 24 * MIB;
 /// The same for hints.
 const HINTS_MEMTABLE: u64 = 4 * MIB;
 const META_MEMTABLE: u64 = MIB;
 /// A block of a table holds at least so much before it is compressed.
 const BLOCK: u64 = 4096;
 /// Blocks kept in memory for reads; the operating system's own cache comes on top.
-/// With these sizes a node takes less than 100 MiB of memory.
 const BLOCK_CACHE: u64 = 16 * MIB;
 /// Journals beyond this are made superfluous by writing memtables out. It bounds how long the
 /// next start replays.

@@ -48,6 +48,8 @@ struct RecordChanges {
     changes: Vec<Mutation>,
     digests: Vec<Redigest>,
     counts: Counts,
+    /// When their values expire.
+    ends: Vec<(Partition, u64)>,
     /// What is to be remembered of each, once it is committed.
     known: Vec<(Key, CachedRecord)>,
 }
@@ -269,9 +271,10 @@ impl<'a> GroupCommit<'a> {
                 for digest in records.digests {
                     digest.apply(&mut self.store.tree);
                 }
+                for (partition, end) in records.ends {
+                    self.store.records.next_expiry().note(partition, [end]);
+                }
                 for (key, known) in records.known {
-                    let next_expiry = self.store.records.next_expiry();
-                    next_expiry.note(key.hash().partition(), known.state.ends());
                     self.store.recent.put(&key, known);
                 }
                 self.store.note_hints(tally, now);
@@ -296,6 +299,7 @@ impl<'a> GroupCommit<'a> {
             changes: Vec::with_capacity(self.entries.len() + 1),
             digests: Vec::with_capacity(self.entries.len()),
             counts: self.store.counts,
+            ends: Vec::new(),
             known: Vec::with_capacity(self.entries.len()),
         };
         for (key, mut entry) in self.entries.drain() {
@@ -306,6 +310,8 @@ impl<'a> GroupCommit<'a> {
                 let (record, state) = entry.encode().clone();
                 stands_for = mark(&key, is, &state);
                 out.digests.push(Redigest::of(&key, &entry, stands_for));
+                out.ends
+                    .extend(entry.state.ends().map(|end| (partition, end)));
                 out.changes.push(match is {
                     Presence::Absent => Mutation::Remove(partition, key.clone()),
                     Presence::Live | Presence::Deleted => {

@@ -293,9 +293,11 @@ impl From<CachedRecord> for StagedRecord {
 
 impl StagedRecord {
     /// What is to be remembered of a record once it is committed, with what then stands for it in
-    /// the digests; nothing of one that is gone or damaged.
+    /// the digests; nothing of one that is gone or damaged. Nor of a new one: an import would push out
+    /// the busy keys.
     pub(super) fn known(self, mark: Mark) -> Option<CachedRecord> {
-        (!self.damaged && !self.state.is_empty()).then_some(CachedRecord {
+        let is_new = self.was == Presence::Absent;
+        (!is_new && !self.damaged && !self.state.is_empty()).then_some(CachedRecord {
             state: self.state,
             minted: self.minted,
             mark,
