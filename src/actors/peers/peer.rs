@@ -25,7 +25,7 @@ use crate::actors::peers::client::PeerClient;
 use crate::actors::view::deferred::Deferred;
 use crate::actors::view::health::Health;
 use crate::actors::view::replica::{
-    MintReply, ReadReply, ReplicaKeys, ReplicaMint, ReplicaRead, ReplicaWrite,
+    MintReply, ReadReply, ReplicaKeys, ReplicaMint, ReplicaRead, ReplicaWrite, UNBOUNDED,
 };
 use crate::actors::view::ring_view::{InstallRing, RingView};
 use crate::actors::view::timely::is_belated;
@@ -199,6 +199,10 @@ impl Peer {
 
 impl Actor for Peer {
     type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        ctx.set_mailbox_capacity(UNBOUNDED);
+    }
 }
 
 impl Handler<Flush> for Peer {

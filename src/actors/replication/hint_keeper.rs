@@ -197,7 +197,7 @@ impl Delivery {
         let sent = homes.into_iter().map(async |home: &NodeId| {
             let (key, state) = (key.clone(), state.clone());
             let write = ReplicaWrite { key, state, terms };
-            let sent = self.router.replica(home, |to| &to.write).send(write).await;
+            let sent = self.router.replica(home).write.send(write).await;
             sent.unwrap_or(Err(Fault::Broken))
         });
         join_all(sent)

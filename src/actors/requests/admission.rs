@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use actix::prelude::{Actor, Context, Handler, ResponseFuture};
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::actors::requests::action_log::{ActionLog, LoggedOperation};
@@ -14,10 +13,12 @@ use crate::actors::requests::list_coordinator::ListCoordinator;
 use crate::actors::requests::read_coordinator::ReadCoordinator;
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::requests::request::{
-    Applied, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer,
+    AnswerTo, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer,
 };
 use crate::actors::requests::write_coordinator::WriteCoordinator;
 use crate::actors::view::background::Background;
+use crate::actors::view::deferred::Deferred;
+use crate::actors::view::replica::UNBOUNDED;
 use crate::dynamo::version::{RequestId, WriteKind};
 use crate::metrics::operations::{Operation, OperationCounts, Outcome};
 
@@ -43,7 +44,7 @@ pub struct Deadlines {
     pub write: Duration,
 }
 
-/// One request's place; given back when dropped.
+/// One request's place, given back with its answer. What follows the answer is bounded by the peers' queues.
 #[derive(Debug)]
 struct RequestPermit(Arc<InFlightCounts>);
 
@@ -193,10 +194,14 @@ impl Admission {
 
 impl Actor for Admission {
     type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        ctx.set_mailbox_capacity(UNBOUNDED);
+    }
 }
 
 impl Handler<Read> for Admission {
-    type Result = ResponseFuture<Result<ReadAnswer, Failure>>;
+    type Result = Deferred<Result<ReadAnswer, Failure>>;
 
     fn handle(&mut self, read: Read, _ctx: &mut Self::Context) -> Self::Result {
         let action = self.actions.read(&read);
@@ -204,12 +209,10 @@ impl Handler<Read> for Admission {
             Ok(place) => place,
             Err(failure) => return refuse(action.as_ref(), LoggedOperation::read_ends, failure),
         };
-        let (reply, answer) = oneshot::channel();
+        let (reply, deferred) = Deferred::new();
         let (began, background) = (Instant::now(), self.background.clone());
         let deadline = began + self.deadlines.read;
-        ReadCoordinator::new(self.worker.clone(), read, deadline, reply).start();
-        Box::pin(async move {
-            let answer = await_answer(answer, Applied::No).await;
+        let ends = AnswerTo::new(move |answer| {
             let answer = answer.map(ReadAnswer::without_expired);
             let took = began.elapsed();
             place.leave(Operation::Get, &answer, took);
@@ -219,13 +222,15 @@ impl Handler<Read> for Admission {
             if let Some(action) = action {
                 action.read_ends(&answer, took);
             }
-            answer
-        })
+            reply.send(answer);
+        });
+        ReadCoordinator::new(self.worker.clone(), read, deadline, ends).start();
+        deferred
     }
 }
 
 impl Handler<Write> for Admission {
-    type Result = ResponseFuture<Result<WriteAnswer, Failure>>;
+    type Result = Deferred<Result<WriteAnswer, Failure>>;
 
     fn handle(&mut self, write: Write, _ctx: &mut Self::Context) -> Self::Result {
         let operation = match write.kind {
@@ -238,7 +243,7 @@ impl Handler<Write> for Admission {
             Ok(place) => place,
             Err(failure) => return refuse(action.as_ref(), LoggedOperation::write_ends, failure),
         };
-        let (reply, answer) = oneshot::channel();
+        let (reply, deferred) = Deferred::new();
         let (began, background) = (Instant::now(), self.background.clone());
         let deadline = began + self.deadlines.write;
         self.next_request = self.next_request.wrapping_add(1);
@@ -246,9 +251,7 @@ impl Handler<Write> for Admission {
             id: self.next_request,
             fingerprint: 0,
         };
-        WriteCoordinator::new(self.worker.clone(), write, anonymous, deadline, reply).start();
-        Box::pin(async move {
-            let answer = await_answer(answer, Applied::Unknown).await;
+        let ends = AnswerTo::new(move |answer| {
             let took = began.elapsed();
             place.leave(operation, &answer, took);
             if counts_as_served(&answer) {
@@ -257,8 +260,10 @@ impl Handler<Write> for Admission {
             if let Some(action) = action {
                 action.write_ends(&answer, took);
             }
-            answer
-        })
+            reply.send(answer);
+        });
+        WriteCoordinator::new(self.worker.clone(), write, anonymous, deadline, ends).start();
+        deferred
     }
 }
 
@@ -290,21 +295,14 @@ fn refuse<T: 'static>(
     action: Option<&LoggedOperation>,
     ends: fn(&LoggedOperation, &Result<T, Failure>, Duration),
     failure: Failure,
-) -> ResponseFuture<Result<T, Failure>> {
+) -> Deferred<Result<T, Failure>> {
     let answer = Err(failure);
     if let Some(action) = action {
         ends(action, &answer, Duration::ZERO);
     }
-    Box::pin(std::future::ready(answer))
-}
-
-/// A place is held until the answer, not until the last replica's word: what comes after the
-/// answer is bounded by the peers' queues.
-async fn await_answer<T>(
-    answer: oneshot::Receiver<Result<T, Failure>>,
-    if_lost: Applied,
-) -> Result<T, Failure> {
-    (answer.await).unwrap_or(Err(Failure::DeadlineExceeded(if_lost)))
+    let (reply, deferred) = Deferred::new();
+    reply.send(answer);
+    deferred
 }
 
 /// Whether the time it took says how clients fare: a refusal is quick however busy the node is.

@@ -195,8 +195,8 @@ impl ListCoordinator {
 
     /// What a node says of its keys. One that has become unreachable is not waited for.
     async fn keys(&self, node: NodeId, call: KeyCall) -> Asked {
-        let replica = self.worker.replica(&node, |to| &to.keys);
-        let mut sent = pin!(replica.send(ReplicaKeys::now(call)));
+        let replica = self.worker.replica(&node);
+        let mut sent = pin!(replica.keys.send(ReplicaKeys::now(call)));
         loop {
             match timeout(LOOK_EVERY, sent.as_mut()).await {
                 Ok(reply) => return (node, reply.unwrap_or(Err(Fault::Broken))),

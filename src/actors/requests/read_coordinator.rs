@@ -12,13 +12,12 @@ use std::time::Duration;
 
 use actix::prelude::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, WrapFuture};
 use slog::{debug, warn};
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::fallbacks::Fallbacks;
 use crate::actors::requests::read_counts::Counted;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
-use crate::actors::requests::request::{Applied, Failure, Read, ReadAnswer};
+use crate::actors::requests::request::{AnswerTo, Applied, Failure, Read, ReadAnswer};
 use crate::actors::view::replica::{ReadReply, ReplicaContext, ReplicaRead};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
@@ -31,11 +30,7 @@ use crate::wire::state::decode_state;
 /// How often one read follows a ring that changes, or a partition that flips, under it.
 const MAX_RESTARTS: u32 = 8;
 
-/// Where the answer goes.
-pub type ReadReplyTo = oneshot::Sender<Result<ReadAnswer, Failure>>;
-
 /// Owns one client's read, or the look before a write.
-#[derive(Debug)]
 pub struct ReadCoordinator {
     worker: ReplicaRouter,
     key: Key,
@@ -45,7 +40,7 @@ pub struct ReadCoordinator {
     /// How many replies do where no more can be had.
     least: usize,
     deadline: Instant,
-    reply: Option<ReadReplyTo>,
+    reply: Option<AnswerTo<ReadAnswer>>,
     log: RequestLog,
     view: Arc<View>,
     set: OwnerSet,
@@ -65,7 +60,12 @@ pub struct ReadCoordinator {
 impl ReadCoordinator {
     /// A coordinator for a client's read.
     #[must_use]
-    pub fn new(worker: ReplicaRouter, read: Read, deadline: Instant, reply: ReadReplyTo) -> Self {
+    pub fn new(
+        worker: ReplicaRouter,
+        read: Read,
+        deadline: Instant,
+        reply: impl Into<AnswerTo<ReadAnswer>>,
+    ) -> Self {
         let (needed, strict) = (worker.read_quorum(read.options.quorum), read.options.strict);
         let read = Self::with_quorum(worker, read, needed, deadline, reply);
         Self {
@@ -82,7 +82,7 @@ impl ReadCoordinator {
         worker: ReplicaRouter,
         read: Read,
         deadline: Instant,
-        reply: ReadReplyTo,
+        reply: impl Into<AnswerTo<ReadAnswer>>,
     ) -> Self {
         let (needed, least) = (worker.read_quorum(None), read.options.quorum);
         let look = Self::with_quorum(worker, read, needed, deadline, reply);
@@ -97,7 +97,7 @@ impl ReadCoordinator {
         read: Read,
         needed: usize,
         deadline: Instant,
-        reply: ReadReplyTo,
+        reply: impl Into<AnswerTo<ReadAnswer>>,
     ) -> Self {
         let (view, log) = (worker.view(), worker.request_log(&read.options));
         let fallbacks = Fallbacks::new(read.options.strict);
@@ -108,7 +108,7 @@ impl ReadCoordinator {
             needed,
             least: needed,
             deadline,
-            reply: Some(reply),
+            reply: Some(reply.into()),
             log,
             view,
             set: OwnerSet::Current,
@@ -178,7 +178,7 @@ impl ReadCoordinator {
             deadline: self.deadline,
             trace: Some(self.log.trace()),
         };
-        let sent = self.worker.replica(&node, |to| &to.read).send(ReplicaRead {
+        let sent = self.worker.replica(&node).read.send(ReplicaRead {
             key: self.key.clone(),
             terms,
         });
@@ -337,10 +337,8 @@ impl ReadCoordinator {
     }
 
     fn answer(&mut self, answer: Result<ReadAnswer, Failure>) {
-        if let Some(reply) = self.reply.take()
-            && reply.send(answer).is_err()
-        {
-            debug!(self.log.open(), "the client went away before its answer");
+        if let Some(reply) = self.reply.take() {
+            reply.send(answer);
         }
     }
 }

@@ -74,9 +74,7 @@ impl ReplicaRouter {
     }
 
     async fn holding(&self, key: Key, node: NodeId, role: Role, terms: ReplicaContext) -> Holding {
-        let sent = self
-            .replica(&node, |to| &to.read)
-            .send(ReplicaRead { key, terms });
+        let sent = self.replica(&node).read.send(ReplicaRead { key, terms });
         let reply = match timeout_at(terms.deadline, sent).await {
             Ok(reply) => reply.unwrap_or(Err(Fault::Broken)),
             Err(_elapsed) => Err(Fault::TimedOut),

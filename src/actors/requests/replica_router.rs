@@ -58,7 +58,7 @@ struct RouterState {
     quorums: Quorums,
     means: RouterShared,
     hedge: RefCell<Hedge>,
-    replicas: RefCell<BTreeMap<NodeId, Replica>>,
+    replicas: RefCell<BTreeMap<NodeId, Rc<Replica>>>,
     connect: Box<dyn Fn(&NodeId) -> Replica>,
     reads: Cell<u64>,
     /// Partitions that were read from their incoming owners, and the epoch of the move.
@@ -105,16 +105,15 @@ impl ReplicaRouter {
         self.0.view.load()
     }
 
-    /// One of the ways to a node. It is a fresh clone, so a full mailbox never holds its message back.
-    pub fn replica<T: Clone>(&self, node: &NodeId, way: impl Fn(&Replica) -> &T) -> T {
+    /// The ways to a node.
+    pub fn replica(&self, node: &NodeId) -> Rc<Replica> {
         let mut replicas = self.0.replicas.borrow_mut();
         if let Some(replica) = replicas.get(node) {
-            return way(replica).clone();
+            return replica.clone();
         }
-        way(replicas
-            .entry(node.clone())
-            .or_insert_with_key(&self.0.connect))
-        .clone()
+        let replica = Rc::new((self.0.connect)(node));
+        replicas.insert(node.clone(), replica.clone());
+        replica
     }
 
     /// The nodes in the order to ask them: this one, then those that do well, the fastest first,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use actix::Message;
 use bytes::Bytes;
+use tokio::sync::oneshot;
 
 use crate::clock::stamp;
 use crate::dynamo::key::Key;
@@ -144,6 +145,25 @@ pub struct Listed {
     pub expiries: Vec<Option<u64>>,
     /// The values themselves, if they are wanted.
     pub state: Option<State>,
+}
+
+/// Takes a coordinator's one answer, on the coordinator's thread.
+pub struct AnswerTo<T>(Box<dyn FnOnce(Result<T, Failure>)>);
+
+impl<T> AnswerTo<T> {
+    pub(super) fn new(take: impl FnOnce(Result<T, Failure>) + 'static) -> Self {
+        Self(Box::new(take))
+    }
+
+    pub(super) fn send(self, answer: Result<T, Failure>) {
+        self.0(answer);
+    }
+}
+
+impl<T: 'static> From<oneshot::Sender<Result<T, Failure>>> for AnswerTo<T> {
+    fn from(sender: oneshot::Sender<Result<T, Failure>>) -> Self {
+        Self::new(|answer| drop(sender.send(answer)))
+    }
 }
 
 /// Whether something that failed may become visible later.

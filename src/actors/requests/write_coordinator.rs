@@ -24,7 +24,9 @@ use tokio::time::{Instant, timeout_at};
 use self::target::ReplicaTarget;
 use crate::actors::requests::read_coordinator::ReadCoordinator;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
-use crate::actors::requests::request::{Applied, Failure, Read, ReadAnswer, Write, WriteAnswer};
+use crate::actors::requests::request::{
+    AnswerTo, Applied, Failure, Read, ReadAnswer, Write, WriteAnswer,
+};
 use crate::actors::view::replica::{MintReply, Minted, ReplicaMint, ReplicaWrite};
 use crate::actors::view::ring_view::View;
 use crate::actors::view::timely::timely;
@@ -44,14 +46,13 @@ const MAX_RING_CHANGES: u32 = 8;
 const OWNERS_FIRST: Duration = Duration::from_millis(500);
 
 /// Owns one client's write.
-#[derive(Debug)]
 pub struct WriteCoordinator {
     worker: ReplicaRouter,
     write: Write,
     request: RequestId,
     needed: usize,
     deadline: Instant,
-    reply: Option<oneshot::Sender<Result<WriteAnswer, Failure>>>,
+    reply: Option<AnswerTo<WriteAnswer>>,
     log: RequestLog,
     view: Arc<View>,
     ring_changes: u32,
@@ -83,7 +84,7 @@ impl WriteCoordinator {
         write: Write,
         anonymous: RequestId,
         deadline: Instant,
-        reply: oneshot::Sender<Result<WriteAnswer, Failure>>,
+        reply: impl Into<AnswerTo<WriteAnswer>>,
     ) -> Self {
         let view = worker.view();
         let log = worker.request_log(&write.options);
@@ -100,7 +101,7 @@ impl WriteCoordinator {
             request,
             needed,
             deadline,
-            reply: Some(reply),
+            reply: Some(reply.into()),
             log,
             view,
             ring_changes: 0,
@@ -232,10 +233,7 @@ impl WriteCoordinator {
             terms,
             ahead: self.mints_here.then(|| ctx.address().recipient()),
         };
-        let sent = self
-            .worker
-            .replica(&minter.node, |to| &to.mint)
-            .send(message);
+        let sent = self.worker.replica(&minter.node).mint.send(message);
         let sent = timely(terms.deadline, sent).into_actor(self);
         let arrived = sent.map(move |outcome, act, ctx| {
             let outcome = outcome.map(|sent| sent.unwrap_or(Err(Fault::Broken)));
@@ -376,10 +374,7 @@ impl WriteCoordinator {
             terms: target.terms(ring.epoch, deadline, self.log.trace()),
         };
         let epoch = ring.epoch;
-        let taken = self
-            .worker
-            .replica(&target.node, |to| &to.write)
-            .send(message);
+        let taken = self.worker.replica(&target.node).write.send(message);
         let taken = timeout_at(deadline, taken).into_actor(self);
         let arrived = taken.map(move |outcome, act, ctx| {
             act.open -= 1;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::actors::view::damage::DamageBoard;
 use crate::actors::view::next_expiry::NextExpiry;
-use crate::actors::view::replica::{ReadReply, ReplicaRead};
+use crate::actors::view::replica::{ReadReply, ReplicaRead, UNBOUNDED};
 use crate::actors::view::ring_view::{RingView, View};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
@@ -327,6 +327,10 @@ impl LocalReader {
 
 impl Actor for LocalReader {
     type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        ctx.set_mailbox_capacity(UNBOUNDED);
+    }
 }
 
 impl Handler<ReplicaRead> for LocalReader {

@@ -36,7 +36,7 @@ use tokio::time::Instant;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::view::deferred::Deferred;
 use crate::actors::view::health::HealthBoard;
-use crate::actors::view::replica::{MintReply, ReplicaMint, ReplicaWrite};
+use crate::actors::view::replica::{MintReply, ReplicaMint, ReplicaWrite, UNBOUNDED};
 use crate::actors::view::ring_view::RingView;
 use crate::dynamo::merkle::Tree;
 use crate::dynamo::node_id::NodeId;
@@ -304,6 +304,7 @@ impl Actor for StoreKeeper {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        ctx.set_mailbox_capacity(UNBOUNDED);
         self.look_after_disk(ctx);
         ctx.run_interval(DISK_INTERVAL, Self::look_after_disk);
         if self.store.identity.durability == Durability::Interval {

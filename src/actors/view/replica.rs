@@ -14,6 +14,10 @@ use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::{Clock, Mint};
 use crate::wire::trace::TraceId;
 
+/// The capacity of the mailboxes that requests pass: actix takes 0 for no limit. Admission bounds the
+/// requests already, and a full mailbox would park and wake each sender.
+pub const UNBOUNDED: usize = 0;
+
 /// Under which ring a request is made, and until when its answer is of use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaContext {

@@ -62,7 +62,7 @@ impl ReadCoordinator {
         };
         let key = self.key.clone();
         let message = ReplicaWrite { key, state, terms };
-        let sent = self.worker.replica(&node, |to| &to.write).send(message);
+        let sent = self.worker.replica(&node).write.send(message);
         let round = self.round;
         let arrived = sent.into_actor(self).map(move |outcome, act, ctx| {
             act.open -= 1;
@@ -154,8 +154,10 @@ impl ReadCoordinator {
                 deadline,
                 trace,
             };
-            let write = worker.replica(&node, |to| &to.write);
-            write.do_send(ReplicaWrite { key, state, terms });
+            worker
+                .replica(&node)
+                .write
+                .do_send(ReplicaWrite { key, state, terms });
         }
     }
 }

@@ -7,6 +7,7 @@ mod strict;
 
 use actix::Addr;
 use bytes::Bytes;
+use tokio::sync::oneshot;
 use tokio::time::pause;
 
 use super::*;

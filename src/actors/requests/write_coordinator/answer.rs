@@ -1,7 +1,7 @@
 //! When a write is answered, and how.
 
 use actix::prelude::{ActorContext, AsyncContext, Context};
-use slog::{debug, warn};
+use slog::warn;
 use tokio::time::Instant;
 
 use super::WriteCoordinator;
@@ -88,10 +88,8 @@ impl WriteCoordinator {
     }
 
     pub(super) fn answer(&mut self, answer: Result<WriteAnswer, Failure>) {
-        if let Some(reply) = self.reply.take()
-            && reply.send(answer).is_err()
-        {
-            debug!(self.log.open(), "the client went away before its answer");
+        if let Some(reply) = self.reply.take() {
+            reply.send(answer);
         }
     }
 }

@@ -91,7 +91,7 @@ impl Left {
             terms: place.terms(view.epoch(), Instant::now() + HINT_TIME, self.log.trace()),
         };
         let deadline = hint.terms.deadline;
-        let taken = self.worker.replica(keeper, |to| &to.write).send(hint);
+        let taken = self.worker.replica(keeper).write.send(hint);
         match timeout_at(deadline, taken).await {
             Ok(taken) => taken.unwrap_or(Err(Fault::Broken)),
             Err(_elapsed) => Err(Fault::TimedOut),
