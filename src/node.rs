@@ -1,7 +1,7 @@
 //! A node: its parts, put together. The only place that knows them all.
 
+mod client_worker;
 mod discovery;
-mod door;
 mod panic;
 mod serving;
 mod shared;

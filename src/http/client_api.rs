@@ -36,7 +36,7 @@ pub const OPENAPI: &str = include_str!("../../docs/openapi.json");
 /// What the handlers of one worker need.
 #[derive(Clone)]
 pub struct ClientApi {
-    /// The door to the node.
+    /// The node's actors.
     pub node: NodeHandle,
     /// The bounds on what comes in.
     pub limits: Limits,

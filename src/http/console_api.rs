@@ -24,9 +24,9 @@ use crate::metrics::histogram::MICROS;
 #[derive(Clone)]
 pub struct ConsoleApi {
     /// To the other nodes, for their figures.
-    pub link: PeerClient,
+    pub client: PeerClient,
     /// To the replicas, for what they hold.
-    pub worker: ReplicaRouter,
+    pub router: ReplicaRouter,
     /// Tells what happens.
     pub watcher: Addr<Watcher>,
 }
@@ -35,8 +35,8 @@ pub struct ConsoleApi {
 /// the clients' listener.
 pub fn configure(config: &mut web::ServiceConfig, console: ConsoleApi, records: ClientApi) {
     config
-        .app_data(web::Data::new(console.link))
-        .app_data(web::Data::new(console.worker))
+        .app_data(web::Data::new(console.client))
+        .app_data(web::Data::new(console.router))
         .app_data(web::Data::new(console.watcher))
         .service(resource("/", "GET").get(assets::asset))
         .service(resource("/console/{file}", "GET").get(assets::asset))

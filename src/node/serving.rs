@@ -8,7 +8,7 @@ use actix_web::{App, web};
 use rustls::ServerConfig;
 use slog::{Logger, warn};
 
-use super::door::Door;
+use super::client_worker::ClientWorker;
 use super::shared::named;
 use super::{Node, NodeError, Sockets};
 use crate::actors::handles::admin_handle::AdminHandle;
@@ -51,7 +51,7 @@ impl Node {
         let clients = Connections::at_most(limits.client_connections);
         let server = server(config, &limits, &self.shared.log);
 
-        let door = Door {
+        let worker = ClientWorker {
             shared: self.shared.clone(),
             in_flight: in_flight.clone(),
             logs_actions: config.log_actions,
@@ -82,14 +82,14 @@ impl Node {
         };
         let body = limits.body_bytes();
         let client = {
-            let (door, records) = (door.clone(), records.clone());
-            move || client_api::app(records(door.open()))
+            let (worker, records) = (worker.clone(), records.clone());
+            move || client_api::app(records(worker.open()))
         };
         let admin = {
             let (shared, watcher) = (self.shared.clone(), watcher.clone());
             move || {
                 let console = shared.console(watcher.clone());
-                let records = records(door.open_with(console.worker.clone()));
+                let records = records(worker.open_with(console.router.clone()));
                 admin_api::app(admin.clone())
                     .configure(|config| console_api::configure(config, console, records))
             }

@@ -146,7 +146,7 @@ impl Shared {
         self.start(background, "expiry", Expiry::new);
         let shared = self.clone();
         self.start(background, "hint_keeper", move |node| {
-            HintKeeper::new(node, shared.worker("hint_keeper"))
+            HintKeeper::new(node, shared.router("hint_keeper"))
         });
         let (logs, keys) = (self.logs.clone(), self.keys);
         self.start(background, "pulse", move |node| {
@@ -161,14 +161,14 @@ impl Shared {
     /// What the console of the calling thread needs.
     pub(super) fn console(&self, watcher: Addr<Watcher>) -> ConsoleApi {
         ConsoleApi {
-            link: PeerClient::new(self.proof.clone()),
-            worker: self.worker("console"),
+            client: PeerClient::new(self.proof.clone()),
+            router: self.router("console"),
             watcher,
         }
     }
 
     /// The means of the calling thread: its own connections to the other nodes.
-    pub(super) fn worker(&self, logger: &'static str) -> ReplicaRouter {
+    pub(super) fn router(&self, logger: &'static str) -> ReplicaRouter {
         let reader = LocalReader::new(self.records.clone(), self.view.clone()).start();
         let local = Replica {
             read: reader.recipient(),
@@ -179,7 +179,7 @@ impl Shared {
         let log = named(&self.log, logger);
         let parts = PeerParts {
             view: self.view.clone(),
-            link: PeerClient::new(self.proof.clone()),
+            client: PeerClient::new(self.proof.clone()),
             ring_keeper: self.ring_keeper.clone().recipient(),
             log: log.clone(),
         };
@@ -197,13 +197,13 @@ impl Shared {
             }
         };
         let view = self.view.clone();
-        let means = RouterShared {
+        let shared = RouterShared {
             health: self.health.clone(),
             life: self.life.clone(),
             counts: self.reads.clone(),
             background: self.background.clone(),
         };
-        ReplicaRouter::new(view, self.quorums, means, Box::new(connect), log)
+        ReplicaRouter::new(view, self.quorums, shared, Box::new(connect), log)
     }
 }
 

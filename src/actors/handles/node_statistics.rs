@@ -80,7 +80,7 @@ impl AdminHandle {
     /// [`GoingDown`].
     pub async fn all_figures(
         &self,
-        link: &PeerClient,
+        client: &PeerClient,
         ring: &Ring,
     ) -> Result<Vec<(NodeId, Option<Figures>)>, GoingDown> {
         let own = self.figures().await?;
@@ -90,7 +90,7 @@ impl AdminHandle {
             // A member that does not answer would hold up the whole page each time.
             let is_there = self.health.of(&member.id).is_reachable();
             let answer = async {
-                ask(link, (ring, &member.id), PATH, &(), PATIENCE)
+                ask(client, (ring, &member.id), PATH, &(), PATIENCE)
                     .await
                     .ok()
             };

@@ -35,7 +35,7 @@ pub enum AskError {
 /// # Errors
 /// [`AskError`].
 pub(crate) async fn ask<Q: Serialize, A: DeserializeOwned>(
-    link: &PeerClient,
+    client: &PeerClient,
     (ring, member): (&Ring, &NodeId),
     path: &str,
     question: &Q,
@@ -44,20 +44,20 @@ pub(crate) async fn ask<Q: Serialize, A: DeserializeOwned>(
     let member = ring.member(member).ok_or(AskError::RingChanged)?;
     let body = rmp_serde::to_vec_named(question).or(Err(AskError::Damaged))?;
     let to = To::node(Some(ring.cluster), &member.id);
-    let answer = link.post(&member.addresses.peer, path, body, to, time);
+    let answer = client.post(&member.addresses.peer, path, body, to, time);
     let answer = answer.await?;
     rmp_serde::from_slice(&answer).or(Err(AskError::Damaged))
 }
 
 /// Who answers as a member where it is known to be: the process of this life, or another one.
 pub(crate) async fn who_answers(
-    link: &PeerClient,
+    client: &PeerClient,
     cluster: ClusterId,
     member: &Member,
     life: u64,
 ) -> Answerer {
     let (at, to) = (&member.addresses.peer, To::node(Some(cluster), &member.id));
-    let told = link.post(at, LIFE_PATH, Vec::new(), to, LIFE_TIME).await;
+    let told = client.post(at, LIFE_PATH, Vec::new(), to, LIFE_TIME).await;
     match told {
         Ok(told) if told == life_name(life).as_bytes() => Answerer::Itself,
         Ok(_) => Answerer::Another,

@@ -137,7 +137,7 @@ impl From<&PeerClientError> for Fault {
 
 impl fmt::Debug for PeerClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Link")
+        f.write_str("PeerClient")
     }
 }
 
@@ -333,7 +333,7 @@ fn tls_error(why: &io::Error) -> Option<&rustls::Error> {
 
 /// Sends a call, and gives the answer's body.
 async fn exchange(sent: SendClientRequest) -> Result<Bytes, PeerClientError> {
-    let mut answer = sent.await.map_err(|error| link_error(&error))?;
+    let mut answer = sent.await.map_err(|error| call_error(&error))?;
     let limited = answer.body().limit(MAX_PEER_MESSAGE_BYTES);
     let body = limited.await.or(Err(PeerClientError::Broken))?;
     if answer.status() == StatusCode::OK || Mutant::AnyStatusIsAnAnswer.is_chosen() {
@@ -350,7 +350,7 @@ async fn exchange(sent: SendClientRequest) -> Result<Bytes, PeerClientError> {
     clippy::wildcard_enum_match_arm,
     reason = "awc may add variants; all are the same here"
 )]
-fn link_error(error: &SendRequestError) -> PeerClientError {
+fn call_error(error: &SendRequestError) -> PeerClientError {
     match error {
         SendRequestError::Connect(ConnectError::Io(why)) | SendRequestError::Send(why)
             if is_of_another_secret(why) =>

@@ -1,9 +1,9 @@
 //! One other node, as a replica. Operations that arrive while a batch is in flight are sent
 //! together as the next one: no timer, no added wait when idle, few calls when busy.
 //!
-//! Reads have a lane of their own, because a batch of writes is answered only after a sync. While
-//! anything is out, a look every now and then answers what has waited until its deadline, sends
-//! past a batch that is stuck, and gives up what is stuck at a node that does not answer at all.
+//! Reads have their own lane, because a batch of writes is answered only after a sync. While batches are
+//! in flight, a periodic check fails operations at their deadline, sends past a stalled batch, and gives
+//! up on a node that does not answer.
 
 mod exchange;
 mod lane;
@@ -35,10 +35,10 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::wire::peer::Action;
 
-/// Between two looks at what is out; deadlines are kept to this.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Between two checks of the batches in flight: the precision of their deadlines.
+const CHECK_EVERY: Duration = Duration::from_millis(50);
 
-/// How long what was heard waits for a batch that it can travel with.
+/// How long confirmations of mint replies wait for a batch to travel with.
 const TELL_AFTER: Duration = Duration::from_millis(500);
 
 /// Everything a peer needs besides its name.
@@ -47,7 +47,7 @@ pub struct PeerParts {
     /// Where addresses and epochs come from.
     pub view: RingView,
     /// This thread's client.
-    pub link: PeerClient,
+    pub client: PeerClient,
     /// Takes the rings that other nodes are ahead with.
     pub ring_keeper: Recipient<InstallRing>,
     /// The parent of the peer's logger.
@@ -63,7 +63,7 @@ pub struct Peer {
     reads: Lane,
     writes: Lane,
     flush_is_due: bool,
-    look_is_due: bool,
+    check_is_due: bool,
     news_is_due: bool,
     /// What this peer has added to [`Health::queued`].
     shown: usize,
@@ -85,7 +85,7 @@ impl Peer {
             reads: Lane::default(),
             writes: Lane::default(),
             flush_is_due: false,
-            look_is_due: false,
+            check_is_due: false,
             news_is_due: false,
             shown: 0,
         }
@@ -101,7 +101,7 @@ impl Peer {
     fn enqueue(&mut self, call: Call, queued: Queued, ctx: &mut Context<Self>) {
         let reachable = self.health.is_reachable();
         let lane = self.lane(call);
-        // What is out tells soon enough whether it has come back.
+        // The stalled batch will show whether the node is back.
         if !reachable && lane.is_stalled(Instant::now()) {
             queued.reply.give(Err(Fault::Unreachable));
             return;
@@ -139,10 +139,10 @@ impl Peer {
                 act.tell_later(ctx);
             });
         ctx.spawn(landed);
-        self.look_later(ctx);
+        self.check_later(ctx);
     }
 
-    /// What was heard travels with the next batch; if there is none for a while, alone.
+    /// Confirms mint replies in a batch of their own, if no other one leaves in time.
     fn tell_later(&mut self, ctx: &mut Context<Self>) {
         if self.writes.has_news() && !self.news_is_due {
             self.news_is_due = true;
@@ -157,24 +157,24 @@ impl Peer {
         }
     }
 
-    fn look_later(&mut self, ctx: &mut Context<Self>) {
-        if !self.look_is_due {
-            self.look_is_due = true;
-            let due = Instant::now() + LOOK_EVERY;
-            ctx.run_later(LOOK_EVERY, move |act, ctx| {
-                act.look_is_due = false;
+    fn check_later(&mut self, ctx: &mut Context<Self>) {
+        if !self.check_is_due {
+            self.check_is_due = true;
+            let due = Instant::now() + CHECK_EVERY;
+            ctx.run_later(CHECK_EVERY, move |act, ctx| {
+                act.check_is_due = false;
                 if is_belated(due) {
-                    // Before anybody is given up, what has arrived meanwhile is heard.
-                    act.look_later(ctx);
+                    // This process was stalled: read the replies that have arrived before any times out.
+                    act.check_later(ctx);
                 } else {
-                    act.look(ctx);
+                    act.check(ctx);
                 }
             });
         }
     }
 
     /// Keeps deadlines, and does not let what is stuck hold up the rest.
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn check(&mut self, ctx: &mut Context<Self>) {
         let (now, reachable) = (Instant::now(), self.health.is_reachable());
         for call in [Call::Light, Call::Durable] {
             let lane = self.lane(call);
@@ -186,7 +186,7 @@ impl Peer {
         }
         self.show_depth();
         if !self.reads.is_idle() || !self.writes.is_idle() {
-            self.look_later(ctx);
+            self.check_later(ctx);
         }
     }
 

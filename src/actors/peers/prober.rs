@@ -35,18 +35,18 @@ pub const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Prober {
     view: RingView,
     health: HealthBoard,
-    link: PeerClient,
+    client: PeerClient,
     log: Logger,
 }
 
 impl Prober {
     /// Probes the members of the ring in force, and notes on the board how they do.
     #[must_use]
-    pub fn new(view: RingView, health: HealthBoard, link: PeerClient, log: Logger) -> Self {
+    pub fn new(view: RingView, health: HealthBoard, client: PeerClient, log: Logger) -> Self {
         Self {
             view,
             health,
-            link,
+            client,
             log,
         }
     }
@@ -57,7 +57,7 @@ impl Prober {
         for member in ring.members.iter().filter(|member| member.id != view.me) {
             let health = self.health.of(&member.id);
             actix::spawn(probe(
-                self.link.clone(),
+                self.client.clone(),
                 health,
                 member.clone(),
                 ring.cluster,
@@ -120,7 +120,7 @@ pub fn pong(asked: &[u8], has_losses: bool) -> String {
 }
 
 async fn probe(
-    link: PeerClient,
+    client: PeerClient,
     health: Arc<Health>,
     member: Member,
     cluster: ClusterId,
@@ -129,7 +129,7 @@ async fn probe(
     let (peer, attempt) = (&member.addresses.peer, health.probe());
     let to = To::node(Some(cluster), &member.id);
     let asked = stamp().0;
-    let answer = link.post(peer, PING_PATH, TIME.to_vec(), to, PROBE_TIME);
+    let answer = client.post(peer, PING_PATH, TIME.to_vec(), to, PROBE_TIME);
     match answer.await {
         Ok(said) => {
             let said = String::from_utf8_lossy(&said);
@@ -215,9 +215,9 @@ mod tests {
         let (mut wire, node) = (Wire::new().await, FakeNode::new("a"));
         let members = [("a", "127.0.0.1:1"), ("b", wire.address.as_str())];
         node.install(ring_of(&members, &["a", "b"], None)).await;
-        let (board, link) = (HealthBoard::default(), PeerClient::new(proof()));
+        let (board, client) = (HealthBoard::default(), PeerClient::new(proof()));
         let began = Instant::now();
-        Prober::new(node.view.clone(), board.clone(), link, quiet()).start();
+        Prober::new(node.view.clone(), board.clone(), client, quiet()).start();
         let _silent = wire.call(PING).await;
         let hung = board.of(&id("b"));
         assert!(hung.is_reachable(), "nothing is known yet");

@@ -1,5 +1,4 @@
-//! The door of a worker: takes in as many requests as the node allows, and gives each a
-//! coordinator of its own.
+//! Admits as many requests as the node allows, and starts a coordinator for each.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -44,7 +43,7 @@ pub struct Deadlines {
     pub write: Duration,
 }
 
-/// One request's place, given back with its answer. What follows the answer is bounded by the peers' queues.
+/// Held by a request until its answer. What follows the answer is bounded by the peers' queues.
 #[derive(Debug)]
 struct RequestPermit(Arc<InFlightCounts>);
 
@@ -77,14 +76,14 @@ impl InFlight {
     }
 
     fn take(&self) -> Option<RequestPermit> {
-        let place = RequestPermit(self.shared.clone());
+        let permit = RequestPermit(self.shared.clone());
         let before = self.shared.now.fetch_add(1, Ordering::Relaxed);
-        (before < self.most).then_some(place)
+        (before < self.most).then_some(permit)
     }
 }
 
 impl RequestPermit {
-    /// Counts how the request ended that had the place, and gives it back.
+    /// Counts the outcome, and releases the permit.
     fn leave<T: CountedAnswer>(
         self,
         operation: Operation,
@@ -145,7 +144,7 @@ impl Drop for RequestPermit {
 /// One per worker thread.
 #[derive(Debug)]
 pub struct Admission {
-    worker: ReplicaRouter,
+    router: ReplicaRouter,
     in_flight: InFlight,
     deadlines: Deadlines,
     background: Background,
@@ -159,14 +158,14 @@ impl Admission {
     /// became of them; `salt` is random.
     #[must_use]
     pub fn new(
-        worker: ReplicaRouter,
+        router: ReplicaRouter,
         in_flight: InFlight,
         deadlines: Deadlines,
         (background, actions): (Background, ActionLog),
         salt: u128,
     ) -> Self {
         Self {
-            worker,
+            router,
             in_flight,
             deadlines,
             background,
@@ -179,16 +178,16 @@ impl Admission {
         clippy::result_large_err,
         reason = "a refusal is moved once, to whoever waits for it"
     )]
-    fn take_place(&self, operation: Operation) -> Result<RequestPermit, Failure> {
-        let place = if self.worker.view().ring_to_serve().is_none() {
+    fn take_permit(&self, operation: Operation) -> Result<RequestPermit, Failure> {
+        let permit = if self.router.view().ring_to_serve().is_none() {
             Err(Failure::NotServing)
         } else {
             self.in_flight.take().ok_or(Failure::Overloaded)
         };
-        if let Err(failure) = &place {
+        if let Err(failure) = &permit {
             self.in_flight.counts().ended(operation, failure.outcome());
         }
-        place
+        permit
     }
 }
 
@@ -205,8 +204,8 @@ impl Handler<Read> for Admission {
 
     fn handle(&mut self, read: Read, _ctx: &mut Self::Context) -> Self::Result {
         let action = self.actions.read(&read);
-        let place = match self.take_place(Operation::Get) {
-            Ok(place) => place,
+        let permit = match self.take_permit(Operation::Get) {
+            Ok(permit) => permit,
             Err(failure) => return refuse(action.as_ref(), LoggedOperation::read_ends, failure),
         };
         let (reply, deferred) = Deferred::new();
@@ -215,7 +214,7 @@ impl Handler<Read> for Admission {
         let ends = AnswerTo::new(move |answer| {
             let answer = answer.map(ReadAnswer::without_expired);
             let took = began.elapsed();
-            place.leave(Operation::Get, &answer, took);
+            permit.leave(Operation::Get, &answer, took);
             if counts_as_served(&answer) {
                 background.read_answered(took);
             }
@@ -224,7 +223,7 @@ impl Handler<Read> for Admission {
             }
             reply.send(answer);
         });
-        ReadCoordinator::new(self.worker.clone(), read, deadline, ends).start();
+        ReadCoordinator::new(self.router.clone(), read, deadline, ends).start();
         deferred
     }
 }
@@ -239,8 +238,8 @@ impl Handler<Write> for Admission {
             WriteKind::Delete => Operation::Delete,
         };
         let action = self.actions.write(&write);
-        let place = match self.take_place(operation) {
-            Ok(place) => place,
+        let permit = match self.take_permit(operation) {
+            Ok(permit) => permit,
             Err(failure) => return refuse(action.as_ref(), LoggedOperation::write_ends, failure),
         };
         let (reply, deferred) = Deferred::new();
@@ -253,7 +252,7 @@ impl Handler<Write> for Admission {
         };
         let ends = AnswerTo::new(move |answer| {
             let took = began.elapsed();
-            place.leave(operation, &answer, took);
+            permit.leave(operation, &answer, took);
             if counts_as_served(&answer) {
                 background.write_answered(took);
             }
@@ -262,7 +261,7 @@ impl Handler<Write> for Admission {
             }
             reply.send(answer);
         });
-        WriteCoordinator::new(self.worker.clone(), write, anonymous, deadline, ends).start();
+        WriteCoordinator::new(self.router.clone(), write, anonymous, deadline, ends).start();
         deferred
     }
 }
@@ -273,14 +272,14 @@ impl Handler<List> for Admission {
     fn handle(&mut self, list: List, _ctx: &mut Self::Context) -> Self::Result {
         let (actions, options, began) =
             (self.actions.clone(), list.options.clone(), Instant::now());
-        let place = self.take_place(Operation::List);
+        let permit = self.take_permit(Operation::List);
         let deadline = began + self.deadlines.read;
-        let listing = ListCoordinator::new(self.worker.clone(), list, deadline);
+        let listing = ListCoordinator::new(self.router.clone(), list, deadline);
         Box::pin(async move {
-            let answer = match place {
-                Ok(place) => {
+            let answer = match permit {
+                Ok(permit) => {
                     let answer = listing.run().await;
-                    place.leave(Operation::List, &answer, began.elapsed());
+                    permit.leave(Operation::List, &answer, began.elapsed());
                     answer
                 }
                 Err(failure) => Err(failure),
@@ -326,10 +325,10 @@ mod tests {
             read: Duration::from_secs(2),
             write: Duration::from_secs(4),
         };
-        let worker = stage.worker.clone();
-        let means = (background(), ActionLog::off());
-        let door = Admission::new(worker, in_flight.clone(), deadlines, means, u128::MAX);
-        (door.start(), in_flight)
+        let router = stage.router.clone();
+        let shared = (background(), ActionLog::off());
+        let admission = Admission::new(router, in_flight.clone(), deadlines, shared, u128::MAX);
+        (admission.start(), in_flight)
     }
 
     fn put() -> Write {
@@ -340,13 +339,13 @@ mod tests {
     async fn one_request_too_many_is_refused_before_anything_is_sent() {
         pause();
         let mut stage = Stage::new(&["a"], None);
-        let (door, in_flight) = admit(&stage, 1);
-        let first = actix::spawn(door.send(put()));
+        let (admission, in_flight) = admit(&stage, 1);
+        let first = actix::spawn(admission.send(put()));
         let (_, mint, answer) = stage.mint().await;
         assert_eq!((in_flight.count(), in_flight.capacity()), (1, 1));
-        let write = door.send(put()).await.unwrap();
+        let write = admission.send(put()).await.unwrap();
         assert!(matches!(write, Err(Failure::Overloaded)), "{write:?}");
-        let read = door.send(a_read()).await.unwrap();
+        let read = admission.send(a_read()).await.unwrap();
         assert!(matches!(read, Err(Failure::Overloaded)), "{read:?}");
         settle().await;
         stage.assert_quiet();
@@ -354,7 +353,7 @@ mod tests {
         answer.send(Ok(minted(&State::default(), &mint))).unwrap();
         assert!(first.await.unwrap().unwrap().is_ok());
         assert_eq!(in_flight.count(), 0);
-        let read = actix::spawn(door.send(a_read()));
+        let read = actix::spawn(admission.send(a_read()));
         let (_, _, answer) = stage.read().await;
         answer.send(Ok(held(&[]))).unwrap();
         assert!(read.await.unwrap().unwrap().is_ok());
@@ -383,8 +382,8 @@ mod tests {
     async fn the_place_of_a_client_that_went_away_is_given_back_with_the_answer() {
         pause();
         let mut stage = Stage::new(&["a"], None);
-        let (door, in_flight) = admit(&stage, 1);
-        let client = actix::spawn(door.send(put()));
+        let (admission, in_flight) = admit(&stage, 1);
+        let client = actix::spawn(admission.send(put()));
         let (_, _, answer) = stage.mint().await;
         client.abort();
         settle().await;
@@ -399,10 +398,10 @@ mod tests {
         pause();
         let mut stage = Stage::new(&["a"], None);
         stage.forget_ring();
-        let (door, in_flight) = admit(&stage, 1);
-        let write = door.send(put()).await.unwrap();
+        let (admission, in_flight) = admit(&stage, 1);
+        let write = admission.send(put()).await.unwrap();
         assert!(matches!(write, Err(Failure::NotServing)), "{write:?}");
-        let read = door.send(a_read()).await.unwrap();
+        let read = admission.send(a_read()).await.unwrap();
         assert!(matches!(read, Err(Failure::NotServing)), "{read:?}");
         assert_eq!(in_flight.count(), 0);
         stage.assert_quiet();
@@ -412,8 +411,8 @@ mod tests {
     async fn requests_without_a_key_of_their_own_are_told_apart() {
         pause();
         let mut stage = Stage::new(&["a"], None);
-        let (door, _) = admit(&stage, 9);
-        let _pending = [put(), put()].map(|write| actix::spawn(door.send(write)));
+        let (admission, _) = admit(&stage, 9);
+        let _pending = [put(), put()].map(|write| actix::spawn(admission.send(write)));
         let (first, second) = (stage.mint().await.1, stage.mint().await.1);
         assert_ne!(first.mint.request.id, second.mint.request.id);
         assert!(first.mint.remember.is_none() && second.mint.remember.is_none());

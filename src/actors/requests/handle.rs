@@ -1,4 +1,4 @@
-//! The door to a node: all that the listeners see of the actors behind it.
+//! The handle by which HTTP handlers read, write and list.
 
 use std::sync::Arc;
 
@@ -133,7 +133,7 @@ impl NodeHandle {
     }
 }
 
-/// Nobody is left who could tell whether the request was done.
+/// The coordinator has ended without an answer, so the outcome is unknown.
 fn abandoned(lost: MailboxError) -> Failure {
     match lost {
         MailboxError::Closed | MailboxError::Timeout => Failure::DeadlineExceeded(Applied::Unknown),

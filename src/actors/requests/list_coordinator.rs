@@ -32,7 +32,7 @@ use crate::wire::peer::LISTS;
 /// slow on every node gains nothing by it.
 const HEDGE_AFTER: Duration = Duration::from_millis(150);
 /// How often it is looked whether a silent node has become unreachable.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const CHECK_EVERY: Duration = Duration::from_millis(50);
 /// How often one page follows a ring that changes under it.
 const MAX_RESTARTS: usize = 8;
 /// Keys that are read at once: as many as fit into a page if all are as long as the longest one, within
@@ -45,7 +45,7 @@ const PAGE_BYTES: u64 = 4 * 1024 * 1024;
 /// Owns one client's page.
 #[derive(Debug)]
 pub struct ListCoordinator {
-    worker: ReplicaRouter,
+    router: ReplicaRouter,
     list: List,
     deadline: Instant,
 }
@@ -55,9 +55,9 @@ type Asked = (NodeId, Result<KeyReply, Fault>);
 impl ListCoordinator {
     /// A coordinator for a client's list.
     #[must_use]
-    pub fn new(worker: ReplicaRouter, list: List, deadline: Instant) -> Self {
+    pub fn new(router: ReplicaRouter, list: List, deadline: Instant) -> Self {
         Self {
-            worker,
+            router,
             list,
             deadline,
         }
@@ -68,7 +68,7 @@ impl ListCoordinator {
     /// # Errors
     /// [`Failure`].
     pub async fn run(self) -> Result<ListAnswer, Failure> {
-        if let Some(member) = self.worker.lacks(LISTS) {
+        if let Some(member) = self.router.lacks(LISTS) {
             return Err(Failure::MemberTooOld(member));
         }
         let page = timely(self.deadline, self.page()).await;
@@ -110,7 +110,7 @@ impl ListCoordinator {
 
     /// About how many keys are left that the client may read, by this node's own records.
     async fn estimate(&self) -> Option<u64> {
-        let (view, mut keys) = (self.worker.view(), 0);
+        let (view, mut keys) = (self.router.view(), 0);
         for prefix in &self.list.within {
             let mut call = self.call(view.epoch(), &self.list.range);
             (call.range.prefix, call.estimate) = (prefix.clone(), true);
@@ -123,12 +123,12 @@ impl ListCoordinator {
     async fn survey(&self, range: &KeyRange) -> Result<(Vec<Candidate>, Option<Bytes>), Failure> {
         let mut restarts = 0;
         loop {
-            let view = self.worker.view();
+            let view = self.router.view();
             let ring = view.ring_to_serve().ok_or(Failure::NotServing)?;
-            let mut survey = Survey::new(ring, self.worker.read_quorum(self.list.options.quorum));
+            let mut survey = Survey::new(ring, self.router.read_quorum(self.list.options.quorum));
             match self.ask(ring, range, &mut survey).await {
                 Ok(()) => return Ok(survey.merged(range)),
-                Err(_) if self.worker.view().epoch() > ring.epoch && restarts < MAX_RESTARTS => {
+                Err(_) if self.router.view().epoch() > ring.epoch && restarts < MAX_RESTARTS => {
                     restarts += 1;
                 }
                 Err(failure) => return Err(failure),
@@ -148,7 +148,7 @@ impl ListCoordinator {
             .iter()
             .map(|member| member.id.clone())
             .collect();
-        let mut order = self.worker.by_preference(&members);
+        let mut order = self.router.by_preference(&members);
         let mut others = order.split_off(survey.enough(&order));
         let first = order
             .into_iter()
@@ -165,7 +165,7 @@ impl ListCoordinator {
             match answer {
                 Some((node, Ok(reply))) => survey.add(node, reply),
                 Some((node, Err(fault))) if !fault.is_about_the_ring() => survey.fail(node),
-                Some(_) if self.worker.view().epoch() == ring.epoch => {}
+                Some(_) if self.router.view().epoch() == ring.epoch => {}
                 None if !others.is_empty() => {}
                 // Under a newer ring others are asked.
                 Some(_) | None => return Err(Failure::QuorumNotMet(shortfall, Applied::No)),
@@ -195,12 +195,12 @@ impl ListCoordinator {
 
     /// What a node says of its keys. One that has become unreachable is not waited for.
     async fn keys(&self, node: NodeId, call: KeyCall) -> Asked {
-        let replica = self.worker.replica(&node);
+        let replica = self.router.replica(&node);
         let mut sent = pin!(replica.keys.send(ReplicaKeys::now(call)));
         loop {
-            match timeout(LOOK_EVERY, sent.as_mut()).await {
+            match timeout(CHECK_EVERY, sent.as_mut()).await {
                 Ok(reply) => return (node, reply.unwrap_or(Err(Fault::Broken))),
-                Err(_elapsed) if !self.worker.reaches(&node) => {
+                Err(_elapsed) if !self.router.reaches(&node) => {
                     return (node, Err(Fault::Unreachable));
                 }
                 Err(_elapsed) => {}
@@ -274,7 +274,7 @@ impl ListCoordinator {
             key: key.clone(),
             options: self.list.options.clone(),
         };
-        ReadCoordinator::new(self.worker.clone(), read, self.deadline, reply).start();
+        ReadCoordinator::new(self.router.clone(), read, self.deadline, reply).start();
         answer
             .await
             .unwrap_or(Err(Failure::DeadlineExceeded(Applied::No)))

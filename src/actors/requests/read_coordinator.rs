@@ -30,9 +30,9 @@ use crate::wire::state::decode_state;
 /// How often one read follows a ring that changes, or a partition that flips, under it.
 const MAX_RESTARTS: u32 = 8;
 
-/// Owns one client's read, or the look before a write.
+/// Owns one client's read, or the read before a write.
 pub struct ReadCoordinator {
-    worker: ReplicaRouter,
+    router: ReplicaRouter,
     key: Key,
     /// Whether what is shown must first be held by enough owners to be shown again.
     writes_back: bool,
@@ -61,48 +61,47 @@ impl ReadCoordinator {
     /// A coordinator for a client's read.
     #[must_use]
     pub fn new(
-        worker: ReplicaRouter,
+        router: ReplicaRouter,
         read: Read,
         deadline: Instant,
         reply: impl Into<AnswerTo<ReadAnswer>>,
     ) -> Self {
-        let (needed, strict) = (worker.read_quorum(read.options.quorum), read.options.strict);
-        let read = Self::with_quorum(worker, read, needed, deadline, reply);
+        let (needed, strict) = (router.read_quorum(read.options.quorum), read.options.strict);
+        let read = Self::with_quorum(router, read, needed, deadline, reply);
         Self {
             writes_back: strict,
             ..read
         }
     }
 
-    /// A coordinator for the look before a write: it sees as much as any read, but where fewer owners
-    /// answer, as many do as the write itself needs. What it sees travels with the write, and what it
-    /// misses becomes a sibling.
+    /// A coordinator for the read before a write. It asks R owners, and settles for the write's own
+    /// quorum if fewer answer. A value that it misses becomes a sibling.
     #[must_use]
     pub fn for_write(
-        worker: ReplicaRouter,
+        router: ReplicaRouter,
         read: Read,
         deadline: Instant,
         reply: impl Into<AnswerTo<ReadAnswer>>,
     ) -> Self {
-        let (needed, least) = (worker.read_quorum(None), read.options.quorum);
-        let look = Self::with_quorum(worker, read, needed, deadline, reply);
+        let (needed, least) = (router.read_quorum(None), read.options.quorum);
+        let read = Self::with_quorum(router, read, needed, deadline, reply);
         Self {
             least: least.unwrap_or(needed),
-            ..look
+            ..read
         }
     }
 
     fn with_quorum(
-        worker: ReplicaRouter,
+        router: ReplicaRouter,
         read: Read,
         needed: usize,
         deadline: Instant,
         reply: impl Into<AnswerTo<ReadAnswer>>,
     ) -> Self {
-        let (view, log) = (worker.view(), worker.request_log(&read.options));
+        let (view, log) = (router.view(), router.request_log(&read.options));
         let fallbacks = Fallbacks::new(read.options.strict);
         Self {
-            worker,
+            router,
             key: read.key,
             writes_back: false,
             needed,
@@ -130,10 +129,10 @@ impl ReadCoordinator {
         };
         let placement = ring.placement(self.key.hash().partition());
         self.quorum = ReadQuorum::new(placement, self.set, self.needed);
-        let mut order = self.worker.by_preference(&self.quorum.owners());
+        let mut order = self.router.by_preference(&self.quorum.owners());
         if self.writes_back {
             // What those reply that stay owners need not be written to others before the answer.
-            order.sort_by_key(|id| !(placement.keeps(id) && self.worker.reaches(id)));
+            order.sort_by_key(|id| !(placement.keeps(id) && self.router.reaches(id)));
         }
         self.fallbacks.forget();
         self.call_before_the_absent(&mut order);
@@ -142,10 +141,10 @@ impl ReadCoordinator {
         self.awaited.clear();
         self.back = None;
         self.round += 1;
-        if self.worker.asks_all() {
+        if self.router.asks_all() {
             // Not fallbacks: one that keeps nothing is no witness that there is nothing.
             let is_near =
-                |id: &NodeId| self.fallbacks.role(id).is_none() && self.worker.reaches(id);
+                |id: &NodeId| self.fallbacks.role(id).is_none() && self.router.reaches(id);
             let all = std::mem::take(&mut self.unasked).into_iter();
             let (near, far): (Vec<_>, Vec<_>) = all.partition(is_near);
             self.unasked = far;
@@ -178,7 +177,7 @@ impl ReadCoordinator {
             deadline: self.deadline,
             trace: Some(self.log.trace()),
         };
-        let sent = self.worker.replica(&node).read.send(ReplicaRead {
+        let sent = self.router.replica(&node).read.send(ReplicaRead {
             key: self.key.clone(),
             terms,
         });
@@ -187,7 +186,7 @@ impl ReadCoordinator {
         let arrived = sent.into_actor(self).map(move |outcome, act, ctx| {
             act.open -= 1;
             if matches!(outcome, Ok(Ok(_))) && node != act.view.me {
-                act.worker.replied(asked.elapsed());
+                act.router.replied(asked.elapsed());
             }
             act.outcome(round, &node, outcome.unwrap_or(Err(Fault::Broken)), ctx);
         });
@@ -204,8 +203,7 @@ impl ReadCoordinator {
         }
     }
 
-    /// The one timer: at the deadline the read ends; before, while there is somebody else to ask,
-    /// it is time to do so.
+    /// Sets the timer: for the next hedge while a replica is left to ask, otherwise for the deadline.
     fn await_timer(&self, hedge_after: Duration, ctx: &mut Context<Self>) {
         let left = self.deadline.saturating_duration_since(Instant::now());
         if self.unasked.is_empty() || hedge_after >= left {
@@ -220,8 +218,8 @@ impl ReadCoordinator {
         }
     }
 
-    /// Asks one replica more if the budget allows it, or if it is needed: who is awaited does badly
-    /// and the next one does not.
+    /// Asks one more replica if the budget for hedges allows it, or if an awaited node is slow and the
+    /// next one is not.
     fn hedge(&mut self, ctx: &mut Context<Self>) {
         let mut unasked = self.unasked.iter();
         let could_use = |node: &NodeId| self.quorum.could_use(self.fallbacks.owner(node));
@@ -231,10 +229,10 @@ impl ReadCoordinator {
         let Some((place, next)) = next.and_then(|at| Some((at, self.unasked.get(at)?))) else {
             return;
         };
-        let is_stuck = || self.awaited.iter().any(|id| !self.worker.prefers(id));
-        let helps = self.worker.prefers(next) && is_stuck();
-        if helps || !self.worker.avoids(next) && self.worker.may_hedge() {
-            self.worker.counts().count(Counted::Hedge);
+        let is_stuck = || self.awaited.iter().any(|id| !self.router.prefers(id));
+        let helps = self.router.prefers(next) && is_stuck();
+        if helps || !self.router.avoids(next) && self.router.may_hedge() {
+            self.router.counts().count(Counted::Hedge);
             let next = self.unasked.remove(place);
             self.ask_node(next, ctx);
         }
@@ -282,7 +280,7 @@ impl ReadCoordinator {
             Decision::Done if self.reply.is_some() => {
                 if self.set == OwnerSet::Incoming {
                     let partition = self.key.hash().partition();
-                    self.worker.read_incoming(&self.view, partition);
+                    self.router.read_incoming(&self.view, partition);
                 }
                 let state = self.quorum.merged();
                 self.answer(Ok(ReadAnswer {
@@ -314,7 +312,7 @@ impl ReadCoordinator {
             return false;
         }
         self.restarts += 1;
-        let newer = self.worker.view();
+        let newer = self.router.view();
         let is_newer = newer.epoch() > self.view.epoch();
         let moving = newer.is_moving(self.key.hash().partition());
         self.set = match self.set {
@@ -348,11 +346,11 @@ impl Actor for ReadCoordinator {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let partition = self.key.hash().partition();
-        if self.worker.reads_incoming(&self.view, partition) {
+        if self.router.reads_incoming(&self.view, partition) {
             self.set = OwnerSet::Incoming;
         }
         self.ask(ctx);
-        self.await_timer(self.worker.hedge_delay(), ctx);
+        self.await_timer(self.router.hedge_delay(), ctx);
     }
 
     fn stopped(&mut self, _ctx: &mut Self::Context) {

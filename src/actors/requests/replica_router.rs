@@ -49,14 +49,14 @@ pub struct RouterShared {
     pub background: Background,
 }
 
-/// A handle to the thread's means; cheap to clone, not to be sent.
+/// Cheap to clone; stays on its thread.
 #[derive(Clone)]
 pub struct ReplicaRouter(Rc<RouterState>);
 
 struct RouterState {
     view: RingView,
     quorums: Quorums,
-    means: RouterShared,
+    shared: RouterShared,
     hedge: RefCell<Hedge>,
     replicas: RefCell<BTreeMap<NodeId, Rc<Replica>>>,
     connect: Box<dyn Fn(&NodeId) -> Replica>,
@@ -68,7 +68,7 @@ struct RouterState {
 
 impl fmt::Debug for ReplicaRouter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Worker")
+        f.debug_struct("ReplicaRouter")
             .field("quorums", &self.0.quorums)
             .finish_non_exhaustive()
     }
@@ -81,7 +81,7 @@ impl ReplicaRouter {
     pub fn new(
         view: RingView,
         quorums: Quorums,
-        means: RouterShared,
+        shared: RouterShared,
         connect: Box<dyn Fn(&NodeId) -> Replica>,
         log: Logger,
     ) -> Self {
@@ -89,7 +89,7 @@ impl ReplicaRouter {
         Self(Rc::new(RouterState {
             view,
             quorums,
-            means,
+            shared,
             hedge: RefCell::default(),
             replicas,
             connect,
@@ -105,7 +105,7 @@ impl ReplicaRouter {
         self.0.view.load()
     }
 
-    /// The ways to a node.
+    /// The replica on a node.
     pub fn replica(&self, node: &NodeId) -> Rc<Replica> {
         let mut replicas = self.0.replicas.borrow_mut();
         if let Some(replica) = replicas.get(node) {
@@ -122,7 +122,7 @@ impl ReplicaRouter {
     pub fn by_preference(&self, nodes: &[NodeId]) -> Vec<NodeId> {
         let me = &self.view().me;
         ranked(nodes, |id| {
-            let health = self.0.means.health.of(id);
+            let health = self.0.shared.health.of(id);
             // Coarse steps: noise of microseconds must not pin all load on one node.
             let slowness = health.latency().as_millis() / 4;
             (id != me, health.condition(), slowness)
@@ -132,7 +132,7 @@ impl ReplicaRouter {
     /// Whether the node answers in normal time, as far as is known.
     #[must_use]
     pub fn prefers(&self, node: &NodeId) -> bool {
-        self.0.means.health.of(node).is_preferred()
+        self.0.shared.health.of(node).is_preferred()
     }
 
     /// Whether the node has yet to get back records that it has lost, as far as is known.
@@ -142,14 +142,14 @@ impl ReplicaRouter {
         if *node == view.me {
             view.has_losses()
         } else {
-            self.0.means.health.of(node).has_losses()
+            self.0.shared.health.of(node).has_losses()
         }
     }
 
     /// Whether an operator has requests steered round the node.
     #[must_use]
     pub fn avoids(&self, node: &NodeId) -> bool {
-        self.0.means.health.of(node).is_avoided()
+        self.0.shared.health.of(node).is_avoided()
     }
 
     /// The reachable nodes in the order of the ring, then the others: an order that all
@@ -158,20 +158,20 @@ impl ReplicaRouter {
     pub fn in_ring_order(&self, nodes: &[NodeId]) -> Vec<NodeId> {
         let me = &self.view().me;
         ranked(nodes, |id| {
-            id != me && !self.0.means.health.of(id).is_reachable()
+            id != me && !self.0.shared.health.of(id).is_reachable()
         })
     }
 
     /// Whether this node reaches the other now, as far as it knows; itself it always does.
     #[must_use]
     pub fn reaches(&self, node: &NodeId) -> bool {
-        *node == self.view().me || self.0.means.health.of(node).is_reachable()
+        *node == self.view().me || self.0.shared.health.of(node).is_reachable()
     }
 
     /// A member whose program is known and has not got the capability, if there is one.
     #[must_use]
     pub fn lacks(&self, capability: &str) -> Option<NodeId> {
-        let (view, life) = (self.view(), self.0.means.life.load());
+        let (view, life) = (self.view(), self.0.shared.life.load());
         let mut members = view.ring.iter().flat_map(|ring| &ring.members);
         let member = members.find(|member| life.lacks(&member.id, capability));
         member.map(|member| member.id.clone())
@@ -192,7 +192,7 @@ impl ReplicaRouter {
     /// What reads did beside reading.
     #[must_use]
     pub fn counts(&self) -> &ReadCounts {
-        &self.0.means.counts
+        &self.0.shared.counts
     }
 
     /// How long a read waits for a replica before it may ask one more.
@@ -215,7 +215,7 @@ impl ReplicaRouter {
     /// Whom to ask before work that no client waits for.
     #[must_use]
     pub fn background(&self) -> &Background {
-        &self.0.means.background
+        &self.0.shared.background
     }
 
     /// Whether this read is one of those that ask every owner.

@@ -1,9 +1,9 @@
-//! One write, from the client's request to its answer and the replicas' last words.
+//! One write, from the client's request to the last replica's reply.
 //!
-//! Look (a quorum read, for the rules that need one) → mint at one owner → replicate to the
-//! others, if possible while the minter syncs → answer at the quorum → wait for the late replicas →
-//! leave a hint for owners that went without. Unless the request is strict, a fallback takes the place
-//! of an owner that is away, in each of these steps. A ring that changes in between is followed.
+//! Read a quorum, if the write needs that → mint (give the write its dot) at one owner → replicate to
+//! the others, if possible while the minter syncs → answer at the quorum → wait for late replicas →
+//! leave hints for owners that missed it. Unless the request is strict, a fallback replaces an owner
+//! that is away. A ring that changes in between is followed.
 
 mod ahead;
 mod answer;
@@ -41,13 +41,13 @@ use crate::wire::state::decode_state;
 /// How often one write follows a ring that changes under it.
 const MAX_RING_CHANGES: u32 = 8;
 
-/// How long owners that are there are awaited where hints for others would do. A reader that takes
-/// an owner for present again before that has got its hints then meets another one that has the write.
+/// How long reachable owners are awaited although hints would meet the quorum. An owner that returns may
+/// be read before it has its hints, and the other owners must then have the write.
 const OWNERS_FIRST: Duration = Duration::from_millis(500);
 
 /// Owns one client's write.
 pub struct WriteCoordinator {
-    worker: ReplicaRouter,
+    router: ReplicaRouter,
     write: Write,
     request: RequestId,
     needed: usize,
@@ -57,7 +57,7 @@ pub struct WriteCoordinator {
     view: Arc<View>,
     ring_changes: u32,
     /// What the quorum read saw, when the write's rule needs one.
-    look: Option<(State, Acks)>,
+    first_read: Option<(State, Acks)>,
     /// Owners that may mint, the likeliest last.
     untried: Vec<NodeId>,
     /// Owners to try when no fallback is left: they seem to be away.
@@ -80,23 +80,23 @@ impl WriteCoordinator {
     /// A coordinator for one write; `anonymous` identifies it if its client did not.
     #[must_use]
     pub fn new(
-        worker: ReplicaRouter,
+        router: ReplicaRouter,
         write: Write,
         anonymous: RequestId,
         deadline: Instant,
         reply: impl Into<AnswerTo<WriteAnswer>>,
     ) -> Self {
-        let view = worker.view();
-        let log = worker.request_log(&write.options);
+        let view = router.view();
+        let log = router.request_log(&write.options);
         let request = write.request.unwrap_or(anonymous);
-        let needed = worker.write_quorum(write.options.quorum);
+        let needed = router.write_quorum(write.options.quorum);
         let write = view.ring.iter().fold(write, Write::lasting);
         let nowhere = Placement {
             owners: Vec::new(),
             incoming: None,
         };
         Self {
-            worker,
+            router,
             write,
             request,
             needed,
@@ -105,7 +105,7 @@ impl WriteCoordinator {
             log,
             view,
             ring_changes: 0,
-            look: None,
+            first_read: None,
             untried: Vec::new(),
             last_resort: Vec::new(),
             stand_by: false,
@@ -119,7 +119,7 @@ impl WriteCoordinator {
     }
 
     /// All but a put with its clock decide by what a quorum sees; a retry must find its first attempt.
-    fn needs_a_look(&self) -> bool {
+    fn reads_first(&self) -> bool {
         let Write {
             kind,
             clock,
@@ -135,22 +135,22 @@ impl WriteCoordinator {
         matches!(self.write.condition, Condition::Exactly(_))
     }
 
-    fn look(&self, ctx: &mut Context<Self>) {
+    fn read_first(&self, ctx: &mut Context<Self>) {
         let (sender, seen) = oneshot::channel();
         let read = Read {
             key: self.write.key.clone(),
             options: self.write.options.clone(),
         };
-        ReadCoordinator::for_write(self.worker.clone(), read, self.deadline, sender).start();
+        ReadCoordinator::for_write(self.router.clone(), read, self.deadline, sender).start();
         let arrived = seen.into_actor(self).map(|seen, act, ctx| match seen {
-            Ok(Ok(seen)) => act.looked(seen, ctx),
+            Ok(Ok(seen)) => act.read_outcome(seen, ctx),
             Ok(Err(failure)) => act.fail(failure, ctx),
             Err(_gone) => act.fail(Failure::NotServing, ctx),
         });
         ctx.spawn(arrived);
     }
 
-    fn looked(&mut self, seen: ReadAnswer, ctx: &mut Context<Self>) {
+    fn read_outcome(&mut self, seen: ReadAnswer, ctx: &mut Context<Self>) {
         let known = |clock: &Option<Clock>| {
             let mut clock = clock.iter();
             clock.all(|clock| seen.state.context.covers_all(&clock.seen))
@@ -173,31 +173,31 @@ impl WriteCoordinator {
         if let Some(failure) = refused {
             return self.fail(failure, ctx);
         }
-        self.look = Some((seen.state, seen.acks));
+        self.first_read = Some((seen.state, seen.acks));
         self.plan_mint(ctx);
     }
 
     /// Starts, or starts over under a newer ring, at the first owner that is likely to answer.
     fn plan_mint(&mut self, ctx: &mut Context<Self>) {
-        self.view = self.worker.view();
+        self.view = self.router.view();
         let Some(ring) = self.view.ring_to_serve().cloned() else {
             return self.fail(Failure::NotServing, ctx);
         };
         let placement = ring.placement(self.write.key.hash().partition());
         self.count_anew(placement);
         if self.write.options.strict
-            && let Decision::Failed(shortfall) = self.quorum.foresee(|id| self.worker.reaches(id))
+            && let Decision::Failed(shortfall) = self.quorum.foresee(|id| self.router.reaches(id))
         {
             return self.fail_short(shortfall, ctx);
         }
-        // What is decided by the minter must meet there if it races; other writes are fastest here.
+        // Conditional writes that race must meet at one minter. Others are fastest on this node.
         self.untried = if self.write.kind == WriteKind::Create || self.is_exact() {
-            self.worker.in_ring_order(&placement.owners)
+            self.router.in_ring_order(&placement.owners)
         } else {
-            self.worker.by_preference(&placement.owners)
+            self.router.by_preference(&placement.owners)
         };
         self.untried.reverse();
-        let (near, far) = (self.untried.drain(..)).partition(|id| self.worker.reaches(id));
+        let (near, far) = (self.untried.drain(..)).partition(|id| self.router.reaches(id));
         (self.untried, self.last_resort) = (near, far);
         if !self.last_resort.is_empty() {
             self.call_fallbacks(&ring);
@@ -208,7 +208,7 @@ impl WriteCoordinator {
     fn count_anew(&mut self, placement: &Placement) {
         self.quorum = WriteQuorum::new(placement, self.needed);
         if self.write.options.strict {
-            self.quorum.discount(|owner| self.worker.has_losses(owner));
+            self.quorum.discount(|owner| self.router.has_losses(owner));
         }
         self.stand_by = false;
     }
@@ -233,7 +233,7 @@ impl WriteCoordinator {
             terms,
             ahead: self.mints_here.then(|| ctx.address().recipient()),
         };
-        let sent = self.worker.replica(&minter.node).mint.send(message);
+        let sent = self.router.replica(&minter.node).mint.send(message);
         let sent = timely(terms.deadline, sent).into_actor(self);
         let arrived = sent.map(move |outcome, act, ctx| {
             let outcome = outcome.map(|sent| sent.unwrap_or(Err(Fault::Broken)));
@@ -248,7 +248,7 @@ impl WriteCoordinator {
     }
 
     fn as_mint(&self) -> Mint {
-        let merged = (self.look.as_ref()).map(|(state, _)| Box::new(state.clone()));
+        let merged = (self.first_read.as_ref()).map(|(state, _)| Box::new(state.clone()));
         let seen = match (self.write.kind, &self.write.clock, &merged) {
             (_, Some(clock), _) => clock.clone(),
             (WriteKind::Delete, None, Some(merged)) => Clock::from(merged.context.clone()),
@@ -299,8 +299,8 @@ impl WriteCoordinator {
                 let not_found = |s: State, acks| Failure::NotFound(Clock::of(&s), acks);
                 self.refused(&state, not_found, ctx);
             }
-            // What to merge, and who says so, takes a quorum.
-            Ok(MintReply::TooManySiblings(_)) if self.look.is_none() => self.look(ctx),
+            // The refusal shows the values to merge, which takes a quorum read.
+            Ok(MintReply::TooManySiblings(_)) if self.first_read.is_none() => self.read_first(ctx),
             Ok(MintReply::TooManySiblings(state)) => {
                 self.refused(&state, Failure::TooManySiblings, ctx);
             }
@@ -326,7 +326,7 @@ impl WriteCoordinator {
         failure: impl FnOnce(State, Acks) -> Failure,
         ctx: &mut Context<Self>,
     ) {
-        let acks = self.look.as_ref().map(|(_, acks)| *acks);
+        let acks = self.first_read.as_ref().map(|(_, acks)| *acks);
         let acks = acks.unwrap_or_default();
         match decode_state(state) {
             Ok(state) => self.fail(failure(state.at(stamp().0).into_owned(), acks), ctx),
@@ -351,7 +351,7 @@ impl WriteCoordinator {
             }
             let is_silent =
                 (self.quorum.outcome(owner)).is_some_and(|o| o.is_err_and(Fault::is_silence));
-            let fallback = if is_silent || !self.worker.reaches(owner) {
+            let fallback = if is_silent || !self.router.reaches(owner) {
                 self.call_fallbacks(&ring);
                 self.fallback_for(owner, &ring)
             } else {
@@ -374,7 +374,7 @@ impl WriteCoordinator {
             terms: target.terms(ring.epoch, deadline, self.log.trace()),
         };
         let epoch = ring.epoch;
-        let taken = self.worker.replica(&target.node).write.send(message);
+        let taken = self.router.replica(&target.node).write.send(message);
         let taken = timeout_at(deadline, taken).into_actor(self);
         let arrived = taken.map(move |outcome, act, ctx| {
             act.open -= 1;
@@ -397,8 +397,8 @@ impl WriteCoordinator {
             return self.replicate_anew(ctx);
         }
         if self.view.epoch() != epoch {
-            // Under a newer ring every replica was asked anew; what was taken under an older one may
-            // be followed by reads that others still answer there.
+            // All replicas were asked again under the newer ring. An acknowledgement under the older one
+            // does not count, since reads under the newer one may miss it.
             return self.decide(self.quorum.decide(), ctx);
         }
         if let Err(fault) = outcome {
@@ -440,7 +440,7 @@ impl WriteCoordinator {
 
     /// Takes up a newer ring if there is one, and says whether.
     fn follow_ring(&mut self) -> bool {
-        let newer = self.worker.view();
+        let newer = self.router.view();
         if newer.epoch() <= self.view.epoch() || self.ring_changes >= MAX_RING_CHANGES {
             return false;
         }
@@ -457,7 +457,7 @@ impl Actor for WriteCoordinator {
         let left: Duration = self.deadline.saturating_duration_since(Instant::now());
         ctx.run_later(left, |act, ctx| {
             // A mint in flight at the deadline may yet be applied.
-            let sent = act.view.ring.is_some() && (act.look.is_some() || !act.needs_a_look());
+            let sent = act.view.ring.is_some() && (act.first_read.is_some() || !act.reads_first());
             let applied = if sent { Applied::Unknown } else { Applied::No };
             act.answer(Err(Failure::DeadlineExceeded(applied)));
             ctx.stop();
@@ -467,10 +467,10 @@ impl Actor for WriteCoordinator {
             self.write.body.expires().map(|_| EXPIRY),
         ];
         let mut needs = needs.into_iter().flatten();
-        if let Some(member) = needs.find_map(|capability| self.worker.lacks(capability)) {
+        if let Some(member) = needs.find_map(|capability| self.router.lacks(capability)) {
             self.fail(Failure::MemberTooOld(member), ctx);
-        } else if self.needs_a_look() {
-            self.look(ctx);
+        } else if self.reads_first() {
+            self.read_first(ctx);
         } else {
             self.plan_mint(ctx);
         }

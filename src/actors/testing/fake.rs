@@ -107,7 +107,7 @@ impl Handler<ReplicaKeys> for Fake {
 
 /// A worker on node `a` whose replicas are all fakes.
 pub(crate) struct Stage {
-    pub(crate) worker: ReplicaRouter,
+    pub(crate) router: ReplicaRouter,
     pub(crate) health: HealthBoard,
     pub(crate) life: LifePublisher,
     publisher: RingPublisher,
@@ -132,7 +132,7 @@ impl Stage {
         let quorums = Quorums { read: 2, write: 2 };
         let (view, board) = (publisher.view(), health.clone());
         let life = LifePublisher::default();
-        let worker = ReplicaRouter::new(
+        let router = ReplicaRouter::new(
             view,
             quorums,
             RouterShared {
@@ -145,7 +145,7 @@ impl Stage {
             quiet(),
         );
         let stage = Self {
-            worker,
+            router,
             health,
             life,
             publisher,
@@ -163,7 +163,7 @@ impl Stage {
 
     /// This node has flipped all that moves.
     pub(crate) fn flip(&self) {
-        let mut view = View::clone(&self.worker.view());
+        let mut view = View::clone(&self.router.view());
         for partition in Partition::all() {
             let ends = ReplicaEvent::ReadsEnd { handed_over: false };
             view = view.after(ends, partition).unwrap_or(view);
@@ -214,13 +214,13 @@ impl Stage {
     /// Puts a ring of the next epoch in force.
     pub(crate) fn move_on(&self, owners: &[&str], incoming: Option<&[&str]>) {
         let mut next = ring(owners, incoming);
-        next.epoch = self.worker.view().epoch() + 1;
+        next.epoch = self.router.view().epoch() + 1;
         self.publish(next);
     }
 
     /// Uses up the reads that ask everybody: the next nine do not.
     pub(crate) fn past_the_tenth(&self) {
-        assert!(self.worker.asks_all());
+        assert!(self.router.asks_all());
     }
 
     async fn next(&mut self) -> (String, Asked) {

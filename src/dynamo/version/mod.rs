@@ -47,6 +47,6 @@ pub struct Actor {
 pub struct Dot {
     /// The actor that minted it.
     pub actor: Actor,
-    /// The how-manieth write of this actor to the record, from 1.
+    /// Its number among this actor's writes to the record, from 1.
     pub n: u64,
 }

@@ -25,7 +25,7 @@ const BODY_BYTES: usize = 4096;
 /// What the handlers of one worker need.
 #[derive(Clone)]
 pub struct AdminApi {
-    /// The door to the node.
+    /// The node's actors.
     pub node: AdminHandle,
     /// Shown in the status.
     pub limits: Limits,

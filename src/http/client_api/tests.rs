@@ -29,9 +29,9 @@ fn api(stage: &Stage) -> ClientApi {
         write: limits.write_deadline,
     };
     let in_flight = InFlight::at_most(9);
-    let worker = stage.worker.clone();
-    let door = Admission::new(
-        worker,
+    let router = stage.router.clone();
+    let admission = Admission::new(
+        router,
         in_flight,
         deadlines,
         (background(), ActionLog::off()),
@@ -41,9 +41,9 @@ fn api(stage: &Stage) -> ClientApi {
     let (_tell, readiness) = watch::channel(Readiness::Ready);
     let clocks = Arc::new(ArcSwapOption::empty());
     let node = NodeHandle::new(
-        door.clone().recipient(),
-        door.clone().recipient(),
-        door.recipient(),
+        admission.clone().recipient(),
+        admission.clone().recipient(),
+        admission.recipient(),
         clocks,
         readiness,
     );

@@ -118,7 +118,8 @@ impl PeerParts {
         let body = Bytes::from(batch.encode().or(Err(PeerClientError::Unreachable))?);
         let view = self.view.load();
         let (address, to) = addressed(&view, id)?;
-        let post = || (self.link).post_once(address, "/peer/v1/batch", body.clone(), to, deadline);
+        let post =
+            || (self.client).post_once(address, "/peer/v1/batch", body.clone(), to, deadline);
         let mut answer = post().await;
         let is_repeated = answer == Err(PeerClientError::Broken) && Instant::now() < deadline;
         if is_repeated {
@@ -178,7 +179,7 @@ impl PeerParts {
         let view = self.view.load();
         let (address, to) = addressed(&view, id)?;
         let left = deadline.saturating_duration_since(Instant::now());
-        self.link.post(address, path, body, to, left).await
+        self.client.post(address, path, body, to, left).await
     }
 }
 

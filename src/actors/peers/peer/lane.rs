@@ -138,12 +138,12 @@ impl Lane {
         Some(self.take_off(epoch, (ops, waiting), now, deadline))
     }
 
-    /// Whether the node waits to be told what was heard, and no batch is about to tell it.
+    /// Whether mint replies are to be confirmed, and no batch is about to leave.
     pub(super) fn has_news(&self) -> bool {
         !self.heard.is_empty() && self.is_idle()
     }
 
-    /// A batch of nothing but what was heard.
+    /// A batch of confirmations only.
     pub(super) fn depart_with_news(&mut self, epoch: u64, now: Instant) -> OutgoingBatch {
         self.take_off(epoch, (Vec::new(), Vec::new()), now, now + NEWS_TIME)
     }
@@ -273,8 +273,8 @@ impl Flight {
 }
 
 impl ReplyTo {
-    /// An answer to another question than the one asked is none. Says whether the node's word was
-    /// heard.
+    /// A result of the wrong type counts as a fault. Returns whether the node's reply has reached the
+    /// coordinator.
     pub(super) fn give(self, outcome: Result<Done, Fault>) -> bool {
         let spoke = outcome.is_ok();
         let heard = match self {

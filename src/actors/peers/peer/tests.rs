@@ -43,7 +43,7 @@ impl Bench {
         let health = board.of(&id("b"));
         let parts = PeerParts {
             view: node.view.clone(),
-            link: PeerClient::new(proof()),
+            client: PeerClient::new(proof()),
             ring_keeper: node.ring_keeper.clone().recipient(),
             log: crate::actors::testing::fake::quiet(),
         };

@@ -35,7 +35,7 @@ impl Scene {
         stage.lose(away);
         let node = FakeNode::new("a");
         node.install(owned_by(owners, None)).await;
-        let keeper = HintKeeper::new(node.context(), stage.worker.clone());
+        let keeper = HintKeeper::new(node.context(), stage.router.clone());
         Self {
             stage,
             node,
@@ -133,9 +133,9 @@ async fn p1_who_leaves_keeps_a_hint_that_no_other_owner_can_take() {
     let mut leaving = owned_by(&["b"], None);
     leaving.members.retain(|member| member.id != id("a"));
     scene.stage.publish(leaving);
-    let view = scene.stage.worker.view();
+    let view = scene.stage.router.view();
     let hint = (key("k"), encode_state(&state(&[7])));
-    let keeper = HintKeeper::new(scene.node.context(), scene.stage.worker.clone());
+    let keeper = HintKeeper::new(scene.node.context(), scene.stage.router.clone());
     let delivery = keeper.delivery;
     assert_eq!(
         delivery.deliver_one(&view, &id("b"), &hint).await,

@@ -28,7 +28,7 @@ fn ring_at(epoch: u64) -> Ring {
 }
 
 fn start(stage: &Stage, list: List) -> JoinHandle<Result<ListAnswer, Failure>> {
-    actix::spawn(ListCoordinator::new(stage.worker.clone(), list, in_time(2000)).run())
+    actix::spawn(ListCoordinator::new(stage.router.clone(), list, in_time(2000)).run())
 }
 
 fn all() -> List {
@@ -282,7 +282,7 @@ async fn a_member_of_an_older_version_is_named_and_nobody_is_asked() {
     // One that has left does not matter.
     life.programs.insert(id("x"), None);
     stage.life.publish(life.clone());
-    assert_eq!(stage.worker.lacks(LISTS), None);
+    assert_eq!(stage.router.lacks(LISTS), None);
     for said in [Some(old), None] {
         life.programs.insert(id("b"), said);
         stage.life.publish(life.clone());

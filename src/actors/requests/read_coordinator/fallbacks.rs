@@ -53,7 +53,7 @@ impl Fallbacks {
 impl ReadCoordinator {
     /// Puts a fallback for every owner that seems to be away in front of those owners.
     pub(super) fn call_before_the_absent(&mut self, order: &mut Vec<NodeId>) {
-        let first_absent = order.iter().position(|id| !self.worker.reaches(id));
+        let first_absent = order.iter().position(|id| !self.router.reaches(id));
         let Some(first_absent) = first_absent else {
             return;
         };
@@ -99,7 +99,7 @@ impl ReadCoordinator {
         let is_new = |id: &NodeId| self.fallbacks.called(id).is_none();
         let fallbacks = ring.fallbacks(self.key.hash().partition());
         let mut new = fallbacks.into_iter().filter(is_new);
-        let node = new.find(|id| self.worker.reaches(id))?;
+        let node = new.find(|id| self.router.reaches(id))?;
         self.quorum.stand_by(&owner);
         self.fallbacks.called.push(Called {
             node: node.clone(),

@@ -34,9 +34,9 @@ impl ReadCoordinator {
         let placement = ring.placement(self.key.hash().partition());
         let back = self
             .quorum
-            .write_back(placement, self.worker.write_quorum(None));
+            .write_back(placement, self.router.write_quorum(None));
         if back.is_owed {
-            self.worker.counts().count(Counted::WriteBack);
+            self.router.counts().count(Counted::WriteBack);
             let state = encode_state(&back.merged);
             for node in &back.missing {
                 self.send_back(node.clone(), state.clone(), ctx);
@@ -62,7 +62,7 @@ impl ReadCoordinator {
         };
         let key = self.key.clone();
         let message = ReplicaWrite { key, state, terms };
-        let sent = self.worker.replica(&node).write.send(message);
+        let sent = self.router.replica(&node).write.send(message);
         let round = self.round;
         let arrived = sent.into_actor(self).map(move |outcome, act, ctx| {
             act.open -= 1;
@@ -129,24 +129,24 @@ impl ReadCoordinator {
         let state = encode_state(&merged);
         for node in stale {
             // What has no turn soon is left to a later read, or to anti-entropy.
-            if self.worker.background().is_crowded(WorkKind::Repair) {
-                self.worker.counts().count(Counted::RepairDropped);
+            if self.router.background().is_crowded(WorkKind::Repair) {
+                self.router.counts().count(Counted::RepairDropped);
                 continue;
             }
             debug!(self.log.open(), "repairing a replica that was behind";
                 "event.action" => "read-repair", "quorate.peer" => %node);
-            self.worker.counts().count(Counted::Repair);
+            self.router.counts().count(Counted::Repair);
             actix::spawn(self.repair(node, state.clone()));
         }
     }
 
     fn repair(&self, node: NodeId, state: Bytes) -> impl Future<Output = ()> + use<> {
-        let (worker, key) = (self.worker.clone(), self.key.clone());
+        let (router, key) = (self.router.clone(), self.key.clone());
         let (epoch, set) = (self.view.epoch(), self.set);
         let trace = Some(self.log.trace());
         async move {
             let bytes = u64::try_from(state.len()).unwrap_or(u64::MAX);
-            worker.background().turn(WorkKind::Repair, bytes).await;
+            router.background().turn(WorkKind::Repair, bytes).await;
             let deadline = Instant::now() + REPAIR_TIME;
             let terms = ReplicaContext {
                 epoch,
@@ -154,7 +154,7 @@ impl ReadCoordinator {
                 deadline,
                 trace,
             };
-            worker
+            router
                 .replica(&node)
                 .write
                 .do_send(ReplicaWrite { key, state, terms });

@@ -21,9 +21,9 @@ type Outcome = oneshot::Receiver<Result<ReadAnswer, Failure>>;
 
 fn start_with(stage: &Stage, quorum: Option<usize>) -> (Addr<ReadCoordinator>, Outcome) {
     let (reply, outcome) = oneshot::channel();
-    let (worker, mut read) = (stage.worker.clone(), a_read());
+    let (router, mut read) = (stage.router.clone(), a_read());
     read.options.quorum = quorum;
-    let coordinator = ReadCoordinator::new(worker, read, in_time(2000), reply);
+    let coordinator = ReadCoordinator::new(router, read, in_time(2000), reply);
     (coordinator.start(), outcome)
 }
 

@@ -41,7 +41,7 @@ impl WriteCoordinator {
     }
 
     fn awaits_owners(&self) -> bool {
-        let is_there = |owner: &NodeId| self.worker.reaches(owner);
+        let is_there = |owner: &NodeId| self.router.reaches(owner);
         self.quorum.may_do_without_hints(is_there) && Instant::now() < self.owners_until
     }
 
@@ -74,7 +74,7 @@ impl WriteCoordinator {
         }
     }
 
-    /// One owner's refusal says nothing of what another one may have done, unheard.
+    /// If an earlier minter may have applied the write, a later refusal has an unknown outcome.
     pub(super) fn fail(&mut self, failure: Failure, ctx: &mut Context<Self>) {
         let failure = if self.doubtful && failure.says_not_applied() {
             Failure::QuorumNotMet(self.quorum.shortfall(), Applied::Unknown)

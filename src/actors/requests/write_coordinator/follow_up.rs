@@ -1,5 +1,5 @@
-//! What a write leaves behind for the owners that went without it: a hint each, on the first node
-//! that takes it. It counts for nothing; it brings a returning owner up to date within seconds.
+//! Stores a hint for each owner that missed a write, on the first node that takes it. It does not count
+//! for the quorum; it brings a returning owner up to date within seconds.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const HINT_TIME: Duration = Duration::from_secs(4);
 /// A write that some owner went without.
 #[derive(Clone)]
 struct Left {
-    worker: ReplicaRouter,
+    router: ReplicaRouter,
     key: Key,
     state: Bytes,
     log: RequestLog,
@@ -34,7 +34,7 @@ impl WriteCoordinator {
             return;
         };
         let left = Left {
-            worker: self.worker.clone(),
+            router: self.router.clone(),
             key: self.write.key.clone(),
             state: done.state.clone(),
             log: self.log.clone(),
@@ -78,7 +78,7 @@ impl Left {
     }
 
     async fn ask(&self, keeper: &NodeId, owner: &NodeId) -> Result<(), Fault> {
-        let view = self.worker.view();
+        let view = self.router.view();
         let number = view.ring.as_ref().and_then(|ring| ring.number_of(owner));
         let place = ReplicaTarget::fallback(
             keeper.clone(),
@@ -91,7 +91,7 @@ impl Left {
             terms: place.terms(view.epoch(), Instant::now() + HINT_TIME, self.log.trace()),
         };
         let deadline = hint.terms.deadline;
-        let taken = self.worker.replica(keeper).write.send(hint);
+        let taken = self.router.replica(keeper).write.send(hint);
         match timeout_at(deadline, taken).await {
             Ok(taken) => taken.unwrap_or(Err(Fault::Broken)),
             Err(_elapsed) => Err(Fault::TimedOut),

@@ -94,7 +94,7 @@ impl WriteCoordinator {
         }
         self.stand_by = true;
         let mut fallbacks = ring.fallbacks(self.write.key.hash().partition());
-        fallbacks.retain(|id| self.worker.reaches(id));
+        fallbacks.retain(|id| self.router.reaches(id));
         self.quorum.stand_by(fallbacks);
     }
 

@@ -1,7 +1,7 @@
 //! One write, step by step, against replicas that answer what each test says.
 
 mod ahead;
-mod looks;
+mod read_first;
 mod sloppy;
 
 use actix::Addr;
@@ -21,8 +21,8 @@ fn start(stage: &Stage, write: Write) -> (Addr<WriteCoordinator>, Outcome) {
         fingerprint: 7,
     };
     let deadline = in_time(4000);
-    let worker = stage.worker.clone();
-    let coordinator = WriteCoordinator::new(worker, write, anonymous, deadline, reply);
+    let router = stage.router.clone();
+    let coordinator = WriteCoordinator::new(router, write, anonymous, deadline, reply);
     (coordinator.start(), outcome)
 }
 

@@ -125,7 +125,7 @@ type Known = (Addr<Reaper>, Addr<AntiEntropy>, Addr<RetiredPartitions>);
 
 /// Starts whatever looks at the records from time to time; the lifecycle runs already.
 fn start_all(node: &FakeNode, stage: &Stage) -> Known {
-    HintKeeper::new(node.context(), stage.worker.clone()).start();
+    HintKeeper::new(node.context(), stage.router.clone()).start();
     Heartbeat::new(node.context(), LogControl::nowhere(), KeyNames::Hashed).start();
     let (second, day) = (Duration::from_secs(1), Duration::from_hours(24));
     (

@@ -180,19 +180,19 @@ impl<'a> GroupCommit<'a> {
         })
     }
 
-    /// Applies a client's write. The reply to one from afar may be lost on its way; then its
-    /// coordinator asks the next owner too, and the two attempts must be told for one.
+    /// Applies a client's write. If it is `remote`, the reply may be lost and the next owner be asked
+    /// too, so the record remembers the request.
     ///
     /// # Errors
     /// [`EngineError`] when the engine failed; then the batch must not be committed.
     pub(super) fn mint(
         &mut self,
         mint: &ReplicaMint,
-        afar: bool,
+        remote: bool,
     ) -> Result<PendingReply<MintReply>, EngineError> {
         let admitted = self.admit(&mint.key, &mint.terms, View::admit_mint);
         self.on_entry(&mint.key, admitted, |batch, entry| {
-            let reply = batch.mint_on(entry, &mint.mint, afar)?;
+            let reply = batch.mint_on(entry, &mint.mint, remote)?;
             if let (Some(coordinator), MintReply::Minted(minted)) = (&mint.ahead, &reply)
                 && entry.state.may_go_ahead()
             {
@@ -204,8 +204,8 @@ impl<'a> GroupCommit<'a> {
         })
     }
 
-    /// Remembers the request of a mint that is in the record or hint already, whatever the ring and
-    /// the mint's deadline say by now: it changes what nobody sees.
+    /// Remembers the request of a stored mint. No client sees that, so ring and deadline are not
+    /// checked.
     ///
     /// # Errors
     /// [`EngineError`] when the engine failed; then the batch must not be committed.

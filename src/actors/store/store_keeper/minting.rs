@@ -14,20 +14,20 @@ use crate::dynamo::version::{
 use crate::limits::{SIBLINGS_BYTES, SIBLINGS_MAX};
 use crate::wire::state::encode_state;
 
-/// A coordinator that has heard of a mint says so long before.
+/// A coordinator confirms the reply to a mint long before this.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 
 /// A node that is gone is probed within a second and called lost within another one, or somewhat later
 /// by a busy node.
 const NOTICED_AFTER: Duration = Duration::from_secs(3);
 
-/// Who writes and has seen nothing for so long may have waited for a node in vain. Until that one is
-/// missed, no more such writes follow on one another than a record remembers.
+/// A write whose clock covers nothing as recent as this may be a retry after a timeout. A record
+/// remembers enough of those to last until the lost node is noticed.
 const LATE_AFTER: Duration = Duration::from_millis(375);
 const _: () =
     assert!(LATE_AFTER.as_millis() * Reason::Late.most() as u128 >= NOTICED_AFTER.as_millis());
 
-/// What a record may come to at this moment.
+/// The limits of a record, and the present time.
 fn bounds() -> Bounds {
     Bounds {
         values: SIBLINGS_MAX,
@@ -41,7 +41,7 @@ impl GroupCommit<'_> {
         &mut self,
         entry: &mut StagedRecord,
         mint: &Mint,
-        afar: bool,
+        remote: bool,
     ) -> Result<MintReply, Stop> {
         entry.check_whole()?;
         let merged = mint.merged.as_ref().map(|merged| &merged.context);
@@ -70,7 +70,7 @@ impl GroupCommit<'_> {
                     decided
                         .state
                         .doubt(|id| unheard.of(id).is_some_and(is_overdue));
-                    if afar && mint.remember != Some(Reason::Doubtful) {
+                    if remote && mint.remember != Some(Reason::Doubtful) {
                         unheard.add(mint.request.id, now);
                         let is_unheard = |id| unheard.of(id).is_some();
                         decided.state.remember_afar(mint.request.id, is_unheard);

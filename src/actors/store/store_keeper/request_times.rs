@@ -1,8 +1,7 @@
-//! When requests were decided here, for those whose other attempt may still come to light.
+//! When this node decided requests that may be tried a second time.
 //!
-//! A coordinator that does not hear of a mint asks the next owner, and so does a client or balancer
-//! whose node is lost. Both attempts must be told for one however late the second is met. So a record
-//! must not forget such a write as soon as the others.
+//! A coordinator without a reply asks the next owner, and a client or balancer the next node. Both
+//! attempts must count as one write, so a record remembers such a request for longer.
 
 use std::collections::{HashMap, VecDeque};
 

@@ -40,7 +40,7 @@ pub(super) struct Store {
     pub(super) hint_limit: u64,
     /// Whoever commits a change of a record has taken it out of here.
     pub(super) recent: Recent,
-    /// Mints for other nodes whose coordinators have not said yet that they heard so.
+    /// Mints for other nodes whose replies are not confirmed yet.
     pub(super) unheard: RequestTimes,
     /// Mints whose requests have an `Idempotency-Key`.
     pub(super) keyed: RequestTimes,
@@ -317,8 +317,7 @@ impl StagedRecord {
             .get_or_insert_with(|| encode_state_record(state, minted))
     }
 
-    /// A damaged record takes no part in anything: a merge would pass its rest off as the whole,
-    /// and a mint would open a dot on top of a context that is lost.
+    /// A damaged record is neither merged nor written to: its values and its context are unknown.
     pub(super) fn check_whole(&self) -> Result<(), Fault> {
         if self.damaged {
             Err(Fault::Damaged)

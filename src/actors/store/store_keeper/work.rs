@@ -23,8 +23,8 @@ pub(super) enum Work {
     Meta(SaveMeta, Reply<Result<(), Fault>>),
     DropHints(DropHints, Reply<Result<(), Fault>>),
     Recover(Box<Recover>, Reply<Result<(), Fault>>),
-    /// A mint that is durable, whose coordinator went on to the next owner before it heard so: the
-    /// two attempts must be told for one even when the value of this one has been replaced.
+    /// A durable mint whose coordinator has timed out and asks the next owner. The record remembers the
+    /// request, so that both attempts count as one write.
     Remember(Box<ReplicaMint>, Destination),
 }
 
@@ -79,7 +79,7 @@ impl Work {
     pub(super) fn decide(self, batch: &mut GroupCommit<'_>) -> Result<DecidedWork, EngineError> {
         Ok(match self {
             Self::Write(write, reply) => DecidedWork::Write(batch.write(&write)?, reply),
-            // Whoever asked has gone to the next owner: one attempt less to be told for the same.
+            // The coordinator has timed out, and asks the next owner.
             Self::Mint(_, reply) if !reply.is_awaited() => DecidedWork::Nothing,
             Self::Mint(mint, reply) => {
                 let (place, answer) = (batch.place(&mint.terms), batch.mint(&mint, false)?);

@@ -134,10 +134,10 @@ async fn what_an_answer_had_no_room_for_is_asked_for_again() {
 #[actix::test]
 async fn a_retry_gets_only_the_time_that_is_left() {
     let mut wire = Wire::new().await;
-    let (link, address) = (PeerClient::new(proof()), wire.address.clone());
+    let (client, address) = (PeerClient::new(proof()), wire.address.clone());
     let (began, time) = (Instant::now(), MILLI * 400);
     let asking = actix::spawn(async move {
-        let answer = link.post(&address, BATCH, Vec::new(), To::default(), time);
+        let answer = client.post(&address, BATCH, Vec::new(), To::default(), time);
         answer.await
     });
     let first = wire.call(BATCH).await;

@@ -106,8 +106,8 @@ async fn a_strict_read_asks_no_fallback() {
     let (reply, outcome) = oneshot::channel();
     let mut read = a_read();
     read.options.strict = true;
-    let worker = stage.worker.clone();
-    let strict = ReadCoordinator::new(worker, read, in_time(2000), reply).start();
+    let router = stage.router.clone();
+    let strict = ReadCoordinator::new(router, read, in_time(2000), reply).start();
     read_at(&mut stage, "a", HOME, Ok(&[7])).await;
     for node in ["b", "c"] {
         read_at(&mut stage, node, HOME, Err(Fault::Unreachable)).await;

@@ -7,7 +7,7 @@ const MILLI: Duration = Duration::from_millis(1);
 
 /// Spends all hedges that were saved up.
 fn without_budget(stage: &Stage) {
-    while stage.worker.may_hedge() {}
+    while stage.router.may_hedge() {}
 }
 
 /// A node that has left a light call unanswered for long enough.
@@ -17,7 +17,7 @@ async fn falls_silent(stage: &Stage, name: &str) {
         tokio::time::advance(MILLI * 100).await;
         drop(stage.health.review());
     }
-    assert!(!stage.worker.prefers(&id(name)));
+    assert!(!stage.router.prefers(&id(name)));
     std::mem::forget(silent);
 }
 
@@ -29,7 +29,7 @@ async fn a_replica_that_takes_too_long_is_joined_by_the_next() {
     let (_, _, from_a) = stage.read().await;
     let (b, _, _silent) = stage.read().await;
     from_a.send(Ok(held(&[7]))).unwrap();
-    let delay = stage.worker.hedge_delay();
+    let delay = stage.router.hedge_delay();
     tokio::time::advance(delay / 2).await;
     settle().await;
     stage.assert_quiet();
@@ -40,7 +40,7 @@ async fn a_replica_that_takes_too_long_is_joined_by_the_next() {
     from_c.send(Ok(held(&[7]))).unwrap();
     let answer = outcome.await.unwrap().unwrap();
     assert_eq!((answer.state, answer.acks.home), (state(&[7]), 2));
-    assert_eq!(stage.worker.counts().totals().hedged, 1);
+    assert_eq!(stage.router.counts().totals().hedged, 1);
 }
 
 #[actix::test]
@@ -59,7 +59,7 @@ async fn the_delay_of_a_hedge_follows_the_replies() {
         }
         assert!(outcome.await.unwrap().is_ok());
     }
-    let delay = stage.worker.hedge_delay();
+    let delay = stage.router.hedge_delay();
     assert!(delay >= MILLI * 10 && delay < MILLI * 20, "{delay:?}");
 }
 
@@ -77,7 +77,7 @@ async fn without_budget_nobody_is_asked_for_a_replica_that_does_well() {
     from_a.send(Ok(held(&[]))).unwrap();
     from_b.send(Ok(held(&[]))).unwrap();
     assert!(outcome.await.unwrap().is_ok());
-    assert_eq!(stage.worker.counts().totals().hedged, 0);
+    assert_eq!(stage.router.counts().totals().hedged, 0);
 }
 
 /// A read under way when its replica's process stops must not wait for the deadline.

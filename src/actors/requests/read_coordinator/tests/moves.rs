@@ -127,8 +127,8 @@ async fn too_few_owners_before_are_no_quorum_in_strict_mode_and_are_stood_in_for
         let (reply, outcome) = oneshot::channel();
         let mut read = a_read();
         read.options.strict = strict;
-        let worker = stage.worker.clone();
-        let coordinator = ReadCoordinator::new(worker, read, in_time(2000), reply);
+        let router = stage.router.clone();
+        let coordinator = ReadCoordinator::new(router, read, in_time(2000), reply);
         let _coordinator = coordinator.start();
         let mut asked = all_asked(&mut stage).await;
         assert_eq!(roles(&asked), [("a", TO_BE), ("b", TO_BE)]);

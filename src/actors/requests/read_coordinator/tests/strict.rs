@@ -7,7 +7,7 @@ fn start_strict(stage: &Stage) -> (Addr<ReadCoordinator>, Outcome) {
     let (reply, outcome) = oneshot::channel();
     let mut read = a_read();
     read.options.strict = true;
-    let coordinator = ReadCoordinator::new(stage.worker.clone(), read, in_time(2000), reply);
+    let coordinator = ReadCoordinator::new(stage.router.clone(), read, in_time(2000), reply);
     (coordinator.start(), outcome)
 }
 
@@ -35,7 +35,7 @@ async fn p4_a_strict_read_of_differing_replies_is_answered_once_enough_owners_ho
     from_c.send(Ok(())).unwrap();
     assert!(has_stopped(&coordinator).await);
     stage.assert_quiet();
-    assert_eq!(stage.worker.counts().totals().written_back, 1);
+    assert_eq!(stage.router.counts().totals().written_back, 1);
 }
 
 #[actix::test]
@@ -154,7 +154,7 @@ async fn a_strict_read_under_a_ring_that_has_moved_on_starts_over() {
 async fn repairs_are_dropped_and_counted_while_too_many_wait_for_their_turn() {
     pause();
     let mut stage = Stage::new(&["a", "b"], None);
-    let background = stage.worker.background();
+    let background = stage.router.background();
     background.turn(WorkKind::Repair, u64::MAX).await;
     for _ in 0..CROWD {
         let background = background.clone();
@@ -169,6 +169,6 @@ async fn repairs_are_dropped_and_counted_while_too_many_wait_for_their_turn() {
     assert_eq!(outcome.await.unwrap().unwrap().state, state(&[7]));
     assert!(has_stopped(&coordinator).await);
     stage.assert_quiet();
-    let totals = stage.worker.counts().totals();
+    let totals = stage.router.counts().totals();
     assert_eq!((totals.repaired, totals.repairs_dropped), (0, 1));
 }

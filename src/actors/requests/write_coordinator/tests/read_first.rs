@@ -1,4 +1,4 @@
-//! Writes that first look at what a quorum sees: creates, deletes, and those that may be retries.
+//! Writes that read a quorum first: creates, deletes, and those that may be retries.
 
 use tokio::time::pause;
 
@@ -11,8 +11,8 @@ use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::version::{Clock, Reason, RequestId, Sibling, State, WriteKind, sync};
 use crate::wire::state::{decode_state, encode_state};
 
-/// Answers the look of a write: the two owners asked first hold these.
-async fn look(stage: &mut Stage, a: &[u64], b: &[u64]) {
+/// Answers the first read of a write: the two owners asked first hold these.
+async fn read_first(stage: &mut Stage, a: &[u64], b: &[u64]) {
     for lives in [a, b] {
         let (_, _, answer) = stage.read().await;
         answer.send(Ok(held(lives))).unwrap();
@@ -37,13 +37,13 @@ async fn a_create_on_a_live_value_is_refused_without_a_mint() {
     let mut stage = Stage::new(&["a", "b", "c"], None);
     stage.past_the_tenth();
     let (coordinator, outcome) = start(&stage, a_write(WriteKind::Create));
-    look(&mut stage, &[], &[7]).await;
+    read_first(&mut stage, &[], &[7]).await;
     let Failure::AlreadyExists(seen, acks) = failure(outcome.await.unwrap()) else {
         panic!("not refused for the value")
     };
     assert_eq!((seen, acks.home), (state(&[7]), 2));
     assert!(has_stopped(&coordinator).await);
-    // The owner that lagged is repaired by the look; nothing is minted.
+    // The owner that lagged is repaired by the first read; nothing is minted.
     let (node, repair, _) = stage.write().await;
     assert_eq!(
         (node.as_str(), repair.state),
@@ -58,7 +58,7 @@ async fn a_create_takes_what_the_quorum_saw_to_its_minter_which_may_know_more() 
     let mut stage = Stage::new(&["a", "b", "c"], None);
     stage.past_the_tenth();
     let (_coordinator, outcome) = start(&stage, a_write(WriteKind::Create));
-    look(&mut stage, &[], &[]).await;
+    read_first(&mut stage, &[], &[]).await;
     let (_, mint, answer) = stage.mint().await;
     assert_eq!(mint.mint.merged, Some(Box::default()));
     let other = encode_state(&state(&[8]));
@@ -87,7 +87,7 @@ async fn a_create_goes_to_the_first_reachable_owner_in_the_order_of_the_ring() {
             stage.health.of(&id(node)).failed();
         }
         let (_create, _outcome) = start(&stage, a_write(WriteKind::Create));
-        look(&mut stage, &[], &[]).await;
+        read_first(&mut stage, &[], &[]).await;
         assert_eq!(
             stage.mint().await.0,
             expected,
@@ -105,7 +105,7 @@ async fn a_delete_with_nothing_to_delete_is_not_found_and_writes_nothing() {
     let mut stage = Stage::new(&["a", "b", "c"], None);
     stage.past_the_tenth();
     let (coordinator, outcome) = start(&stage, a_write(WriteKind::Delete));
-    look(&mut stage, &[], &[]).await;
+    read_first(&mut stage, &[], &[]).await;
     let failed = failure(outcome.await.unwrap());
     assert!(
         matches!(&failed, Failure::NotFound(seen, acks) if *seen == Clock::default() && acks.home == 2),
@@ -123,7 +123,7 @@ async fn a_delete_with_news_in_its_clock_is_minted_although_nothing_lives() {
     let mut delete = a_write(WriteKind::Delete);
     delete.clock = Some(state(&[7]).context.into());
     let (_coordinator, outcome) = start(&stage, delete);
-    look(&mut stage, &[], &[]).await;
+    read_first(&mut stage, &[], &[]).await;
     assert_eq!(done(&mut stage, outcome, &State::default()).await.1, 0);
 }
 
@@ -133,14 +133,14 @@ async fn a_delete_without_a_clock_covers_what_the_quorum_sees_and_no_more() {
     let mut stage = Stage::new(&["a", "b", "c"], None);
     stage.past_the_tenth();
     let (_coordinator, outcome) = start(&stage, a_write(WriteKind::Delete));
-    look(&mut stage, &[7], &[7]).await;
-    // The minter knows a second value, which the look did not see.
+    read_first(&mut stage, &[7], &[7]).await;
+    // The minter knows a second value, which the first read did not see.
     let (merged, left) = done(&mut stage, outcome, &state(&[7, 8])).await;
     assert_eq!((merged, left), (state(&[7]), 1));
 }
 
 #[actix::test]
-async fn a_look_without_a_quorum_ends_the_write_unapplied() {
+async fn a_first_read_without_a_quorum_ends_the_write_unapplied() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     stage.past_the_tenth();
@@ -198,7 +198,7 @@ async fn p5_with_a_quorum_of_one_any_write_succeeds_at_the_only_owner_that_is_th
 }
 
 #[actix::test]
-async fn a_look_that_takes_all_the_time_ends_the_write_unapplied() {
+async fn a_first_read_that_takes_all_the_time_ends_the_write_unapplied() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (coordinator, outcome) = start(&stage, a_write(WriteKind::Create));
@@ -212,7 +212,7 @@ async fn a_look_that_takes_all_the_time_ends_the_write_unapplied() {
         "{failed:?}"
     );
     assert!(has_stopped(&coordinator).await);
-    assert_eq!(stage.worker.view().epoch(), 5);
+    assert_eq!(stage.router.view().epoch(), 5);
 }
 
 #[actix::test]
@@ -289,7 +289,7 @@ async fn one_sibling_too_many_is_told_with_what_a_quorum_has_to_merge() {
         let (_, _, answer) = stage.mint().await;
         let full = encode_state(&state(&[1, 2]));
         answer.send(Ok(MintReply::TooManySiblings(full))).unwrap();
-        look(&mut stage, &[1, 2, 3], &[1, 2, 3]).await;
+        read_first(&mut stage, &[1, 2, 3], &[1, 2, 3]).await;
         let (_, mint, answer) = stage.mint().await;
         assert_eq!(mint.mint.merged, Some(Box::new(state(&[1, 2, 3]))));
         assert!(outcome.try_recv().is_err(), "no quorum has answered");
@@ -328,7 +328,7 @@ async fn p6_a_refusal_after_a_mint_that_may_have_happened_leaves_the_outcome_unk
             stage.past_the_tenth();
             let (_coordinator, outcome) = start(&stage, a_write(kind));
             let lives: &[u64] = if kind == WriteKind::Delete { &[7] } else { &[] };
-            look(&mut stage, lives, lives).await;
+            read_first(&mut stage, lives, lives).await;
             let (_, _, answer) = stage.mint().await;
             answer.send(Err(fault)).unwrap();
             let (_, _, answer) = stage.mint().await;

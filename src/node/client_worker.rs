@@ -10,20 +10,20 @@ use crate::actors::requests::replica_router::ReplicaRouter;
 
 /// Opens the node to the clients of one worker thread; called on that thread.
 #[derive(Clone)]
-pub(super) struct Door {
+pub(super) struct ClientWorker {
     pub(super) shared: Shared,
     pub(super) in_flight: InFlight,
     pub(super) logs_actions: bool,
     pub(super) deadlines: Deadlines,
 }
 
-impl Door {
+impl ClientWorker {
     pub(super) fn open(&self) -> NodeHandle {
-        self.open_with(self.shared.worker("coordinator"))
+        self.open_with(self.shared.router("coordinator"))
     }
 
-    /// The same, for a worker that is used for something else besides.
-    pub(super) fn open_with(&self, worker: ReplicaRouter) -> NodeHandle {
+    /// The same with a router that the console uses too.
+    pub(super) fn open_with(&self, router: ReplicaRouter) -> NodeHandle {
         let shared = &self.shared;
         let salt = u128::from(random_u64()) << 64 | u128::from(random_u64());
         let actions = if self.logs_actions {
@@ -32,10 +32,10 @@ impl Door {
             ActionLog::off()
         };
         let (in_flight, means) = (self.in_flight.clone(), (shared.background.clone(), actions));
-        let door = Admission::new(worker, in_flight, self.deadlines, means, salt).start();
-        let (read, write) = (door.clone().recipient(), door.clone().recipient());
+        let admission = Admission::new(router, in_flight, self.deadlines, means, salt).start();
+        let (read, write) = (admission.clone().recipient(), admission.clone().recipient());
         let (clocks, is_ready) = (shared.clocks.clone(), shared.is_ready.clone());
-        NodeHandle::new(read, write, door.recipient(), clocks, is_ready)
+        NodeHandle::new(read, write, admission.recipient(), clocks, is_ready)
             .with_life(shared.life.clone())
     }
 }
