@@ -1,18 +1,20 @@
 #!/usr/bin/env bash
-# Import, lists, export and expiry of many records on three local nodes. About half an hour, most of it
-# waiting for the grace of tombstones.
+# Import, lists, export and expiry of many records on three local nodes. About twenty minutes, half of it
+# waiting for values to expire.
 #
 #   benches/everyday.sh PROGRAM [RECORDS [PORT]]
 set -euo pipefail
 quorate=$1 records=${2:-1000000} port=${3:-23000}
 work=$(mktemp -d)
 trap 'kill $(jobs -p) 2>/dev/null; wait; rm -rf "$work"' EXIT
-export QUORATE_ENDPOINTS=127.0.0.1:$port,127.0.0.1:$((port + 10)),127.0.0.1:$((port + 20))
 
-# A new, empty cluster.
+endpoints() { echo "127.0.0.1:$1,127.0.0.1:$(($1 + 10)),127.0.0.1:$(($1 + 20))"; }
+
+# A new cluster at $port, which commands go to from now on.
 start() {
-	[ -z "${dev:-}" ] || { kill "$dev" && wait "$dev" && rm -r "$work/data"; }
-	"$quorate" dev --dir "$work/data" --base-port "$port" >/dev/null 2>&1 &
+	QUORATE_ENDPOINTS=$(endpoints "$port")
+	export QUORATE_ENDPOINTS
+	"$quorate" dev --dir "$work/$port" --base-port "$port" >/dev/null 2>&1 &
 	dev=$!
 	for node in 0 10 20; do
 		curl -sf --retry 30 --retry-delay 1 --retry-all-errors -o /dev/null "127.0.0.1:$((port + node))/readyz"
@@ -36,8 +38,30 @@ pages() {
 	for prefix in "${@:2}"; do
 		curl -sf -o "$work/page" -w '%{time_total}\n' "127.0.0.1:$port/v1/?prefix=$prefix"
 		grep -q '"key"' "$work/page"
-	done | sort -n | awk -v what="$1" '{ ms[NR] = $1 * 1000 }
-		END { printf "%s: %.1f ms (%.1f-%.1f)\n", what, ms[int((NR + 1) / 2)], ms[1], ms[NR] }'
+	done | awk '{ print $1 * 1000 }' | spread "$1, ms"
+}
+
+# The median of the numbers that it reads, the least and the greatest.
+spread() {
+	sort -n | awk -v what="$1" '{ n[NR] = $1 }
+		END { printf "%s: %.4g (%.4g-%.4g)\n", what, n[int((NR + 1) / 2)], n[1], n[NR] }'
+}
+
+# The CPU seconds so far of the nodes of this `quorate dev`.
+cpu() {
+	for node in $(pgrep -P "$1"); do cat "/proc/$node"/task/*/schedstat; done | awk '{ ns += $1 } END { printf "%.3f\n", ns / 1e9 }'
+}
+
+# Both clusters serve the same load at the same time, so that the machine's changing speed cancels out.
+cost_of_expiry() {
+	local load=("$quorate" bench --op "$1" --rate "$2" --value-size 200 --keys 1000 --seconds 10) with without
+	for _ in {1..7}; do
+		with=$(cpu "$dev") without=$(cpu "$lasting")
+		"${load[@]}" --endpoints "$(endpoints $((port - 100)))" >/dev/null 2>&1 &
+		"${load[@]}" --ttl 1h >/dev/null 2>&1
+		wait $!
+		awk "BEGIN { print ($(cpu "$dev") - $with) / ($(cpu "$lasting") - $without) }"
+	done | spread "CPU of a $1 with expiry, of that without"
 }
 
 memory() {
@@ -61,17 +85,29 @@ wait $!
 memory "largest node after the list"
 pages "first page of a prefix" k/00{10..90..4}
 
-lines gone/ $((records / 10 + 1)) >"$work/gone"
-"$quorate" import "$work/gone" 2>/dev/null
-curl -sf --no-progress-meter --parallel -X DELETE "127.0.0.1:$port/kv/gone/[0000001-$(printf %07d $((records / 10)))]" >/dev/null
-pages "first page behind $((records / 10)) deleted keys" gone/{,,,,,,}
-
+lasting=$dev port=$((port + 100))
 start
-"$quorate" expiry set k/ --default 2m --admin "127.0.0.1:$((port + 1))" >/dev/null
+"$quorate" expiry set k/ --default 6m --admin "127.0.0.1:$((port + 1))" >/dev/null
 timed "import with expiry" import "$work/in"
-for minute in {-2..20}; do
+last_end=$((SECONDS + 360))
+cost_of_expiry put 2000
+cost_of_expiry get 5000
+
+(
+	port=$((port - 100))
+	QUORATE_ENDPOINTS=$(endpoints "$port")
+	lines gone/ $((records / 10 + 1)) >"$work/gone"
+	"$quorate" import "$work/gone" 2>/dev/null
+	curl -sf --no-progress-meter --parallel -X DELETE "127.0.0.1:$port/kv/gone/[0000001-$(printf %07d $((records / 10)))]" >/dev/null
+	pages "first page behind $((records / 10)) deleted keys" gone/{,,,,,,}
+)
+kill "$lasting"
+
+echo "before the first end: $(($(count bytes) >> 20)) MiB of records"
+sleep $((last_end > SECONDS ? last_end - SECONDS : 0))
+for minute in {0..20}; do
 	echo "minute $minute after the last end: $(count keys) keys, $(count tombstones) tombstones," \
-		"$(($(count bytes) >> 20)) MiB of records, $(du -sm "$work/data/n1" | cut -f1) MiB with journals"
-	[ "$(count bytes)" -ge 1048576 ] || break
+		"$(($(count bytes) >> 20)) MiB of records, $(du -sm "$work/$port/n1" | cut -f1) MiB with journals"
+	[ "$(count bytes)" -ge $((2 << 20)) ] || break
 	sleep 60
 done

@@ -1,6 +1,8 @@
 //! Answers in JSON. The values of clients are copied as they were written, so what holds them is
 //! put together from bytes and never parsed.
 
+use std::fmt::Write;
+
 use actix_web::HttpResponse;
 use actix_web::http::header::{ETAG, HeaderName};
 use bytes::Bytes;
@@ -62,15 +64,17 @@ impl Object {
         if expiries.clone().all(|end| end.is_none()) {
             return self;
         }
-        let shown = |end: Option<u64>| match end {
-            None => "null".to_owned(),
-            Some(end) => format!("\"{}\"", Stamp(end)),
-        };
-        let shown: Vec<String> = expiries.map(shown).collect();
+        let mut shown = String::with_capacity(32);
+        for (at, end) in expiries.enumerate() {
+            shown.push(if at == 0 { '[' } else { ',' });
+            let _never_fails = match end {
+                None => shown.write_str("null"),
+                Some(end) => write!(shown, "\"{}\"", Stamp(end)),
+            };
+        }
         self.name("expires");
-        self.0.extend_from_slice(b"[");
-        self.0.extend_from_slice(shown.join(",").as_bytes());
-        self.0.extend_from_slice(b"]");
+        self.0.extend_from_slice(shown.as_bytes());
+        self.0.push(b']');
         self
     }
 
