@@ -191,9 +191,11 @@ impl<'a> GroupCommit<'a> {
         remote: bool,
     ) -> Result<PendingReply<MintReply>, EngineError> {
         let admitted = self.admit(&mint.key, &mint.terms, View::admit_mint);
+        let is_record = matches!(admitted, Ok(Destination::Record));
         self.on_entry(&mint.key, admitted, |batch, entry| {
             let reply = batch.mint_on(entry, &mint.mint, remote)?;
             if let (Some(coordinator), MintReply::Minted(minted)) = (&mint.ahead, &reply)
+                && is_record
                 && entry.state.may_go_ahead()
             {
                 batch

@@ -266,7 +266,12 @@ impl Store {
         match decode_state(&record.state) {
             Ok(state) => {
                 entry.was = presence(&state);
-                entry.minted = state.actor_after_crash(record.minted, self.lease.since_crash());
+                entry.minted = match place {
+                    Destination::Record => {
+                        state.actor_after_crash(record.minted, self.lease.since_crash())
+                    }
+                    Destination::Hint(_) => record.minted,
+                };
                 entry.state = state;
                 entry.mark = mark(key, entry.was, &record.state);
             }
