@@ -100,6 +100,7 @@ impl ClientApi {
         asked: KeyRequest,
         request: &HttpRequest,
     ) -> Result<HttpResponse, ApiError> {
+        self.node.await_start().await;
         let clocks = self.clocks()?;
         match asked {
             KeyRequest::List(list) => self.list(list, &clocks).await,

@@ -6,8 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::support::{Client, Cluster};
+use crate::support::{Client, Cluster, eventually};
+use rustix::process::Signal;
 use serde_json::json;
+
+const SOON: Duration = Duration::from_secs(20);
 
 /// Writes to all nodes until told to stop; gives what was acknowledged, by key.
 fn write_until(stop: &AtomicBool, urls: &[String], writer: usize, round: usize) -> Vec<String> {
@@ -48,7 +51,7 @@ fn p1_sigkill_of_all_nodes_under_load_loses_no_acknowledged_write() {
             let time = Duration::from_secs(30);
             let busy = || cluster.nodes[0].status()["keys"].as_u64().unwrap_or(0);
             let start = busy();
-            crate::support::eventually(time, "the load is on", || busy() > start + 300);
+            eventually(time, "the load is on", || busy() > start + 300);
             cluster.kill_all();
             stop.store(true, Ordering::Relaxed);
             writers
@@ -107,5 +110,42 @@ fn p2_a_node_whose_store_went_back_in_time_loses_no_later_write() {
     for node in &cluster.nodes {
         let read = client.get(&format!("{}?quorum=3", node.url("k")));
         assert_eq!(read.values(), [json!("after"), json!(5)], "{read:?}");
+    }
+}
+
+/// A balancer that does not ask for readiness sends requests as soon as the port is open.
+#[test]
+fn the_very_first_request_after_a_restart_is_served() {
+    let mut cluster = Cluster::start(3);
+    for round in 0..2 {
+        assert!(cluster.nodes[0].stop().success());
+        let url = cluster.nodes[0].url(&format!("k{round}"));
+        // The others hear of the start late.
+        cluster.nodes[1..]
+            .iter()
+            .for_each(|node| node.signal(Signal::STOP));
+        cluster.nodes[0].spawn();
+        let mut first = None;
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                eventually(SOON, "it serves", || {
+                    Client::new()
+                        .try_get(&format!("http://{}/livez", cluster.nodes[0].client))
+                        .is_some()
+                });
+                cluster.nodes[1..]
+                    .iter()
+                    .for_each(|node| node.signal(Signal::CONT));
+            });
+            eventually(SOON, "it answers", || {
+                first = Client::new().try_post(&url, &json!({"value": 1}));
+                first.is_some()
+            });
+        });
+        assert!(
+            first.as_ref().is_some_and(|first| first.status == 201),
+            "{first:?}"
+        );
+        cluster.wait_ready();
     }
 }

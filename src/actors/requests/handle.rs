@@ -1,16 +1,22 @@
 //! The handle by which HTTP handlers read, write and list.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::{MailboxError, Recipient};
 use arc_swap::ArcSwapOption;
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 
 use crate::actors::requests::request::{
     Applied, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer,
 };
 use crate::actors::view::life_view::{LifePublisher, LifeView};
 use crate::wire::clock::ClockCodec;
+
+/// A node that restarts is refused by the others until it has greeted them. Requests wait so long after
+/// the start for that, which is less than an answer may be late (P6).
+const START_TIME: Duration = Duration::from_millis(450);
 
 /// What a worker needs to serve clients; one for each worker.
 #[derive(Clone)]
@@ -21,6 +27,7 @@ pub struct NodeHandle {
     clocks: Arc<ArcSwapOption<ClockCodec>>,
     readiness: watch::Receiver<Readiness>,
     life: LifeView,
+    started: Instant,
 }
 
 /// Whether the node should be sent requests, and if not, why not.
@@ -72,6 +79,7 @@ impl NodeHandle {
             clocks,
             readiness,
             life: LifePublisher::default().view(),
+            started: Instant::now(),
         }
     }
 
@@ -79,6 +87,15 @@ impl NodeHandle {
     #[must_use]
     pub fn with_life(self, life: LifeView) -> Self {
         Self { life, ..self }
+    }
+
+    /// Returns when the node is ready, or has had its time to start.
+    pub async fn await_start(&self) {
+        if matches!(self.readiness(), Readiness::New | Readiness::Pending) {
+            let mut readiness = self.readiness.clone();
+            let ready = readiness.wait_for(|now| *now == Readiness::Ready);
+            drop(Box::pin(timeout_at(self.started + START_TIME, ready)).await);
+        }
     }
 
     /// Reads a key.
