@@ -308,12 +308,12 @@ fn stored(cluster: &Cluster) -> u64 {
 /// whatever becomes free.
 #[test]
 fn p13_a_disk_that_somebody_fills_in_an_instant_ends_no_node_and_loses_nothing() {
-    let disks = [(); 3].map(|()| Disk::new("400m"));
+    let disks = [(); 3].map(|()| Disk::new("700m"));
     let mut cluster = cluster_on(&disks);
     let writers = Writers::start(&cluster, 0);
-    // Tables of 8 MiB, of which four are merged.
-    eventually(Duration::from_secs(40), "tables are merged", || {
-        stored(&cluster) > 60 << 20
+    // Tables of 24 MiB, of which four are merged.
+    eventually(Duration::from_secs(80), "tables are merged", || {
+        stored(&cluster) > 120 << 20
     });
     let filling = disks.each_ref().map(Disk::keep_full);
     let client = Client::new();

@@ -166,6 +166,7 @@ impl StoreKeeper {
                 times: Times::default(),
                 unsynced: false,
                 outdated: false,
+                was_full: false,
                 disk: None,
             },
             view: parts.view,

@@ -11,7 +11,7 @@ use super::opened::{NICE, Opened};
 use crate::storage::{EngineError, Mutation, Sync};
 
 /// Larger stores are left to the engine's own merges. Those wait during a full compaction, and writes
-/// stop once about 200 MiB of them are unmerged.
+/// stop once some hundred MiB of them are unmerged.
 const LARGEST: u64 = 2 << 30;
 
 /// A full compaction of the records, in steps. No step waits for the engine's threads.

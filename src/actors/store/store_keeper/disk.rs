@@ -92,9 +92,13 @@ impl StoreKeeper {
             warn!(self.store.log, "compaction failed"; "error.message" => %why);
         }
         self.arrange_upkeep(ctx);
-        let disk = self.store.engine.disk();
-        if let Some(disk) = disk {
-            self.tell_of_disk(disk);
+        let mut disk = self.store.engine.disk();
+        if let Some(disk) = &mut disk {
+            // A disk may be full only while a table is written, between two checks.
+            if std::mem::take(&mut self.store.was_full) {
+                disk.space = Space::Full;
+            }
+            self.tell_of_disk(*disk);
         }
         self.store.disk = disk;
     }
