@@ -5,6 +5,8 @@
 //! arrives at any time, repeatedly, or never, and a third owner may hold it for good. So every state that has
 //! left its minter counts as acknowledged. Two crashes; the record begins near the bound on actors.
 
+use std::collections::BTreeSet;
+
 use quorate::dynamo::node_id::Incarnation;
 use quorate::dynamo::version::{
     Actor, Body, Bounds, Clock, Dot, MOST_ACTORS_AHEAD, Mint, RequestId, State, WriteKind, decide,
@@ -44,8 +46,8 @@ struct Replicas {
     owners: [Owner; 2],
     /// The states that went ahead.
     sent: Vec<State>,
-    /// For each write, those that its client had read.
-    seen: Vec<Vec<u128>>,
+    /// For each write, those that its client had read, and what these had replaced.
+    seen: Vec<BTreeSet<u128>>,
     crashes: u8,
 }
 
@@ -73,15 +75,9 @@ impl Replicas {
             .fold(State::default(), |all, one| sync(&all, one))
     }
 
-    fn values(&self) -> Vec<u128> {
-        let mut all: Vec<u128> = self
-            .visible()
-            .flat_map(|s| &s.siblings)
-            .map(|s| s.request.id)
-            .collect();
-        all.sort_unstable();
-        all.dedup();
-        all
+    fn values(&self) -> BTreeSet<u128> {
+        let siblings = self.visible().flat_map(|state| &state.siblings);
+        siblings.map(|sibling| sibling.request.id).collect()
     }
 
     fn loses_nothing(&self) -> bool {
@@ -114,7 +110,15 @@ impl Syncs {
         let read = has_read.then(|| (Clock::of(&world.merged()), world.values()));
         let (seen, values) = read.unwrap_or_default();
         let id = world.seen.len() as u128;
-        world.seen.push(values);
+        let before = (0..)
+            .zip(&world.seen)
+            .filter(|(write, _)| values.contains(write));
+        let all = before
+            .flat_map(|(_, seen)| seen)
+            .chain(&values)
+            .copied()
+            .collect();
+        world.seen.push(all);
         let mint = Mint {
             kind: WriteKind::Put,
             seen,

@@ -206,4 +206,4 @@ def test_a_conflict_after_a_lost_answer_leaves_the_outcome_open(lossy: tuple[Cli
     to_lose.append("answer")
     with pytest.raises(QuorateError) as error:
         client.create("taken", 2)
-    assert (error.value.status, error.value.outcome) == (409, "unknown")
+    assert (error.value.status, error.value.outcome) == (412, "unknown")
