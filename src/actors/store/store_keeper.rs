@@ -166,7 +166,7 @@ impl StoreKeeper {
                 times: Times::default(),
                 unsynced: false,
                 outdated: false,
-                was_full: false,
+                refused: 0,
                 disk: None,
             },
             view: parts.view,

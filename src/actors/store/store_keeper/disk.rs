@@ -95,7 +95,7 @@ impl StoreKeeper {
         let mut disk = self.store.engine.disk();
         if let Some(disk) = &mut disk {
             // A disk may be full only while a table is written, between two checks.
-            if std::mem::take(&mut self.store.was_full) {
+            if std::mem::take(&mut self.store.refused) > 0 {
                 disk.space = Space::Full;
             }
             self.tell_of_disk(*disk);

@@ -58,8 +58,8 @@ pub(super) struct Store {
     pub(super) unsynced: bool,
     /// Whether the engine may hold something else than is known of it here. Then nothing is written.
     pub(super) outdated: bool,
-    /// Whether the engine has refused a commit for want of space since the disk was last checked.
-    pub(super) was_full: bool,
+    /// Commits refused for want of space since the disk was last checked.
+    pub(super) refused: u64,
     /// As it was found last.
     pub(super) disk: Option<Disk>,
 }
@@ -148,7 +148,7 @@ impl Store {
             }
             Err(error) => {
                 self.recent.forget();
-                self.was_full |= matches!(error, EngineError::Full);
+                self.refused += u64::from(matches!(error, EngineError::Full));
                 Err(error)
             }
         }
