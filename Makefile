@@ -1,7 +1,7 @@
 # The project's commands. `make test` changes nothing in the project; `make fix` does.
 
 .PHONY: test test-quick test-clients test-packages lint fix bench faults soak mutants image pictures \
-	bench-large packages tools programs rust
+	bench-large first-steps packages tools programs rust
 
 # What the tests drive beside Quorate itself: the program, and the Debian package it comes in.
 PROGRAMS = ip:iproute2 nft:nftables faketime:faketime strace:strace curl:curl \
@@ -98,6 +98,10 @@ image: tools
 # The pictures of docs/console.md; look at them before they are committed.
 pictures: tools
 	cargo test --release --features components,extra --test console pictures
+
+# The README's way from a fresh clone to an application, as written and timed. Needs its ports, 8080 to 8102.
+first-steps:
+	packaging/first-steps.sh
 
 # The Debian package, in target/packages.
 packages: rust
