@@ -21,6 +21,7 @@ use slog::{debug, warn};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use self::ahead::OwnMint;
 use self::target::ReplicaTarget;
 use crate::actors::requests::read_coordinator::ReadCoordinator;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
@@ -66,8 +67,7 @@ pub struct WriteCoordinator {
     stand_by: bool,
     /// Whether some attempt to mint may have succeeded unseen.
     doubtful: bool,
-    /// Whether this node's own store is minting, and may tell the new state before it syncs.
-    mints_here: bool,
+    own_mint: OwnMint,
     minted: Option<Minted>,
     quorum: WriteQuorum,
     /// Until when the owners' own acknowledgements are preferred to hints.
@@ -110,7 +110,7 @@ impl WriteCoordinator {
             last_resort: Vec::new(),
             stand_by: false,
             doubtful: false,
-            mints_here: false,
+            own_mint: OwnMint::No,
             minted: None,
             quorum: WriteQuorum::new(&nowhere, 1),
             owners_until: deadline,
@@ -225,23 +225,25 @@ impl WriteCoordinator {
         let others = self.untried.len() + self.quorum.spare() + self.last_resort.len();
         let share = left / u32::try_from(others + 1).unwrap_or(u32::MAX);
         let terms = minter.terms(ring.epoch, Instant::now() + share, self.log.trace());
-        self.mints_here =
-            *minter.owner() == self.view.me && minter.node == self.view.me && self.needed > 1;
+        let is_own = *minter.owner() == self.view.me && minter.node == self.view.me;
+        let ahead = (is_own && self.needed > 1).then(|| {
+            self.own_mint = OwnMint::Deciding;
+            ctx.address().recipient()
+        });
         let message = ReplicaMint {
             key: self.write.key.clone(),
             mint: self.as_mint(),
             terms,
-            ahead: self.mints_here.then(|| ctx.address().recipient()),
+            ahead,
         };
         let sent = self.router.replica(&minter.node).mint.send(message);
         let sent = timely(terms.deadline, sent).into_actor(self);
         let arrived = sent.map(move |outcome, act, ctx| {
             let outcome = outcome.map(|sent| sent.unwrap_or(Err(Fault::Broken)));
             let outcome = outcome.unwrap_or(Err(Fault::TimedOut));
-            act.mints_here = false;
-            match act.minted {
-                None => act.mint_outcome(&minter, outcome, ctx),
-                Some(_) => act.synced(terms.epoch, minter, &outcome, ctx),
+            match std::mem::replace(&mut act.own_mint, OwnMint::No) {
+                OwnMint::No | OwnMint::Deciding => act.mint_outcome(&minter, outcome, ctx),
+                OwnMint::Syncing(early) => act.synced(minter, &outcome, early, ctx),
             }
         });
         ctx.spawn(arrived);
@@ -346,7 +348,8 @@ impl WriteCoordinator {
         self.owners_until = Instant::now() + OWNERS_FIRST;
         let placement = ring.placement(self.write.key.hash().partition());
         for owner in placement.writers() {
-            if self.quorum.is_filled(owner) || self.mints_here && *owner == self.view.me {
+            let syncs = *owner == self.view.me && matches!(self.own_mint, OwnMint::Syncing(_));
+            if syncs || self.quorum.is_filled(owner) {
                 continue;
             }
             let is_silent =
@@ -377,7 +380,6 @@ impl WriteCoordinator {
         let taken = self.router.replica(&target.node).write.send(message);
         let taken = timeout_at(deadline, taken).into_actor(self);
         let arrived = taken.map(move |outcome, act, ctx| {
-            act.open -= 1;
             let outcome = outcome.map(|taken| taken.unwrap_or(Err(Fault::Broken)));
             act.write_outcome(epoch, &target, outcome.unwrap_or(Err(Fault::TimedOut)), ctx);
         });
@@ -392,6 +394,10 @@ impl WriteCoordinator {
         outcome: Result<(), Fault>,
         ctx: &mut Context<Self>,
     ) {
+        if let OwnMint::Syncing(early) = &mut self.own_mint {
+            return early.push((target.clone(), outcome));
+        }
+        self.open -= 1;
         let stale = outcome.is_err_and(Fault::is_about_the_ring);
         if stale && self.reply.is_some() && self.view.epoch() == epoch && self.follow_ring() {
             return self.replicate_anew(ctx);

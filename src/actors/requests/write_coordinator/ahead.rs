@@ -9,22 +9,32 @@ use crate::actors::view::replica::{MintReply, MintedAhead};
 use crate::dynamo::quorum::Fault;
 use crate::mutant::Mutant;
 
+/// How far this node's own store is with a write that may go ahead.
+pub(super) enum OwnMint {
+    /// It has none, or has answered.
+    No,
+    Deciding,
+    /// The write went ahead. Outcomes of other replicas wait here, so that a client with an answer finds the
+    /// write on this node.
+    Syncing(Vec<ReplicaOutcome>),
+}
+
+type ReplicaOutcome = (ReplicaTarget, Result<(), Fault>);
+
 impl Handler<MintedAhead> for WriteCoordinator {
     type Result = ();
 
     fn handle(&mut self, MintedAhead(minted): MintedAhead, ctx: &mut Context<Self>) {
         // The store's answer, or the end of its time, may have come first.
-        if !self.mints_here {
+        if !matches!(self.own_mint, OwnMint::Deciding) {
             return;
         }
         if Mutant::MinterCountsUnsynced.is_chosen() {
             self.quorum.record(&self.view.me, Ok(()));
         }
         self.minted = Some(minted);
-        self.open += 1;
+        self.own_mint = OwnMint::Syncing(Vec::new());
         self.replicate(ctx);
-        // Under a newer ring this node is asked like any other.
-        self.mints_here = false;
     }
 }
 
@@ -33,21 +43,22 @@ impl WriteCoordinator {
     /// other owner.
     pub(super) fn synced(
         &mut self,
-        epoch: u64,
         minter: ReplicaTarget,
         outcome: &Result<MintReply, Fault>,
+        early: Vec<ReplicaOutcome>,
         ctx: &mut Context<Self>,
     ) {
-        self.open -= 1;
-        let holds =
-            matches!(outcome, Ok(MintReply::Minted(done)) if Some(done) == self.minted.as_ref());
-        if let Some(ring) = self.view.ring.clone().filter(|ring| ring.epoch == epoch) {
-            if holds {
-                minter.record(&mut self.quorum, Ok(()));
-            } else {
-                self.send(minter, &ring, ctx);
-            }
+        let Some(ring) = self.view.ring.clone() else {
+            return;
+        };
+        if matches!(outcome, Ok(MintReply::Minted(done)) if Some(done) == self.minted.as_ref()) {
+            minter.record(&mut self.quorum, Ok(()));
+        } else {
+            self.send(minter, &ring, ctx);
         }
         self.decide(self.quorum.decide(), ctx);
+        for (target, outcome) in early {
+            self.write_outcome(ring.epoch, &target, outcome, ctx);
+        }
     }
 }

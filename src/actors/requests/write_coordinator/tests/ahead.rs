@@ -25,27 +25,35 @@ async fn writes(stage: &mut Stage, nodes: &[&str]) -> Vec<Answer<()>> {
 #[actix::test]
 async fn a_minter_counts_only_once_it_has_synced() {
     pause();
-    for is_slow in [false, true] {
-        let mut stage = Stage::new(&["a", "b", "c"], None);
-        let (coordinator, mut outcome) = start(&stage, put());
-        let (_, mint, synced) = stage.mint().await;
-        let reply = go_ahead(&mint);
-        let mut others = writes(&mut stage, &["b", "c"]).await;
-        others.remove(0).send(Ok(())).unwrap();
-        settle().await;
-        assert!(outcome.try_recv().is_err(), "only one disk has it");
-        if is_slow {
-            others.remove(0).send(Ok(())).unwrap();
-            assert_eq!(outcome.await.unwrap().unwrap().acks.home, 2);
-            synced.send(Ok(reply)).unwrap();
-        } else {
-            synced.send(Ok(reply)).unwrap();
-            assert_eq!(outcome.await.unwrap().unwrap().acks.home, 2);
-            others.remove(0).send(Ok(())).unwrap();
-        }
-        assert!(has_stopped(&coordinator).await);
-        stage.assert_quiet();
+    let mut stage = Stage::new(&["a", "b", "c"], None);
+    let (_coordinator, mut outcome) = start(&stage, put());
+    let (_, mint, synced) = stage.mint().await;
+    go_ahead(&mint);
+    let mut others = writes(&mut stage, &["b", "c"]).await;
+    others.remove(0).send(Ok(())).unwrap();
+    synced.send(Err(Fault::Broken)).unwrap();
+    settle().await;
+    assert!(outcome.try_recv().is_err(), "only one disk has it");
+    others.remove(0).send(Ok(())).unwrap();
+    assert_eq!(outcome.await.unwrap().unwrap().acks.home, 2);
+}
+
+#[actix::test]
+async fn the_others_get_a_write_during_its_sync_and_the_client_its_answer_after_it() {
+    pause();
+    let mut stage = Stage::new(&["a", "b", "c"], None);
+    let (coordinator, mut outcome) = start(&stage, put());
+    let (_, mint, synced) = stage.mint().await;
+    let reply = go_ahead(&mint);
+    for answer in writes(&mut stage, &["b", "c"]).await {
+        answer.send(Ok(())).unwrap();
     }
+    settle().await;
+    assert!(outcome.try_recv().is_err());
+    synced.send(Ok(reply)).unwrap();
+    assert_eq!(outcome.await.unwrap().unwrap().acks.home, 2);
+    assert!(has_stopped(&coordinator).await);
+    stage.assert_quiet();
 }
 
 #[actix::test]
@@ -88,8 +96,9 @@ async fn a_sync_under_an_older_ring_does_not_count() {
     let mut old = writes(&mut stage, &["b", "c"]).await;
     stage.move_on(&["a", "b", "c"], None);
     old.remove(0).send(Err(Fault::StaleRing)).unwrap();
-    let mut new = writes(&mut stage, &["a", "b", "c"]).await;
+    settle().await;
     synced.send(Ok(reply)).unwrap();
+    let mut new = writes(&mut stage, &["a", "b", "c"]).await;
     new.remove(1).send(Ok(())).unwrap();
     settle().await;
     assert!(outcome.try_recv().is_err());
