@@ -54,8 +54,8 @@ cpu() {
 
 # Both clusters serve the same load at the same time, so that the machine's changing speed cancels out.
 cost_of_expiry() {
-	local load=("$quorate" bench --op "$1" --rate "$2" --value-size 200 --keys 1000 --seconds 10) with without
-	for _ in {1..7}; do
+	local load=("$quorate" bench --op "$1" --rate "$2" --value-size 200 --keys 1000 --seconds 4) with without
+	for _ in {1..25}; do
 		with=$(cpu "$dev") without=$(cpu "$lasting")
 		"${load[@]}" --endpoints "$(endpoints $((port - 100)))" >/dev/null 2>&1 &
 		"${load[@]}" --ttl 1h >/dev/null 2>&1
