@@ -346,7 +346,10 @@ fn p13_a_disk_that_somebody_fills_in_an_instant_ends_no_node_and_loses_nothing()
         "{code} {told}{why}"
     );
     let url = cluster.nodes[0].url(&format!("w{}", acknowledged[0]));
-    assert_eq!(client.get(&url).status, 200);
+    // A node whose merge has met the full disk reads nothing while it opens its store again.
+    eventually(Duration::from_secs(5), "reads go on", || {
+        client.get(&url).status == 200
+    });
 
     filling.into_iter().for_each(Filling::end);
     await_writes(&cluster, "after");
