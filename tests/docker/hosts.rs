@@ -190,6 +190,12 @@ fn a_host_that_comes_up_with_another_address_is_registered_there_and_serves() {
     eventually(2 * SERVED, "it passes at its new address alone", || {
         registered(&first, "beta") == [[moved, moved]]
     });
+    // With two members every request needs both, and Consul does not tell when they reach each other.
+    let url = format!("{}/v1/moved", other.base(8000));
+    eventually(SERVED, "the members reach each other", || {
+        let answer = crate::support::Client::new().try_get(&url);
+        answer.is_some_and(|answer| answer.status == 404)
+    });
     serves(&other.base(8000), "moved");
     assert_eq!(members(&first), 2);
     for host in [&first, &other] {
