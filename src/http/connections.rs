@@ -18,6 +18,10 @@ const ENDED: u64 = u64::MAX - 2;
 /// A connection that was busy is looked at again after so many microseconds.
 const LOOK_AGAIN: u64 = 100_000;
 
+/// Marks the requests of a connection that is encrypted, and proved as its entrance asks.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct OverTls;
+
 /// All connections of a listener, on whatever thread they are served.
 #[derive(Debug)]
 pub struct Connections {

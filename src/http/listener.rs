@@ -3,7 +3,9 @@
 
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix_http::body::{BoxBody, MessageBody};
 use actix_http::{HttpMessage, HttpService, KeepAlive, Request, Response};
@@ -19,23 +21,22 @@ use tokio::time::timeout;
 
 use super::api_error::{ApiError, Code};
 use super::body::announces_too_much;
-use super::connections::Connections;
+use super::connections::{ConnectionPermit, Connections, OverTls};
 use super::correlation::answer_with_id;
 use super::exchange::{Exchanges, serve};
+use super::peer_api::stream::{Upgrade, serve_stream};
 use super::timed_stream::TimedStream;
+use crate::actors::handles::peer_handle::PeerHandle;
 use crate::limits::Limits;
 use crate::security::entrance::Entrance;
 use crate::security::stream::Stream;
-
-/// Marks the requests of a connection that is encrypted, and proved as its entrance asks.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct OverTls;
 
 /// Adds a listener to a server. The application is made once for each worker, on its thread.
 ///
 /// `body_bytes` is what the application takes: a client that asks before it sends more is told so
 /// at once. Beyond `connections` a new client takes the place of an idle one, or is turned away if
-/// there is none. The entrance says what a connection begins with.
+/// there is none. The entrance says what a connection begins with. With `streams`, other nodes may
+/// upgrade a connection to send batches.
 ///
 /// # Errors
 /// Those of the socket.
@@ -44,6 +45,7 @@ pub fn listen<F, I, S, B>(
     (name, entrance): (&'static str, Entrance),
     socket: std::net::TcpListener,
     (limits, connections, body_bytes): (&Limits, &Arc<Connections>, usize),
+    streams: Option<PeerHandle>,
     app: F,
 ) -> io::Result<ServerBuilder>
 where
@@ -61,11 +63,21 @@ where
     let stopping = server.graceful_shutdown_signal();
     let (limits, connections) = (limits.clone(), connections.clone());
     server.listen(name, socket, move || {
+        let upgrade = streams.clone().map(|node| {
+            let stopping = stopping.clone();
+            fn_service(move |upgrade: Upgrade| {
+                let (node, stopping) = (node.clone(), stopping.clone());
+                Box::pin(async move {
+                    // The caller handles a stream that breaks.
+                    drop(serve_stream(&node, upgrade, stopping.notified()).await);
+                    Ok::<_, actix_http::Error>(())
+                })
+            })
+        });
         let stopping = stopping.clone();
-        let exchange_timeout = limits.exchange_timeout;
         let app = apply_fn_factory(app(), serve::<S::Service, B>);
         let (connections, entrance) = (connections.clone(), entrance.clone());
-        let handshake_timeout = limits.head_timeout;
+        let timeouts = (limits.head_timeout, limits.exchange_timeout);
         let http = HttpService::build()
             .graceful_shutdown_signal(move || {
                 let stopping = stopping.clone();
@@ -87,24 +99,29 @@ where
             .h1(map_config(
                 app.map_err(|error| error.into().error_response()),
                 |()| AppConfig::default(),
-            ));
-        fn_service(move |stream: TcpStream| {
-            let (place, entrance) = (connections.admit(), entrance.clone());
-            async move {
-                let place = place.ok_or(io::ErrorKind::ConnectionRefused)?;
-                stream.set_nodelay(true)?;
-                let peer = stream.peer_addr().ok();
-                let stream = tokio::select! {
-                    admitted = timeout(handshake_timeout, entrance.admit(stream)) => admitted??,
-                    () = place.taken() => return Err(io::ErrorKind::ConnectionAborted.into()),
-                };
-                let stream = TimedStream::new(stream, place, exchange_timeout);
-                Ok::<_, io::Error>((stream, peer))
-            }
-        })
-        .map_err(actix_http::error::DispatchError::Io)
-        .and_then(http)
+            ))
+            .upgrade(upgrade);
+        fn_service(move |stream| accept(stream, connections.admit(), entrance.clone(), timeouts))
+            .map_err(actix_http::error::DispatchError::Io)
+            .and_then(http)
     })
+}
+
+/// Prepares a new connection for its first request, if there is room for it.
+async fn accept(
+    stream: TcpStream,
+    permit: Option<ConnectionPermit>,
+    entrance: Entrance,
+    (handshake_timeout, exchange_timeout): (Duration, Duration),
+) -> io::Result<(TimedStream<Stream>, Option<SocketAddr>)> {
+    let permit = permit.ok_or(io::ErrorKind::ConnectionRefused)?;
+    stream.set_nodelay(true)?;
+    let peer = stream.peer_addr().ok();
+    let stream = tokio::select! {
+        admitted = timeout(handshake_timeout, entrance.admit(stream)) => admitted??,
+        () = permit.taken() => return Err(io::ErrorKind::ConnectionAborted.into()),
+    };
+    Ok((TimedStream::new(stream, permit, exchange_timeout), peer))
 }
 
 /// Answers `Expect: 100-continue`.

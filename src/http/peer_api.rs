@@ -1,6 +1,7 @@
 //! The peer listener: what nodes ask of each other. A caller proves itself with its connection, or by
 //! a header where there is no TLS. Once there is a cluster, every call names it.
 
+pub(super) mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -8,6 +9,7 @@ use std::fmt::Display;
 use std::future::{Ready, ready};
 use std::time::Duration;
 
+use actix_web::dev::RequestHead;
 use actix_web::guard::Post;
 use actix_web::http::StatusCode;
 use actix_web::web::Bytes;
@@ -17,7 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::body;
-use super::listener::OverTls;
+use super::connections::OverTls;
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::cluster_query::{LimitOwn, OwnBurden, OwnTransfers};
 use crate::actors::handles::node_statistics;
@@ -33,7 +35,7 @@ use crate::actors::view::life_view::GoingDown;
 use crate::dynamo::quorum::Fault;
 use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::security::peers::life_name;
-use crate::wire::peer::{Batch, FROM_HEADER, KEYS_PATH, PROTOCOL};
+use crate::wire::peer::{BATCH_PATH, Batch, FROM_HEADER, KEYS_PATH, PROTOCOL};
 use crate::wire::ring::decode_ring;
 
 /// For the longest message that there may be.
@@ -60,7 +62,10 @@ async fn serve(
     Message(body): Message,
 ) -> Answer {
     match request.path() {
-        "/peer/v1/batch" => batch(&node, &request, &body).await,
+        BATCH_PATH => {
+            let batch = admitted_batch(&node, request.head(), &body)?;
+            encoded(node.batch(batch).await?.encode())
+        }
         PING_PATH => Ok(HttpResponse::Ok().body(pong(&body, node.view.load().has_losses()))),
         // Tells which process this is.
         LIFE_PATH => {
@@ -101,13 +106,16 @@ async fn serve(
     }
 }
 
-async fn batch(node: &PeerHandle, request: &HttpRequest, body: &Bytes) -> Answer {
+fn admitted_batch(
+    node: &PeerHandle,
+    request: &RequestHead,
+    body: &Bytes,
+) -> Result<Batch, CallRefusal> {
     if header(request, FROM_HEADER).is_some_and(|from| node.view.load().is_outdated(from)) {
         let message = "the caller left before deletes were forgotten that it may not know of";
         return Err(conflict(message));
     }
-    let batch = Batch::decode(body).or(Err(malformed()))?;
-    encoded(node.batch(batch).await?.encode())
+    Batch::decode(body).or(Err(malformed()))
 }
 
 /// Why a call is not done, in words.
@@ -137,8 +145,9 @@ impl FromRequest for AuthorizedPeer {
     type Future = Ready<Result<Self, CallRefusal>>;
 
     fn from_request(request: &HttpRequest, _: &mut dev::Payload) -> Self::Future {
+        let is_proved = request.conn_data::<OverTls>().is_some();
         ready(match request.app_data::<web::Data<PeerHandle>>() {
-            Some(node) => check(node, request).map(|()| Self(node.clone())),
+            Some(node) => check(node, request.head(), is_proved).map(|()| Self(node.clone())),
             None => Err(GoingDown.into()),
         })
     }
@@ -199,14 +208,14 @@ fn malformed() -> CallRefusal {
     CallRefusal(StatusCode::BAD_REQUEST, why)
 }
 
-fn header<'a>(request: &'a HttpRequest, name: &str) -> Option<&'a str> {
+fn header<'a>(request: &'a RequestHead, name: &str) -> Option<&'a str> {
     let value = request.headers().get(name);
     value.and_then(|value| value.to_str().ok())
 }
 
 /// Refuses callers without the secret, of another protocol, or of another cluster; and a process that
 /// has a member's name and is not known as that member, save what it takes to become known.
-fn check(node: &PeerHandle, request: &HttpRequest) -> Result<(), CallRefusal> {
+fn check(node: &PeerHandle, request: &RequestHead, is_proved: bool) -> Result<(), CallRefusal> {
     const OPEN: [&str; 5] = [
         "/peer/v1/hello",
         LIFE_PATH,
@@ -215,7 +224,6 @@ fn check(node: &PeerHandle, request: &HttpRequest) -> Result<(), CallRefusal> {
         "/peer/v1/ring/get",
     ];
     let header = |name| header(request, name);
-    let is_proved = request.conn_data::<OverTls>().is_some();
     if !is_proved && !node.proof.accepts(header(PROOF_HEADER).unwrap_or_default()) {
         return Err(CallRefusal(StatusCode::UNAUTHORIZED, NO_SECRET.to_owned()));
     }
@@ -240,7 +248,7 @@ fn check(node: &PeerHandle, request: &HttpRequest) -> Result<(), CallRefusal> {
         return misdirected(format!("this node belongs to cluster {ours}"));
     }
     let life = header(LIFE_HEADER).and_then(|life| u64::from_str_radix(life, 16).ok());
-    match header(FROM_HEADER).filter(|_| !OPEN.contains(&request.path())) {
+    match header(FROM_HEADER).filter(|_| !OPEN.contains(&request.uri.path())) {
         Some(from) if !node.recognises(from, life) => Err(conflict(
             "another process is known as the node that the caller says it is",
         )),

@@ -73,7 +73,7 @@ impl Node {
             requests,
             connections: clients.clone(),
         };
-        let peer = self.peer_handle();
+        let (peer, streams) = (self.peer_handle(), Some(self.peer_handle()));
         let peer = move || {
             App::new()
                 .app_data(web::Data::new(peer.clone()))
@@ -97,15 +97,15 @@ impl Node {
         let operators = Connections::at_most(limits.admin_connections);
         let peers = Connections::at_most(limits.peer_connections);
         let bounds = (&limits, &clients, body);
-        let entrance = entrance(config.trust.client_tls.as_ref());
-        let server = listen(server, ("client", entrance), sockets.client, bounds, client)?;
+        let kind = ("client", entrance(config.trust.client_tls.as_ref()));
+        let server = listen(server, kind, sockets.client, bounds, None, client)?;
         let bounds = (&limits, &operators, body);
-        let entrance = self::entrance(config.trust.admin_tls.as_ref());
-        let server = listen(server, ("admin", entrance), sockets.admin, bounds, admin)?;
+        let kind = ("admin", entrance(config.trust.admin_tls.as_ref()));
+        let server = listen(server, kind, sockets.admin, bounds, None, admin)?;
         let bounds = (&limits, &peers, MAX_PEER_MESSAGE_BYTES);
         let refused = RefusalLog::told_to(named(&self.shared.log, "http"));
-        let entrance = Entrance::Peers(self.shared.proof.clone(), refused);
-        let server = listen(server, ("peer", entrance), sockets.peer, bounds, peer)?;
+        let kind = ("peer", Entrance::Peers(self.shared.proof.clone(), refused));
+        let server = listen(server, kind, sockets.peer, bounds, streams, peer)?;
         Ok((server.run(), watcher))
     }
 

@@ -178,6 +178,7 @@ impl Shared {
         };
         let log = named(&self.log, logger);
         let parts = PeerParts {
+            life: self.life.clone(),
             view: self.view.clone(),
             client: PeerClient::new(self.proof.clone()),
             ring_keeper: self.ring_keeper.clone().recipient(),

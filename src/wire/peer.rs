@@ -1,4 +1,4 @@
-//! Replica operations between nodes: one POST carries a batch of them, MessagePack with named
+//! Replica operations between nodes: one POST or frame carries a batch of them, MessagePack with named
 //! fields. States and clocks travel as the bytes that `wire::state` makes.
 
 #![expect(
@@ -39,6 +39,10 @@ pub const LISTS: &str = "list";
 pub const EXACT: &str = "exact";
 /// Keeps until when a value lasts.
 pub const EXPIRY: &str = "expiry";
+/// Takes batches over a WebSocket at [`BATCH_PATH`].
+pub const STREAMS: &str = "stream";
+/// Where a node takes batches.
+pub const BATCH_PATH: &str = "/peer/v1/batch";
 /// Where a node lists its keys.
 pub const KEYS_PATH: &str = "/peer/v1/keys";
 

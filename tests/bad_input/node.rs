@@ -131,7 +131,15 @@ async fn serve(
     let server = Server::build().workers(1).disable_signals();
     let clients = Connections::at_most(limits.client_connections);
     let bounds = (&limits, &clients, limits.body_bytes());
-    let server = listen(server, ("client", Entrance::Plain), socket, bounds, app)?.run();
+    let server = listen(
+        server,
+        ("client", Entrance::Plain),
+        socket,
+        bounds,
+        None,
+        app,
+    )?
+    .run();
     started.send(server.handle()).unwrap();
     server.await
 }

@@ -96,11 +96,9 @@ impl PeerHandle {
         let Some(member) = known.processes.keys().find(by_name) else {
             return true;
         };
-        let program = known.programs.get(member).and_then(Option::as_ref);
-        let would_say = || program.is_some_and(|program| program.can(LIVES));
         let is_it = match life {
             Some(life) => known.processes.get(member) == Some(&life),
-            None => !would_say(),
+            None => !known.has(member, LIVES),
         };
         if !is_it {
             self.lifecycle.do_send(Unrecognised);

@@ -1,8 +1,6 @@
 //! The way to other nodes: HTTP over TLS, by which both sides prove that they share a secret. One
 //! per worker thread, since its connections belong to the thread.
 
-use std::cell::RefCell;
-use std::collections::HashMap;
 use std::fmt;
 use std::io;
 use std::net::Ipv4Addr;
@@ -14,16 +12,16 @@ use actix_service::{Service, fn_service};
 use actix_tls::connect::{
     ConnectError as TcpConnectError, ConnectInfo, Connection, ConnectorService,
 };
+use awc::SendClientRequest;
 use awc::error::{ConnectError, SendRequestError};
 use awc::http::StatusCode;
 use awc::http::Uri;
-use awc::http::header::HOST;
-use awc::{FrozenClientRequest, SendClientRequest};
 use bytes::Bytes;
 use rustls::pki_types::ServerName;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
+use super::streams::{Streamed, Streams};
 use crate::actors::view::timely::timely;
 use crate::discovery::names;
 use crate::dynamo::node_id::NodeId;
@@ -33,7 +31,7 @@ use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::mutant::Mutant;
 use crate::security::peers::{PeerIdentity, life_name};
 use crate::security::stream::Stream;
-use crate::wire::peer::{FROM_HEADER, PROTOCOL};
+use crate::wire::peer::{BATCH_PATH, FROM_HEADER, PROTOCOL};
 
 /// What the connector is asked for.
 type Target = ConnectInfo<Uri>;
@@ -60,9 +58,6 @@ const IDLE_TIME: Duration = Duration::from_secs(15);
 /// Connections to all nodes together; batches in flight are bounded far below it.
 const MAX_CONNECTIONS: usize = 256;
 
-/// Addresses that calls are kept ready for; more than a cluster has members.
-const MOST_READY: usize = 1024;
-
 /// Whom a call is for; whoever else gets it refuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct To<'a> {
@@ -83,21 +78,12 @@ impl<'a> To<'a> {
     }
 }
 
-/// A call without its body: its head is the same every time.
-struct Ready {
-    path: String,
-    cluster: Option<ClusterId>,
-    node: Option<NodeId>,
-    call: FrozenClientRequest,
-}
-
 /// Calls other nodes.
 #[derive(Clone)]
 pub struct PeerClient {
     client: awc::Client,
     proof: PeerIdentity,
-    /// By address.
-    ready: Rc<RefCell<HashMap<String, Vec<Ready>>>>,
+    streams: Rc<Streams>,
 }
 
 /// Why a call has no answer.
@@ -161,11 +147,10 @@ impl PeerClient {
             .disable_timeout()
             .no_default_headers()
             .finish();
-        let ready = Rc::default();
         Self {
             client,
             proof,
-            ready,
+            streams: Rc::default(),
         }
     }
 
@@ -204,68 +189,65 @@ impl PeerClient {
         to: To<'_>,
         deadline: Instant,
     ) -> Result<Bytes, PeerClientError> {
-        let call = self.ready(address, path, to)?;
-        let outcome = timely(deadline, exchange(call.send_body(body))).await;
+        let mut call = self.client.post(format!("http://{address}{path}"));
+        for header in self.headers(address, to) {
+            call = call.insert_header(header);
+        }
+        // An invalid address is unreachable.
+        let call = call.freeze().or(Err(PeerClientError::Unreachable))?;
+        let outcome = Box::pin(timely(deadline, exchange(call.send_body(body)))).await;
         outcome.unwrap_or(Err(PeerClientError::TimedOut))
     }
 
-    fn ready(
+    /// Sends a batch once to a node that takes streams. If it has to be posted, a stream is opened for the
+    /// next one.
+    pub(super) async fn stream_once(
         &self,
         address: &str,
-        path: &str,
-        to: To<'_>,
-    ) -> Result<FrozenClientRequest, PeerClientError> {
-        let mut ready = self.ready.borrow_mut();
-        let is_it = |ready: &&Ready| {
-            ready.path == path && ready.cluster == to.cluster && ready.node.as_ref() == to.node
-        };
-        let known = ready.get(address).and_then(|all| all.iter().find(is_it));
-        if let Some(known) = known {
-            return Ok(known.call.clone());
+        batch: Bytes,
+        (cluster, node): (Option<ClusterId>, &NodeId),
+        deadline: Instant,
+    ) -> Result<Bytes, PeerClientError> {
+        let streamed = timely(
+            deadline,
+            self.streams.exchange(node, address, batch.clone()),
+        )
+        .await;
+        match streamed.or(Err(PeerClientError::TimedOut))? {
+            Streamed::Reply(reply) => return Ok(reply),
+            Streamed::Broken => return Err(PeerClientError::Broken),
+            Streamed::Unsent => {}
         }
-        let call = self.head(address, path, to)?;
-        if ready.len() >= MOST_READY {
-            ready.clear();
+        let to = To::node(cluster, node);
+        let reply = self
+            .post_once(address, BATCH_PATH, batch, to, deadline)
+            .await?;
+        let mut upgrade = self.client.ws(format!("ws://{address}{BATCH_PATH}"));
+        for (name, value) in self.headers(address, to) {
+            upgrade = upgrade.header(name, value);
         }
-        let all = ready.entry(address.to_owned()).or_default();
-        all.retain(|ready| ready.path != path);
-        all.push(Ready {
-            path: path.to_owned(),
-            cluster: to.cluster,
-            node: to.node.cloned(),
-            call: call.clone(),
-        });
-        Ok(call)
+        let (streams, node, address) = (self.streams.clone(), node.clone(), address.to_owned());
+        actix::spawn(async move { streams.open(node, address, upgrade).await });
+        Ok(reply)
     }
 
-    fn head(
-        &self,
-        address: &str,
-        path: &str,
-        to: To<'_>,
-    ) -> Result<FrozenClientRequest, PeerClientError> {
-        let mut request = self
-            .client
-            .post(format!("http://{address}{path}"))
-            .insert_header((HOST, address))
-            .insert_header((PROTOCOL_HEADER, PROTOCOL));
-        if let Some(proof) = self.proof.proof() {
-            request = request.insert_header((PROOF_HEADER, &*proof));
-        }
-        if let Some(caller) = self.proof.caller() {
-            request = request.insert_header((FROM_HEADER, caller.as_str()));
-        }
-        if let Some(life) = self.proof.life() {
-            request = request.insert_header((LIFE_HEADER, life_name(life)));
-        }
-        if let Some(cluster) = to.cluster {
-            request = request.insert_header((CLUSTER_HEADER, cluster.to_string()));
-        }
-        if let Some(node) = to.node {
-            request = request.insert_header((TO_HEADER, node.as_str()));
-        }
-        // What is no address is nobody's.
-        request.freeze().or(Err(PeerClientError::Unreachable))
+    fn headers(&self, address: &str, to: To<'_>) -> impl Iterator<Item = (&'static str, String)> {
+        let headers = [
+            ("host", Some(address.to_owned())),
+            (PROTOCOL_HEADER, Some(PROTOCOL.to_owned())),
+            (
+                PROOF_HEADER,
+                self.proof.proof().map(|proof| proof.to_string()),
+            ),
+            (FROM_HEADER, self.proof.caller().map(NodeId::to_string)),
+            (LIFE_HEADER, self.proof.life().map(life_name)),
+            (
+                CLUSTER_HEADER,
+                to.cluster.map(|cluster| cluster.to_string()),
+            ),
+            (TO_HEADER, to.node.map(NodeId::to_string)),
+        ];
+        (headers.into_iter()).filter_map(|(name, value)| Some((name, value?)))
     }
 }
 

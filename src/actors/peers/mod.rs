@@ -7,3 +7,4 @@ pub mod call;
 pub mod client;
 pub mod peer;
 pub mod prober;
+mod streams;

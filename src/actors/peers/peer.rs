@@ -10,6 +10,7 @@ mod lane;
 #[cfg(test)]
 mod tests;
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ use self::lane::{Lane, OutgoingBatch, Queued, ReplyTo};
 use crate::actors::peers::client::PeerClient;
 use crate::actors::view::deferred::Deferred;
 use crate::actors::view::health::Health;
+use crate::actors::view::life_view::LifeView;
 use crate::actors::view::replica::{
     MintReply, ReadReply, ReplicaKeys, ReplicaMint, ReplicaRead, ReplicaWrite, UNBOUNDED,
 };
@@ -46,6 +48,8 @@ const TELL_AFTER: Duration = Duration::from_millis(500);
 pub struct PeerParts {
     /// Where addresses and epochs come from.
     pub view: RingView,
+    /// Which nodes take streams.
+    pub life: LifeView,
     /// This thread's client.
     pub client: PeerClient,
     /// Takes the rings that other nodes are ahead with.
@@ -58,7 +62,7 @@ pub struct PeerParts {
 #[derive(Debug)]
 pub struct Peer {
     id: NodeId,
-    parts: PeerParts,
+    parts: Rc<PeerParts>,
     health: Arc<Health>,
     reads: Lane,
     writes: Lane,
@@ -80,7 +84,7 @@ impl Peer {
     pub fn new(id: NodeId, parts: PeerParts, health: Arc<Health>) -> Self {
         Self {
             id,
-            parts,
+            parts: Rc::new(parts),
             health,
             reads: Lane::default(),
             writes: Lane::default(),

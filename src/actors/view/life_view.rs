@@ -27,11 +27,16 @@ pub struct Life {
 }
 
 impl Life {
+    /// Whether the member's program is known and has the capability.
+    #[must_use]
+    pub fn has(&self, member: &NodeId, capability: &str) -> bool {
+        matches!(self.programs.get(member), Some(Some(program)) if program.can(capability))
+    }
+
     /// Whether the member's program is known and has not got the capability.
     #[must_use]
     pub fn lacks(&self, member: &NodeId, capability: &str) -> bool {
-        let said = self.programs.get(member);
-        said.is_some_and(|said| !said.as_ref().is_some_and(|p| p.can(capability)))
+        self.programs.contains_key(member) && !self.has(member, capability)
     }
 }
 

@@ -15,7 +15,7 @@ use crate::actors::view::ring_view::{InstallRing, View};
 use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::wire::peer::{Action, Batch, BatchReply, Done, KEYS_PATH};
+use crate::wire::peer::{Action, BATCH_PATH, Batch, BatchReply, Done, KEYS_PATH, STREAMS};
 use crate::wire::ring::{decode_ring, encode_ring};
 
 /// How long the exchange of a ring may take, beside an operation.
@@ -118,9 +118,15 @@ impl PeerParts {
         let body = Bytes::from(batch.encode().or(Err(PeerClientError::Unreachable))?);
         let view = self.view.load();
         let (address, to) = addressed(&view, id)?;
-        let post =
-            || (self.client).post_once(address, "/peer/v1/batch", body.clone(), to, deadline);
-        let mut answer = post().await;
+        let post = || (self.client).post_once(address, BATCH_PATH, body.clone(), to, deadline);
+        let mut answer = if self.life.load().has(id, STREAMS) {
+            let to = (to.cluster, id);
+            self.client
+                .stream_once(address, body.clone(), to, deadline)
+                .await
+        } else {
+            post().await
+        };
         let is_repeated = answer == Err(PeerClientError::Broken) && Instant::now() < deadline;
         if is_repeated {
             answer = post().await.or(answer);

@@ -11,6 +11,7 @@ use super::*;
 use crate::actors::testing::fake::{key, minted, state};
 use crate::actors::testing::fake_node::{Call, FakeNode, PATIENCE, Wire, proof, ring_of};
 use crate::actors::view::health::HealthBoard;
+use crate::actors::view::life_view::LifePublisher;
 use crate::actors::view::replica::ReplicaContext;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::ring::{OwnerSet, Ring};
@@ -42,6 +43,7 @@ impl Bench {
         let board = HealthBoard::default();
         let health = board.of(&id("b"));
         let parts = PeerParts {
+            life: LifePublisher::default().view(),
             view: node.view.clone(),
             client: PeerClient::new(proof()),
             ring_keeper: node.ring_keeper.clone().recipient(),

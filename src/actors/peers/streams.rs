@@ -1,0 +1,111 @@
+//! WebSocket connections to other nodes. One carries a batch and then its reply, each as a binary frame,
+//! so that no HTTP head is written or parsed.
+//!
+//! A stream is only a short cut. A batch that finds no idle one, or whose stream is closed unused, is
+//! posted. Failures to connect and refusals are therefore always reported by HTTP.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use actix_codec::Framed;
+use awc::BoxedSocket;
+use awc::ws::{Codec, Frame, Message, WebsocketsRequest};
+use bytes::Bytes;
+use futures_util::{FutureExt, SinkExt, StreamExt};
+use tokio::time::{Instant, timeout};
+
+use crate::dynamo::node_id::NodeId;
+use crate::limits::MAX_PEER_MESSAGE_BYTES;
+
+/// A stream is replaced after this time: before a listener closes it as idle, and so that a secret that
+/// was withdrawn goes out of use.
+const LIFETIME: Duration = Duration::from_secs(15);
+/// For the upgrade of a connection, and between two attempts if it fails.
+const OPEN_TIME: Duration = Duration::from_secs(1);
+/// Half of the connections that a thread may have.
+const MOST_IDLE: usize = 128;
+
+/// The idle streams of one thread.
+#[derive(Default)]
+pub(super) struct Streams {
+    idle: RefCell<Vec<BatchStream>>,
+    not_before: Cell<Option<Instant>>,
+}
+
+struct BatchStream {
+    node: NodeId,
+    address: String,
+    opened: Instant,
+    frames: Box<Framed<BoxedSocket, Codec>>,
+}
+
+/// What became of a batch.
+pub(super) enum Streamed {
+    Reply(Bytes),
+    /// The node has not handled it.
+    Unsent,
+    /// The node may have applied it.
+    Broken,
+}
+
+impl Streams {
+    /// Sends a batch on an idle stream. Dropping the future closes the stream, so a late reply is never
+    /// taken for that of another batch.
+    pub(super) async fn exchange(&self, node: &NodeId, address: &str, batch: Bytes) -> Streamed {
+        let Some(mut stream) = self.take(node, address) else {
+            return Streamed::Unsent;
+        };
+        if stream.frames.send(Message::Binary(batch)).await.is_err() {
+            return Streamed::Broken;
+        }
+        match stream.frames.next().await {
+            Some(Ok(Frame::Binary(reply))) => {
+                self.keep(stream);
+                Streamed::Reply(reply)
+            }
+            Some(Ok(Frame::Close(_))) => Streamed::Unsent,
+            Some(Ok(_) | Err(_)) | None => Streamed::Broken,
+        }
+    }
+
+    /// Opens one more stream, unless another one is being opened or has just failed to.
+    pub(super) async fn open(&self, node: NodeId, address: String, upgrade: WebsocketsRequest) {
+        let opened = Instant::now();
+        self.idle.borrow_mut().retain_mut(BatchStream::is_usable);
+        if Some(opened) < self.not_before.get() || self.idle.borrow().len() >= MOST_IDLE {
+            return;
+        }
+        self.not_before.set(Some(opened + OPEN_TIME));
+        let upgrade = upgrade.max_frame_size(MAX_PEER_MESSAGE_BYTES);
+        if let Ok(Ok((_, frames))) = timeout(OPEN_TIME, upgrade.connect()).await {
+            self.not_before.set(None);
+            self.keep(BatchStream {
+                node,
+                address,
+                opened,
+                frames: Box::new(frames),
+            });
+        }
+    }
+
+    fn take(&self, node: &NodeId, address: &str) -> Option<BatchStream> {
+        let mut idle = self.idle.borrow_mut();
+        let at = (idle.iter()).rposition(|s| s.node == *node && s.address == address)?;
+        let mut stream = idle.remove(at);
+        stream.is_usable().then_some(stream)
+    }
+
+    fn keep(&self, stream: BatchStream) {
+        let mut idle = self.idle.borrow_mut();
+        if idle.len() < MOST_IDLE {
+            idle.push(stream);
+        }
+    }
+}
+
+impl BatchStream {
+    /// Anything that arrives on an idle stream means that the node has closed it.
+    fn is_usable(&mut self) -> bool {
+        self.opened.elapsed() < LIFETIME && self.frames.next().now_or_never().is_none()
+    }
+}

@@ -1,0 +1,73 @@
+//! The receiving end of a WebSocket that carries batches; see `actors/peers/streams.rs`.
+//!
+//! Each batch is checked as if it had been posted with the head that opened the stream. A Close frame
+//! promises that nothing after the last reply was handled.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use actix_codec::Framed;
+use actix_http::body::BodySize;
+use actix_http::ws::{self, Frame, Message, ProtocolError};
+use actix_http::{Request, Response, StatusCode, h1};
+use futures_util::{SinkExt, StreamExt};
+use tokio::time::sleep;
+
+use super::{admitted_batch, check};
+use crate::actors::handles::peer_handle::PeerHandle;
+use crate::http::timed_stream::TimedStream;
+use crate::limits::MAX_PEER_MESSAGE_BYTES;
+use crate::security::stream::Stream;
+use crate::wire::peer::BATCH_PATH;
+
+/// Callers replace a stream much sooner. This ends those whose caller is gone.
+const LIFETIME: Duration = Duration::from_secs(75);
+
+/// A request for another protocol, and its connection.
+pub(in crate::http) type Upgrade = (Request, Framed<TimedStream<Stream>, h1::Codec>);
+
+/// Answers batches until the caller ends the stream, or the node stops.
+pub(in crate::http) async fn serve_stream(
+    node: &PeerHandle,
+    (request, mut http): Upgrade,
+    stopping: impl Future<Output = ()>,
+) -> Result<(), ProtocolError> {
+    let (head, activity) = (request.head(), http.io_ref().activity());
+    let is_proved = http.io_ref().inner().is_tls();
+    let answer = match (check(node, head, is_proved), ws::handshake(head)) {
+        (Err(refusal), _) => Response::new(refusal.0).drop_body(),
+        (Ok(()), Ok(mut accept)) if request.path() == BATCH_PATH => accept.finish().drop_body(),
+        (Ok(()), _) => Response::bad_request().drop_body(),
+    };
+    let is_accepted = answer.status() == StatusCode::SWITCHING_PROTOCOLS;
+    http.send(h1::Message::Item((answer, BodySize::Sized(0))))
+        .await?;
+    if !is_accepted {
+        return Ok(());
+    }
+    let mut frames = http.replace_codec(ws::Codec::new().max_size(MAX_PEER_MESSAGE_BYTES));
+    let (mut stopping, mut too_old) = (pin!(stopping), pin!(sleep(LIFETIME)));
+    loop {
+        let frame = tokio::select! {
+            biased;
+            frame = frames.next() => frame,
+            () = &mut stopping => break,
+            () = &mut too_old => break,
+        };
+        let Some(Frame::Binary(body)) = frame.transpose()? else {
+            return Ok(());
+        };
+        let is_evicted = activity.serving();
+        let batch = check(node, head, is_proved).and_then(|()| admitted_batch(node, head, &body));
+        let (Ok(batch), false) = (batch, is_evicted) else {
+            break;
+        };
+        let Ok(Ok(reply)) = node.batch(batch).await.map(|reply| reply.encode()) else {
+            // No Close frame: the batch may have been applied.
+            return Ok(());
+        };
+        activity.answering();
+        frames.send(Message::Binary(reply.into())).await?;
+    }
+    frames.send(Message::Close(None)).await
+}
