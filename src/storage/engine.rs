@@ -125,6 +125,9 @@ pub trait Engine: Send + std::marker::Sync + 'static {
         None
     }
 
+    /// Makes the next reads see what is on the disk, damage included.
+    fn clear_cache(&self) {}
+
     /// Asks for the space of removed records to be given back, by [`Engine::compact`].
     fn want_compaction(&self) {}
 

@@ -9,8 +9,9 @@ mod compaction;
 mod failure;
 mod journal;
 mod layout;
-mod old_index;
+mod merge;
 mod opened;
+mod row_cache;
 mod space;
 mod torn;
 
@@ -171,8 +172,10 @@ fn closed() -> EngineError {
 impl Engine for FjallEngine {
     fn get(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError> {
         self.with(|opened| {
-            let record = opened.records.get(keys::of_record(partition, key))?;
-            Ok(record.map(|record| copied(&record)))
+            opened.rows.get_or_read(partition, key, || {
+                let record = opened.records.get(keys::of_record(partition, key))?;
+                Ok(record.map(|record| copied(&record)))
+            })
         })
     }
 
@@ -259,6 +262,11 @@ impl Engine for FjallEngine {
         let sizes = space::free(&self.path).ok()?;
         let takes = self.with(|opened| Ok(!opened.rests && !opened.has_stopped()?));
         Some(space::disk(&sizes, self.reserve(), takes.unwrap_or(false)))
+    }
+
+    fn clear_cache(&self) {
+        let opened = self.opened.read().unwrap_or_else(PoisonError::into_inner);
+        opened.iter().for_each(|opened| opened.rows.clear());
     }
 
     fn want_compaction(&self) {

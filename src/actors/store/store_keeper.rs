@@ -8,7 +8,6 @@ mod expiry;
 mod messages;
 mod minting;
 mod reap;
-mod recent;
 mod request_times;
 mod shrinkage;
 mod status;
@@ -50,7 +49,6 @@ pub use messages::{
     Apply, CloseStore, CountOn, DropHints, HintStatus, NoteCluster, NoteClusterError, Recover,
     RenewIncarnation, SaveMeta, Settle, StoreOp, StoreReply,
 };
-use recent::Recent;
 use request_times::RequestTimes;
 use shrinkage::Shrinkage;
 use store::{Store, Times};
@@ -67,9 +65,6 @@ const BUSY_COMMIT: usize = 4;
 
 /// Well below the time that a sync takes on a fast disk, a little above a round between nodes.
 const GATHER_TIME: Duration = Duration::from_micros(300);
-
-/// What is kept of the records written last.
-const RECENT_BYTES: usize = 8 << 20;
 
 /// How often [`Durability::Interval`] brings everything to the disk.
 pub const SYNC_INTERVAL: Duration = Duration::from_millis(200);
@@ -153,7 +148,6 @@ impl StoreKeeper {
                 hints: HintTally::default(),
                 hinted_since: BTreeMap::new(),
                 hint_limit: parts.hint_bytes,
-                recent: Recent::new(RECENT_BYTES),
                 unheard: RequestTimes::default(),
                 keyed: RequestTimes::default(),
                 heard: RequestTimes::default(),

@@ -1,18 +1,22 @@
 //! Gives the space of removed records back. The engine merges tables only while new ones are written, so
 //! old values would otherwise stay on the disk, and in the way of lists, once the deletes have ended.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 use fjall::AbstractTree;
 use rustix::process::setpriority_process;
 
 use super::failure::of_io;
+use super::merge::merge_all;
 use super::opened::{NICE, Opened};
+use crate::clock::monotonic;
 use crate::storage::{EngineError, Mutation, Sync};
 
-/// Larger stores are left to the engine's own merges. Those wait during a full compaction, and writes
-/// stop once some hundred MiB of them are unmerged.
-const LARGEST: u64 = 2 << 30;
+/// A compaction that gave way to writes is tried again after this time.
+const RETRY_AFTER: Duration = Duration::from_mins(10);
 
 /// A full compaction of the records, in steps. No step waits for the engine's threads.
 #[derive(Default)]
@@ -22,7 +26,9 @@ pub(super) enum Compaction {
     Wanted,
     /// The memtables are written out, which also frees the old journals.
     Flushing,
-    Merging(JoinHandle<fjall::Result<()>>),
+    /// With the flag that stops the thread.
+    Merging(JoinHandle<fjall::Result<bool>>, Arc<AtomicBool>),
+    Abandoned(Instant),
 }
 
 impl Compaction {
@@ -30,7 +36,7 @@ impl Compaction {
     pub(super) fn advance(self, opened: &Opened, spare: u64) -> Result<Self, EngineError> {
         let keyspaces = [&opened.records, &opened.hints, &opened.meta];
         let is_flushed = || (keyspaces.iter()).all(|k| k.tree.sealed_memtable_count() == 0);
-        let fits = || opened.bytes() <= spare.min(LARGEST);
+        let fits = || opened.bytes() <= spare;
         Ok(match self {
             Self::Wanted if is_flushed() && fits() => {
                 for keyspace in [&opened.records, &opened.hints] {
@@ -42,28 +48,36 @@ impl Compaction {
                 Self::Flushing
             }
             Self::Flushing if is_flushed() && fits() => {
-                let records = opened.records.clone();
+                let (records, stop) = (opened.records.clone(), Arc::default());
+                let stopped = Arc::clone(&stop);
                 let merging = thread::Builder::new().name("compaction".to_owned());
                 let merging = merging.spawn(move || {
                     let _changed = setpriority_process(None, NICE);
-                    records.major_compact()
+                    merge_all(&records, stopped)
                 });
-                Self::Merging(merging.map_err(of_io)?)
+                Self::Merging(merging.map_err(of_io)?, stop)
             }
-            Self::Merging(merging) if merging.is_finished() => {
-                if let Ok(Err(why)) = merging.join() {
-                    return Err(opened.failure(why));
+            Self::Merging(merging, _) if merging.is_finished() => match merging.join() {
+                Ok(Err(why)) => return Err(opened.failure(why)),
+                Ok(Ok(false)) => Self::Abandoned(monotonic()),
+                Ok(Ok(true)) | Err(_) => {
+                    release(opened)?;
+                    Self::Idle
                 }
-                release(opened)?;
-                Self::Idle
-            }
-            waiting @ (Self::Idle | Self::Wanted | Self::Flushing | Self::Merging(_)) => waiting,
+            },
+            Self::Abandoned(at) if at.elapsed() >= RETRY_AFTER => Self::Wanted,
+            waiting @ (Self::Idle
+            | Self::Wanted
+            | Self::Flushing
+            | Self::Merging(..)
+            | Self::Abandoned(_)) => waiting,
         })
     }
 
     /// Returns when its thread no longer uses the database.
     pub(super) fn end(&mut self) {
-        if let Self::Merging(merging) = std::mem::take(self) {
+        if let Self::Merging(merging, stop) = std::mem::take(self) {
+            stop.store(true, Ordering::Relaxed);
             drop(merging.join());
         }
     }

@@ -14,7 +14,8 @@ use fjall::{AbstractTree, Database, Error, Keyspace, KeyspaceCreateOptions, Pers
 
 use super::ahead::{Ahead, CHUNK, SPARE};
 use super::failure::{listen, of_io};
-use super::{old_index, space};
+use super::row_cache::RowCache;
+use super::{merge, space};
 use crate::mutant::Mutant;
 use crate::storage::{EngineError, Mutation, Sync, keys};
 
@@ -59,6 +60,7 @@ pub(super) struct Opened {
     pub(super) records: Keyspace,
     pub(super) hints: Keyspace,
     pub(super) meta: Keyspace,
+    pub(super) rows: RowCache,
     ahead: Ahead,
     /// Whether it has no workers.
     pub(super) rests: bool,
@@ -74,7 +76,7 @@ impl Opened {
             .max_journaling_size(JOURNALS)
             .worker_threads_unchecked(if rests { 0 } else { WORKERS })
             .max_cached_files(Some(crate::limits::open_tables()))
-            .with_compaction_filter_factories(Arc::new(old_index::filter_of))
+            .with_compaction_filter_factories(Arc::new(merge::filter_of))
             .open()?;
         let sized = |bytes| move || KeyspaceCreateOptions::default().max_memtable_size(bytes);
         let records = database.keyspace("records", sized(RECORDS_MEMTABLE))?;
@@ -92,6 +94,7 @@ impl Opened {
             records,
             hints,
             meta,
+            rows: RowCache::default(),
             ahead,
             rests,
             failed: AtomicBool::new(false),
@@ -137,22 +140,30 @@ impl Opened {
             Sync::Disk if !Mutant::EngineIgnoresSync.is_chosen() => PersistMode::SyncData,
             Sync::Disk | Sync::Os => PersistMode::Buffer,
         }));
-        for change in changes {
+        for change in &changes {
             match change {
                 Mutation::Put(p, key, record) => {
-                    batch.insert(&self.records, keys::of_record(p, &key), &*record);
+                    batch.insert(&self.records, keys::of_record(*p, key), &**record);
                 }
-                Mutation::Remove(p, key) => batch.remove(&self.records, keys::of_record(p, &key)),
+                Mutation::Remove(p, key) => batch.remove(&self.records, keys::of_record(*p, key)),
                 Mutation::PutHint(target, key, record) => {
-                    batch.insert(&self.hints, keys::of_hint(&target, &key), &*record);
+                    batch.insert(&self.hints, keys::of_hint(target, key), &**record);
                 }
                 Mutation::RemoveHint(target, key) => {
-                    batch.remove(&self.hints, keys::of_hint(&target, &key));
+                    batch.remove(&self.hints, keys::of_hint(target, key));
                 }
-                Mutation::Meta(name, value) => batch.insert(&self.meta, name, &*value),
+                Mutation::Meta(name, value) => batch.insert(&self.meta, *name, &**value),
             }
         }
-        batch.commit().map_err(|error| {
+        let committed = batch.commit();
+        if committed.is_ok() {
+            for change in changes {
+                self.rows.update(change);
+            }
+        } else {
+            self.rows.clear();
+        }
+        committed.map_err(|error| {
             // That is looked at before anything is written.
             let is_refused = matches!(error, Error::Poisoned);
             let failure = self.failure(error);

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use slog::error;
 use tokio::time::Instant;
 
-use super::recent::CachedRecord;
 use super::store::{Destination, StagedRecord, Store, mark, presence};
 use super::upkeep::Redigest;
 use crate::actors::store::store_keeper::Recover;
@@ -50,8 +49,6 @@ struct RecordChanges {
     counts: Counts,
     /// When their values expire.
     ends: Vec<(Partition, u64)>,
-    /// What is to be remembered of each, once it is committed.
-    known: Vec<(Key, CachedRecord)>,
 }
 
 /// Why an operation has no reply.
@@ -172,7 +169,7 @@ impl<'a> GroupCommit<'a> {
             if entry.damaged {
                 entry.recover(recover.state);
             } else {
-                // Mended already, or known here from when it was written: it is written once more.
+                // Repaired already, or read from the cache: it is written once more.
                 entry.become_state(sync(&entry.state, &recover.state), entry.minted);
                 entry.changed = true;
             }
@@ -276,9 +273,6 @@ impl<'a> GroupCommit<'a> {
                 for (partition, end) in records.ends {
                     self.store.records.next_expiry().note(partition, [end]);
                 }
-                for (key, known) in records.known {
-                    self.store.recent.put(&key, known);
-                }
                 self.store.note_hints(tally, now);
                 Ok(Committed::All)
             }
@@ -302,27 +296,19 @@ impl<'a> GroupCommit<'a> {
             digests: Vec::with_capacity(self.entries.len()),
             counts: self.store.counts,
             ends: Vec::new(),
-            known: Vec::with_capacity(self.entries.len()),
         };
-        for (key, mut entry) in self.entries.drain() {
-            let mut stands_for = entry.mark;
-            if entry.changed {
-                let (partition, is) = (key.hash().partition(), presence(&entry.state));
-                out.counts.shift(entry.was, is);
-                let (record, state) = entry.encode().clone();
-                stands_for = mark(&key, is, &state);
-                out.digests.push(Redigest::of(&key, &entry, stands_for));
-                out.ends
-                    .extend(entry.state.ends().map(|end| (partition, end)));
-                out.changes.push(match is {
-                    Presence::Absent => Mutation::Remove(partition, key.clone()),
-                    Presence::Live | Presence::Deleted => {
-                        Mutation::Put(partition, key.clone(), record)
-                    }
-                });
-            }
-            out.known
-                .extend(entry.known(stands_for).map(|known| (key, known)));
+        for (key, mut entry) in self.entries.drain().filter(|(_, entry)| entry.changed) {
+            let (partition, is) = (key.hash().partition(), presence(&entry.state));
+            out.counts.shift(entry.was, is);
+            let (record, state) = entry.encode().clone();
+            let new = mark(&key, is, &state);
+            out.digests.push(Redigest::of(&key, &entry, new));
+            out.ends
+                .extend(entry.state.ends().map(|end| (partition, end)));
+            out.changes.push(match is {
+                Presence::Absent => Mutation::Remove(partition, key),
+                Presence::Live | Presence::Deleted => Mutation::Put(partition, key, record),
+            });
         }
         if out.counts != self.store.counts {
             out.changes.push(out.counts.change());

@@ -87,7 +87,6 @@ impl Store {
             // One that cannot be read was never counted off either.
             let was = state.as_ref().map_or(Presence::Absent, presence);
             counts.shift(was, Presence::Absent);
-            self.recent.take(&key);
             changes.push(Mutation::Remove(partition, key));
         }
         if !changes.is_empty() {

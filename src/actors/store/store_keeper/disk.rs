@@ -20,7 +20,6 @@ impl Store {
         if !self.outdated {
             return Ok(());
         }
-        self.recent.forget();
         self.tree = Tree::default();
         let place = Place::last(&*self.engine)?.unwrap_or_default();
         let durability = self.identity.durability;

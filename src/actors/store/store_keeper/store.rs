@@ -7,7 +7,6 @@ use bytes::Bytes;
 use slog::{Logger, warn};
 use tokio::time::Instant;
 
-use super::recent::{CachedRecord, Recent};
 use super::request_times::RequestTimes;
 use crate::actors::store::local_reader::{LocalRecords, Stored};
 use crate::actors::view::health::HealthBoard;
@@ -38,8 +37,6 @@ pub(super) struct Store {
     pub(super) hinted_since: BTreeMap<NodeId, Instant>,
     /// What all hints may come to.
     pub(super) hint_limit: u64,
-    /// Whoever commits a change of a record has taken it out of here.
-    pub(super) recent: Recent,
     /// Mints for other nodes whose replies are not confirmed yet.
     pub(super) unheard: RequestTimes,
     /// Mints whose requests have an `Idempotency-Key`.
@@ -134,7 +131,6 @@ impl Store {
         if self.outdated {
             return Err(EngineError::Full);
         }
-        debug_assert!(!changes.iter().any(|change| self.recent.holds(change)));
         let began = monotonic();
         match self.engine.commit(changes, sync) {
             Ok(()) => {
@@ -147,7 +143,6 @@ impl Store {
                 Ok(())
             }
             Err(error) => {
-                self.recent.forget();
                 self.refused += u64::from(matches!(error, EngineError::Full));
                 Err(error)
             }
@@ -237,17 +232,10 @@ impl Store {
     }
 
     /// The state of a key as the engine has it. A damaged hint counts as missing.
-    pub(super) fn load(
-        &mut self,
-        place: &Destination,
-        key: &Key,
-    ) -> Result<StagedRecord, EngineError> {
+    pub(super) fn load(&self, place: &Destination, key: &Key) -> Result<StagedRecord, EngineError> {
         let mut entry = StagedRecord::default();
         let stored = match place {
-            Destination::Record => match self.recent.take(key) {
-                Some(known) => return Ok(known.into()),
-                None => self.records.record(key.hash().partition(), key)?,
-            },
+            Destination::Record => self.records.record(key.hash().partition(), key)?,
             Destination::Hint(target) => {
                 let stored = match self.engine.hint(target, key) {
                     Err(EngineError::Damaged(_)) => Some(Bytes::new()),
@@ -287,31 +275,7 @@ impl Store {
     }
 }
 
-impl From<CachedRecord> for StagedRecord {
-    fn from(known: CachedRecord) -> Self {
-        Self {
-            was: presence(&known.state),
-            state: known.state,
-            minted: known.minted,
-            mark: known.mark,
-            ..Self::default()
-        }
-    }
-}
-
 impl StagedRecord {
-    /// What is to be remembered of a record once it is committed, with what then stands for it in
-    /// the digests; nothing of one that is gone or damaged. Nor of a new one: an import would push out
-    /// the busy keys.
-    pub(super) fn known(self, mark: Mark) -> Option<CachedRecord> {
-        let is_new = self.was == Presence::Absent;
-        (!is_new && !self.damaged && !self.state.is_empty()).then_some(CachedRecord {
-            state: self.state,
-            minted: self.minted,
-            mark,
-        })
-    }
-
     /// Leaves nothing behind, damage neither.
     pub(super) fn vanish(&mut self) {
         self.become_state(State::default(), None);

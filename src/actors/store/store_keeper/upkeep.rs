@@ -89,7 +89,10 @@ impl Store {
             let found = match self.engine.page(partition, after.as_ref(), PAGE) {
                 Ok(found) => found,
                 // The digests of what can be read differ from the other owners', as they should.
-                Err(EngineError::Damaged(_)) => Vec::new(),
+                Err(EngineError::Damaged(_)) => {
+                    self.engine.clear_cache();
+                    Vec::new()
+                }
                 Err(error) => return Err(error),
             };
             let last = found.len() < PAGE;
@@ -103,7 +106,7 @@ impl Store {
     }
 
     /// A damaged record counts as missing, so that it is repaired.
-    fn marked(&mut self, (key, record): (Key, Bytes)) -> (Key, Mark) {
+    fn marked(&self, (key, record): (Key, Bytes)) -> (Key, Mark) {
         let mark = match decode_record(record) {
             Ok(record) => decode_state(&record.state).map_or(Mark::NOTHING, |state| {
                 self.records
@@ -113,7 +116,7 @@ impl Store {
             }),
             Err(why) => {
                 self.records.note_damage(&key, &why);
-                self.recent.forget();
+                self.engine.clear_cache();
                 Mark::NOTHING
             }
         };
@@ -204,8 +207,8 @@ impl Handler<RebuildDigests> for StoreKeeper {
 
     fn handle(&mut self, RebuildDigests(of): RebuildDigests, ctx: &mut Context<Self>) {
         self.store.tree.forget(of);
-        // What was remembered of a damaged record would hide the damage from the next write.
-        self.store.recent.forget();
+        // A cached record would hide the damage from the next write.
+        self.store.engine.clear_cache();
         self.arrange_upkeep(ctx);
     }
 }

@@ -1,0 +1,131 @@
+//! A merge of all tables that gives way to writes, and the filter that every merge of records passes.
+//!
+//! The engine's own merges wait during a full one, and writes stop when too many tables are unmerged. So a
+//! full merge is abandoned before that. The only means is an error from its filter, after which the engine
+//! keeps the old tables and leaves the new files behind until its next start.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use fjall::{AbstractTree, Keyspace};
+use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
+
+/// Some releases kept an index of expiry times under keys that begin so. Nothing reads it.
+const OLD_INDEX: [u8; 2] = [u8::MAX; 2];
+
+/// A full merge is abandoned when so many tables wait for a merge. The engine slows writes down at 20.
+pub(super) const MOST_UNMERGED: usize = 12;
+/// Records between two checks.
+const CHECK_EVERY: u64 = 256;
+
+thread_local! {
+    /// The engine calls the filter on the thread that merges.
+    static FULL_MERGE: RefCell<Option<FullMerge>> = const { RefCell::new(None) };
+}
+
+struct FullMerge {
+    records: Keyspace,
+    stop: Arc<AtomicBool>,
+    /// The files of tables before it wrote its first one.
+    before: Option<BTreeSet<PathBuf>>,
+    /// What it has written, once it is abandoned.
+    abandoned: Option<Vec<PathBuf>>,
+}
+
+/// Merges all tables, unless `stop` is set or writes need the engine. Returns whether it has finished.
+pub(super) fn merge_all(records: &Keyspace, stop: Arc<AtomicBool>) -> fjall::Result<bool> {
+    FULL_MERGE.set(Some(FullMerge {
+        records: records.clone(),
+        stop,
+        before: None,
+        abandoned: None,
+    }));
+    let merged = records.major_compact();
+    match (merged, FULL_MERGE.take().and_then(|merge| merge.abandoned)) {
+        (Err(_), Some(written)) => {
+            written.iter().try_for_each(std::fs::remove_file)?;
+            Ok(false)
+        }
+        (merged, _) => merged.map(|()| true),
+    }
+}
+
+impl FullMerge {
+    fn files(&self) -> Option<BTreeSet<PathBuf>> {
+        let files = self.records.path().join("tables").read_dir().ok()?;
+        files.map(|file| Some(file.ok()?.path())).collect()
+    }
+
+    /// The files that this merge has written; `None` while they cannot be told from those of a flush.
+    ///
+    /// Only flushes write tables meanwhile. One that has made a listed file has ended if no memtable waits
+    /// afterwards, and its table is then part of the tree. So the order of these steps matters.
+    fn written(&self) -> Option<Vec<PathBuf>> {
+        let (Some(before), Some(now)) = (&self.before, self.files()) else {
+            return Some(Vec::new());
+        };
+        if self.records.tree.sealed_memtable_count() > 0 {
+            return None;
+        }
+        let tree = self.records.tree.current_version();
+        let is_used = |file: &PathBuf| {
+            (tree.iter_tables()).any(|table| table.path.file_name() == file.file_name())
+        };
+        let new = now.difference(before);
+        Some(new.filter(|file| !is_used(file)).cloned().collect())
+    }
+
+    fn check(&mut self) -> io::Result<()> {
+        if self.stop.load(Ordering::Relaxed) {
+            self.abandoned = Some(self.written().unwrap_or_default());
+        } else if self.records.tree.l0_run_count() >= MOST_UNMERGED {
+            self.abandoned = self.written();
+        }
+        match self.abandoned {
+            Some(_) => Err(io::Error::other("the merge of all tables gives way")),
+            None => Ok(()),
+        }
+    }
+}
+
+#[derive(Default)]
+struct MergeFilter {
+    seen: u64,
+}
+
+pub(super) fn filter_of(keyspace: &str) -> Option<Arc<dyn Factory>> {
+    (keyspace == "records").then(|| Arc::new(MergeFilter::default()) as _)
+}
+
+impl Factory for MergeFilter {
+    fn name(&self) -> &'static str {
+        "records"
+    }
+
+    fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
+        FULL_MERGE.with_borrow_mut(|merge| {
+            if let Some(merge) = merge {
+                merge.before = merge.files();
+            }
+        });
+        Box::new(Self::default())
+    }
+}
+
+impl CompactionFilter for MergeFilter {
+    fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
+        self.seen += 1;
+        if self.seen.is_multiple_of(CHECK_EVERY) {
+            FULL_MERGE.with_borrow_mut(|merge| merge.as_mut().map_or(Ok(()), FullMerge::check))?;
+        }
+        Ok(if item.key().starts_with(&OLD_INDEX) {
+            Verdict::Destroy
+        } else {
+            Verdict::Keep
+        })
+    }
+}
