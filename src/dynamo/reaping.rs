@@ -25,7 +25,7 @@ use crate::mutant::Mutant;
 pub const STALL: Duration = Duration::from_secs(5);
 
 /// Most tombstones of one partition that are followed at the same time: about a million of a node, which
-/// take some 40 MB of memory.
+/// take some 60 MB of memory.
 pub const FOLLOWED: usize = 4096;
 
 /// The state of a node at one moment, as far as it matters here.
@@ -119,9 +119,17 @@ pub fn allowed(
     Ok(())
 }
 
-/// The tombstones of a partition on which all owners have agreed, by their
-/// [digests](super::merkle::record_digest), and since when.
-pub type Followed = HashMap<u64, Duration>;
+/// The tombstones of a partition that wait, by their [digests](super::merkle::record_digest).
+pub type Followed = HashMap<u64, TombstoneWait>;
+
+/// What a tombstone waits for, and since when.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TombstoneWait {
+    /// For this node's turn. An earlier owner usually removes it first, so the others are not asked yet.
+    Turn(Duration),
+    /// For the grace period. All owners have agreed on it.
+    Grace(Duration),
+}
 
 /// What is followed of all partitions.
 #[derive(Debug, Default)]

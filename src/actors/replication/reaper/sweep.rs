@@ -21,7 +21,9 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::record_digest;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::reaping::{Blocked, Candidates, FOLLOWED, Followed, MemberStatus, allowed};
+use crate::dynamo::reaping::{
+    Blocked, Candidates, FOLLOWED, Followed, MemberStatus, TombstoneWait, allowed,
+};
 use crate::dynamo::ring::Ring;
 use crate::mutant::Mutant;
 use crate::wire::entropy::{SyncCall, SyncReply};
@@ -126,8 +128,8 @@ impl Sweeps {
         let (mut followed, reaped) = (pass.followed, pass.reaped);
         if swept.is_err() {
             // What was not reached is as it was.
-            for (digest, since) in before {
-                followed.entry(digest).or_insert(since);
+            for (digest, wait) in before {
+                followed.entry(digest).or_insert(wait);
             }
         }
         self.candidates.follow(partition, followed);
@@ -294,15 +296,19 @@ impl TombstonePass<'_> {
             let bytes: usize = page.entries.iter().map(|(_, state)| state.len()).sum();
             let (mut new, mut due) = (Records::new(), Records::new());
             for (key, state) in page.entries {
-                let Some(wait) = grace_of(&state, sweeps.grace).map(|grace| turn + grace) else {
+                let Some(grace) = grace_of(&state, sweeps.grace) else {
                     continue;
                 };
                 let digest = record_digest(key.as_bytes(), &state);
-                match before.get(&digest) {
-                    None => new.push((key, state)),
-                    Some(since) if now.saturating_sub(*since) >= wait => due.push((key, state)),
-                    Some(since) => {
-                        self.followed.insert(digest, *since);
+                let wait = before.get(&digest).copied();
+                match wait.unwrap_or(TombstoneWait::Turn(now)) {
+                    TombstoneWait::Turn(since) if now >= since + turn => {
+                        let next = if grace.is_zero() { &mut due } else { &mut new };
+                        next.push((key, state));
+                    }
+                    TombstoneWait::Grace(since) if now >= since + grace => due.push((key, state)),
+                    wait @ (TombstoneWait::Turn(_) | TombstoneWait::Grace(_)) => {
+                        self.followed.insert(digest, wait);
                     }
                 }
             }
@@ -310,7 +316,8 @@ impl TombstonePass<'_> {
             let digests = agreed
                 .iter()
                 .map(|(key, state)| record_digest(key.as_bytes(), state));
-            self.followed.extend(digests.map(|digest| (digest, now)));
+            self.followed
+                .extend(digests.map(|digest| (digest, TombstoneWait::Grace(now))));
             let due = sweeps.agree(ring, owners, due).await?;
             if !due.is_empty() && !is_allowed {
                 let statuses = sweeps.statuses(view, ring, partition, steady).await;
