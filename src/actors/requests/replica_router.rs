@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slog::{Logger, o};
+use tokio::time::Instant;
 
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::request::Options;
@@ -26,6 +27,8 @@ use crate::wire::trace::TraceId;
 
 /// One read in this many asks every owner, so that repair sees every replica in time.
 const ASK_ALL_EVERY: u64 = 10;
+/// Those reads come in runs that are so far apart, so that a busy node sends them in few batches.
+const ASK_ALL_PAUSE: Duration = Duration::from_millis(20);
 
 /// R and W, unless a request brings its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +63,8 @@ struct RouterState {
     hedge: RefCell<Hedge>,
     replicas: RefCell<BTreeMap<NodeId, Rc<Replica>>>,
     connect: Box<dyn Fn(&NodeId) -> Replica>,
-    reads: Cell<u64>,
+    /// The reads that are not sampled yet, and when the next run of samples may begin.
+    sampling: Cell<(u64, Instant)>,
     /// Partitions that were read from their incoming owners, and the epoch of the move.
     flipped: RefCell<(u64, BTreeSet<Partition>)>,
     log: Logger,
@@ -85,15 +89,14 @@ impl ReplicaRouter {
         connect: Box<dyn Fn(&NodeId) -> Replica>,
         log: Logger,
     ) -> Self {
-        let (replicas, reads) = (RefCell::default(), Cell::new(0));
         Self(Rc::new(RouterState {
             view,
             quorums,
             shared,
             hedge: RefCell::default(),
-            replicas,
+            replicas: RefCell::default(),
             connect,
-            reads,
+            sampling: Cell::new((ASK_ALL_EVERY, Instant::now())),
             flipped: RefCell::default(),
             log,
         }))
@@ -222,9 +225,16 @@ impl ReplicaRouter {
     #[must_use]
     pub fn asks_all(&self) -> bool {
         self.0.hedge.borrow_mut().earn();
-        let reads = self.0.reads.get();
-        self.0.reads.set(reads.wrapping_add(1));
-        reads.is_multiple_of(ASK_ALL_EVERY)
+        let ((mut reads, mut next_run), now) = (self.0.sampling.get(), Instant::now());
+        let asks_all = reads >= ASK_ALL_EVERY && now >= next_run;
+        if asks_all {
+            reads -= ASK_ALL_EVERY;
+            if reads < ASK_ALL_EVERY {
+                next_run = now + ASK_ALL_PAUSE;
+            }
+        }
+        self.0.sampling.set((reads + 1, next_run));
+        asks_all
     }
 
     /// Notes that a moving partition was read from its incoming owners: so will be the next read.
