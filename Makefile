@@ -56,7 +56,7 @@ fix: rust
 
 # A cluster beside what the machine allows, a release, and etcd and Redis if they are installed; about
 # six minutes after the builds. Fails if a target is missed. RELEASE is any commit.
-RELEASE = 9ecf692
+RELEASE = 0ae24d0
 bench: rust $(TOOLS)/release-$(RELEASE)
 	cargo build --release
 	cargo run --release --example limits -- --release $(TOOLS)/release-$(RELEASE)/bin/quorate
@@ -70,6 +70,7 @@ bench-large: rust
 	cargo build --release
 	cargo run --release --example limits -- growth --seconds 15
 	benches/everyday.sh target/release/quorate
+	benches/expiring.sh target/release/quorate
 
 # What faults cost, and how long repair takes; about six minutes after the build.
 faults: rust

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use serde::Deserialize;
 
@@ -96,21 +96,31 @@ struct Latencies {
     p99_ms: f64,
 }
 
-/// Runs `quorate bench`. It says once a second how much it has done; the CPU time is taken from
-/// its first such word to its last.
-pub(crate) fn cell(plan: &Plan, system: &System, load: Load) -> Outcome<Cell> {
-    let before = MachineTime::now()?;
-    let mut bench = Command::new(&plan.quorate)
+/// Starts `quorate bench`.
+pub(crate) fn bench(
+    plan: &Plan,
+    system: &System,
+    load: Load,
+    seconds: u32,
+) -> std::io::Result<Child> {
+    Command::new(&plan.quorate)
         .args(["bench", "-o", "json", "--op", load.op])
         .arg(format!("--value-size={}", load.value_bytes))
         .arg(format!("--connections={}", load.connections))
         .arg(format!("--keys={}", load.keys))
-        .arg(format!("--seconds={}", plan.seconds))
+        .arg(format!("--seconds={seconds}"))
         .args(load.rate.map(|rate| format!("--rate={rate}")))
         .args(["--endpoints", &system.endpoints.join(",")])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
-        .spawn()?;
+        .spawn()
+}
+
+/// Runs `quorate bench`. It says once a second how much it has done; the CPU time is taken from
+/// its first such word to its last.
+pub(crate) fn cell(plan: &Plan, system: &System, load: Load) -> Outcome<Cell> {
+    let before = MachineTime::now()?;
+    let mut bench = bench(plan, system, load, plan.seconds)?;
     let (said, cpu, disk_kb) = listen(bench.stderr.take(), system)?;
     let mut report = String::new();
     if let Some(mut out) = bench.stdout.take() {

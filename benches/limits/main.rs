@@ -6,6 +6,7 @@ mod cells;
 mod compare;
 mod echo;
 mod growth;
+mod join;
 mod others;
 mod process;
 mod serving;
@@ -121,7 +122,7 @@ fn drive(measure: impl FnOnce(&Path, &Processes) -> Outcome<String> + Send) -> O
     let report = outcome?;
     std::io::stdout().write_all(report.as_bytes())?;
     if report.contains(targets::MISSED) {
-        return Err("a target is missed in every repeat".into());
+        return Err("a target is missed".into());
     }
     Ok(())
 }

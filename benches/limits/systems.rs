@@ -51,24 +51,43 @@ pub(crate) fn cluster(
     nodes: usize,
     flags: &[&str],
 ) -> Outcome<System> {
+    Ok(seeded_cluster(processes, dir, quorate, nodes, flags)?.0)
+}
+
+/// The same, and the seeds for further nodes.
+pub(crate) fn seeded_cluster(
+    processes: &Processes,
+    dir: &Path,
+    quorate: &Path,
+    nodes: usize,
+    flags: &[&str],
+) -> Outcome<(System, String)> {
     let (endpoints, peers) = (free_addresses(nodes)?, free_addresses(nodes)?);
-    let (admins, seeds) = (free_addresses(nodes)?, peers.join(","));
-    let mut ids = Vec::new();
-    for (i, ((client, admin), peer)) in endpoints.iter().zip(&admins).zip(&peers).enumerate() {
-        let name = format!("n{}", i + 1);
-        let mut command = Command::new(quorate);
-        command
-            .args(["server", "--exit-with-stdin", "--workers", "1"])
-            .args(["--name", &name, "--client", client, "--admin", admin])
-            .args(["--peer", peer, "--seeds", &seeds, "--data-dir"])
-            .arg(dir.join(&name))
-            .args(flags)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        ids.push(processes.start(&mut command)?);
+    let (seeds, mut ids) = (peers.join(","), Vec::new());
+    for (i, (client, peer)) in endpoints.iter().zip(&peers).enumerate() {
+        ids.push(processes.start(node(quorate, dir, i + 1, (client, peer), &seeds)?.args(flags))?);
     }
     until(processes, &endpoints, is_ready)?;
-    Ok(System { endpoints, ids })
+    Ok((System { endpoints, ids }, seeds))
+}
+
+pub(crate) fn node(
+    quorate: &Path,
+    dir: &Path,
+    number: usize,
+    (client, peer): (&str, &str),
+    seeds: &str,
+) -> Outcome<Command> {
+    let (name, admin) = (format!("n{number}"), free_address()?);
+    let mut command = Command::new(quorate);
+    command
+        .args(["server", "--exit-with-stdin", "--workers", "1"])
+        .args(["--name", &name, "--client", client, "--admin", &admin])
+        .args(["--peer", peer, "--seeds", seeds, "--data-dir"])
+        .arg(dir.join(&name))
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    Ok(command)
 }
 
 pub(crate) fn free_addresses(count: usize) -> Outcome<Vec<String>> {
@@ -76,7 +95,7 @@ pub(crate) fn free_addresses(count: usize) -> Outcome<Vec<String>> {
 }
 
 /// Free when asked: nobody promises that it stays so, but ports are given out in turn.
-fn free_address() -> Outcome<String> {
+pub(crate) fn free_address() -> Outcome<String> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     Ok(listener.local_addr()?.to_string())
 }
@@ -102,6 +121,6 @@ pub(crate) fn connects(address: &str) -> bool {
     TcpStream::connect(address).is_ok()
 }
 
-fn is_ready(address: &str) -> bool {
+pub(crate) fn is_ready(address: &str) -> bool {
     ureq::get(format!("http://{address}/readyz")).call().is_ok()
 }

@@ -9,7 +9,7 @@ use super::cells::{Cell, GET, GET_ALONE, Load, PUT, PUT_ALONE, PUT_SLOWLY, Plan,
 use super::others::Other;
 use super::process::{Processes, largest_rss};
 use super::spread::Spread;
-use super::systems;
+use super::{join, systems};
 
 /// Marks a target that is missed.
 pub(crate) const MISSED: &str = "MISSED";
@@ -59,7 +59,7 @@ pub(crate) fn measure(plan: &Plan, dir: &Path, processes: &Processes) -> Outcome
             BARE,
             systems::bare(processes, dir)?,
             None,
-            vec![PUT, PUT_ALONE],
+            vec![PUT, PUT_ALONE, PUT_SLOWLY],
         ),
         (OURS, ours, None, loads.to_vec()),
     ];
@@ -93,13 +93,21 @@ pub(crate) fn measure(plan: &Plan, dir: &Path, processes: &Processes) -> Outcome
         largest_rss(&nodes)?
     )?;
     verdicts(&rows, &mut out)?;
+    processes.kill_all();
+    let seconds = join::measure(plan, &dir.join("join"), processes)?;
+    let verdict = if seconds.median <= 2.0 { "met" } else { MISSED };
+    let (load, shown) = (join::JOIN.name, seconds.shown(2));
+    writeln!(
+        out,
+        "| {load} | p99 of a second | before | {shown} | ≤ 2 | {verdict} |"
+    )?;
     Ok(out)
 }
 
 fn figures(rows: &[Row], out: &mut String) -> std::fmt::Result {
     out.push_str(
-        "| system | load | ops/s | p50 ms | p99 ms | CPU-s/1000 | failed | stolen % |\n\
-         |---|---|---|---|---|---|---|---|\n",
+        "| system | load | ops/s | p50 ms | p99 ms | CPU-s/1000 | disk KB | failed | stolen % |\n\
+         |---|---|---|---|---|---|---|---|---|\n",
     );
     for (system, load, cells) in rows {
         let of = |figure: fn(&Cell) -> f64| Spread::of(cells.iter().map(figure).collect());
@@ -108,6 +116,7 @@ fn figures(rows: &[Row], out: &mut String) -> std::fmt::Result {
             of(|c| c.p50_ms).shown(2),
             of(|c| c.p99_ms).shown(2),
             of(|c| c.cpu_per_1000).shown(4),
+            of(|c| c.disk_kb).shown(1),
             of(|c| c.failed).shown(0),
             of(|c| c.stolen * 100.0).shown(0),
         ];

@@ -1,0 +1,40 @@
+# shellcheck shell=bash
+# What the scripts of this folder share. Their arguments are PROGRAM [RECORDS [PORT]].
+set -euo pipefail
+quorate=$1 records=${2:-1000000} port=${3:-23000}
+work=$(mktemp -d)
+trap 'kill $(jobs -p) 2>/dev/null; wait; rm -rf "$work"' EXIT
+
+endpoints() { echo "127.0.0.1:$1,127.0.0.1:$(($1 + 10)),127.0.0.1:$(($1 + 20))"; }
+
+# A new cluster at $port, which commands go to from now on.
+start() {
+	QUORATE_ENDPOINTS=$(endpoints "$port")
+	export QUORATE_ENDPOINTS
+	"$quorate" dev --dir "$work/$port" --base-port "$port" >/dev/null 2>&1 &
+	dev=$!
+	for node in 0 10 20; do
+		curl -sf --retry 30 --retry-delay 1 --retry-all-errors -o /dev/null "127.0.0.1:$((port + node))/readyz"
+	done
+}
+
+# So many lines with this prefix, and random values of 200 bytes.
+lines() {
+	head -c $(($2 * 99)) /dev/urandom | basenc --base16 -w 198 |
+		awk -v prefix="$1" '{ printf "{\"key\":\"%s%07d\",\"value\":[\"%s\"]}\n", prefix, NR, $0 }'
+}
+
+# The median of the numbers that it reads, the least and the greatest.
+spread() {
+	sort -n | awk -v what="$1" '{ n[NR] = $1 }
+		END { printf "%s: %.4g (%.4g-%.4g)\n", what, n[int((NR + 1) / 2)], n[1], n[NR] }'
+}
+
+# The CPU seconds so far of the nodes of this `quorate dev`.
+cpu() {
+	for node in $(pgrep -P "$1"); do cat "/proc/$node"/task/*/schedstat; done | awk '{ ns += $1 } END { printf "%.3f\n", ns / 1e9 }'
+}
+
+count() {
+	curl -sf "127.0.0.1:$((port + 1))/status" | python3 -c "import json, sys; print(json.load(sys.stdin)['$1'])"
+}
