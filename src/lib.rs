@@ -23,5 +23,7 @@ pub mod node;
 pub mod security;
 pub mod storage;
 mod terminal;
+#[cfg(test)]
+mod testing;
 mod text;
 pub mod wire;

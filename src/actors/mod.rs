@@ -15,6 +15,3 @@ pub mod ring;
 pub mod replication;
 
 pub mod handles;
-
-#[cfg(test)]
-pub(crate) mod testing;

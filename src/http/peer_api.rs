@@ -9,6 +9,7 @@ use std::fmt::Display;
 use std::future::{Ready, ready};
 use std::time::Duration;
 
+use actix::MailboxError;
 use actix_web::dev::RequestHead;
 use actix_web::guard::Post;
 use actix_web::http::StatusCode;
@@ -31,7 +32,12 @@ use crate::actors::peers::client::{
 use crate::actors::peers::prober::{PING_PATH, pong};
 use crate::actors::replication::anti_entropy::{AnswerKeys, AnswerLeaves, AnswerRoots, AnswerSync};
 use crate::actors::replication::reaper::{AnswerReap, AnswerSteady};
+use crate::actors::replication::transfer_source::GivePage;
+use crate::actors::ring::lifecycle::{FoundCluster, Greet};
+use crate::actors::ring::ring_keeper::{Accept, Predict};
 use crate::actors::view::life_view::GoingDown;
+use crate::actors::view::replica::ReplicaKeys;
+use crate::actors::view::ring_view::InstallRing;
 use crate::dynamo::quorum::Fault;
 use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::security::peers::life_name;
@@ -72,28 +78,28 @@ async fn serve(
             let life = node.proof.life().map(life_name);
             Ok(HttpResponse::Ok().body(life.unwrap_or_default()))
         }
-        "/peer/v1/hello" => told(node.hello(decoded(&body)?).await?),
-        KEYS_PATH => told(node.keys(decoded(&body)?).await?),
-        "/peer/v1/found" => told(node.found(decoded(&body)?).await?),
+        "/peer/v1/hello" => told(node.lifecycle.send(Greet(decoded(&body)?)).await?),
+        KEYS_PATH => told(node.scanner.send(ReplicaKeys::now(decoded(&body)?)).await?),
+        "/peer/v1/found" => told(node.lifecycle.send(FoundCluster(decoded(&body)?)).await?),
         "/peer/v1/ring/get" => Ok(HttpResponse::Ok().body(node.ring().map_err(conflict)?)),
         "/peer/v1/ring" => {
             let ring = decode_ring(&body).or(Err(malformed()))?;
-            outcome(node.install(ring).await?)
+            outcome(node.ring_keeper.send(InstallRing(ring)).await?)
         }
-        "/peer/v1/predict" => outcome(node.predict(decoded(&body)?).await?),
-        "/peer/v1/accept" => outcome(node.accept(decoded(&body)?).await?),
+        "/peer/v1/predict" => outcome(node.ring_keeper.send(Predict(decoded(&body)?)).await?),
+        "/peer/v1/accept" => outcome(node.ring_keeper.send(Accept(decoded(&body)?)).await?),
         "/peer/v1/flip" => outcome(node.flip(decoded(&body)?).await?),
-        "/peer/v1/pull" => served(node.pull(decoded(&body)?).await?),
+        "/peer/v1/pull" => served(node.transfer_source.send(GivePage(decoded(&body)?)).await?),
         "/peer/v1/digest" => served(node.digest(decoded(&body)?).await?),
-        "/peer/v1/merkle/roots" => served(node.compare(AnswerRoots(decoded(&body)?)).await?),
-        "/peer/v1/merkle/leaves" => served(node.compare(AnswerLeaves(decoded(&body)?)).await?),
-        "/peer/v1/merkle/keys" => served(node.compare(AnswerKeys(decoded(&body)?)).await?),
-        "/peer/v1/merkle/sync" => served(node.compare(AnswerSync(decoded(&body)?)).await?),
-        "/peer/v1/steady" => served(node.reaping(AnswerSteady(decoded(&body)?)).await?),
-        "/peer/v1/reap" => served(node.reaping(AnswerReap(decoded(&body)?)).await?),
-        "/peer/v1/transfers" => told(node.survey(OwnTransfers).await?),
-        "/peer/v1/burden" => told(node.survey(OwnBurden).await?),
-        "/peer/v1/limit" => told(node.survey(LimitOwn(decoded(&body)?)).await?),
+        "/peer/v1/merkle/roots" => served(node.entropy.send(AnswerRoots(decoded(&body)?)).await?),
+        "/peer/v1/merkle/leaves" => served(node.entropy.send(AnswerLeaves(decoded(&body)?)).await?),
+        "/peer/v1/merkle/keys" => served(node.entropy.send(AnswerKeys(decoded(&body)?)).await?),
+        "/peer/v1/merkle/sync" => served(node.entropy.send(AnswerSync(decoded(&body)?)).await?),
+        "/peer/v1/steady" => served(node.reaper.send(AnswerSteady(decoded(&body)?)).await?),
+        "/peer/v1/reap" => served(node.reaper.send(AnswerReap(decoded(&body)?)).await?),
+        "/peer/v1/transfers" => told(node.cluster_query.send(OwnTransfers).await?),
+        "/peer/v1/burden" => told(node.cluster_query.send(OwnBurden).await?),
+        "/peer/v1/limit" => told(node.cluster_query.send(LimitOwn(decoded(&body)?)).await?),
         // For the page that another node shows to an operator.
         node_statistics::PATH => match request.app_data::<web::Data<AdminHandle>>() {
             Some(node) => told(node.figures().await?),
@@ -132,6 +138,12 @@ impl ResponseError for CallRefusal {
 impl From<GoingDown> for CallRefusal {
     fn from(going_down: GoingDown) -> Self {
         Self(StatusCode::SERVICE_UNAVAILABLE, going_down.to_string())
+    }
+}
+
+impl From<MailboxError> for CallRefusal {
+    fn from(_: MailboxError) -> Self {
+        GoingDown.into()
     }
 }
 

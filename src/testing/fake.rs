@@ -12,7 +12,6 @@ use tokio::time::{Instant, timeout_at};
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::replica_router::{Quorums, ReplicaRouter, RouterShared};
 use crate::actors::requests::request::{Options, Read, Write};
-use crate::actors::testing::fake_node::member;
 use crate::actors::view::background::tests::background;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifePublisher;
@@ -26,7 +25,7 @@ use crate::dynamo::node_id::{Incarnation, NodeId};
 use crate::dynamo::quorum::{Acks, Fault};
 use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::replica_state::tests::{id, ring};
-use crate::dynamo::ring::Ring;
+use crate::dynamo::ring::{Addresses, Member, Ring};
 use crate::dynamo::version::{
     Actor as Writer, Body, Bounds, Clock, Condition, Context as Seen, Decided, Dot, RequestId,
     Sibling, State, WriteKind, decide,
@@ -72,7 +71,7 @@ impl Handler<ReplicaRead> for Fake {
     type Result = ResponseFuture<Result<ReadReply, Fault>>;
 
     fn handle(&mut self, read: ReplicaRead, _: &mut Self::Context) -> Self::Result {
-        let deadline = read.terms.deadline;
+        let deadline = read.context.deadline;
         let outcome = self.ask(|answer| Asked::Read(read, answer));
         Box::pin(async move {
             let outcome = timeout_at(deadline, outcome).await;
@@ -380,4 +379,18 @@ pub(crate) fn minted(record: &State, asked: &ReplicaMint) -> MintReply {
         answer,
         wraps: false,
     })
+}
+
+pub(crate) fn member(name: &str, peer: &str) -> Member {
+    Member {
+        id: id(name),
+        data_id: 1,
+        zone: "z".into(),
+        weight: 1,
+        addresses: Addresses {
+            client: format!("{name}:8080"),
+            admin: format!("{name}:8081"),
+            peer: peer.to_owned(),
+        },
+    }
 }

@@ -26,7 +26,6 @@ use crate::actors::ring::ring_keeper::RingKeeper;
 use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::store_keeper::{StoreKeeper, StoreParts};
-use crate::actors::testing::fake::quiet;
 use crate::actors::view::background::tests::background;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifePublisher;
@@ -35,13 +34,14 @@ use crate::actors::view::ring_view::{InstallRing, RingPublisher, RingView, View}
 use crate::dynamo::key::Key;
 use crate::dynamo::membership::lifecycle::{Expect, Me, Permission};
 use crate::dynamo::replica_state::tests::{id, ring};
-use crate::dynamo::ring::{Addresses, ClusterId, Member, MemberNumber, OwnerSet, Ring};
+use crate::dynamo::ring::{ClusterId, MemberNumber, OwnerSet, Ring};
 use crate::dynamo::version::State;
 use crate::http::peer_api;
 use crate::security::peers::{ClusterKeys, PeerIdentity};
 use crate::security::secret::Secret;
 use crate::security::watched::Watched;
 use crate::storage::{Durability, Engine, Identity, MemoryEngine, Place};
+use crate::testing::fake::{member, quiet};
 use crate::wire::state::{decode_state, encode_state};
 
 /// How long a test waits for what must come.
@@ -50,20 +50,6 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 pub(crate) fn proof() -> PeerIdentity {
     let secret = Secret::from(b"the secret of the tests".as_slice());
     PeerIdentity::new(Watched::fixed(ClusterKeys::plain(vec![secret])))
-}
-
-pub(crate) fn member(name: &str, peer: &str) -> Member {
-    Member {
-        id: id(name),
-        data_id: 1,
-        zone: "z".into(),
-        weight: 1,
-        addresses: Addresses {
-            client: format!("{name}:8080"),
-            admin: format!("{name}:8081"),
-            peer: peer.to_owned(),
-        },
-    }
 }
 
 /// A ring at epoch 5 in which every partition has these owners; members by name, with addresses.
@@ -199,14 +185,21 @@ impl FakeNode {
     }
 
     async fn merge(&self, set: OwnerSet, key: &Key, state: &State) {
-        let terms = ReplicaContext {
+        let context = ReplicaContext {
             epoch: self.view.load().epoch(),
             set,
             deadline: tokio::time::Instant::now() + PATIENCE,
             trace: None,
         };
         let (key, state) = (key.clone(), encode_state(state));
-        let written = self.store.send(ReplicaWrite { key, state, terms }).await;
+        let written = self
+            .store
+            .send(ReplicaWrite {
+                key,
+                state,
+                context,
+            })
+            .await;
         assert_eq!(written.unwrap(), Ok(()));
     }
 

@@ -243,9 +243,6 @@ impl Batch {
     }
 
     /// Reads a message; values and states are slices of it.
-    ///
-    /// # Errors
-    /// [`PeerMessageError`].
     pub fn decode(bytes: &Bytes) -> Result<Self, PeerMessageError> {
         let dto: BatchDto<'_> = rmp_serde::from_slice(bytes)?;
         let ops = dto.ops.into_iter().map(|op| Op::from_dto(op, bytes));
@@ -322,9 +319,6 @@ impl BatchReply {
     }
 
     /// Reads a message; states are slices of it.
-    ///
-    /// # Errors
-    /// [`PeerMessageError`].
     pub fn decode(bytes: &Bytes) -> Result<Self, PeerMessageError> {
         let dto: ReplyDto<'_> = rmp_serde::from_slice(bytes)?;
         let results = dto.results.into_iter().map(|r| result_from_dto(r, bytes));

@@ -65,9 +65,6 @@ pub fn encode_ring(ring: &Ring) -> Result<Vec<u8>, rmp_serde::encode::Error> {
 }
 
 /// Reads a ring and checks that its table fits its members.
-///
-/// # Errors
-/// [`RingError`].
 pub fn decode_ring(bytes: &[u8]) -> Result<Ring, RingError> {
     let ring: EncodedRing = rmp_serde::from_slice(bytes)?;
     let members = &ring.members;

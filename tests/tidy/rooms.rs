@@ -133,8 +133,8 @@ const ROOMS: &[Room] = &[
     },
 ];
 
-/// The rooms of `actors`, each of which imports only those before it; the last ones are for tests.
-const ACTOR_ROOMS: [&str; 8] = [
+/// The rooms of `actors`, each of which imports only those before it.
+const ACTOR_ROOMS: [&str; 7] = [
     "view",
     "store",
     "peers",
@@ -142,7 +142,6 @@ const ACTOR_ROOMS: [&str; 8] = [
     "ring",
     "replication",
     "handles",
-    "testing",
 ];
 
 /// The only crates that the pure core may use.

@@ -20,7 +20,7 @@ impl Source {
     /// A file of this content.
     pub(crate) fn new(path: &str, text: &str) -> Self {
         let code = blank(text);
-        let whole = ["tests/", "src/actors/testing/"]
+        let whole = ["tests/", "src/testing/"]
             .iter()
             .any(|dir| path.starts_with(dir))
             || path.contains("/tests/")

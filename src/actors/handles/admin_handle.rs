@@ -88,26 +88,17 @@ impl AdminHandle {
     }
 
     /// How the store is.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
     pub async fn store(&self) -> Result<StoreStatus, GoingDown> {
         self.store.send(GetStoreStatus).await.or(Err(GoingDown))
     }
 
     /// How far this node and the other owners are apart.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
     pub async fn entropy(&self) -> Result<EntropyStatus, GoingDown> {
         let status = self.entropy.send(anti_entropy::GetEntropyStatus).await;
         status.or(Err(GoingDown))
     }
 
     /// How the copies are that this node keeps of what others own now.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
     pub async fn quarantine(&self) -> Result<QuarantineStatus, GoingDown> {
         let status = self
             .retired_partitions
@@ -117,9 +108,6 @@ impl AdminHandle {
     }
 
     /// What all members say.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
     pub async fn survey<M>(&self, question: M) -> Result<M::Result, GoingDown>
     where
         M: Message + Send + 'static,
@@ -144,18 +132,12 @@ impl AdminHandle {
     }
 
     /// How far the reaping of deletes is.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
     pub async fn reaping(&self) -> Result<ReapingStatus, GoingDown> {
         let status = self.reaper.send(reaper::GetReapingStatus).await;
         status.or(Err(GoingDown))
     }
 
     /// The digests of the partitions that this node owns; `None` for one not built yet.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
     pub async fn roots(&self) -> Result<Vec<(Partition, Option<Digest>)>, GoingDown> {
         let roots = self.store.send(GetRoots).await.or(Err(GoingDown))?;
         let view = self.view.load();
@@ -167,9 +149,6 @@ impl AdminHandle {
     }
 
     /// The digests of a partition's leaves; `None` if they are not built yet.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
     pub async fn leaves(&self, partition: Partition) -> Result<Option<LeafDigests>, GoingDown> {
         let leaves = self.store.send(GetLeaves(partition)).await;
         leaves.or(Err(GoingDown))

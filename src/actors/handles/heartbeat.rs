@@ -155,9 +155,9 @@ mod tests {
 
     use super::*;
     use crate::actors::store::store_keeper::StoreKeeper;
-    use crate::actors::testing::fake_node::FakeNode;
     use crate::config::LogLevel;
     use crate::logging::tests::Fixture;
+    use crate::testing::fake_node::FakeNode;
 
     async fn turns() {
         for _ in 0..10 {

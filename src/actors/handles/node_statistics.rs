@@ -24,9 +24,6 @@ const PATIENCE: Duration = Duration::from_millis(800);
 
 impl AdminHandle {
     /// This node's own figures.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
     pub async fn figures(&self) -> Result<Figures, GoingDown> {
         let (store, entropy) = (self.store().await?, self.entropy().await?);
         let background = self.background.status().await?;
@@ -75,9 +72,6 @@ impl AdminHandle {
     }
 
     /// The figures of every member, in the ring's order; `None` for one that did not tell in time.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
     pub async fn all_figures(
         &self,
         client: &PeerClient,

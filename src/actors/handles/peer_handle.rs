@@ -1,39 +1,32 @@
 //! What other nodes may ask of this one, as `http` sees it.
 
-use crate::actors::view::life_view::GoingDown;
-use actix::{Addr, Handler, Message};
+use actix::Addr;
 use slog::{Drain, Level, Logger, debug};
 use tokio::time::Instant;
 
 use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::reaper::Reaper;
-use crate::actors::replication::transfer_source::{GiveDigest, GivePage, TransferSource};
+use crate::actors::replication::transfer_source::{GiveDigest, TransferSource};
 use crate::actors::requests::action_log::KeyNames;
-use crate::actors::ring::lifecycle::{FoundCluster, Greet, Lifecycle, Unrecognised};
-use crate::actors::ring::ring_keeper::{Accept, Flip, Predict, RingKeeper};
+use crate::actors::ring::lifecycle::{Lifecycle, Unrecognised};
+use crate::actors::ring::ring_keeper::{Flip, RingKeeper};
 use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::store_keeper::{Apply, StoreKeeper, StoreOp, StoreReply};
-use crate::actors::view::life_view::LifeView;
+use crate::actors::view::life_view::{GoingDown, LifeView};
 use crate::actors::view::replica::{
-    MintReply, Minted, ReplicaContext, ReplicaKeys, ReplicaMint, ReplicaRead, ReplicaWrite,
+    MintReply, Minted, ReplicaContext, ReplicaMint, ReplicaRead, ReplicaWrite,
 };
-use crate::actors::view::ring_view::{InstallRing, KeeperError, RingView};
+use crate::actors::view::ring_view::{KeeperError, RingView};
 use crate::dynamo::key::Partition;
-use crate::dynamo::listing::{KeyCall, KeyReply};
-use crate::dynamo::membership::lifecycle::Founding;
-use crate::dynamo::membership::promise::{AcceptReply, PredictReply};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::ring::Ring;
 use crate::limits::MAX_REPLY_BYTES;
 use crate::security::peers::PeerIdentity;
-use crate::wire::hello::{FoundReply, HelloCall, HelloReply};
-use crate::wire::membership::VoteCall;
 use crate::wire::peer::{Action, Batch, BatchReply, Done, LIVES, Op};
 use crate::wire::ring::encode_ring;
-use crate::wire::transfer::{DigestReply, FlipCall, FlipReply, PartitionCall, PullCall, PullReply};
+use crate::wire::transfer::{DigestReply, FlipCall, FlipReply, PartitionCall};
 
 /// The peer side of a node; cheap to clone and to send to worker threads.
 #[derive(Debug, Clone)]
@@ -106,25 +99,8 @@ impl PeerHandle {
         is_it
     }
 
-    /// What this node tells another one for an operator.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
-    pub async fn survey<M>(&self, question: M) -> Result<M::Result, GoingDown>
-    where
-        M: Message + Send + 'static,
-        M::Result: Send,
-        ClusterQuery: Handler<M>,
-        <ClusterQuery as actix::Actor>::Context: actix::dev::ToEnvelope<ClusterQuery, M>,
-    {
-        self.cluster_query.send(question).await.or(Err(GoingDown))
-    }
-
     /// Does what a batch asks, and gives one result an operation, as far as one answer can hold
     /// them: reads beyond that are [`Fault::Postponed`].
-    ///
-    /// # Errors
-    /// [`GoingDown`].
     pub async fn batch(&self, batch: Batch) -> Result<BatchReply, GoingDown> {
         let (now, view) = (Instant::now(), self.view.load());
         let mut results: Vec<Option<Result<Done, Fault>>> = Vec::with_capacity(batch.ops.len());
@@ -141,7 +117,7 @@ impl PeerHandle {
             action,
         } in batch.ops
         {
-            let terms = ReplicaContext {
+            let context = ReplicaContext {
                 epoch: batch.epoch,
                 set,
                 deadline: now + left,
@@ -150,19 +126,23 @@ impl PeerHandle {
             results.push(match action {
                 Action::Read if room.is_full() => Some(Err(Fault::Postponed)),
                 Action::Read => {
-                    let read = ReplicaRead { key, terms };
+                    let read = ReplicaRead { key, context };
                     let done = self.records.read(&view, &read).map(Done::Read);
                     Some(room.hold(done))
                 }
                 Action::Write(state) => {
-                    ops.push(StoreOp::Write(ReplicaWrite { key, state, terms }));
+                    ops.push(StoreOp::Write(ReplicaWrite {
+                        key,
+                        state,
+                        context,
+                    }));
                     None
                 }
                 Action::Mint(mint) => {
                     ops.push(StoreOp::Mint(ReplicaMint {
                         key,
                         mint,
-                        terms,
+                        context,
                         ahead: None,
                     }));
                     None
@@ -191,15 +171,6 @@ impl PeerHandle {
         })
     }
 
-    /// The keys that this node holds.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
-    pub async fn keys(&self, call: KeyCall) -> Result<Result<KeyReply, Fault>, GoingDown> {
-        let asked = self.scanner.send(ReplicaKeys::now(call)).await;
-        asked.or(Err(GoingDown))
-    }
-
     /// Work of the background is part of nobody's request.
     fn tell(&self, op: &Op) {
         let Some(trace) = &op.trace else { return };
@@ -223,46 +194,7 @@ impl PeerHandle {
         encode_ring(ring).or(Err(KeeperError::NoRing))
     }
 
-    /// Puts a newer ring in force.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
-    pub async fn install(&self, ring: Ring) -> Result<Result<u64, KeeperError>, GoingDown> {
-        self.ring_keeper
-            .send(InstallRing(ring))
-            .await
-            .or(Err(GoingDown))
-    }
-
-    /// The first phase of a change of the ring.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
-    pub async fn predict(
-        &self,
-        call: VoteCall,
-    ) -> Result<Result<PredictReply, KeeperError>, GoingDown> {
-        self.ring_keeper
-            .send(Predict(call))
-            .await
-            .or(Err(GoingDown))
-    }
-
-    /// The second phase.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
-    pub async fn accept(
-        &self,
-        call: VoteCall,
-    ) -> Result<Result<AcceptReply, KeeperError>, GoingDown> {
-        self.ring_keeper.send(Accept(call)).await.or(Err(GoingDown))
-    }
-
     /// Stops to serve reads of a moving partition as its old owner.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
     pub async fn flip(&self, call: FlipCall) -> Result<Result<FlipReply, KeeperError>, GoingDown> {
         let Some(partition) = Partition::new(call.partition) else {
             return Ok(Ok(FlipReply::NotMoving));
@@ -275,21 +207,7 @@ impl PeerHandle {
         self.ring_keeper.send(flip).await.or(Err(GoingDown))
     }
 
-    /// A page of a partition.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
-    pub async fn pull(&self, call: PullCall) -> Result<Result<PullReply, Fault>, GoingDown> {
-        self.transfer_source
-            .send(GivePage(call))
-            .await
-            .or(Err(GoingDown))
-    }
-
     /// A partition's digest.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
     pub async fn digest(
         &self,
         call: PartitionCall,
@@ -302,49 +220,6 @@ impl PeerHandle {
                 epoch: call.epoch,
                 partition,
             })
-            .await
-            .or(Err(GoingDown))
-    }
-
-    /// Takes part in a comparison: one of the messages of [`anti_entropy`](crate::actors::replication::anti_entropy).
-    ///
-    /// # Errors
-    /// [`GoingDown`].
-    pub async fn compare<M>(&self, message: M) -> Result<M::Result, GoingDown>
-    where
-        M: Message<Result: Send> + Send + 'static,
-        AntiEntropy: Handler<M>,
-    {
-        self.entropy.send(message).await.or(Err(GoingDown))
-    }
-
-    /// Takes part in reaping: one of the messages of [`reaper`](crate::actors::replication::reaper).
-    ///
-    /// # Errors
-    /// [`GoingDown`].
-    pub async fn reaping<M>(&self, message: M) -> Result<M::Result, GoingDown>
-    where
-        M: Message<Result: Send> + Send + 'static,
-        Reaper: Handler<M>,
-    {
-        self.reaper.send(message).await.or(Err(GoingDown))
-    }
-
-    /// Hears who calls, and says who this is.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
-    pub async fn hello(&self, call: HelloCall) -> Result<HelloReply, GoingDown> {
-        self.lifecycle.send(Greet(call)).await.or(Err(GoingDown))
-    }
-
-    /// Promises to take part in the founding of a cluster, or not.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
-    pub async fn found(&self, call: Founding) -> Result<FoundReply, GoingDown> {
-        self.lifecycle
-            .send(FoundCluster(call))
             .await
             .or(Err(GoingDown))
     }
@@ -371,12 +246,12 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::actors::testing::fake::{key, state};
-    use crate::actors::testing::fake_node::{FakeNode, ring_of};
     use crate::actors::view::life_view::{Life, LifePublisher};
     use crate::dynamo::replica_state::tests::id;
     use crate::dynamo::ring::OwnerSet;
     use crate::dynamo::version::{Body, State};
+    use crate::testing::fake::{key, state};
+    use crate::testing::fake_node::{FakeNode, ring_of};
     use crate::wire::hello::Program;
 
     /// 256 reads of a mebibyte each were more than a message may hold, and all of them failed.

@@ -31,9 +31,6 @@ pub enum AskError {
 }
 
 /// Asks a member of the ring, within this time.
-///
-/// # Errors
-/// [`AskError`].
 pub(crate) async fn ask<Q: Serialize, A: DeserializeOwned>(
     client: &PeerClient,
     (ring, member): (&Ring, &NodeId),

@@ -157,9 +157,6 @@ impl PeerClient {
     /// Posts a message and gives the answer's body. A connection that the other side had closed
     /// is replaced once: every message between nodes may be delivered twice. Both attempts together
     /// take no longer than the time, and an error is that of the last one.
-    ///
-    /// # Errors
-    /// [`PeerClientError`].
     pub async fn post(
         &self,
         address: &str,

@@ -228,7 +228,7 @@ impl Handler<ReplicaRead> for Peer {
         let queued = Queued {
             key: msg.key,
             action: Action::Read,
-            terms: msg.terms,
+            context: msg.context,
             reply: ReplyTo::Read(reply),
         };
         self.enqueue(Call::Light, queued, ctx);
@@ -244,7 +244,7 @@ impl Handler<ReplicaWrite> for Peer {
         let queued = Queued {
             key: msg.key,
             action: Action::Write(msg.state),
-            terms: msg.terms,
+            context: msg.context,
             reply: ReplyTo::Write(reply),
         };
         self.enqueue(Call::Durable, queued, ctx);
@@ -260,7 +260,7 @@ impl Handler<ReplicaMint> for Peer {
         let queued = Queued {
             key: msg.key,
             action: Action::Mint(msg.mint),
-            terms: msg.terms,
+            context: msg.context,
             reply: ReplyTo::Mint(reply),
         };
         self.enqueue(Call::Durable, queued, ctx);

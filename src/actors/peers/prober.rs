@@ -193,9 +193,9 @@ mod tests {
     use tokio::time::{Instant, timeout};
 
     use super::*;
-    use crate::actors::testing::fake::quiet;
-    use crate::actors::testing::fake_node::{FakeNode, PATIENCE, Wire, proof, ring_of};
     use crate::dynamo::replica_state::tests::id;
+    use crate::testing::fake::quiet;
+    use crate::testing::fake_node::{FakeNode, PATIENCE, Wire, proof, ring_of};
 
     const PING: &str = "/peer/v1/ping";
 

@@ -109,8 +109,8 @@ impl Expiry {
         }
         let cost = COST * due.len() as u64;
         self.0.background.turn(WorkKind::Reaping, cost).await;
-        let terms = as_owner(ring.epoch, CALL_TIME);
-        let done = self.0.store.send(RemoveExpired { due, terms }).await;
+        let context = as_owner(ring.epoch, CALL_TIME);
+        let done = self.0.store.send(RemoveExpired { due, context }).await;
         let done = done.or(Err(Fault::Broken))??;
         self.tell_others(ring, &done).await;
         Ok(done.len())

@@ -193,10 +193,14 @@ impl Delivery {
         } else {
             placement.writers().collect()
         };
-        let terms = as_owner(ring.epoch, DELIVERY_TIME);
+        let context = as_owner(ring.epoch, DELIVERY_TIME);
         let sent = homes.into_iter().map(async |home: &NodeId| {
             let (key, state) = (key.clone(), state.clone());
-            let write = ReplicaWrite { key, state, terms };
+            let write = ReplicaWrite {
+                key,
+                state,
+                context,
+            };
             let sent = self.router.replica(home).write.send(write).await;
             sent.unwrap_or(Err(Fault::Broken))
         });

@@ -115,7 +115,7 @@ impl RecordRepair {
         let recover = Recover {
             key: key.clone(),
             state,
-            terms: as_owner(ring.epoch, READ_TIME),
+            context: as_owner(ring.epoch, READ_TIME),
         };
         let recovered = self
             .0

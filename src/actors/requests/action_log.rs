@@ -254,7 +254,7 @@ impl slog::KV for Facts<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::testing::fake::key;
+    use crate::testing::fake::key;
 
     #[test]
     fn keys_are_shown_only_when_asked() {

@@ -314,10 +314,10 @@ mod tests {
     use tokio::time::pause;
 
     use super::*;
-    use crate::actors::testing::fake::{Stage, a_read, a_write, held, minted, settle};
     use crate::actors::view::background::tests::background;
     use crate::dynamo::quorum::Fault;
     use crate::dynamo::version::{State, WriteKind};
+    use crate::testing::fake::{Stage, a_read, a_write, held, minted, settle};
 
     fn admit(stage: &Stage, most: usize) -> (actix::Addr<Admission>, InFlight) {
         let in_flight = InFlight::at_most(most);

@@ -64,9 +64,6 @@ impl ListCoordinator {
     }
 
     /// The page.
-    ///
-    /// # Errors
-    /// [`Failure`].
     pub async fn run(self) -> Result<ListAnswer, Failure> {
         if let Some(member) = self.router.lacks(LISTS) {
             return Err(Failure::MemberTooOld(member));

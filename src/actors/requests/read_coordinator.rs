@@ -171,7 +171,7 @@ impl ReadCoordinator {
     fn ask_node(&mut self, node: NodeId, ctx: &mut Context<Self>) {
         self.quorum.ask(self.fallbacks.owner(&node));
         let role = self.fallbacks.role(&node);
-        let terms = ReplicaContext {
+        let context = ReplicaContext {
             epoch: self.view.epoch(),
             set: role.unwrap_or_else(|| self.set_of(&node)),
             deadline: self.deadline,
@@ -179,7 +179,7 @@ impl ReadCoordinator {
         };
         let sent = self.router.replica(&node).read.send(ReplicaRead {
             key: self.key.clone(),
-            terms,
+            context,
         });
         let (round, asked) = (self.round, Instant::now());
         self.awaited.push(node.clone());

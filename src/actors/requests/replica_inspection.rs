@@ -57,13 +57,13 @@ impl ReplicaRouter {
             .map(|id| (id, Role::Fallback, stands_for.map(OwnerSet::Fallback)));
         let all = owners.chain(incoming).chain(fallbacks);
         let asked = all.filter_map(|(id, role, set)| {
-            let terms = ReplicaContext {
+            let context = ReplicaContext {
                 epoch: ring.epoch,
                 set: set?,
                 deadline: Instant::now() + PATIENCE,
                 trace: None,
             };
-            Some(self.holding(key.clone(), id.clone(), role, terms))
+            Some(self.holding(key.clone(), id.clone(), role, context))
         });
         let mut holdings = join_all(asked).await;
         holdings.retain(|holding| {
@@ -73,9 +73,15 @@ impl ReplicaRouter {
         holdings
     }
 
-    async fn holding(&self, key: Key, node: NodeId, role: Role, terms: ReplicaContext) -> Holding {
-        let sent = self.replica(&node).read.send(ReplicaRead { key, terms });
-        let reply = match timeout_at(terms.deadline, sent).await {
+    async fn holding(
+        &self,
+        key: Key,
+        node: NodeId,
+        role: Role,
+        context: ReplicaContext,
+    ) -> Holding {
+        let sent = self.replica(&node).read.send(ReplicaRead { key, context });
+        let reply = match timeout_at(context.deadline, sent).await {
             Ok(reply) => reply.unwrap_or(Err(Fault::Broken)),
             Err(_elapsed) => Err(Fault::TimedOut),
         };

@@ -224,7 +224,7 @@ impl WriteCoordinator {
         // A node that keeps silent must leave the next one its share of the time.
         let others = self.untried.len() + self.quorum.spare() + self.last_resort.len();
         let share = left / u32::try_from(others + 1).unwrap_or(u32::MAX);
-        let terms = minter.terms(ring.epoch, Instant::now() + share, self.log.trace());
+        let context = minter.context(ring.epoch, Instant::now() + share, self.log.trace());
         let is_own = *minter.owner() == self.view.me && minter.node == self.view.me;
         let ahead = (is_own && self.needed > 1).then(|| {
             self.own_mint = OwnMint::Deciding;
@@ -233,11 +233,11 @@ impl WriteCoordinator {
         let message = ReplicaMint {
             key: self.write.key.clone(),
             mint: self.as_mint(),
-            terms,
+            context,
             ahead,
         };
         let sent = self.router.replica(&minter.node).mint.send(message);
-        let sent = timely(terms.deadline, sent).into_actor(self);
+        let sent = timely(context.deadline, sent).into_actor(self);
         let arrived = sent.map(move |outcome, act, ctx| {
             let outcome = outcome.map(|sent| sent.unwrap_or(Err(Fault::Broken)));
             let outcome = outcome.unwrap_or(Err(Fault::TimedOut));
@@ -374,7 +374,7 @@ impl WriteCoordinator {
         let message = ReplicaWrite {
             key: self.write.key.clone(),
             state: done.state.clone(),
-            terms: target.terms(ring.epoch, deadline, self.log.trace()),
+            context: target.context(ring.epoch, deadline, self.log.trace()),
         };
         let epoch = ring.epoch;
         let taken = self.router.replica(&target.node).write.send(message);

@@ -28,9 +28,6 @@ const PHASE_TIME: Duration = Duration::from_secs(3);
 
 /// Has the change predicted, accepted, and made known; `Ok` when it is in force here. An earlier
 /// proposal that had to be finished first ends this one with the epoch that it made.
-///
-/// # Errors
-/// [`Loss`].
 pub async fn propose(
     node: &NodeContext,
     ring: Arc<Ring>,

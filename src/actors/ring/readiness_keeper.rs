@@ -202,11 +202,11 @@ impl Handler<Drain> for ReadinessKeeper {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::testing::fake_node::{FakeNode, ring_of};
     use crate::actors::view::health::HealthBoard;
     use crate::actors::view::life_view::{Life, LifePublisher};
     use crate::dynamo::replica_state::tests::id;
     use crate::security::secret::Secret;
+    use crate::testing::fake_node::{FakeNode, ring_of};
 
     #[actix::test]
     async fn readiness_follows_life_reach_and_the_end() {

@@ -93,12 +93,12 @@ impl LocalRecords {
     /// What [`View::admit_read`] refuses; [`Fault::Overloaded`] when the deadline has passed;
     /// [`Fault::Damaged`]; [`Fault::Broken`] when the engine cannot tell.
     pub fn read(&self, view: &View, read: &ReplicaRead) -> Result<ReadReply, Fault> {
-        if read.terms.deadline <= Instant::now() {
+        if read.context.deadline <= Instant::now() {
             return Err(Fault::Overloaded);
         }
         let partition = read.key.hash().partition();
-        view.admit_read(partition, read.terms.epoch, read.terms.set)?;
-        if let OwnerSet::Fallback(_) = read.terms.set {
+        view.admit_read(partition, read.context.epoch, read.context.set)?;
+        if let OwnerSet::Fallback(_) = read.context.set {
             return self.hinted(&read.key);
         }
         self.state(partition, &read.key)

@@ -43,7 +43,7 @@ pub(crate) async fn merge(
     records: &LocalRecords,
     store: &Addr<StoreKeeper>,
     given: Vec<(Key, Option<Bytes>)>,
-    terms: ReplicaContext,
+    context: ReplicaContext,
 ) -> Result<Merged, MergeError> {
     let (mut merged, mut ops) = (Merged::default(), Vec::new());
     for (key, theirs) in given {
@@ -51,7 +51,11 @@ pub(crate) async fn merge(
         let (is_new, answer) = compare(ours, theirs.as_ref())?;
         merged.states.push(answer);
         if let Some(state) = theirs.filter(|_| is_new) {
-            ops.push(StoreOp::Write(ReplicaWrite { key, state, terms }));
+            ops.push(StoreOp::Write(ReplicaWrite {
+                key,
+                state,
+                context,
+            }));
         }
     }
     merged.missing = ops.len();

@@ -156,17 +156,11 @@ impl Background {
     }
 
     /// How background work is.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
     pub async fn status(&self) -> Result<BackgroundStatus, GoingDown> {
         self.pacer.send(GetBackground).await.or(Err(GoingDown))
     }
 
     /// Sets limits, and shows what is so now.
-    ///
-    /// # Errors
-    /// [`GoingDown`].
     pub async fn limit(&self, limits: SetLimits) -> Result<BackgroundStatus, GoingDown> {
         self.pacer.send(limits).await.or(Err(GoingDown))
     }
@@ -274,8 +268,8 @@ pub(crate) mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::actors::testing::fake::settle;
     use crate::dynamo::pacing::{FIRST, FIRST_TO_MEND, SLOWEST};
+    use crate::testing::fake::settle;
 
     /// A controller on the test's own thread.
     pub(crate) fn background() -> Background {

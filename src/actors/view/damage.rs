@@ -91,7 +91,7 @@ impl DamageBoard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::testing::fake::key;
+    use crate::testing::fake::key;
 
     #[actix::test]
     async fn a_damaged_record_is_found_once_and_handed_out_until_it_is_mended() {

@@ -38,7 +38,7 @@ pub struct ReplicaRead {
     /// Which record.
     pub key: Key,
     /// Under which ring.
-    pub terms: ReplicaContext,
+    pub context: ReplicaContext,
 }
 
 /// The replica's state, encoded; `None` if the key was never written. Equal states have equal
@@ -54,7 +54,7 @@ pub struct ReplicaWrite {
     /// The encoded state.
     pub state: Bytes,
     /// Under which ring.
-    pub terms: ReplicaContext,
+    pub context: ReplicaContext,
 }
 
 /// Asks the replica to apply a client's write to its record, durably, under a dot of its own.
@@ -66,7 +66,7 @@ pub struct ReplicaMint {
     /// The write.
     pub mint: Mint,
     /// Under which ring.
-    pub terms: ReplicaContext,
+    pub context: ReplicaContext,
     /// Whom the node's own store may tell the new state before it syncs.
     pub ahead: Option<Recipient<MintedAhead>>,
 }

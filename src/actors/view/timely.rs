@@ -20,9 +20,6 @@ pub(crate) fn is_belated(due: Instant) -> bool {
 }
 
 /// As `timeout_at`, but what arrived while this process was stopped is heard first.
-///
-/// # Errors
-/// [`Elapsed`].
 pub(crate) async fn timely<F: Future>(deadline: Instant, future: F) -> Result<F::Output, Elapsed> {
     let mut future = pin!(future);
     let outcome = timeout_at(deadline, &mut future).await;

@@ -3,8 +3,8 @@
 //!
 //! The table is a flow from partitions to members, and a change makes it whole again by shortest
 //! augmenting paths: a replica handed from a member above its quota, perhaps through others, to
-//! one below. A hand-over costs 1 if its taker did not own the partition before the change and
-//! gives 1 back if its giver did not either. The table before the change costs nothing, and
+//! one below. A hand-over costs 1 if its receiver did not own the partition before the change and
+//! gives 1 back if its donor did not either. The table before the change costs nothing, and
 //! shortest paths keep a cheapest table cheapest (Busacker and Gowen 1960), so the table after it
 //! moves as little as the quotas and zones allow.
 #![expect(
@@ -66,8 +66,8 @@ struct Table {
     load: Vec<usize>,
     /// How often each member has each place in a row.
     places: Vec<Vec<usize>>,
-    /// What rows allow to be handed over, by giver and taker, and then by the giver's place and the
-    /// cost, which alone decide between rows with one giver and taker; ties and rows.
+    /// What rows allow to be handed over, by donor and receiver, and then by the donor's place and the
+    /// cost, which alone decide between rows with one donor and receiver; ties and rows.
     offers: Vec<Vec<Offers>>,
 }
 
@@ -189,50 +189,54 @@ impl Table {
             ways[m].map(|w| (w.cost, w.hops, room, tie(salt, m, 1), m))
         };
         let (.., end) = (0..ways.len()).filter(open).filter_map(rank).min()?;
-        let mut taker = end;
-        while let Some(giver) = ways[taker].and_then(|w| w.from) {
-            let row = hand_overs[giver][taker]?.row;
+        let mut receiver = end;
+        while let Some(donor) = ways[receiver].and_then(|w| w.from) {
+            let row = hand_overs[donor][receiver]?.row;
             self.count_out(row);
-            let change = |m: &mut usize| *m = if *m == giver { taker } else { *m };
+            let change = |m: &mut usize| *m = if *m == donor { receiver } else { *m };
             self.rows[row].iter_mut().for_each(change);
             self.count_in(row);
-            self.load[giver] -= 1;
-            self.load[taker] += 1;
-            taker = giver;
+            self.load[donor] -= 1;
+            self.load[receiver] += 1;
+            receiver = donor;
         }
-        Some(taker)
+        Some(receiver)
     }
 
     fn hand_overs(&self) -> HandOvers {
-        let best = |(giver, taker): (usize, usize)| {
+        let best = |(donor, receiver): (usize, usize)| {
             let places = |m: usize, place: usize| self.places[m][place].cast_signed();
             let first = |(&(place, cost), rows): (&(usize, i32), &BTreeSet<(u64, usize)>)| {
                 let &(tie, row) = rows.first()?;
                 Some(HandOver {
                     cost,
-                    skew: places(taker, place) - places(giver, place),
+                    skew: places(receiver, place) - places(donor, place),
                     tie,
                     row,
                 })
             };
-            self.offers[giver][taker].iter().filter_map(first).min()
+            self.offers[donor][receiver].iter().filter_map(first).min()
         };
         let all = 0..self.load.len();
-        let of = |giver| all.clone().map(|taker| best((giver, taker))).collect();
+        let of = |donor| {
+            all.clone()
+                .map(|receiver| best((donor, receiver)))
+                .collect()
+        };
         all.clone().map(of).collect()
     }
 
-    /// What could be handed over in the row as it is: giver, taker, place and cost, tie.
+    /// What could be handed over in the row as it is: donor, receiver, place and cost, tie.
     fn offers_in(&self, row: usize) -> Vec<(usize, usize, (usize, i32), u64)> {
         let is_new = |m| i32::from(!self.before[row].contains(&m));
         let room = self.room(row);
         let mut offers = Vec::new();
-        for taker in (0..self.load.len()).filter(|&m| self.may_own(row, m)) {
-            let tie = tie(row, taker, 2);
-            for (place, &giver) in self.rows[row].iter().enumerate() {
-                if self.fits(row, room, Some(giver), taker) {
-                    let cost = is_new(taker) - is_new(giver);
-                    offers.push((giver, taker, (place, cost), tie));
+        for receiver in (0..self.load.len()).filter(|&m| self.may_own(row, m)) {
+            let tie = tie(row, receiver, 2);
+            for (place, &donor) in self.rows[row].iter().enumerate() {
+                if self.fits(row, room, Some(donor), receiver) {
+                    let cost = is_new(receiver) - is_new(donor);
+                    offers.push((donor, receiver, (place, cost), tie));
                 }
             }
         }
@@ -292,8 +296,8 @@ impl Table {
         for (place, &m) in self.rows[row].iter().enumerate() {
             self.places[m][place] += 1;
         }
-        for (giver, taker, class, tie) in self.offers_in(row) {
-            let rows = self.offers[giver][taker].entry(class).or_default();
+        for (donor, receiver, class, tie) in self.offers_in(row) {
+            let rows = self.offers[donor][receiver].entry(class).or_default();
             rows.insert((tie, row));
         }
     }
@@ -303,8 +307,8 @@ impl Table {
         for (place, &m) in self.rows[row].iter().enumerate() {
             self.places[m][place] -= 1;
         }
-        for (giver, taker, class, tie) in self.offers_in(row) {
-            if let Some(rows) = self.offers[giver][taker].get_mut(&class) {
+        for (donor, receiver, class, tie) in self.offers_in(row) {
+            if let Some(rows) = self.offers[donor][receiver].get_mut(&class) {
                 rows.remove(&(tie, row));
             }
         }
@@ -317,18 +321,18 @@ fn cheapest(starts: Vec<Option<Way>>, hand_overs: &HandOvers) -> Vec<Option<Way>
     let mut ways = starts;
     for _round in 0..ways.len() {
         let mut changed = false;
-        for (giver, takers) in hand_overs.iter().enumerate() {
-            let Some(to_giver) = ways[giver] else {
+        for (donor, receivers) in hand_overs.iter().enumerate() {
+            let Some(to_donor) = ways[donor] else {
                 continue;
             };
-            for (taker, hand_over) in takers.iter().enumerate() {
+            for (receiver, hand_over) in receivers.iter().enumerate() {
                 let Some(hand_over) = hand_over else {
                     continue;
                 };
-                let (cost, hops) = (to_giver.cost + hand_over.cost, to_giver.hops + 1);
-                if ways[taker].is_none_or(|w| (cost, hops) < (w.cost, w.hops)) {
-                    let from = Some(giver);
-                    ways[taker] = Some(Way { cost, hops, from });
+                let (cost, hops) = (to_donor.cost + hand_over.cost, to_donor.hops + 1);
+                if ways[receiver].is_none_or(|w| (cost, hops) < (w.cost, w.hops)) {
+                    let from = Some(donor);
+                    ways[receiver] = Some(Way { cost, hops, from });
                     changed = true;
                 }
             }

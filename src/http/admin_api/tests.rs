@@ -14,8 +14,6 @@ use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
 use crate::actors::requests::admission::InFlight;
 use crate::actors::requests::read_counts::ReadCounts;
-use crate::actors::testing::fake::{key, quiet, state};
-use crate::actors::testing::fake_node::{FakeNode, PATIENCE, ring_of};
 use crate::actors::view::background::tests::background;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifePublisher;
@@ -27,6 +25,8 @@ use crate::limits::Limits;
 use crate::logging::{LevelName, LogControl};
 use crate::security::tokens::Tokens;
 use crate::security::watched::Watched;
+use crate::testing::fake::{key, quiet, state};
+use crate::testing::fake_node::{FakeNode, PATIENCE, ring_of};
 
 const MEMBERS: [(&str, &str); 4] = [("a", "a:1"), ("b", "b:1"), ("c", "c:1"), ("d", "d:1")];
 

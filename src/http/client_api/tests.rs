@@ -14,13 +14,13 @@ use super::*;
 use crate::actors::requests::action_log::ActionLog;
 use crate::actors::requests::admission::{Admission, Deadlines, InFlight};
 use crate::actors::requests::request::Applied;
-use crate::actors::testing::fake::{Stage, key, quiet};
 use crate::actors::view::background::tests::background;
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::ring::ClusterId;
 use crate::dynamo::version::{Clock, State};
 use crate::http::access::Audience;
+use crate::testing::fake::{Stage, key, quiet};
 
 fn api(stage: &Stage) -> ClientApi {
     let limits = Limits::default();

@@ -8,12 +8,12 @@ use bytes::Bytes;
 
 use super::*;
 use crate::actors::requests::request::Listed;
-use crate::actors::testing::fake::state;
 use crate::dynamo::key::Key;
 use crate::dynamo::listing::Page;
 use crate::dynamo::ring::ClusterId;
 use crate::security::secret::Secret;
 use crate::security::tokens::{Caller, Grant};
+use crate::testing::fake::state;
 
 fn parsed(query: &str) -> Result<List, Code> {
     let request = TestRequest::get().uri(&format!("/v1/?{query}"));

@@ -6,7 +6,7 @@ use actix_web::{App, web};
 use bytes::Bytes;
 
 use super::*;
-use crate::actors::testing::fake_node::{FakeNode, proof, ring_of};
+use crate::testing::fake_node::{FakeNode, proof, ring_of};
 use crate::wire::hello::{HelloReply, Program};
 use crate::wire::state::tests::golden;
 

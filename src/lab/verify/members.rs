@@ -65,13 +65,14 @@ pub(super) enum MoveRole {
     /// It was asked for the change.
     Proposer,
     /// Another node pulls from it.
-    Giver,
+    #[serde(rename = "giver")]
+    Source,
     /// It pulls.
     Receiver,
 }
 
 /// In the order in which they are killed, each at the next of the moments.
-const ROLES: [MoveRole; 3] = [MoveRole::Proposer, MoveRole::Giver, MoveRole::Receiver];
+const ROLES: [MoveRole; 3] = [MoveRole::Proposer, MoveRole::Source, MoveRole::Receiver];
 const MOMENTS: [ChangeStage; 4] = [
     ChangeStage::Asked,
     ChangeStage::Begun,
@@ -195,7 +196,7 @@ impl MoveRole {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Proposer => "proposer",
-            Self::Giver => "giver",
+            Self::Source => "giver",
             Self::Receiver => "receiver",
         }
     }

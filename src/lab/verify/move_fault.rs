@@ -228,7 +228,7 @@ fn with_role(
     let mut moving = left(all).chain(all);
     let named = match role {
         MoveRole::Proposer => Some(asked),
-        MoveRole::Giver => (moving.find_map(|t| t.from.as_ref().and_then(place)))
+        MoveRole::Source => (moving.find_map(|t| t.from.as_ref().and_then(place)))
             .or(change.old_one().filter(is_there)),
         MoveRole::Receiver => moving.find_map(|t| place(&t.to)).or(change.new_one()),
     };

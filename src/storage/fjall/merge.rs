@@ -18,7 +18,7 @@ use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAcces
 const OLD_INDEX: [u8; 2] = [u8::MAX; 2];
 
 /// A full merge is abandoned when so many tables wait for a merge. The engine slows writes down at 20.
-pub(super) const MOST_UNMERGED: usize = 12;
+const MOST_UNMERGED: usize = 12;
 /// Records between two checks.
 const CHECK_EVERY: u64 = 256;
 
@@ -127,5 +127,66 @@ impl CompactionFilter for MergeFilter {
         } else {
             Verdict::Keep
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::fjall::opened::Opened;
+
+    /// Writes 300 records as a table that overlaps all others.
+    fn flush(records: &Keyspace, round: usize) {
+        for n in 0..300 {
+            records.insert(format!("{n}/{round}"), "value").unwrap();
+        }
+        records.tree.flush_active_memtable(0).unwrap();
+    }
+
+    fn files(records: &Keyspace) -> usize {
+        records.path().join("tables").read_dir().unwrap().count()
+    }
+
+    #[test]
+    fn a_full_merge_gives_way_to_writes_and_to_a_stop_and_leaves_no_file() {
+        let rows = [
+            (3, false, true),
+            (3, true, false),
+            (MOST_UNMERGED, false, false),
+        ];
+        for (tables, stop, finishes) in rows {
+            let dir = tempfile::tempdir().unwrap();
+            // Without workers, so that nothing else merges.
+            let opened = Opened::open(dir.path(), true).unwrap();
+            (0..tables).for_each(|round| flush(&opened.records, round));
+            let merged = merge_all(&opened.records, Arc::new(stop.into()));
+            assert_eq!(merged.unwrap(), finishes);
+            if !finishes {
+                assert_eq!(files(&opened.records), tables);
+                opened.records.major_compact().unwrap();
+            }
+            assert_eq!(opened.records.table_count(), 1);
+            assert_eq!(opened.records.len().unwrap(), 300 * tables);
+        }
+    }
+
+    #[test]
+    fn a_table_that_is_flushed_meanwhile_is_never_taken_for_one_of_the_merge() {
+        let dir = tempfile::tempdir().unwrap();
+        let opened = Opened::open(dir.path(), true).unwrap();
+        let records = &opened.records;
+        let merge = FullMerge {
+            records: records.clone(),
+            stop: Arc::default(),
+            before: Some(BTreeSet::new()),
+            abandoned: None,
+        };
+        flush(records, 0);
+        let own = records.path().join("tables/999");
+        std::fs::write(&own, "").unwrap();
+        assert_eq!(merge.written(), Some(vec![own]));
+        records.insert("k", "value").unwrap();
+        records.tree.rotate_memtable();
+        assert_eq!(merge.written(), None, "a flush may be under way");
     }
 }

@@ -79,3 +79,58 @@ impl RowCache {
 fn fits(key: &Key, record: &[u8]) -> bool {
     key.as_bytes().len() + record.len() <= LARGEST
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+    use super::*;
+    use crate::storage::{Engine, FjallEngine, Sync};
+
+    #[test]
+    fn a_read_after_a_commit_sees_it_while_another_thread_fills_the_cache() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = FjallEngine::open(&dir.path().join("records")).unwrap();
+        let key = Key::new("k".into()).unwrap();
+        let (partition, is_over) = (key.hash().partition(), AtomicBool::new(false));
+        let is_stale = |n: &usize| {
+            // Small, small, too large, small, removed.
+            let length = [9, 9, LARGEST, 9].get(n % 5);
+            let record = length.map(|length| Bytes::from(format!("{n:length$}")));
+            let change = match record.clone() {
+                Some(record) => Mutation::Put(partition, key.clone(), record),
+                None => Mutation::Remove(partition, key.clone()),
+            };
+            let read = engine
+                .commit(vec![change], Sync::Os)
+                .and_then(|()| engine.get(partition, &key));
+            read.ok() != Some(record)
+        };
+        let stale = std::thread::scope(|scope| {
+            scope.spawn(|| {
+                while !is_over.load(SeqCst) {
+                    engine.get(partition, &key).unwrap();
+                }
+            });
+            let stale = (0..5000).find(is_stale);
+            is_over.store(true, SeqCst);
+            stale
+        });
+        assert_eq!(stale, None);
+    }
+
+    #[test]
+    fn keys_that_share_a_slot_keep_their_own_records() {
+        let (cache, partition) = (RowCache::default(), Partition::new(0).unwrap());
+        let read = |key: &Key, stored| cache.get_or_read(partition, key, || stored);
+        for n in 0..=SLOTS {
+            let key = Key::new(n.to_string().into()).unwrap();
+            let record = Ok(Some(key.as_bytes().clone()));
+            assert_eq!(read(&key, record.clone()), record);
+            assert_eq!(read(&key, Err("not cached")), record);
+        }
+        cache.clear();
+        let last = Key::new(SLOTS.to_string().into()).unwrap();
+        assert_eq!(read(&last, Err("damaged")), Err("damaged"));
+    }
+}

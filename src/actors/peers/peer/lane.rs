@@ -39,7 +39,7 @@ pub(super) struct Lane {
 pub(super) struct Queued {
     pub(super) key: Key,
     pub(super) action: Action,
-    pub(super) terms: ReplicaContext,
+    pub(super) context: ReplicaContext,
     pub(super) reply: ReplyTo,
 }
 
@@ -54,7 +54,7 @@ struct Flight {
 /// Who waits for an operation that is out, until its deadline.
 #[derive(Debug)]
 struct AwaitedReply {
-    terms: ReplicaContext,
+    context: ReplicaContext,
     reply: Option<ReplyTo>,
 }
 
@@ -111,7 +111,7 @@ impl Lane {
             return None;
         }
         let load = self.load(now);
-        let epoch = load.first()?.terms.epoch;
+        let epoch = load.first()?.context.epoch;
         let (mut ops, mut waiting) = (
             Vec::with_capacity(load.len()),
             Vec::with_capacity(load.len()),
@@ -120,20 +120,20 @@ impl Lane {
         for Queued {
             key,
             action,
-            terms,
+            context,
             reply,
         } in load
         {
-            deadline = deadline.max(terms.deadline);
+            deadline = deadline.max(context.deadline);
             ops.push(Op {
                 key,
-                set: terms.set,
-                left: terms.deadline.saturating_duration_since(now),
-                trace: terms.trace,
+                set: context.set,
+                left: context.deadline.saturating_duration_since(now),
+                trace: context.trace,
                 action,
             });
             let reply = Some(reply);
-            waiting.push(AwaitedReply { terms, reply });
+            waiting.push(AwaitedReply { context, reply });
         }
         Some(self.take_off(epoch, (ops, waiting), now, deadline))
     }
@@ -176,12 +176,12 @@ impl Lane {
         while let Some(next) = self.queue.front() {
             let same = load
                 .first()
-                .is_none_or(|first: &Queued| first.terms.epoch == next.terms.epoch);
+                .is_none_or(|first: &Queued| first.context.epoch == next.context.epoch);
             if !same || load.len() >= MAX_BATCH_OPS || bytes >= MAX_BATCH_BYTES {
                 break;
             }
             let Some(next) = self.pop() else { break };
-            if next.terms.deadline > now {
+            if next.context.deadline > now {
                 bytes += next.action.size();
                 load.push(next);
             } else {
@@ -205,7 +205,7 @@ impl Lane {
         };
         let waiting = self.flights.swap_remove(at).waiting;
         let mut again = Vec::new();
-        for ((AwaitedReply { terms, reply }, op), result) in
+        for ((AwaitedReply { context, reply }, op), result) in
             waiting.into_iter().zip(batch.ops).zip(results)
         {
             let Some(reply) = reply else { continue };
@@ -214,7 +214,7 @@ impl Lane {
                 again.push(Queued {
                     key,
                     action,
-                    terms,
+                    context,
                     reply,
                 });
             } else if reply.give(result)
@@ -232,16 +232,20 @@ impl Lane {
     /// Answers what has waited until its deadline; what was never sent was not applied.
     pub(super) fn expire(&mut self, now: Instant) {
         for waiting in self.flights.iter_mut().flat_map(|f| &mut f.waiting) {
-            if waiting.terms.deadline <= now
+            if waiting.context.deadline <= now
                 && let Some(reply) = waiting.reply.take()
             {
                 reply.give(Err(Fault::TimedOut));
             }
         }
-        if self.queue.iter().any(|queued| queued.terms.deadline <= now) {
+        if self
+            .queue
+            .iter()
+            .any(|queued| queued.context.deadline <= now)
+        {
             for _ in 0..self.queue.len() {
                 let Some(queued) = self.pop() else { break };
-                if queued.terms.deadline <= now {
+                if queued.context.deadline <= now {
                     queued.reply.give(Err(Fault::Overloaded));
                 } else {
                     self.bytes += queued.action.size();

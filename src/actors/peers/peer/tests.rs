@@ -2,14 +2,13 @@
 //! it goes on here; every wait is for an event.
 
 mod stalls;
+mod streams;
 
 use actix::MailboxError;
 use actix::prelude::Addr;
 use bytes::Bytes;
 
 use super::*;
-use crate::actors::testing::fake::{key, minted, state};
-use crate::actors::testing::fake_node::{Call, FakeNode, PATIENCE, Wire, proof, ring_of};
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifePublisher;
 use crate::actors::view::replica::ReplicaContext;
@@ -17,6 +16,8 @@ use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::ring::{OwnerSet, Ring};
 use crate::dynamo::version::{Body, Clock, Mint, RequestId, State, WriteKind};
 use crate::limits::{MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE};
+use crate::testing::fake::{key, minted, state};
+use crate::testing::fake_node::{Call, FakeNode, PATIENCE, Wire, proof, ring_of};
 use crate::wire::peer::{Batch, BatchReply, Done};
 use crate::wire::ring::{decode_ring, encode_ring};
 use crate::wire::state::encode_state;
@@ -47,7 +48,7 @@ impl Bench {
             view: node.view.clone(),
             client: PeerClient::new(proof()),
             ring_keeper: node.ring_keeper.clone().recipient(),
-            log: crate::actors::testing::fake::quiet(),
+            log: crate::testing::fake::quiet(),
         };
         let peer = Peer::new(id("b"), parts, health.clone()).start();
         Self {
@@ -64,7 +65,7 @@ impl Bench {
         let write = ReplicaWrite {
             key: key(name),
             state: encode_state(&state(&[7])),
-            terms: terms(time),
+            context: context(time),
         };
         actix::spawn(self.peer.send(write))
     }
@@ -82,12 +83,12 @@ impl Bench {
             remember: None,
             merged: None,
         };
-        let terms = terms(PATIENCE);
+        let context = context(PATIENCE);
         let key = key("k");
         actix::spawn(self.peer.send(ReplicaMint {
             key,
             mint,
-            terms,
+            context,
             ahead: None,
         }))
     }
@@ -105,7 +106,7 @@ async fn outcome<T>(pending: Pending<T>) -> Result<T, Fault> {
     done.unwrap().unwrap().unwrap()
 }
 
-fn terms(time: Duration) -> ReplicaContext {
+fn context(time: Duration) -> ReplicaContext {
     ReplicaContext {
         epoch: 5,
         set: OwnerSet::Current,
@@ -131,7 +132,7 @@ async fn operations_that_arrive_while_a_batch_is_out_travel_in_one() {
     for n in 2..9 {
         pending.push(bench.write(&n.to_string(), PATIENCE));
     }
-    crate::actors::testing::fake::settle().await;
+    crate::testing::fake::settle().await;
     one.answer(200, all_written(&first));
     let (second, two) = bench.batch().await;
     let names: Vec<_> = second.ops.iter().map(|op| op.key.clone()).collect();
@@ -149,10 +150,10 @@ async fn a_read_does_not_wait_for_the_writes_before_it() {
     let mut bench = Bench::new().await;
     let write = bench.write("k", PATIENCE);
     let (batch, writes) = bench.batch().await;
-    let terms = terms(PATIENCE);
+    let context = context(PATIENCE);
     let read = actix::spawn(bench.peer.send(ReplicaRead {
         key: key("k"),
-        terms,
+        context,
     }));
     let (asked, reads) = bench.batch().await;
     assert_eq!(asked.ops.len(), 1);
@@ -176,7 +177,7 @@ async fn each_operation_gets_its_own_result() {
         ahead: None,
         key: key("k"),
         mint: asked,
-        terms: terms(PATIENCE),
+        context: context(PATIENCE),
     };
     let MintReply::Minted(done) = minted(&State::default(), &asked) else {
         panic!("a put on nothing is minted")
@@ -203,21 +204,21 @@ async fn the_next_batch_tells_which_mints_were_heard_of() {
     let (first, one) = bench.batch().await;
     assert!(first.heard.is_empty());
     let write = bench.write("w", PATIENCE);
-    crate::actors::testing::fake::settle().await;
+    crate::testing::fake::settle().await;
     one.answer(200, results(5, vec![Ok(Done::RequestReused)]));
     assert_eq!(outcome(mint).await, Ok(MintReply::RequestReused));
     let (second, two) = bench.batch().await;
     assert_eq!((second.ops.len(), second.heard), (1, vec![1]));
     // Neither a fault nor an answer that nobody waits for is heard.
     let (failed, gone) = (bench.mint(), bench.mint());
-    crate::actors::testing::fake::settle().await;
+    crate::testing::fake::settle().await;
     two.answer(200, results(5, vec![Ok(Done::Written)]));
     assert_eq!(outcome(write).await, Ok(()));
     let (third, three) = bench.batch().await;
     assert_eq!((third.ops.len(), third.heard), (2, Vec::new()));
     gone.abort();
     let last = bench.write("w", PATIENCE);
-    crate::actors::testing::fake::settle().await;
+    crate::testing::fake::settle().await;
     three.answer(
         200,
         results(5, vec![Err(Fault::TimedOut), Ok(Done::RequestReused)]),
@@ -255,7 +256,7 @@ async fn what_does_not_fit_the_queue_is_refused() {
         bench.peer.do_send(ReplicaWrite {
             key: key(&n.to_string()),
             state: Bytes::new(),
-            terms: terms(PATIENCE),
+            context: context(PATIENCE),
         });
     }
     let refused = outcome(bench.write("3", PATIENCE)).await;
@@ -429,7 +430,7 @@ async fn a_node_without_address_or_listener_is_unreachable() {
     bench.node.install(alone).await;
     let unknown = outcome(bench.write("1", PATIENCE)).await;
     assert_eq!(unknown, Err(Fault::Unreachable));
-    let (socket, closed) = crate::actors::testing::fake_node::socket();
+    let (socket, closed) = crate::testing::fake_node::socket();
     drop(socket);
     let mut elsewhere = ring_with(&closed);
     elsewhere.epoch = 7;

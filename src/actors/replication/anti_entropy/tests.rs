@@ -5,12 +5,12 @@ use tokio::task::yield_now;
 
 use super::*;
 use crate::actors::store::store_keeper::GetRoots;
-use crate::actors::testing::fake::{key, state};
-use crate::actors::testing::fake_node::{FakeNode, Wire, ring_of, socket};
 use crate::dynamo::entropy::HOT_ROUNDS;
 use crate::dynamo::key::Key;
 use crate::dynamo::version::{Body, State};
 use crate::storage::{Engine, Mutation, Sync};
+use crate::testing::fake::{key, state};
+use crate::testing::fake_node::{FakeNode, Wire, ring_of, socket};
 use crate::wire::entropy::{RootsCall, RootsReply};
 use crate::wire::record::encode_record;
 use crate::wire::state::encode_state;

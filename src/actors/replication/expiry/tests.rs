@@ -4,11 +4,11 @@ use tokio::time::{Instant, pause};
 
 use super::*;
 use crate::actors::store::store_keeper::GetRoots;
-use crate::actors::testing::fake::{key, state};
-use crate::actors::testing::fake_node::{FakeNode, ring_of, socket};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::version::{Body, State};
+use crate::testing::fake::{key, state};
+use crate::testing::fake_node::{FakeNode, ring_of, socket};
 
 const DAY: i64 = 86_400_000;
 

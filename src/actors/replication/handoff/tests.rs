@@ -12,14 +12,14 @@ use super::*;
 use crate::actors::replication::transfer_receiver::PAGE_RECORDS;
 use crate::actors::replication::transfer_source::{GivePage, TransferSource};
 use crate::actors::ring::ring_keeper::CopyChanged;
-use crate::actors::testing::fake::state;
-use crate::actors::testing::fake_node::{Call, FakeNode, PATIENCE, Wire, ring_of, socket};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::tests::{all, id};
 use crate::dynamo::replica_state::{ReplicaEvent, View};
 use crate::dynamo::ring::Placement;
 use crate::storage::{Engine, MemoryEngine, Mutation, Sync};
+use crate::testing::fake::state;
+use crate::testing::fake_node::{Call, FakeNode, PATIENCE, Wire, ring_of, socket};
 use crate::wire::state::encode_state;
 use crate::wire::transfer::{DigestReply, PullCall, PullReply};
 

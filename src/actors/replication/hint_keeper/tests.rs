@@ -4,12 +4,12 @@ use actix::Addr;
 use tokio::time::timeout;
 
 use super::*;
-use crate::actors::testing::fake::{Stage, key, state};
-use crate::actors::testing::fake_node::{FakeNode, PATIENCE, member};
 use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::ring::{OwnerSet, Ring};
 use crate::dynamo::version::{State, sync};
 use crate::storage::{Engine, Mutation, Sync};
+use crate::testing::fake::{Stage, key, member, state};
+use crate::testing::fake_node::{FakeNode, PATIENCE};
 use crate::wire::state::encode_state;
 
 const MEMBERS: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -73,7 +73,10 @@ async fn a_hint_waits_for_its_target_and_is_forgotten_when_it_was_acknowledged()
     scene.keep("c", &state(&[7])).await;
     let (node, write) = scene.told(Ok(())).await;
     assert_eq!(node, "c", "b is away");
-    assert_eq!((write.terms.epoch, write.terms.set), (5, OwnerSet::Current));
+    assert_eq!(
+        (write.context.epoch, write.context.set),
+        (5, OwnerSet::Current)
+    );
     scene
         .stage
         .health

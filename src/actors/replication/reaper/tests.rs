@@ -4,10 +4,10 @@ use tokio::task::yield_now;
 
 use super::*;
 use crate::actors::store::store_keeper::GetRoots;
-use crate::actors::testing::fake::{key, state};
-use crate::actors::testing::fake_node::{FakeNode, PATIENCE, ring_of, socket};
 use crate::dynamo::version::{Body, ONLY_EXPIRED, State};
 use crate::storage::{Engine, Mutation, Sync};
+use crate::testing::fake::{key, state};
+use crate::testing::fake_node::{FakeNode, PATIENCE, ring_of, socket};
 use crate::wire::record::encode_record;
 use crate::wire::state::encode_state;
 
@@ -87,6 +87,22 @@ async fn p7_a_delete_that_all_owners_hold_is_forgotten_after_the_grace() {
         assert_eq!(node.state(&key("gone")), None);
         assert_eq!(node.state(&key("kept")), Some(state(&[1])));
     }
+}
+
+#[actix::test]
+async fn a_later_owner_asks_nobody_before_its_turn_and_then_does_all() {
+    let [a, b, _c] = three(&[]).await;
+    a.write(&key("k"), &state(&[1])).await;
+    b.write(&key("k"), &tombstone()).await;
+    let mut sweeps = sweeps(&b);
+    assert_eq!(sweeps.sweep(STEADY).await.candidates, 1);
+    assert_eq!(a.state(&key("k")), Some(state(&[1])));
+    let (began, mut ticks) = (Instant::now(), tokio::time::interval(GRACE / 4));
+    while sweeps.sweep(STEADY).await.reaped == 0 {
+        assert!(ticks.tick().await < began + PATIENCE);
+    }
+    assert!(began.elapsed() >= GRACE);
+    assert_eq!([&a, &b].map(|node| node.state(&key("k"))), [None, None]);
 }
 
 #[actix::test]

@@ -5,11 +5,11 @@ use bytes::Bytes;
 use super::*;
 use crate::actors::ring::ring_keeper::Flip;
 use crate::actors::store::store_keeper::GetStoreStatus;
-use crate::actors::testing::fake::{key, state};
-use crate::actors::testing::fake_node::{FakeNode, PATIENCE, ring_of, socket};
 use crate::config::LogLevel;
 use crate::logging::tests::Fixture;
 use crate::storage::{Engine, Mutation, Sync};
+use crate::testing::fake::{key, state};
+use crate::testing::fake_node::{FakeNode, PATIENCE, ring_of, socket};
 use crate::wire::transfer::FlipReply;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];

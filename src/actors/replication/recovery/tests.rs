@@ -4,14 +4,14 @@ use super::*;
 use crate::actors::requests::replica_router::Quorums;
 use crate::actors::ring::ring_keeper::{BeginRecovery, CopyChanged};
 use crate::actors::store::local_reader::LocalRecords;
-use crate::actors::testing::fake::{key, state};
-use crate::actors::testing::fake_node::{FakeNode, member, ring_of, socket};
 use crate::actors::view::replica::{ReplicaContext, ReplicaRead, ReplicaWrite};
 use crate::dynamo::key::PARTITIONS;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::tests::{all, id};
 use crate::dynamo::replica_state::{ReplicaEvent, View};
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
+use crate::testing::fake::{key, member, state};
+use crate::testing::fake_node::{FakeNode, ring_of, socket};
 use crate::wire::state::encode_state;
 
 const ALL: usize = PARTITIONS as usize;
@@ -44,14 +44,14 @@ async fn wiped(ring: &Ring) -> FakeNode {
 }
 
 fn reads(records: &LocalRecords, node: &FakeNode, name: &str) -> Result<bool, Fault> {
-    let terms = ReplicaContext {
+    let context = ReplicaContext {
         epoch: node.view.load().epoch(),
         set: OwnerSet::Current,
         deadline: Instant::now() + PAUSE,
         trace: None,
     };
     let key = key(name);
-    let read = records.read(&node.view.load(), &ReplicaRead { key, terms });
+    let read = records.read(&node.view.load(), &ReplicaRead { key, context });
     read.map(|state| state.is_some())
 }
 
@@ -141,7 +141,7 @@ async fn p7_what_only_an_older_store_still_holds_is_discarded() {
     let hint = ReplicaWrite {
         key: key("reaped"),
         state: encode_state(&state(&[1])),
-        terms: ReplicaContext {
+        context: ReplicaContext {
             epoch: a.view.load().epoch(),
             set: OwnerSet::Fallback(MemberNumber(2)),
             deadline: Instant::now() + Duration::from_secs(1),

@@ -6,13 +6,13 @@ use super::*;
 use crate::actors::replication::reaper::{AnswerSteady, Reaper};
 use crate::actors::ring::ring_keeper::{BeginRecovery, CopyChanged, Flip};
 use crate::actors::store::store_keeper::GetRoots;
-use crate::actors::testing::fake::{key, state};
-use crate::actors::testing::fake_node::{FakeNode, ring_of, socket};
 use crate::actors::view::replica::{ReplicaContext, ReplicaWrite};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::replica_state::tests::all;
 use crate::dynamo::ring::OwnerSet;
+use crate::testing::fake::{key, state};
+use crate::testing::fake_node::{FakeNode, ring_of, socket};
 use crate::wire::state::encode_state;
 use crate::wire::transfer::FlipReply;
 
@@ -93,14 +93,18 @@ async fn built(nodes: &[FakeNode]) {
 }
 
 async fn try_write(node: &FakeNode, set: OwnerSet) -> Result<(), Fault> {
-    let terms = ReplicaContext {
+    let context = ReplicaContext {
         epoch: node.view.load().epoch(),
         set,
         deadline: Instant::now() + Duration::from_secs(5),
         trace: None,
     };
     let (key, state) = (key("new"), encode_state(&state(&[9])));
-    let write = ReplicaWrite { key, state, terms };
+    let write = ReplicaWrite {
+        key,
+        state,
+        context,
+    };
     node.store.send(write).await.unwrap()
 }
 

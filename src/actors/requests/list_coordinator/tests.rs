@@ -4,13 +4,12 @@ use tokio::task::JoinHandle;
 use tokio::time::pause;
 
 use super::*;
-use crate::actors::testing::fake::{Answer, Stage, held, in_time, options, settle};
-use crate::actors::testing::fake_node::member;
 use crate::actors::view::life_view::Life;
 use crate::dynamo::key::PARTITIONS;
 use crate::dynamo::listing::{KeyFound, SERVES};
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::replica_state::tests::{id, ring};
+use crate::testing::fake::{Answer, Stage, held, in_time, member, options, settle};
 use crate::wire::hello::Program;
 
 /// Three members that own everything, and a read that asks only as many as it needs.

@@ -54,14 +54,18 @@ impl ReadCoordinator {
     }
 
     fn send_back(&mut self, node: NodeId, state: Bytes, ctx: &mut Context<Self>) {
-        let terms = ReplicaContext {
+        let context = ReplicaContext {
             epoch: self.view.epoch(),
             set: self.set,
             deadline: self.deadline,
             trace: Some(self.log.trace()),
         };
         let key = self.key.clone();
-        let message = ReplicaWrite { key, state, terms };
+        let message = ReplicaWrite {
+            key,
+            state,
+            context,
+        };
         let sent = self.router.replica(&node).write.send(message);
         let round = self.round;
         let arrived = sent.into_actor(self).map(move |outcome, act, ctx| {
@@ -148,16 +152,17 @@ impl ReadCoordinator {
             let bytes = u64::try_from(state.len()).unwrap_or(u64::MAX);
             router.background().turn(WorkKind::Repair, bytes).await;
             let deadline = Instant::now() + REPAIR_TIME;
-            let terms = ReplicaContext {
+            let context = ReplicaContext {
                 epoch,
                 set,
                 deadline,
                 trace,
             };
-            router
-                .replica(&node)
-                .write
-                .do_send(ReplicaWrite { key, state, terms });
+            router.replica(&node).write.do_send(ReplicaWrite {
+                key,
+                state,
+                context,
+            });
         }
     }
 }

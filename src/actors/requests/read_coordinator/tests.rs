@@ -11,11 +11,9 @@ use tokio::sync::oneshot;
 use tokio::time::pause;
 
 use super::*;
-use crate::actors::testing::fake::{
-    Answer, Stage, a_read, has_stopped, held, in_time, settle, state,
-};
 use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::version::sync;
+use crate::testing::fake::{Answer, Stage, a_read, has_stopped, held, in_time, settle, state};
 
 type Outcome = oneshot::Receiver<Result<ReadAnswer, Failure>>;
 
@@ -55,7 +53,10 @@ async fn as_many_replies_as_the_quorum_needs_are_an_answer() {
         for n in 0..needed {
             assert!(outcome.try_recv().is_err(), "{asked:?} after {n}");
             let (_, read, answer) = stage.read().await;
-            assert_eq!((read.terms.epoch, read.terms.set), (5, OwnerSet::Current));
+            assert_eq!(
+                (read.context.epoch, read.context.set),
+                (5, OwnerSet::Current)
+            );
             answer.send(Ok(held(&[7]))).unwrap();
             settle().await;
         }
@@ -134,7 +135,7 @@ async fn differing_replies_are_merged_and_the_stale_replicas_repaired_after_the_
     from_c.send(Ok(held(&[7, 8]))).unwrap();
     for expected in ["a", "b"] {
         let (node, repair, answer) = stage.write().await;
-        assert_eq!((node.as_str(), repair.terms.epoch), (expected, 5));
+        assert_eq!((node.as_str(), repair.context.epoch), (expected, 5));
         assert_eq!(decode_state(&repair.state).unwrap(), both);
         answer.send(Ok(())).unwrap();
     }
@@ -186,7 +187,24 @@ async fn every_tenth_read_asks_all_owners() {
         assert!(outcome.await.unwrap().is_ok());
         settle().await;
         stage.assert_quiet();
+        tokio::time::advance(Duration::from_millis(5)).await;
     }
+}
+
+#[actix::test]
+async fn a_busy_node_asks_all_owners_as_often_but_in_runs() {
+    pause();
+    let (stage, mut sampled) = (Stage::new(&["a", "b", "c"], None), Vec::new());
+    for _ in 0..1000 {
+        sampled.extend((0..10).map(|_| stage.router.asks_all()));
+        tokio::time::advance(Duration::from_millis(1)).await;
+    }
+    let count = sampled.iter().filter(|all| **all).count();
+    let runs = sampled.chunk_by(|a, b| a == b).count() / 2;
+    assert!(
+        (975..=1001).contains(&count) && runs <= 50,
+        "{count} in {runs} runs"
+    );
 }
 
 #[actix::test]
@@ -203,7 +221,7 @@ async fn a_partition_that_has_flipped_is_read_from_its_incoming_owners() {
     from_b.send(Err(Fault::Flipped)).unwrap();
     for _ in 0..2 {
         let (node, read, answer) = stage.read().await;
-        assert_eq!(read.terms.set, OwnerSet::Incoming, "{node}");
+        assert_eq!(read.context.set, OwnerSet::Incoming, "{node}");
         answer.send(Ok(held(&[7]))).unwrap();
     }
     let answer = outcome.await.unwrap().unwrap();
@@ -211,17 +229,17 @@ async fn a_partition_that_has_flipped_is_read_from_its_incoming_owners() {
     // The next read knows.
     let (_coordinator, _outcome) = start(&stage);
     let (_, read, _answer) = stage.read().await;
-    assert_eq!(read.terms.set, OwnerSet::Incoming);
+    assert_eq!(read.context.set, OwnerSet::Incoming);
     // Until the move has ended or gone back.
     stage.move_on(&["a", "b", "c"], None);
     let (_coordinator, _outcome) = start(&stage);
     let (_, read, _answer) = loop {
         let asked = stage.read().await;
-        if asked.1.terms.epoch == 6 {
+        if asked.1.context.epoch == 6 {
             break asked;
         }
     };
-    assert_eq!(read.terms.set, OwnerSet::Current);
+    assert_eq!(read.context.set, OwnerSet::Current);
 }
 
 /// What an owner said under the older question is no word about the newer one.
@@ -260,7 +278,7 @@ async fn owners_to_be_that_hold_nothing_yet_end_a_read_that_no_set_can_answer() 
     let (moment, mut asked) = (Duration::from_millis(1), 0);
     while let Ok((_, read, answer)) = tokio::time::timeout(moment, stage.read()).await {
         asked += 1;
-        let refusal = match read.terms.set {
+        let refusal = match read.context.set {
             OwnerSet::Current => Fault::Flipped,
             OwnerSet::Incoming | OwnerSet::Fallback(_) => Fault::NotReady,
         };
@@ -284,7 +302,7 @@ async fn a_newer_ring_is_followed() {
     from_b.send(Err(Fault::StaleRing)).unwrap();
     for expected in ["d", "e"] {
         let (node, read, answer) = stage.read().await;
-        assert_eq!((node.as_str(), read.terms.epoch), (expected, 6));
+        assert_eq!((node.as_str(), read.context.epoch), (expected, 6));
         answer.send(Ok(held(&[7]))).unwrap();
     }
     assert_eq!(outcome.await.unwrap().unwrap().state, state(&[7]));

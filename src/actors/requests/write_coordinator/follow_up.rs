@@ -88,9 +88,9 @@ impl Left {
         let hint = ReplicaWrite {
             key: self.key.clone(),
             state: self.state.clone(),
-            terms: place.terms(view.epoch(), Instant::now() + HINT_TIME, self.log.trace()),
+            context: place.context(view.epoch(), Instant::now() + HINT_TIME, self.log.trace()),
         };
-        let deadline = hint.terms.deadline;
+        let deadline = hint.context.deadline;
         let taken = self.router.replica(keeper).write.send(hint);
         match timeout_at(deadline, taken).await {
             Ok(taken) => taken.unwrap_or(Err(Fault::Broken)),

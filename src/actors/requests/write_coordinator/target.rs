@@ -39,7 +39,7 @@ impl ReplicaTarget {
             .map_or(&self.node, |(owner, _)| owner)
     }
 
-    pub(super) fn terms(&self, epoch: u64, deadline: Instant, trace: TraceId) -> ReplicaContext {
+    pub(super) fn context(&self, epoch: u64, deadline: Instant, trace: TraceId) -> ReplicaContext {
         let set = match self.stands_for {
             None => OwnerSet::Current,
             Some((_, number)) => OwnerSet::Fallback(number),

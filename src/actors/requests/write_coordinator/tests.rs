@@ -8,9 +8,9 @@ use actix::Addr;
 use tokio::time::pause;
 
 use super::*;
-use crate::actors::testing::fake::{Answer, Stage, a_write, has_stopped, in_time, minted, settle};
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::replica_state::tests::ring;
+use crate::testing::fake::{Answer, Stage, a_write, has_stopped, in_time, minted, settle};
 
 type Outcome = oneshot::Receiver<Result<WriteAnswer, Failure>>;
 
@@ -52,7 +52,7 @@ async fn the_answer_leaves_at_the_quorum_and_the_coordinator_after_the_last_repl
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (coordinator, mut outcome) = start(&stage, put());
     let (node, mint, answer) = stage.mint().await;
-    assert_eq!((node.as_str(), mint.terms.epoch), ("a", 5));
+    assert_eq!((node.as_str(), mint.context.epoch), ("a", 5));
     let reply = minted(&State::default(), &mint);
     answer.send(Ok(reply.clone())).unwrap();
     let (b, to_b, from_b) = stage.write().await;
@@ -127,7 +127,7 @@ async fn a_silent_minter_leaves_the_next_owner_its_share_and_nobody_is_answered_
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (coordinator, outcome) = start(&stage, put());
     let (_, first, late) = stage.mint().await;
-    assert_eq!(first.terms.deadline - began, Duration::from_secs(4) / 3);
+    assert_eq!(first.context.deadline - began, Duration::from_secs(4) / 3);
     let (b, second, answer) = stage.mint().await;
     assert_eq!(began.elapsed().as_millis(), 4000 / 3 + 1, "rounded up");
     let remembered = Mint {
@@ -135,7 +135,7 @@ async fn a_silent_minter_leaves_the_next_owner_its_share_and_nobody_is_answered_
         ..first.mint.clone()
     };
     assert_eq!((b.as_str(), &second.mint), ("b", &remembered));
-    assert!(second.terms.deadline - began <= Duration::from_millis(2670));
+    assert!(second.context.deadline - began <= Duration::from_millis(2670));
     drop(late.send(Ok(minted(&State::default(), &first))));
     answer.send(Ok(minted(&State::default(), &second))).unwrap();
     for _ in 0..2 {
@@ -235,7 +235,7 @@ async fn a_ring_that_moves_on_after_the_mint_has_the_state_replicated_to_old_and
     let mut answers = std::collections::BTreeMap::new();
     for expected in ["a", "b", "c", "d", "e"] {
         let (node, write, answer) = stage.write().await;
-        assert_eq!((node.as_str(), write.terms.epoch), (expected, 6));
+        assert_eq!((node.as_str(), write.context.epoch), (expected, 6));
         answers.insert(node, answer);
     }
     for node in ["a", "c", "d"] {
@@ -263,7 +263,7 @@ async fn a_late_refusal_of_the_older_ring_does_not_count_against_the_newer() {
     let mut anew = Vec::new();
     for _ in 0..3 {
         let (_, write, answer) = stage.write().await;
-        assert_eq!(write.terms.epoch, 6);
+        assert_eq!(write.context.epoch, 6);
         anew.push(answer);
     }
     from_c.send(Err(Fault::StaleRing)).unwrap();
@@ -305,7 +305,7 @@ async fn a_mint_refused_for_its_ring_is_planned_anew_under_the_newer() {
     stage.move_on(&["d", "e", "f"], None);
     answer.send(Err(Fault::StaleRing)).unwrap();
     let (node, second, _answer) = stage.mint().await;
-    assert_eq!((node.as_str(), second.terms.epoch), ("d", 6));
+    assert_eq!((node.as_str(), second.context.epoch), ("d", 6));
     assert_eq!(second.mint.request, first.mint.request);
 }
 

@@ -43,7 +43,7 @@ impl Handler<Forgetting> for RingKeeper {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::testing::fake_node::FakeNode;
+    use crate::testing::fake_node::FakeNode;
 
     #[actix::test]
     async fn the_last_epoch_in_which_deletes_were_forgotten_outlives_a_restart() {

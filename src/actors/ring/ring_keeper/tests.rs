@@ -8,12 +8,13 @@ use tokio::sync::mpsc;
 use super::replicas::{META_MOVES, META_REPLICAS};
 use super::*;
 use crate::actors::store::store_keeper;
-use crate::actors::testing::fake_node::{FakeNode, PATIENCE, member, ring_of};
 use crate::dynamo::key::Partition;
 use crate::dynamo::membership::promise::{Ballot, Proposal};
 use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::replica_state::tests::{all, id};
 use crate::dynamo::ring::{Change, ClusterId, plan};
+use crate::testing::fake::member;
+use crate::testing::fake_node::{FakeNode, PATIENCE, ring_of};
 use crate::wire::transfer::FlipReply;
 
 const MEMBERS: [(&str, &str); 4] = [("a", "a:1"), ("b", "b:1"), ("c", "c:1"), ("d", "d:1")];

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::*;
-use crate::actors::testing::fake::{key, state};
-use crate::actors::testing::fake_node::{FakeNode, PATIENCE, ring_of};
 use crate::dynamo::listing::KeyCall;
 use crate::dynamo::version::{Body, State};
+use crate::testing::fake::{key, state};
+use crate::testing::fake_node::{FakeNode, PATIENCE, ring_of};
 
 /// Node a, which owns every other partition with b. The third member is c.
 async fn node() -> FakeNode {

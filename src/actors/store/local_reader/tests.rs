@@ -15,12 +15,12 @@ use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::retired_partitions::{QuarantineHistory, RetiredPartitions};
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::store::store_keeper::{DropHints, GetRoots};
-use crate::actors::testing::fake::{Stage, key, state};
-use crate::actors::testing::fake_node::{FakeNode, ring_of};
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::version::Body;
 use crate::logging::LogControl;
 use crate::storage::{Entry, KeySource, MemoryEngine, Mutation, Sync, Visitor};
+use crate::testing::fake::{Stage, key, state};
+use crate::testing::fake_node::{FakeNode, ring_of};
 
 /// Counts what is read of an engine.
 #[derive(Default)]

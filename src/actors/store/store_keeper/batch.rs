@@ -138,7 +138,7 @@ impl<'a> GroupCommit<'a> {
     /// # Errors
     /// [`EngineError`] when the engine failed; then the batch must not be committed.
     pub(super) fn write(&mut self, write: &ReplicaWrite) -> Result<PendingReply<()>, EngineError> {
-        let admitted = self.admit(&write.key, &write.terms, View::admit_write);
+        let admitted = self.admit(&write.key, &write.context, View::admit_write);
         self.on_entry(&write.key, admitted, |batch, entry| {
             entry.check_whole()?;
             let incoming = decode_state(&write.state).map_err(|why| {
@@ -164,7 +164,7 @@ impl<'a> GroupCommit<'a> {
     /// # Errors
     /// [`EngineError`] when the engine failed; then the batch must not be committed.
     pub(super) fn recover(&mut self, recover: Recover) -> Result<PendingReply<()>, EngineError> {
-        let admitted = self.admit(&recover.key, &recover.terms, View::admit_write);
+        let admitted = self.admit(&recover.key, &recover.context, View::admit_write);
         self.on_entry(&recover.key, admitted, |_, entry| {
             if entry.damaged {
                 entry.recover(recover.state);
@@ -187,7 +187,7 @@ impl<'a> GroupCommit<'a> {
         mint: &ReplicaMint,
         remote: bool,
     ) -> Result<PendingReply<MintReply>, EngineError> {
-        let admitted = self.admit(&mint.key, &mint.terms, View::admit_mint);
+        let admitted = self.admit(&mint.key, &mint.context, View::admit_mint);
         let is_record = matches!(admitted, Ok(Destination::Record));
         self.on_entry(&mint.key, admitted, |batch, entry| {
             let reply = batch.mint_on(entry, &mint.mint, remote)?;
@@ -335,19 +335,24 @@ impl<'a> GroupCommit<'a> {
     pub(super) fn admit(
         &self,
         key: &Key,
-        terms: &ReplicaContext,
+        context: &ReplicaContext,
         rule: fn(&View, Partition, u64, OwnerSet) -> Result<(), Fault>,
     ) -> Result<Destination, Fault> {
-        if terms.deadline <= self.now {
+        if context.deadline <= self.now {
             return Err(Fault::Overloaded);
         }
-        rule(&self.view, key.hash().partition(), terms.epoch, terms.set)?;
-        Ok(self.place(terms))
+        rule(
+            &self.view,
+            key.hash().partition(),
+            context.epoch,
+            context.set,
+        )?;
+        Ok(self.place(context))
     }
 
     /// Where an operation under these terms is done.
-    pub(super) fn place(&self, terms: &ReplicaContext) -> Destination {
-        let target = self.view.stands_for(terms.set).cloned();
+    pub(super) fn place(&self, context: &ReplicaContext) -> Destination {
+        let target = self.view.stands_for(context.set).cloned();
         target.map_or(Destination::Record, Destination::Hint)
     }
 

@@ -22,7 +22,7 @@ pub struct RemoveExpired {
     /// Each key, with the moment up to which its values are removed.
     pub due: Vec<(u64, Key)>,
     /// Under which ring.
-    pub terms: ReplicaContext,
+    pub context: ReplicaContext,
 }
 
 impl GroupCommit<'_> {
@@ -30,9 +30,9 @@ impl GroupCommit<'_> {
         &mut self,
         expires: u64,
         key: &Key,
-        terms: &ReplicaContext,
+        context: &ReplicaContext,
     ) -> Result<PendingReply<Option<Bytes>>, EngineError> {
-        let admitted = self.admit(key, terms, View::admit_mint);
+        let admitted = self.admit(key, context, View::admit_mint);
         self.on_entry(key, admitted, |batch, entry| {
             entry.check_whole()?;
             let over = entry.state.expired(expires);
@@ -70,13 +70,13 @@ impl GroupCommit<'_> {
 impl StoreKeeper {
     fn remove_expired(
         &mut self,
-        RemoveExpired { due, terms }: RemoveExpired,
+        RemoveExpired { due, context }: RemoveExpired,
     ) -> Result<Vec<(Key, Bytes)>, EngineError> {
         let view = self.view.load();
         let mut batch = GroupCommit::new(&mut self.store, view, Instant::now(), due.len());
         let mut answers = Vec::with_capacity(due.len());
         for (expires, key) in due {
-            let answer = batch.remove_expired(expires, &key, &terms)?;
+            let answer = batch.remove_expired(expires, &key, &context)?;
             answers.push((key, answer));
         }
         let committed = batch.commit()?;

@@ -54,7 +54,7 @@ pub struct Recover {
     /// What takes its place.
     pub state: State,
     /// Under which ring.
-    pub terms: ReplicaContext,
+    pub context: ReplicaContext,
 }
 
 /// Asks for metadata to be stored, by name, all of it in one write; it is on the disk when this is

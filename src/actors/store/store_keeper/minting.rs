@@ -141,7 +141,7 @@ fn minted(entry: &mut StagedRecord, decided: Decided, wraps: bool) -> Minted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::testing::fake::state;
+    use crate::testing::fake::state;
 
     #[test]
     fn a_whole_answer_that_is_sent_back_is_noticed() {

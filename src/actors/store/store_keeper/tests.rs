@@ -25,7 +25,7 @@ use crate::limits::{SIBLINGS_BYTES, SIBLINGS_MAX};
 use crate::storage::{Mutation, Sync};
 use crate::wire::record::encode_record;
 use crate::wire::state::{decode_state, encode_state};
-use fixture::{FakeEngine, apply, delete, key, minted, put, run, terms, write, written};
+use fixture::{FakeEngine, apply, context, delete, key, minted, put, run, write, written};
 
 fn always() -> (Arc<FakeEngine>, fixture::Run) {
     let engine = Arc::new(FakeEngine::default());
@@ -175,8 +175,8 @@ async fn requests_under_another_ring_or_too_late_are_refused_and_change_nothing(
     for (name, spoil, fault) in rows {
         let mut merge = write("k", &written(7, 1, 1));
         let mut mint = put("k", "1", Clock::default());
-        spoil(&mut merge.terms);
-        spoil(&mut mint.terms);
+        spoil(&mut merge.context);
+        spoil(&mut mint.context);
         assert_eq!(run.keeper.send(merge).await.unwrap(), Err(fault), "{name}");
         assert_eq!(run.mint(mint).await, Err(fault), "{name}");
     }
@@ -229,7 +229,7 @@ async fn p11_a_damaged_record_takes_nothing_until_it_is_recovered_and_then_a_new
         let recover = Recover {
             key: key("k"),
             state: known.clone(),
-            terms: terms(),
+            context: context(),
         };
         assert_eq!(run.keeper.send(recover).await.unwrap(), Ok(()), "{n}");
         run.records.damage().done(&key("k"), true);

@@ -82,7 +82,7 @@ impl Work {
             // The coordinator has timed out, and asks the next owner.
             Self::Mint(_, reply) if !reply.is_awaited() => DecidedWork::Nothing,
             Self::Mint(mint, reply) => {
-                let (place, answer) = (batch.place(&mint.terms), batch.mint(&mint, false)?);
+                let (place, answer) = (batch.place(&mint.context), batch.mint(&mint, false)?);
                 let tried = Tried {
                     mint,
                     place,

@@ -8,8 +8,8 @@ const MILLI: Duration = Duration::from_millis(1);
 
 impl Bench {
     fn read(&self, name: &str, time: Duration) -> Pending<ReadReply> {
-        let (key, terms) = (key(name), terms(time));
-        actix::spawn(self.peer.send(ReplicaRead { key, terms }))
+        let (key, context) = (key(name), context(time));
+        actix::spawn(self.peer.send(ReplicaRead { key, context }))
     }
 
     async fn until_reachable(&self) {
@@ -103,8 +103,12 @@ async fn the_bytes_that_wait_are_bounded_too() {
     let state = Bytes::from(vec![0; MAX_PEER_QUEUE_BYTES / 4]);
     let write = |n: usize| {
         let key = key(&n.to_string());
-        let (state, terms) = (state.clone(), terms(PATIENCE));
-        actix::spawn(bench.peer.send(ReplicaWrite { key, state, terms }))
+        let (state, context) = (state.clone(), context(PATIENCE));
+        actix::spawn(bench.peer.send(ReplicaWrite {
+            key,
+            state,
+            context,
+        }))
     };
     let mut pending: Vec<_> = (0..4 + MAX_PEER_FLIGHTS).map(write).collect();
     let refused = outcome(pending.pop().unwrap()).await;

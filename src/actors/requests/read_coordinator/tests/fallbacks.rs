@@ -4,9 +4,9 @@ use tokio::time::pause;
 
 use super::{Stage, has_stopped, held, not_met, start, start_with, state, sync};
 use crate::actors::requests::read_coordinator::ReadCoordinator;
-use crate::actors::testing::fake::{a_read, at_rest, in_time, settle};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
+use crate::testing::fake::{a_read, at_rest, in_time, settle};
 use actix::Actor;
 use tokio::sync::oneshot;
 
@@ -17,7 +17,7 @@ fn standing_for(place: u16) -> OwnerSet {
 /// The next read must be at this node in this role; it is answered.
 async fn read_at(stage: &mut Stage, node: &str, set: OwnerSet, answer: Result<&[u64], Fault>) {
     let (asked, read, reply) = stage.read().await;
-    assert_eq!((asked.as_str(), read.terms.set), (node, set));
+    assert_eq!((asked.as_str(), read.context.set), (node, set));
     reply.send(answer.map(held)).unwrap();
 }
 

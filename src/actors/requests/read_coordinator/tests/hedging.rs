@@ -36,7 +36,7 @@ async fn a_replica_that_takes_too_long_is_joined_by_the_next() {
     tokio::time::advance(delay).await;
     let (c, read, from_c) = stage.read().await;
     assert_eq!((b.as_str(), c.as_str()), ("b", "c"));
-    assert!(read.terms.deadline > Instant::now() + MILLI * 1500);
+    assert!(read.context.deadline > Instant::now() + MILLI * 1500);
     from_c.send(Ok(held(&[7]))).unwrap();
     let answer = outcome.await.unwrap().unwrap();
     assert_eq!((answer.state, answer.acks.home), (state(&[7]), 2));

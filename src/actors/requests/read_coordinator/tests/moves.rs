@@ -20,7 +20,7 @@ async fn all_asked(stage: &mut Stage) -> Vec<AskedRead> {
 fn roles(asked: &[AskedRead]) -> Vec<(&str, OwnerSet)> {
     let roles = asked.iter();
     roles
-        .map(|(node, read, _)| (node.as_str(), read.terms.set))
+        .map(|(node, read, _)| (node.as_str(), read.context.set))
         .collect()
 }
 
@@ -89,12 +89,12 @@ async fn p4_a_read_that_has_not_heard_of_a_cancel_is_told_by_the_owners_before()
     assert!(outcome.try_recv().is_err(), "one of the owners before");
     answer(&mut asked, &["b"], &Err(Fault::StaleRing));
     let (c, read, from_c) = stage.read().await;
-    assert_eq!((c.as_str(), read.terms.set), ("c", BEFORE));
+    assert_eq!((c.as_str(), read.context.set), ("c", BEFORE));
     stage.move_on(&["a", "b", "c"], None);
     from_c.send(Err(Fault::StaleRing)).unwrap();
     for _ in 0..2 {
         let (_, read, answer) = stage.read().await;
-        assert_eq!((read.terms.epoch, read.terms.set), (6, BEFORE));
+        assert_eq!((read.context.epoch, read.context.set), (6, BEFORE));
         answer.send(Ok(held(&[7, 8]))).unwrap();
     }
     assert_eq!(outcome.await.unwrap().unwrap().state, state(&[7, 8]));
@@ -144,7 +144,7 @@ async fn too_few_owners_before_are_no_quorum_in_strict_mode_and_are_stood_in_for
         }
         let (e, read, from_e) = stage.read().await;
         let for_one = [1, 2].map(|n| OwnerSet::Fallback(MemberNumber(n)));
-        assert!(e == "e" && for_one.contains(&read.terms.set), "{read:?}");
+        assert!(e == "e" && for_one.contains(&read.context.set), "{read:?}");
         from_e.send(Ok(held(&[]))).unwrap();
         assert_eq!(outcome.await.unwrap().unwrap().state, state(&[7]));
     }
@@ -166,7 +166,7 @@ async fn a_read_before_the_flip_repairs_the_owner_to_be_beside_those_that_were_b
         assert_eq!(outcome.await.unwrap().unwrap().state, state(&[7]));
         for expected in repaired {
             let (node, repair, answer) = stage.write().await;
-            assert_eq!((node.as_str(), repair.terms.epoch), (*expected, 5));
+            assert_eq!((node.as_str(), repair.context.epoch), (*expected, 5));
             assert_eq!(decode_state(&repair.state).unwrap(), state(&[7]));
             answer.send(Ok(())).unwrap();
         }

@@ -143,7 +143,7 @@ async fn a_strict_read_under_a_ring_that_has_moved_on_starts_over() {
     }
     for _ in 0..2 {
         let (_, read, answer) = stage.read().await;
-        assert_eq!(read.terms.epoch, 6);
+        assert_eq!(read.context.epoch, 6);
         answer.send(Ok(held(&[7]))).unwrap();
     }
     assert_eq!(outcome.await.unwrap().unwrap().state, state(&[7]));

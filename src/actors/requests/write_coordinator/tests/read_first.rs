@@ -4,11 +4,11 @@ use tokio::time::pause;
 
 use super::{Outcome, failure, not_met, put, start};
 use crate::actors::requests::request::{Applied, Failure};
-use crate::actors::testing::fake::{Stage, a_write, has_stopped, held, minted, state};
 use crate::actors::view::replica::MintReply;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::version::{Clock, Reason, RequestId, Sibling, State, WriteKind, sync};
+use crate::testing::fake::{Stage, a_write, has_stopped, held, minted, state};
 use crate::wire::state::{decode_state, encode_state};
 
 /// Answers the first read of a write: the two owners asked first hold these.

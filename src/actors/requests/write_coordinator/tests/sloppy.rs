@@ -4,12 +4,12 @@ use tokio::time::pause;
 
 use super::{failure, not_met, put, start};
 use crate::actors::requests::request::{Applied, Failure, Write};
-use crate::actors::testing::fake::{Answer, Stage, at_rest, has_stopped, minted, settle};
 use crate::actors::view::replica::{MintReply, ReplicaWrite};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
 use crate::dynamo::version::State;
+use crate::testing::fake::{Answer, Stage, at_rest, has_stopped, minted, settle};
 
 fn strict() -> Write {
     let mut write = put();
@@ -24,20 +24,20 @@ fn standing_for(place: u16) -> OwnerSet {
 
 async fn mint_at(stage: &mut Stage, node: &str, set: OwnerSet) {
     let (minter, mint, answer) = stage.mint().await;
-    assert_eq!((minter.as_str(), mint.terms.set), (node, set));
+    assert_eq!((minter.as_str(), mint.context.set), (node, set));
     answer.send(Ok(minted(&State::default(), &mint))).unwrap();
 }
 
 async fn fail_mint(stage: &mut Stage, node: &str, set: OwnerSet, fault: Fault) {
     let (minter, mint, answer) = stage.mint().await;
-    assert_eq!((minter.as_str(), mint.terms.set), (node, set));
+    assert_eq!((minter.as_str(), mint.context.set), (node, set));
     answer.send(Err(fault)).unwrap();
 }
 
 /// The next merge, which must be at this node in this role.
 async fn write_at(stage: &mut Stage, node: &str, set: OwnerSet) -> (ReplicaWrite, Answer<()>) {
     let (asked, write, answer) = stage.write().await;
-    assert_eq!((asked.as_str(), write.terms.set), (node, set));
+    assert_eq!((asked.as_str(), write.context.set), (node, set));
     (write, answer)
 }
 

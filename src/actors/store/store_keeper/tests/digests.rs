@@ -95,7 +95,7 @@ async fn p11_a_damaged_record_leaves_the_digests() {
     let recover = Recover {
         key: key("k"),
         state: written(7, 1, 1),
-        terms: fixture::terms(),
+        context: fixture::context(),
     };
     assert_eq!(run.keeper.send(recover).await.unwrap(), Ok(()));
     assert_eq!(built(&run).await, from_scratch(&run));

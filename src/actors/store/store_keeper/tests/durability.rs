@@ -9,7 +9,7 @@ use actix::{Actor, MailboxError};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 
-use super::fixture::{self, FakeEngine, Gate, apply, key, put, run, terms, write, written};
+use super::fixture::{self, FakeEngine, Gate, apply, context, key, put, run, write, written};
 use crate::actors::store::local_reader::LocalReader;
 use crate::actors::store::store_keeper::{
     COMMIT_OPERATIONS, CloseStore, GetStoreStatus, SaveMeta, Settle, StoreKeeper, StoreOp,
@@ -272,7 +272,7 @@ async fn the_local_reader_sees_what_was_acknowledged_and_refuses_as_the_ring_say
     let reader = LocalReader::new(run.records.clone(), run.publisher.view()).start();
     let read = |name| ReplicaRead {
         key: key(name),
-        terms: terms(),
+        context: context(),
     };
     let (minted, _) = run.put("k", Clock::default()).await;
     assert_eq!(
@@ -281,9 +281,9 @@ async fn the_local_reader_sees_what_was_acknowledged_and_refuses_as_the_ring_say
     );
     assert_eq!(reader.send(read("absent")).await.unwrap(), Ok(None));
     let mut stale = read("k");
-    stale.terms.epoch = 4;
+    stale.context.epoch = 4;
     assert_eq!(reader.send(stale).await.unwrap(), Err(Fault::StaleRing));
     let mut late = read("k");
-    late.terms.deadline -= Duration::from_secs(9);
+    late.context.deadline -= Duration::from_secs(9);
     assert_eq!(reader.send(late).await.unwrap(), Err(Fault::Overloaded));
 }

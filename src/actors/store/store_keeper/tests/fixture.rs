@@ -217,7 +217,7 @@ pub(super) fn key(text: &str) -> Key {
     Key::new(Bytes::copy_from_slice(text.as_bytes())).unwrap()
 }
 
-pub(super) fn terms() -> ReplicaContext {
+pub(super) fn context() -> ReplicaContext {
     ReplicaContext {
         epoch: 5,
         set: OwnerSet::Current,
@@ -241,7 +241,7 @@ pub(super) fn put(text: &str, value: &'static str, seen: Clock) -> ReplicaMint {
             remember: None,
             merged: None,
         },
-        terms: terms(),
+        context: context(),
         ahead: None,
     }
 }
@@ -265,7 +265,7 @@ pub(super) fn write(text: &str, state: &State) -> ReplicaWrite {
     ReplicaWrite {
         key: key(text),
         state: encode_state(state),
-        terms: terms(),
+        context: context(),
     }
 }
 

@@ -8,13 +8,13 @@ use bytes::Bytes;
 
 use super::fixture::{FakeEngine, HINT_LIMIT, Run, key, minted, put, run, write, written};
 use crate::actors::store::store_keeper::{DropHints, GetStoreStatus, HintStatus};
-use crate::actors::testing::fake_node::member;
 use crate::actors::view::ring_view::View;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
 use crate::dynamo::version::{Body, Clock, Dot, State, sync};
 use crate::storage::{Durability, Engine, Mutation, Sync};
+use crate::testing::fake::member;
 use crate::wire::state::{decode_state, encode_state};
 
 /// n1, whose members are n1 to n4, and these own everything.
@@ -43,13 +43,13 @@ fn for_node(number: u16) -> OwnerSet {
 impl Run {
     async fn hint(&self, text: &str, number: u16, state: &State) -> Result<(), Fault> {
         let mut hint = write(text, state);
-        hint.terms.set = for_node(number);
+        hint.context.set = for_node(number);
         self.keeper.send(hint).await.unwrap()
     }
 
     async fn mint_hint(&self, text: &str, number: u16) -> Dot {
         let mut mint = put(text, "1", Clock::default());
-        mint.terms.set = for_node(number);
+        mint.context.set = for_node(number);
         let done = minted(self.mint(mint).await.unwrap());
         let dots: Vec<Dot> = done
             .answer
@@ -187,7 +187,7 @@ async fn hints_beyond_their_bound_are_refused_and_records_are_not() {
     let mut mint = put("c", "1", Clock::default());
     mint.mint.body = Body::Value(vec![b'1'; 400].into());
     publish(&run, &["n2", "n3", "n4"]);
-    mint.terms.set = for_node(2);
+    mint.context.set = for_node(2);
     assert_eq!(run.mint(mint).await, Err(Fault::HintsFull));
     publish(&run, &["n1", "n2", "n3"]);
     assert_eq!((run.hinted("a"), run.hinted("c")), (Some(long(1)), None));

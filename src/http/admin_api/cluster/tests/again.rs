@@ -4,10 +4,11 @@ use actix_web::dev::ServerHandle;
 use actix_web::test::{TestRequest, call_service, init_service, read_body_json};
 use serde_json::{Value, json};
 
-use crate::actors::testing::fake_node::{FakeNode, member, ring_of, socket};
 use crate::dynamo::ring::{Change, Member, MemberChange, Ring, plan};
 use crate::http::admin_api::tests::api_of;
 use crate::http::admin_api::{AdminApi, app};
+use crate::testing::fake::member;
+use crate::testing::fake_node::{FakeNode, ring_of, socket};
 
 /// Where nobody listens.
 pub(super) const NOWHERE: &str = "127.0.0.1:1";

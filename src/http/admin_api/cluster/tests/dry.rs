@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use super::again::{Four, NOWHERE};
 use super::{contract, fields};
-use crate::actors::testing::fake_node::member;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::ring::{Change, MemberChange};
+use crate::testing::fake::member;
 
 impl Four {
     /// What would come of it.

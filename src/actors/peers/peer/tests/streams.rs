@@ -1,0 +1,172 @@
+//! Both ends of a stream, over the real listener.
+
+use actix_server::{Server, ServerHandle};
+use actix_web::dev::Service;
+use actix_web::{App, web};
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+use super::*;
+use crate::actors::handles::peer_handle::PeerHandle;
+use crate::actors::peers::client::{PROTOCOL_HEADER, PeerClientError};
+use crate::actors::view::life_view::Life;
+use crate::http::connections::Connections;
+use crate::http::listener::listen;
+use crate::http::peer_api;
+use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES};
+use crate::security::entrance::Entrance;
+use crate::testing::fake_node::socket;
+use crate::wire::peer::{Op, PROTOCOL};
+
+/// Node `b`, and the client of `a` with an open stream to it.
+struct Linked {
+    node: FakeNode,
+    life: LifePublisher,
+    address: String,
+    server: ServerHandle,
+    client: PeerClient,
+    posts: Arc<AtomicUsize>,
+}
+
+impl Linked {
+    async fn new() -> Self {
+        Self::with(|_| {}).await
+    }
+
+    async fn with(change: fn(&mut PeerHandle)) -> Self {
+        let (node, (socket, address)) = (FakeNode::new("b"), socket());
+        node.install(ring_with(&address)).await;
+        let (mut handle, life) = (node.peer_handle(), LifePublisher::default());
+        handle.life = life.view();
+        change(&mut handle);
+        let posts = Arc::new(AtomicUsize::new(0));
+        let (streams, counted) = (Some(handle.clone()), posts.clone());
+        let app = move || {
+            let counted = counted.clone();
+            let app = App::new().app_data(web::Data::new(handle.clone()));
+            app.configure(peer_api::configure)
+                .wrap_fn(move |call, next| {
+                    counted.fetch_add(1, SeqCst);
+                    next.call(call)
+                })
+        };
+        let bounds = (
+            &Limits::default(),
+            &Connections::at_most(9),
+            MAX_PEER_MESSAGE_BYTES,
+        );
+        let server = Server::build()
+            .workers(1)
+            .disable_signals()
+            .shutdown_timeout(600);
+        let server = listen(
+            server,
+            ("peer", Entrance::Plain),
+            socket,
+            bounds,
+            streams,
+            app,
+        );
+        let running = server.unwrap().run();
+        let server = running.handle();
+        actix::spawn(running);
+        let client = PeerClient::new(proof().shown_by(id("a"), 1));
+        let linked = Self {
+            node,
+            life,
+            address,
+            server,
+            client,
+            posts,
+        };
+        let began = Instant::now();
+        while linked.send(Vec::new()).await != (Ok(()), 0) {
+            assert!(began.elapsed() < PATIENCE, "no stream is used");
+        }
+        linked
+    }
+
+    /// The outcome, and how many posts it took.
+    async fn write(&self, name: &str, state: &State) -> (Result<(), PeerClientError>, usize) {
+        let ops = vec![Op {
+            key: key(name),
+            set: OwnerSet::Current,
+            left: PATIENCE,
+            trace: None,
+            action: Action::Write(encode_state(state)),
+        }];
+        self.send(ops).await
+    }
+
+    async fn send(&self, ops: Vec<Op>) -> (Result<(), PeerClientError>, usize) {
+        let batch = Batch {
+            epoch: 5,
+            ops,
+            heard: Vec::new(),
+        };
+        let written = all_written(&batch);
+        let (batch, to) = (batch.encode().unwrap().into(), (None, &id("b")));
+        let sent = self
+            .client
+            .stream_once(&self.address, batch, to, Instant::now() + PATIENCE);
+        let outcome = sent.await.map(|reply| assert_eq!(reply, written));
+        (outcome, self.posts.swap(0, SeqCst))
+    }
+}
+
+#[actix::test]
+async fn a_stream_carries_small_and_large_batches() {
+    let linked = Linked::new().await;
+    for bytes in [1, 70_000, 3_000_000] {
+        let (name, mut state) = (bytes.to_string(), state(&[1]));
+        state.siblings[0].body = Body::Value(vec![b'1'; bytes].into());
+        assert_eq!(linked.write(&name, &state).await, (Ok(()), 0));
+        assert_eq!(linked.node.state(&key(&name)), Some(state));
+    }
+}
+
+#[actix::test]
+async fn a_process_that_is_replaced_can_do_nothing_on_its_open_stream() {
+    let linked = Linked::new().await;
+    linked.life.publish(Life {
+        processes: [(id("a"), 2)].into(),
+        ..Life::clone(&linked.life.view().load())
+    });
+    let (outcome, _) = linked.write("k", &state(&[1])).await;
+    assert!(
+        matches!(outcome, Err(PeerClientError::Refused { status: 409, .. })),
+        "{outcome:?}"
+    );
+    assert_eq!(linked.node.state(&key("k")), None);
+}
+
+#[actix::test]
+async fn p6_a_batch_that_a_stream_leaves_unanswered_may_have_been_applied() {
+    // A store that has ended gives no answer.
+    let linked = Linked::with(|node| node.store = Context::new().address()).await;
+    let outcome = linked.write("k", &state(&[1])).await;
+    assert_eq!(outcome, (Err(PeerClientError::Broken), 0));
+}
+
+#[actix::test]
+async fn an_idle_stream_does_not_delay_a_stop() {
+    let linked = Linked::new().await;
+    tokio::time::timeout(PATIENCE, linked.server.stop(true))
+        .await
+        .unwrap();
+    let (outcome, _) = linked.write("k", &state(&[1])).await;
+    assert_eq!(outcome, Err(PeerClientError::Unreachable));
+}
+
+#[actix::test]
+async fn a_caller_without_the_secret_gets_no_stream() {
+    let linked = Linked::new().await;
+    let upgrade = awc::Client::new().ws(format!("ws://{}{BATCH}", linked.address));
+    let refusal = upgrade
+        .header(PROTOCOL_HEADER, PROTOCOL)
+        .connect()
+        .await
+        .err();
+    assert!(
+        matches!(refusal, Some(awc::error::WsClientError::InvalidResponseStatus(status)) if status == 401)
+    );
+}
