@@ -1,5 +1,5 @@
-//! The only place that reads a clock of the operating system. Wall time is for people who read
-//! logs; nothing is decided by it but whether a certificate is valid and when a value expires.
+//! The only module that reads the system's clocks. Wall time is used for logs, certificates and
+//! expiry only.
 
 use std::fmt;
 use std::str::FromStr;
@@ -49,7 +49,7 @@ impl fmt::Display for Stamp {
 impl FromStr for Stamp {
     type Err = NotAStamp;
 
-    /// Reads what is shown, and nothing else.
+    /// Accepts only the format that `Display` writes.
     fn from_str(text: &str) -> Result<Self, NotAStamp> {
         let mut numbers = text.split(['-', 'T', ':', '.', 'Z']).map(str::parse);
         let mut next = || numbers.next().and_then(Result::ok).ok_or(NotAStamp);

@@ -2,7 +2,7 @@
 //!
 //! `dynamo` decides, `actors` own and move, `http` speaks; see ARCHITECTURE.md for the map.
 
-// For what the tests of this crate and those beside it share.
+// Lets unit tests and integration tests share code.
 #[cfg(test)]
 extern crate self as quorate;
 

@@ -8,7 +8,7 @@ use serde::{Serialize, Serializer};
 use crate::dynamo::key::MAX_KEY_BYTES;
 use crate::wire::clock::MAX_TOKEN_BYTES;
 
-/// What a request body may hold beside its value and its clock: names, braces, white space.
+/// The allowance in a request body for field names, braces and white space.
 const BODY_SLACK_BYTES: usize = 4 * 1024;
 
 /// Live siblings from which a write is worth a warning in the log.
@@ -34,7 +34,7 @@ pub const IMPORT_LINES: usize = 1000;
 /// How many of them are written at the same time. Each counts as a client operation.
 pub const IMPORT_AT_ONCE: usize = 128;
 
-/// What a node keeps for others that are away, unless the operator says otherwise.
+/// The default size limit of a node's hints.
 pub const HINT_BYTES: u64 = 1024 * 1024 * 1024;
 
 /// Longest message between nodes: a record may hold [`Limits::siblings_max`] of the longest values.
@@ -43,11 +43,10 @@ pub const MAX_PEER_MESSAGE_BYTES: usize = 128 * 1024 * 1024;
 /// Most operations in one message to a peer.
 pub const MAX_BATCH_OPS: usize = 256;
 
-/// A message to a peer takes no further operation once it holds so many bytes.
+/// A batch is full at this size.
 pub const MAX_BATCH_BYTES: usize = 1024 * 1024;
 
-/// The answer to a message of many operations takes no further record once it holds so many bytes;
-/// those without room are asked for again.
+/// The reply to a batch is full at this size. The remaining reads are sent again.
 pub const MAX_REPLY_BYTES: usize = 16 * 1024 * 1024;
 
 /// Operations of one kind that may wait for one peer on one worker; beyond it they are refused.
@@ -68,8 +67,8 @@ pub const MAX_PEER_FLIGHTS: usize = 4;
 /// Bytes of log lines that may wait to be written; what does not fit is lost, and counted.
 pub const LOG_QUEUE_BYTES: usize = 4 * 1024 * 1024;
 
-/// What the thread itself opens, the connections that it makes to a few other nodes, and those that
-/// it accepts before it has ended others for them.
+/// File descriptors of a worker: its own, some connections to peers, and connections accepted
+/// before an eviction.
 const FILES_OF_A_WORKER: usize = 16;
 
 /// Files of the storage engine's tables that stay open, if the process may open enough.
@@ -98,9 +97,9 @@ pub struct Limits {
     pub in_flight: usize,
     /// Connections of clients that are open at once; see [`Limits::within`].
     pub client_connections: usize,
-    /// The same, of operators.
+    /// The most connections of operators.
     pub admin_connections: usize,
-    /// The same, from other nodes.
+    /// The most connections from other nodes.
     pub peer_connections: usize,
     /// Bytes of log lines that may wait to be written.
     pub log_queue_bytes: usize,
@@ -168,9 +167,8 @@ impl Limits {
         self.value_bytes + self.clock_bytes + BODY_SLACK_BYTES
     }
 
-    /// With as many connections as a process can have that may open so many files, and has so many
-    /// worker threads: half of these are for clients. What is left is for the storage engine, see
-    /// [`open_tables`], and for connections to other nodes.
+    /// Derives the connection limits from the limit of open files. Half are for clients. The rest
+    /// are for the engine ([`open_tables`]) and for peers.
     pub fn within(open_files: usize, workers: usize) -> Self {
         let for_workers = workers.saturating_mul(FILES_OF_A_WORKER);
         let open_files = open_files - for_workers.min(open_files / 2);

@@ -1,9 +1,9 @@
 //! The root logger: one JSON object a line under ECS names, or text for people.
 //!
-//! A record is stamped and formatted where it is logged; a thread for each file writes what has
-//! gathered. The most important level, with which a node ends, waits until it is written. Nothing
-//! that goes wrong with the log ends a node or holds it up: lines that are lost are counted. Keys
-//! must be unique along a logger's chain and its record: log stores refuse a line that has one twice.
+//! The calling thread formats a record, and one thread per file writes it. A critical record, which
+//! precedes an exit, waits until it is written. A logging failure never stops or blocks a node;
+//! lost lines are counted. Keys must be unique across a record and its loggers, since log stores
+//! refuse duplicates.
 
 mod control;
 mod fields;
@@ -92,7 +92,7 @@ fn console(name: &str, stream: BorrowedFd<'_>) -> io::Result<Queue> {
 struct Outlets {
     control: LogControl,
     json: Vec<Queue>,
-    /// What a line of JSON ends with.
+    /// The common end of every JSON line.
     tail: Vec<u8>,
     text: Option<Text<Queue>>,
 }

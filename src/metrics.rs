@@ -1,8 +1,7 @@
-//! What a node counts, and how it is shown to Prometheus.
+//! A node's metrics, and their exposition for Prometheus.
 //!
-//! Whoever works counts in plain atomics that it holds already: nothing is looked up by a name or a
-//! label, and no lock is taken, while a client waits. Names, units and labels are in the
-//! [`catalogue`]; a [`page::Page`] puts the two together when it is scraped.
+//! Code counts in plain atomics, so a request needs no lookup and no lock. Names, units and labels
+//! are in the [`catalogue`]. The [`page`] combines both on a scrape.
 
 pub mod calls;
 pub mod catalogue;

@@ -1,19 +1,18 @@
-//! Faults of logic, one of which the feature `mutants` lets a variable of the environment choose, so
-//! that `make mutants` can show that the tests catch every one. Without the feature none is ever
-//! chosen, and nothing of this is in the program.
+//! Deliberate bugs, with which `make mutants` shows that the tests catch each. With the feature
+//! `mutants`, an environment variable selects one. Without it, none is compiled in.
 
-/// A fault of logic; it is made at the place where the rule lives that it breaks.
+/// A deliberate bug. It is implemented next to the rule that it breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutant {
-    /// What a client is told is done is not on the disk yet.
+    /// A write is acknowledged before it is synced.
     NoSyncBeforeAck,
-    /// The engine leaves to the operating system when to write what it was told to sync.
+    /// The engine ignores a request to sync.
     EngineIgnoresSync,
     /// Of two siblings one is dropped.
     LastWriteWins,
     /// The epochs of dots are not leased for good, and a restart opens them again.
     LeaseNotDurable,
-    /// A start goes on inside the last one's block of epochs.
+    /// A restart reuses the previous run's block of epochs.
     LeaseResumedInside,
     /// A record goes on under an actor of which others know more writes than it does.
     EpochNotReopened,
@@ -25,9 +24,9 @@ pub enum Mutant {
     FaultCountsAsAck,
     /// Whatever a fallback answers is an acknowledgement.
     HintFaultCountsAsAck,
-    /// An HTTP answer of any status is taken for the one that was asked for.
+    /// An HTTP answer of any status counts as success.
     AnyStatusIsAnAnswer,
-    /// A start forgets what is kept for other nodes.
+    /// A restart drops the hints.
     HintsDroppedOnRestart,
     /// A hint is forgotten although it has changed since its target acknowledged it.
     HintDroppedUnacknowledged,
@@ -43,7 +42,7 @@ pub enum Mutant {
     OneClockEndsValues,
     /// A value is shown after its time.
     ExpiredIsShown,
-    /// With what has expired goes what was written meanwhile.
+    /// Expiry also removes concurrent values.
     ExpiryTakesAll,
     /// A list shows what one node says of a key.
     FirstNodeLists,

@@ -58,11 +58,10 @@ use crate::storage::{
     IdentityError, MemoryEngine, is_unused_cluster,
 };
 
-/// For so long at least a node that has left serves on and says that it is not ready: it ends when
-/// nobody expects it to.
+/// The minimum drain time of a node that has left, since balancers do not expect it to exit.
 const PARTING_TIME: Duration = Duration::from_secs(2);
 
-/// What the workers may take to get the connections that were made last.
+/// The time for the last accepted connections to reach the workers.
 const HANDOVER_TIME: Duration = Duration::from_millis(100);
 
 /// Exit code when the store can no longer be trusted, or a part of the program has failed.
@@ -88,10 +87,10 @@ pub enum NodeError {
     /// The storage engine does not open.
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// What the engine says about this node is unreadable.
+    /// The stored identity is unreadable.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// What the engine says about the ring is unreadable.
+    /// The stored ring is unreadable.
     #[error(transparent)]
     Restore(#[from] RestoreError),
     /// The other nodes refuse this one.
@@ -127,7 +126,7 @@ pub async fn run(config: Config, log: Logger, logs: LogControl) -> Result<(), No
     };
     tokio::select! {
         () = node.retire(&log, config.drain_delay.max(least)) => {}
-        // Whoever insists does not wait for the balancer.
+        // A second signal skips the drain.
         () = signals.end(&logs, &log) => {}
     }
     close(entrance).await;
@@ -159,7 +158,7 @@ pub async fn run(config: Config, log: Logger, logs: LogControl) -> Result<(), No
     end
 }
 
-/// The listeners' sockets, bound before anything else so that a taken port is told at once.
+/// The listeners' sockets. They are bound first, so that a taken port is reported at once.
 struct Sockets {
     client: TcpListener,
     admin: TcpListener,
@@ -289,11 +288,11 @@ impl Node {
     }
 }
 
-/// A thread that gives way to the others of the machine: what a client waits for is not on it.
+/// A low-priority thread, for work that no client waits for.
 fn yielding() -> Arbiter {
     const NICE: i32 = 10;
     let arbiter = Arbiter::new();
-    // Without a thread: the one that asks. Whoever may not change it goes on as before.
+    // `None` means the calling thread. A refusal is ignored.
     arbiter.spawn_fn(|| {
         let _changed = setpriority_process(None, NICE);
     });
@@ -386,7 +385,7 @@ fn first_view(config: &Config, past: &StoredLifecycle) -> View {
     view
 }
 
-/// Begins a run of the store: what it is found as decides under which name it mints.
+/// Begins a run of the store. The way that the last run ended decides the incarnation.
 fn begin(
     config: &Config,
     directory: Option<&DataDirectory>,
@@ -430,7 +429,7 @@ fn member(config: &Config, identity: &Identity, counts: &Counts) -> Me {
             weight: config.weight.get(),
             addresses: config.advertise.clone(),
         },
-        // What is found in Consul counts as one address at least.
+        // Consul counts as at least one seed.
         seeds: config.seeds.len().max(usize::from(config.consul.is_some())),
         expect: match config.founding {
             FoundingRule::Expect(nodes) => Expect::Nodes(nodes.get()),

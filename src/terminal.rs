@@ -9,9 +9,9 @@ use tokio::time::Instant;
 
 /// A command's two ways out.
 pub(crate) struct Streams<'a> {
-    /// What was asked for.
+    /// The command's output.
     pub(crate) data: &'a mut dyn Write,
-    /// What a person may like to know besides.
+    /// Progress and notices.
     pub(crate) chatter: &'a mut dyn Write,
     /// Whether a person reads the data.
     pub(crate) is_terminal: bool,
@@ -35,7 +35,7 @@ pub(crate) struct OutputArgs {
 }
 
 impl OutputArgs {
-    /// What was asked for; otherwise a table on a terminal and JSON into a pipe.
+    /// The requested format. The default is a table on a terminal and JSON in a pipe.
     pub(crate) fn for_reports(self, streams: &Streams<'_>) -> Format {
         let usual = if streams.is_terminal {
             Format::Table
@@ -64,7 +64,7 @@ impl OutputArgs {
     }
 }
 
-/// Tells now and then how far something is: on a terminal on one line, elsewhere on lines of their own.
+/// Shows progress periodically: on one line of a terminal, or as separate lines in a pipe.
 pub(crate) struct Progress {
     is_terminal: bool,
     told: Instant,
@@ -79,7 +79,7 @@ impl Progress {
         }
     }
 
-    /// Tells what was done so far, and how much of the whole that is, if it is known.
+    /// Shows the progress, with the fraction done if it is known.
     pub(crate) fn tell(
         &mut self,
         done: &str,

@@ -43,7 +43,7 @@ impl HostPort {
         Some(Self { host, port })
     }
 
-    /// What a flag says.
+    /// Parses the value of a flag.
     pub(super) fn of(flag: &str, value: &str) -> Result<Self, ConfigError> {
         Self::parse(value).ok_or_else(|| {
             ConfigError(format!(
@@ -57,7 +57,7 @@ impl HostPort {
         matches!(self.host, Host::Ip(ip) if ip.is_loopback())
     }
 
-    /// Whether it means every interface, which nobody can connect to.
+    /// Whether it is a wildcard address, which cannot be advertised.
     pub(super) fn is_unspecified(&self) -> bool {
         matches!(self.host, Host::Ip(ip) if ip.is_unspecified())
     }

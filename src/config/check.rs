@@ -1,4 +1,4 @@
-//! From what was written to what holds.
+//! Validates the settings, and turns them into a configuration.
 
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use super::{
 const DEFAULT_REPLICAS: u32 = 3;
 const DEFAULT_QUORUM: u32 = 2;
 
-/// Where a node keeps its data unless it is told.
+/// The default data directory.
 const DATA_DIR: &str = "quorate-data";
 
 /// The HTTP server panics with more.
@@ -87,8 +87,8 @@ fn tombstone_grace(given: Option<u32>) -> Result<Duration, ConfigError> {
     Ok(Duration::from_secs(seconds.get().into()))
 }
 
-/// Two looks of a balancer that asks `/readyz` every second. One that asks Consul hears of it later:
-/// by a template and a reload. A node that ends with the process that started it has no balancer.
+/// Two checks of a balancer that polls `/readyz` every second. Consul needs longer, for a template
+/// and a reload. A node that exits with its parent has no balancer.
 fn drain_delay(settings: &Settings) -> Duration {
     let default = match settings.discovery.unwrap_or_default() {
         DiscoveryMethod::Consul => 4,
@@ -209,7 +209,7 @@ fn listener(
     })
 }
 
-/// The other nodes among the seeds, and what being or not being one of them means.
+/// The other seeds, and whether this node may found a cluster with them.
 fn seeds(settings: &Settings, own: &Listener) -> Result<(Vec<String>, FoundingRule), ConfigError> {
     let mut all: Vec<HostPort> = Vec::new();
     let given = settings.seeds.iter().flatten().map(|seed| seed.trim());
@@ -226,7 +226,7 @@ fn seeds(settings: &Settings, own: &Listener) -> Result<(Vec<String>, FoundingRu
         .map(HostPort::to_string)
         .collect();
     let listed = others.len() < all.len();
-    // It is greeted all the same: another node of this machine may be meant.
+    // It is still greeted, since it may be another node on this machine.
     let machine = machine_name();
     let named = all
         .iter()

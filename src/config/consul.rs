@@ -6,7 +6,7 @@ use crate::security::secret::{self, Secret};
 
 const LONGEST_LABEL: usize = 63;
 
-/// The Consul agent, and what the cluster is called there.
+/// The Consul agent, and the cluster's name in Consul.
 #[derive(Debug, Clone)]
 pub struct ConsulConfig {
     /// `host:port` of the agent.
@@ -22,13 +22,13 @@ pub struct ConsulConfig {
 }
 
 impl ConsulConfig {
-    /// What the settings say about Consul, which is taken as chosen.
+    /// Reads the Consul settings, assuming that Consul is used.
     pub fn of(settings: &Settings) -> Result<Self, ConfigError> {
         consul(settings, &mut Vec::new())
     }
 }
 
-/// What the settings say about Consul; `None` when nodes are found by seeds alone.
+/// Validates the Consul settings; `None` if discovery uses seeds only.
 pub(super) fn check(
     settings: &Settings,
     notices: &mut Vec<String>,

@@ -1,5 +1,5 @@
-//! What a node is told by its operator: read once as [`Settings`], checked once into a [`Config`],
-//! and never looked at again in its raw form.
+//! A node's configuration. It is read once as [`Settings`] and validated into a [`Config`]. No
+//! other code sees the raw form.
 //!
 //! A new setting also needs its line in `docs/quorate.example.toml`.
 
@@ -79,7 +79,7 @@ pub struct Config {
     pub hint_bytes: u64,
     /// Whether a node that joins becomes a member at once.
     pub auto_commit: bool,
-    /// For how long it serves on, and says that it is not ready, once it is told to stop.
+    /// How long it keeps serving after a stop signal, while it reports that it is not ready.
     pub drain_delay: Duration,
     /// The least important lines that are logged.
     pub log_level: LogLevel,
@@ -94,7 +94,7 @@ pub struct Config {
     /// Whether the end of standard input asks the node to shut down; `cli::server` turns it into
     /// SIGTERM.
     pub exit_with_stdin: bool,
-    /// What the operator should hear once, at the start.
+    /// Notices to log at the start.
     pub notices: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Secrets, tokens and certificates: the files that say who may speak to a node.
+//! The files for authentication: secrets, tokens and certificates.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,14 +20,14 @@ pub(super) const DEVELOPMENT_SECRET: &str =
 
 const SECRET_FLAG: &str = "--cluster-secret-file";
 
-/// Who may speak to a node. What comes from a file changes with it.
+/// The credentials of a node. They are reloaded when their files change.
 #[derive(Debug, Clone)]
 pub struct Trust {
     /// Shared by all nodes. Those of the development secret, on loopback only, if none was given.
     pub cluster: Arc<Watched<ClusterKeys>>,
     /// Those of operators; `None` only where the admin listener is loopback.
     pub operators: Option<Arc<Watched<Tokens>>>,
-    /// Those of clients; `None` if everybody may do everything.
+    /// Client tokens; `None` allows everything.
     pub clients: Option<Arc<Watched<Tokens>>>,
     /// For clients; `None` if they are served plainly.
     pub client_tls: Option<Arc<Watched<ServerConfig>>>,
@@ -108,7 +108,8 @@ fn watched<T, const N: usize>(
     Watched::open(files, read).map_err(ConfigError)
 }
 
-/// The secrets from their file; without one, the development secret, if nobody else can connect.
+/// Loads the secrets. Without a file it uses the development secret, but only if no other machine
+/// can connect.
 fn cluster(
     settings: &Settings,
     listeners: &[Listener],
@@ -159,7 +160,7 @@ fn tls(
         }
     };
     notices.extend(secret::is_open(flags[1], &key));
-    // A node starts with a certificate that has expired, since the others need its data all the same.
+    // An expired certificate does not stop the node, since its peers need its data.
     notices.extend(certificate::check_time(flags[0], &certificate).err());
     let is_new = AtomicBool::new(false);
     let read = move |[certificate, key]: &[PathBuf; 2]| {

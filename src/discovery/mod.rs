@@ -1,7 +1,7 @@
 //! Where other nodes are found, and when a new one may go ahead.
 //!
-//! What is found here are addresses to greet, no more: who is a member, and who owns what, the ring
-//! alone says. So a catalogue that is empty, wrong or gone removes nobody and moves nothing.
+//! Discovery yields only addresses to greet. The ring alone decides membership and ownership, so a
+//! wrong or missing catalogue removes no member and moves no data.
 
 pub mod consul;
 pub mod names;
@@ -60,28 +60,28 @@ pub struct Depart;
 
 /// A way to find other nodes.
 pub trait Discovery: Actor<Context = Context<Self>> + Handler<Retire> + Handler<Depart> {
-    /// What it has to be told by the operator.
+    /// Its configuration.
     type Settings: Send + 'static;
 
-    /// What a node may begin before this has found anything.
+    /// The node's permission before discovery has any result.
     const AT_FIRST: Permission;
 
-    /// Makes it; once started, it tells the surroundings of what it finds until the node ends.
+    /// Creates the actor. Once started, it reports its findings until the node stops.
     fn new(settings: Self::Settings, surroundings: Surroundings) -> Self;
 }
 
-/// Who is told, and what there is to know about the node itself.
+/// The recipients of discovery's findings, and facts about this node.
 #[derive(Clone)]
 pub struct Surroundings {
-    /// Told of other nodes.
+    /// Receives the addresses of other nodes.
     pub peers: Recipient<PeersFound>,
-    /// Told what the node may begin.
+    /// Receives the permission to found or join.
     pub permitted: Recipient<Permitted>,
     /// How far the node has come.
     pub state: Arc<dyn Fn() -> NodeState + Send + Sync>,
     /// Random numbers.
     pub dice: fn() -> u64,
-    /// Where news are told.
+    /// The logger.
     pub log: Logger,
 }
 

@@ -1,6 +1,6 @@
-//! Looks up names of hosts apart from whoever waits for a connection. The system's look-up blocks
-//! its thread for as long as the name server is silent, and nobody can end it. So each has a thread
-//! of its own, their number is bounded, and the addresses that a name had last stay in use.
+//! Resolves host names in the background. The system's resolver blocks its thread and cannot be
+//! cancelled. So each lookup has its own thread, their number is bounded, and the last known
+//! addresses stay in use.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -15,24 +15,23 @@ use futures_util::future::LocalBoxFuture;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
-/// Threads of this process that may look up names at the same time. One that the name server leaves
-/// waiting ends when the system gives up, usually after 10 to 30 s.
+/// The most concurrent lookups. The system abandons an unanswered one after about 10 to 30 s.
 const MOST_AT_ONCE: usize = 16;
 /// A name is not looked up again earlier.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The look-ups of this process: all of its threads share what is known.
+/// The resolver that all threads share.
 static NAMES: LazyLock<Names> =
     LazyLock::new(|| Names::new(|name| Ok(name.to_socket_addrs()?.collect())));
 
 type LookUp = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 
-/// What is known of a name.
+/// The cached result for a name.
 #[derive(Debug, Clone, Default)]
 pub struct ResolvedName {
     /// The addresses that it had when it was last looked up with success.
     pub addresses: Vec<SocketAddr>,
-    /// Why the last look-up brought none.
+    /// The error of the last lookup.
     pub trouble: Option<String>,
     /// When the last one began.
     begun: Option<Instant>,
@@ -45,12 +44,12 @@ pub async fn addresses(name: &str) -> io::Result<Vec<SocketAddr>> {
     NAMES.addresses(name).await
 }
 
-/// Looks up `host:port` anew, and gives what is known after this time at most.
+/// Resolves `host:port` again, and returns the latest result within `time`.
 pub async fn renewed(name: &str, time: Duration) -> ResolvedName {
     NAMES.renewed(name, time).await
 }
 
-/// Connects as `awc` does by itself, but for the look-up of names.
+/// The default connector of `awc`, with this resolver.
 pub fn connector() -> ConnectorService {
     Connector::new(Resolver::custom(ByName)).service()
 }
@@ -107,7 +106,7 @@ impl Names {
         }
     }
 
-    /// What is known of a name, now and later. It is looked up anew if that is due.
+    /// Subscribes to a name's addresses, and starts a lookup if one is due.
     fn follow(&self, name: &str) -> watch::Receiver<ResolvedName> {
         let mut all = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let known = all.entry(name.to_owned()).or_default();

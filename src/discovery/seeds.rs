@@ -30,7 +30,7 @@ pub struct Seeds {
     addresses: Vec<String>,
     surroundings: Surroundings,
     told: Option<PeersFound>,
-    /// Those whose last look-up failed.
+    /// The seeds whose last lookup failed.
     in_trouble: BTreeSet<String>,
 }
 
@@ -49,7 +49,7 @@ impl Seeds {
         }));
     }
 
-    /// Each is told once, and so is its end.
+    /// Logs each failure once, and once more when it ends.
     fn note_troubles(&mut self, found: &[(String, ResolvedName)]) {
         let log = &self.surroundings.log;
         for (seed, known) in found {
@@ -105,7 +105,7 @@ impl Actor for Seeds {
     }
 }
 
-/// Nobody was told of this node, so nobody has to be told that it goes.
+/// Seeds keep no registration, so there is nothing to remove.
 impl Handler<Retire> for Seeds {
     type Result = ();
 

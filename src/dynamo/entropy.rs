@@ -1,4 +1,4 @@
-//! Tells from the digests of two owners, round by round, which differences have to be repaired.
+//! Decides from the digests of two owners, over several rounds, which differences need repair.
 //!
 //! A write reaches the owners one after the other, so busy partitions differ at any moment. The
 //! leaves of a partition are compared once it has differed in two rounds. The keys of a leaf are
@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::key::Partition;
 use super::merkle::{Leaf, LeafDigests};
 
-/// After so many comparisons of a partition's leaves, the keys of all that differ are compared.
+/// Every this many rounds, the keys of all differing leaves are compared.
 pub const HOT_ROUNDS: u32 = 8;
 
 /// One node's comparison with one other.
@@ -101,7 +101,7 @@ impl Pair {
         real.map(|(leaf, _)| leaf).collect()
     }
 
-    /// Notes that so many keys were brought into agreement.
+    /// Counts repaired keys.
     pub fn repaired(&mut self, keys: u64) {
         self.repaired += keys;
     }

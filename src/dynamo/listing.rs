@@ -1,10 +1,9 @@
-//! Listing keys. Every node tells the keys with a value that it holds, of all its partitions together
-//! and in the order of their bytes. [`Survey`] decides which replies are enough, and merges them;
-//! [`Page`] is what a client gets.
+//! Listing keys. Each node returns its live keys of all partitions, in byte order. [`Survey`]
+//! decides which replies are enough, and merges them. The client gets a [`Page`].
 //!
-//! A key that was acknowledged is with W owners, so R replies of its partition's owners cannot all
-//! miss it. Where these replies agree on a key, a read would show the same. Any other key is only a
-//! [`Candidate`]: whether it has a value is for an ordinary read to say.
+//! An acknowledged key is on W owners, so R owners cannot all miss it. If their replies agree on a
+//! key, a read would give the same result. Any other key is a [`Candidate`], and a quorum read
+//! decides whether it is live.
 
 #[cfg(test)]
 mod tests;
@@ -22,7 +21,7 @@ use crate::mutant::Mutant;
 pub const SERVES: u8 = 1;
 /// It is an owner that has handed the partition's reads over to the owners to be.
 pub const FLIPPED: u8 = 2;
-/// It serves reads as one of the owners to be.
+/// It serves reads as an incoming owner.
 pub const SERVES_NEXT: u8 = 4;
 
 /// Which keys a list is about.
@@ -34,8 +33,8 @@ pub struct KeyRange {
     pub base: usize,
     /// Only keys behind this one; it need not exist.
     pub after: Option<Bytes>,
-    /// Keys that have this behind the base are folded into what they begin with, up to its end.
-    /// Empty folds none.
+    /// A key with this delimiter after the base is folded into the prefix that ends with it. Empty
+    /// disables folding.
     pub delimiter: Bytes,
 }
 
@@ -46,21 +45,21 @@ pub struct KeyCall {
     pub epoch: u64,
     /// Which keys.
     pub range: KeyRange,
-    /// At most so many.
+    /// The most keys to return.
     pub limit: usize,
     /// Whether the writes that the node keeps for others count.
     pub with_hints: bool,
     /// Whether only [`KeyReply::estimate`] is wanted. A node asks that of itself alone.
     #[serde(skip)]
     pub estimate: bool,
-    /// The answer is of no use after so many milliseconds.
+    /// Milliseconds until the caller's deadline.
     pub left_ms: u64,
 }
 
-/// What a node says of its keys.
+/// A node's keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyReply {
-    /// As what the node answers for each partition: [`SERVES`], [`FLIPPED`], [`SERVES_NEXT`].
+    /// The node's roles for each partition: [`SERVES`], [`FLIPPED`], [`SERVES_NEXT`].
     pub roles: Bytes,
     /// Whether the writes that it keeps for others are among the keys.
     pub with_hints: bool,
@@ -95,7 +94,7 @@ pub struct KeyFound {
 pub struct Candidate {
     /// The key.
     pub key: Key,
-    /// What it is folded into.
+    /// The prefix that it is folded into.
     pub prefix: Option<Bytes>,
     /// What all replies agree on; `None` if it has to be read.
     pub agreed: Option<KeyFound>,
@@ -109,7 +108,7 @@ impl KeyRange {
         after.max(last_before(&self.prefix))
     }
 
-    /// Goes on where a page has ended: behind a key, or behind all keys of a prefix.
+    /// Continues after the end of a page: after a key, or after all keys of a prefix.
     pub fn go_on(&mut self, next: Bytes) {
         let last = match self.folded(&next) {
             Some(prefix) if prefix == next => last_of(prefix),
@@ -118,7 +117,7 @@ impl KeyRange {
         self.after = Some(last.map_or(next, |last| last.as_bytes().clone()));
     }
 
-    /// What the key is folded into.
+    /// The prefix that the key is folded into, if any.
     #[must_use]
     pub fn folded<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
         let (rest, delimiter) = (key.get(self.base..)?, &self.delimiter[..]);
@@ -240,8 +239,8 @@ impl<'a> Survey<'a> {
         replies.filter(|(_, r)| r.is(roles, partition)).count()
     }
 
-    /// All keys up to the last one that every node has looked at, and this one; `None` if there are no
-    /// more.
+    /// The candidates up to the last key that every node has scanned, and that key; `None` at the
+    /// end of the range.
     #[must_use]
     pub fn merged(&self, range: &KeyRange) -> (Vec<Candidate>, Option<Bytes>) {
         let replies = || self.replies.iter().map(|(_, reply)| reply);
@@ -270,7 +269,7 @@ impl<'a> Survey<'a> {
         (candidates, until.cloned())
     }
 
-    /// What a read would show, if R owners have the same record of the key and no reply has another.
+    /// The key's summary, if R owners have the same record and no reply differs.
     fn agreed(&self, same: &[(&KeyFound, &KeyReply)]) -> Option<KeyFound> {
         let (found, _) = same.first()?;
         let partition = KeyHash::of(&found.key).partition();
@@ -291,13 +290,13 @@ impl<'a> Survey<'a> {
 /// Keys and prefixes in their order, as a client gets them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page<T> {
-    /// What was found of each key that is not folded.
+    /// The entries of the unfolded keys.
     pub keys: Vec<T>,
-    /// What the other keys are folded into.
+    /// The prefixes of the folded keys.
     pub prefixes: Vec<Bytes>,
     /// The key or prefix behind which the next page begins; `None` if this is the last one.
     pub next: Option<Bytes>,
-    /// About how many keys there are from this page on, if that was asked and can be told.
+    /// The estimated number of keys from this page on, if requested and available.
     pub estimate: Option<u64>,
 }
 
@@ -320,9 +319,8 @@ impl<T> Page<T> {
         self.keys.len() + self.prefixes.len()
     }
 
-    /// Takes the next candidate, and what was found of it if it has a value. Says whether the next one
-    /// may follow: not behind a folded key without a value, because the nodes that told it have passed
-    /// over the others with its prefix.
+    /// Adds a candidate, with its entry if it is live. Returns whether the page may continue. It
+    /// may not after a deleted folded key, because the nodes have skipped the rest of its prefix.
     pub fn take(&mut self, candidate: &Candidate, found: Option<T>) -> bool {
         match (&candidate.prefix, found) {
             (None, found) => self.keys.extend(found),
@@ -332,8 +330,8 @@ impl<T> Page<T> {
         true
     }
 
-    /// Ends the page behind this key, or with the last key there is. Not behind a key that a client
-    /// would take for a prefix which is still to come; then it says so.
+    /// Ends the page after this key, or at the end of the range. Refuses a key that a client would
+    /// mistake for a prefix that is still to come.
     pub fn end(&mut self, range: &KeyRange, end: Option<&Bytes>) -> bool {
         self.next = match end.and_then(|end| range.folded(end)) {
             Some(prefix) if self.prefixes.last().is_some_and(|last| last == prefix) => {

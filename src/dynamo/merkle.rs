@@ -1,9 +1,9 @@
 //! Digests of a partition: whether two replicas hold the same records, and if not, in which
 //! 1024th of the partition they differ. [`Tree`] keeps them for a whole store.
 //!
-//! A digest is the exclusive or of one number per record, so it does not depend on any order, and
-//! a record that changes is taken out and put in anew without looking at the others. It guards
-//! against divergence and damage, not against an adversary: peers are authenticated.
+//! A digest is the XOR of one number per record. It is independent of order, and a changed record
+//! is replaced without reading the others. It detects divergence and damage, not attacks: peers are
+//! authenticated.
 
 mod tree;
 

@@ -18,7 +18,7 @@ pub mod replica_state;
 pub mod ring;
 pub mod version;
 
-/// So many of a test's seeds as a quick run tries: all of them in `make soak` and `make mutants`.
+/// The seeds that a test runs: some in a quick run, all in `make soak` and `make mutants`.
 #[cfg(test)]
 pub(crate) const fn seeds(all: u64) -> std::ops::Range<u64> {
     let is_long = cfg!(any(feature = "extra", feature = "mutants"));

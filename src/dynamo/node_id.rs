@@ -70,8 +70,8 @@ impl fmt::Debug for NodeId {
     }
 }
 
-/// A random number made with the data directory, and made anew whenever the store may have gone
-/// back in time; two lives of a node that could disagree never share one.
+/// A random id, created with the data directory and replaced whenever the store may have been
+/// rolled back. Two histories of a node that could diverge never share one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Incarnation(pub u64);
 

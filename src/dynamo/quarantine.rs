@@ -26,7 +26,7 @@ pub struct Quarantine {
     kept: BTreeMap<Partition, Kept>,
 }
 
-/// What a node knows when it goes through its old copies.
+/// The node's situation when it checks its retired partitions.
 #[derive(Debug, Clone, Copy)]
 pub struct Observation {
     /// Since the last time.
@@ -45,8 +45,8 @@ impl Quarantine {
         Self { time, kept }
     }
 
-    /// Takes in of which partitions the node has an old copy now. One that was owned in between is
-    /// kept for the whole time again.
+    /// Updates the set of retired partitions. One that was owned in between starts its quarantine
+    /// again.
     pub fn observe(&mut self, seen: Observation, old_copies: impl IntoIterator<Item = Partition>) {
         let mut before = std::mem::take(&mut self.kept);
         for partition in old_copies {

@@ -9,9 +9,8 @@
 //! record only ever gains, so it was the same in between. Only a tombstone of nothing but expired values
 //! need not be that old.
 //!
-//! Removing happens at each owner by itself, and only of exactly that state. If some did and some
-//! did not, nothing is lost: a value created anew is minted under a new epoch, which no tombstone
-//! that is left covers.
+//! Each owner removes only exactly that state. A partial removal loses nothing: a new value is
+//! minted under a new epoch, which no remaining tombstone covers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -20,12 +19,10 @@ use super::key::Partition;
 use super::node_id::NodeId;
 use crate::mutant::Mutant;
 
-/// A node that has not observed itself for so long has stalled. Messages from that time may be
-/// handled only now.
+/// A longer gap between two observations is a stall. Messages from that time may be handled late.
 pub const STALL: Duration = Duration::from_secs(5);
 
-/// Most tombstones of one partition that are followed at the same time: about a million of a node, which
-/// take some 60 MB of memory.
+/// The most tombstones tracked per partition: about a million per node.
 pub const FOLLOWED: usize = 4096;
 
 /// The state of a node at one moment, as far as it matters here.
@@ -67,7 +64,7 @@ impl Steadiness {
     }
 }
 
-/// What a member answers before a tombstone is removed.
+/// A member's reply before tombstones are removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
     /// For how long it has been steady.
@@ -131,7 +128,7 @@ pub enum TombstoneWait {
     Grace(Duration),
 }
 
-/// What is followed of all partitions.
+/// The tracked tombstones of all partitions.
 #[derive(Debug, Default)]
 pub struct Candidates(BTreeMap<Partition, Followed>);
 
@@ -145,7 +142,7 @@ impl Candidates {
         }
     }
 
-    /// Follows a partition's tombstones no longer; gives what was followed.
+    /// Stops tracking a partition's tombstones, and returns them.
     pub fn forget(&mut self, partition: Partition) -> Followed {
         self.0.remove(&partition).unwrap_or_default()
     }

@@ -9,9 +9,9 @@
 //! | `Held`: `Complete` | yes, or about to be | yes | yes | in a move: enough of its owners were pulled from |
 //! | `Retired` | no | no | no | an old copy, kept for a while |
 //!
-//! An owner before a move promises at its end to serve no more reads: [`Reads`] says so. [`View`]
-//! joins the states with the ring in force and decides what is admitted; [`ReplicaState::next`] is
-//! the only way from one state to another.
+//! Near the end of a move, a previous owner promises to stop serving reads; see [`Reads`]. [`View`]
+//! combines the states with the current ring and admits operations. [`ReplicaState::next`] is the
+//! only transition function.
 
 mod standing;
 #[cfg(test)]
@@ -25,16 +25,16 @@ use super::node_id::NodeId;
 use super::quorum::Fault;
 use super::ring::{Member, OwnerSet, Placement, Ring};
 
-/// What a node holds of one partition.
+/// The state of a node's replica of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReplicaState {
     /// Nothing.
     #[default]
     Absent,
-    /// It owns the partition, or is about to. It has so much of the records, and as an owner before
-    /// a move it serves reads or not.
+    /// It is a current or incoming owner. The fields say how complete its records are, and whether
+    /// it still serves reads.
     Held(Records, Reads),
-    /// Others own the partition. Nobody gets anything of the copy.
+    /// Other nodes own the partition. The old copy is not served.
     Retired {
         /// Whether it may have writes that the owners lack, as after the node was cut off from them:
         /// they are given all of it.
@@ -42,11 +42,11 @@ pub enum ReplicaState {
     },
 }
 
-/// What an owner, or an owner to be, has of the records.
+/// How complete an owner's records are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Records {
-    /// They come from an earlier ownership, or an older store. What is deleted in them may have been
-    /// forgotten by the owners since.
+    /// They come from an earlier ownership or a rolled-back store, and may hold values whose
+    /// tombstones were reaped since.
     Outdated,
     /// Not all that this node has acknowledged is here.
     Filling,
@@ -89,18 +89,18 @@ pub enum ReplicaEvent<'a> {
     RolledBack,
 }
 
-/// What a newer ring changes for one partition.
+/// The effect of a newer ring on one partition.
 #[derive(Debug, Clone, Copy)]
 pub struct NewRing<'a> {
     /// The partition's owners under the ring before, if there was one.
     pub before: Option<&'a Placement>,
     /// Whether the move under way is the same one.
     pub same_move: bool,
-    /// What has happened to the node's store.
+    /// The history of the node's store.
     pub store: StoreHistory,
 }
 
-/// What has happened to a node's store, as far as a ring shows it.
+/// The history of a node's store, as far as a ring shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StoreHistory {
     /// Nothing.
@@ -175,8 +175,8 @@ impl ReplicaState {
             Self::Held(records, reads) if new.same_move => (records, reads),
             Self::Held(Outdated, _) if owned || gains => (Outdated, Reads::Served),
             Self::Held(Filling, _) if owned && owns => (Filling, Reads::Served),
-            // What nobody has pulled from is as good as an owner's copy: no delete of its partition
-            // has been forgotten since. Where all owners were forgotten, an old copy is better than
+            // A copy that was never pulled from is as good as an owner's: no tombstone of its
+            // partition was reaped since. If all owners were forgotten, an old copy is better than
             // none.
             Self::Retired { unsent: false } if gains => (Outdated, Reads::Served),
             Self::Absent | Self::Held(..) | Self::Retired { .. } => {
@@ -187,7 +187,7 @@ impl ReplicaState {
         match new.store {
             StoreHistory::Lost => Self::Held(records.min(Filling), Self::forgotten(gives)),
             StoreHistory::RolledBack => {
-                // What it had of the partition under this ring, before it went back, is forgotten.
+                // The rollback has lost its earlier state under this ring.
                 let had = owned || matches!(self, Self::Held(Complete, _));
                 let records = if owns && !had { Outdated } else { records };
                 let reads = if new.same_move {
@@ -209,10 +209,9 @@ pub struct View {
     pub me: NodeId,
     /// The last committed ring this node knows.
     pub ring: Option<Arc<Ring>>,
-    /// What it holds, by partition.
+    /// The state of each partition.
     replicas: Vec<ReplicaState>,
-    /// The last members that have left or were replaced: each ends once it has handed over what it
-    /// kept for others.
+    /// The members that last left or were replaced. Each exits after it has delivered its hints.
     pub parting: Vec<Member>,
     /// The last epoch in which this node has agreed that deletes be forgotten.
     pub reaped: u64,
@@ -222,13 +221,13 @@ pub struct View {
     /// Whether this node has yet to hear from the others that its store has not gone back in time.
     /// Until then it mints nothing and serves no reads.
     pub doubtful: bool,
-    /// Whether this node's store has gone back in time, and a ring may come that it has had before:
-    /// what it has done under that one is forgotten.
+    /// Whether the store was rolled back. The node may then receive a ring again and not remember
+    /// its actions under it.
     pub forgetful: bool,
 }
 
 impl View {
-    /// What a node knows that is in no ring yet.
+    /// The view of a node that has no ring yet.
     #[must_use]
     pub fn without_ring(me: NodeId) -> Self {
         Self {
@@ -351,7 +350,7 @@ impl View {
         owners.is_some_and(|owners| owners.contains(&self.me))
     }
 
-    /// Whether this node is at the same epoch as somebody who asks.
+    /// Checks that the caller is at this node's epoch.
     ///
     /// # Errors
     /// [`Fault::StaleRing`] when the other is behind, [`Fault::RingBehind`] when this node is.
@@ -405,9 +404,8 @@ impl View {
         }
     }
 
-    /// Whether this node may answer a read under the ring of an epoch: as an owner in the set that is
-    /// asked, which must be the one that serves as far as this node has promised, or as a fallback
-    /// for an owner.
+    /// Whether this node may answer a read under an epoch: as an owner in the addressed set, unless
+    /// it has promised otherwise, or as a fallback.
     ///
     /// # Errors
     /// [`Fault::StaleRing`], [`Fault::RingBehind`], [`Fault::NotOwner`], [`Fault::Flipped`],

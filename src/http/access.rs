@@ -1,10 +1,9 @@
-//! Who may ask what. Every request on the listeners of clients and operators passes here first.
-//! Where tokens are needed, what the table does not name is nobody's: a new route needs a row.
+//! Authorization for the client and admin listeners. Every request passes here first. With tokens,
+//! a path that is not in the table is denied, so a new route needs a row.
 //!
-//! Without tokens everybody who reaches a listener may use it. On loopback that must not come to
-//! mean every page that a browser on this machine has open: by a name that it makes point here, such
-//! a page could read the answers. So a name that is not known to be this node's is refused, and so
-//! is what another page asks an operator's listener to change.
+//! Without tokens, any caller that reaches a listener may use it. On loopback that must not include
+//! web pages in a local browser. So unknown host names are refused (DNS rebinding), and so are
+//! cross-origin changes on the admin listener.
 
 use std::sync::Arc;
 
@@ -19,14 +18,14 @@ use crate::security::tokens::{Caller, Grant, Tokens};
 use crate::security::watched::Watched;
 use crate::text::percent_decoded;
 
-/// What a path needs.
+/// The permission that a path requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
-    /// Nothing: it says nothing that anybody could not know.
+    /// None: it reveals nothing private.
     Nothing,
     /// This grant.
     Has(Grant),
-    /// [`Grant::Status`] to look, [`Grant::Operate`] to change.
+    /// [`Grant::Status`] to read, [`Grant::Operate`] to change.
     ToOperate,
     /// [`Grant::Read`] or [`Grant::Write`] for the key that follows in the path.
     ForKey,
@@ -34,7 +33,7 @@ pub(super) enum Need {
     ForKeyInQuery,
 }
 
-/// Paths, and what is below those that end with a slash.
+/// Paths. One that ends with a slash covers everything below it.
 type Table = [(&'static str, Need)];
 
 /// The clients' listener.
@@ -67,18 +66,18 @@ pub(super) const OF_OPERATORS: &Table = &[
     ("/cluster/", Need::ToOperate),
 ];
 
-/// Who may use a listener.
+/// The access rules of a listener.
 #[derive(Debug, Clone)]
 pub struct Access {
     /// `None` if everybody may do everything.
     pub tokens: Option<Arc<Watched<Tokens>>>,
-    /// For whom it is.
+    /// Its callers.
     pub audience: Audience,
     /// Where others reach it, and further names for it, in lower case.
     pub hosts: Vec<String>,
 }
 
-/// Whom a listener is for.
+/// The callers that a listener serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Audience {
     /// Clients, that may come from anywhere.
@@ -90,7 +89,7 @@ pub enum Audience {
 }
 
 impl Access {
-    /// Lets a request pass, and notes who asks.
+    /// Authorizes a request, and records its caller.
     pub(super) fn check(&self, request: &HttpRequest) -> Result<(), ApiError> {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         let table = match self.audience {
@@ -121,7 +120,7 @@ impl Access {
                 (for_keys, query.strip_prefix("key="))
             }
         };
-        // What is no key is refused for that reason, later.
+        // An invalid key is refused later, with its own error.
         let key = key.and_then(percent_decoded).filter(|key| !key.is_empty());
         if !key.map_or(caller.has(grant), |key| caller.may(grant, &key)) {
             let (name, grant) = (&caller.name, grant.as_str());
@@ -170,7 +169,7 @@ impl Access {
     fn is_ours(&self, host: &str) -> bool {
         let host = without_port(host);
         let literal = host.trim_start_matches('[').trim_end_matches(']');
-        // Nobody can register a name without a dot. Proxies make them up.
+        // A name without a dot cannot be registered in public DNS. Proxies use such names.
         let is_short = self.audience == Audience::LocalClients && !host.contains('.');
         literal.parse::<std::net::IpAddr>().is_ok()
             || host == "localhost"
@@ -191,7 +190,7 @@ fn needed(table: &Table, path: &str) -> Option<Need> {
     row.map(|(_, need)| *need)
 }
 
-/// Who shows a token: as it is, or as a password whose user is the name.
+/// Finds the caller by a bearer token, or by basic authentication with the token's name as user.
 fn caller<'a>(tokens: &'a Tokens, authorization: Option<&str>) -> Option<&'a Arc<Caller>> {
     let (scheme, shown) = authorization?.split_once(' ')?;
     let shown = shown.trim_start();
@@ -206,7 +205,7 @@ fn caller<'a>(tokens: &'a Tokens, authorization: Option<&str>) -> Option<&'a Arc
     caller.filter(|caller| caller.name.as_bytes() == user)
 }
 
-/// What is not text is no name of this node, and no token.
+/// A header that is not text matches no host name and no token.
 fn text(request: &HttpRequest, name: HeaderName) -> Option<&str> {
     let value = request.headers().get(name)?;
     Some(value.to_str().unwrap_or("?"))

@@ -44,7 +44,7 @@ macro_rules! codes {
                 match self { $(Self::$name => StatusCode::$status),+ }
             }
 
-            /// What it says to people, if there is no more to say.
+            /// The default message.
             fn message(self) -> &'static str {
                 match self { $(Self::$name => $message),+ }
             }
@@ -110,7 +110,7 @@ codes! {
     NotAgreed SERVICE_UNAVAILABLE "not_agreed" "The members did not agree"
 }
 
-/// Why a request was not done, as its client is told.
+/// An error answer to a client.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
@@ -127,7 +127,7 @@ impl From<Code> for ApiError {
 }
 
 impl Code {
-    /// The error with what it is about: a name, or a reason.
+    /// The error with a detail: a name or a reason.
     pub(super) fn about(self, what: impl Display) -> ApiError {
         self.saying(format!("{}: {what}", self.message()))
     }
@@ -137,7 +137,7 @@ impl Code {
         ApiError::new(self, message, Applied::No)
     }
 
-    /// The error of a request that may become visible all the same, if `applied` says so.
+    /// The error with the outcome of its request.
     pub(super) fn after(self, applied: Applied) -> ApiError {
         ApiError::new(self, self.message(), applied)
     }
@@ -171,7 +171,7 @@ impl ApiError {
         error
     }
 
-    /// A token is to be shown in one of these ways.
+    /// A 401 that lists the accepted authentication schemes.
     pub(super) fn unauthorized(ways: &'static str) -> Self {
         let mut error = Self::from(Code::Unauthorized);
         error.headers.push((header::WWW_AUTHENTICATE, ways.into()));
@@ -221,7 +221,7 @@ pub(super) fn excerpt(raw: &[u8]) -> String {
     }
 }
 
-/// Tells the place only: the parser's own message may repeat what the client sent.
+/// Reports only the position, since the parser's message may echo the client's data.
 impl From<serde_json::Error> for ApiError {
     fn from(error: serde_json::Error) -> Self {
         let (line, column) = (error.line().max(1), error.column().max(1));

@@ -97,7 +97,7 @@ pub(super) fn check_depth(json: &[u8], limit: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Whether brackets outside of texts are nested deeper than this; looks at any bytes.
+/// Whether brackets outside of strings are nested deeper than `limit`. Accepts any bytes.
 fn is_deeper_than(json: &[u8], limit: usize) -> bool {
     // Nearly every body has too few of them, which takes a tenth of the time to see.
     let opening = |byte: &&u8| matches!(byte, b'[' | b'{');

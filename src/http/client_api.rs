@@ -33,18 +33,18 @@ use crate::wire::clock::ClockCodec;
 /// The contract, as committed and as served.
 pub const OPENAPI: &str = include_str!("../../docs/openapi.json");
 
-/// What the handlers of one worker need.
+/// The dependencies of one worker's handlers.
 #[derive(Clone)]
 pub struct ClientApi {
     /// The node's actors.
     pub node: NodeHandle,
-    /// The bounds on what comes in.
+    /// The limits on requests.
     pub limits: Limits,
     /// For requests that are refused before the cluster is asked.
     pub log: Logger,
     /// Where answers are counted.
     pub requests: Arc<RequestCounts>,
-    /// Who may ask on the clients' listener.
+    /// The access rules of the client listener.
     pub access: Access,
 }
 
@@ -187,7 +187,7 @@ impl ClientApi {
         if kind == WriteKind::Put {
             body = body.with("siblings", answer.siblings);
         }
-        // The hint says what the former value was.
+        // The hint reveals the previous value.
         if kind == WriteKind::Put && answer.wraps && may_read {
             body = body.with("hint", WRAPPED);
         }
@@ -261,7 +261,7 @@ fn log_refusal(log: &Logger, request: &HttpRequest, code: Code) {
         "http.response.status_code" => code.status().as_u16());
 }
 
-/// Whether the error is what came of an operation, or of asking for one.
+/// Whether the error comes from an operation or its admission.
 fn is_of_operation(code: Code) -> bool {
     matches!(
         code,
@@ -279,7 +279,7 @@ fn is_of_operation(code: Code) -> bool {
     )
 }
 
-/// For whoever sends the answer of a GET back as it is.
+/// The hint for a client that writes a GET's list of values back unchanged.
 const WRAPPED: &str = "The value is now a list that holds the former one. A GET answers with a \
     list of all values, usually one; send back only the value itself";
 

@@ -1,5 +1,5 @@
-//! The connections of one listener. It has room for so many: when it is full, a new one takes the
-//! place of the one that has been idle longest. A connection with a request is never ended for that.
+//! Limits the connections of one listener. At the limit, a new connection evicts the one that has
+//! been idle longest. A connection with a request is never evicted.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -10,12 +10,12 @@ use std::task::{Context, Poll};
 use futures_util::task::AtomicWaker;
 use tokio::time::Instant;
 
-/// What a connection does: one of these, or nothing, since so many microseconds after the start.
+/// A connection's state is one of these, or the time in microseconds at which it became idle.
 const SERVING: u64 = u64::MAX;
 const ANSWERING: u64 = u64::MAX - 1;
 const ENDED: u64 = u64::MAX - 2;
 
-/// A connection that was busy is looked at again after so many microseconds.
+/// Microseconds until a busy connection is considered for eviction again.
 const LOOK_AGAIN: u64 = 100_000;
 
 /// Marks the requests of a connection that is encrypted, and proved as its entrance asks.
@@ -30,8 +30,8 @@ pub struct Connections {
     open: Mutex<Open>,
 }
 
-/// Ordered by since when each was idle at the last look. It may have been used since, so the first
-/// one is looked at again before it is ended.
+/// Ordered by the last known idle time. That may be stale, so it is checked again before an
+/// eviction.
 type Open = BTreeMap<(u64, usize), Arc<Activity>>;
 
 /// What one connection does, for all threads to see.
@@ -52,7 +52,7 @@ pub struct ConnectionPermit {
 }
 
 impl Connections {
-    /// Room for so many.
+    /// Allows `limit` connections.
     #[must_use]
     pub fn at_most(limit: usize) -> Arc<Self> {
         Arc::new(Self {

@@ -1,6 +1,5 @@
-//! The console: a page for operators, what it asks for, and the way to the records for it. All of
-//! it stands on the admin listener, behind that one's guard; only the page itself, which holds no
-//! data, is open.
+//! The console: its page, its API and its access to records. All are on the admin listener and
+//! follow its access rules, except for the page, which holds no data.
 
 pub(super) mod assets;
 mod events;
@@ -20,14 +19,14 @@ use crate::actors::peers::client::PeerClient;
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::metrics::histogram::MICROS;
 
-/// What the console of one worker needs beside what the admin listener has.
+/// The console's dependencies beyond those of the admin API.
 #[derive(Clone)]
 pub struct ConsoleApi {
     /// To the other nodes, for their figures.
     pub client: PeerClient,
-    /// To the replicas, for what they hold.
+    /// For inspecting replicas.
     pub router: ReplicaRouter,
-    /// Tells what happens.
+    /// The source of events.
     pub watcher: Addr<Watcher>,
 }
 

@@ -60,7 +60,7 @@ pub(super) async fn correlate(
     Ok(response)
 }
 
-/// The id of a request, as it goes on to other nodes and into logs.
+/// The request's id, for other nodes and for logs.
 pub(super) fn trace_of(request: &HttpRequest) -> TraceId {
     let trace = request.extensions().get::<TraceId>().copied();
     trace.unwrap_or_else(|| given_or_new(request.headers()))
@@ -82,13 +82,12 @@ fn given_or_new(headers: &HeaderMap) -> TraceId {
     let mut given = headers.get_all(CORRELATION_ID);
     let only = given.next().filter(|_| given.next().is_none());
     let taken = only.and_then(|id| TraceId::new(id.to_str().ok()?));
-    // Unique enough to search logs by, and nobody's secret.
+    // Unique enough for searching logs. It need not be secret.
     taken.unwrap_or_else(|| TraceId::from(RandomState::new().build_hasher().finish()))
 }
 
-/// Lets a future that is ready at once wait for a turn. The framework looks for further requests in
-/// its read buffer only while an answer is pending: a client that sends many at once, and is
-/// answered at once, would wait for ever.
+/// Makes an immediately ready future yield once. actix-http parses further buffered requests only
+/// while an answer is pending, so pipelined requests would otherwise hang.
 async fn never_at_once<T>(answering: impl Future<Output = T>) -> T {
     let mut answering = pin!(answering);
     match poll_immediate(answering.as_mut()).await {

@@ -1,5 +1,5 @@
-//! A request on its way from a connection to the application, and its answer on the way back. What
-//! the framework would leave open for as long as the client likes has an end here.
+//! Wraps each request between the connection and the application. It bounds the cases in which
+//! actix-http would let a client hold a connection forever.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -15,11 +15,11 @@ use futures_util::stream::{Stream, StreamExt, poll_fn, unfold};
 
 use super::connections::Activity;
 
-/// What the requests of one connection share.
+/// The state that the requests of one connection share.
 pub(super) struct Exchanges {
     activity: Arc<Activity>,
-    /// The last body in chunks. If it is not at its end when the answer is there, the framework
-    /// closes the connection; but it would read on without end if nobody held the body any more.
+    /// The last chunked body. While it is held, actix-http closes the connection after an early
+    /// answer. Otherwise it would read the body without limit.
     chunks: RefCell<Option<Rc<RefCell<Payload>>>>,
 }
 
@@ -96,8 +96,8 @@ fn announced(request: &Request) -> usize {
     length.unwrap_or(0)
 }
 
-/// So many bytes of what follows a request's head. The framework takes all of it for the body when
-/// another protocol could begin there.
+/// The first `length` bytes after the head. For an upgrade request, actix-http treats the rest of
+/// the connection as the body.
 fn first(length: usize, payload: Payload) -> impl Stream<Item = Result<Bytes, PayloadError>> {
     unfold((length, payload), |(left, mut payload)| async move {
         if left == 0 {

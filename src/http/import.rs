@@ -149,7 +149,7 @@ impl Import {
             Ok(_) => (Imported::Created, None, numbered().skip(1).collect()),
             Err(Failure::ConditionFailed(mut there, _)) => {
                 if !self.may(Grant::Read, key) {
-                    // The outcome must not tell whether a guessed value is the stored one.
+                    // The outcome must not reveal whether a guessed value is the stored one.
                     there.siblings.clear();
                 }
                 let new = missing(&there, numbered());

@@ -27,10 +27,10 @@ use crate::wire::clock::ClockCodec;
 pub(super) const PATH: &str = "/v1/";
 /// Keys and prefixes of a page, if a client does not say how many.
 const USUAL: usize = 1000;
-/// Most of them; who asks for more gets so many.
+/// The largest page. A higher limit is reduced to it.
 const MOST: usize = 10_000;
 
-/// What a request for a list asks for.
+/// Parses a list request.
 pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return Err(ApiError::method_not_allowed("GET, HEAD"));

@@ -1,5 +1,4 @@
-//! The edge: listeners, and what is spoken on them. Everything that can be refused is refused here,
-//! and nothing is kept here.
+//! The listeners and their APIs. All validation of input happens here, and no state is kept.
 //!
 //! `docs/openapi.json` is the contract, and `tests/bad_input` holds the answers against it.
 //! Whatever keeps that contract can change here alone.

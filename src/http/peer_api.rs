@@ -54,7 +54,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
     config.default_service(web::to(nothing_here));
 }
 
-/// Somebody has taken this address for another one of the node.
+/// Answers a caller that has used the wrong port.
 async fn nothing_here() -> HttpResponse {
     HttpResponse::NotFound().body(
         "This address is for other nodes. Clients use port 8080 and operators 8081, or what \
@@ -73,7 +73,7 @@ async fn serve(
             encoded(node.batch(batch).await?.encode())
         }
         PING_PATH => Ok(HttpResponse::Ok().body(pong(&body, node.view.load().has_losses()))),
-        // Tells which process this is.
+        // Identifies this process.
         LIFE_PATH => {
             let life = node.proof.life().map(life_name);
             Ok(HttpResponse::Ok().body(life.unwrap_or_default()))
@@ -225,8 +225,8 @@ fn header<'a>(request: &'a RequestHead, name: &str) -> Option<&'a str> {
     value.and_then(|value| value.to_str().ok())
 }
 
-/// Refuses callers without the secret, of another protocol, or of another cluster; and a process that
-/// has a member's name and is not known as that member, save what it takes to become known.
+/// Refuses callers without the secret, or of another protocol or cluster. An unknown process with a
+/// member's name may make only the calls that introduce it.
 fn check(node: &PeerHandle, request: &RequestHead, is_proved: bool) -> Result<(), CallRefusal> {
     const OPEN: [&str; 5] = [
         "/peer/v1/hello",

@@ -1,8 +1,8 @@
 //! `/kv/{key}`: the body is the value, of any type, and the key is the rest of the path.
 //!
-//! Records hold JSON. Anything else is kept as an object of its media type and its bytes in base64,
-//! as `/v1/` shows it. An object of exactly this form is such a value wherever it was written, so
-//! that whoever merges, copies or imports values need not care what they are.
+//! Records hold JSON. Any other value is stored as an object with its media type and base64 bytes,
+//! as `/v1/` shows it. Every object of exactly this form is such a value, so merges, copies and
+//! imports need no special case.
 
 use std::borrow::Cow;
 

@@ -25,16 +25,16 @@ use crate::clock::stamp;
 use crate::dynamo::version::{Body, Clock, Condition, WriteKind};
 use crate::limits::Limits;
 
-/// For who writes without having read.
+/// The hint for a put without a clock.
 const UNCLOCKED: &str = "GET the key, and send the clock of the answer along, so that nobody's write \
     is lost. To write over what is there now: \"clock\":\"latest\"";
 
-/// In the place of a clock: what a quorum read sees now.
+/// Stands for the clock of a quorum read made now.
 const LATEST: &str = "latest";
 /// In the place of a clock: the client has seen nothing, and adds a value beside all others.
 const NONE: &str = "none";
 
-/// What a client asks.
+/// A parsed client request.
 #[derive(Debug)]
 pub(super) enum KeyRequest {
     List(List),
@@ -113,7 +113,7 @@ pub(super) async fn receive(
     Ok(KeyRequest::Write(write, token))
 }
 
-/// What a query may hold; any other parameter is refused.
+/// The allowed query parameters. Any other is refused.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Query {
     /// `quorum`: replicas that must agree.
@@ -160,7 +160,7 @@ impl Query {
     }
 }
 
-/// What a write of a plain value takes from its body and its headers.
+/// Extracts value and clock from the body and headers of a plain write.
 fn plain_value_and_clock(
     kind: WriteKind,
     headers: &HeaderMap,
@@ -178,7 +178,7 @@ fn plain_value_and_clock(
     Ok((value, Some(clock.unwrap_or_else(|| LATEST.to_owned()))))
 }
 
-/// What a write takes from its body; the clock may be in the query too.
+/// Extracts value and clock from a JSON body. The clock may be in the query instead.
 fn value_and_clock(
     kind: WriteKind,
     headers: &HeaderMap,

@@ -84,8 +84,8 @@ pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<u128>, ApiEr
     Ok(Some(u128::from_be_bytes(leading(&digest))))
 }
 
-/// Names a request by its hashed key and by what it asks for, so that a retry is told from a key
-/// that was used for something else.
+/// Identifies a request by its hashed key and its content, to distinguish a retry from a reused
+/// key.
 pub(super) fn request_id(
     id: u128,
     kind: WriteKind,

@@ -1,6 +1,5 @@
-//! A connection that ends when its client lets it hang. The framework bounds the first head of a
-//! connection and its idle time; this bounds what it leaves open: a later head, a body or an answer
-//! that moves by a byte now and then, for ever.
+//! A connection with a timeout for slow clients. actix-http limits only the first head and the idle
+//! time. This also limits later heads, bodies and answers that trickle.
 
 use std::io;
 use std::pin::Pin;
@@ -13,9 +12,8 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::connections::{Activity, ConnectionPermit};
 
-/// Fails with `TimedOut` when something begun makes no end in time: what was read since the last
-/// write must be written to, and what is written must be taken. Fails with `ConnectionAborted` when
-/// it is idle and its place is needed for another one.
+/// Fails with `TimedOut` if a read is not followed by a write in time, or the client does not take
+/// written data. Fails with `ConnectionAborted` if it is evicted while idle.
 pub struct TimedStream<T> {
     inner: T,
     place: ConnectionPermit,

@@ -127,8 +127,7 @@ async fn attend(
     Ok(())
 }
 
-/// Waits until every node says that it is ready; `false` if the cluster is to end before. The others
-/// go on without one that they have forgotten.
+/// Waits until every node is ready, except forgotten ones. Returns `false` if it is interrupted.
 async fn until_ready(
     nodes: &mut Vec<NodeProcess>,
     credentials: Option<&Credentials>,
@@ -249,7 +248,7 @@ async fn stop(
     Ok(())
 }
 
-/// Where data of users belongs; the working directory for somebody who has no home.
+/// The user's data directory, or the working directory if there is no home.
 fn default_dir() -> PathBuf {
     let from = |name, below: &str| {
         let dir = std::env::var_os(name).map(PathBuf::from);

@@ -33,7 +33,7 @@ pub(crate) enum Error {
         name: String,
         source: io::Error,
     },
-    /// A node has ended by itself.
+    /// A node has exited unexpectedly.
     #[error("{name} ended with {status} before it was ready; the end of {}:\n{tail}", log.display())]
     NodeDied {
         name: String,

@@ -1,4 +1,4 @@
-//! What can be asked of the log while it is written: its level, what was lost, another file.
+//! Controls the running log: its level, its count of lost lines, and reopening its file.
 
 use std::fmt;
 use std::fs::File;
@@ -16,7 +16,7 @@ use crate::config::LogLevel;
 /// How long the end of the process waits for its last lines.
 const LAST_LINES: Duration = Duration::from_secs(2);
 
-/// A handle on the log of a process; the clones are about the same one.
+/// A shared handle on the process's log.
 #[derive(Debug, Clone)]
 pub struct LogControl(Arc<ControlState>);
 
@@ -43,7 +43,7 @@ impl LogControl {
         }))
     }
 
-    /// A log that nobody reads.
+    /// A log without output.
     pub fn nowhere() -> Self {
         Self::new(LogLevel::Info, None, None)
     }
@@ -91,7 +91,7 @@ impl LogControl {
         self.0.file.as_ref().map(|(path, _)| path.as_path())
     }
 
-    /// Opens the log file's path again, for whoever has moved the file away.
+    /// Reopens the log file after a rotation.
     ///
     /// # Errors
     /// When it cannot be opened; then all goes on in the file that is open.

@@ -1,7 +1,7 @@
-//! Every field that a line may have, and what it holds. The documentation, the mappings of the log
-//! store and the lines themselves are held against this table by tests.
+//! All log fields. Tests check the documentation, the log store's mappings and real lines against
+//! this table.
 
-/// What a field holds.
+/// The type of a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FieldKind {
     /// A time: RFC 3339, UTC, milliseconds.
@@ -36,7 +36,7 @@ impl FieldKind {
 pub struct Field {
     /// Its name, dots included.
     pub name: &'static str,
-    /// What it holds.
+    /// Its type.
     pub kind: FieldKind,
     /// What that is.
     pub about: &'static str,

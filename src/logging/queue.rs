@@ -1,7 +1,5 @@
-//! A bounded queue of finished lines, and the thread that writes them. Whoever logs copies its line
-//! into a buffer; the thread takes the whole buffer every now and then and writes it with one call.
-//! A line that finds no room, or cannot be written, is counted and gone: logging never holds a
-//! request up, and never ends a node.
+//! A bounded queue of log lines, and the thread that writes them in batches. A line that does not
+//! fit or cannot be written is dropped and counted, so logging never blocks a request.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -31,10 +29,10 @@ struct SharedQueue {
 #[derive(Debug, Default)]
 struct QueueState {
     lines: Vec<u8>,
-    /// Counts what was taken in, and how far the thread has come.
+    /// The numbers of lines queued and of lines written.
     taken: u64,
     done: u64,
-    /// Somebody waits for the lines to be written.
+    /// A flush is waiting.
     is_urgent: bool,
     /// Takes the place of the file written to.
     next: Option<File>,
@@ -86,7 +84,7 @@ impl Queue {
         state.done >= mark
     }
 
-    /// Lets what comes from now on go to another file.
+    /// Switches to another file.
     pub(super) fn go_on_in(&self, file: File) {
         self.0.state().next = Some(file);
         self.0.work.notify_one();
@@ -162,8 +160,8 @@ impl LogFile {
         }
     }
 
-    /// Writes the lines, and says how many could not be written. What is left of a line that was cut
-    /// off spoils no other.
+    /// Writes the lines, and returns how many were lost. A torn line is terminated before the next
+    /// one.
     fn write(&mut self, lines: &[u8]) -> u64 {
         let (mut rest, mut failed) = (lines, false);
         if self.is_torn && self.file.write_all(b"\n").is_ok() {

@@ -6,7 +6,7 @@ use super::counter::{Counters, Label, labels};
 use super::histogram::{Histogram, Shown};
 
 labels! {
-    /// What a call carries.
+    /// The kind of a call.
     CallKind {
         /// A batch of reads.
         Read "read",
@@ -24,7 +24,7 @@ labels! {
         Answered "answered",
         /// No connection came about, or it broke.
         Failed "failed",
-        /// It was given up, because its time was over or nobody waited for it any more.
+        /// It timed out or was cancelled.
         GivenUp "given_up",
     }
 }

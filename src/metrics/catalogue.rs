@@ -21,7 +21,7 @@ pub struct Spec {
     pub kind: MetricKind,
     /// The names of its labels.
     pub labels: &'static [&'static str],
-    /// What it means, for people.
+    /// Its description.
     pub help: &'static str,
 }
 

@@ -1,4 +1,4 @@
-//! Numbers that only rise, several at a time, told apart by an enum.
+//! A set of counters, indexed by an enum.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -43,7 +43,7 @@ pub(crate) use labels;
 pub struct Counters(Box<[AtomicU64]>);
 
 impl Counters {
-    /// So many, all at zero.
+    /// `many` counters at zero.
     pub fn new(many: usize) -> Self {
         Self((0..many).map(|_| AtomicU64::new(0)).collect())
     }

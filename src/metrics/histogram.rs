@@ -1,5 +1,5 @@
-//! How often which size, or which duration, was met. Steps are fine enough for the console to tell
-//! a percentile from; Prometheus is shown every other one.
+//! Histograms of sizes and durations. The buckets are fine enough for the console's percentiles.
+//! Prometheus gets every other one.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub struct Histogram {
     sum: AtomicU64,
 }
 
-/// What a histogram holds at one moment.
+/// A snapshot of a histogram.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shown {
     /// How many were met in each step, and last, beyond all of them.
@@ -62,7 +62,7 @@ impl Histogram {
         self.sum.fetch_add(size, Ordering::Relaxed);
     }
 
-    /// What it holds now.
+    /// The current snapshot.
     pub fn shown(&self) -> Shown {
         let steps = self.steps.iter().map(|step| step.load(Ordering::Relaxed));
         Shown {

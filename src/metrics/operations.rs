@@ -6,7 +6,7 @@ use super::counter::{Counters, Label, labels};
 use super::histogram::{Histogram, SIBLINGS, Shown};
 
 labels! {
-    /// What a client asked for.
+    /// A client operation.
     Operation {
         Get "get",
         /// A write of a key that must have no value.
@@ -101,7 +101,7 @@ impl OperationCounts {
         outcomes.map(|o| self.outcomes(operation, *o)).sum()
     }
 
-    /// How many ended by a fault of the cluster, not by what the client asked.
+    /// The failures caused by the cluster rather than by the request.
     pub fn failures(&self, operation: Operation) -> u64 {
         let failures = Outcome::ALL.iter().filter(|outcome| outcome.is_failure());
         failures.map(|o| self.outcomes(operation, *o)).sum()

@@ -10,7 +10,7 @@ use prometheus_client::registry::{Registry, Unit};
 use super::catalogue::{ALL, MetricKind, Spec};
 use super::histogram::{MICROS, SIBLINGS, Shown};
 
-/// What the page is served as.
+/// The content type of the page.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Of the steps of a duration only 1, 2 and 5 of a decade are shown, or there would be too many

@@ -1,8 +1,8 @@
-//! What the operating system says of this process, in the names that every client library uses.
+//! The standard process metrics of Prometheus client libraries.
 
 use std::fs;
 
-/// A look at the process.
+/// A snapshot of the process.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Process {
     /// Time on a processor, in the program and in the kernel for it.
@@ -13,7 +13,7 @@ pub struct Process {
     pub virtual_bytes: u64,
     /// Open files and connections.
     pub open_fds: u64,
-    /// How many it may have; `None` if the system tells no number.
+    /// Their limit, if there is one.
     pub max_fds: Option<u64>,
     /// Threads.
     pub threads: u64,
@@ -22,7 +22,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Looks at this process; what cannot be read, as on another system than Linux, is zero.
+    /// Reads this process's figures. Unavailable ones are zero.
     pub fn look() -> Self {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let mut process = Self::parse(

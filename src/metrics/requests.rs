@@ -1,5 +1,5 @@
-//! HTTP requests by method, route and status. A route is a pattern of ours, never what a client
-//! wrote: no key can become a label.
+//! HTTP requests by method, route and status. A route is a fixed pattern, so no key becomes a
+//! label.
 
 use super::counter::{Counters, Label, labels};
 

@@ -22,7 +22,7 @@ impl ClientWorker {
         self.open_with(self.shared.router("coordinator"))
     }
 
-    /// The same with a router that the console uses too.
+    /// Opens it with a router that is shared with the console.
     pub(super) fn open_with(&self, router: ReplicaRouter) -> NodeHandle {
         let shared = &self.shared;
         let salt = u128::from(random_u64()) << 64 | u128::from(random_u64());

@@ -9,7 +9,7 @@ use crate::discovery::{
     self, Consul, ConsulSettings, DiscoveryHandle, Seeds, SeedsSettings, Surroundings,
 };
 
-/// Starts what the operator chose.
+/// Starts the configured discovery.
 pub(super) fn start(
     thread: &Arbiter,
     config: &Config,

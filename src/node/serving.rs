@@ -1,4 +1,4 @@
-//! What a node shows to the outside: three listeners, and what their applications are given.
+//! A node's three listeners, and the dependencies of their applications.
 
 use std::sync::Arc;
 
@@ -33,14 +33,14 @@ use crate::security::watched::Watched;
 /// How long requests in flight may take to finish once the node is told to stop.
 const DRAIN_SECONDS: u64 = 10;
 
-/// Connections that a worker thread accepts beyond those that there is room for: only so can others
-/// be ended for them. What comes faster than that waits to be accepted.
+/// Connections that a worker accepts beyond the limit, so that they can evict idle ones. Further
+/// ones wait in the backlog.
 const SPARE_CONNECTIONS: usize = 4;
 
-/// A node that has room for fewer clients says so.
+/// A lower limit of client connections is logged as a warning.
 const FEW_CLIENTS: usize = 4096;
 
-/// The listeners, and who tells of what happens on the admin one.
+/// The listeners, and the source of the console's events.
 type Serving = (actix_server::Server, Addr<Watcher>);
 
 impl Node {

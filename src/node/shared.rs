@@ -1,4 +1,4 @@
-//! What the actors of a node share, and how they are started.
+//! The state that a node's actors share, and their start.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ use crate::logging::LogControl;
 use crate::security::peers::PeerIdentity;
 use crate::wire::clock::ClockCodec;
 
-/// What the actors of a node, and its workers, have in common.
+/// The state that a node's actors and workers share.
 #[derive(Clone)]
 pub(super) struct Shared {
     pub(super) view: RingView,
@@ -62,12 +62,12 @@ pub(super) struct Shared {
     pub(super) logs: LogControl,
     /// How log lines name keys.
     pub(super) keys: KeyNames,
-    /// The thread of what is small and must not wait.
+    /// The thread for short, urgent work.
     pub(super) control: ArbiterHandle,
 }
 
-/// What only the lifecycle gets: who this node is, what it remembers, where its state goes, and
-/// where it says that it cannot take part.
+/// The lifecycle's own inputs: identity, stored state, its publisher, and the channel for a fatal
+/// refusal.
 pub(super) type LifeBegins = (Me, StoredLifecycle, LifePublisher, mpsc::Sender<Refusal>);
 
 impl Shared {
@@ -82,7 +82,7 @@ impl Shared {
         A::start_in_arbiter(&thread.handle(), move |_| make(shared.context(logger)))
     }
 
-    /// What a background actor on the calling thread works with.
+    /// The context of a background actor on the calling thread.
     fn context(self, logger: &'static str) -> NodeContext {
         NodeContext {
             view: self.view,
@@ -136,7 +136,7 @@ impl Shared {
         })
     }
 
-    /// The actors that nobody sends anything.
+    /// Starts the actors that receive no messages.
     pub(super) fn start_unasked(&self, control: &Arbiter, background: &Arbiter) {
         self.start(control, "prober", |node| {
             Prober::new(node.view, node.health, node.peers, node.log)
@@ -158,7 +158,7 @@ impl Shared {
         Watcher::start_in_arbiter(&self.control, |_| Watcher::new(node))
     }
 
-    /// What the console of the calling thread needs.
+    /// The console's dependencies on the calling thread.
     pub(super) fn console(&self, watcher: Addr<Watcher>) -> ConsoleApi {
         ConsoleApi {
             client: PeerClient::new(self.proof.clone()),

@@ -1,4 +1,4 @@
-//! What a node is told while it runs: by signals, and by files that change.
+//! Signals and file changes that a running node reacts to.
 
 use std::io;
 use std::sync::Arc;

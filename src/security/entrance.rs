@@ -1,4 +1,4 @@
-//! What a listener asks of a connection before the first request on it.
+//! The handshake that a listener requires before the first request.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -23,7 +23,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// How long a refused caller may take to read why.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Callers that are remembered as told of; after so many, some are told of again.
+/// The most refused callers that are remembered. Beyond that, some are logged again.
 const MOST_TOLD: usize = 1024;
 
 /// The answer to a plain request where TLS is spoken: how its head begins, and its body.
@@ -32,17 +32,17 @@ const WANTS_HTTPS: [&str; 2] = [
     "{\"message\":\"This port speaks HTTPS: use https:// in the URL\",\"code\":\"https_needed\",\
     \"outcome\":\"not_applied\"}\n",
 ];
-/// The same to another node: one without a secret, or of version 0.1.0 once all members speak TLS.
+/// The answer to a node that calls without TLS: it has no secret, or runs version 0.1.0.
 const WANTS_TLS: [&str; 2] = ["426 Upgrade Required", TLS_ONLY];
 
-/// What a node is told that speaks plainly.
+/// The text of that answer.
 pub const TLS_ONLY: &str = "the nodes of this cluster speak TLS: this one needs the secret of the \
     cluster, and a later version of quorate than 0.1.0";
 
 /// The way in to a listener.
 #[derive(Clone)]
 pub enum Entrance {
-    /// Everybody, plainly.
+    /// No handshake.
     Plain,
     /// TLS with a certificate.
     Certified(Arc<Watched<ServerConfig>>),
@@ -50,7 +50,7 @@ pub enum Entrance {
     Peers(PeerIdentity, RefusalLog),
 }
 
-/// Tells of callers that have another secret, once each.
+/// Logs each caller with a wrong secret once.
 #[derive(Clone)]
 pub struct RefusalLog {
     told: Arc<Mutex<BTreeSet<IpAddr>>>,
@@ -58,7 +58,7 @@ pub struct RefusalLog {
 }
 
 impl RefusalLog {
-    /// Tells this log.
+    /// Writes to this logger.
     #[must_use]
     pub fn told_to(log: Logger) -> Self {
         let told = Arc::default();
@@ -123,8 +123,7 @@ impl Entrance {
     }
 }
 
-/// Answers, and ends the connection. What the caller still sends is read, because the system would
-/// drop the answer with it.
+/// Answers and closes. Pending input is read first, since a reset would discard the answer.
 async fn turn_away(mut tcp: TcpStream, [head, body]: [&str; 2]) -> io::Error {
     let length = body.len();
     let answer =

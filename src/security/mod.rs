@@ -1,6 +1,5 @@
-//! Who may speak to whom. Nodes prove themselves by the cluster's secret, callers by tokens; TLS
-//! keeps both from listeners. Files are read again when they change, so everything can be replaced
-//! while the node runs.
+//! Authentication and encryption: the cluster secret for nodes, tokens for callers, and TLS. Files
+//! are reloaded when they change, so credentials can be rotated while the node runs.
 //!
 //! The formats of the files, and the keys derived from a secret, must stay as released nodes expect
 //! them.

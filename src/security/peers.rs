@@ -1,7 +1,6 @@
-//! How nodes prove themselves to each other. From each cluster secret follows an Ed25519 key pair.
-//! Nodes speak TLS 1.3 with it, both ways, and accept exactly the public keys that follow from the
-//! secrets they know (raw public keys, RFC 7250: there is no certificate that anybody would have to
-//! look after).
+//! Mutual authentication of nodes. An Ed25519 key pair is derived from each cluster secret. Nodes
+//! use TLS 1.3 with raw public keys (RFC 7250), and accept only the keys of their own secrets.
+//! There are no certificates to manage.
 //!
 //! Version 0.1.0 speaks plainly, and proves itself by a value that follows from the secret. That is
 //! accepted until every member speaks TLS. A cluster without a secret has nothing to prove, and
@@ -37,7 +36,7 @@ use crate::text::hex;
 const KEY_LABEL: &[u8] = b"quorate peer key 1";
 const PROOF_LABEL: &[u8] = b"quorate peer 1";
 
-/// What comes before the 32 bytes of an Ed25519 key in PKCS #8 (RFC 8410).
+/// The PKCS #8 prefix of an Ed25519 key (RFC 8410).
 const PKCS8_ED25519: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
@@ -110,8 +109,7 @@ impl PeerIdentity {
         }
     }
 
-    /// The same, shown by this process of this node. It tells logs and other nodes who calls, and
-    /// is not trusted.
+    /// Adds the calling node and process. They identify the caller and do not authenticate it.
     #[must_use]
     pub fn shown_by(self, caller: NodeId, life: u64) -> Self {
         let (caller, life) = (Some(caller), Some(life));
@@ -134,14 +132,14 @@ impl PeerIdentity {
         self.life
     }
 
-    /// What a plain call shows; nothing once all members speak TLS.
+    /// The proof for a call without TLS; `None` once all members use TLS.
     #[must_use]
     pub fn proof(&self) -> Option<Arc<str>> {
         let keys = self.keys.now();
         keys.proofs.first().filter(|_| !self.is_sealed()).cloned()
     }
 
-    /// Whether a plain call showed a proof of this cluster; takes the same time whatever it showed.
+    /// Checks the proof of a call without TLS, in constant time.
     #[must_use]
     pub fn accepts(&self, shown: &str) -> bool {
         let keys = self.keys.now();
@@ -222,7 +220,7 @@ fn tls(secrets: &[Secret]) -> Result<(Arc<ServerConfig>, Arc<ClientConfig>), Err
         .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(
             own.clone(),
         )));
-    // A connection that resumes an earlier one would not prove itself anew.
+    // A resumed session would skip authentication.
     server.send_tls13_tickets = 0;
     let mut client = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&version::TLS13])?
@@ -245,7 +243,7 @@ fn key_pair(secret: &[u8]) -> Result<Arc<CertifiedKey>, Error> {
     Ok(Arc::new(CertifiedKey::new(vec![public], key)))
 }
 
-/// Accepts whoever has the key of a secret that is known here.
+/// Accepts the keys derived from this node's secrets.
 #[derive(Debug)]
 struct KnownKeys {
     keys: Vec<CertificateDer<'static>>,

@@ -11,7 +11,7 @@ use crate::text;
 /// Shortest secret in bytes.
 pub const MIN_SECRET_BYTES: usize = 16;
 
-/// A shorter one can be guessed by somebody who has recorded a clock.
+/// A shorter secret can be guessed offline from a recorded clock.
 const GOOD_SECRET_BYTES: usize = 32;
 
 /// File systems that lie in memory, by the numbers that Linux has for them: tmpfs and ramfs.
@@ -22,7 +22,7 @@ const IN_MEMORY: [FsWord; 2] = [0x0102_1994, 0x8584_58F6];
 pub struct Secret(Box<[u8]>);
 
 impl Secret {
-    /// What nodes on one machine share when nobody gave them a secret. It protects nothing.
+    /// The default secret for nodes on one machine. It protects nothing.
     #[must_use]
     pub fn development() -> Self {
         Self::from(b"quorate development secret for loopback only".as_slice())
@@ -116,10 +116,9 @@ pub fn is_short(flag: &str, path: &Path, secrets: &[Secret]) -> Option<String> {
     })
 }
 
-/// Whether the file lies in memory and cannot be changed through this mount. That is how Kubernetes,
-/// Swarm and systemd give a service its secrets: who shares the mount may read them whatever their
-/// mode, nobody else can, and there is nothing to `chmod`. A file on a disk is there for other users
-/// of the machine too, also if a container has it mounted read-only.
+/// Whether the file is on a read-only in-memory mount, as the secrets of Kubernetes, Swarm and
+/// systemd are. Only processes with that mount can read it, so its mode does not matter. A file on
+/// a disk is visible to other users, even if a container mounts it read-only.
 fn is_mounted_for_us(path: &Path) -> bool {
     let in_memory = statfs(path).is_ok_and(|of| IN_MEMORY.contains(&of.f_type));
     let read_only = |flags: StatVfsMountFlags| flags.contains(StatVfsMountFlags::RDONLY);

@@ -1,4 +1,4 @@
-//! Tokens of callers: who shows which, and what it allows. A file has a line for each:
+//! Callers' tokens and their grants. A file has one line per token:
 //!
 //! ```text
 //! shop        sha256:9f86d081…  read,write  cart/ session/
@@ -21,10 +21,10 @@ use crate::text::{self, hex, percent_decoded, percent_encoded};
 const DIGEST: &str = "sha256:";
 const EVERY_KEY: &str = "*";
 
-/// Who shows the token of a file that holds nothing else.
+/// The user name for a file that holds only a token.
 const OPERATOR: &str = "operator";
 
-/// What a token may allow.
+/// A permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Grant {
     /// Read and list keys
@@ -65,8 +65,7 @@ impl Tokens {
         Self::parse(&text).map_err(|why| refused(&why))
     }
 
-    /// The same for operators: the file may also hold one token and nothing else, which allows
-    /// everything.
+    /// Reads operators' tokens. The file may also hold just one token, which allows everything.
     ///
     /// # Errors
     /// As [`read`](Self::read).
@@ -116,7 +115,7 @@ impl Tokens {
         Ok(Self(callers.collect()))
     }
 
-    /// Who shows this token. It takes the same time whatever is shown.
+    /// Finds the owner of a token, in constant time.
     #[must_use]
     pub fn find(&self, token: &[u8]) -> Option<&Arc<Caller>> {
         let shown: [u8; 32] = Sha256::digest(token).into();
@@ -153,7 +152,7 @@ impl Caller {
     /// Whether it may do this with any key at all.
     #[must_use]
     pub fn has(&self, grant: Grant) -> bool {
-        // Whoever may see the whole status may see its numbers.
+        // The status grant includes metrics.
         let also = (grant == Grant::Metrics).then_some(Grant::Status);
         self.grants
             .iter()
@@ -166,8 +165,7 @@ impl Caller {
         self.has(grant) && self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 
-    /// What the keys begin with that it may read of those that begin so: in their order, and none
-    /// within another.
+    /// The readable prefixes within `asked`: sorted, and not overlapping.
     #[must_use]
     pub fn readable(&self, asked: &[u8]) -> Vec<Vec<u8>> {
         if self.may(Grant::Read, asked) {
@@ -245,7 +243,7 @@ impl fmt::Display for Caller {
     }
 }
 
-/// Without the hash, which is nobody's business.
+/// Omits the token's hash.
 impl fmt::Debug for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Caller").field(&self.name).finish()

@@ -1,5 +1,5 @@
-//! What a file says, for as long as a node runs. The file is read again when it changes; if it then
-//! makes no sense, what it said before stays in force.
+//! A value that is reloaded when its file changes. If the new content is invalid, the old value
+//! stays.
 
 use std::fs::metadata;
 use std::os::unix::fs::MetadataExt;
@@ -18,15 +18,15 @@ pub struct Watched<T> {
 
 type Read<T> = dyn Fn() -> Result<T, String> + Send + Sync;
 
-/// Tells one state of a file from another without reading it: when it was changed, which file it is,
-/// and how long. `None` if there is none.
+/// A file's change time, inode and length, to detect a change without reading it. `None` if it is
+/// missing.
 type Stamp = Option<(i64, i64, u64, u64)>;
 
 #[derive(Default)]
 struct Stamps {
     /// When the value was read.
     read: Vec<Stamp>,
-    /// At the last look.
+    /// The stamps at the last check.
     seen: Vec<Stamp>,
 }
 

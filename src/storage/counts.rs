@@ -7,7 +7,7 @@ use super::{Engine, IdentityError, Mutation};
 
 const COUNTS: &str = "counts";
 
-/// What a record is to a reader.
+/// Whether a record is live, deleted or absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Presence {
     /// There is no record.
@@ -19,7 +19,7 @@ pub enum Presence {
     Deleted,
 }
 
-/// Records by what they are to a reader.
+/// The numbers of live and deleted records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counts {
     /// Keys with a value.
@@ -41,7 +41,7 @@ impl Counts {
         })
     }
 
-    /// Moves one key from what it was to what it is.
+    /// Counts one key's change of presence.
     pub fn shift(&mut self, was: Presence, is: Presence) {
         if let Some(count) = self.of(was) {
             *count = count.saturating_sub(1);

@@ -35,12 +35,12 @@ const FORMAT: &str = "format";
 const RECORDS: &str = "records";
 const LEFT: &str = "left";
 const COPY: &str = "copy";
-/// What a file system of its own brings along.
+/// The root of a new file system contains this.
 const LOST_AND_FOUND: &str = "lost+found";
 const FORMAT_PREFIX: &str = "quorate data directory, format ";
 const FORMAT_VERSION: u32 = 1;
 
-/// A data directory that no other process uses, for as long as this value lives.
+/// A data directory, locked until this value is dropped.
 #[derive(Debug)]
 pub struct DataDirectory {
     path: PathBuf,
@@ -65,9 +65,8 @@ impl DirectoryError {
 }
 
 impl DataDirectory {
-    /// Takes the directory for this process and node, and sets it up if it is new or empty. One that
-    /// was set up under another name, and never used, is as good as new. `pid` is what others are told
-    /// while it is in use.
+    /// Locks the directory, and initialises it if it is new or empty. An unused directory of
+    /// another node name counts as new. Other processes are shown `pid` as the lock's holder.
     ///
     /// # Errors
     /// [`DirectoryError`], and then nothing in it has changed.
@@ -102,7 +101,7 @@ impl DataDirectory {
         self.decommissioned.as_deref()
     }
 
-    /// Where the directory lies, to tell a copy of it.
+    /// The directory's location, for detecting copies.
     pub fn place(&self) -> Result<Place, DirectoryError> {
         let lock = self.lock.metadata();
         lock.map(|lock| Place::of(&lock))
@@ -115,8 +114,8 @@ impl DataDirectory {
     }
 }
 
-/// Creates a directory that only its user may look into, if it is not there. The engine leaves the
-/// modes of its files to the system.
+/// Creates a missing directory with access for its owner only. The engine does not set file modes
+/// itself.
 fn create_private(path: &Path) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         std::fs::create_dir_all(parent)?;
@@ -127,12 +126,12 @@ fn create_private(path: &Path) -> io::Result<()> {
     }
 }
 
-/// What the operating system refused to do.
+/// Adds the operation and the path to an I/O error.
 fn io_error(doing: &str, path: &Path) -> impl FnOnce(io::Error) -> DirectoryError {
     move |why| DirectoryError(format!("cannot {doing} {}: {why}", path.display()))
 }
 
-/// A directory without a format file may hold only what a set-up that was cut short leaves.
+/// A directory without a format file may hold only the remains of an interrupted set-up.
 fn refuse_foreign(path: &Path) -> Result<(), DirectoryError> {
     if read_if_there(&path.join(FORMAT))?.is_some() {
         return Ok(());
@@ -183,7 +182,7 @@ fn take_lock(path: &Path, node: &NodeId, pid: u32) -> Result<File, DirectoryErro
     Ok(file)
 }
 
-/// Replaces what a file holds without giving its blocks back, which might be gone on a full disk.
+/// Overwrites a file in place. Truncating it could lose its blocks on a full disk.
 fn write_over(file: &File, text: &str) -> io::Result<()> {
     file.write_all_at(text.as_bytes(), 0)?;
     file.set_len(text.len() as u64)

@@ -1,4 +1,4 @@
-//! What a storage engine must do.
+//! The interface of a storage engine.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -38,19 +38,18 @@ pub type Entry = (Key, Bytes);
 pub enum KeySource {
     /// This node's own records of a partition.
     Records(Partition),
-    /// What is kept of a partition for another node.
+    /// One partition's hints for another node.
     Hints(NodeId, Partition),
 }
 
-/// Is shown a key and its record, and says whether the scan goes on.
+/// Receives a key and its record, and returns whether to continue.
 pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
 
 /// A store of records by partition and key, of hints by the node they are kept for and key, and of a little
 /// metadata by name. None of them mix.
 ///
-/// Reads may come from any thread at any time, and see exactly the batches whose commit has
-/// returned, and perhaps one that is about to, but never one that a commit with [`Sync::Disk`] has
-/// not yet brought to the disk. Commits come from one thread at a time.
+/// Any thread may read at any time. Reads see every returned commit, and perhaps the current one,
+/// but a [`Sync::Disk`] commit only after its sync. One thread commits at a time.
 pub trait Engine: Send + std::marker::Sync + 'static {
     /// The record of a key.
     fn get(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError>;
@@ -120,7 +119,7 @@ pub trait Engine: Send + std::marker::Sync + 'static {
     /// Bytes on the disk, or in memory where there is no disk.
     fn bytes(&self) -> u64;
 
-    /// The disk, if there is one that can be asked.
+    /// The disk's status, if available.
     fn disk(&self) -> Option<Disk> {
         None
     }
@@ -137,9 +136,9 @@ pub trait Engine: Send + std::marker::Sync + 'static {
         Ok(false)
     }
 
-    /// Opens the engine anew if a full disk has stopped it, or if there is space again for all that
-    /// it does. Returns whether it did: what was read before may then be out of date. To be called
-    /// now and then, and after [`EngineError::Interrupted`], by the thread that commits.
+    /// Reopens the engine if a full disk has stopped it, or if space is available again. Returns
+    /// whether it did; earlier reads may then be stale. The committing thread calls it
+    /// periodically, and after [`EngineError::Interrupted`].
     ///
     /// # Errors
     /// [`EngineError::Interrupted`] when there is no space for that either; after any other the
@@ -168,7 +167,7 @@ pub enum Space {
     Ample,
     /// Records are still taken, and will soon be refused.
     Low,
-    /// Records are refused; what is stored can be read.
+    /// Writes of records are refused. Reads work.
     Full,
 }
 
@@ -184,11 +183,11 @@ pub enum EngineError {
     /// No space is left; nothing was applied.
     #[error("the disk is full")]
     Full,
-    /// The disk was full in the middle of something, or the engine is just being opened anew for
-    /// that reason. What a commit was to do may have been done. [`Engine::tend`] helps.
+    /// The disk filled up during an operation, or the engine is reopening for that reason. A commit
+    /// may or may not be applied. Call [`Engine::tend`].
     #[error("the disk is full, and has stopped the storage engine: {0}")]
     Interrupted(#[source] Box<dyn std::error::Error + Send + std::marker::Sync>),
-    /// What is stored there is not what was written; it is never given out.
+    /// Stored data is corrupt. It is never returned.
     #[error("the stored data is damaged: {0}. If this node does not get over it: {ADVICE}")]
     Damaged(#[source] Box<dyn std::error::Error + Send + std::marker::Sync>),
     /// Anything else; the engine must not be used further.

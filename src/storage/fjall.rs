@@ -41,7 +41,7 @@ pub struct FjallEngine {
     path: PathBuf,
     /// Records are refused while less than this is free.
     reserve: AtomicU64,
-    /// Written to only while the database is opened anew; nothing if that did not succeed yet.
+    /// Locked for writing only while the database reopens; `None` until that succeeds.
     opened: RwLock<Option<Opened>>,
     compaction: Mutex<Compaction>,
 }
@@ -96,7 +96,7 @@ impl FjallEngine {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Uses the database, unless it is just being opened anew.
+    /// Uses the database, unless it is reopening.
     fn with<T>(
         &self,
         using: impl FnOnce(&Opened) -> Result<T, EngineError>,

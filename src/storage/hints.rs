@@ -12,7 +12,7 @@ use crate::dynamo::node_id::NodeId;
 
 const HINTS: &str = "hints";
 
-/// What the hints for one node come to.
+/// The totals of the hints for one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HintSum {
     /// How many there are.
@@ -53,7 +53,7 @@ impl HintTally {
         Mutation::Meta(HINTS, sealed(out))
     }
 
-    /// Notes that one hint for the target went from so many bytes to so many; `None` is no hint.
+    /// Records a hint's change of size; `None` means no hint.
     pub fn shift(&mut self, target: &NodeId, was: Option<u64>, is: Option<u64>) {
         let sum = self.0.entry(target.clone()).or_default();
         sum.count = (sum.count + u64::from(is.is_some())).saturating_sub(u64::from(was.is_some()));
@@ -68,7 +68,7 @@ impl HintTally {
         self.0.values().map(|sum| sum.bytes).sum()
     }
 
-    /// The nodes that hints are kept for, and what they come to.
+    /// The totals for each node.
     pub fn iter(&self) -> impl Iterator<Item = (&NodeId, &HintSum)> {
         self.0.iter()
     }

@@ -1,5 +1,5 @@
-//! The durable facts about this node itself: which data directory this is, which life of it, how
-//! the last run ended, and which epochs it may open.
+//! The node's durable identity: its data directory, its incarnation, how the last run ended, and
+//! its lease of epochs.
 //!
 //! Each is one small value of the engine's metadata: a version byte, numbers, a CRC-32C.
 
@@ -25,18 +25,18 @@ const EPOCH_LEASE: &str = "epoch_lease";
 const SINCE_CRASH: &str = "epoch_since_crash";
 pub(super) const VERSION: u8 = 1;
 
-/// Who this node is, as its data directory knows it.
+/// The identity stored in the data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
     /// Names the data directory; random, made with it.
     pub data_id: u64,
-    /// Names the life in which this node mints.
+    /// The incarnation under which this node mints.
     pub incarnation: Incarnation,
     /// Rises with every start.
     pub boot: u64,
     /// Whether the last run ended with everything on the disk; false while one is under way.
     pub clean_shutdown: bool,
-    /// What the current run promises, and in an unclean ending the last one did.
+    /// The durability of the current run, or of the last one after a crash.
     pub durability: Durability,
     /// The cluster it has joined.
     pub cluster: Option<ClusterId>,
@@ -180,8 +180,8 @@ pub fn copied_bytes(copied: Option<Copied>) -> Bytes {
     rmp_serde::to_vec_named(&copied).unwrap_or_default().into()
 }
 
-/// The epochs this node may open: those from `next` up to, but not including, `end`. Whatever
-/// lies below a stored end may have been used, so a restart goes on from there.
+/// The epochs that this node may open: `next..end`. All epochs below a stored end may have been
+/// used, so a restart continues from there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochLease {
     next: u64,

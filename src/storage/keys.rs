@@ -1,5 +1,5 @@
-//! How the engines order what they hold. A record's key begins with its partition, a hint's with the
-//! name of the node that it is for, so that each partition and each of those nodes is one range.
+//! The engines' key layout. A record's key begins with its partition, and a hint's with its target
+//! node, so each of those is one range.
 
 use std::ops::Bound;
 
@@ -26,8 +26,8 @@ fn named(target: &NodeId) -> Vec<u8> {
     [target.as_str().as_bytes(), &[NAME_ENDS]].concat()
 }
 
-/// What a source has with this prefix, after this key, and how many bytes stand before each key. `None` if
-/// the key is behind the prefix.
+/// The range of a source with this prefix and after this key, and the length of each key's header.
+/// `None` if the key is past the prefix.
 pub(super) fn of_source(
     source: &KeySource,
     prefix: &[u8],

@@ -1,6 +1,5 @@
-//! Tells a copy of a data directory from the directory itself. What was copied may have gone on
-//! minting since, so that a copy that goes on under the same incarnation would give its next write
-//! the name of another one.
+//! Detects a copied data directory. The original may have minted since, so a copy with the same
+//! incarnation would reuse dots.
 
 use std::fs::Metadata;
 use std::hash::Hasher;
@@ -22,8 +21,8 @@ const MACHINE_START: &str = "/proc/sys/kernel/random/boot_id";
 pub struct Place {
     /// A file of the directory, and when it was made: no copy of it has both in common with it.
     file: (u64, u64),
-    /// The device that the directory is on, and the machine's start. Both change now and then without
-    /// a copy, and stay the same only where nobody has put the device back to an earlier time.
+    /// The device and the machine's boot. Both can change without a copy, but restoring a snapshot
+    /// of the device changes at least one.
     mount: (u64, u64),
 }
 

@@ -1,5 +1,5 @@
-//! The clock token: what a client has seen of one key, handed out with every answer and handed back
-//! with a write.
+//! The clock token: a client's causal context for one key. Every answer carries one, and a write
+//! sends it back.
 //!
 //! Base64 of compact JSON, so that `base64 -d` shows it. A MAC under a key derived from the cluster
 //! secret covers the text and the key's bytes: a token is trusted if it is, letter for letter, one
@@ -60,7 +60,7 @@ pub enum ClockError {
     Forged,
 }
 
-/// What a token says of itself, whether or not it is genuine.
+/// The content of a token, not yet verified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClockClaims {
@@ -132,7 +132,7 @@ impl ClockCodec {
         STANDARD.encode([text.as_str(), MAC_OPENS, &mac, MAC_CLOSES].concat())
     }
 
-    /// What the holder of the token has seen of this key.
+    /// Verifies a token for this key, and returns its clock.
     ///
     /// # Errors
     /// [`ClockError`] for every text but those that [`encode`](Self::encode) gave for this key.
@@ -225,7 +225,7 @@ impl fmt::Debug for ClockCodec {
     }
 }
 
-/// What a token claims, without the means to check it: for people who look at one.
+/// Decodes a token for display, without verifying it.
 ///
 /// # Errors
 /// [`ClockError::TooLong`], [`ClockError::NotBase64`] or [`ClockError::NotAClock`].

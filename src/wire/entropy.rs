@@ -70,7 +70,7 @@ pub struct SyncCall {
     pub checksum: u32,
 }
 
-/// What the callee has after it merged what it was given.
+/// The callee's states after the merge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncReply {
     /// One for each record of the call, in order: the encoded state, where it is another than the

@@ -62,7 +62,7 @@ pub enum Existing {
     Replace,
 }
 
-/// What an import has done with a record; see [`ImportReport`].
+/// The outcome of importing one record; see [`ImportReport`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Imported {
     Created,

@@ -1,5 +1,5 @@
-//! What a node says of itself to another one that shows the whole cluster to an operator. Names
-//! are optional: a node of another version leaves some out, and may add more.
+//! A node's statistics for the cluster overview. All fields are optional, since other versions omit
+//! or add some.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ pub struct Figures {
     pub version: String,
     /// How far it has come.
     pub state: String,
-    /// What it waits for, if anything.
+    /// Its reason for waiting, if any.
     pub waiting_for: Option<String>,
     /// The epoch of its ring.
     pub epoch: u64,
@@ -27,7 +27,7 @@ pub struct Figures {
     pub tombstones: u64,
     /// What its store takes.
     pub bytes: u64,
-    /// What it keeps for others.
+    /// Its hints, by target node.
     pub hints: BTreeMap<String, HintFigures>,
     /// Hints that it got rid of where they belong.
     pub hints_delivered: u64,
@@ -37,9 +37,9 @@ pub struct Figures {
     pub read_repairs: u64,
     /// Keys that anti-entropy brought into agreement.
     pub keys_repaired: u64,
-    /// Partitions that differed from another owner's at the last look.
+    /// Partitions that differed from another owner's in the last comparison.
     pub differing: u64,
-    /// Damaged records found, and those of them mended.
+    /// Damaged records found, and repaired.
     pub damaged: (u64, u64),
     /// Operations in flight, and how many may be.
     pub in_flight: (u64, u64),
@@ -67,13 +67,13 @@ pub struct OperationFigures {
     pub steps: Vec<u64>,
 }
 
-/// What is kept for one node.
+/// The hints for one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HintFigures {
     /// How many writes.
     pub count: u64,
-    /// What they come to.
+    /// Their size.
     pub bytes: u64,
     /// For how long there have been any.
     pub oldest_seconds: u64,

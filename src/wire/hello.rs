@@ -14,7 +14,7 @@ pub struct Program {
     /// The minor version of its peer protocol.
     #[serde(default)]
     pub minor: u32,
-    /// What it understands that not all of its minor version or below do, by name.
+    /// The names of its optional features.
     #[serde(default)]
     pub capabilities: Vec<String>,
 }
@@ -46,7 +46,7 @@ pub struct HelloCall {
     pub hello: Hello,
     /// The start of the greeting process.
     pub boot: Boot,
-    /// What it runs; the first minor version does not say.
+    /// Its program. The first minor version omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program: Option<Program>,
     /// How its data directory was copied, if it was.
@@ -64,10 +64,10 @@ pub enum HelloReply {
         hello: Box<Hello>,
         /// The greeter has once been further: a start with this number was seen, and not this one.
         rolled_back: Option<u64>,
-        /// What it runs; the first minor version does not say.
+        /// Its program. The first minor version omits it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         program: Option<Program>,
-        /// Which of its starts it lives; version 0.1.0 does not say.
+        /// Its current start. Version 0.1.0 omits it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         boot: Option<Boot>,
         /// It has gone back in time, and forgotten promises about the next ring.

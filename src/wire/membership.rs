@@ -11,7 +11,7 @@ pub struct VoteCall {
     pub epoch: u64,
     /// The rank of the attempt.
     pub ballot: Ballot,
-    /// What is proposed, or to be accepted.
+    /// The proposal to predict or accept.
     pub proposal: Proposal,
 }
 

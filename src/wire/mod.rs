@@ -1,4 +1,4 @@
-//! How things look outside memory: between nodes and on the disk. Conversion and validation only.
+//! Formats on the network and on the disk. Conversion and validation only.
 //!
 //! Add only optional fields, and rename none: `tests/golden` holds the bytes of released versions.
 

@@ -22,16 +22,16 @@ use crate::dynamo::version::{Body, Clock, Mint, Reason, RequestId, State, WriteK
 
 /// Major version of the peer protocol; a node refuses peers of another one.
 pub const PROTOCOL: &str = "1";
-/// Minor version: what a node of a lower one says is understood, and what it does not know of a
-/// higher one it passes over. What it must know first is a capability.
+/// The minor version. Nodes understand lower ones, and ignore unknown fields of higher ones. A
+/// feature that cannot be ignored is a capability.
 pub const PROTOCOL_MINOR: u32 = 1;
-/// The header that names the node that calls. It proves nothing: whoever knows the secret is believed.
+/// The header that names the calling node. Any holder of the secret may claim any name.
 pub const FROM_HEADER: &str = "x-quorate-from";
 /// Understands changes of members that give nothing to some, or begin in the middle of a move.
 pub const SPARES: &str = "spare";
 /// Speaks TLS with other nodes if the cluster has a secret.
 pub const TLS: &str = "tls";
-/// Names its process in every call, so that a copy of its data directory is told from it.
+/// Identifies its process in every call, so that copies of its data directory are detected.
 pub const LIVES: &str = "life";
 /// Lists its keys at [`KEYS_PATH`].
 pub const LISTS: &str = "list";
@@ -62,9 +62,9 @@ pub struct Batch {
 pub struct Op {
     /// Which record.
     pub key: Key,
-    /// As what the node is addressed.
+    /// The role in which the node is addressed.
     pub set: OwnerSet,
-    /// The answer is of no use after this.
+    /// The time until the caller's deadline.
     pub left: Duration,
     /// The request that it is part of.
     pub trace: Option<TraceId>,
@@ -72,7 +72,7 @@ pub struct Op {
     pub action: Action,
 }
 
-/// What a replica is asked to do.
+/// A replica operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Give the state.
@@ -92,7 +92,7 @@ pub struct BatchReply {
     pub results: Vec<Result<Done, Fault>>,
 }
 
-/// What a replica did.
+/// The result of a replica operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Done {
     /// The state, encoded.
@@ -187,7 +187,7 @@ struct ReplyDto<'a> {
     results: Vec<ResultDto<'a>>,
 }
 
-/// What came of an operation; a fault stands beside the others under its own name.
+/// The verdict of an operation. Results and faults share one set of names.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(untagged)]
 enum ResultKind {
@@ -422,7 +422,7 @@ fn result_from_dto(
     }))
 }
 
-/// A clock is what a state would be that has forgotten its siblings.
+/// Encodes a clock as a state without siblings.
 fn encode_clock(clock: &Clock) -> Vec<u8> {
     encode_state(&State {
         context: clock.seen.clone(),

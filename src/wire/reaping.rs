@@ -1,4 +1,4 @@
-//! Messages of reaping: whether a member allows it, and what an owner is to remove.
+//! The messages for reaping tombstones.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ pub struct SteadyReply {
     pub leftovers: Vec<u16>,
 }
 
-/// Asks an owner to remove what is left of deleted keys.
+/// Asks an owner to remove tombstones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReapCall {
     /// The epoch that the caller knows.
@@ -32,7 +32,7 @@ pub struct ReapCall {
     pub records: Vec<(Bytes, Bytes)>,
 }
 
-/// What an owner has done.
+/// The result of a removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReapReply {
     /// How many of the records are not there any more.

@@ -19,7 +19,7 @@ const WITHOUT_ACTOR: u8 = 0;
 const WITH_ACTOR: u8 = 1;
 const LONGEST_HEADER: usize = CHECKED_FROM + 1 + 16;
 
-/// What the engine holds for a key.
+/// A stored record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     /// This node's own actor for the record, if it has minted on it. Local: never sent.
@@ -28,7 +28,7 @@ pub struct Record {
     pub state: Bytes,
 }
 
-/// Why bytes are not a record. To the store each is a damaged record, to be mended.
+/// Why a record cannot be decoded. The store treats each case as damage, and repairs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// It ends before its header does.
@@ -37,7 +37,7 @@ pub enum RecordError {
     /// A later program wrote it, or its first byte is damaged.
     #[error("the record has the unknown format {0}")]
     UnknownVersion(u8),
-    /// It is not what was written.
+    /// The checksum does not match.
     #[error("the record's checksum is wrong")]
     Checksum,
     /// The checksum is right and the header makes no sense.

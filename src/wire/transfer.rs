@@ -14,7 +14,7 @@ pub struct PullCall {
     pub partition: u16,
     /// The last key of the page before.
     pub after: Option<Bytes>,
-    /// At most so many records.
+    /// The most records to return.
     pub limit: usize,
 }
 
@@ -49,7 +49,7 @@ impl PullReply {
         }
     }
 
-    /// About what the page weighs.
+    /// The approximate size of the page.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         let weigh = |(key, state): &(Bytes, Bytes)| (key.len() + state.len()) as u64;
@@ -94,7 +94,7 @@ pub struct DigestReply {
     /// Whether the owner has lost some of its own, and is pulling them itself.
     #[serde(default)]
     pub recovering: bool,
-    /// Whether another owner has yet to tell it that its store has not gone back in time.
+    /// Whether its check for a rollback is still pending.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unsure: bool,
 }

@@ -1,4 +1,4 @@
-//! How far a move is, as nodes tell each other and operators.
+//! The progress of a move, for other nodes and operators.
 
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +46,7 @@ pub struct Transfer {
 }
 
 impl Transfer {
-    /// One that has not begun.
+    /// A transfer that has not begun.
     #[must_use]
     pub fn of(partition: Partition, to: &NodeId) -> Self {
         Self {
@@ -56,7 +56,7 @@ impl Transfer {
         }
     }
 
-    /// One of an owner to be that does not answer.
+    /// A transfer to an unreachable node.
     #[must_use]
     pub fn unknown(partition: Partition, to: &NodeId) -> Self {
         Self {
@@ -90,7 +90,7 @@ pub struct Burden {
     pub damaged: u64,
 }
 
-/// What a node keeps of partitions that others own now.
+/// A node's retired partitions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OldCopies {
     /// Partitions.
@@ -105,7 +105,7 @@ pub struct OldCopies {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LimitCall {
-    /// Partitions at the same time; absent, as before.
+    /// The number of concurrent transfers; unchanged if absent.
     #[serde(default)]
     pub at_once: Option<u32>,
     /// Bytes per second; absent, no limit.

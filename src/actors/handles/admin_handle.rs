@@ -1,4 +1,4 @@
-//! What an operator may ask of a node, as `http` sees it.
+//! The handle through which the admin API reaches a node's actors.
 
 use std::time::Instant;
 
@@ -38,7 +38,7 @@ pub struct AdminHandle {
     pub view: RingView,
     /// How far the node has come.
     pub life: LifeView,
-    /// Whom it reaches.
+    /// The health of the other nodes.
     pub health: HealthBoard,
     /// When it began.
     pub started: Instant,
@@ -160,7 +160,7 @@ impl AdminHandle {
         self.reads.totals()
     }
 
-    /// Sets the level of the log. That is told at whichever level tells more.
+    /// Sets the log level. The change is logged under the more verbose of the two levels.
     pub fn set_log_level(&self, level: LevelName) {
         let tell = || {
             info!(self.log, "log level changed"; "event.action" => "log-level-set",
@@ -181,7 +181,7 @@ impl AdminHandle {
         (*id != self.view.load().me).then(|| self.health.of(id))
     }
 
-    /// How far a member has come, as far as the ring tells.
+    /// A member's state, derived from the ring.
     #[must_use]
     pub fn state_of(&self, ring: &Ring, id: &NodeId) -> NodeState {
         let owns = || ring.placements.iter().any(|row| row.owners.contains(id));

@@ -1,5 +1,4 @@
-//! Asks all members at once what an operator wants to know of each, and tells all of them what an
-//! operator wants of each.
+//! Sends an operator's query or setting to all members in parallel.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -25,7 +24,7 @@ use crate::wire::transfers::{Burden, LimitCall, OldCopies, Transfer};
 
 /// How long a member may take to answer.
 const ASK_TIME: Duration = Duration::from_secs(2);
-/// How long one that has left may take.
+/// The timeout for the ping of a former member.
 const PING_TIME: Duration = Duration::from_secs(1);
 
 /// The actor; see the module.
@@ -64,8 +63,7 @@ pub struct AllTransfers;
 #[rtype(result = "Answers<Burden>")]
 pub struct AllBurdens;
 
-/// Asks which of the last members that have left are still there: they hand over what they keep for
-/// others, and end.
+/// Asks which former members are still running. They hand over their hints before they exit.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Vec<NodeId>")]
 pub struct StillParting;
@@ -99,7 +97,7 @@ pub fn every_transfer(ring: &Ring, answers: &Answers<Vec<Transfer>>) -> Vec<Tran
 }
 
 impl ClusterQuery {
-    /// One that asks the members of the ring in force, and of this node those that know.
+    /// Queries the members of the current ring, and this node's own actors.
     #[must_use]
     pub fn new(
         node: NodeContext,
@@ -156,7 +154,7 @@ impl ClusterQuery {
         drop(self.node.background.limit(SetLimits(limit)).await);
     }
 
-    /// Asks all other members the same.
+    /// Sends one query to all other members.
     async fn ask_others<Q: Serialize, A: DeserializeOwned>(
         &self,
         path: &str,
@@ -174,7 +172,7 @@ impl ClusterQuery {
         join_all(asked).await
     }
 
-    /// Whoever has ended answers nothing; whoever comes back under its name is somebody else.
+    /// The former members that still answer. A new node with the same name does not count.
     async fn still_parting(&self) -> Vec<NodeId> {
         let view = self.node.view.load();
         let Some(ring) = view.ring.as_deref() else {

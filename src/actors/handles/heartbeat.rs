@@ -1,4 +1,4 @@
-//! Says every few seconds in the log that the node is there, how it is, and what it holds.
+//! Logs a heartbeat every few seconds, with the node's state and a sample of its keys.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::wire::state::decode_state;
 /// Between two heartbeats.
 pub const BEAT: Duration = Duration::from_secs(5);
 
-/// Every so many heartbeats the keys are told of.
+/// Heartbeats between two samples of keys.
 const BEATS_A_SAMPLE: u64 = 2;
 
 /// How many keys are named.
@@ -38,8 +38,7 @@ pub struct Heartbeat {
     sampled: KeySample,
 }
 
-/// Some keys with a value, and the digests of the records among which they were found: while these
-/// are the same, nobody needs to look again.
+/// A sample of live keys, with the digests of their partitions. It is reused until those change.
 #[derive(Debug, Clone, Default)]
 struct KeySample {
     keys: Vec<Key>,
@@ -66,11 +65,11 @@ impl Heartbeat {
         ctx.spawn(sampled.map(|sampled, act, _| act.sampled = sampled));
     }
 
-    /// Tells how the node is, and now and then of its keys. Gives the keys that it named last.
+    /// Logs the node's state, and the keys if a sample is due. Returns the latest sample.
     async fn tell(mut self) -> KeySample {
         let store = &self.node.store;
         let asked = join(store.send(GetStoreStatus), store.send(GetRoots)).await;
-        // A store that does not answer any more is on its way down, and says so itself.
+        // A store that does not answer is shutting down, and logs that itself.
         if let (Ok(store), Ok(roots)) = asked {
             self.tell_state(&store);
             if self.beats.is_multiple_of(BEATS_A_SAMPLE) {

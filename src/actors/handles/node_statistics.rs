@@ -1,5 +1,4 @@
-//! The figures of a node, and those of all members: what the console shows of the cluster. Any
-//! node gathers them for the operator who happens to look at it.
+//! Statistics of one node and of all members, for the console. Any node can gather them.
 
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ use crate::wire::figures::{Figures, HintFigures, OperationFigures};
 
 /// Where a node is asked for its figures.
 pub const PATH: &str = "/peer/v1/figures";
-/// How long one may take to tell; an operator looks once a second.
+/// The timeout for each member. The console polls once a second.
 const PATIENCE: Duration = Duration::from_millis(800);
 
 impl AdminHandle {
@@ -71,7 +70,7 @@ impl AdminHandle {
         })
     }
 
-    /// The figures of every member, in the ring's order; `None` for one that did not tell in time.
+    /// The statistics of every member in ring order; `None` for a member that timed out.
     pub async fn all_figures(
         &self,
         client: &PeerClient,

@@ -51,18 +51,18 @@ pub struct PeerHandle {
     pub lifecycle: Addr<Lifecycle>,
     /// For comparisons.
     pub entropy: Addr<AntiEntropy>,
-    /// For deletes that nobody needs any more.
+    /// For the removal of tombstones.
     pub reaper: Addr<Reaper>,
     /// For what operators ask of all.
     pub cluster_query: Addr<ClusterQuery>,
-    /// Tells, at the level debug, what is asked of this node for whose request.
+    /// Logs each replica operation with its trace id, at debug level.
     pub log: Logger,
 }
 
 /// A result of this size is given whatever else the answer holds.
 const SMALL_REPLY: usize = 32 * 1024;
 
-/// What an answer has taken so far.
+/// The size of a reply so far.
 #[derive(Debug, Default)]
 struct Room {
     taken: usize,
@@ -80,8 +80,8 @@ impl Room {
 }
 
 impl PeerHandle {
-    /// Whether a caller that gives a member's name is the process that this node knows as that member.
-    /// If not, one of the two has yet to be greeted: or it is a copy, which must do nothing here.
+    /// Whether the caller is the process that this node knows under that name. If not, a greeting
+    /// is still due, or the caller runs on a copied data directory and must be refused.
     #[must_use]
     pub fn recognises(&self, name: &str, life: Option<u64>) -> bool {
         let known = self.life.load();
@@ -99,8 +99,8 @@ impl PeerHandle {
         is_it
     }
 
-    /// Does what a batch asks, and gives one result an operation, as far as one answer can hold
-    /// them: reads beyond that are [`Fault::Postponed`].
+    /// Applies a batch, and returns one result per operation. Reads that do not fit into the reply
+    /// are [`Fault::Postponed`].
     pub async fn batch(&self, batch: Batch) -> Result<BatchReply, GoingDown> {
         let (now, view) = (Instant::now(), self.view.load());
         let mut results: Vec<Option<Result<Done, Fault>>> = Vec::with_capacity(batch.ops.len());
@@ -171,7 +171,7 @@ impl PeerHandle {
         })
     }
 
-    /// Work of the background is part of nobody's request.
+    /// Logs an operation of a client. Background work has no trace id and is skipped.
     fn tell(&self, op: &Op) {
         let Some(trace) = &op.trace else { return };
         let action = match &op.action {

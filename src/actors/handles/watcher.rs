@@ -1,6 +1,5 @@
-//! Watches the node and tells whoever listens what has become otherwise, as the console's list of
-//! events. It looks at what every part shows anyway, so that no part has to know of it; what comes
-//! and goes between two looks is not told.
+//! Produces the console's events by comparing periodic snapshots of the node. No other actor needs
+//! to know of it. A change that is undone between two snapshots is missed.
 
 mod snapshot;
 
@@ -18,9 +17,9 @@ use self::snapshot::Snapshot;
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::clock;
 
-/// Between two looks.
+/// The interval between two snapshots.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How many of the last events a new listener is told.
+/// How many past events a new subscriber gets.
 const REMEMBERED: usize = 200;
 /// How far a listener may be behind before it misses some.
 const QUEUED: usize = 256;
@@ -36,16 +35,16 @@ pub struct ConsoleEvent {
     pub text: Arc<str>,
 }
 
-/// What happened since, and what is yet to happen.
+/// Past events, and a channel for future ones.
 #[derive(Debug)]
 pub struct Subscription {
-    /// The last events beyond the one that was named.
+    /// The events after the subscriber's last one.
     pub recent: Vec<ConsoleEvent>,
     /// Those to come; it ends when the node stops.
     pub coming: broadcast::Receiver<ConsoleEvent>,
 }
 
-/// Asks to be told of events; refused when too many listen, or when the node is about to stop.
+/// Subscribes to events. Refused if there are too many subscribers, or the node is stopping.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Option<Subscription>")]
 pub struct SubscribeToEvents {
@@ -53,7 +52,7 @@ pub struct SubscribeToEvents {
     pub after: u64,
 }
 
-/// The node is about to stop: nobody may be kept waiting for events.
+/// Ends all subscriptions, because the node is stopping.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct CloseEvents;
@@ -148,7 +147,7 @@ impl Handler<SubscribeToEvents> for Watcher {
         let tell = self.tell.as_ref();
         let tell = tell.filter(|tell| tell.receiver_count() < LISTENERS);
         MessageResult(tell.map(|tell| {
-            // Who knows of later ones than there are has heard them before a restart.
+            // A number from the future was given out before a restart.
             let after = if after >= self.next { 0 } else { after };
             let recent = self.told.iter().filter(|event| event.seq > after);
             Subscription {

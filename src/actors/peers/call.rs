@@ -11,9 +11,9 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{ClusterId, Member, Ring};
 use crate::security::peers::life_name;
 
-/// Where a node tells which process it is.
+/// The path that returns a node's process number.
 pub const LIFE_PATH: &str = "/peer/v1/life";
-/// How long it may take to tell; whoever waits for that waits no longer than a greeting may take.
+/// The timeout of that call. It must fit within the timeout of a greeting.
 const LIFE_TIME: Duration = Duration::from_millis(500);
 
 /// Why a question has no answer.
@@ -25,7 +25,7 @@ pub enum AskError {
     /// The ring has no such member any more.
     #[error("the ring has changed")]
     RingChanged,
-    /// What came is not what was sent.
+    /// The message is corrupt.
     #[error("an answer was damaged on the way")]
     Damaged,
 }
@@ -46,7 +46,7 @@ pub(crate) async fn ask<Q: Serialize, A: DeserializeOwned>(
     rmp_serde::from_slice(&answer).or(Err(AskError::Damaged))
 }
 
-/// Who answers as a member where it is known to be: the process of this life, or another one.
+/// Checks whether the expected process answers at a member's known address.
 pub(crate) async fn who_answers(
     client: &PeerClient,
     cluster: ClusterId,

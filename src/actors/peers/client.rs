@@ -33,7 +33,7 @@ use crate::security::peers::{PeerIdentity, life_name};
 use crate::security::stream::Stream;
 use crate::wire::peer::{BATCH_PATH, FROM_HEADER, PROTOCOL};
 
-/// What the connector is asked for.
+/// The connector's input.
 type Target = ConnectInfo<Uri>;
 
 /// Names the cluster that a call is about; absent while the caller has none.
@@ -43,12 +43,12 @@ pub const CLUSTER_HEADER: &str = "x-quorate-cluster";
 pub const TO_HEADER: &str = "x-quorate-to";
 /// Names the version of the peer protocol.
 pub const PROTOCOL_HEADER: &str = "x-quorate-protocol";
-/// Names the process that calls: two processes with one node's name are told apart by it.
+/// Identifies the calling process, to distinguish two processes with the same node name.
 pub const LIFE_HEADER: &str = "x-quorate-life";
 /// Proves knowledge of the cluster's secret to a node of version 0.1.0.
 pub const PROOF_HEADER: &str = "x-quorate-proof";
 
-/// What a node says to a caller that has another secret.
+/// The refusal for a caller with another secret.
 pub const NO_SECRET: &str = "the caller does not know this cluster's secret";
 
 /// How long a connection may take to come about. The node has to answer for that, if there is TLS.
@@ -58,17 +58,17 @@ const IDLE_TIME: Duration = Duration::from_secs(15);
 /// Connections to all nodes together; batches in flight are bounded far below it.
 const MAX_CONNECTIONS: usize = 256;
 
-/// Whom a call is for; whoever else gets it refuses it.
+/// The addressee of a call. Any other node refuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct To<'a> {
     /// Its cluster; `None` while the caller has none.
     pub cluster: Option<ClusterId>,
-    /// Its name; `None` for whoever is at the address.
+    /// Its name; `None` for any node at the address.
     pub node: Option<&'a NodeId>,
 }
 
 impl<'a> To<'a> {
-    /// A node of the caller's cluster, or one that is to be.
+    /// A current or joining member of the caller's cluster.
     #[must_use]
     pub fn node(cluster: Option<ClusterId>, node: &'a NodeId) -> Self {
         Self {
@@ -103,7 +103,7 @@ pub enum PeerClientError {
     Refused {
         /// The HTTP status.
         status: u16,
-        /// What the node says about it.
+        /// The node's explanation.
         message: String,
     },
 }
@@ -111,7 +111,7 @@ pub enum PeerClientError {
 impl From<&PeerClientError> for Fault {
     fn from(error: &PeerClientError) -> Self {
         match error {
-            // A node that goes down, or cannot encode its answer, may have done what it was asked.
+            // The node may have applied the request before it failed.
             PeerClientError::Refused { status: 500.., .. } | PeerClientError::Broken => {
                 Self::Broken
             }
@@ -248,8 +248,8 @@ impl PeerClient {
     }
 }
 
-/// Connects to a node, and proves who calls. Version 0.1.0 answers a greeting in TLS as a request that
-/// it does not understand, and is called plainly then.
+/// Connects to a node and authenticates. Version 0.1.0 answers a TLS handshake with an HTTP error,
+/// and is then called without TLS.
 async fn connected(
     tcp: &ConnectorService,
     identity: &PeerIdentity,
@@ -259,7 +259,7 @@ async fn connected(
     let Some(config) = identity.client() else {
         return Ok(Connection::new(node, Stream::Plain(stream)));
     };
-    // Nodes are told apart by their keys, not by their names.
+    // Nodes are authenticated by key, not by host name.
     let name = ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into());
     match TlsConnector::from(config).connect(name, stream).await {
         Ok(tls) => Ok(Connection::new(node, Stream::Tls(Box::new(tls.into())))),

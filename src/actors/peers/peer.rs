@@ -73,7 +73,7 @@ pub struct Peer {
     shown: usize,
 }
 
-/// Sends what is queued, once the mailbox has been emptied into the queue.
+/// Sends the queued operations once the mailbox is empty.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Flush;
@@ -177,7 +177,7 @@ impl Peer {
         }
     }
 
-    /// Keeps deadlines, and does not let what is stuck hold up the rest.
+    /// Fails operations at their deadline, and sends past a stalled batch.
     fn check(&mut self, ctx: &mut Context<Self>) {
         let (now, reachable) = (Instant::now(), self.health.is_reachable());
         for call in [Call::Light, Call::Durable] {

@@ -1,5 +1,4 @@
-//! Asks every other member once a second whether it is there, so that a node without traffic still
-//! knows whom it can reach.
+//! Pings every other member once a second, so that an idle node knows which ones are reachable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,15 +18,15 @@ use crate::dynamo::ring::{ClusterId, Member};
 pub const PING_PATH: &str = "/peer/v1/ping";
 /// Between two probes of a member.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// What a node answers that has yet to get back records that it has lost.
+/// The reply of a node that is still recovering lost records.
 const HAS_LOSSES: &str = "has losses";
-/// Asks for the node's time too, on a line of its own. Version 0.1.0 does not tell it.
+/// Requests the node's time as an extra line. Version 0.1.0 ignores it.
 const TIME: &[u8] = b"time";
-/// A larger difference between two clocks is told.
+/// Clock skew above this is logged.
 const CLOCKS_DIFFER_MS: u64 = 1_000;
 /// How long an answer may take; shorter than the interval, so that probes never pile up.
 const PROBE_TIME: Duration = Duration::from_millis(900);
-/// Between two reviews of who is silent or slow.
+/// The interval of the check for silent and slow nodes.
 pub const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The actor; see the module.
@@ -66,7 +65,7 @@ impl Prober {
         }
     }
 
-    /// Has requests steered round whom the ring says.
+    /// Marks the nodes that the ring says to avoid.
     fn steer(&self) {
         let view = self.view.load();
         let Some(ring) = &view.ring else { return };
@@ -80,7 +79,7 @@ impl Prober {
         }
     }
 
-    /// The one place that tells of changes, so that each is told once.
+    /// Logs changes of health. No other code does, so each is logged once.
     fn review(&self) {
         self.steer();
         for HealthChange { node, before, now } in self.health.review() {
@@ -147,7 +146,7 @@ async fn probe(
                 );
             }
         }
-        // Its silence is measured by the board, and goes on.
+        // The failure detector keeps measuring the silence.
         Err(PeerClientError::TimedOut) => drop(attempt),
         Err(
             PeerClientError::Unreachable
@@ -159,7 +158,7 @@ async fn probe(
     }
 }
 
-/// Tells once when two clocks begin to differ, and when they agree again.
+/// Logs when clock skew begins and when it ends.
 fn note_clock(health: &Health, lead_ms: i64, node: &NodeId, log: &Logger) {
     let differs = |lead: i64| lead.unsigned_abs() > CLOCKS_DIFFER_MS;
     let differed = health.note_clock(lead_ms).is_some_and(differs);

@@ -74,7 +74,7 @@ impl AntiEntropy {
         }
     }
 
-    /// The same with another pause.
+    /// Sets the pause between rounds.
     #[cfg(test)]
     pub(crate) fn every(self, pause: Duration) -> Self {
         Self { pause, ..self }

@@ -42,13 +42,14 @@ const CALL_TIME: Duration = Duration::from_secs(5);
 pub struct Expiry(NodeContext);
 
 impl Expiry {
-    /// One that removes what has expired of these records.
+    /// The actor for this node.
     #[must_use]
     pub fn new(node: NodeContext) -> Self {
         Self(node)
     }
 
-    /// Removes what has expired and is this node's to remove; gives how many records had something.
+    /// Removes the expired values that this node is responsible for. Returns the number of changed
+    /// records.
     pub(crate) async fn sweep(&self) -> usize {
         let (next, mut removed) = (self.0.records.next_expiry(), 0);
         for partition in Partition::all() {

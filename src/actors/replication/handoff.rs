@@ -36,7 +36,7 @@ use crate::wire::transfer::{FlipCall, FlipReply};
 
 /// Partitions pulled at the same time.
 const AT_ONCE: usize = 4;
-/// More at the same time is not allowed.
+/// The upper limit of that setting.
 const MOST_AT_ONCE: usize = 64;
 /// Pause before something that did not work is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -191,7 +191,7 @@ async fn gain_once(
 ) -> Result<bool, TransferError> {
     let (node, partition) = (transfer.node, transfer.partition);
     if discard_old_copy(node, partition).await? {
-        // What was pulled before is gone with it.
+        // The records pulled so far were discarded too.
         passes.clear();
     }
     let is_complete = node.view.load().is_complete(partition);
@@ -202,8 +202,8 @@ async fn gain_once(
     Ok(end_reads(transfer, passes).await)
 }
 
-/// Removes what is left of an earlier ownership, before anything is pulled. Gives whether there was
-/// any. An owner whose store has gone back in time leaves that to its recovery.
+/// Removes the records of an earlier ownership before the first pull. Returns whether there were
+/// any. After a rollback, recovery does this instead.
 async fn discard_old_copy(node: &NodeContext, partition: Partition) -> Result<bool, TransferError> {
     let view = node.view.load();
     if !view.has_old_copy(partition) || view.is_rolled_back(partition) {

@@ -30,7 +30,7 @@ use crate::storage::hint_bytes;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Hints handed over together, at most.
 const PAGE_HINTS: usize = 256;
-/// The same in bytes, but for a single larger hint.
+/// The size limit of a page. A single hint may exceed it.
 const PAGE_BYTES: usize = 1 << 20;
 /// How long a target may take to acknowledge.
 const DELIVERY_TIME: Duration = Duration::from_secs(4);
@@ -65,7 +65,7 @@ enum DeliveryOutcome {
 type Hint = (Key, Bytes);
 
 impl HintKeeper {
-    /// A keeper that hands over what the records hold for others.
+    /// The hint keeper of this node.
     #[must_use]
     pub fn new(node: NodeContext, router: ReplicaRouter) -> Self {
         Self {
@@ -142,8 +142,7 @@ impl Delivery {
         pass
     }
 
-    /// Sends hints to where they belong now. Gives those that are held there, and whether one that
-    /// was sent is not.
+    /// Sends hints to their current owners. Returns the acknowledged ones, and whether any failed.
     async fn deliver(&self, target: &NodeId, hints: Vec<Hint>) -> (Vec<Hint>, bool) {
         let view = self.router.view();
         let sent = hints.into_iter().map(async |hint: Hint| {
@@ -211,7 +210,7 @@ impl Delivery {
         Ok(true)
     }
 
-    /// Whether the store has forgotten what was handed over.
+    /// Removes delivered hints from the store. Returns whether that succeeded.
     async fn forget(&self, target: &NodeId, acknowledged: Vec<Hint>) -> bool {
         if acknowledged.is_empty() {
             return true;
@@ -225,7 +224,7 @@ impl Delivery {
     }
 }
 
-/// Whether the node is a member for as long as anybody knows.
+/// Whether the node is a member that is not leaving.
 fn stays(ring: &Ring, id: &NodeId) -> bool {
     ring.member(id).is_some() && !ring.is_leaving(id)
 }

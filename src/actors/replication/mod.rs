@@ -1,5 +1,5 @@
-//! Everything that makes replicas equal again: hints, anti-entropy, transfers, recovery, repair. And what
-//! removes records from all of them: deletes that nobody needs, values that have expired.
+//! Makes replicas converge: hints, anti-entropy, transfers, recovery and repair. Also removes old
+//! tombstones and expired values.
 //!
 //! Each actor runs by itself and writes through the store keeper, so its pace can change here
 //! alone. What may be removed, and when, is decided in `dynamo`.

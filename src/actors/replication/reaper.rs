@@ -35,7 +35,7 @@ pub struct GetReapingStatus;
 /// How far reaping is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct ReapingStatus {
-    /// How long nothing may have happened to anybody, in seconds.
+    /// The grace period, in seconds.
     pub grace_seconds: u64,
     /// For how long nothing has happened to this node, in seconds.
     pub steady_seconds: u64,
@@ -51,7 +51,7 @@ pub struct ReapingStatus {
 #[derive(Debug)]
 pub struct Reaper {
     node: NodeContext,
-    /// How long nothing may have happened to anybody.
+    /// How long all members must have been steady.
     grace: Duration,
     /// Between two sweeps.
     pause: Duration,
@@ -70,7 +70,7 @@ struct Swept(ReapingStatus);
 struct GetSteady;
 
 impl Reaper {
-    /// One that forgets deletes when nothing has happened to anybody for the grace.
+    /// A reaper with this grace period.
     #[must_use]
     pub fn new(node: NodeContext, grace: Duration) -> Self {
         Self {
@@ -83,7 +83,7 @@ impl Reaper {
         }
     }
 
-    /// The same with another pause.
+    /// Sets the pause between sweeps.
     #[cfg(test)]
     pub(crate) fn every(self, pause: Duration) -> Self {
         Self { pause, ..self }

@@ -1,8 +1,8 @@
-//! Mends damaged records: gets what the other owners hold of them, and has the store keeper put
-//! that in their place. Until then they answer nothing and take nothing.
+//! Replaces damaged records with the merged state of the other owners. Until then, reads and writes
+//! of such a record fail on this node.
 //!
-//! What the damaged record held and nobody else has was never acknowledged: an acknowledged write
-//! is on W of the N owners, so on one of any N − W + 1, and so many others are heard.
+//! No acknowledged write is lost: it is on W of the N owners, so on one of the N − W + 1 others
+//! that must reply.
 
 use std::time::Duration;
 
@@ -26,14 +26,14 @@ use crate::wire::state::decode_state;
 const MEND_COST: u64 = 16 << 10;
 /// How long the other owners may take to answer.
 const READ_TIME: Duration = Duration::from_secs(2);
-/// Pause before a record that could not be mended is tried again.
+/// The pause before a failed repair is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Works through the damaged records, one at a time.
 #[derive(Debug, Clone)]
 pub struct RecordRepair(NodeContext);
 
-/// Why a record could not be mended yet.
+/// Why a repair failed.
 #[derive(Debug, thiserror::Error)]
 enum MendError {
     #[error("there is no ring")]
@@ -46,15 +46,15 @@ enum MendError {
     GoingDown,
 }
 
-/// What came of a record.
+/// The outcome of a repair.
 enum Mended {
     Whole,
-    /// It is not this node's any more; nobody asks for it.
+    /// This node no longer owns the record.
     NotOurs,
 }
 
 impl RecordRepair {
-    /// One that repairs these records.
+    /// The actor for this node.
     #[must_use]
     pub fn new(node: NodeContext) -> Self {
         Self(node)
@@ -127,7 +127,7 @@ impl RecordRepair {
         Ok(Mended::Whole)
     }
 
-    /// What another owner holds, if it tells: also one that leaves reads to new owners.
+    /// Fetches another owner's state, even if that owner has already handed reads over.
     async fn ask(&self, ring: &Ring, owner: &NodeId, key: &Key) -> Option<State> {
         let call = SyncCall::new(ring.epoch, vec![(key.as_bytes().clone(), None)]);
         let path = "/peer/v1/merkle/sync";

@@ -1,16 +1,14 @@
-//! Brings back what a lost store held: every partition noted as recovering is pulled from its other
-//! owners, and only then served again. A store that has gone back in time is emptied first, so that
-//! no value returns that was deleted, and whose delete was reaped, since its time.
+//! Recovers a lost store. Each recovering partition is pulled from its other owners before it is
+//! served again. A rolled-back store is emptied first, so that values whose tombstones were reaped
+//! do not return.
 //!
-//! An acknowledged write is on W of the N owners, so on W − 1 of the others if this node had it,
-//! and on one of any N − W + 1 of them: pulled from so many that have lost nothing, a partition is
-//! whole. Discarding is irreversible and not urgent, so it waits until all N − 1 others answer, and
-//! N − W + 1 of them have lost nothing: then each acknowledged write is at hand at the very moment.
+//! An acknowledged write is on W of the N owners, so on one of any N − W + 1 others. A partition is
+//! therefore complete once it is pulled from that many intact owners. Discarding is irreversible
+//! and not urgent. It waits until all other owners answer and N − W + 1 of them are intact.
 //!
-//! Where fewer than that can have lost nothing, as when a whole cluster is restored from copies of
-//! different times, a write may be in old records alone. Then every owner keeps what it has, and
-//! they all pull from each other: what they hold together is all there is. A value returns by that
-//! only if its delete was forgotten between the copies (docs/consistency.md, Deletes).
+//! With fewer intact owners, for example after a whole cluster is restored, a write may exist only
+//! in old records. Every owner then keeps its records and pulls from all others. A deleted value
+//! returns only if its tombstone was reaped between the backups (docs/consistency.md, Deletes).
 
 #[cfg(test)]
 mod tests;
@@ -35,7 +33,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::Ring;
 
-/// Between two looks at what is to be recovered, and before what did not work is tried again.
+/// The interval between recovery attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Partitions pulled at the same time.
 const PARTITIONS_AT_ONCE: usize = 4;
@@ -43,7 +41,7 @@ const PARTITIONS_AT_ONCE: usize = 4;
 /// What becomes of the old records of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
-    /// They give way to what the other owners have.
+    /// The other owners' records replace them.
     Discarded,
     /// The other owners may lack some of them.
     Kept,
@@ -52,8 +50,8 @@ enum Fate {
 }
 
 impl Fate {
-    /// Of so many `others` some have lost nothing, and some have `lost` records; nothing is known
-    /// of the rest. So many of them as are `needed` hold every acknowledged write.
+    /// Decides from the number of other owners that are `whole` or have `lost` records; the rest
+    /// are unknown. Any `needed` whole owners hold every acknowledged write.
     fn of(others: usize, (whole, lost): (usize, usize), needed: usize) -> Self {
         if others == 0 || others.saturating_sub(lost) < needed.min(others) {
             Self::Kept
@@ -74,7 +72,7 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Recovers whatever the view says is to be recovered, for as long as it lives.
+    /// The actor for this node.
     #[must_use]
     pub fn new(node: NodeContext) -> Self {
         Self {
@@ -104,7 +102,7 @@ impl Recovery {
     async fn recover_all(&mut self) {
         let view = self.node.view.load();
         let is_old = |partition: &Partition| view.is_rolled_back(*partition);
-        // What was pulled of a partition is gone once its store has gone back in time.
+        // After a rollback, pulls start from the beginning.
         self.passes
             .retain(|partition, _| view.is_recovering(*partition) && !is_old(partition));
         let is_whole = view.recovering().next().is_none();
@@ -144,7 +142,8 @@ impl Recovery {
         }
     }
 
-    /// Discards or keeps the records that come from an older store, wherever that can be told.
+    /// Discards or keeps the records of a rolled-back store, for each partition that can be
+    /// decided.
     async fn settle_old_records(&self, ring: &Ring, old: Vec<Partition>) {
         let fates = stream::iter(old).map(|partition| async move {
             self.settle(ring, partition).await.unwrap_or_else(|error| {

@@ -87,7 +87,7 @@ struct StoredQuarantine {
 }
 
 impl QuarantineHistory {
-    /// Reads back what was stored.
+    /// Loads the stored state.
     ///
     /// # Errors
     /// [`EngineError`]; a past that is unreadable is one too.
@@ -110,7 +110,7 @@ impl QuarantineHistory {
 }
 
 impl RetiredPartitions {
-    /// One that keeps old copies for this time.
+    /// Keeps retired partitions for `time`.
     #[must_use]
     pub fn new(node: NodeContext, time: Duration, past: QuarantineHistory) -> Self {
         let status = QuarantineStatus {
@@ -177,7 +177,7 @@ struct QuarantineRounds {
     node: NodeContext,
     time: Duration,
     quarantine: Quarantine,
-    /// What is on the disk of it.
+    /// The state as last saved.
     saved: Quarantine,
     last_round: Instant,
     removed: u64,
@@ -217,7 +217,7 @@ impl QuarantineRounds {
         counted(&self.node, found).await
     }
 
-    /// Gives what the quarantine waits for, other than time.
+    /// Returns the reason, other than time, that blocks the quarantine.
     async fn observe(&mut self, view: &View, ring: &Ring, elapsed: Duration) -> Option<String> {
         let full = full(&self.node, view).await;
         let seen = |acknowledged, elapsed| Observation {
@@ -254,7 +254,7 @@ impl QuarantineRounds {
         waiting_for
     }
 
-    /// Removes a copy whose time is over, or says what it waits for.
+    /// Removes a copy whose quarantine is over, or returns the reason that blocks it.
     async fn clear(&mut self, ring: &Ring, partition: Partition) -> Result<(), String> {
         check_owners(&self.node, ring, partition).await?;
         let node = &self.node;
@@ -275,7 +275,7 @@ impl QuarantineRounds {
         Ok(())
     }
 
-    /// Stores how long each copy has been kept, so that a restart does not begin the time anew.
+    /// Saves the age of each copy, so that a restart does not reset it.
     async fn save(&mut self) {
         if self.saved == self.quarantine {
             return;
@@ -319,8 +319,7 @@ async fn counted(node: &NodeContext, found: QuarantineStatus) -> QuarantineStatu
     }
 }
 
-/// The partitions of which there is an old copy indeed; that there is none of the others is
-/// told.
+/// The retired partitions that still have records. The empty ones are reported as removed.
 async fn full(node: &NodeContext, view: &View) -> Vec<Partition> {
     let counts = node.store.send(GetCounts).await;
     let counts = counts.unwrap_or_default();

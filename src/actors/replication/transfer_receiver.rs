@@ -36,7 +36,7 @@ pub(crate) struct PartitionTransfer<'a> {
     pub(crate) report: &'a dyn Fn(TransferProgress),
 }
 
-/// What an operator may want to know of a transfer.
+/// The progress of a transfer, for operators.
 #[derive(Debug)]
 pub(crate) enum TransferProgress {
     /// The owner has `total` records, of which `done` have been pulled.
@@ -49,11 +49,11 @@ pub(crate) enum TransferProgress {
     Page { records: u64, bytes: u64 },
     /// A stage is reached.
     At(TransferStage),
-    /// Nothing goes on before this happens.
+    /// The transfer is blocked for this reason.
     WaitsFor(String),
 }
 
-/// How far the records of each owner have been pulled. The next attempt goes on from there.
+/// The position of the pull from each owner. A retry resumes there.
 pub(crate) type Passes = BTreeMap<NodeId, TransferPass>;
 
 /// One pass over the records of an owner.
@@ -67,8 +67,8 @@ pub(crate) struct TransferPass {
     missing: usize,
     /// Records that the owner cannot read.
     damaged: usize,
-    /// Whether the owner had lost nothing when the pass began. What it gets back later may lie
-    /// behind the pass.
+    /// Whether the owner was intact when the pass began. The pass may miss records that it recovers
+    /// later.
     is_of_whole: bool,
     /// Whether everything that the owner had was here at some time.
     pub(crate) is_through: bool,
@@ -90,7 +90,7 @@ pub(crate) enum TransferError {
     NotNoted(#[from] KeeperError),
 }
 
-/// The digest of what an owner holds of a partition.
+/// An owner's digest of a partition.
 pub(crate) async fn digest_of(
     node: &NodeContext,
     ring: &Ring,
@@ -120,8 +120,8 @@ impl<'a> PartitionTransfer<'a> {
         owners
     }
 
-    /// Pulls from the owners until everything acknowledged is here, and stores `then` as what has
-    /// happened to the partition. `false` if too few owners answer.
+    /// Pulls until every acknowledged write is here, and then stores the event `then`. Returns
+    /// `false` if too few owners answer.
     pub(crate) async fn pull(
         &self,
         passes: &mut Passes,
@@ -206,7 +206,7 @@ impl<'a> PartitionTransfer<'a> {
         }
     }
 
-    /// Whether this node holds exactly what an owner's digest stands for.
+    /// Whether this node's digest equals an owner's.
     async fn agrees(&self, theirs: &DigestReply) -> Result<bool, TransferError> {
         let ours = digest(self.node, self.partition).await;
         let (ours, cost) = ours.or(Err(TransferError::NotStored))?;
@@ -242,7 +242,7 @@ impl<'a> PartitionTransfer<'a> {
             (self.report)(TransferProgress::Page { records, bytes });
             let (is_last, damaged) = (page.last, page.damaged);
             let after = page.records.last().map(|(key, _)| key.clone());
-            // The next attempt begins behind what was stored, not behind what was sent.
+            // A retry resumes after the last stored record.
             pass.missing += self.merge(page).await?;
             pass.damaged += damaged;
             pass.seen += records;

@@ -14,20 +14,20 @@ use crate::dynamo::merkle::{Digest, record_digest};
 use crate::dynamo::quorum::Fault;
 use crate::wire::transfer::{DigestReply, PullCall, PullReply};
 
-/// What a call costs at either end, beside the bytes that it brings.
+/// The fixed cost of a call, in bytes.
 pub(crate) const CALL_COST: u64 = 16 << 10;
-/// A page is cut once it holds so many bytes, whatever the number of records.
+/// The size limit of a page.
 const PAGE_BYTES: usize = 1 << 20;
 /// A page whose turn did not come in time is cut here: slow, and not stuck.
 const SMALL_PAGE_BYTES: usize = 32 << 10;
 /// How long a call waits for its turn, well within what its caller waits.
 const TURN_TIME: Duration = Duration::from_secs(4);
-/// What is only read here costs this part of what is sent.
+/// Reading a byte is this many times cheaper than sending it.
 const READING: u64 = 8;
 /// Records read at once for a digest.
 const DIGEST_PAGE: usize = 1024;
-/// What is told of a partition whose records come from an older store: that it has lost something,
-/// and nothing that equals anybody's digest, for it is not known yet what becomes of them.
+/// The reply for a rolled-back partition whose fate is undecided. It reports a loss and matches no
+/// digest.
 const OF_OLD_RECORDS: DigestReply = DigestReply {
     root: 0,
     records: u64::MAX,
@@ -61,18 +61,18 @@ impl TransferSource {
         Self(node)
     }
 
-    /// Whether the turn came in time. What the call costs beyond is charged once it is known.
+    /// Waits for the rate limiter, and returns `false` on a timeout. The actual cost is charged
+    /// later.
     async fn turn(&self) -> bool {
         let turn = self.0.background.turn(WorkKind::Transfers, CALL_COST);
         timeout(TURN_TIME, turn).await.is_ok()
     }
 
-    /// A receiver must know that everything acknowledged under the ring before is in what it
-    /// pulls, so this node must be at the receiver's epoch itself. What is to be discarded here
-    /// must not get there.
+    /// The receiver must get every write acknowledged under the previous ring, so this node must be
+    /// at the receiver's epoch. Records that are to be discarded are not served.
     ///
-    /// A commit that began under the ring before may be on its way to the disk all the same. So the
-    /// store is asked before anything is read: it answers nothing before that is over.
+    /// A commit under the previous ring may still be running. A round trip to the store keeper
+    /// waits for it.
     fn check(&self, epoch: u64, partition: Partition) -> Result<(), Fault> {
         let view = self.0.view.load();
         view.check_epoch(epoch)?;
@@ -123,8 +123,8 @@ impl TransferSource {
     }
 }
 
-/// The digest of a partition as this node holds it, and what it cost to work it out: nothing, once
-/// the store keeps it up to date.
+/// This node's digest of a partition, and the cost of computing it. The cost is zero once the
+/// Merkle tree is built.
 pub(crate) async fn digest(
     node: &NodeContext,
     partition: Partition,
@@ -185,7 +185,7 @@ impl Handler<GiveDigest> for TransferSource {
     fn handle(&mut self, ask: GiveDigest, _ctx: &mut Self::Context) -> Self::Result {
         let source = self.clone();
         Box::pin(async move {
-            // Without its turn it goes on all the same: it is all that the caller waits for.
+            // Proceeds after a timeout too: the caller needs nothing else.
             source.turn().await;
             let view = source.0.view.load();
             if view.is_rolled_back(ask.partition) {

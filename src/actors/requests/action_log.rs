@@ -1,5 +1,5 @@
-//! What the log says of clients' operations: one line each, at the node that coordinates it. The
-//! lines are made of borrowed facts, since they are written for every request.
+//! Logs one line per client operation, on the coordinating node. Fields are borrowed, since this
+//! runs for every request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl KeyNames {
     }
 }
 
-/// The text that a key is; one that is no text with escapes.
+/// A key as text, with escapes if it is not UTF-8.
 fn name(key: &Key) -> String {
     match std::str::from_utf8(key.as_bytes()) {
         Ok(text) => text.to_owned(),

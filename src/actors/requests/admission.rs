@@ -48,7 +48,7 @@ pub struct Deadlines {
 struct RequestPermit(Arc<InFlightCounts>);
 
 impl InFlight {
-    /// At most so many at once.
+    /// Allows `most` concurrent requests.
     #[must_use]
     pub fn at_most(most: usize) -> Self {
         Self {
@@ -154,8 +154,8 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Admits requests to this worker, tells background work how long they took, and the log what
-    /// became of them; `salt` is random.
+    /// The admission of one worker. It reports latency to `background` and outcomes to `actions`.
+    /// `salt` is random.
     #[must_use]
     pub fn new(
         router: ReplicaRouter,

@@ -14,11 +14,11 @@ use crate::actors::requests::request::{
 use crate::actors::view::life_view::{LifePublisher, LifeView};
 use crate::wire::clock::ClockCodec;
 
-/// A node that restarts is refused by the others until it has greeted them. Requests wait so long after
-/// the start for that, which is less than an answer may be late (P6).
+/// Other nodes refuse a restarted node until it has greeted them. Requests wait for that up to this
+/// time after the start, which is within the margin of P6.
 const START_TIME: Duration = Duration::from_millis(450);
 
-/// What a worker needs to serve clients; one for each worker.
+/// One worker's access to the node's actors.
 #[derive(Clone)]
 pub struct NodeHandle {
     read: Recipient<Read>,
@@ -83,7 +83,7 @@ impl NodeHandle {
         }
     }
 
-    /// The same, and it knows what the node waits for.
+    /// Adds the source of [`Self::waiting_for`].
     #[must_use]
     pub fn with_life(self, life: LifeView) -> Self {
         Self { life, ..self }
@@ -143,7 +143,7 @@ impl NodeHandle {
         *self.readiness.borrow()
     }
 
-    /// What the node waits for until it serves.
+    /// Why the node does not serve yet.
     #[must_use]
     pub fn waiting_for(&self) -> Option<String> {
         self.life.load().waiting.clone()

@@ -28,8 +28,8 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
 use crate::wire::peer::LISTS;
 
-/// All nodes are asked so long after the first reply, and at the latest after twice that time. A page that is
-/// slow on every node gains nothing by it.
+/// The remaining nodes are asked this long after the first reply, or after twice this time without
+/// a reply. Hedging cannot help a page that is slow on every node.
 const HEDGE_AFTER: Duration = Duration::from_millis(150);
 /// How often it is looked whether a silent node has become unreachable.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -39,7 +39,7 @@ const MAX_RESTARTS: usize = 8;
 /// these bounds.
 const LEAST_READS: usize = 16;
 const MOST_READS: usize = 256;
-/// A page ends once it holds so many bytes of values.
+/// The most bytes of values on a page.
 const PAGE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Owns one client's page.
@@ -72,7 +72,7 @@ impl ListCoordinator {
         page.unwrap_or(Err(Failure::DeadlineExceeded(Applied::No)))
     }
 
-    /// Goes on until there is something to show, or half of the time is over.
+    /// Scans until it has a result, or half of the time is used.
     async fn page(&self) -> Result<ListAnswer, Failure> {
         let (mut page, mut range) = (ListAnswer::default(), self.list.range.clone());
         let left = self.deadline.saturating_duration_since(Instant::now());
@@ -116,7 +116,7 @@ impl ListCoordinator {
         Some(keys)
     }
 
-    /// The next keys that may have a value, and the last one that was looked at.
+    /// The next keys that may be live, and the last key scanned.
     async fn survey(&self, range: &KeyRange) -> Result<(Vec<Candidate>, Option<Bytes>), Failure> {
         let mut restarts = 0;
         loop {
@@ -190,7 +190,7 @@ impl ListCoordinator {
         }
     }
 
-    /// What a node says of its keys. One that has become unreachable is not waited for.
+    /// Asks a node for its keys. Gives up if the node becomes unreachable.
     async fn keys(&self, node: NodeId, call: KeyCall) -> Asked {
         let replica = self.router.replica(&node);
         let mut sent = pin!(replica.keys.send(ReplicaKeys::now(call)));
@@ -205,8 +205,8 @@ impl ListCoordinator {
         }
     }
 
-    /// Adds the candidates to the page, and reads what has to be read for that. Gives the one that it ended
-    /// with, if some are left.
+    /// Adds the candidates to the page, with a quorum read where needed. If some are left, returns
+    /// the last one handled.
     async fn read(
         &self,
         page: &mut ListAnswer,
@@ -237,7 +237,7 @@ impl ListCoordinator {
         Ok(None)
     }
 
-    /// What the page shows of a key; nothing if it has no value.
+    /// The page's entry for a key; `None` if it has no value.
     async fn found(&self, candidate: &Candidate) -> Result<Option<Listed>, Failure> {
         let with_values = self.list.with_values && candidate.prefix.is_none();
         let key = candidate.key.clone();

@@ -1,6 +1,6 @@
-//! One read: asks as many owners as the quorum needs, the next one as soon as one fails or takes too
-//! long, answers with the merged replies, and repairs the replicas that were behind: after the
-//! answer, or before it in strict mode, so that what a client has seen once it sees again.
+//! Coordinates one read. It asks as many owners as the quorum needs, and one more for each that
+//! fails or is slow. It answers with the merged replies, and then repairs stale replicas. In strict
+//! mode it repairs first, so that reads are monotonic.
 
 mod fallbacks;
 mod mending;
@@ -34,7 +34,7 @@ const MAX_RESTARTS: u32 = 8;
 pub struct ReadCoordinator {
     router: ReplicaRouter,
     key: Key,
-    /// Whether what is shown must first be held by enough owners to be shown again.
+    /// Whether the result is written back to a quorum before the answer.
     writes_back: bool,
     needed: usize,
     /// How many replies do where no more can be had.
@@ -47,12 +47,12 @@ pub struct ReadCoordinator {
     restarts: u32,
     unasked: Vec<NodeId>,
     fallbacks: Fallbacks,
-    /// Asked, and not heard of yet.
+    /// The nodes whose replies are pending.
     awaited: Vec<NodeId>,
     quorum: ReadQuorum,
-    /// What has to be held by more owners before the answer, and who stands behind it.
+    /// The write-back in progress, and the acknowledgements of the read.
     back: Option<(WriteBack, Acks)>,
-    /// Counts the rounds, so that replies of an earlier one are told apart.
+    /// Counts restarts, so that replies to an earlier round are ignored.
     round: u32,
     open: usize,
 }
@@ -142,7 +142,7 @@ impl ReadCoordinator {
         self.back = None;
         self.round += 1;
         if self.router.asks_all() {
-            // Not fallbacks: one that keeps nothing is no witness that there is nothing.
+            // Fallbacks are skipped: their empty reply does not prove that the key is absent.
             let is_near =
                 |id: &NodeId| self.fallbacks.role(id).is_none() && self.router.reaches(id);
             let all = std::mem::take(&mut self.unasked).into_iter();
@@ -156,7 +156,7 @@ impl ReadCoordinator {
         self.decide(self.quorum.decide(), ctx);
     }
 
-    /// Asks in order, and nobody whose outcome would be of no use: two quorums may be open.
+    /// Asks the nodes that a quorum still needs, in order. During a move there are two quorums.
     fn ask_those_wanted(&mut self, ctx: &mut Context<Self>) {
         let next = |act: &Self| {
             let mut unasked = act.unasked.iter();
@@ -194,7 +194,7 @@ impl ReadCoordinator {
         ctx.spawn(arrived);
     }
 
-    /// As which of the moving partition's owners one of them is asked.
+    /// The owner set under which an owner of a moving partition is addressed.
     fn set_of(&self, owner: &NodeId) -> OwnerSet {
         if self.quorum.reads(owner) {
             self.set
@@ -304,8 +304,8 @@ impl ReadCoordinator {
         self.stop_when_done(ctx);
     }
 
-    /// After refusals about the ring: takes up a newer ring, or else the moving partition's other
-    /// owners, and says whether there is somebody else to ask.
+    /// After a refusal about the ring, switches to a newer ring or to the other owner set. Returns
+    /// whether a retry makes sense.
     fn find_other_owners(&mut self) -> bool {
         let about_the_ring = self.faults().any(Fault::is_about_the_ring);
         if !about_the_ring || self.restarts >= MAX_RESTARTS {

@@ -17,12 +17,12 @@ struct ReadCounters {
     repairs_dropped: AtomicU64,
 }
 
-/// One kind of what is counted.
+/// A counted event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Counted {
     /// A replica was asked because another took too long.
     Hedge,
-    /// A strict read wrote what it had merged before it answered.
+    /// A strict read wrote its result back before it answered.
     WriteBack,
     /// A replica that was behind was sent the merged state.
     Repair,
@@ -35,7 +35,7 @@ pub enum Counted {
 pub struct ReadTotals {
     /// Replicas asked because another took too long.
     pub hedged: u64,
-    /// Strict reads that wrote what they had merged before they answered.
+    /// Strict reads that wrote their result back before they answered.
     pub written_back: u64,
     /// Replicas sent the merged state because they were behind.
     pub repaired: u64,

@@ -1,5 +1,5 @@
-//! What every replica holds of a key, side by side: for an operator who wants to see a conflict, or
-//! why a read answers what it does. Nothing is merged, and nothing repaired.
+//! Shows an operator each replica's state of a key, to explain a conflict or an answer. It neither
+//! merges nor repairs.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::dynamo::ring::{OwnerSet, Ring};
 use crate::dynamo::version::State;
 use crate::wire::state::decode_state;
 
-/// How long a replica may take to show what it holds.
+/// The timeout for each replica.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Why a node is asked.

@@ -39,12 +39,12 @@ pub struct Quorums {
     pub write: usize,
 }
 
-/// What the workers of a node share.
+/// The state that all workers of a node share.
 #[derive(Debug, Clone)]
 pub struct RouterShared {
     /// How the other nodes do.
     pub health: HealthBoard,
-    /// What the other nodes run.
+    /// The versions and capabilities of the other nodes.
     pub life: LifeView,
     /// What reads did beside reading.
     pub counts: ReadCounts,
@@ -215,7 +215,7 @@ impl ReplicaRouter {
         self.0.hedge.borrow_mut().note(took);
     }
 
-    /// Whom to ask before work that no client waits for.
+    /// The rate limiter for background work.
     #[must_use]
     pub fn background(&self) -> &Background {
         &self.0.shared.background

@@ -1,5 +1,4 @@
-//! What a client asks of the cluster, and what it is told: the contract between `http` and the
-//! coordinators.
+//! Client requests and their answers: the contract between `http` and the coordinators.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -27,7 +26,7 @@ pub struct Options {
     pub strict: bool,
     /// Follows the request through every node and log line.
     pub trace: TraceId,
-    /// Who asks, if it had to say so.
+    /// The authenticated user, if any.
     pub user: Option<Arc<str>>,
 }
 
@@ -68,12 +67,12 @@ pub struct Write {
 pub struct ReadAnswer {
     /// The merged state of the replies.
     pub state: State,
-    /// Who stands behind it.
+    /// The replicas that answered.
     pub acks: Acks,
 }
 
 impl Write {
-    /// The same with a value that lasts as long as the ring's rule for the key lets it.
+    /// Applies the ring's expiry rule for the key.
     #[must_use]
     pub fn lasting(mut self, ring: &Arc<Ring>) -> Self {
         let wanted = self.body.expires();
@@ -86,7 +85,7 @@ impl Write {
 }
 
 impl ReadAnswer {
-    /// As a client sees it: what has expired is gone.
+    /// Hides the expired values.
     #[must_use]
     pub fn without_expired(mut self) -> Self {
         if let Cow::Owned(shown) = self.state.at(stamp().0) {
@@ -99,7 +98,7 @@ impl ReadAnswer {
 /// A write that met its quorum.
 #[derive(Debug, Clone)]
 pub struct WriteAnswer {
-    /// What the client had seen, and this write.
+    /// Covers the client's clock and this write.
     pub clock: Clock,
     /// Live values a read would now show, as far as the minter knows.
     pub siblings: usize,
@@ -107,7 +106,7 @@ pub struct WriteAnswer {
     pub wraps: bool,
     /// The [`State::tag`] of the new value, if it is the only one.
     pub tag: Option<u64>,
-    /// Who stands behind it.
+    /// The replicas that acknowledged.
     pub acks: Acks,
 }
 
@@ -117,15 +116,15 @@ pub struct WriteAnswer {
 pub struct List {
     /// Which keys.
     pub range: KeyRange,
-    /// What they begin with that the client may read: prefixes in their order, none in another.
+    /// The prefixes that the client may read: sorted, and not overlapping.
     pub within: Vec<Bytes>,
-    /// At most so many keys and prefixes.
+    /// The most keys and prefixes on a page.
     pub limit: usize,
     /// Whether the values are wanted too.
     pub with_values: bool,
     /// Whether [`Page::estimate`] is wanted.
     pub with_estimate: bool,
-    /// How: a page says of each key what a read with the same options would.
+    /// A page shows each key as a read with these options would.
     pub options: Options,
 }
 
@@ -182,7 +181,7 @@ pub enum Failure {
     AlreadyExists(State, Acks),
     /// The key has not the values that the write is for; these it has.
     ConditionFailed(State, Acks),
-    /// A delete found nothing to delete: the clock of what was seen.
+    /// A delete found no value; the record's clock.
     NotFound(Clock, Acks),
     /// The siblings would be too many, or too long together: the state to merge.
     TooManySiblings(State, Acks),
@@ -203,8 +202,8 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// The same for a client that may not see what is stored. The clock stays: it shows that there is
-    /// something, which this client may replace, and not what.
+    /// Removes the values, for a client that may not read them. The clock stays, so that it can
+    /// overwrite them.
     #[must_use]
     pub fn without_values(self) -> Self {
         let mut failure = self;
@@ -217,7 +216,7 @@ impl Failure {
         failure
     }
 
-    /// Its stable name: the code that a client is told.
+    /// The stable error code.
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
@@ -253,13 +252,13 @@ impl Failure {
         }
     }
 
-    /// Whether it tells its client that nothing was done, and nothing ever will be.
+    /// Whether it promises the client that the request will never be applied.
     #[must_use]
     pub fn says_not_applied(&self) -> bool {
         self.applied() == Applied::No
     }
 
-    /// Whether the request may become visible all the same.
+    /// Whether the request may still become visible.
     #[must_use]
     pub fn applied(&self) -> Applied {
         match self {

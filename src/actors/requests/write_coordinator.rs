@@ -57,7 +57,7 @@ pub struct WriteCoordinator {
     log: RequestLog,
     view: Arc<View>,
     ring_changes: u32,
-    /// What the quorum read saw, when the write's rule needs one.
+    /// The result of the read before the write, if there was one.
     first_read: Option<(State, Acks)>,
     /// Owners that may mint, the likeliest last.
     untried: Vec<NodeId>,
@@ -118,7 +118,8 @@ impl WriteCoordinator {
         }
     }
 
-    /// All but a put with its clock decide by what a quorum sees; a retry must find its first attempt.
+    /// Only a plain put with a clock needs no quorum read. An `Idempotency-Key` needs one to find
+    /// an earlier attempt.
     fn reads_first(&self) -> bool {
         let Write {
             kind,
@@ -255,7 +256,7 @@ impl WriteCoordinator {
             (_, Some(clock), _) => clock.clone(),
             (WriteKind::Delete, None, Some(merged)) => Clock::from(merged.context.clone()),
             (WriteKind::Put, None, Some(merged)) => Clock::of(merged),
-            // What has expired reads as nothing, and is to go with it.
+            // A create covers the expired values.
             (WriteKind::Create, None, Some(merged)) => Clock::from(merged.expired(stamp().0)),
             _ => Clock::default(),
         };

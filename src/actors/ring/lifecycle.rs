@@ -41,7 +41,7 @@ use crate::dynamo::ring::{Change, Member, Ring, plan};
 use crate::storage::{Engine, EngineError, META_FOUNDING};
 use crate::wire::hello::{FoundReply, HelloCall, HelloReply, Program};
 
-/// How often the life goes on by itself.
+/// The tick of the state machine.
 const TICK: Duration = Duration::from_millis(100);
 /// How long a node may take to answer a greeting.
 const HELLO_TIME: Duration = Duration::from_secs(1);
@@ -51,11 +51,11 @@ const HELLO_TIME: Duration = Duration::from_secs(1);
 pub struct LifecycleParts {
     /// Peer addresses to start from.
     pub seeds: Vec<String>,
-    /// What this node may begin until it is told more.
+    /// The initial permission to found or join a cluster.
     pub permitted: Permission,
     /// Random numbers.
     pub dice: fn() -> u64,
-    /// Told when this node cannot take part.
+    /// Receives the reason if this node cannot join.
     pub exit: mpsc::Sender<Refusal>,
 }
 
@@ -130,7 +130,7 @@ struct Happened(LifecycleEvent);
 #[rtype(result = "()")]
 struct ProposalEnded(Result<(), Loss>);
 
-/// What a life begins with that was on the disk.
+/// The stored part of the lifecycle.
 #[derive(Debug)]
 pub struct StoredLifecycle {
     founding: Option<Founding>,
@@ -138,7 +138,7 @@ pub struct StoredLifecycle {
 }
 
 impl StoredLifecycle {
-    /// Reads back what was stored; `own` is the start that begins now.
+    /// Loads the stored state. `own` identifies the current start.
     ///
     /// # Errors
     /// [`EngineError`]; a past that is unreadable is one too.
@@ -161,7 +161,7 @@ impl StoredLifecycle {
 }
 
 impl Lifecycle {
-    /// A life that begins with what is on the disk.
+    /// Resumes from the stored state.
     #[must_use]
     pub fn new(
         node: NodeContext,
@@ -444,7 +444,7 @@ impl Handler<MeetHandoff> for Lifecycle {
     }
 }
 
-/// More addresses to greet; who answers there is decided by the greeting.
+/// Adds addresses to greet. The greeting identifies the node at each.
 impl Handler<PeersFound> for Lifecycle {
     type Result = ();
 

@@ -1,5 +1,5 @@
-//! What the background actors of a node work with. It stands in this room because no higher one
-//! knows the ring keeper.
+//! The dependencies of background actors. It is defined here because the rooms above may not import
+//! the ring keeper.
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ impl NodeContext {
         merge(&self.records, &self.store, given, as_owner(epoch, time)).await
     }
 
-    /// Stores what has happened to this node's copy of a partition.
+    /// Stores an event of this node's replica of a partition.
     pub(crate) async fn note(
         &self,
         epoch: u64,

@@ -1,5 +1,5 @@
-//! Keeps what the listeners need to know at every request: whether this node is ready, the codec of
-//! the cluster's clocks, and whether other nodes may still call without TLS.
+//! Maintains the state that listeners check on every request: readiness, the clock codec, and
+//! whether peers may still call without TLS.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub struct ReadinessKeeper {
     node: NodeContext,
     parts: ReadinessParts,
     draining: bool,
-    /// What the codec of the clocks was made with.
+    /// The keys of the current clock codec.
     keys: Arc<ClusterKeys>,
 }
 
@@ -137,8 +137,8 @@ impl ReadinessKeeper {
         !view.doubtful && view.recovering().next().is_none()
     }
 
-    /// Whether a quorum is within reach for most of the keys. With some owners dead every node of a
-    /// larger ring misses some keys' quorums; taking all of them out of rotation would help nobody.
+    /// Whether most keys have a reachable quorum. Requiring all keys would take every node out of
+    /// rotation when a few owners are down.
     fn reaches_quorums(&self) -> bool {
         let view = self.node.view.load();
         let Some(ring) = &view.ring else { return false };

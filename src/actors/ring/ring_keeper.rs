@@ -50,7 +50,7 @@ pub struct RingKeeper {
 #[rtype(result = "()")]
 pub struct RingChanged(pub Arc<Ring>);
 
-/// Asks to be told of every [`RingChanged`], and of the ring in force now.
+/// Subscribes to [`RingChanged`], starting with the current ring.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Subscribe(pub Recipient<RingChanged>);
@@ -86,18 +86,18 @@ pub enum RestoreError {
     /// The engine failed.
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// What it holds is no ring.
+    /// The stored ring is invalid.
     #[error("the stored ring is unreadable: {0}")]
     Ring(#[from] RingError),
-    /// What it holds is no promise.
+    /// The stored promise is invalid.
     #[error("the stored promise is unreadable: {0}")]
     Promise(#[from] rmp_serde::decode::Error),
 }
 
 impl RingKeeper {
-    /// Reads back what was stored, publishes it, and gives the keeper. `data_id` names the data
-    /// directory: a ring whose member of this name has another one does not mean this node. The
-    /// identity of the node may tell its cluster even when there is no ring.
+    /// Loads and publishes the stored state. `data_id` identifies the data directory: a member with
+    /// the same name and another id is not this node. The node's identity may name a cluster even
+    /// without a ring.
     ///
     /// # Errors
     /// [`RestoreError`] when the store cannot be read or understood.
@@ -151,7 +151,7 @@ impl RingKeeper {
         self.stored_after(None::<Ready<_>>, notes, done)
     }
 
-    /// The same, after something else has been done to the store.
+    /// Saves after another operation on the store has finished.
     fn stored_after<R: 'static>(
         &self,
         first: Option<impl Future<Output = Result<(), KeeperError>> + 'static>,
@@ -181,7 +181,7 @@ impl RingKeeper {
         ))
     }
 
-    /// Stores what the acceptor has become, if that is news, and only then gives its reply.
+    /// Saves the acceptor if it has changed, and only then replies.
     fn bound<R: 'static>(&self, acceptor: Acceptor, reply: R) -> Reply<R> {
         if acceptor == self.acceptor {
             return ready(Ok(reply));

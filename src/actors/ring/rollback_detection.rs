@@ -17,9 +17,9 @@ use crate::storage::{Engine, EngineError};
 
 /// Name of the stored memory.
 const META_BOOTS: &str = "boots";
-/// How long a node that has started again waits for the judgement of silent nodes. One that comes
-/// later still counts; at risk is then what was minted in between, and what others took of its old
-/// records meanwhile (docs/consistency.md, Deletes).
+/// How long a restarted node waits for silent nodes to check it for a rollback. A later verdict
+/// still counts, but writes minted and old records replicated meanwhile are at risk
+/// (docs/consistency.md, Deletes).
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// See the module.
@@ -36,7 +36,7 @@ pub struct Starts {
     is_first: bool,
     /// Whether the store has been found to have gone back in time since this start.
     has_gone_back: bool,
-    /// A member has said what is to become of what this node keeps, which is a member no more.
+    /// A member has confirmed that this node was removed, and decided about its data.
     dismissed: bool,
     renewing: bool,
     /// When another node last did not know whether this process is the member that it says it is.
@@ -48,8 +48,7 @@ pub struct Starts {
 }
 
 impl Starts {
-    /// Reads back what is remembered of others. A node that starts for the first time has no past
-    /// to doubt.
+    /// Loads the known starts of other nodes. A first start needs no check.
     ///
     /// # Errors
     /// [`EngineError`]; an unreadable memory is one too.
@@ -101,7 +100,7 @@ impl Starts {
         matches!(self.seen.order(data_id, boot), BootOrder::RolledBack(_))
     }
 
-    /// Takes note of what has become of this copy of a data directory.
+    /// Saves the status of this copied data directory.
     pub(crate) fn note_copied(&mut self, copied: Option<Copied>, store: &Addr<StoreKeeper>) {
         if std::mem::replace(&mut self.copied, copied) != copied {
             let value = identity::copied_bytes(copied);
@@ -115,8 +114,7 @@ impl Starts {
         others.all(|member| self.vouched_by.contains(&member.id))
     }
 
-    /// Another node does not know yet whether this process is the member. The wait for judgements
-    /// begins anew.
+    /// Restarts the wait for verdicts, because another node is still identifying this process.
     pub(crate) fn contested(&mut self, since_start: Duration) {
         self.contested = since_start;
     }
@@ -178,7 +176,7 @@ impl Starts {
         !std::mem::replace(&mut self.has_gone_back, true)
     }
 
-    /// The store goes on under a new incarnation, as this start.
+    /// Records that the store has a new incarnation, with this boot number.
     pub(crate) fn renewed(&mut self, boot: u64) {
         self.own.number = boot;
         self.renewing = false;
@@ -194,8 +192,8 @@ impl Starts {
         self.own.number = self.own.number.max(number);
     }
 
-    /// Whether the doubt about this start ends now; true once. A node that is no member in its own
-    /// ring waits until a member has told it so, however long that takes.
+    /// Returns true once, when the check of this start ends. A node that is missing from its own
+    /// ring waits without limit for a member to confirm that.
     pub(crate) fn is_settled(&mut self, me: &NodeId, ring: &Ring, since_start: Duration) -> bool {
         if self.settled || self.renewing {
             return false;

@@ -24,15 +24,15 @@ use crate::dynamo::quorum::Fault;
 use crate::storage::KeySource;
 use crate::wire::state::{decode_state, is_deleted};
 
-/// Part of its time after which a page ends where it is. The rest is for the answer, and for what the
-/// coordinator has to read.
+/// A scan stops after this fraction of its time. The rest is for the reply and the coordinator's
+/// reads.
 const TIME_SHARE: u32 = 4;
 
-/// Records read from one partition at once, at most and in bytes: what is read ahead may be in vain.
+/// Limits of the read-ahead in one partition, in records and bytes. It may be wasted.
 const READ_AHEAD: usize = 512;
 const READ_AHEAD_BYTES: usize = 256 * 1024;
 
-/// Keys that are counted for an estimate. With so many it is usually right within a twentieth.
+/// The sample size of an estimate. The error is usually below 5 %.
 const SAMPLE: u64 = 2000;
 
 /// One for each node.
@@ -166,7 +166,7 @@ impl Scan<'_> {
         }
     }
 
-    /// Reads on if nothing is left of what was read; more each time.
+    /// Refills an empty cursor, with more records each time.
     fn fill(&self, cursor: &mut KeyCursor) -> Result<(), Fault> {
         if !cursor.ahead.is_empty() || cursor.is_read {
             return Ok(());
@@ -224,7 +224,7 @@ impl Scan<'_> {
     }
 }
 
-/// What is told of a record beside its key. One that cannot be read may have a value: other nodes are asked.
+/// The summary of a record. A damaged one may be live, so other nodes are asked.
 fn summary(encoded: Option<&[u8]>, now: u64) -> KeyFound {
     let none = KeyFound::default();
     if encoded.is_some_and(is_deleted) {
@@ -250,7 +250,7 @@ fn summary(encoded: Option<&[u8]>, now: u64) -> KeyFound {
 }
 
 impl KeyCursor {
-    /// Passes over the keys up to the last one of a folded prefix.
+    /// Skips the rest of a folded prefix.
     fn pass(&mut self, last: Option<&Key>) {
         let is_passed = |found: &KeyFound| last.is_some_and(|last| found.key <= last.as_bytes());
         while self.ahead.pop_front_if(|found| is_passed(found)).is_some() {}

@@ -31,19 +31,19 @@ pub struct LocalRecords {
     engine: Arc<dyn Engine>,
     damage: DamageBoard,
     next_expiry: NextExpiry,
-    /// The nodes that hints are kept for: to find them in the engine takes a look at every hint that
-    /// was delivered lately.
+    /// The nodes that hints are kept for. Finding them in the engine would scan all recently
+    /// delivered hints.
     hinted: Arc<ArcSwap<Vec<NodeId>>>,
     log: Logger,
 }
 
-/// What the engine holds under a key.
+/// The result of a lookup.
 pub(crate) enum Stored {
     /// Nothing.
     Absent,
     /// A record.
     Whole(Record),
-    /// Something that is not what was written.
+    /// A corrupt record.
     Damaged,
 }
 
@@ -86,8 +86,8 @@ impl LocalRecords {
         }
     }
 
-    /// Answers a replica's read: an owner's with its record, a fallback's with all hints it has for
-    /// the key. A damaged record is a fault: what it held may be what the reader must not miss.
+    /// Answers a replica read: an owner with its record, a fallback with its merged hints. A
+    /// damaged record is a fault, since it may have held an acknowledged write.
     ///
     /// # Errors
     /// What [`View::admit_read`] refuses; [`Fault::Overloaded`] when the deadline has passed;
@@ -230,8 +230,8 @@ impl LocalRecords {
         })
     }
 
-    /// The parts of a hint. One that cannot be read is as good as missing: no owner is asked for
-    /// it, since each of them has its own record, or another hint.
+    /// Decodes a hint. A damaged one counts as missing and is not repaired, since each owner has
+    /// its own record or another hint.
     pub(crate) fn readable_hint(&self, key: &Key, record: Bytes) -> Option<Record> {
         let told = |why: &RecordError| {
             warn!(self.log, "a hint is damaged and counts as missing";
@@ -259,7 +259,7 @@ impl LocalRecords {
         Ok(self.opened(key, record))
     }
 
-    /// The parts of a record, if it is what was written.
+    /// Decodes a record and verifies its checksum.
     fn opened(&self, key: &Key, record: Bytes) -> Stored {
         match decode_record(record) {
             Ok(record) => Stored::Whole(record),
@@ -296,7 +296,7 @@ impl LocalRecords {
 
     fn engine_said<T>(&self, result: Result<T, EngineError>) -> Result<T, Fault> {
         result.map_err(|why| {
-            // It is opened anew, which takes a moment; meanwhile another replica is asked.
+            // The engine is reopening. The coordinator asks another replica.
             if let EngineError::Interrupted(_) = why {
                 return Fault::Overloaded;
             }

@@ -1,5 +1,5 @@
-//! Takes states from other owners into this node's records, by sync and through the store keeper:
-//! what a move pulls and what anti-entropy exchanges.
+//! Merges states from transfers and anti-entropy into this node's records, through the store
+//! keeper.
 
 use actix::Addr;
 use bytes::Bytes;
@@ -12,10 +12,10 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::sync;
 use crate::wire::state::{StateError, decode_state, encode_state};
 
-/// So many records are written at once: what clients write waits for no more than these.
+/// Records per batch. This bounds the delay for client writes.
 const AT_ONCE: usize = 32;
 
-/// What came of a merge.
+/// The outcome of a merge.
 #[derive(Debug, Default)]
 pub struct Merged {
     /// How many of the given states had something new; they are durable.
@@ -27,7 +27,7 @@ pub struct Merged {
 /// Why states were not merged; some may have been.
 #[derive(Debug, thiserror::Error)]
 pub enum MergeError {
-    /// One of the states makes no sense.
+    /// A state cannot be decoded.
     #[error(transparent)]
     State(#[from] StateError),
     /// This node's store did not take one.

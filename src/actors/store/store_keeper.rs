@@ -1,5 +1,5 @@
-//! The one actor that writes to the engine. It takes what has gathered in its mailbox, applies it
-//! in order, commits it as one batch with one sync, and only then answers: group commit.
+//! The only actor that writes to the engine, by group commit: it applies all queued operations in
+//! order, syncs them as one batch, and then answers.
 
 mod batch;
 mod discard;
@@ -60,7 +60,7 @@ pub const COMMIT_OPERATIONS: usize = 256;
 /// Most bytes of values and states in one commit, but for a single larger batch.
 pub const COMMIT_BYTES: usize = 1 << 20;
 
-/// A store that had so many operations in its last commit waits [`GATHER_TIME`] before the next.
+/// After a commit of this many operations, the store waits [`GATHER_TIME`] before the next.
 const BUSY_COMMIT: usize = 4;
 
 /// Well below the time that a sync takes on a fast disk, a little above a round between nodes.
@@ -69,14 +69,14 @@ const GATHER_TIME: Duration = Duration::from_micros(300);
 /// How often [`Durability::Interval`] brings everything to the disk.
 pub const SYNC_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How often the keeper looks whether there is space on the disk.
+/// The interval of the check for free disk space.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a store keeper is made of.
+/// The dependencies of a store keeper.
 pub struct StoreParts {
     /// Where records are.
     pub engine: Arc<dyn Engine>,
-    /// The same engine for reading; the damage that both meet is counted together.
+    /// Reads the same engine, and tracks damaged records.
     pub records: LocalRecords,
     /// Which partitions are this node's.
     pub view: RingView,
@@ -84,13 +84,13 @@ pub struct StoreParts {
     pub health: HealthBoard,
     /// As [`Identity::begin`] gave it.
     pub identity: Identity,
-    /// What the hints for other nodes may come to, in bytes; beyond it they are refused.
+    /// The size limit of all hints, in bytes. Further ones are refused.
     pub hint_bytes: u64,
     /// Random numbers for new incarnations.
     pub random: Box<dyn FnMut() -> u64 + Send>,
     /// Ends the process: called once, with the reason, when the engine can be trusted no longer.
     pub on_fatal: Box<dyn Fn(&str) + Send>,
-    /// Where to tell what happens.
+    /// The logger.
     pub log: Logger,
 }
 
@@ -206,8 +206,8 @@ impl StoreKeeper {
         }
     }
 
-    /// Whether a busy store should wait once for more to sync together. A sync costs about as much
-    /// for one operation as for twenty, and whoever is answered now soon writes again.
+    /// Whether a busy store should wait once for more operations. A sync costs about the same for
+    /// one operation as for twenty.
     fn should_gather(&mut self) -> bool {
         let syncs = self.store.identity.durability == Durability::Always;
         let waiting = self.pending.iter().map(Work::operations).sum::<usize>();
@@ -228,7 +228,7 @@ impl StoreKeeper {
         std::iter::from_fn(|| self.pending.pop_front_if(&mut fits)).collect()
     }
 
-    /// Commits what was asked before something that is done by itself.
+    /// Commits all queued work, before an operation that needs a commit of its own.
     fn finish_pending(&mut self) -> Result<(), Fault> {
         while self.ended.is_none() && !self.pending.is_empty() {
             self.commit();
@@ -253,8 +253,8 @@ impl StoreKeeper {
         }
     }
 
-    /// On an error nobody of the group is answered: what became of it is not known. Where the disk
-    /// is merely full, everybody is.
+    /// On an error the outcome is unknown, and no operation is answered. A refusal for a full disk
+    /// is answered.
     fn commit_group(&mut self, group: Vec<Work>) -> Result<(), EngineError> {
         let mut batch = GroupCommit::new(
             &mut self.store,
@@ -268,7 +268,7 @@ impl StoreKeeper {
         }
         let committed = batch.commit()?;
         for work in decided {
-            // First of all: nothing may replace what is not remembered yet.
+            // It goes first, so that the request is remembered before its value is overwritten.
             if let Some(unheard) = work.answer(committed) {
                 self.pending.push_front(unheard);
             }

@@ -43,7 +43,7 @@ pub struct Pacer {
     sampled: Duration,
 }
 
-/// How long clients wait, as all worker threads tell it.
+/// Client latency, over all worker threads.
 #[derive(Debug)]
 struct Latency {
     reads: Histogram,
@@ -55,7 +55,7 @@ struct Latency {
 pub struct KindShown {
     /// The rate it may have now, in bytes per second.
     pub rate_bytes_s: u64,
-    /// What the operator allows at most, in bytes per second.
+    /// The operator's limit, in bytes per second.
     pub limit_bytes_s: Option<NonZeroU64>,
     /// Units that wait for their turn.
     pub waiting: usize,
@@ -91,7 +91,7 @@ struct Charge {
     bytes: u64,
 }
 
-/// Counts one that waits, until it is dropped.
+/// Counts a waiting task until it is dropped.
 struct WaitGuard<'a>(&'a AtomicUsize);
 
 impl Drop for WaitGuard<'_> {
@@ -122,24 +122,22 @@ impl Background {
         }
     }
 
-    /// Waits until a unit of work of about so many bytes may be done. The caller bounds how many
-    /// wait at the same time. A future that is dropped gives its place up.
+    /// Waits until work of about `bytes` may proceed. The caller bounds the number of waiting
+    /// tasks. Dropping the future cancels the wait.
     pub async fn turn(&self, kind: WorkKind, bytes: u64) {
         let _waiting = self.counted(kind);
         let (who, turn) = oneshot::channel();
         self.pacer.do_send(Ask { kind, bytes, who });
-        // A controller that is gone, because the node goes down, holds nobody up.
+        // During shutdown the controller is gone, and the work proceeds.
         drop(turn.await);
     }
 
-    /// Tells what a unit of work cost, if that was not known when it asked for its turn: the next
-    /// ones wait for it.
+    /// Charges a cost that was not known in advance. Later work waits for it.
     pub fn charge(&self, kind: WorkKind, bytes: u64) {
         self.pacer.do_send(Charge { kind, bytes });
     }
 
-    /// Whether so much of a kind waits already that a unit which may as well not be done should
-    /// not be.
+    /// Whether the queue of this kind is so long that optional work should be dropped.
     #[must_use]
     pub fn is_crowded(&self, kind: WorkKind) -> bool {
         self.waiting_of(kind).load(Ordering::Relaxed) >= CROWD
@@ -160,7 +158,7 @@ impl Background {
         self.pacer.send(GetBackground).await.or(Err(GoingDown))
     }
 
-    /// Sets limits, and shows what is so now.
+    /// Sets limits, and returns the new status.
     pub async fn limit(&self, limits: SetLimits) -> Result<BackgroundStatus, GoingDown> {
         self.pacer.send(limits).await.or(Err(GoingDown))
     }

@@ -65,7 +65,7 @@ impl DamageBoard {
         self.0.mended.fetch_add(mended.into(), Ordering::Relaxed);
     }
 
-    /// The record could not be mended yet; it comes after all others.
+    /// Moves a record whose repair failed to the end of the queue.
     pub fn postpone(&self, key: Key) {
         self.known().queue.push_back(key);
         self.0.arrived.notify_one();
@@ -77,7 +77,7 @@ impl DamageBoard {
         self.0.found.load(Ordering::Relaxed)
     }
 
-    /// How many of them were mended.
+    /// How many of them were repaired.
     #[must_use]
     pub fn mended(&self) -> u64 {
         self.0.mended.load(Ordering::Relaxed)

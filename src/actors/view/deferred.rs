@@ -36,7 +36,7 @@ impl<T> Reply<T> {
         drop(self.deliver(value));
     }
 
-    /// Answers, where it matters whether anybody hears it.
+    /// Answers, and reports whether the sender was still waiting.
     ///
     /// # Errors
     /// The answer itself, if the sender no longer waits.
@@ -50,7 +50,7 @@ impl<T> Reply<T> {
         }
     }
 
-    /// Whether anybody may still wait for the answer.
+    /// Whether the sender may still be waiting.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
         let slot = self.0.replace(ReplySlot::Empty);

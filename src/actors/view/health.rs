@@ -13,24 +13,24 @@ use crate::dynamo::health::{Call, Detector, Reachability, review};
 use crate::dynamo::node_id::NodeId;
 use crate::metrics::calls::{CallCounts, CallKind, CallOutcome};
 
-/// A review that comes later than this after the one before tells of this node's own standstill.
+/// A longer gap between two reviews means that this node itself was stalled.
 const STANDSTILL: Duration = Duration::from_millis(500);
 
 /// No lead of a clock.
 const UNKNOWN: i64 = i64::MIN;
 
-/// What is known of one node.
+/// The health of one node.
 #[derive(Debug)]
 pub struct Health {
     began: Instant,
-    /// Touched once a call, not once an operation; what is read for every request is beside it.
+    /// Locked once per call. The values that every request reads are separate atomics.
     detector: Mutex<Detector>,
     condition: AtomicU8,
     latency_us: AtomicU64,
     queued: AtomicUsize,
     avoided: AtomicBool,
     has_losses: AtomicBool,
-    /// [`UNKNOWN`] until the node has told its time.
+    /// [`UNKNOWN`] until the node has reported its time.
     clock_lead_ms: AtomicI64,
     calls: CallCounts,
 }
@@ -164,18 +164,18 @@ impl Health {
         self.has_losses.load(Ordering::Relaxed)
     }
 
-    /// Notes what the node says of that.
+    /// Records whether the node reports lost records.
     pub fn note_losses(&self, has_losses: bool) {
         self.has_losses.store(has_losses, Ordering::Relaxed);
     }
 
-    /// How far its clock is ahead of this node's, in milliseconds; nothing if it has not told its time.
+    /// How far its clock is ahead of this node's, in milliseconds, if known.
     #[must_use]
     pub fn clock_lead(&self) -> Option<i64> {
         Some(self.clock_lead_ms.load(Ordering::Relaxed)).filter(|lead| *lead != UNKNOWN)
     }
 
-    /// Notes how far its clock is ahead; gives what was known before.
+    /// Records how far its clock is ahead, and returns the previous value.
     pub fn note_clock(&self, lead_ms: i64) -> Option<i64> {
         let before = self.clock_lead_ms.swap(lead_ms, Ordering::Relaxed);
         Some(before).filter(|lead| *lead != UNKNOWN)
@@ -260,7 +260,7 @@ struct HealthTable {
     last: Mutex<Last>,
 }
 
-/// What the last review found.
+/// The result of the last review.
 #[derive(Debug)]
 struct Last {
     at: Instant,
@@ -294,12 +294,12 @@ impl HealthBoard {
             nodes.entry(node.clone()).or_insert_with(|| fresh.clone());
             nodes
         });
-        // Somebody may have been faster: theirs is then on the board.
+        // Another thread may have inserted it first.
         self.0.nodes.load().get(node).cloned().unwrap_or(fresh)
     }
 
-    /// Judges all nodes by the time that has passed and by each other's pace, and gives what has
-    /// changed since the last time. To be done every the interval of the prober or so.
+    /// Rates all nodes by their silence and relative latency, and returns the changes. The prober
+    /// calls it periodically.
     #[must_use]
     pub fn review(&self) -> Vec<HealthChange> {
         let nodes = self.0.nodes.load();

@@ -9,15 +9,14 @@ use crate::dynamo::membership::lifecycle::NodeState;
 use crate::dynamo::node_id::NodeId;
 use crate::wire::hello::Program;
 
-/// A moment of a node's life.
+/// A snapshot of the node's lifecycle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Life {
     /// How far it has come.
     pub state: NodeState,
-    /// What it waits for; nothing when it is READY or leaving.
+    /// Its reason for waiting; `None` when it is READY or leaving.
     pub waiting: Option<String>,
-    /// What the nodes run that have spoken since this one's start; those of the first minor version
-    /// do not say.
+    /// The program of each node greeted since the start; `None` for the first minor version.
     pub programs: BTreeMap<NodeId, Option<Program>>,
     /// The nodes that have found nothing later than this node's start; `None` if it is its first
     /// one.
@@ -49,7 +48,7 @@ pub struct LifeView(Arc<ArcSwap<Life>>);
 pub struct LifePublisher(Arc<ArcSwap<Life>>);
 
 impl LifeView {
-    /// Life as it is now.
+    /// The current snapshot.
     #[must_use]
     pub fn load(&self) -> Arc<Life> {
         self.0.load_full()
@@ -69,13 +68,13 @@ impl Default for LifePublisher {
 }
 
 impl LifePublisher {
-    /// A reader of what is published.
+    /// A reader of the published snapshots.
     #[must_use]
     pub fn view(&self) -> LifeView {
         LifeView(self.0.clone())
     }
 
-    /// Shows what has changed.
+    /// Publishes a snapshot if it differs from the last one.
     pub fn publish(&self, life: Life) {
         if **self.0.load() != life {
             self.0.store(Arc::new(life));

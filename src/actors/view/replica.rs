@@ -67,7 +67,7 @@ pub struct ReplicaMint {
     pub mint: Mint,
     /// Under which ring.
     pub context: ReplicaContext,
-    /// Whom the node's own store may tell the new state before it syncs.
+    /// Gets the new state from the local store before the sync.
     pub ahead: Option<Recipient<MintedAhead>>,
 }
 
@@ -94,7 +94,7 @@ pub enum MintReply {
 /// A write that its minter has decided.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Minted {
-    /// The record's new state, encoded: what the other owners are sent.
+    /// The record's new state, encoded, for the other owners.
     pub state: Bytes,
     /// The clock of the answer.
     pub answer: Clock,
@@ -110,7 +110,7 @@ pub struct Minted {
 pub struct ReplicaKeys {
     /// Which keys.
     pub call: KeyCall,
-    /// The answer is of no use after this.
+    /// The caller's deadline.
     pub deadline: Instant,
 }
 

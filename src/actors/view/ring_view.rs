@@ -31,13 +31,13 @@ impl RingPublisher {
         Self(Arc::new(ArcSwap::from_pointee(view)))
     }
 
-    /// A reader of what is published.
+    /// A reader of the published views.
     #[must_use]
     pub fn view(&self) -> RingView {
         RingView(Arc::clone(&self.0))
     }
 
-    /// Replaces the view for everybody who loads it from now on.
+    /// Replaces the view for all later readers.
     pub fn publish(&self, view: View) {
         self.0.store(Arc::new(view));
     }
@@ -48,7 +48,7 @@ impl RingPublisher {
 #[rtype(result = "Result<u64, KeeperError>")]
 pub struct InstallRing(pub Ring);
 
-/// Why the ring keeper did not do what it was asked.
+/// Why the ring keeper refused a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeeperError {
     /// It could not be made durable, so it was not done.
@@ -57,7 +57,7 @@ pub enum KeeperError {
     /// There is no ring to speak of.
     #[error("this node has no ring")]
     NoRing,
-    /// It may have forgotten what it has promised.
+    /// The node may have lost earlier promises.
     #[error("this node may have forgotten its promises, so it gives no vote yet")]
     NoVote,
     /// The ring has moved on.
@@ -66,8 +66,8 @@ pub enum KeeperError {
         /// The epoch in force.
         current: u64,
     },
-    /// What is said to have happened to a partition cannot have: its records are to be discarded first,
-    /// or it is not this node's.
+    /// The event is invalid for the partition: its records must be discarded first, or this node
+    /// does not own it.
     #[error("the partition is not in such a state here")]
     NotSo,
     /// The ring is another cluster's.

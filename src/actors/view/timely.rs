@@ -1,5 +1,5 @@
-//! Deadlines of a process that may itself be stopped for a while: when it goes on, its timers are
-//! all over at once, and the answers that came in time are still in its sockets.
+//! Timeouts that tolerate a pause of this process. After a pause all timers fire at once, while
+//! replies that arrived in time are still unread.
 
 use std::future::Future;
 use std::pin::pin;
@@ -8,10 +8,10 @@ use std::time::Duration;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// A timer that goes off so much too late tells that the process was stopped, or starved.
+/// A timer that fires this late indicates a paused or starved process.
 const BELATED: Duration = Duration::from_millis(100);
 
-/// What it takes to hear what has arrived meanwhile; well within what a deadline may be overrun by.
+/// Extra time to read pending replies. It is well within the margin of P6.
 const GRACE: Duration = Duration::from_millis(150);
 
 /// Whether a timer that was due then has gone off much too late.
@@ -19,7 +19,7 @@ pub(crate) fn is_belated(due: Instant) -> bool {
     Instant::now() >= due + BELATED
 }
 
-/// As `timeout_at`, but what arrived while this process was stopped is heard first.
+/// Like `timeout_at`, but after a pause of this process pending replies are read first.
 pub(crate) async fn timely<F: Future>(deadline: Instant, future: F) -> Result<F::Output, Elapsed> {
     let mut future = pin!(future);
     let outcome = timeout_at(deadline, &mut future).await;

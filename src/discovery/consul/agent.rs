@@ -1,5 +1,5 @@
-//! The Consul agent of this machine, asynchronously: what the `consul` crate cannot ask of it, and
-//! the reason when something is refused.
+//! An asynchronous client of the local Consul agent, for the calls and error details that the
+//! `consul` crate lacks.
 
 use std::time::Duration;
 
@@ -20,10 +20,10 @@ const MAX_ANSWER_BYTES: usize = 16 * 1024 * 1024;
 /// As much of a refusal as is worth showing.
 const MAX_REFUSAL_CHARS: usize = 200;
 
-/// Why the agent did not do what it was asked.
+/// Why a call to the agent failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConsulError {
-    /// Nobody listens there.
+    /// The agent is unreachable.
     #[error("Consul cannot be reached at {address}")]
     Unreachable {
         /// Where.
@@ -40,7 +40,7 @@ pub enum ConsulError {
     Refused {
         /// The HTTP status.
         status: u16,
-        /// What it says about it.
+        /// The agent's explanation.
         message: String,
     },
     /// The answer is none of Consul's, or broke off.
@@ -76,7 +76,7 @@ impl Agent {
         Ok(self.get_indexed(path, ANSWER_TIME).await?.map(|(it, _)| it))
     }
 
-    /// The same, with the index for a blocking query, which may take longer.
+    /// A blocking query, with its index and a longer timeout.
     pub async fn get_indexed<T: DeserializeOwned>(
         &self,
         path: &str,

@@ -20,7 +20,7 @@ const WAIT: Duration = Duration::from_secs(20);
 /// How long it may take to do so; it adds up to a sixteenth.
 const WAIT_TIME: Duration = Duration::from_secs(30);
 
-/// What the other tasks want to know of the catalogue.
+/// The part of the catalogue that other tasks need.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct CatalogueView {
     /// Since when it is answered, and has this node; nothing while it is not.
@@ -54,7 +54,7 @@ impl Catalogue {
         }
     }
 
-    /// Goes on for as long as the node lives.
+    /// Runs until the node stops.
     pub(super) async fn follow(mut self, seen: watch::Sender<CatalogueView>) {
         let mut index = None;
         loop {
@@ -106,7 +106,7 @@ impl Catalogue {
         entries.iter().find(is_own)
     }
 
-    /// An empty catalogue has been reset, or is about to be filled: what was known goes on.
+    /// Publishes the peers. An empty catalogue is assumed to be temporary and is ignored.
     fn tell(&mut self, peers: Vec<String>) {
         if peers.is_empty() || self.told.as_ref() == Some(&peers) {
             return;
@@ -129,8 +129,8 @@ fn peers(entries: &[ServiceEntry], settings: &ConsulSettings) -> Vec<String> {
     others.map(str::to_owned).collect()
 }
 
-/// From which index to wait on. One that goes backwards comes from a Consul that has lost its
-/// memory; one that is not there, from one that cannot be waited on: it is asked anew.
+/// The index of the next blocking query. It is reset if Consul's index is missing or went
+/// backwards.
 fn next(before: Option<u64>, now: Option<u64>) -> Option<u64> {
     let now = now.filter(|now| *now > 0)?;
     (before.is_none_or(|before| now >= before)).then_some(now)

@@ -1,10 +1,10 @@
-//! A trouble that lasts is told once, and so is its end: Consul may be away for hours.
+//! Logs a lasting error once, and once more when it ends. Consul may be down for hours.
 
 use std::fmt::Display;
 
 use slog::{Logger, info, warn};
 
-/// What was last told of something that is tried again and again.
+/// The last logged error of a retried operation.
 #[derive(Debug)]
 pub(super) struct RepeatedError {
     log: Logger,

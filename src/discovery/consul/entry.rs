@@ -1,5 +1,5 @@
-//! What Consul is told of a node, and what it tells of others: its own names for things. Only
-//! fields that Consul 1.8 knows are sent, since it refuses others.
+//! The JSON of Consul's service entries. Only fields that Consul 1.8 knows are sent, since it
+//! refuses others.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ConsulSettings;
 
-/// How often the agent looks whether the node is ready.
+/// The interval of the agent's readiness check.
 const CHECK_EVERY: &str = "1s";
 /// How long the node may take to say so.
 const CHECK_TIME: &str = "1s";
@@ -17,7 +17,7 @@ const FORGET_AFTER: &str = "10m";
 /// Name of a node's peer address in the metadata of its registration.
 const PEER: &str = "peer";
 
-/// A node, as the agent is told of it.
+/// A node's service registration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Registration {
@@ -91,7 +91,7 @@ pub(super) struct GossipMember {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct AgentCheck {
-    /// What the agent is called.
+    /// The agent's node name.
     pub(super) node: String,
     #[serde(rename = "ServiceID")]
     pub(super) service: String,
@@ -129,7 +129,7 @@ impl Registration {
         }
     }
 
-    /// The same, of a node that is in rotation already: it must not drop out until the first check.
+    /// A registration that starts as passing, so that a ready node stays in rotation.
     pub(super) fn passing(&self) -> Self {
         let mut passing = self.clone();
         passing.check.status = "passing";
@@ -184,7 +184,7 @@ impl ServiceEntry {
     }
 }
 
-/// What a node that registers itself is called: the same after every start.
+/// The service id of a self-registered node. It is stable across restarts.
 pub(super) fn id(settings: &ConsulSettings) -> String {
     format!("{}-{}", settings.consul.service, settings.name)
 }

@@ -11,11 +11,11 @@ use consul::{Client, Config};
 use super::ConsulSettings;
 use crate::security::secret::Secret;
 
-/// How long Consul may take for a step: together they stay below the session's life.
+/// The timeout of one call. All calls together stay below the session's TTL.
 const ANSWER_TIME: Duration = Duration::from_secs(3);
 /// How long a session outlives its last renewal; the shortest that Consul allows is 10 s.
 const SESSION_LIFE: &str = "15s";
-/// Seconds for which nobody gets a lock whose holder was lost.
+/// Seconds for which a lock stays unavailable after its holder is lost.
 const LOCK_DELAY: u64 = 1;
 
 /// The crate's call has failed. Why it does not say: it takes every refusal for bad JSON.
@@ -69,8 +69,7 @@ impl JoinLock {
         Ok(client)
     }
 
-    /// With a session that Consul has forgotten the lock is lost, which is told before another one
-    /// is made.
+    /// An expired session loses the lock. That is reported before a new session is created.
     fn hold(&mut self) -> Result<bool, NoAnswer> {
         let consul = self.client()?;
         let id = match &self.session {
@@ -109,7 +108,7 @@ impl JoinLock {
     }
 }
 
-/// Renews a session; not if it has ended, and the crate's error does not tell that from others.
+/// Renews a session if it still exists. The crate's error does not distinguish that case.
 fn lives(consul: &Client, id: &str) -> Result<bool, NoAnswer> {
     if consul.renew(id, None).is_ok() {
         return Ok(true);

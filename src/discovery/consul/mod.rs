@@ -1,9 +1,9 @@
 //! Consul: the node registers itself with the agent of its machine, finds its peers there, and
 //! waits there for its turn to join.
 //!
-//! Three tasks that know little of each other: the [`registrar`] keeps the registration, the
-//! [`catalogue`] tells of peers, the [`turns`] hold the lock while the node is new. What Consul does
-//! not answer they ask again; until then the node goes on with what it knew.
+//! Three independent tasks: the [`registrar`] keeps the registration, the [`catalogue`] reports
+//! peers, and [`turns`] holds the join lock. They retry failed calls, and the node uses its last
+//! known state meanwhile.
 
 pub mod agent;
 mod catalogue;
@@ -36,7 +36,7 @@ use crate::dynamo::membership::lifecycle::Permission;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Addresses;
 
-/// A task looks again after this long, and up to a quarter longer, so that nodes do not march in step.
+/// The polling interval. Up to a quarter is added as jitter.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Consul, and the node as it is to appear there.
@@ -104,7 +104,7 @@ impl Actor for Consul {
 }
 
 impl Consul {
-    /// What the node is called in the catalogue; `None` if it is not there.
+    /// The node's service id; `None` if it is not in the catalogue.
     fn own_id(&self) -> Option<String> {
         if self.settings.consul.registers {
             return Some(entry::id(&self.settings));
@@ -140,7 +140,7 @@ impl Handler<Retire> for Consul {
     }
 }
 
-/// Whoever registered the node takes it away again.
+/// The party that registered the node also deregisters it.
 impl Handler<Depart> for Consul {
     type Result = ResponseFuture<()>;
 
@@ -159,7 +159,7 @@ impl Handler<Depart> for Consul {
     }
 }
 
-/// Between two looks of one task.
+/// Sleeps for one polling interval.
 async fn rest(dice: fn() -> u64) {
     let quarter = u64::try_from(LOOK_EVERY.as_millis()).unwrap_or(u64::MAX) / 4;
     sleep(LOOK_EVERY + Duration::from_millis(dice() % quarter)).await;

@@ -1,5 +1,4 @@
-//! Keeps the node registered: an agent that has lost its memory, or an operator who deregistered
-//! the node, is told again within seconds.
+//! Keeps the node registered. A registration that is lost or removed is renewed within seconds.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -13,7 +12,7 @@ use super::entry::{AgentCheck, GossipMember, Registration, Service, ServiceEntry
 use super::{ConsulSettings, Surroundings, rest};
 use crate::dynamo::membership::lifecycle::NodeState;
 
-/// So many looks at the agent for each at what the catalogue makes of it.
+/// Checks of the agent for each check of the catalogue.
 const LOOKS: u32 = 10;
 
 /// See the module.
@@ -39,7 +38,7 @@ impl Registrar {
         }
     }
 
-    /// Goes on until the node leaves.
+    /// Runs until the node leaves.
     pub(super) async fn keep(mut self, mut leaving: watch::Receiver<bool>) {
         let log = self.surroundings.log.clone();
         let mut complaint = RepeatedError::new(log.clone(), "registration");
@@ -88,9 +87,9 @@ impl Registrar {
         Ok(())
     }
 
-    /// An agent that has lost its data has a new id. If it is back before the others miss it, its
-    /// name counts as taken: the catalogue refuses whatever it says, for good, and goes on showing
-    /// what it said before. So the entry of the old id is removed.
+    /// Removes the catalogue entry of the agent's old id. An agent that loses its data gets a new
+    /// id. If it returns before it is missed, the catalogue treats its name as taken and refuses
+    /// its updates forever.
     async fn clear_the_way(&self, log: &Logger) -> Result<(), ConsulError> {
         let checks: Option<BTreeMap<String, AgentCheck>> =
             self.agent.get("/v1/agent/checks").await?;

@@ -49,7 +49,7 @@ impl Turns {
         }
     }
 
-    /// Goes on for as long as the node lives.
+    /// Runs until the node stops.
     pub(super) async fn take(mut self) {
         loop {
             self.look().await;

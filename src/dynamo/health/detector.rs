@@ -1,4 +1,4 @@
-//! What the calls to one node say of it.
+//! The failure detector for one node, fed by the calls to it.
 
 use std::time::Duration;
 
@@ -56,11 +56,12 @@ impl Detector {
         self.judge(now);
     }
 
-    /// A call is over, however it ended. What it ended with is told beside this.
+    /// Records the end of a call. Its outcome is recorded separately.
     pub fn ended(&mut self, call: Call, now: Duration) {
         let line = self.line(call);
         line.out = line.out.saturating_sub(1);
-        // Given up early, it says nothing; else the silence goes on until there is an answer.
+        // A call that is abandoned early proves nothing. Otherwise the silence lasts until an
+        // answer.
         let brief = line
             .waiting
             .is_some_and(|t| now.saturating_sub(t) < SILENT_AFTER);
@@ -70,7 +71,7 @@ impl Detector {
         self.judge(now);
     }
 
-    /// An answer came. It is a sign of life for calls of every kind.
+    /// Records an answer. It ends the silence of every kind of call.
     pub fn answered(&mut self, call: Call, now: Duration, took: Duration) {
         self.failed = false;
         self.line(call).pace.note(now, took);
@@ -86,7 +87,7 @@ impl Detector {
         self.judge(now);
     }
 
-    /// This node itself has been standing still: nobody's silence meanwhile means anything.
+    /// Forgets the silence so far, because this node itself was stalled.
     pub fn excuse(&mut self, now: Duration) {
         for line in [&mut self.light, &mut self.durable] {
             line.waiting = line.waiting.map(|_| now);
@@ -114,12 +115,12 @@ impl Detector {
         }
     }
 
-    /// Tells the pace of the node's fellows.
+    /// Sets the typical latency of the other nodes.
     pub fn compare(&mut self, call: Call, fellows: Option<Duration>) {
         self.line(call).pace.compare(fellows);
     }
 
-    /// Judges the node by what is known and by how long it has been silent.
+    /// Rates the node by its recent calls and its silence.
     pub fn judge(&mut self, now: Duration) {
         let silence = |line: &CallHistory| {
             line.waiting

@@ -5,18 +5,18 @@ use std::time::Duration;
 
 /// Replies that are remembered.
 const WINDOW: usize = 128;
-/// After so many new replies the delay is worked out anew.
+/// Replies between two updates of the delay.
 const REFRESH: usize = 32;
-/// What a hedge costs; a read earns one.
+/// The budget that a hedge uses. Each read adds one.
 const COST: u32 = 20;
 /// Hedges that may be saved up for a bad moment.
 const SAVINGS: u32 = 16;
-/// Nobody is asked earlier: a hedge would cost more than the wait.
+/// The shortest delay. An earlier hedge would cost more than waiting.
 const SOONEST: Duration = Duration::from_millis(2);
-/// Nobody is asked later, however slow the replies have been.
+/// The longest delay.
 const LATEST: Duration = Duration::from_millis(200);
 
-/// The recent replies, and what is left to spend.
+/// Recent latencies, and the remaining budget for hedged reads.
 #[derive(Debug, Clone)]
 pub struct Hedge {
     replies: Vec<Duration>,

@@ -1,7 +1,7 @@
 //! The health of another node, judged by the calls to it: whether it answers, and whether it is as
 //! fast as the others. It decides which replica is asked first, and never moves ownership.
 //!
-//! A moment is the time since a beginning that is the same for all calls; nobody here has a clock.
+//! Times are durations since a common start. This module reads no clock.
 
 mod detector;
 mod hedge;
@@ -12,18 +12,18 @@ use std::time::Duration;
 pub use detector::Detector;
 pub use hedge::Hedge;
 
-/// A node that has left a light call unanswered for so long is no longer preferred.
+/// A node is no longer preferred once a light call is unanswered for this long.
 pub const SILENT_AFTER: Duration = Duration::from_millis(300);
-/// A node that has left a light call unanswered for so long counts as dead.
+/// A node counts as dead once a light call is unanswered for this long.
 pub const DEAD_AFTER: Duration = Duration::from_millis(800);
-/// Syncs may take their time: a durable call may be out for so long.
+/// The limit for a durable call, which includes a sync.
 pub const STUCK_AFTER: Duration = Duration::from_secs(1);
-/// Without trouble for so long, a node is preferred again; doubled while trouble keeps coming.
+/// A node is preferred again after this time without trouble. Repeated trouble doubles it.
 pub const CALM: Duration = Duration::from_secs(2);
 /// The longest calm that is asked for.
 pub const LONGEST_CALM: Duration = Duration::from_secs(16);
 
-/// What is known of a node, from worst to best of use.
+/// The rating of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reachability {
     /// It answers in normal time, or was never tried.
@@ -34,7 +34,7 @@ pub enum Reachability {
     Unreachable,
 }
 
-/// What a call costs the node that answers it; only calls of one kind are compared.
+/// The kind of a call. Only latencies of one kind are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
     /// Answered from memory: pings and reads.
@@ -43,7 +43,7 @@ pub enum Call {
     Durable,
 }
 
-/// Gives each node the pace of its fellows, and judges it anew.
+/// Rates each node against the latency of the others.
 pub fn review(nodes: &mut [&mut Detector], now: Duration) {
     for call in [Call::Light, Call::Durable] {
         let paces: Vec<Option<Duration>> = nodes.iter().map(|node| node.pace(call)).collect();
@@ -57,7 +57,7 @@ pub fn review(nodes: &mut [&mut Detector], now: Duration) {
     }
 }
 
-/// Of an even number the faster one, so that one slow fellow of two excuses nobody.
+/// The lower median, so that one slow node of two does not raise the standard.
 fn lower_median(paces: impl Iterator<Item = Duration>) -> Option<Duration> {
     let mut paces: Vec<Duration> = paces.collect();
     paces.sort_unstable();

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-/// Below this nobody is slow, whatever its fellows manage.
+/// A latency below this never counts as slow.
 const SLOW_FLOOR: Duration = Duration::from_millis(100);
-/// What is older says nothing any more: without calls, nobody stays slow.
+/// Older samples are ignored, so a node without calls does not stay slow.
 const STALE_AFTER: Duration = Duration::from_secs(3);
-/// So many times the pace of its fellows is slow.
+/// A node is slow at this multiple of the others' latency.
 const SLOW_TIMES: u32 = 5;
 
 /// How fast a node answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Pace {
     recent: Option<Duration>,
-    /// What it used to be: for a node that has no fellows to be compared with.
+    /// Its own long-term latency, used when there are no other nodes to compare.
     usual: Option<Duration>,
     fellows: Option<Duration>,
     slow: bool,

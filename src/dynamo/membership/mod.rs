@@ -1,6 +1,5 @@
-//! Which nodes are members and how that changes: the promise that orders changes of the ring, and
-//! the life of one node from its first hello to its drain. Events go in, effects come out. The
-//! caller sends messages, keeps time and stores.
+//! Membership: the consensus that orders ring changes, and a node's lifecycle from its first hello
+//! to its drain. Events go in, effects come out. The caller handles messages, time and storage.
 
 pub mod lifecycle;
 pub mod promise;

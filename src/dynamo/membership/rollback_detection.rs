@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub struct Boot {
     /// Counts the starts of a data directory, and the stretches of its runs.
     pub number: u64,
-    /// Random: tells two starts of one number apart.
+    /// A random number that distinguishes two starts with the same boot number.
     pub life: u64,
 }
 
@@ -50,11 +50,11 @@ impl KnownBoots {
         self.0.get(&data_id).copied()
     }
 
-    /// Compares a start with what is known.
+    /// Compares a start with the last known one.
     #[must_use]
     pub fn order(&self, data_id: u64, boot: Boot) -> BootOrder {
         match self.0.get(&data_id) {
-            // What it said before it counted on may come late.
+            // A delayed message of the same process may carry a lower number.
             Some(known) if known.life == boot.life && known.number >= boot.number => {
                 BootOrder::Before
             }

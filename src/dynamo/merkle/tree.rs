@@ -1,16 +1,15 @@
-//! The digests of a whole store, kept up to date with every write and built by a scan that goes on
-//! between the writes.
+//! The digests of a whole store. A scan builds them between writes, and each write updates them.
 //!
-//! Of each partition the scan has scanned the keys up to a cursor, in key order. A write to one of
-//! those changes the digests at once; a write to a key beyond is left to the scan, which will meet
-//! it. So no moment is missed and none is counted twice, and the scan may stop after any key.
+//! Each partition has a scan cursor. A write before the cursor updates the digests, and a write
+//! after it is left to the scan. So every record counts exactly once, and the scan may pause after
+//! any key.
 
 use super::{Digest, LeafDigests};
 use crate::dynamo::key::{Key, PARTITIONS, Partition};
 
-/// What stands for one key: its record's digest, and whether the record has a value. A record that
-/// is only a delete is in the digests like any other, so that owners come to agree on it at once:
-/// they forget it within one and the same sweep, which is over before anybody looks twice.
+/// A record's digest, and whether it is live. Tombstones are in the digests too, so that owners
+/// converge on them. All owners reap a tombstone in one sweep, before anti-entropy could compare it
+/// twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Mark {
     /// See [`record_digest`](super::record_digest); 0 for no record.
@@ -33,7 +32,7 @@ pub struct Tree {
     parts: Vec<Part>,
     /// How many partitions are not whole.
     unbuilt: u16,
-    /// Where the search for one of them goes on.
+    /// Where the search for the next one resumes.
     next: u16,
 }
 
@@ -70,7 +69,7 @@ impl Default for Tree {
 }
 
 impl Tree {
-    /// Whether a write to this key must be told with [`Tree::replace`]; the scan meets the others.
+    /// Whether a write to this key needs [`Tree::replace`]. The scan will reach the other keys.
     #[must_use]
     pub fn covers(&self, key: &Key) -> bool {
         match &self.part(key.hash().partition()).scanned {
@@ -126,7 +125,7 @@ impl Tree {
         self.unbuilt -= u16::from(last && was != Scanned::Whole);
     }
 
-    /// Has the partition built anew, because what its digests stand for is in doubt.
+    /// Marks the partition for a rebuild, because its digests may be wrong.
     pub fn forget(&mut self, partition: Partition) {
         let was = std::mem::take(self.part_mut(partition));
         self.unbuilt += u16::from(was.scanned == Scanned::Whole);

@@ -1,11 +1,10 @@
-//! How fast background work may go: a rate, which rises while it is used and the node's clients are
-//! served as fast as usual, and falls when they are not; and an operator's limit for each kind of
-//! work. There are two rates: what mends single records after a fault begins at once, for until it
-//! is done readers may be shown what it mends; what goes through whole partitions begins slowly.
+//! Rate limits for background work. A rate rises while it is used and client latency is normal, and
+//! falls when latency rises. Operators can also limit each kind of work. There are two rates. Hints
+//! and repair start fast, because readers may see stale data until they finish. Scans of whole
+//! partitions start slowly.
 //!
-//! A unit of work is let through when what was let through before it is paid for at the rate. No
-//! kind is ever held up for longer than [`LONGEST_PAUSE`], whatever the rates: work that never
-//! happens is repair that never comes.
+//! A unit of work proceeds once the earlier units are paid for at the rate. No kind waits longer
+//! than [`LONGEST_PAUSE`], so none starves.
 
 mod tail;
 mod trend;
@@ -22,12 +21,12 @@ pub use trend::Trend;
 pub const SLOWEST: u64 = 256 << 10;
 /// The highest rate, in bytes per second.
 pub const FASTEST: u64 = 64 << 20;
-/// The rate that work begins with, in bytes per second: what it does to the clients shows only
-/// once it is done, so a rate that nobody used proves nothing.
+/// The initial rate, in bytes per second. It is low, because the effect on clients shows only
+/// afterwards.
 pub const FIRST: u64 = 512 << 10;
-/// The same for hints and repair.
+/// The initial rate for hints and repair.
 pub const FIRST_TO_MEND: u64 = 8 << 20;
-/// The rate rises by so much with every sample of the clients' latency, in bytes per second.
+/// The increase per latency sample, in bytes per second.
 pub const RISE: u64 = 128 << 10;
 /// Between two samples of the clients' latency.
 pub const SAMPLE_EVERY: Duration = Duration::from_millis(500);
@@ -35,10 +34,10 @@ pub const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 pub const AHEAD: Duration = Duration::from_millis(200);
 /// Longest time without any unit of a kind for which one waits.
 pub const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// What the smallest unit costs: there is more to it than its bytes.
+/// The minimum cost of a unit, for its fixed overhead.
 const LEAST_COST: u64 = 256;
 
-/// What is done in the background.
+/// The kinds of background work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum WorkKind {
     /// Giving hints to the owners they were kept for.
@@ -47,7 +46,7 @@ pub enum WorkKind {
     Repair,
     /// Comparing partitions with other owners, and what follows from it.
     AntiEntropy,
-    /// Removing tombstones that nobody needs any more.
+    /// Removing old tombstones.
     Reaping,
     /// Moving partitions to new owners.
     Transfers,
@@ -63,7 +62,7 @@ impl WorkKind {
         Self::Transfers,
     ];
 
-    /// Whether it mends single records after a fault.
+    /// Whether it repairs single records after a fault.
     const fn mends(self) -> bool {
         match self {
             Self::Hints | Self::Repair => true,
@@ -105,7 +104,7 @@ pub struct Foreground {
 pub struct KindStatus {
     /// The rate it may have now, in bytes per second.
     pub rate: u64,
-    /// What the operator allows at most, in bytes per second.
+    /// The operator's limit, in bytes per second.
     pub limit: Option<NonZeroU64>,
     /// Units that wait for their turn.
     pub waiting: usize,
@@ -268,7 +267,7 @@ impl<T> Pacing<T> {
         granted
     }
 
-    /// Adds what a unit turned out to cost beyond what it asked for: those after it pay for it.
+    /// Charges the extra cost of a finished unit. Later units wait for it.
     pub fn charge(&mut self, now: Duration, kind: WorkKind, bytes: u64) {
         self.lane_mut(kind).charge(now, bytes);
         let budget = if kind.mends() {
@@ -291,8 +290,7 @@ impl<T> Pacing<T> {
         self.sweeping.adjust(reads || writes, alone);
     }
 
-    /// Sets a kind's own limit, or takes it away. What it was let through before is forgotten, so
-    /// that a raised limit is felt at once.
+    /// Sets or removes a kind's limit. Its debt is cleared, so that a higher limit applies at once.
     pub fn limit(&mut self, kind: WorkKind, limit: Option<NonZeroU64>) {
         let lane = self.lane_mut(kind);
         lane.limit = limit;
@@ -331,13 +329,13 @@ impl<T> Pacing<T> {
     }
 }
 
-/// Twice the rate at which so many bytes go between two samples.
+/// Twice the rate of `bytes` per sample interval.
 fn twice_the_rate(bytes: u64) -> u64 {
     let samples = Duration::from_secs(2).as_millis() / SAMPLE_EVERY.as_millis();
     bytes.saturating_mul(u64::try_from(samples).unwrap_or(1))
 }
 
-/// How long so many bytes take at a rate; an hour stands for anything longer.
+/// The time for `bytes` at a rate, capped at an hour.
 fn time_for(bytes: u64, rate: u64) -> Duration {
     const HOUR: u64 = 3600 * 1_000_000;
     let micros = u128::from(bytes) * 1_000_000 / u128::from(rate.max(1));

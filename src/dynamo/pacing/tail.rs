@@ -1,12 +1,12 @@
-//! How long the slowest of the recent answers took: what a mean hides.
+//! Tail latency of recent requests.
 
 use std::time::Duration;
 
 /// The part of all answers that is at least as fast.
 const PART: (u64, u64) = (95, 100);
 
-/// The 95th percentile of recent answers, from a histogram that only grows. At each sample what
-/// came before counts half as much.
+/// The 95th percentile of recent latency, from a cumulative histogram. Each sample halves the
+/// weight of earlier ones.
 #[derive(Debug)]
 pub struct Tail {
     /// Upper bounds of the histogram's steps, in microseconds.
@@ -17,7 +17,7 @@ pub struct Tail {
 }
 
 impl Tail {
-    /// Of a histogram with these steps, and one more for what is beyond them.
+    /// For a histogram with these buckets, and an overflow bucket.
     #[must_use]
     pub fn new(bounds: &'static [u64]) -> Self {
         Self {
@@ -27,8 +27,7 @@ impl Tail {
         }
     }
 
-    /// Takes in what the histogram holds by now. `None` if nothing was answered since the last
-    /// sample.
+    /// Samples the histogram. `None` if nothing was answered since the last sample.
     pub fn sample(&mut self, counts: &[u64]) -> Option<Duration> {
         let mut answered = 0;
         let steps = self.recent.iter_mut().zip(&mut self.counted).zip(counts);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Latency so much above the best is no suffering, however small the best is.
+/// This much extra latency is always tolerated.
 const ALLOWANCE: Duration = Duration::from_millis(2);
 /// Of the best, this part is forgotten at each sample: twice the latency is the new best after some
 /// 90 seconds of it.

@@ -1,4 +1,4 @@
-//! Counting replicas: outcomes in, one decision out, and at the end what is left to do.
+//! Quorum counting: replica outcomes in, one decision out, and then the follow-up work.
 
 mod read;
 mod write;
@@ -6,8 +6,8 @@ mod write;
 pub use read::{ReadFollowUp, ReadQuorum, WriteBack};
 pub use write::{WriteFollowUp, WriteQuorum};
 
-/// Why a replica did not do what it was asked. Only [`Fault::Broken`] and [`Fault::TimedOut`] leave
-/// open whether it did.
+/// Why a replica operation failed. Only after [`Fault::Broken`] and [`Fault::TimedOut`] may it have
+/// been applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fault {
@@ -29,7 +29,7 @@ pub enum Fault {
     StorageFull,
     /// The replica keeps as many hints for other nodes as it may.
     HintsFull,
-    /// The replica's record is damaged: it answers nothing and takes nothing until it is mended.
+    /// The record is damaged. The replica refuses reads and writes of it until it is repaired.
     Damaged,
     /// Nothing could be sent.
     Unreachable,
@@ -40,13 +40,13 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Whether the replica may have applied the request all the same.
+    /// Whether the replica may still have applied the request.
     #[must_use]
     pub fn may_have_applied(self) -> bool {
         matches!(self, Self::Broken | Self::TimedOut)
     }
 
-    /// Whether the replica gave no sign of life.
+    /// Whether the replica did not respond at all.
     #[must_use]
     pub fn is_silence(self) -> bool {
         matches!(self, Self::Unreachable | Self::Broken | Self::TimedOut)
@@ -87,8 +87,8 @@ pub struct Shortfall {
 pub struct Acks {
     /// Owners; while the partition moves, those before.
     pub home: usize,
-    /// While the partition moves: incoming owners. One that owns it before and after counts in
-    /// both. None where the quorum is of the owners before alone, as in a read until the flip.
+    /// Incoming owners, during a move. A node in both sets counts in both. `None` if only the
+    /// previous owners form the quorum, as in a read before the flip.
     pub incoming: Option<usize>,
     /// Fallbacks that hold a hint for an owner that did not acknowledge itself.
     pub hinted: usize,

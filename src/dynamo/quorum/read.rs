@@ -1,11 +1,10 @@
 //! Counting and merging the replies to a read.
 //!
-//! A moving partition that has flipped is read from its incoming owners, and then a quorum of the
-//! owners before must vouch for the ring as well: by what they hold, or by saying under this ring
-//! that they have flipped. For a move may be cancelled after its flip, and from then on a write is
-//! acknowledged by the owners before alone; W of those know the newer ring and vouch no more. So
-//! whatever the next ring is, either quorum meets its writes (as in the joint consensus of Ongaro
-//! and Ousterhout, 2014).
+//! After its flip, a moving partition is read from its incoming owners. A quorum of the previous
+//! owners must also confirm the ring, with a record or by reporting the flip. The reason: a move
+//! may be cancelled after the flip, and writes then need only the previous owners. W of those know
+//! the newer ring and no longer confirm this one. So one of the two quorums always overlaps the
+//! next ring's writes (as in the joint consensus of Ongaro and Ousterhout, 2014).
 
 #[cfg(test)]
 mod tests;
@@ -49,7 +48,7 @@ struct Count {
     wanted: usize,
 }
 
-/// What a read leaves to do when all its replies are in.
+/// The work that remains after all replies of a read.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ReadFollowUp {
     /// Every replica that answered holds the merged state.
@@ -63,15 +62,15 @@ pub enum ReadFollowUp {
     },
 }
 
-/// What a strict read owes before it answers: so many owners must hold what it shows that every
-/// later strict read of as many replicas meets one of them.
+/// The write-back of a strict read. Enough owners must hold its result that every later strict read
+/// with the same quorum overlaps one of them.
 #[derive(Debug)]
 pub struct WriteBack {
     /// Counts the owners that hold it, those that replied with it among them.
     pub quorum: WriteQuorum,
     /// The owners, old and new, that are not known to hold it.
     pub missing: Vec<NodeId>,
-    /// What they must hold.
+    /// The state to write back.
     pub merged: State,
     /// Whether that is to be seen to: where the replies differ. While the partition moves it is not
     /// enough that they agree, for later reads may be of the other owners.
@@ -144,7 +143,7 @@ impl ReadQuorum {
         Cow::Owned(read.owners.iter().chain(others).cloned().collect())
     }
 
-    /// Whether the owner is one of those that are read, and not only one of those before.
+    /// Whether the owner is read, as opposed to only confirming the ring.
     #[must_use]
     pub fn reads(&self, owner: &NodeId) -> bool {
         self.read.has(owner)
@@ -201,8 +200,7 @@ impl ReadQuorum {
         self.decide()
     }
 
-    /// Notes the one outcome of a fallback for this owner. It is no replica to repair: what it has
-    /// are hints.
+    /// Records a fallback's outcome for this owner. Fallbacks hold only hints and are not repaired.
     pub fn record_hint(&mut self, owner: &NodeId, outcome: Result<State, Fault>) -> Decision {
         self.count(owner, outcome.is_ok());
         match outcome {
@@ -318,7 +316,7 @@ impl ReadQuorum {
         }
     }
 
-    /// What is left to do, once every outcome that will come has come.
+    /// The remaining work after the last outcome.
     #[must_use]
     pub fn finish(self) -> ReadFollowUp {
         let merged = self.merged.unwrap_or_default();

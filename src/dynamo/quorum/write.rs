@@ -20,12 +20,12 @@ pub struct WriteQuorum {
     spare: VecDeque<NodeId>,
 }
 
-/// What a write leaves to do when no outcome is awaited any more.
+/// The work that remains after all outcomes of a write.
 #[derive(Debug, PartialEq, Eq)]
 pub enum WriteFollowUp {
     /// Every owner, or a fallback for it, has the write.
     Nothing,
-    /// These owners miss it, and nobody keeps it for them.
+    /// These owners lack the write, and no node has a hint for them.
     Hint(Vec<NodeId>),
 }
 
@@ -103,10 +103,9 @@ impl WriteQuorum {
         }
     }
 
-    /// Has acknowledgements of some owners not count: those that have lost their records and have
-    /// yet to get them back. A node that has not heard of the loss may still read from the process
-    /// that was the owner before, which lacks this write. Once the records are back, enough nodes
-    /// have heard of it.
+    /// Excludes the acknowledgements of owners that are recovering lost records. A node that does
+    /// not know of the loss may still read from the owner's earlier process, which lacks this
+    /// write. By the end of recovery, enough nodes know.
     pub fn discount(&mut self, is_discounted: impl Fn(&NodeId) -> bool) {
         for slot in &mut self.slots {
             slot.discounted = is_discounted(&slot.owner);
@@ -164,7 +163,7 @@ impl WriteQuorum {
         self.decide()
     }
 
-    /// Whether the slot has what it needs.
+    /// Whether the owner or its fallback has acknowledged.
     #[must_use]
     pub fn is_filled(&self, owner: &NodeId) -> bool {
         self.slot(owner).is_some_and(Slot::is_filled)
@@ -264,7 +263,7 @@ impl WriteQuorum {
             .unwrap_or(Shortfall { needed: 1, got: 0 })
     }
 
-    /// What is left to do if no further outcome comes.
+    /// The remaining work if no further outcome arrives.
     #[must_use]
     pub fn finish(&self) -> WriteFollowUp {
         let missing = self.slots.iter().filter(|slot| !slot.is_filled());

@@ -1,4 +1,4 @@
-//! Questions about this node, and about what it holds, under the ring in force.
+//! Queries about this node and its replicas under the current ring.
 
 use std::sync::Arc;
 
@@ -11,8 +11,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{Departure, OwnerSet, Ring};
 
 impl View {
-    /// This node's state as operators see it: one that is to leave serves until it may go, and is
-    /// LEAVING all the while.
+    /// This node's state as operators see it. A leaving node is LEAVING although it still serves.
     #[must_use]
     pub fn state(&self, own: NodeState) -> NodeState {
         match &self.ring {
@@ -21,9 +20,8 @@ impl View {
         }
     }
 
-    /// The ring under which this node coordinates requests. A node that was forgotten coordinates none,
-    /// nor does one that finds itself taken out as it comes back; one that has left in good order
-    /// goes on until it ends.
+    /// The ring under which this node coordinates requests. `None` if it was forgotten, or removed
+    /// while it was down. A node that left normally coordinates until it exits.
     #[must_use]
     pub fn ring_to_serve(&self) -> Option<&Arc<Ring>> {
         let is_out = |ring: &Ring| {
@@ -35,8 +33,7 @@ impl View {
         self.ring.as_ref().filter(|ring| !is_out(ring))
     }
 
-    /// Whether a node of this name is no member any more, and deletes have been forgotten since that
-    /// what it keeps for others may know nothing of.
+    /// Whether the node is a former member whose hints may predate reaped tombstones.
     #[must_use]
     pub fn is_outdated(&self, name: &str) -> bool {
         let Some(ring) = &self.ring else { return false };
@@ -67,9 +64,8 @@ impl View {
         })
     }
 
-    /// Whether this node and another both own the partition, so that what they hold of it should be
-    /// equal; where it moves to is the move's to fill. Not while this node has lost records of it, or
-    /// may have.
+    /// Whether both nodes currently own the partition, so that their replicas should be equal.
+    /// Incoming owners are filled by the move. False while this node may have lost records of it.
     #[must_use]
     pub fn shares(&self, partition: Partition, other: &NodeId) -> bool {
         self.ring.as_ref().is_some_and(|ring| {
@@ -80,7 +76,7 @@ impl View {
             && !self.is_recovering(partition)
     }
 
-    /// Whether this node owns the partition, has all of it, and nobody else is about to own it.
+    /// Whether this node owns the partition, has all of it, and it is not moving.
     #[must_use]
     pub fn holds_at_rest(&self, partition: Partition) -> bool {
         !self.is_moving(partition) && self.shares(partition, &self.me)
@@ -92,15 +88,16 @@ impl View {
         self.stranger || self.doubtful || self.recovering().next().is_some()
     }
 
-    /// Whether the records of the partition may be removed: nobody owns them here, or needs them.
+    /// Whether the partition's records may be removed: this node does not own them, and no other
+    /// node needs them.
     #[must_use]
     pub fn may_clear(&self, partition: Partition) -> bool {
         let is_sent = self.replica(partition) == ReplicaState::Retired { unsent: false };
         is_sent || (self.has_old_copy(partition) && !self.owns(partition))
     }
 
-    /// Whether what this node keeps for others may be given, and added to: not while it may come
-    /// from an older store, whose hints can hold what has been deleted and forgotten since.
+    /// Whether hints may be delivered and added. After a possible rollback they may hold values
+    /// whose tombstones were reaped.
     #[must_use]
     pub fn trusts_its_hints(&self) -> bool {
         !self.stranger && !self.doubtful && self.rolled_back().next().is_none()
@@ -113,7 +110,7 @@ impl View {
         self.ring.as_ref().is_some_and(is_moving)
     }
 
-    /// As what this node tells the keys of a partition.
+    /// The roles in which this node lists a partition's keys.
     #[must_use]
     pub fn roles(&self, partition: Partition) -> u8 {
         let admitted = |set| self.admit_read(partition, self.epoch(), set);

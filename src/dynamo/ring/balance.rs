@@ -19,7 +19,7 @@ use super::quota::{Quotas, quotas};
 use super::{Member, PARTITIONS, fmix64};
 use crate::dynamo::node_id::NodeId;
 
-/// The owners of every partition: `n` of the members each, who must be at least as many.
+/// Assigns `n` owners to every partition. There must be at least `n` members.
 ///
 /// `before` has the owners until now, [`PARTITIONS`] rows, or none if there are none. Owners that
 /// stay keep their order and first places are spread. Spared members gain nothing, unless the
@@ -43,7 +43,7 @@ pub(super) fn rebalance(
     table.rows.into_iter().map(named).collect()
 }
 
-/// Sparing may leave a row without enough owners; then nobody is spared.
+/// If sparing leaves a row without enough owners, no member is spared.
 fn settled(members: &[Member], rows: Vec<Vec<usize>>, n: usize, spared: &[bool]) -> Table {
     if spared.contains(&true) {
         let mut table = Table::new(members, rows.clone(), n, spared);
@@ -178,8 +178,8 @@ impl Table {
         self.augment(starts, 0).is_some()
     }
 
-    /// Hands replicas along the cheapest way from one of the starts to a member below its quota,
-    /// and tells from which.
+    /// Moves replicas along the cheapest path from a start to a member below its quota. Returns
+    /// that start.
     fn augment(&mut self, starts: Vec<Option<Way>>, salt: usize) -> Option<usize> {
         let hand_overs = self.hand_overs();
         let ways = cheapest(starts, &hand_overs);
@@ -277,7 +277,7 @@ impl Table {
         (0..owners.len()).filter(is_double).count()
     }
 
-    /// The first place of which the member has less, for its quota, than the one who has it here.
+    /// The first position in which the member is further below its quota than the current holder.
     fn place_for(&self, row: usize, member: usize) -> usize {
         let owners = &self.rows[row];
         let lacks = |(place, &owner): (usize, &usize)| {
@@ -352,7 +352,7 @@ fn keep_order(row: &mut [usize], before: &[usize]) {
     slots.zip(staying).for_each(|(slot, m)| *slot = m);
 }
 
-/// The same everywhere, and without a pattern.
+/// A deterministic, pseudo-random tie-breaker.
 fn tie(row: usize, member: usize, salt: u64) -> u64 {
     fmix64((salt << 48) | ((row as u64) << 24) | (member as u64 + 1))
 }

@@ -20,14 +20,14 @@ pub enum Change {
     },
     /// Adds a member; the partitions it gains start to move.
     Join(Member),
-    /// A member has lost its disk: under the same name it goes on with another data directory, and
-    /// owns what it owned. Nothing moves.
+    /// A member has lost its disk. It keeps its name and partitions, with a new data directory.
+    /// Nothing moves.
     Recover(Member),
     /// Ends the move under way: the incoming owners are the owners.
     Retire,
     /// Adds a change to those that are staged. Nothing moves.
     Stage(MemberChange),
-    /// Drops what is staged: all of it, or what is about one node. Nothing moves.
+    /// Drops all staged changes, or those about one node. Nothing moves.
     Revert(Option<NodeId>),
     /// Makes these changes as one; the partitions that change hands start to move.
     Commit(Vec<MemberChange>),
@@ -44,13 +44,13 @@ pub enum Change {
     Expiry(ExpiryRule),
 }
 
-/// One change of who is a member, or of a member's share.
+/// One change of the members, or of a member's share.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberChange {
     /// A node becomes a member.
     Join(Member),
-    /// A member hands over what it owns, and is none any more.
+    /// A member hands over its partitions and leaves.
     Leave(NodeId),
     /// A node becomes a member in the place of another, and owns exactly what that one owned.
     Replace {
@@ -59,7 +59,7 @@ pub enum MemberChange {
         /// The node that takes its place.
         new: Member,
     },
-    /// A member that is gone for good: others get what it owned, from the owners that are left.
+    /// A member is gone for good. Its partitions are copied from their remaining owners.
     Forget(NodeId),
     /// Sets a member's share.
     Weight {
@@ -76,13 +76,13 @@ pub enum MemberChange {
         /// The new one.
         zone: String,
     },
-    /// A member that may be gone gets nothing by the changes beside this one, where others can
-    /// take it. By itself it changes nothing.
+    /// A member that may be down gains no partitions from the other changes, if that can be
+    /// avoided. Alone it changes nothing.
     Spare(NodeId),
 }
 
 impl MemberChange {
-    /// The node that it is about; of a replacement, the one that comes.
+    /// The affected node; for a replacement, the new one.
     #[must_use]
     pub fn node(&self) -> &NodeId {
         match self {
@@ -152,9 +152,9 @@ impl std::fmt::Display for MemberChange {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Departure {
-    /// It handed over what it owned.
+    /// It handed over its partitions.
     Left,
-    /// Another node owns what it owned.
+    /// Another node took over its partitions.
     Replaced,
     /// It was gone for good.
     Forgotten,
@@ -178,7 +178,7 @@ pub enum PlanError {
     AlreadyFounded,
     /// No ring to change.
     NoRing,
-    /// Nobody to found it.
+    /// There are no founding members.
     NoMembers,
     /// The name is taken by another data directory.
     NameTaken(NodeId),
@@ -192,16 +192,16 @@ pub enum PlanError {
     NotMoving,
     /// This data directory was a member's that is none any more.
     Departed(NodeId),
-    /// Nobody would be left.
+    /// No member would be left.
     NobodyLeft,
-    /// Two of the changes are about the same node and do not go together.
+    /// Two changes about the same node conflict.
     Conflict(NodeId),
     /// It is so already.
     NothingToChange,
     /// A member was forgotten in this change, or it began under an older version of the program:
     /// it can only go forward.
     CannotCancel,
-    /// So much is staged that no more is taken.
+    /// The limit of staged changes is reached.
     TooMuchStaged,
     /// There are as many rules of expiry as a ring may hold.
     TooManyRules,

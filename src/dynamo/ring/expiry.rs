@@ -11,7 +11,7 @@ pub const MAX_EXPIRY_RULES: usize = 64;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExpiryRule {
-    /// What the keys begin with.
+    /// The key prefix.
     pub prefix: String,
     /// How long a value lasts whose writer did not say.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -47,7 +47,8 @@ impl Feed {
         self.number(member.weight.into());
     }
 
-    /// Nothing for what a ring of the first version can say too: a join, a move, a rest.
+    /// Adds nothing for states that the first version can express too: a join, a move, a ring at
+    /// rest.
     fn membership(&mut self, state: &MembershipState) {
         // Nothing where there is none, as those see it that do not know of it.
         if !state.expiry.is_empty() {

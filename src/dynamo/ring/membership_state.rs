@@ -33,8 +33,8 @@ pub struct MembershipState {
     /// Former members, the latest last.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub departed: Vec<Departed>,
-    /// The epoch that the last commit made, which tells a late repetition of it; no part of the
-    /// hash, for members of the first versions do not know it.
+    /// The epoch of the last commit, to recognise a repeated one. It is not hashed, because the
+    /// first versions lack it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub committed: Option<u64>,
 }
@@ -42,8 +42,7 @@ pub struct MembershipState {
 /// A change whose partitions are moving.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnderWay {
-    /// The epoch in which it was committed. Later epochs may come while it goes on, and what nodes
-    /// note of the move holds until it ends.
+    /// The epoch of its commit. The move, and the nodes' progress in it, may outlast later epochs.
     pub since: u64,
     /// The members before it, without those that were forgotten.
     pub before: Vec<Member>,
@@ -86,8 +85,8 @@ impl Ring {
             .any(|(leaver, _)| leaver == id)
     }
 
-    /// Whether the member is on its way out like this or, if nobody of this name is a member or
-    /// staged to be one, the last one that was went like this.
+    /// Whether the member is departing in this way. If the name is neither a member nor staged,
+    /// whether its last holder did.
     #[must_use]
     pub fn is_gone(&self, id: &NodeId, how: Departure) -> bool {
         if self.member(id).is_some() {
@@ -133,8 +132,8 @@ impl Ring {
             .find(|gone| gone.id == *id && gone.data_id == data_id)
     }
 
-    /// Of what is staged all that can be committed now. While partitions move, that is whatever
-    /// takes out members that are gone.
+    /// The staged changes that can be committed now. During a move, only those that remove lost
+    /// members.
     #[must_use]
     pub fn committable(&self) -> Vec<MemberChange> {
         let staged = &self.membership.staged;

@@ -58,7 +58,7 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// Those of a member that has yet to say where it is: nobody is reached there.
+    /// The unreachable addresses of a member that has not announced its own yet.
     #[must_use]
     pub fn unknown() -> Self {
         let nowhere = || "0.0.0.0:0".to_owned();
@@ -108,8 +108,7 @@ pub struct Placement {
     pub incoming: Option<Vec<NodeId>>,
 }
 
-/// As what a request addresses a node: as an owner, of which of a moving partition's sets, or as a
-/// fallback.
+/// The role in which a request addresses a node: current owner, incoming owner or fallback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum OwnerSet {
     /// [`Placement::owners`].
@@ -120,7 +119,7 @@ pub enum OwnerSet {
     Fallback(MemberNumber),
 }
 
-/// A member by its place in the list of an epoch's members; it names nobody under another epoch.
+/// A member's index in the list of one epoch. It is meaningless under another epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct MemberNumber(pub u16);
 
@@ -137,13 +136,13 @@ pub struct Ring {
     pub members: Vec<Member>,
     /// One row a partition, [`PARTITIONS`] in all.
     pub placements: Vec<Placement>,
-    /// What is staged, under way, steered round, and past.
+    /// Staged changes, the current move, avoided nodes and former members.
     pub membership: MembershipState,
 }
 
 impl Ring {
-    /// The same ring, of a cluster of its own that has this name: it follows from the two which one
-    /// that is. Where its members are is not known.
+    /// A copy of the ring for a separate cluster. Its id is derived from the old one and the name.
+    /// Addresses are cleared.
     #[must_use]
     pub fn separated(mut self, name: &NodeId) -> Self {
         self.cluster = ClusterId(fmix64(self.cluster.0 ^ fnv1a64(name.as_str().as_bytes())));

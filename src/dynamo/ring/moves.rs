@@ -6,9 +6,9 @@ use super::{Placement, Ring};
 /// Of how many old owners a node has everything that they hold; it has its own, if it is one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Pulls {
-    /// Of so many.
+    /// The number of owners to pull from.
     pub from: usize,
-    /// Of so many of these that have lost nothing themselves.
+    /// How many of them must be intact.
     pub whole: usize,
 }
 
@@ -21,8 +21,7 @@ impl Placement {
         pulls.whole >= self.whole_from(replicas, write) || pulls.from == self.owners.len()
     }
 
-    /// Whether so many old owners refuse reads that the others are too few to answer one with `read`
-    /// replies.
+    /// Whether enough old owners refuse reads that the rest cannot form a quorum of `read`.
     #[must_use]
     pub fn is_handed_over_with(&self, read: usize, flipped: usize) -> bool {
         let owners = self.owners.len();
@@ -31,8 +30,8 @@ impl Placement {
 }
 
 impl Ring {
-    /// Whether what nodes have noted of the move of the ring before holds in this one: it is the
-    /// same move, whatever epochs came in its middle.
+    /// Whether this ring continues the same move as an earlier one, so that the nodes' progress
+    /// stays valid.
     #[must_use]
     pub fn goes_on_from(&self, before: &Ring) -> bool {
         self.move_epoch() == before.move_epoch()

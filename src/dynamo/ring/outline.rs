@@ -1,4 +1,4 @@
-//! What a change would do, told for people.
+//! A summary of a change's effects, for operators.
 
 use std::collections::BTreeSet;
 

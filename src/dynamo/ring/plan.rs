@@ -61,9 +61,8 @@ fn found(cluster: ClusterId, replicas: usize, founders: &[Member]) -> Result<Rin
     })
 }
 
-/// A replaced member hands all its partitions to its successor. All other changes assign partitions
-/// anew. While a move is under way only members that are gone can be taken out, and it begins anew
-/// without them.
+/// A replaced member hands all its partitions to its successor. All other changes rebalance. During
+/// a move only lost members can be removed, and the move restarts without them.
 fn commit(ring: &Ring, changes: &[MemberChange]) -> Result<Ring, PlanError> {
     let roster = Roster::after(ring, changes)?;
     let goes_on = |c: &MemberChange| c.interrupts() || matches!(c, MemberChange::Spare(_));
@@ -131,8 +130,8 @@ fn begin(next: &mut Ring, ring: &Ring, roster: Roster) {
     });
 }
 
-/// A row whose owners are the same keeps still, and their order; one that has lost all of its
-/// owners has nothing to pull from any more.
+/// A row with the same owners does not move, and keeps their order. A row without owners has no
+/// source to pull from.
 fn placed((owners, after): (Vec<NodeId>, Vec<NodeId>)) -> Placement {
     let same = owners.len() == after.len() && owners.iter().all(|id| after.contains(id));
     let (owners, incoming) = match (owners.is_empty(), same) {

@@ -82,7 +82,7 @@ fn wide(number: usize) -> i128 {
     i128::try_from(number).unwrap_or(i128::MAX)
 }
 
-/// All partitions, so many times.
+/// The number of partitions, multiplied by `times`.
 fn rows(times: usize) -> i128 {
     i128::from(PARTITIONS) * wide(times)
 }
@@ -118,9 +118,8 @@ fn shares(
     shares
 }
 
-/// Divides `total` in proportion to the weights within each one's bounds, which must allow it.
-/// Each round settles those beyond a bound on the side where more is beyond, as a flexible box
-/// layout does, and divides the rest anew.
+/// Divides `total` by weight, within bounds that must allow it. As in flexbox layout, each round
+/// fixes the shares on the side with the greater violation, and divides the rest again.
 fn share_out(weights: &[i128], total: Share, bounds: &[QuotaRange]) -> Vec<Share> {
     let mut settled: Vec<Option<i128>> = vec![None; weights.len()];
     loop {

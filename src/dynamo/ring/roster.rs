@@ -8,7 +8,7 @@ use crate::dynamo::node_id::NodeId;
 pub(super) struct Roster {
     /// The members once the changes are made, by name.
     pub(super) staying: Vec<Member>,
-    /// Members that hand over what they own, and how they go.
+    /// The members that hand over their partitions, and how they depart.
     pub(super) leaving: Vec<(NodeId, Departure)>,
     /// Members that are gone and can hand over nothing.
     pub(super) forgotten: Vec<NodeId>,
@@ -124,7 +124,7 @@ impl Roster {
         Ok(())
     }
 
-    /// One that was on its way out before, and has died, needs no taking out.
+    /// A member that died while it was leaving needs no separate removal.
     fn forget(&mut self, ring: &Ring, node: &NodeId) -> Result<(), PlanError> {
         if ring.is_leaving(node) && !self.forgotten.contains(node) {
             self.leaving.retain(|(leaver, _)| leaver != node);

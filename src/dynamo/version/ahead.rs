@@ -7,7 +7,7 @@
 use super::{Actor, State};
 use crate::mutant::Mutant;
 
-/// Crashes add actors to a record only while it has at most so many.
+/// Crashes add actors to a record only up to this number.
 pub const MOST_ACTORS_AHEAD: usize = 16;
 
 impl State {

@@ -1,4 +1,4 @@
-//! What a client has seen of a key, and which of those writes may have been tried twice.
+//! A client's causal context for a key, and the writes in it that may have been tried twice.
 
 use super::state::trim;
 use super::{Context, Reason, Remembered, RequestId, State};
@@ -6,11 +6,11 @@ use super::{Context, Reason, Remembered, RequestId, State};
 /// How many requests a clock names, lest it grow longer than a client may send.
 const MOST: usize = 16;
 
-/// What a client has seen of one key.
+/// A client's causal context for one key.
 ///
-/// A request that two owners minted is one write under two dots. A replica that holds one of them
-/// and is told of the other by its dot alone could not tell that they are one, and would keep what
-/// was replaced; so the clock names the requests of the writes of which there may be another attempt.
+/// A request that two owners minted is one write under two dots. A replica cannot recognise that
+/// from the dots, and would keep a replaced value. So the clock names the requests of writes that
+/// may have another attempt.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Clock {
     /// The writes.
@@ -20,8 +20,8 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// The clock of whoever has read this state. It names what is shown, unless no other owner can
-    /// have been asked for it, and what others certainly have been asked for.
+    /// The clock for a reader of this state. It names the requests of shown values that may have
+    /// been tried elsewhere, and all that certainly were.
     #[must_use]
     pub fn of(state: &State) -> Self {
         let held = |r: &Remembered| {
@@ -53,8 +53,8 @@ impl Clock {
         }
     }
 
-    /// Keeps of each actor what the holder's next writes can still be in need of: without this, a
-    /// client that never reads would name more requests with every write.
+    /// Keeps only each actor's latest requests. Otherwise the clock of a client that never reads
+    /// would grow with every write.
     pub(super) fn forget_all_but_the_last(&mut self) {
         trim(&mut self.remembered, Reason::most_handed_on, |_| {});
     }

@@ -1,4 +1,4 @@
-//! What a client may ask of the values that its write replaces.
+//! The preconditions of a write.
 
 use super::State;
 
@@ -17,7 +17,7 @@ pub enum Condition {
 }
 
 impl Condition {
-    /// Whether a write may replace what a quorum read has seen.
+    /// Whether the condition holds for the result of a quorum read.
     #[must_use]
     pub fn holds(self, seen: &State) -> bool {
         match self {

@@ -13,7 +13,7 @@ pub struct Context {
 }
 
 impl Context {
-    /// The empty set: what the reader of a key never written has seen.
+    /// The empty set: the context of a key that was never written.
     #[must_use]
     pub fn empty() -> Self {
         Self::default()

@@ -19,8 +19,8 @@ impl State {
         !self.siblings.is_empty() && self.siblings.iter().all(is_of_expiry)
     }
 
-    /// What a reader sees at this moment: what has expired reads as deleted. Only to be shown, never to
-    /// be merged: of one write every owner holds the same.
+    /// The state as a reader sees it at `now`: expired values read as deleted. Never merge the
+    /// result, since all owners must hold the same body for a dot.
     #[must_use]
     pub fn at(&self, now: u64) -> Cow<'_, Self> {
         let has_expired = self.siblings.iter().any(|s| s.body.is_over(now));

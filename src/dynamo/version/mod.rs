@@ -32,11 +32,11 @@ pub use update::{Bounds, Decided, Mint, Refused, WriteKind, decide, is_amnesia};
 
 use super::node_id::Incarnation;
 
-/// One writer's serial order on one record: a life of a node, and the epoch it opened for the
-/// record.
+/// One writer's serial order on one record: a node's incarnation, and the epoch that it opened for
+/// the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Actor {
-    /// The life of the node that mints.
+    /// The incarnation of the minting node.
     pub incarnation: Incarnation,
     /// Drawn from the node's durable counter when it first mints on the record; never reused.
     pub epoch: u64,

@@ -1,9 +1,9 @@
 //! Writes of which a node that is away may have done the first attempt.
 //!
-//! It comes to light when the node is back, however many writes later. To remember them all would
-//! make every record of a busy key long; so whoever decides writes looks for those that were under
-//! way when the node was lost. Until it misses the node it cannot tell them by that; but then they come
-//! late, for somebody has waited for an answer.
+//! The first attempt appears when that node returns, possibly many writes later. Remembering all
+//! requests would bloat busy keys, so the minter remembers those that were in flight when the node
+//! was lost. Before it has noticed the loss, it recognises them by their delay: their client has
+//! waited for a timeout.
 
 use super::{Mint, Reason, Remembered, State};
 
@@ -29,10 +29,10 @@ impl State {
         self.trim_remembered();
     }
 
-    /// Remembers apart what may be a retry. `mint` has just been decided, and `moment` tells when
-    /// this node decided a request; `None` if that was long before the loss, or is not known.
+    /// Remembers possible retries separately, after `mint` was decided. `moment` returns when this
+    /// node decided a request; `None` if unknown or long before the loss.
     pub fn remember_retries(&mut self, mint: &Mint, moment: impl Fn(u128) -> Option<Moment>) {
-        // Who has seen something that was written since asks for the first time.
+        // A client that has seen a later write is not retrying.
         let is_new = self.is_seen(mint, |id| moment(id) == Some(Moment::Since));
         let may_be_retry = |r: &&Remembered| match moment(r.request.id) {
             Some(Moment::JustBefore) => true,
@@ -48,7 +48,7 @@ impl State {
         self.remember_all(retries.collect());
     }
 
-    /// Whether who asks for a write has seen another one, of a request like that.
+    /// Whether the mint's clock covers a write whose request matches.
     fn is_seen(&self, mint: &Mint, is_such: impl Fn(u128) -> bool) -> bool {
         let mut others = self.remembered.iter().filter(|r| r.request != mint.request);
         others.any(|r| mint.seen.seen.covers(r.dot) && is_such(r.request.id))

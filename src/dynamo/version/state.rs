@@ -13,16 +13,16 @@ use super::{Context, Dot};
 pub struct RequestId {
     /// Which request: from the client's `Idempotency-Key`, or random.
     pub id: u128,
-    /// What it asked for (operation, value and clock): tells a retry from a reused key.
+    /// A hash of operation, value and clock. It distinguishes a retry from a reused key.
     pub fingerprint: u64,
 }
 
-/// What a write left behind.
+/// The content of a write.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Body {
     /// The raw JSON text, as the client wrote it.
     Value(Bytes),
-    /// The same, until this moment.
+    /// A value with its expiry time.
     Expiring(Bytes, u64),
     /// A delete.
     Tombstone,
@@ -73,7 +73,7 @@ impl Body {
 pub struct Sibling {
     /// The write that made it.
     pub dot: Dot,
-    /// What was written.
+    /// The content.
     pub body: Body,
     /// The request that made it.
     pub request: RequestId,
@@ -88,15 +88,15 @@ pub struct Sibling {
 pub enum Reason {
     /// Its request has an `Idempotency-Key` and may come again.
     Keyed,
-    /// As [`Self::Keyed`], but its client had seen nothing of late: it may first have waited for a
-    /// node that nobody misses yet.
+    /// Like [`Self::Keyed`], but its clock covers no recent write. It may be a retry after a
+    /// timeout on a node whose loss is not noticed yet.
     Late,
-    /// It was minted for another node, which in all likelihood has heard so.
+    /// It was minted for another coordinator, which has probably got the reply.
     Afar,
     /// As [`Self::Keyed`], and a node that is away may have done it, too.
     Retried,
-    /// Another owner has been asked for the same, or may yet be, since its coordinator has not heard
-    /// of a first attempt.
+    /// Its coordinator got no reply to a first attempt, so another owner has minted it too or still
+    /// may.
     Doubtful,
 }
 
@@ -110,10 +110,9 @@ impl Reason {
         Self::Doubtful,
     ];
 
-    /// How many writes of each actor are remembered for it: the last ones. A bound by actor and
-    /// count, not by time, keeps `sync` commutative and associative. It means: an attempt that
-    /// comes to light, or a retry that arrives, after this many more such writes of the same minter
-    /// to the same key is not recognised, and makes one sibling more.
+    /// How many of each actor's latest writes are remembered for this reason. A bound by count, not
+    /// by time, keeps `sync` commutative and associative. An attempt or retry that appears after
+    /// this many more such writes is not recognised, and becomes an extra sibling.
     #[must_use]
     pub const fn most(self) -> usize {
         match self {
@@ -121,12 +120,12 @@ impl Reason {
             // When a node is lost, all that are remembered as keyed or late may be; and when the next
             // one is, eight more.
             Self::Retried => 24,
-            // Only what was under way at the moment of a fault is of this kind.
+            // Only writes in flight during a fault are doubtful.
             Self::Doubtful => 64,
         }
     }
 
-    /// The same for what a write's answer hands on from the clock that came with it.
+    /// The limit for requests that a write's answer copies from the client's clock.
     #[must_use]
     pub(super) const fn most_handed_on(self) -> usize {
         match self {
@@ -148,7 +147,7 @@ pub struct Remembered {
     pub request: RequestId,
 }
 
-/// The state of a key: what is known of it and which versions live.
+/// The state of a key: its causal context and its current versions.
 ///
 /// Siblings and remembered requests are sorted by dot; every sibling's dot is in the context.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -200,8 +199,8 @@ impl State {
         tag_of(self.live().iter().map(|(sibling, _)| sibling.request))
     }
 
-    /// Whether another attempt of the same request was read and superseded before this one came to
-    /// light: its client and the readers of its value are done with it.
+    /// Whether another attempt of the same request was superseded before this one appeared. This
+    /// one is then obsolete too.
     pub(super) fn is_belated(&self, sibling: &Sibling) -> bool {
         self.remembered
             .iter()
@@ -223,22 +222,22 @@ impl State {
             .find(|r| r.request.id == id)
     }
 
-    /// Remembers what is known of a request's writes, for when their values are gone.
+    /// Remembers a request's dots, for the time after its values are replaced.
     pub fn remember(&mut self, id: u128, reason: Reason) {
         self.note(id, reason);
         self.trim_remembered();
     }
 
-    /// Takes over what a client's clock knows of writes that are in the context. What reaches an
-    /// owner by a clock first may reach others so, too.
+    /// Adopts the requests that a client's clock names for writes in the context. They are passed
+    /// on in later clocks.
     pub(super) fn learn(&mut self, named: &[Remembered]) {
         let known = |n: &&Remembered| self.remembered.iter().any(|r| r.dot == n.dot);
         let news = named.iter().filter(|n| !known(n)).map(doubtful);
         self.remember_all(named.iter().copied().chain(news).collect());
     }
 
-    /// Remembers a write for another node. What has to make room for it while its coordinator has
-    /// not heard of it becomes doubtful.
+    /// Remembers a write minted for another coordinator. An evicted entry whose reply is
+    /// unconfirmed becomes doubtful.
     pub fn remember_afar(&mut self, id: u128, is_unheard: impl Fn(u128) -> bool) {
         self.note(id, Reason::Afar);
         let mut unheard = Vec::new();
@@ -250,7 +249,7 @@ impl State {
         self.remember_all(unheard);
     }
 
-    /// What was written for another node becomes doubtful if that should have heard of it by now.
+    /// Marks writes for other coordinators as doubtful if their confirmation is overdue.
     pub fn doubt(&mut self, is_overdue: impl Fn(u128) -> bool) {
         let afar = self.remembered.iter().filter(|r| r.reason == Reason::Afar);
         let overdue = afar.filter(|r| is_overdue(r.request.id)).map(doubtful);
@@ -284,7 +283,7 @@ impl State {
         self.crowd_out(|_| {});
     }
 
-    /// The same, and tells what has to go.
+    /// Trims the remembered requests, and reports each evicted one.
     fn crowd_out(&mut self, gone: impl FnMut(&Remembered)) {
         trim(&mut self.remembered, Reason::most, gone);
     }
@@ -311,7 +310,7 @@ fn doubtful(remembered: &Remembered) -> Remembered {
     }
 }
 
-/// Sorts, and keeps of each actor the last so many for each reason.
+/// Sorts, and keeps each actor's latest entries up to the limit of their reason.
 pub(super) fn trim(
     remembered: &mut Vec<Remembered>,
     most: fn(Reason) -> usize,

@@ -14,7 +14,7 @@ pub enum WriteKind {
     Create,
     /// Supersedes what its clock saw; else becomes a sibling.
     Put,
-    /// Leaves a tombstone in place of what was seen.
+    /// Replaces the seen values with a tombstone.
     Delete,
 }
 
@@ -33,20 +33,20 @@ pub struct Mint {
     pub request: RequestId,
     /// Why the request is to outlive its value, if it is.
     pub remember: Option<Reason>,
-    /// What a quorum read saw, if the write's rule needs one: merged into the record first, so
-    /// that a lagging minter decides as the quorum would.
+    /// The result of the read before the write, if any. It is merged first, so that a stale minter
+    /// decides as the quorum would.
     pub merged: Option<Box<State>>,
 }
 
-/// What the values of a record may come to by a client's write. What is merged from elsewhere was
-/// acknowledged before, and is bounded by nothing.
+/// The limits on a record's values after a client's write. Merges are unlimited, since their values
+/// were acknowledged already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
     /// How many live values there may be.
     pub values: usize,
     /// How many bytes they may have together.
     pub bytes: usize,
-    /// The present, in milliseconds since 1970: what has expired is in nobody's way.
+    /// The current time in milliseconds since 1970. Expired values do not count.
     pub now: u64,
 }
 
@@ -66,7 +66,7 @@ pub struct Decided {
     pub state: State,
     /// The minter's actor for this record from now on; local, never sent.
     pub minted: Option<Actor>,
-    /// The clock of the answer: what the client had seen, and this write.
+    /// The clock of the answer: the client's clock and this write.
     pub answer: Clock,
     /// The write's dot.
     pub dot: Dot,
@@ -163,8 +163,8 @@ pub fn decide(
     })
 }
 
-/// Whether a new value is too much beside those that survive it. One that leaves fewer values than
-/// there were is not, nor one that leaves no more bytes in as many: so every merge passes.
+/// Whether the new value and the surviving ones exceed the limits. A write that reduces the number
+/// of values passes, as does one that increases neither number nor size. So every merge passes.
 fn exceeds(bounds: Bounds, state: &State, survives: impl Fn(&Sibling) -> bool, new: &Body) -> bool {
     let live = state.live();
     let before: usize = live.iter().map(|(_, value)| value.len()).sum();
@@ -195,8 +195,8 @@ pub fn is_amnesia(
         })
 }
 
-/// Answers a request that is done already. What a quorum read sees now may be newer than what the
-/// first answer showed; the clock must not cover that, or the client's next put would wipe it.
+/// Answers a retry of an applied request. Its clock must not cover newer writes that the quorum
+/// read has found, or the client's next put would overwrite them unseen.
 fn replay(
     mut state: State,
     minted: Option<Actor>,
@@ -229,7 +229,7 @@ fn replay(
     })
 }
 
-/// What the clock of the answer says of the write itself, if there may be another attempt of it.
+/// The entry for this write in the answer's clock, if it may have another attempt.
 fn own_in_doubt(mint: &Mint, dot: Dot) -> Option<Remembered> {
     mint.remember.map(|reason| Remembered {
         dot,
@@ -247,9 +247,8 @@ fn in_doubt(sibling: &Sibling) -> Remembered {
     }
 }
 
-/// Two attempts of one request may have been minted by two nodes. A reader is shown one value, so
-/// who has seen one of them has seen the other. What came to light too late for that is shown to
-/// nobody: the next write takes it along, before what gives it away is forgotten.
+/// Extends a clock to the other attempts of the requests that it covers, since a reader sees them
+/// as one value. Obsolete attempts are covered too, before the evidence for them is forgotten.
 fn with_other_attempts(state: &State, clock: &Clock) -> Clock {
     let mut out = clock.clone();
     let is_seen = |s: &&Sibling| clock.seen.covers(s.dot) || clock.knows(s.request);

@@ -1,4 +1,4 @@
-//! What the handlers of the admin listener share.
+//! The state that the admin handlers share.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::metrics::requests::RequestCounts;
 /// Longest body: all that a request may say takes some 200 bytes.
 const BODY_BYTES: usize = 4096;
 
-/// What the handlers of one worker need.
+/// The dependencies of one worker's handlers.
 #[derive(Clone)]
 pub struct AdminApi {
     /// The node's actors.
@@ -33,7 +33,7 @@ pub struct AdminApi {
     pub read_quorum: usize,
     /// W.
     pub write_quorum: usize,
-    /// Who may ask.
+    /// The access rules.
     pub access: Access,
     /// Where answers are counted, on this listener and the clients'.
     pub requests: Arc<RequestCounts>,

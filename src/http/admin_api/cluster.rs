@@ -32,7 +32,7 @@ use crate::http::request_parts::LONGEST_TTL;
 use crate::wire::peer::EXPIRY;
 use crate::wire::transfers::{Burden, LimitCall, TransferStage};
 
-/// Mounts what is below `/cluster`.
+/// Mounts the routes below `/cluster`.
 pub(super) fn configure(config: &mut web::ServiceConfig) {
     config
         .service(resource("/plan", "GET, POST").get(show_plan).post(try_out))
@@ -122,7 +122,7 @@ async fn commit(api: Api, Json(wanted): Json<CommitRequest>) -> Answer {
     let committed = ring.membership.committed;
     if committed.is_some_and(|made| made.checked_sub(1) == Some(epoch)) {
         let gainers = ring.gainers();
-        // Then somebody else's commit was another one.
+        // In that case a different plan was committed.
         if without.iter().flatten().any(|node| gainers.contains(node)) {
             return Err(ring_changed(ring.epoch));
         }
@@ -137,7 +137,7 @@ async fn commit(api: Api, Json(wanted): Json<CommitRequest>) -> Answer {
     let mut changes = ring.committable();
     let without = match without {
         Some(without) => without,
-        // Nobody was said to be left out when the plan was shown: it is another one if somebody is.
+        // The shown plan spared no member. If one is spared now, the plan has changed.
         None if spared(&api, &ring, &changes).is_empty() => Vec::new(),
         None => return Err(Code::PlanChanged.into()),
     };
@@ -170,7 +170,7 @@ async fn cancel(api: Api, Json(wanted): Json<Cancel>) -> Answer {
     let (all, burdens) = try_join(all, api.node.survey(AllBurdens)).await?;
     let transfers = all.iter().filter_map(|(_, transfers)| transfers.as_ref());
     let has_flipped = transfers.flatten().any(|t| t.step == TransferStage::Flipped)
-        // Whoever gained it may be silent; those that gave it know too.
+        // The new owner may be down, but the previous owners know of the flip too.
         || burdens.iter().any(|(_, b)| b.is_some_and(|b| b.flipped > 0));
     if has_flipped && !wanted.force {
         return Err(Code::ChangeRefused.about(PlanError::Flipped));
@@ -281,7 +281,7 @@ async fn limit(api: Api, Json(wanted): Json<Limit>) -> Answer {
         return Err(Code::FieldInvalid.about(why));
     }
     let all: Answers<()> = if dry_run {
-        // Who answers this would be told.
+        // The members that answer this query would get the setting.
         let all = api.node.survey(AllBurdens).await?;
         let all = all
             .into_iter()
@@ -335,7 +335,7 @@ fn refuse_loss(
     )))
 }
 
-/// Makes a change, or tells what it would make.
+/// Applies a change, or shows its result in a dry run.
 async fn act(api: &Api, ring: Arc<Ring>, change: Change, dry_run: bool) -> Answer {
     if dry_run {
         let next = foreseen(&ring, &change)?;
@@ -359,7 +359,7 @@ async fn make(api: &Api, ring: Arc<Ring>, change: Change) -> Result<(Arc<Ring>, 
     };
     let proposed = api.node.propose(ring.epoch, change).await?;
     let ring = api.ring()?;
-    // Somebody else's proposal may have finished this one.
+    // Another proposer may have completed this change.
     let is_made = (ring.epoch, ring.hash()) == (wanted.epoch, wanted.hash());
     match proposed {
         Err(Loss::WrongEpoch { current }) if !is_made => Err(ring_changed(current)),

@@ -61,7 +61,7 @@ fn operations(page: &mut MetricsPage, counts: &OperationCounts) {
     page.siblings(is::SIBLINGS, &counts.siblings());
 }
 
-/// What waits, what is lost, and what reads did beside reading.
+/// Queue lengths, losses, and the repairs and hedges of reads.
 fn work(page: &mut MetricsPage, api: &Api, store: &StoreStatus) {
     let (depth, capacity) = api.node.in_flight();
     let (open, most) = api.connections.count();
@@ -169,7 +169,7 @@ fn ring(page: &mut MetricsPage, api: &Api) {
     page.count(is::UNDER_REPLICATED, &[], under_replicated);
 }
 
-/// In the order of a node's life.
+/// In lifecycle order.
 const STATES: [NodeState; 4] = [
     NodeState::New,
     NodeState::Pending,

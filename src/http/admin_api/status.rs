@@ -62,7 +62,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
     Ok(line(&shown))
 }
 
-/// Who a node is, how far it has come, and its ring.
+/// The node's identity, state and ring.
 pub(in crate::http) fn node_and_ring(api: &AdminApi, ring: Option<&Ring>) -> Value {
     let (view, life) = (api.node.view(), api.node.life());
     let of_ring = |ring: &Ring| {

@@ -1,11 +1,11 @@
-//! The page and what belongs to it, as built into the program. Nothing comes from elsewhere, and
-//! the browser is told to take nothing from elsewhere, nor anything that is written into the page.
+//! The console's files, embedded in the program. A content security policy forbids external and
+//! inline resources.
 
 use actix_web::{HttpRequest, HttpResponse};
 
 use crate::http::api_error::{ApiError, Code};
 
-/// No inline script or style, nobody else's address, no frame around it. Pictures may be values.
+/// No inline script or style, no other origin, no framing. Values may be shown as images.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
     connect-src 'self'; form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
 

@@ -14,7 +14,7 @@ use crate::actors::handles::watcher::{ConsoleEvent, SubscribeToEvents, Subscript
 use crate::http::api_error::{ApiError, Code};
 use crate::http::request_parts::parameter;
 
-/// Nothing happens for longer than this without a sign of life.
+/// The interval of keep-alive messages.
 const SILENCE: Duration = Duration::from_secs(10);
 const SIGN_OF_LIFE: &str = ":\n\n";
 
@@ -46,7 +46,7 @@ pub(super) async fn events(
         .streaming(rest))
 }
 
-/// The next event, or a sign of life; `None` when the node is about to stop.
+/// The next event or keep-alive; `None` when the node is stopping.
 async fn next(coming: &mut Receiver<ConsoleEvent>) -> Option<String> {
     match timeout(SILENCE, coming.recv()).await {
         Ok(Ok(event)) => Some(block(&event)),

@@ -23,9 +23,9 @@ use crate::http::request_parts::{key, parameter};
 use crate::metrics::counter::Label;
 use crate::wire::trace::TraceId;
 
-/// What is shown of one value on one replica.
+/// The most bytes shown of one value on one replica.
 const GLANCE_BYTES: usize = 4 * 1024;
-/// What is shown of all values of a read together; the rest is cut.
+/// The most bytes shown of all values of a read.
 const READ_BYTES: usize = 4 * 1024 * 1024;
 
 pub(super) async fn explore(

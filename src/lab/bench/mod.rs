@@ -26,7 +26,7 @@ const WARM_UP: Duration = Duration::from_millis(500);
 /// Smallest value: an empty JSON string.
 const MIN_VALUE_BYTES: usize = 2;
 
-/// What is measured, and how.
+/// The options of a benchmark.
 pub(crate) struct BenchOptions {
     pub(crate) endpoints: Vec<String>,
     pub(crate) credentials: Credentials,
@@ -43,7 +43,7 @@ pub(crate) struct BenchOptions {
     pub(crate) rate: Option<NonZeroU32>,
 }
 
-/// What is measured.
+/// The operation to measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum BenchOp {
     /// Writes, each with the clock of the key's last one

@@ -1,4 +1,4 @@
-//! What was measured.
+//! The results of a benchmark.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -24,11 +24,11 @@ pub(super) struct Tally {
     errors: BTreeMap<String, u64>,
     unsent: u64,
     done: u64,
-    /// For what was due in each second, whenever it was answered: latencies, and how much failed.
+    /// Latencies and failures, by the second in which the operation was due.
     seconds: Vec<(Histogram<u64>, u64)>,
 }
 
-/// What a benchmark found. Throughput counts what succeeded.
+/// The report. Throughput counts successful operations.
 #[derive(Debug, Serialize)]
 pub(crate) struct BenchReport {
     seconds: f64,
@@ -85,7 +85,7 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// An operation that succeeded; it was due so long after the beginning.
+    /// Records a success. `due` is measured from the start.
     pub(super) fn success(&mut self, op: BenchOp, due: Duration, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
         let histogram = match op {
@@ -97,7 +97,7 @@ impl Tally {
         self.second(due).0.saturating_record(micros);
     }
 
-    /// One that did not; before the beginning it belongs to no second.
+    /// Records a failure. During warm-up it belongs to no second.
     pub(super) fn error(&mut self, due: Option<Duration>, what: String) {
         *self.errors.entry(what).or_default() += 1;
         if let Some(due) = due {

@@ -18,7 +18,7 @@ use crate::lab::random::Random;
 /// A pause after a connection failed, so that a node that is down is not hammered.
 const AFTER_FAILURE: Duration = Duration::from_millis(50);
 
-/// What a report says of operations for which there was nobody.
+/// The error name for a failed connection.
 pub(super) const CANNOT_CONNECT: &str = "cannot connect";
 
 /// One key.
@@ -43,7 +43,7 @@ pub(super) struct Worker {
     tally: Rc<RefCell<Tally>>,
 }
 
-/// What an answer says that matters here.
+/// The fields of an answer that the benchmark uses.
 #[derive(Deserialize)]
 struct BenchAnswer<'a> {
     #[serde(borrow)]
@@ -103,7 +103,7 @@ impl Worker {
         }
     }
 
-    /// What was still due when the time was over.
+    /// Counts the operations that were overdue at the end.
     fn give_up(&self, due: Instant, end: Instant) {
         if let Some(every) = self.every.filter(|_| due < end) {
             let late = (end - due).as_nanos() / every.as_nanos().max(1);

@@ -76,7 +76,7 @@ impl Secure {
         self.dir.join(name)
     }
 
-    /// What every node is told.
+    /// The flags for every node.
     pub(super) fn flags(&self) -> Vec<String> {
         let flags = [
             ("--cluster-secret-file", "secret"),

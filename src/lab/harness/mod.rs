@@ -30,10 +30,10 @@ const ASK_EVERY: Duration = Duration::from_millis(100);
 /// Ports are looked for from here on, below those that systems give to connections.
 const FIRST_PORT: u16 = 10_000;
 
-/// Ten ports a node, so many nodes at most.
+/// The size of the port range. Each node takes ten.
 const PORTS: u16 = 20_000;
 
-/// Where Linux distributions put the library that changes what a process takes for the time.
+/// The paths of libfaketime in Linux distributions.
 const FAKE_TIME: [&str; 4] = [
     "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1",
     "/usr/lib/aarch64-linux-gnu/faketime/libfaketime.so.1",
@@ -61,8 +61,8 @@ pub(super) struct Cluster {
     reason = "whoever names a place has it from this cluster or its layout"
 )]
 impl Cluster {
-    /// Starts the founders with their data in the directory, and waits until they serve. There are
-    /// places for so many more.
+    /// Starts the founders in the directory, and waits until they serve. Ports are reserved for the
+    /// spare nodes.
     pub(super) async fn start(
         (founders, more): (u16, u16),
         relayed: bool,
@@ -108,12 +108,12 @@ impl Cluster {
         }
     }
 
-    /// The members that do not serve, or not all that they own, and what they say.
+    /// The members that are not fully ready, with their reasons.
     pub(super) async fn not_ready(&self) -> Vec<String> {
         not_ready(self.members.iter().map(|node| &self.nodes[*node]), None).await
     }
 
-    /// Fails if a node has ended by itself.
+    /// Fails if a node has exited unexpectedly.
     pub(super) fn check(&mut self) -> Result<(), Error> {
         for (place, node) in self.nodes.iter_mut().enumerate() {
             if let Some(status) = node.ended()?
@@ -215,7 +215,7 @@ impl Cluster {
         self.nodes[node].wipe()
     }
 
-    /// Treats what the first node of each pair sends to the second so, and all else well.
+    /// Applies the treatment to these directed links, and heals all others.
     pub(super) fn treat(&self, links: &[(usize, usize)], treatment: Treatment) {
         if let Some(relay) = &self.relay {
             relay.treat(links, treatment);
@@ -228,7 +228,7 @@ impl Cluster {
     }
 }
 
-/// The nodes that do not serve, and what they say.
+/// The nodes that are not ready, with their reasons.
 pub(super) async fn not_ready(
     nodes: impl Iterator<Item = &NodeProcess>,
     credentials: Option<&Credentials>,
@@ -249,7 +249,7 @@ pub(super) async fn not_ready(
     waiting
 }
 
-/// What makes a process take the time for so many days off, if this machine can do that.
+/// The environment that shifts a process's clock by `days`, if libfaketime is installed.
 pub(super) fn fake_time(days: i8) -> Result<[(&'static str, String); 3], Error> {
     let library = FAKE_TIME.into_iter().find(|path| Path::new(path).exists());
     let library = library.ok_or(Error::Usage(
@@ -262,7 +262,7 @@ pub(super) fn fake_time(days: i8) -> Result<[(&'static str, String); 3], Error> 
     ])
 }
 
-/// Nodes on ports that nobody uses.
+/// Nodes on free ports.
 fn free_layout(nodes: u16, relayed: bool, dir: &Path) -> Result<Vec<NodeProcess>, Error> {
     let mut random = Random::new(getrandom::u64().map_err(Error::Random)?);
     let mut tries = 0..50;

@@ -15,7 +15,7 @@ use crate::lab::Error;
 /// How much of a dead node's log is shown.
 const TAIL_LINES: usize = 20;
 
-/// Settings that would make every node the same one, or another than its layout says.
+/// Variables that nodes must not inherit, since they would override the layout.
 const NOT_INHERITED: [&str; 6] = [
     "QUORATE_CONFIG",
     "QUORATE_BOOTSTRAP_EXPECT",
@@ -25,9 +25,8 @@ const NOT_INHERITED: [&str; 6] = [
     "QUORATE_DATA_DIR",
 ];
 
-/// A node. Its process ends with this value, or with this process, which holds the other end of its
-/// standard input. One that is stopped is continued by the kernel then, because nobody is left who
-/// could continue its process group.
+/// A node's process. It exits when this value is dropped or its standard input closes. If it is
+/// paused then, the kernel resumes its orphaned process group.
 #[derive(Debug)]
 pub(in crate::lab) struct NodeProcess {
     pub(in crate::lab) name: String,
@@ -87,7 +86,7 @@ impl NodeProcess {
         self.peer_port() + u16::from(self.relayed)
     }
 
-    /// Tells apart, before anything starts, a port that is taken from a node that does not start.
+    /// Checks the ports first, so that a taken port gets its own error.
     pub(in crate::lab) fn check_ports(&self) -> Result<(), Error> {
         for port in self.port..=self.seen_port() {
             TcpListener::bind(("127.0.0.1", port)).map_err(|source| Error::Port {
@@ -99,7 +98,7 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Starts the process, which is told of the nodes at these ports.
+    /// Starts the process with these seed ports.
     pub(in crate::lab) fn start(
         &mut self,
         seeds: &[u16],
@@ -141,7 +140,7 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// The same for every start, so that a second one goes on where the first ended.
+    /// Identical for every start, so that a restart resumes the same node.
     fn arguments(&self, seeds: &[u16]) -> Vec<String> {
         let seeds: Vec<String> = seeds.iter().map(|port| address(*port)).collect();
         let relayed = self
@@ -185,8 +184,8 @@ impl NodeProcess {
         Ok(runs)
     }
 
-    /// Ends its process at once; `false` if there was none. What libfaketime shares goes only with a
-    /// process that ends by itself, and would keep a later one of the same id from starting.
+    /// Kills the process; `false` if there was none. Also removes libfaketime's shared memory,
+    /// which would block a later process with the same id.
     pub(in crate::lab) fn kill(&mut self) -> io::Result<bool> {
         let runs = self.signal(Signal::KILL)?;
         if let Some(process) = self.process.as_mut().filter(|_| runs) {
@@ -224,7 +223,7 @@ impl NodeProcess {
 
 impl Drop for NodeProcess {
     fn drop(&mut self) {
-        // Nobody is left to be told; and the process ends with our end of its standard input.
+        // A failure can be ignored: the process also exits when its standard input closes.
         drop(self.kill());
     }
 }
@@ -240,7 +239,7 @@ fn defaults(nodes: usize) -> [(&'static str, String); 4] {
     [
         ("QUORATE_WORKERS", workers.to_string()),
         ("QUORATE_LOG_FORMAT", "text".to_owned()),
-        // Nobody puts these logs away, and a benchmark would fill the disk.
+        // These logs are not rotated, and a benchmark would fill the disk.
         ("QUORATE_LOG_ACTIONS", "no".to_owned()),
         ("QUORATE_AUTO_COMMIT", "true".to_owned()),
     ]

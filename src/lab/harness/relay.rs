@@ -135,7 +135,7 @@ impl Links {
         }
     }
 
-    /// Passes on what was read already, and then what comes.
+    /// Forwards the bytes already read, and then the rest.
     async fn pass(
         &self,
         from: &TcpStream,

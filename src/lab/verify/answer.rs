@@ -1,5 +1,4 @@
-//! Asks a node, and says what is known after its answer: whether the operation was done, what it
-//! showed, and its clock.
+//! Sends an operation to a node, and interprets the answer: outcome, values and clock.
 
 use std::io;
 use std::time::Duration;
@@ -18,7 +17,7 @@ const CONNECT_TIME: Duration = Duration::from_secs(1);
 /// Longer than any operation may take: 4 s and a half, and some for a busy machine.
 const ANSWER_TIME: Duration = Duration::from_secs(6);
 
-/// What is known after an operation.
+/// The observed result of an operation.
 #[derive(Debug, Default)]
 pub(super) struct ObservedAnswer {
     /// In a word or two, for people.
@@ -62,7 +61,7 @@ pub(super) async fn ask_json<T: for<'a> Deserialize<'a>>(
 }
 
 impl ObservedAnswer {
-    /// Of what came back, or did not.
+    /// Interprets an answer or a connection error.
     pub(super) fn of(op: ClientAction, reply: Result<client::Answer, Broken>) -> Self {
         let reply = match reply {
             Ok(reply) => reply,
@@ -80,7 +79,7 @@ impl ObservedAnswer {
             }
         };
         let status = reply.status;
-        // A body that says nothing leaves everything open but what the status says.
+        // Without a readable body, only the status counts.
         let body: AnswerBody = serde_json::from_slice(&reply.body).unwrap_or_default();
         let absent = status == 404 && body.code == "not_found";
         let result = match status {

@@ -26,7 +26,7 @@ use key::KeyHistory;
 use validity::RunCounts;
 use violation::{Findings, Violation};
 
-/// What a run shows.
+/// The verdict on a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Verdict {
@@ -37,7 +37,7 @@ pub(super) enum Verdict {
     Void,
 }
 
-/// What was found.
+/// The findings of the check.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct CheckReport {
     pub(super) verdict: Verdict,

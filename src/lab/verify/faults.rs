@@ -103,8 +103,8 @@ impl Faults<'_, '_> {
         Ok(stuck)
     }
 
-    /// What to do instead to a node that is about to lose its disk, if what the last one lost is not
-    /// repaired in time: two lost disks at once may hold all that W nodes acknowledged.
+    /// Replaces a disk wipe if the previous one is not repaired in time. Two lost disks may hold
+    /// all W copies of a write.
     async fn spare_the_disk(
         &mut self,
         step: &ScheduledFault,
@@ -136,9 +136,8 @@ impl Faults<'_, '_> {
         Ok(milder)
     }
 
-    /// Whether all that the faults have broken is repaired in time: all nodes serve all that they
-    /// own, no hint is left, and then the owners of every key are seen to hold the same. What W nodes
-    /// have acknowledged survives the loss of W − 1 of them, and of more if it was copied in between.
+    /// Waits for a full repair: all nodes are ready, no hints are left, and all owners agree. A
+    /// write survives the loss of more than W − 1 nodes only with a repair in between.
     async fn is_repaired(&self, within: Duration) -> bool {
         let deadline = Instant::now() + within;
         let admins = self.cluster.admins();
@@ -166,7 +165,7 @@ async fn has_no_hints(admins: &[(String, String)]) -> bool {
     true
 }
 
-/// Whom a fault hits, in words.
+/// Describes the target of a fault.
 fn target(cluster: &Cluster, fault: &InjectedFault) -> String {
     match fault {
         InjectedFault::Kill(node) | InjectedFault::Pause(node) | InjectedFault::Wipe(node) => {
@@ -221,7 +220,7 @@ impl Begun {
         Ok(())
     }
 
-    /// Ends the fault; `false` if it turns out that it disturbed nobody.
+    /// Ends the fault. Returns `false` if it had no effect.
     fn repair(&self, cluster: &mut Cluster) -> Result<bool, Error> {
         match &self.fault {
             InjectedFault::Kill(node) | InjectedFault::Wipe(node) => {

@@ -33,7 +33,7 @@ const FIRST_READER: u32 = 1000;
 const ATTEMPTS: usize = 5;
 const AFTER_FAILURE: Duration = Duration::from_millis(200);
 
-/// Where a key lives, as a node's admin listener says it.
+/// A key's owners, from the admin API.
 #[derive(Deserialize)]
 struct Home {
     owners: Vec<String>,
@@ -58,7 +58,7 @@ type Listed = BTreeMap<String, Vec<Box<RawValue>>>;
 /// A connection to each node's admin listener, by the node's name.
 type Admins = BTreeMap<String, Client>;
 
-/// Waits until the owners of every key hold the same, without changing anything by looking.
+/// Waits until all owners agree on every key, without causing read repair.
 pub(super) async fn converge(
     keys: &BTreeSet<String>,
     admins: &[(String, String)],
@@ -81,7 +81,7 @@ pub(super) async fn converge(
     whole
 }
 
-/// Looks at these keys again and again until all are equal, or the time is over.
+/// Polls these keys until their replicas agree or the time is over.
 async fn compare(
     mut keys: Vec<String>,
     mut admins: Admins,
@@ -170,7 +170,7 @@ pub(super) async fn read_all(
     readers.join_all().await;
 }
 
-/// What a node lists, with all values; nothing if it cannot, as version 0.1.0.
+/// A node's list with values; `None` if it cannot list, like version 0.1.0.
 async fn list(client: &mut Client, prefix: &str) -> Option<Listed> {
     let (mut listed, mut behind, mut failures) = (Listed::new(), String::new(), 0);
     loop {

@@ -1,5 +1,4 @@
-//! What is recorded of a run: one JSON object a line, enough to check the run again later, by
-//! anybody.
+//! The history of a run: one JSON object per line, sufficient to repeat the check.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +9,7 @@ use crate::lab::Error;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "line", rename_all = "snake_case")]
 pub(super) enum HistoryLine {
-    /// The first: what was run.
+    /// The first line.
     Run(Run),
     Op(Operation),
     Fault(RecordedFault),
@@ -18,7 +17,7 @@ pub(super) enum HistoryLine {
     Rest(Rest),
 }
 
-/// What was run.
+/// The parameters of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Run {
     pub(super) seed: u64,
@@ -42,7 +41,7 @@ pub(super) struct Operation {
     /// Whether only owners were to serve.
     #[serde(default, skip_serializing_if = "is_false")]
     pub(super) strict: bool,
-    /// What was written: the name of a value, unique in the key.
+    /// The name of the written value, unique within the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) value: Option<String>,
     /// For how many seconds that lasts, if it is to expire.
@@ -94,7 +93,7 @@ pub(super) enum ClientAction {
     Delete,
 }
 
-/// What is known of an operation's effect.
+/// The known effect of an operation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum ClientOutcome {
@@ -102,7 +101,7 @@ pub(super) enum ClientOutcome {
     Ok,
     /// Not done, never: 4xx, `not_applied`, or nothing was sent.
     Fail,
-    /// Nobody knows.
+    /// Unknown.
     #[default]
     Info,
 }
@@ -116,7 +115,7 @@ pub(super) struct RecordedFault {
     /// When it began, in microseconds.
     pub(super) from: u64,
     pub(super) until: u64,
-    /// Whether it did what it should.
+    /// Whether the fault had an effect.
     pub(super) bit: bool,
     /// The part that the node had which was killed in the middle of a change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -129,8 +128,7 @@ pub(super) struct RecordedFault {
 /// What became of the replicas once all was well again, asked one by one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Convergence {
-    /// How long until all owners of each key held the same, in microseconds, or for how long it
-    /// was waited in vain.
+    /// Microseconds until the owners converged, or until the wait timed out.
     pub(super) after: u64,
     /// The keys whose owners still did not.
     pub(super) differing: Vec<String>,
@@ -141,11 +139,11 @@ pub(super) struct Convergence {
 pub(super) struct Rest {
     /// How long until nothing moved, in microseconds, or for how long it was waited in vain.
     pub(super) after: u64,
-    /// What went on all the same, in words.
+    /// Descriptions of activity that had not ended.
     pub(super) restless: Vec<String>,
 }
 
-/// All that is known of a run, in any order. What is absent was not looked at.
+/// The whole history of a run, in any order. Missing parts were not observed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct History {
     pub(super) run: Option<Run>,

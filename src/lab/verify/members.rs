@@ -1,5 +1,4 @@
-//! Who is a member while members change, as far as a schedule can know it, and what may fail in the
-//! middle of a change. Pure.
+//! A pure model of the members during a schedule, and the faults that can interrupt a change.
 
 use std::time::Duration;
 
@@ -10,17 +9,17 @@ use crate::lab::random::Random;
 /// How long a fault in the middle of a change lasts, in milliseconds.
 const HOLD_MS: (usize, usize) = (1_000, 3_500);
 
-/// A node is killed so many milliseconds after a change was asked for, at most.
+/// The latest kill after a change is requested, in milliseconds.
 const ASKED_MS: usize = 40;
 
-/// Replicas of a key: with fewer members there is nobody to take over from a lost one.
+/// Replicas of a key. With fewer members, a lost one cannot be replaced.
 const REPLICAS: usize = 3;
 
-/// A change of who is a member, of nodes by their places.
+/// A membership change. Nodes are given by index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MembershipChange {
     Join(usize),
-    /// One hands over what it owns, and leaves.
+    /// A node hands over its partitions and leaves.
     Leave(usize),
     /// A new node takes the place of one that leaves.
     Replace {
@@ -35,11 +34,11 @@ pub(super) enum MembershipChange {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MoveFault {
     pub(super) when: ChangeStage,
-    /// For [`ChangeStage::Asked`]: so long after the change was asked for.
+    /// For [`ChangeStage::Asked`]: the delay after the request.
     pub(super) after: Duration,
     /// The node that is killed, and started again.
     pub(super) kill: Option<MoveRole>,
-    /// What the first node of each pair sends to the second does not arrive.
+    /// The directed links that are cut.
     pub(super) cut: Vec<(usize, usize)>,
     pub(super) hold: Duration,
 }
@@ -48,7 +47,7 @@ pub(super) struct MoveFault {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum ChangeStage {
-    /// It was asked for, and nobody has said yet that it is agreed.
+    /// It is requested and not yet confirmed.
     Asked,
     /// Partitions have begun to move.
     Begun,
@@ -80,7 +79,7 @@ const MOMENTS: [ChangeStage; 4] = [
     ChangeStage::Late,
 ];
 
-/// Who is a member, of all nodes that there are.
+/// Which of the nodes are members.
 #[derive(Debug, Clone)]
 pub(super) struct Members {
     pub(super) inside: Vec<usize>,
@@ -93,7 +92,7 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// The founders, and so many nodes that may join them.
+    /// The founders, and spare nodes that may join.
     pub(super) fn new(founders: usize, spares: usize) -> Self {
         Self {
             inside: (0..founders).collect(),
@@ -110,7 +109,7 @@ impl Members {
         self.inside.get(place).copied().unwrap_or(0)
     }
 
-    /// Whether one may go, and nobody loses more than a cluster of this size can.
+    /// Whether the cluster can safely lose a member.
     pub(super) fn may_shrink(&self) -> bool {
         self.inside.len() > REPLICAS && self.inside.len() >= self.founders
     }
@@ -208,7 +207,7 @@ fn nth<T: Copy, const LEN: usize>(of: &[T; LEN], n: usize) -> T {
 }
 
 impl MembershipChange {
-    /// Who comes.
+    /// The joining node.
     pub(super) fn new_one(self) -> Option<usize> {
         match self {
             Self::Join(new) | Self::Replace { new, .. } => Some(new),
@@ -216,7 +215,7 @@ impl MembershipChange {
         }
     }
 
-    /// Who goes.
+    /// The departing node.
     pub(super) fn old_one(self) -> Option<usize> {
         match self {
             Self::Leave(old) | Self::Replace { old, .. } | Self::Forget(old) => Some(old),

@@ -1,5 +1,5 @@
-//! Are the promises kept? Clients write and read while faults happen; what they saw is recorded, and
-//! checked afterwards.
+//! Checks the promises. Clients read and write during faults, and their recorded history is checked
+//! afterwards.
 
 mod answer;
 mod check;
@@ -40,10 +40,10 @@ use session::{Session, SessionPlan};
 use workload::Keys;
 pub(crate) use workload::Workload;
 
-/// With fewer nodes a change of members leaves nobody who could be spared.
+/// The smallest cluster that can spare a member.
 const LEAST_TO_CHANGE: u16 = 3;
 
-/// What is run, and how.
+/// The options of a run.
 pub(crate) struct VerifyOptions {
     /// The clients of a cluster that is there; if empty, one is started.
     pub(crate) endpoints: Vec<String>,
@@ -56,12 +56,11 @@ pub(crate) struct VerifyOptions {
     pub(crate) time: Duration,
     pub(crate) nodes: u16,
     pub(crate) sessions: u32,
-    /// How long the replicas may take to become equal; zero does not look.
+    /// How long the replicas may take to converge. Zero skips that check.
     pub(crate) converge: Duration,
     /// How long after their first final reads the nodes are read again.
     pub(crate) settle: Duration,
-    /// Where the nodes keep data and logs; if nobody asked for a directory, only a failed run leaves
-    /// one.
+    /// The directory for data and logs. The default one is kept only after a failed run.
     pub(crate) dir: Option<PathBuf>,
     pub(crate) history: Option<PathBuf>,
     pub(crate) flags: Vec<String>,
@@ -69,7 +68,7 @@ pub(crate) struct VerifyOptions {
     pub(crate) command: String,
 }
 
-/// Runs, and checks what was recorded. Whatever was started ends with it, however it ends.
+/// Runs the test and checks its history. All started processes end with it.
 pub(crate) async fn run(
     options: &VerifyOptions,
     format: Format,
@@ -207,8 +206,8 @@ async fn work(
     recorder: &Rc<RefCell<Recorder>>,
 ) {
     let (begin, seed) = (Instant::now(), options.seed);
-    // In a cluster of its own a run chooses the same keys as the last one with its seed; elsewhere
-    // that one's values may still be there.
+    // In its own cluster, a seed always gives the same keys. An existing cluster may still hold an
+    // earlier run's values.
     let prefix = if options.endpoints.is_empty() {
         format!("verify-{seed}")
     } else {

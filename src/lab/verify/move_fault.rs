@@ -17,10 +17,10 @@ use crate::lab::harness::relay::Treatment;
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// A node that was just started is told how fast to move within this.
+/// The time allowed for setting the transfer limit of a new node.
 const TOLD_WITHIN: Duration = Duration::from_secs(20);
 
-/// What is on its way, as one member says.
+/// One member's report of the transfers.
 #[derive(Debug, Deserialize)]
 struct Transfers {
     transfers: Vec<ListedTransfer>,
@@ -82,8 +82,8 @@ async fn transfers(cluster: &Cluster, operator: &Operator) -> Vec<ListedTransfer
     all.map_or_else(Vec::new, |all: Transfers| all.transfers)
 }
 
-/// Has everybody move one partition after the other, so that there is a middle to be hit; or as
-/// before.
+/// Limits all nodes to one transfer at a time, so that a fault can hit the move; or lifts the
+/// limit.
 async fn slow_down(cluster: &Cluster, operator: &Operator, slow: bool) {
     let limits = if slow {
         json!({"at_once": 1, "bytes_s": 500_000})
@@ -91,7 +91,7 @@ async fn slow_down(cluster: &Cluster, operator: &Operator, slow: bool) {
         json!({"at_once": 4, "bytes_s": null})
     };
     let deadline = Instant::now() + TOLD_WITHIN;
-    // Each by itself: one that has just started may not reach the others yet.
+    // Each node separately, since a new one may not reach the others yet.
     for node in cluster
         .running()
         .into_iter()
@@ -115,7 +115,7 @@ fn is_now(when: ChangeStage, all: &[ListedTransfer], most: &mut usize) -> bool {
     let left = left(all).count();
     *most = left.max(*most);
     match when {
-        // By itself, before anybody could be hit while it was asked.
+        // An automatic move has no request that a fault could hit.
         ChangeStage::Asked | ChangeStage::Begun => left > 0,
         ChangeStage::Half => *most > 0 && left * 2 <= *most,
         ChangeStage::Late => *most > 0 && left * 10 <= *most,
@@ -199,7 +199,7 @@ async fn in_move(
         operator.words(cluster)
     );
     record.role = killed.map(|(role, _)| role);
-    // A move that began by itself was not there to be hit while it was asked for.
+    // An automatic move has no request that a fault could hit.
     record.moment = Some(fault.when.max(ChangeStage::Begun));
     Ok(moves && bites)
 }
@@ -222,7 +222,7 @@ fn with_role(
 ) -> usize {
     let change = operator.change;
     let asked = operator.contact(cluster).unwrap_or_default();
-    // Whoever is to be forgotten is dead already.
+    // A node that is to be forgotten is already dead.
     let is_there = |node: &usize| change != MembershipChange::Forget(*node);
     let place = |name: &String| cluster.place(name).filter(is_there);
     let mut moving = left(all).chain(all);
@@ -232,12 +232,12 @@ fn with_role(
             .or(change.old_one().filter(is_there)),
         MoveRole::Receiver => moving.find_map(|t| place(&t.to)).or(change.new_one()),
     };
-    // Any other member gives or receives where nobody is named.
+    // If no node has the role, any other member is chosen.
     let other = || cluster.running().into_iter().find(|node| *node != asked);
     named.or_else(other).unwrap_or(asked)
 }
 
-/// Whether the change goes on after it was struck, so that it was hit in its middle.
+/// Whether the move continues after the fault, which shows that the fault interrupted it.
 async fn still_moves(cluster: &Cluster, operator: &mut Operator) -> bool {
     for _ in 0..cluster.members().len() {
         if let Some(status) = operator.look(cluster).await {

@@ -55,7 +55,7 @@ struct ListedMember {
 }
 
 impl Operator {
-    /// Starts whoever comes, and ends whoever is to be forgotten.
+    /// Starts the joining node, and kills the node that is to be forgotten.
     pub(super) fn begin(
         cluster: &mut Cluster,
         change: MembershipChange,
@@ -117,7 +117,7 @@ impl Operator {
         status.ring.moving == 0 && status.ring.staged.contains(&self.words(cluster))
     }
 
-    /// Asks for what is next: that it is staged, or that it is committed.
+    /// Requests the next step: staging or commit.
     pub(super) async fn push(&mut self, cluster: &Cluster, status: &Status) {
         let joins_by_itself = matches!(self.change, MembershipChange::Join(_)) && !self.staged;
         if status.ring.moving > 0 || joins_by_itself {
@@ -163,7 +163,8 @@ impl Operator {
         Ok(false)
     }
 
-    /// Until it is over, and whoever left has ended; otherwise what it is that does not end.
+    /// Waits until the change is over and the departed node has exited. On a timeout, returns the
+    /// unfinished step.
     pub(super) async fn until_over(
         mut self,
         cluster: &mut Cluster,
@@ -201,7 +202,7 @@ impl Operator {
     }
 }
 
-/// Has what is staged committed as it was shown; whether it was.
+/// Commits the plan as shown. Returns whether that succeeded.
 pub(super) async fn commit(admin: &str, epoch: u64) -> bool {
     let plan = ask_json(&mut Client::new(admin), &Request::get("/cluster/plan")).await;
     let Some::<Value>(plan) = plan else {

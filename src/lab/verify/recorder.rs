@@ -1,5 +1,4 @@
-//! Does the clients' operations, and records each with what came of it: in a file, line by line, and
-//! in memory for the check.
+//! Performs client operations, and records each with its outcome, in a file and in memory.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
@@ -18,7 +17,7 @@ use crate::client::connection::segment;
 use crate::client::{Client, Request};
 use crate::lab::Error;
 
-/// So much of a value that nobody wrote is shown.
+/// Characters shown of an unknown value.
 const STRANGE_CHARS: usize = 40;
 
 /// Records one run.
@@ -33,7 +32,7 @@ pub(super) struct Recorder {
     next: u64,
     /// How many faults are there now.
     faults: usize,
-    /// What was written under each name, as a hash: an answer must show just that.
+    /// The hash of each written value, by name. Answers must match it.
     written: HashMap<String, u64>,
 }
 
@@ -120,7 +119,7 @@ impl Recorder {
         self.record(HistoryLine::Op(operation));
     }
 
-    /// Records what a list says of a key, as a read of it.
+    /// Records a list's entry for a key as a read.
     pub(super) fn listed(&mut self, mut operation: Operation, answer: &ObservedAnswer) {
         self.begins(&mut operation);
         self.ends(operation, answer);
@@ -131,7 +130,7 @@ impl Recorder {
         self.written.insert(name.to_owned(), hash(text));
     }
 
-    /// The name of a value in an answer; the text itself if nobody wrote just that.
+    /// The name of a returned value, or its text if it matches no write.
     fn name(&self, text: &str) -> String {
         let named = serde_json::from_str(text).map(|named: Named| named.w);
         match named {

@@ -1,4 +1,4 @@
-//! What a run shows, said to a person or a program.
+//! The report of a run, as text or JSON.
 
 use std::io::{self, Write};
 
@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::check::{CheckReport, Verdict};
 use super::history::{Convergence, History};
 
-/// So many broken promises are shown to a person; a program gets them all.
+/// The most violations in the text report. JSON has all.
 const SHOWN: usize = 20;
 
 /// Everything that is said at the end.

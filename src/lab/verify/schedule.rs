@@ -67,7 +67,7 @@ pub(super) enum InjectedFault {
     RestartStorm,
     /// With the offset in days.
     Clock(usize, i8),
-    /// What becomes of what the first node of each pair sends to the second.
+    /// A treatment of directed links.
     Links(Vec<(usize, usize)>, Treatment),
     /// Members change, and perhaps something fails in the middle of it.
     Change(MembershipChange, Option<MoveFault>),
@@ -127,9 +127,8 @@ pub(super) fn spares(kinds: &[FaultKind]) -> u16 {
     if changes { SPARES } else { 0 }
 }
 
-/// Fills the time with faults, one after the other: every kind once, in any order, then at random.
-/// In the middle of one of three another one begins, elsewhere, and ends with it. In the order of
-/// their beginning.
+/// Schedules faults in sequence: each kind once, then at random. One in three overlaps with a
+/// second fault elsewhere, which ends with it. Sorted by start time.
 pub(super) fn schedule(
     kinds: &[FaultKind],
     nodes: usize,
@@ -178,7 +177,7 @@ pub(super) fn schedule(
         let others = kinds.iter().copied().filter(|other| kind.may_meet(*other));
         let others: Vec<FaultKind> = others.collect();
         let other = others.get(random.below(others.len() * 3)).copied();
-        // Whoever comes or goes meanwhile is left alone.
+        // Joining and departing nodes are left alone.
         let still = |node: &usize| members.inside.contains(node) && Some(*node) != hit;
         let elsewhere: Vec<usize> = before.iter().copied().filter(still).collect();
         let node = elsewhere.get(random.below(elsewhere.len())).copied();
@@ -195,7 +194,7 @@ pub(super) fn schedule(
     out
 }
 
-/// What has to happen first, so that a change of this kind can: one joins, or one leaves.
+/// The join or leave that must precede a change of this kind.
 fn make_room(
     kind: FaultKind,
     members: &mut Members,
@@ -209,7 +208,7 @@ fn make_room(
     full.then(|| (FaultKind::Leave, members.leave(random)))
 }
 
-/// What is done to any member, or who comes and goes.
+/// Picks a fault on a member, or a membership change.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "all others are done to a single member"
@@ -240,7 +239,7 @@ fn fault(kind: FaultKind, members: &mut Members, random: &mut Random) -> Injecte
     }
 }
 
-/// What is done to one node of these, or to links around it.
+/// A fault on one of these nodes, or on its links.
 #[expect(clippy::wildcard_enum_match_arm, reason = "all others are kills")]
 fn single(kind: FaultKind, node: usize, nodes: &[usize], random: &mut Random) -> InjectedFault {
     let touching = || {
@@ -282,7 +281,7 @@ fn partition(nodes: &[usize], from: usize, random: &mut Random) -> Vec<(usize, u
             0 => (a < side) != (b < side),
             1 => a < side && b >= side,
             2 => (a == 0) != (b == 0),
-            // Each node reaches its neighbours on the ring, so everybody another majority.
+            // Each node reaches its neighbours on the ring, so each sees a different majority.
             _ => {
                 let distance = a.abs_diff(b);
                 distance.min(count - distance) > count / 4

@@ -16,10 +16,10 @@ use crate::client::{Client, Credentials};
 use crate::lab::harness::Endpoints;
 use crate::lab::random::Random;
 
-/// A client pauses between two operations for so many milliseconds, from and below.
+/// The range of a client's pause between operations, in milliseconds.
 const PAUSE_MS: (usize, usize) = (5, 60);
 
-/// So long after an operation that failed.
+/// The pause after a failed operation.
 const AFTER_FAILURE: Duration = Duration::from_millis(200);
 
 /// Keys of W5 over the whole run; more would only make the final reads longer.
@@ -37,12 +37,12 @@ pub(super) struct SessionPlan {
     pub(super) credentials: Credentials,
     pub(super) begin: Instant,
     pub(super) end: Instant,
-    /// Whether the last fault is over: nobody stops before.
+    /// Whether the last fault has ended. Clients run until then.
     pub(super) over: Rc<Cell<bool>>,
     pub(super) seed: u64,
 }
 
-/// What a client saw of a key: an answer with its clock, and what that clock covers.
+/// A client's last answer for a key, with its clock and the writes that it covers.
 #[derive(Clone)]
 struct LastRead {
     op: u64,
@@ -86,7 +86,7 @@ impl Session {
     pub(super) async fn run(mut self) {
         while Instant::now() < self.plan.end || !self.plan.over.get() {
             sleep(self.random.millis(PAUSE_MS)).await;
-            // Nobody stays with a node that is no member any more.
+            // Clients leave a node that is no longer a member.
             let is_gone = !self.plan.endpoints.borrow().contains(&self.client.endpoint);
             if is_gone || self.plan.moves && self.random.below(4) == 0 {
                 self.move_on();
@@ -149,7 +149,7 @@ impl Session {
         usize::try_from(share).unwrap_or(0).max(3)
     }
 
-    /// Does one operation; gives what it showed, if it was answered.
+    /// Performs one operation, and returns its answer, if any.
     async fn perform(
         &mut self,
         op: ClientAction,
@@ -195,7 +195,7 @@ impl Session {
         Some(seen)
     }
 
-    /// A value that nobody else writes, and its name.
+    /// A unique value, and its name.
     fn new_value(&mut self, with: Option<&LastRead>) -> (String, Value) {
         self.writes += 1;
         let name = format!("s{}.{}", self.plan.number, self.writes);

@@ -1,4 +1,4 @@
-//! What the clients do: six ways to use keys, each with its own way to lose data. Pure choices.
+//! Six workloads, each exposing a different way to lose data. Pure.
 
 use std::collections::BTreeMap;
 
@@ -28,16 +28,16 @@ pub(crate) enum Workload {
 /// For how many seconds a value of W6 lasts.
 const SESSION_SECONDS: u64 = 3;
 
-/// What a session does next with a key.
+/// A session's next operation on a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NextOperation {
     Read,
     /// Reads it, merges what is there, writes the result.
     Merge,
-    /// Writes on top of what it saw last, however old that is.
+    /// Writes with its last clock, however old.
     Write,
     Create,
-    /// Deletes what it saw last, however old that is.
+    /// Deletes with its last clock, however old.
     DeleteSeen,
     /// Deletes whatever is there.
     Delete,
@@ -114,8 +114,8 @@ fn count(session: u32, seen: &[Value]) -> BTreeMap<String, u64> {
     out
 }
 
-/// The keys of one workload, shared by its sessions. Each gets so many operations and is then left
-/// alone, so that the check stays fast.
+/// The keys that a workload's sessions share. Each is retired after a number of operations, to keep
+/// the check fast.
 pub(super) struct Keys {
     prefix: String,
     /// The keys in use, by number, and how often they were.
@@ -139,7 +139,7 @@ impl Keys {
         }
     }
 
-    /// One of those in use.
+    /// A key in use.
     pub(super) fn pick(&mut self, random: &mut Random) -> String {
         let next = self.next;
         let mut number = 0;
@@ -154,7 +154,7 @@ impl Keys {
         self.name(number)
     }
 
-    /// One that nobody has used.
+    /// An unused key.
     pub(super) fn fresh(&mut self) -> String {
         self.next += 1;
         self.name(self.next - 1)

@@ -1,4 +1,4 @@
-//! Data of a node that is no member any more: kept, and never used again by itself.
+//! The data of a former member. It is kept, and never reused automatically.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -18,14 +18,13 @@ impl DataDirectory {
         Ok(kept)
     }
 
-    /// What was noted in the directory when its node left, if it has.
+    /// The recorded reason, if the directory's node has left.
     pub fn why_left(path: &Path) -> Result<Option<String>, DirectoryError> {
         let note = read_if_there(&path.join(LEFT))?;
         Ok(note.map(|why| why.trim_end().to_owned()))
     }
 
-    /// What it takes to make the directory one of a new node of the same name. It must not be in
-    /// use, and is not while the result lives.
+    /// Plans the directory's reuse by a new node of the same name. The result holds its lock.
     pub fn readmission(path: &Path, pid: u32) -> Result<Readmission, DirectoryError> {
         let node = name_in(path)?;
         let lock = take_lock(path, &node, pid)?;
@@ -39,12 +38,12 @@ impl DataDirectory {
     }
 }
 
-/// A directory that is to be one of a new node of the same name.
+/// A directory that a new node of the same name is about to reuse.
 #[derive(Debug)]
 pub struct Readmission {
     /// The node.
     pub name: String,
-    /// Where what the directory holds goes, within the directory; `None` if it holds nothing.
+    /// The subdirectory for the old data; `None` if there is none.
     pub kept: Option<PathBuf>,
     path: PathBuf,
     _lock: File,

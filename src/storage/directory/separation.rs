@@ -1,6 +1,5 @@
-//! Makes a stopped node's data directory one of another cluster: copies of a cluster's directories
-//! become a cluster of their own, which has the same members and data, and nothing to do with the one
-//! that they were taken of.
+//! Turns copies of a cluster's data directories into a separate cluster with the same members and
+//! data.
 
 use std::error::Error;
 use std::path::Path;
@@ -22,7 +21,7 @@ use crate::wire::ring::{decode_ring, encode_ring};
 /// Which name the cluster was separated under, so that doing it again changes nothing.
 const META_SEPARATED: &str = "separated";
 
-/// Why a data directory was not made one of another cluster.
+/// Why a directory could not be separated.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct SeparationError(Failure);
@@ -34,15 +33,14 @@ const NO_CLUSTER: &str = "the data directory belongs to no cluster yet: start it
 /// Of which cluster a data directory was, and of which it is now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Separation {
-    /// The one before; the same if there was nothing to do.
+    /// The previous id. It equals the new one if nothing changed.
     pub before: ClusterId,
     /// The one now.
     pub now: ClusterId,
 }
 
-/// Gives the directory's cluster another identity, which follows from the one that it has and from the
-/// name: the copies of all members find the same one without asking each other. Where the members are
-/// is forgotten, so that none of the original ones is ever called.
+/// Derives a new cluster id from the old one and the name, so all copies get the same id
+/// independently. Addresses are cleared, so that the original members are never called.
 fn separate(engine: &dyn Engine, name: &NodeId) -> Result<Separation, Failure> {
     let (Some(ring), Some(identity)) = (engine.meta(META_RING)?, Identity::read(engine)?) else {
         return Err(NO_CLUSTER.into());
@@ -81,7 +79,7 @@ fn separate(engine: &dyn Engine, name: &NodeId) -> Result<Separation, Failure> {
 }
 
 impl DataDirectory {
-    /// Makes the directory one of a cluster of its own, with this name; it must not be in use.
+    /// Moves a stopped node's directory into a separate cluster with this name.
     ///
     /// # Errors
     /// [`SeparationError`], and then nothing has changed.
@@ -102,8 +100,8 @@ impl DataDirectory {
         separated().map_err(SeparationError)
     }
 
-    /// Notes why this copy of a member's directory was refused: until somebody says what is to become
-    /// of it, it is not started any more. Gives what they are told.
+    /// Marks this copy as refused, which blocks further starts until an operator decides. Returns
+    /// the error to show.
     pub fn refuse_copy(&self, why: &str) -> DirectoryError {
         let noted = super::write_whole(&self.path.join(COPY), &format!("{why}\n"));
         noted

@@ -1,5 +1,5 @@
-//! A directory that holds nothing that anybody counts on: it was set up under a mistyped name, or its
-//! node was started alone before it was told of the others.
+//! Directories that can safely be reset: set up under a mistyped name, or started alone before
+//! seeds were configured.
 
 use std::path::{Path, PathBuf};
 
@@ -25,9 +25,8 @@ pub(super) fn is_unused(path: &Path) -> bool {
     !path.join(LEFT).exists() && (!records.exists() || is_empty())
 }
 
-/// Whether the store has no record and no hint, and no other node knows its node as a member, has its
-/// vote, or counts on its promise. A node that was started alone has founded a cluster of its own at
-/// once; as long as it is in its first epoch, nobody else has ever been in it.
+/// Whether the store has no record or hint, and no other node relies on its membership, vote or
+/// promise. A single-node cluster in its first epoch never had another member.
 fn holds_nothing(engine: &dyn Engine) -> Result<bool, EngineError> {
     for partition in Partition::all() {
         if !engine.page(partition, None, 1)?.is_empty() {
@@ -43,7 +42,7 @@ fn holds_nothing(engine: &dyn Engine) -> Result<bool, EngineError> {
     })
 }
 
-/// Whether the node has founded a cluster of its own, and nobody has used that.
+/// Whether the node has founded a single-node cluster that was never used.
 pub fn is_unused_cluster(engine: &dyn Engine) -> Result<bool, EngineError> {
     // Nearly every store has no such ring, and is not looked at further.
     let ring = engine
@@ -53,8 +52,8 @@ pub fn is_unused_cluster(engine: &dyn Engine) -> Result<bool, EngineError> {
 }
 
 impl DataDirectory {
-    /// Removes the store, which [holds nothing](is_unused_cluster), so that the node begins anew. Kept,
-    /// one more would lie there after each start of a node whose only seed is itself by another name.
+    /// Removes an [unused](is_unused_cluster) store. It is not archived, since a node whose only
+    /// seed is its own alias would add one at every start.
     pub fn begin_anew(&self, node: &NodeId) -> Result<(), DirectoryError> {
         match take_over(&self.path, node)? {
             Some(unused) => std::fs::remove_dir_all(&unused).map_err(io_error("remove", &unused)),
@@ -63,8 +62,8 @@ impl DataDirectory {
     }
 }
 
-/// Makes the directory one of this node, which begins with an empty store. Gives where the unused one
-/// is, if there was one.
+/// Assigns the directory to this node, with an empty store. Returns the path of the unused store,
+/// if any.
 pub(super) fn take_over(path: &Path, node: &NodeId) -> Result<Option<PathBuf>, DirectoryError> {
     let kept = path.join(RECORDS).exists().then(|| free_name(path));
     if let Some(kept) = &kept {

@@ -1,13 +1,12 @@
-//! Gives the journal its blocks ahead of the engine, for two reasons. A sync of blocks that are there
-//! already writes the data and nothing else; and what has its blocks can be written however full the
-//! disk has become meanwhile.
+//! Preallocates the journal's blocks. A sync then needs no allocation, and a write succeeds even if
+//! the disk has filled up meanwhile.
 //!
-//! The engine makes a journal as one long hole and writes it from front to back. Zeros are written
-//! into the hole, which changes nothing of what the file holds. A journal that was opened anew after
-//! a restart ends with its last batch, and gets blocks behind its end.
+//! The engine creates a journal as a sparse file and writes it sequentially. Zeros are written into
+//! the hole, which does not change its content. After a restart a journal ends at its last batch,
+//! and blocks are allocated beyond its end.
 //!
-//! What the file system says of holes is checked: zeros go only where zeros are read, and a file
-//! without holes that does not end with a batch is left alone.
+//! The file system's report of holes is verified: zeros overwrite only zeros. A file without holes
+//! that does not end with a batch is left alone.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -21,16 +20,16 @@ use super::failure::is_full;
 use super::journal;
 use super::layout::{MAGIC, ZEROS};
 
-/// Written at once; the commit that it falls to takes so much longer.
+/// The size of one preallocation. It delays the commit that triggers it.
 pub(super) const CHUNK: usize = ZEROS.len();
 
-/// Blocks for so much are always kept for the node's metadata. It is a thousand small commits.
+/// Bytes always reserved for metadata: about a thousand small commits.
 pub(super) const SPARE: u64 = 128 * 1024;
 
 /// Smallest unit in which file systems give space.
 const BLOCK: u64 = 4096;
 
-/// What is tried in turn when the disk has no room for more.
+/// The sizes to try, in order, on a nearly full disk.
 const SIZES: [usize; 3] = [CHUNK, CHUNK / 8, CHUNK / 64];
 
 /// How much of the journal has its blocks.
@@ -53,9 +52,8 @@ impl Ahead {
         }
     }
 
-    /// Before about so many bytes are committed, by the thread that commits. Gives for how many
-    /// there are blocks: fewer when the disk is full, or when the file system has no means for this;
-    /// then syncs take longer.
+    /// Called by the committing thread before it writes about `bytes`. Returns the preallocated
+    /// bytes, which are fewer on a full disk or an unsupported file system.
     pub(super) fn prepare(&self, bytes: u64) -> u64 {
         let mut ready = self.ready.load(Ordering::Relaxed);
         if ready < bytes + SPARE && self.works.load(Ordering::Relaxed) {
@@ -68,13 +66,13 @@ impl Ahead {
         ready
     }
 
-    /// About so many bytes go into the journal now.
+    /// Accounts for about `bytes` written to the journal.
     pub(super) fn take(&self, bytes: u64) {
         let left = self.ready.load(Ordering::Relaxed).saturating_sub(bytes);
         self.ready.store(left, Ordering::Relaxed);
     }
 
-    /// Gives how many bytes are ready now, of which so many were before.
+    /// Preallocates more, and returns the new total.
     fn fill(&self, ready: u64) -> io::Result<u64> {
         let Some(journal) = newest(&self.folder)? else {
             return Ok(0);
@@ -125,8 +123,8 @@ pub(super) fn fill_hole(file: &File, from: u64, size: usize) -> io::Result<usize
     Ok(size)
 }
 
-/// Whether the engine goes on at the end of the file. A file that ends with zeros has its end further
-/// in front, and the file system did not tell where.
+/// Whether the engine appends at the end of the file. Trailing zeros mean that its position is
+/// earlier, and unknown.
 fn ends_with_a_batch(file: &File, end: u64) -> io::Result<bool> {
     let mut last = [0; MAGIC.len()];
     match end.checked_sub(last.len() as u64) {

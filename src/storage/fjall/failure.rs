@@ -8,8 +8,8 @@ use log::{Level, LevelFilter, Log, Metadata, Record};
 
 use crate::storage::EngineError;
 
-/// What the last worker thread that failed logged. After that the engine refuses every write and
-/// gives no reason; the reason is in its log only.
+/// The error of the last failed worker thread. The engine then refuses all writes, and gives the
+/// reason only in its log.
 static LAST_CRASH: Mutex<String> = Mutex::new(String::new());
 
 /// Takes from the engine's log why its worker threads fail.
@@ -70,7 +70,7 @@ impl From<Error> for EngineError {
     }
 }
 
-/// What an error of the file system means.
+/// Classifies an I/O error.
 pub(super) fn of_io(error: io::Error) -> EngineError {
     if is_full(&error) {
         EngineError::Interrupted(Box::new(error))
@@ -86,7 +86,7 @@ pub(super) fn of_io(error: io::Error) -> EngineError {
 )]
 fn is_damage(error: &Error) -> bool {
     match error {
-        // A file that is named in another and is not there, or too short, or not what it was.
+        // A referenced file is missing, truncated or corrupt.
         Error::Storage(LsmError::Io(error)) | Error::Io(error) => matches!(
             error.kind(),
             ErrorKind::NotFound | ErrorKind::UnexpectedEof | ErrorKind::InvalidData

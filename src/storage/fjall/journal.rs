@@ -1,6 +1,6 @@
-//! Looks through the journals before the engine does. The engine cuts a journal where its framing
-//! ends, because a crash leaves the last batch unfinished there; it would cut as quietly at a
-//! flipped bit in the middle, and lose everything acknowledged behind it.
+//! Checks the journals before the engine opens them. The engine truncates a journal at the first
+//! invalid frame, as a crash requires. After a flipped bit, that would silently drop all later
+//! acknowledged writes.
 //!
 //! ```text
 //! batch = 1, u32 items, u64 number | item… | 3, u64 checksum, "FJL\x03"
@@ -37,12 +37,12 @@ struct Walk {
     last: Option<u64>,
 }
 
-/// What is at a place of a journal.
+/// The item at one position of a journal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum JournalItem {
     /// A batch, or a part of one, whose framing makes sense.
     Sound,
-    /// What a crash may leave, if nothing follows it.
+    /// Incomplete, as after a crash if nothing follows.
     Short,
     /// What no crash leaves.
     Wrong,
@@ -93,13 +93,13 @@ fn number(path: &Path) -> Option<u64> {
     path.file_stem()?.to_str()?.parse().ok()
 }
 
-/// What a journal is, and from where on.
+/// A journal's condition, with the offset where it begins.
 enum JournalState {
     /// As it was written, or so that the engine sees for itself where it ends.
     Sound,
     /// Its last batch never reached the disk whole.
     Torn(u64),
-    /// Not what was written.
+    /// Corrupt.
     Damaged(u64),
 }
 

@@ -1,4 +1,4 @@
-//! What the readers and writers of a journal file share. [`super::journal`] describes the format.
+//! Constants of the journal format, which [`super::journal`] describes.
 
 /// Ends every batch.
 pub(super) const MAGIC: [u8; 4] = *b"FJL\x03";

@@ -17,7 +17,7 @@ use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAcces
 /// Some releases kept an index of expiry times under keys that begin so. Nothing reads it.
 const OLD_INDEX: [u8; 2] = [u8::MAX; 2];
 
-/// A full merge is abandoned when so many tables wait for a merge. The engine slows writes down at 20.
+/// A full merge is abandoned at this many unmerged tables. The engine slows writes down at 20.
 const MOST_UNMERGED: usize = 12;
 /// Records between two checks.
 const CHECK_EVERY: u64 = 256;
@@ -32,7 +32,7 @@ struct FullMerge {
     stop: Arc<AtomicBool>,
     /// The files of tables before it wrote its first one.
     before: Option<BTreeSet<PathBuf>>,
-    /// What it has written, once it is abandoned.
+    /// Its files, once it is abandoned.
     abandoned: Option<Vec<PathBuf>>,
 }
 

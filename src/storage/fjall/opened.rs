@@ -20,13 +20,13 @@ use crate::mutant::Mutant;
 use crate::storage::{EngineError, Mutation, Sync, keys};
 
 const MIB: u64 = 1024 * 1024;
-/// What records may take in memory before they are written out as a table. Every fourth table is merged with up
-/// to 256 MiB of older ones, so small tables multiply what is written. A store keeps the size it was made with.
+/// The memtable size for records. Every fourth table is merged with up to 256 MiB of older ones, so
+/// small tables increase write amplification. A store keeps the size that it was created with.
 const RECORDS_MEMTABLE: u64 = 24 * MIB;
-/// The same for hints.
+/// The memtable size for hints.
 const HINTS_MEMTABLE: u64 = 4 * MIB;
 const META_MEMTABLE: u64 = MIB;
-/// A block of a table holds at least so much before it is compressed.
+/// The minimum uncompressed size of a table's block.
 const BLOCK: u64 = 4096;
 /// Blocks kept in memory for reads; the operating system's own cache comes on top.
 const BLOCK_CACHE: u64 = 16 * MIB;
@@ -39,18 +39,17 @@ const WORKERS: usize = 3;
 /// The priority of the threads that write and merge tables. Clients wait for them only when they fall far
 /// behind, so it is lower, but not by much.
 pub(super) const NICE: i32 = 5;
-/// What the journal adds to the key and the record of a change, at most and about.
+/// An upper estimate of the journal's overhead per change.
 const ITEM_BYTES: usize = 96;
 
-/// The engine holds up a commit while a keyspace has so many memtables to write out, and if its
-/// workers have ended, for ever.
+/// The engine blocks commits at this many unflushed memtables; forever if its workers have ended.
 const MEMTABLES_HALT: usize = 4;
-/// The same for tables that wait to be merged.
+/// Its corresponding limit of unmerged tables.
 const RUNS_HALT: usize = 30;
-/// How many of either may be added between the look at them and the engine's own: a batch fills one
-/// memtable, and the engine may be about to put away that one and the one before.
+/// The margin between our check and the engine's: a batch can fill one memtable while the previous
+/// one is being sealed.
 const ADDED: usize = 2;
-/// Between two looks.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// See the module.
@@ -86,7 +85,7 @@ impl Opened {
             hints.clear()?;
         }
         let ahead = Ahead::new(folder);
-        // At once: what the engine has just cut off the journal may be all the space there is.
+        // Immediately, since the truncated part of the journal may be the only free space.
         ahead.prepare(0);
         Ok(Self {
             folder: folder.to_owned(),
@@ -180,8 +179,7 @@ impl Opened {
         synced.map_err(|error| self.failure(error))
     }
 
-    /// What the failure of a write means. For any other reason than a full disk it is the end of the
-    /// engine.
+    /// Classifies a failed write. Every cause except a full disk is fatal.
     pub(super) fn failure(&self, error: Error) -> EngineError {
         let failure = EngineError::from(error);
         if let EngineError::Damaged(why) = failure {
@@ -221,8 +219,7 @@ impl Opened {
         Ok(())
     }
 
-    /// Sees to it that the journal has room for the changes, whoever fills the disk meanwhile. Only
-    /// metadata gets the last of it.
+    /// Reserves journal space for the changes. The last of it is only for metadata.
     fn prepare_journal(&self, changes: &[Mutation]) -> Result<(), EngineError> {
         let bytes = journal_bytes(changes);
         let is_meta = changes.iter().all(|c| matches!(c, Mutation::Meta(..)));
@@ -236,7 +233,7 @@ impl Opened {
     }
 }
 
-/// What a batch takes in the journal, about.
+/// The approximate size of a batch in the journal.
 fn journal_bytes(changes: &[Mutation]) -> u64 {
     let one = |change: &Mutation| {
         ITEM_BYTES

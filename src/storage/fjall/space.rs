@@ -7,8 +7,7 @@ use crate::storage::{Disk, Space};
 
 const MIB: u64 = 1024 * 1024;
 
-/// Always kept free by refusing records: for the journal, for metadata, and for whoever else writes to
-/// the disk between two looks.
+/// Always kept free: for the journal, for metadata, and for other writers between two checks.
 pub(super) const RESERVE: u64 = 32 * MIB;
 
 /// Most that one merge of tables writes. The engine merges a table of 64 MiB with those of the next
@@ -18,7 +17,7 @@ const LARGEST_MERGE: u64 = 1024 * MIB;
 /// With more than this free there is room for whatever the engine may do next.
 pub(super) const PLENTY: u64 = 2 * LARGEST_MERGE;
 
-/// An operator is warned when less is free than this many times what is kept free …
+/// The warning begins when less is free than this multiple of the reserve …
 const WARNING_TIMES: u64 = 2;
 
 /// … or than this part of the disk.
@@ -30,8 +29,8 @@ pub(super) struct Sizes {
     total: u64,
 }
 
-/// What must be free while so many bytes in memory are to be written out as tables, and merged with so
-/// many that are there. A merge writes anew before it removes the old.
+/// The free space needed to flush `unwritten` bytes and merge them with `tables` bytes. A merge
+/// removes its inputs only at the end.
 pub(super) fn needed(unwritten: u64, tables: u64) -> u64 {
     RESERVE + unwritten + (tables + unwritten).min(LARGEST_MERGE)
 }
@@ -49,7 +48,7 @@ pub fn free_space(folder: &Path) -> io::Result<Disk> {
     Ok(disk(&free(folder)?, needed(0, 0), true))
 }
 
-/// What an operator is told.
+/// The disk's status for operators.
 pub(super) fn disk(sizes: &Sizes, reserve: u64, takes_records: bool) -> Disk {
     let warning = (reserve.saturating_mul(WARNING_TIMES)).max(sizes.total / WARNING_PART);
     let space = if sizes.free < reserve || !takes_records {

@@ -1,7 +1,6 @@
-//! The last batch of a journal after the power has gone. What is written between two syncs may
-//! reach the disk in any order, in sectors, so a later part of that batch may be there and an
-//! earlier one not. Nobody was told that it is done, and the engine would take the whole journal
-//! for damaged: it is cut off here.
+//! Handles a torn last batch after a power failure. Unsynced sectors reach the disk in any order,
+//! so the batch may have gaps. It was never acknowledged, and is cut off here, since the engine
+//! would treat the whole journal as damaged.
 //!
 //! A part that never reached the disk is zeros, as the file was before. That is looked for in what
 //! makes no sense and nowhere else: a sound batch may hold anything.
@@ -16,9 +15,10 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::layout::{END_BYTES, START_BYTES};
 
-/// What a disk writes as a whole.
+/// The unit that a disk writes atomically.
 const SECTOR: usize = 512;
-/// Of its first bytes, so many hold two that are not zero: no flipped bit makes zeros of them.
+/// This many leading bytes of a batch include two non-zero ones, so one flipped bit cannot make
+/// them all zero.
 const FEWEST: usize = 4;
 
 /// Whether some sector of what begins at this place of a file was never written.
@@ -30,7 +30,7 @@ pub(super) fn lacks_a_sector(at: u64, bytes: &[u8]) -> bool {
     unwritten(first) || others.chunks(SECTOR).any(unwritten)
 }
 
-/// Whether a batch whose framing makes sense is the one that was written.
+/// Whether a well-framed batch is intact.
 pub(super) fn is_whole(batch: &[u8]) -> bool {
     let end = batch.len().saturating_sub(END_BYTES);
     let (Some(items), Some(end)) = (batch.get(START_BYTES..end), batch.get(end..)) else {
@@ -49,16 +49,15 @@ pub(super) fn cut(path: &Path, at: u64) -> io::Result<()> {
     file.sync_all()
 }
 
-/// What the system keeps of a file as a whole.
+/// The unit of the page cache.
 const PAGE: usize = 4096;
 
 /// Writes a journal once more to where it is, and syncs it.
 ///
-/// When a sync has failed for want of space, the system's cache may show a batch that never reached
-/// the disk, and another sync would do nothing and succeed. What stands behind that batch would be
-/// lost with it when the power goes. Bytes that are written anew must reach the disk, or this fails.
-/// What was acknowledged is not at risk: its own sync had succeeded. The blocks are there, so that
-/// most file systems need no space for this; holes stay holes.
+/// Rewrites a journal after a sync failed on a full disk. The page cache may hold a batch that
+/// never reached the disk, and another sync would skip it. A power failure would then lose all
+/// later batches. Acknowledged writes are safe, since their syncs succeeded. Most file systems need
+/// no space for this, and holes stay holes.
 pub(super) fn write_again(path: &Path) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let (mut at, end) = (0, file.metadata()?.len());

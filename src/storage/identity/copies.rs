@@ -1,6 +1,5 @@
-//! Copies of data directories, taken at any moment and started again: whatever they mint afterwards
-//! has a name that no other write ever had. Beside the states that nodes keep, the test keeps plain
-//! sets of writes, which can mistake none for another; the values that are left must be the same.
+//! Tests that a copied data directory never reuses a dot, whenever the copy is taken. A model with
+//! exact sets of writes must end with the same values as the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +32,7 @@ struct Record {
     exact: Exact,
 }
 
-/// What a copy takes along.
+/// The content of a copy.
 #[derive(Clone)]
 struct Disk {
     facts: BTreeMap<&'static str, Bytes>,
@@ -193,6 +192,6 @@ fn goes_well(seed: u64, copies_are_noticed: bool) -> bool {
 fn p2_copies_of_any_moment_that_are_started_together_never_use_a_name_twice() {
     let wrong = (0..RUNS).find(|seed| !goes_well(*seed, true));
     assert_eq!(wrong, None);
-    // If nobody notices that they are copies, they do.
+    // Without copy detection, dots are reused.
     assert!((0..RUNS).any(|seed| !goes_well(seed, false)));
 }

@@ -1,4 +1,4 @@
-//! What the watcher sees in one look, and what two looks tell.
+//! A snapshot of the node's status, and the events that follow from two snapshots.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::dynamo::ring::Ring;
 use crate::metrics::counter::Label;
 use crate::metrics::operations::{Operation, Outcome};
 
-/// One look at the node.
+/// The node's status at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Snapshot {
     state: Option<NodeState>,
@@ -23,7 +23,7 @@ pub(super) struct Snapshot {
     members: BTreeMap<NodeId, NodeState>,
     /// How the others do.
     conditions: BTreeMap<NodeId, Reachability>,
-    /// How many writes are kept for whom.
+    /// The number of hints for each node.
     hints: BTreeMap<String, u64>,
     /// Counters since the start, each by what its rise is called.
     counters: BTreeMap<&'static str, u64>,
@@ -69,7 +69,7 @@ impl Snapshot {
         })
     }
 
-    /// What has become otherwise.
+    /// The events between this snapshot and a later one.
     pub(super) fn changes(&self, now: &Self) -> Vec<News> {
         let mut news = Vec::new();
         if let Some(state) = now.state.filter(|_| now.state != self.state) {

@@ -44,7 +44,7 @@ impl PeerParts {
     pub(super) async fn keys(&self, id: &NodeId, asked: &ReplicaKeys) -> Result<KeyReply, Fault> {
         match self.keys_once(id, asked).await {
             Err(Fault::StaleRing) => {
-                // Under the newer ring the coordinator asks anew.
+                // The coordinator retries under the newer ring.
                 if let Err(error) = self.fetch_ring(id, asked.deadline).await {
                     debug!(self.log, "a newer ring was not fetched"; "quorate.peer" => %id,
                         "error.message" => %error);
@@ -75,7 +75,7 @@ impl PeerParts {
         let outcome = self.deliver(id, batch, deadline).await;
         match &outcome {
             Ok(_) => attempt.answered(),
-            // Its silence is measured by the board, and goes on.
+            // The failure detector keeps measuring the silence.
             Err(PeerClientError::TimedOut) => drop(attempt),
             Err(
                 PeerClientError::Unreachable
@@ -86,7 +86,7 @@ impl PeerParts {
             }
         }
         let reply = outcome?;
-        // What was done is done, whatever becomes of the rings.
+        // The results stay valid even if the exchange of rings fails.
         if reply.epoch > batch.epoch
             && let Err(error) = self.fetch_ring(id, deadline).await
         {

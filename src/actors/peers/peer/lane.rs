@@ -1,6 +1,6 @@
-//! Operations that travel together. One batch at a time, since more would only make the batches
-//! smaller; but one that is not answered soon does not hold up the next, up to a small number.
-//! Every operation is answered by its own deadline, whatever becomes of its batch.
+//! The queue and the batches in flight for one node. Normally one batch is in flight, since more
+//! would only make batches smaller. A few more may follow a stalled one. Every operation is
+//! answered by its own deadline.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use crate::limits::{
 };
 use crate::wire::peer::{Action, Batch, Done, Op};
 
-/// A batch that is out for so long no longer holds up the next one.
+/// After this time in flight, a batch no longer blocks the next one.
 const STALLED_AFTER: Duration = Duration::from_millis(250);
 
-/// How long a batch may take that nobody waits for.
+/// The timeout of a batch that holds only confirmations.
 const NEWS_TIME: Duration = Duration::from_secs(1);
 
 /// The operations of one kind for one node.
@@ -30,11 +30,11 @@ pub(super) struct Lane {
     bytes: usize,
     flights: Vec<Flight>,
     next_number: u64,
-    /// Mints whose replies were heard since the last departure.
+    /// Mint replies to confirm in the next batch.
     heard: Vec<u128>,
 }
 
-/// An operation, and whom to tell what became of it.
+/// A queued operation and its reply channel.
 #[derive(Debug)]
 pub(super) struct Queued {
     pub(super) key: Key,
@@ -51,7 +51,7 @@ struct Flight {
     waiting: Vec<AwaitedReply>,
 }
 
-/// Who waits for an operation that is out, until its deadline.
+/// The reply channel of an operation in flight.
 #[derive(Debug)]
 struct AwaitedReply {
     context: ReplicaContext,
@@ -63,11 +63,11 @@ struct AwaitedReply {
 pub(super) struct OutgoingBatch {
     pub(super) number: u64,
     pub(super) batch: Batch,
-    /// When the answer is of no use to any of its operations.
+    /// The latest deadline of its operations.
     pub(super) deadline: Instant,
 }
 
-/// Whom to give the outcome.
+/// The reply channel of an operation.
 #[derive(Debug)]
 pub(super) enum ReplyTo {
     Read(Reply<Result<ReadReply, Fault>>),
@@ -98,7 +98,7 @@ impl Lane {
         self.queue.is_empty() && self.flights.is_empty()
     }
 
-    /// Operations that somebody still waits for.
+    /// The number of unanswered operations.
     pub(super) fn depth(&self) -> usize {
         let out = self.flights.iter().flat_map(|flight| &flight.waiting);
         self.queue.len() + out.filter(|waiting| waiting.reply.is_some()).count()
@@ -197,8 +197,7 @@ impl Lane {
         Some(next)
     }
 
-    /// A batch is back: tells its operations, and queues again those that the answer had no room
-    /// for.
+    /// Answers the operations of a finished batch, and queues the postponed ones again.
     pub(super) fn land(&mut self, number: u64, batch: Batch, results: Vec<Result<Done, Fault>>) {
         let Some(at) = self.flights.iter().position(|f| f.number == number) else {
             return;
@@ -229,7 +228,7 @@ impl Lane {
         }
     }
 
-    /// Answers what has waited until its deadline; what was never sent was not applied.
+    /// Fails the operations whose deadline has passed. Unsent ones count as not applied.
     pub(super) fn expire(&mut self, now: Instant) {
         for waiting in self.flights.iter_mut().flat_map(|f| &mut f.waiting) {
             if waiting.context.deadline <= now
@@ -255,7 +254,7 @@ impl Lane {
         }
     }
 
-    /// Gives up, for a node that does not answer, what is stuck and what waits to be sent.
+    /// Fails the stalled and the queued operations of an unreachable node.
     pub(super) fn give_up(&mut self, now: Instant) {
         let stuck = self.flights.iter_mut().filter(|f| f.is_stalled(now));
         for reply in stuck

@@ -145,7 +145,7 @@ impl Handler<AnswerSync> for AntiEntropy {
 
 async fn answer_sync(node: NodeContext, call: SyncCall) -> Result<SyncReply, Fault> {
     let view = node.view.load();
-    // What was damaged on the way counts as never arrived.
+    // A corrupt message counts as undelivered.
     if !call.is_intact() {
         return Err(Fault::Unreachable);
     }

@@ -34,7 +34,7 @@ use crate::wire::entropy::{
 const LEAVES_AT_ONCE: usize = 32;
 /// Records exchanged in one message.
 const SYNC_RECORDS: usize = 128;
-/// A message takes no further state once it holds so many bytes.
+/// A message is full at this size.
 const SYNC_BYTES: usize = 512 * 1024;
 /// How long one call may take.
 const CALL_TIME: Duration = Duration::from_secs(5);

@@ -71,8 +71,7 @@ impl Handler<Reported> for Handoff {
                 transfer.rate_bytes_s = u64::try_from(rate).unwrap_or(u64::MAX);
             }
             TransferProgress::At(step) => {
-                // The next attempt may wait for the same, so this is shown until a stage is
-                // reached.
+                // A retry may wait for the same reason, so the reason stays until the step changes.
                 if transfer.step != step {
                     transfer.waiting_for = None;
                 }

@@ -1,5 +1,5 @@
-//! How many partitions may be pulled at the same time. All that move wait in one queue, so fewer
-//! slots are had by giving back none, not by waiting at its end.
+//! Limits the number of concurrent transfers. To lower the limit, returned permits are dropped:
+//! acquiring them would have to wait behind all queued transfers.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -41,7 +41,7 @@ impl Slots {
         self.surplus.fetch_add(in_use, Ordering::Relaxed);
     }
 
-    /// Takes so many off the surplus, or as many as there are.
+    /// Reduces the surplus by up to `count`.
     fn settle(&self, count: usize) -> usize {
         let less = |surplus: usize| Some(surplus.saturating_sub(count));
         let before = (self.surplus).fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);

@@ -1,4 +1,4 @@
-//! Answers other members: tells whether this one is steady, and removes what all owners agree on.
+//! Handles the calls of other reapers: reports steadiness, and removes agreed tombstones.
 
 use actix::prelude::{Handler, Message, ResponseFuture};
 
@@ -17,7 +17,7 @@ use crate::wire::reaping::{ReapCall, ReapReply, SteadyCall, SteadyReply};
 #[rtype(result = "Result<SteadyReply, Fault>")]
 pub struct AnswerSteady(pub SteadyCall);
 
-/// An owner asks to remove what is left of deleted keys.
+/// An owner asks to remove tombstones.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<ReapReply, Fault>")]
 pub struct AnswerReap(pub ReapCall);
@@ -75,9 +75,9 @@ pub(super) async fn consent(node: &NodeContext, epoch: u64) -> Result<(), Fault>
     noted.or(Err(Fault::Broken))?.or(Err(Fault::Broken))
 }
 
-/// Of these partitions those of which this node has values that may get into use while it does not
-/// share them with the others; one that is not counted yet may have some. A delete that is left
-/// does no harm, and what is left of an earlier ownership is never used again.
+/// The partitions in which this node may hold live values that the owners have not seen and that
+/// could still be used. Uncounted partitions are included. Tombstones and fully handed-over copies
+/// are harmless.
 pub(super) async fn leftovers(
     node: &NodeContext,
     view: &View,

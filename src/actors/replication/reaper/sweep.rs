@@ -71,7 +71,7 @@ impl Sweeps {
         }
     }
 
-    /// Sweeps all partitions of this node, which has been steady for so long.
+    /// Sweeps all partitions of this node. `steady` is the time since its last disturbance.
     pub(super) async fn sweep(&mut self, steady: Duration) -> ReapingStatus {
         let view = self.node.view.load();
         let mut blocked = BTreeMap::new();
@@ -127,7 +127,7 @@ impl Sweeps {
         let swept = pass.run(view, steady, &before).await;
         let (mut followed, reaped) = (pass.followed, pass.reaped);
         if swept.is_err() {
-            // What was not reached is as it was.
+            // Tombstones that the failed pass did not reach keep their state.
             for (digest, wait) in before {
                 followed.entry(digest).or_insert(wait);
             }

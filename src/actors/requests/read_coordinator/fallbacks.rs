@@ -29,12 +29,12 @@ impl Fallbacks {
         }
     }
 
-    /// Under another ring, or for other owners, they are called anew.
+    /// Resets the fallbacks after a change of ring or owner set.
     pub(super) fn forget(&mut self) {
         self.called.clear();
     }
 
-    /// As what a fallback is addressed; `None` for an owner.
+    /// The role of a fallback; `None` for an owner.
     pub(super) fn role(&self, node: &NodeId) -> Option<OwnerSet> {
         let called = self.called(node);
         called.map(|called| OwnerSet::Fallback(called.number))

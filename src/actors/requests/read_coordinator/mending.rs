@@ -1,5 +1,4 @@
-//! What a read does for replicas that were behind: before its answer in strict mode, after it
-//! otherwise, and then at the pace of background work.
+//! Read repair: before the answer in strict mode, and otherwise after it, as background work.
 
 use std::time::Duration;
 
@@ -21,9 +20,8 @@ use crate::wire::state::encode_state;
 const REPAIR_TIME: Duration = Duration::from_secs(4);
 
 impl ReadCoordinator {
-    /// With the quorum met: answers if enough owners are known to agree, else brings what the replies
-    /// come to to as many owners as must hold it. Replies that come in meanwhile change nothing of
-    /// that any more.
+    /// Answers if enough owners hold the merged state, and otherwise writes it back first. Later
+    /// replies do not change that state.
     pub(super) fn write_back_or_answer(&mut self, ctx: &mut Context<Self>) {
         if self.back.is_some() {
             return;
@@ -102,7 +100,7 @@ impl ReadCoordinator {
         self.stop_when_done(ctx);
     }
 
-    /// What went wrong in this round, with the reads and with what was written back.
+    /// The faults of this round's reads and write-backs.
     pub(super) fn faults(&self) -> impl Iterator<Item = Fault> + '_ {
         let back = self.back.iter().flat_map(|(back, _)| back.quorum.faults());
         self.quorum.faults().iter().copied().chain(back)
@@ -132,7 +130,7 @@ impl ReadCoordinator {
         }
         let state = encode_state(&merged);
         for node in stale {
-            // What has no turn soon is left to a later read, or to anti-entropy.
+            // When the queue is full, a later read or anti-entropy does the repair.
             if self.router.background().is_crowded(WorkKind::Repair) {
                 self.router.counts().count(Counted::RepairDropped);
                 continue;

@@ -1,4 +1,4 @@
-//! Who is asked for one slot of a write, and as what: the owner itself, or a fallback for it.
+//! The target of one replica write: an owner, or a fallback for it.
 
 use tokio::time::Instant;
 
@@ -87,7 +87,7 @@ impl WriteCoordinator {
         }
     }
 
-    /// Tells the quorum of the reachable fallbacks, once.
+    /// Registers the reachable fallbacks with the quorum, once.
     pub(super) fn call_fallbacks(&mut self, ring: &Ring) {
         if self.stand_by || self.write.options.strict {
             return;

@@ -1,4 +1,4 @@
-//! Changes of the ring that an operator asks for: the same promise, with the node's own ballots.
+//! Ring changes that an operator requests. They use the same Paxos round as automatic ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::actors::view::ring_view::RingView;
 use crate::dynamo::membership::promise::{Ballot, Loss};
 use crate::dynamo::ring::{Change, Ring};
 
-/// Attempts at an epoch that others want too, before the operator is told.
+/// Attempts at a contested epoch before the request fails.
 const ATTEMPTS: u32 = 5;
 
 /// Asks for a change of the ring of this epoch; gives the epoch that it made.
@@ -21,7 +21,7 @@ const ATTEMPTS: u32 = 5;
 pub struct ProposeChange {
     /// The epoch of the ring that is to change; another one is not changed.
     pub epoch: u64,
-    /// What is to change.
+    /// The requested change.
     pub change: Change,
 }
 
@@ -84,7 +84,7 @@ impl Handler<ProposeChange> for Lifecycle {
     }
 }
 
-/// Waits for the ring that somebody else has made, so that the operator is shown what is so now.
+/// Waits for the competing ring, so that the operator sees the current state.
 async fn heard_of(view: &RingView, epoch: u64) {
     for _ in 0..20 {
         if view.load().epoch() >= epoch {

@@ -30,7 +30,7 @@ pub(super) struct GreetingAnswered {
     pub(super) reply: HelloReply,
 }
 
-/// Somebody has judged this node's start.
+/// Another node has checked this start for a rollback.
 struct Judgement {
     by: NodeId,
     boot: Boot,
@@ -39,15 +39,14 @@ struct Judgement {
     heard: Option<EpochHeard>,
 }
 
-/// A process calls under a member's name that this node does not know as that member: one of the
-/// two has yet to be greeted.
+/// An unknown process has called under a member's name, so a greeting is due.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Unrecognised;
 
 impl Lifecycle {
-    /// A node that starts at another address than the one that it had asks there first whether
-    /// another process answers for it: then its data directory is a copy, and it greets nobody.
+    /// After a change of address, checks whether the original process still answers at the old one.
+    /// If so, this data directory is a copy, and the node sends no greeting.
     pub(super) fn look_for_the_original(&mut self, ctx: &mut Context<Self>) {
         let ring = self.ring.clone();
         let known = ring.as_ref().and_then(|ring| ring.member(&self.me.id));
@@ -86,8 +85,7 @@ impl Lifecycle {
         }));
     }
 
-    /// The member as which a process greets, if it is not the process that was heard last or not
-    /// where the member is known to be.
+    /// The member that a greeting claims to be, if its process or its address is new.
     fn doubted(&self, call: &HelloCall) -> Option<(ClusterId, Member)> {
         let (from, ring) = (&call.hello.from, self.ring.as_ref()?);
         let known = ring.member(&from.id)?;
@@ -136,7 +134,7 @@ impl Lifecycle {
         }
     }
 
-    /// Whether the process is the one that was last heard as this node, or none was.
+    /// Whether this is the last known process of the node, or none is known.
     fn is_known_as(&self, name: &NodeId, life: u64) -> bool {
         self.processes.get(name).is_none_or(|known| *known == life)
     }
@@ -161,7 +159,7 @@ impl Lifecycle {
             return self.is_known_as(&from.id, boot.life);
         }
         self.processes.insert(from.id.clone(), boot.life);
-        // If its store has gone back in time, it is told when it greets.
+        // A rolled-back node learns of its rollback when it sends a greeting.
         self.starts.note(from.data_id, boot, &self.node.store);
         true
     }
@@ -182,7 +180,7 @@ impl Lifecycle {
         let (store, keeper) = (self.node.store.clone(), self.node.ring_keeper.clone());
         let is_news = self.starts.goes_back();
         let renewing = async move {
-            // First of all what the old records mean is noted: a crash must not forget it.
+            // The rollback is stored first, so that a crash cannot lose it.
             let noted = !is_news || matches!(keeper.send(BeginRecovery).await, Ok(Ok(())));
             if let Some(heard) = heard {
                 keeper.do_send(heard);
@@ -223,8 +221,8 @@ impl Lifecycle {
         members.any(|member| member.addresses.peer == address)
     }
 
-    /// A member says that this node is none any more. What it keeps for others is theirs, unless
-    /// they may have forgotten deletes since that it does not know of.
+    /// A member reports that this node was removed. Its hints are still delivered, unless
+    /// tombstones may have been reaped since.
     fn dismissed(&self, outdated: bool, ctx: &mut Context<Self>) {
         let discarding = outdated.then(|| self.node.store.send(DiscardHints));
         let discarded = async move {

@@ -1,5 +1,5 @@
-//! What the lifecycle asks of other nodes: greetings, a ring, a promise to found a cluster. Each
-//! call runs by itself and reports its outcome to the actor.
+//! The lifecycle's calls to other nodes: greetings, rings and founding promises. Each call runs as
+//! a task and reports its outcome to the actor.
 
 use actix::prelude::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use slog::{debug, warn};

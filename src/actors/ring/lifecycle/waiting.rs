@@ -1,5 +1,5 @@
-//! Says how far the node has come and what it waits for: to its listeners, and in the log. What a
-//! new node waits for depends on what came of greeting the others.
+//! Publishes and logs the node's state and its reason for waiting. The reason follows from the
+//! outcomes of its greetings.
 
 use std::time::Duration;
 
@@ -14,8 +14,7 @@ use crate::dynamo::ring::Member;
 use crate::security::entrance::TLS_ONLY;
 use crate::wire::hello::HelloReply;
 
-/// How long a new node waits for the same until the log tells it: while nodes start together it
-/// changes with every answer.
+/// A reason is logged once it has lasted this long. It changes quickly while nodes start together.
 const SETTLED: Duration = Duration::from_secs(1);
 
 /// An address was greeted.
@@ -63,7 +62,7 @@ fn outcome(answer: &Result<HelloReply, PeerClientError>, greeter: &Member) -> Se
     }
 }
 
-/// What the log was told last, and what it may be told next.
+/// The last logged reason, and the next candidate.
 #[derive(Debug, Default)]
 pub(super) struct WaitLog {
     told: Option<String>,
@@ -72,7 +71,7 @@ pub(super) struct WaitLog {
 }
 
 impl WaitLog {
-    /// What a new node waits for, once for each change that lasts.
+    /// Returns each lasting reason for waiting once.
     fn news(&mut self, life: &Life, now: Duration) -> Option<&str> {
         let waiting = life
             .waiting
@@ -91,7 +90,7 @@ impl WaitLog {
 }
 
 impl Lifecycle {
-    /// Shows the life as it is now.
+    /// Publishes the current state.
     pub(super) fn show(&mut self) {
         let life = Life {
             state: self.life.state(),
@@ -117,7 +116,7 @@ impl Handler<Greeted> for Lifecycle {
             outcome,
             error,
         } = greeted;
-        // The same trouble at the next greeting is no news.
+        // A repeated error is not logged again.
         match error.filter(|_| self.life.outcome_at(&address) != Some(outcome)) {
             Some(PeerClientError::Refused { message, .. }) => {
                 warn!(self.node.log, "greeting refused by another node";

@@ -1,5 +1,5 @@
-//! What this node holds of each partition: stored as one record, together with the ring that it
-//! belongs to, before anybody relies on it.
+//! The replica state of each partition. It is saved as one record, together with its ring, before
+//! it is used.
 
 use actix::prelude::{Context, Handler, Message};
 use serde::{Deserialize, Serialize};
@@ -206,7 +206,7 @@ fn has_records(engine: &dyn Engine, partition: Partition) -> Result<bool, Engine
     }
 }
 
-/// What is to be stored of a view.
+/// The stored form of a view.
 pub(super) fn note(view: &View) -> (&'static str, Option<Vec<u8>>) {
     (META_REPLICAS, encoded(&StoredReplicas::of(view)))
 }
@@ -224,8 +224,8 @@ impl RingKeeper {
         })
     }
 
-    /// Whether the hints of an older store are to go before the next view holds: once this node has
-    /// none of the partitions whose records are old, nothing else would tell those hints for old.
+    /// Whether the hints of a rolled-back store must be discarded before the next view applies.
+    /// Without a rolled-back partition, nothing would mark them as old.
     pub(super) fn parts_with_old_hints(&self, next: &View) -> bool {
         self.view().rolled_back().next().is_some() && next.rolled_back().next().is_none()
     }
@@ -293,7 +293,7 @@ impl Handler<BeginRecovery> for RingKeeper {
         let suspension = VoteSuspension::default();
         let notes: Notes = vec![super::vote_suspension::note(&suspension), note(&view)];
         let is_free = view.rolled_back().next().is_none();
-        // With no old records to tell them for old, the hints go at once.
+        // No rolled-back partition would mark the hints as old, so they are discarded now.
         let hints = is_free.then(|| self.discard_hints());
         self.stored_after(hints, notes, move |act| {
             act.suspension = Some(suspension);

@@ -15,11 +15,11 @@ use crate::storage::Engine;
 
 const META_SUSPENSION: &str = "silence";
 
-/// A node has told which epoch is in force there. Durable when answered, if it matters.
+/// Another node has reported its epoch. If that affects voting, it is saved before the answer.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<(), KeeperError>")]
 pub struct EpochHeard {
-    /// Who.
+    /// The reporting node.
     pub from: NodeId,
     /// Which.
     pub epoch: u64,
@@ -33,7 +33,7 @@ struct StoredSuspension {
     through: Option<u64>,
 }
 
-/// Reads the note back, and what it means for a view that has its ring.
+/// Loads the stored suspension, and applies it to a view with a ring.
 pub(super) fn restore(
     engine: &dyn Engine,
     view: &mut View,
@@ -49,7 +49,7 @@ pub(super) fn restore(
     Ok(Some(suspension))
 }
 
-/// What is to be stored of a suspension.
+/// The stored form of a suspension.
 pub(super) fn note(suspension: &VoteSuspension) -> (&'static str, Option<Vec<u8>>) {
     let named = |(id, epoch): (&NodeId, u64)| (id.to_string(), epoch);
     let note = StoredSuspension {
@@ -59,15 +59,15 @@ pub(super) fn note(suspension: &VoteSuspension) -> (&'static str, Option<Vec<u8>
     (META_SUSPENSION, encoded(&note))
 }
 
-/// Whether what the store has forgotten can still matter under this ring.
+/// Whether lost promises can still matter under this ring.
 pub(super) fn is_forgetful(suspension: Option<&VoteSuspension>, ring: Option<&Ring>) -> bool {
     suspension.is_some_and(|suspension| ring.is_none_or(|ring| !suspension.is_over(ring)))
 }
 
 impl RingKeeper {
-    /// The ring under which this node may vote. One that has lost its disk, or whose store has gone
-    /// back in time, has lost promises too, and might give a second one: the first votes from the
-    /// epoch after the one that makes it the member again, the second see [`VoteSuspension`].
+    /// The ring under which this node may vote. A lost disk or a rollback also loses promises, so
+    /// the node could vote twice. After a lost disk it votes from the epoch after its readmission.
+    /// For rollbacks see [`VoteSuspension`].
     pub(super) fn votes_on(&self) -> Result<Arc<Ring>, KeeperError> {
         let view = self.view();
         let ring = view.ring.clone().ok_or(KeeperError::NoRing)?;

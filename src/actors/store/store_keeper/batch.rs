@@ -25,7 +25,7 @@ use crate::mutant::Mutant;
 use crate::storage::{Counts, EngineError, HintTally, Mutation, Presence, hint_bytes};
 use crate::wire::state::{decode_state, encode_state};
 
-/// What an operation is answered once its batch is committed.
+/// An operation's reply, held until its batch is committed.
 pub(super) struct PendingReply<T> {
     result: Result<T, Fault>,
     /// Whether it stands on something that only this batch makes durable.
@@ -42,7 +42,7 @@ pub(super) enum Committed {
     Nothing,
 }
 
-/// What a batch leaves of the records it has looked at.
+/// The record changes of a batch.
 struct RecordChanges {
     changes: Vec<Mutation>,
     digests: Vec<Redigest>,
@@ -68,7 +68,7 @@ pub(super) struct GroupCommit<'a> {
     hints: HashMap<(NodeId, Key), StagedRecord>,
     tally: HintTally,
     meta: Vec<Mutation>,
-    /// Told just before the commit.
+    /// Sent just before the commit.
     ahead: Vec<(Recipient<MintedAhead>, MintedAhead)>,
 }
 
@@ -105,7 +105,7 @@ impl From<EngineError> for Stop {
 }
 
 impl<'a> GroupCommit<'a> {
-    /// A batch of about so many operations.
+    /// An empty batch, sized for `operations`.
     pub(super) fn new(
         store: &'a mut Store,
         view: Arc<View>,
@@ -276,7 +276,8 @@ impl<'a> GroupCommit<'a> {
                 self.store.note_hints(tally, now);
                 Ok(Committed::All)
             }
-            // Others have dots that this node loses. The store goes on as after a crash.
+            // Other replicas have dots that this node failed to store. It recovers as after a
+            // crash.
             Err(full @ EngineError::Full) if went_ahead => {
                 Err(EngineError::Interrupted(full.into()))
             }
@@ -356,7 +357,7 @@ impl<'a> GroupCommit<'a> {
         target.map_or(Destination::Record, Destination::Hint)
     }
 
-    /// The entry in the overlay, which is made from what the engine has when it is not there yet.
+    /// Takes an entry out of the overlay, or loads it from the engine.
     fn take(&mut self, place: &Destination, key: &Key) -> Result<StagedRecord, EngineError> {
         let known = match place {
             Destination::Record => self.entries.remove(key),
@@ -372,7 +373,7 @@ impl<'a> GroupCommit<'a> {
         };
     }
 
-    /// Weighs a hint that an operation has changed; one that grows must find room.
+    /// Updates the size of a changed hint, and refuses growth beyond the limit.
     fn weigh(&mut self, target: &NodeId, key: &Key, entry: &mut StagedRecord) -> Result<(), Fault> {
         let was = entry.weight;
         let is = (!entry.state.is_empty()).then(|| hint_bytes(key, &entry.encode().0));

@@ -1,4 +1,4 @@
-//! Removes what comes from an older store: the records of a partition, and all hints.
+//! Discards the records of a partition, or all hints, after a rollback.
 
 use actix::{Context, Handler, Message};
 use tokio::time::Instant;
@@ -25,7 +25,7 @@ pub struct Discard(pub Partition);
 #[rtype(result = "Result<Removed, Fault>")]
 pub struct Clear(pub Partition);
 
-/// What was removed in one commit.
+/// The totals of one removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Removed {
     /// How many records.
@@ -84,7 +84,7 @@ impl Store {
             removed.bytes += (key.as_bytes().len() + record.len()) as u64;
             let state = decode_record(record).ok();
             let state = state.and_then(|record| decode_state(&record.state).ok());
-            // One that cannot be read was never counted off either.
+            // An unreadable record does not change the counts.
             let was = state.as_ref().map_or(Presence::Absent, presence);
             counts.shift(was, Presence::Absent);
             changes.push(Mutation::Remove(partition, key));

@@ -1,4 +1,4 @@
-//! Looks after the disk: tells when it fills up, and has the engine go on when there is space again.
+//! Monitors free disk space, logs changes, and resumes the engine when there is space again.
 
 use actix::Context;
 use slog::{error, info, warn};
@@ -13,8 +13,8 @@ use crate::storage::{
 };
 
 impl Store {
-    /// Has the engine adapt to its disk. If that opens it anew, everything that is known of it is
-    /// read again, as at a start: a write that met the full disk may have been done or not.
+    /// Lets the engine react to free space. If it reopens, all derived state is reloaded, since an
+    /// interrupted write may or may not be stored.
     fn tend(&mut self) -> Result<(), IdentityError> {
         self.outdated |= self.engine.tend()?;
         if !self.outdated {
@@ -38,13 +38,12 @@ impl Store {
 }
 
 impl StoreKeeper {
-    /// Heeds an error of the engine, and tells what it means to whoever asked. A full disk ends
-    /// nothing.
+    /// Handles an engine error, and returns the fault for the caller. A full disk is not fatal.
     pub(super) fn failed(&mut self, error: &EngineError) -> Fault {
         match error {
             EngineError::Full => Fault::StorageFull,
             EngineError::Interrupted(why) => {
-                // Otherwise the next look at the disk tries again.
+                // If it was outdated already, the next disk check retries.
                 if !std::mem::replace(&mut self.store.outdated, true) {
                     warn!(self.store.log, "the disk became full during a write; the store is \
                         opened again"; "error.message" => %why);
@@ -87,7 +86,7 @@ impl StoreKeeper {
             && !self.store.outdated
             && let Err(why) = self.compact()
         {
-            // The old tables stay in use. If the engine has stopped, the next look finds that out.
+            // The old tables stay in use. The next disk check detects a stopped engine.
             warn!(self.store.log, "compaction failed"; "error.message" => %why);
         }
         self.arrange_upkeep(ctx);

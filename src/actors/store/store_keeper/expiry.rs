@@ -1,5 +1,5 @@
-//! Removes values that have expired: an ordinary delete that covers exactly these, so that what was
-//! written meanwhile stays.
+//! Removes expired values with a delete that covers exactly their dots, so that concurrent writes
+//! stay.
 
 use actix::{Context, Handler, Message};
 use bytes::Bytes;

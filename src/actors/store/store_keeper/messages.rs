@@ -1,4 +1,4 @@
-//! What the store keeper is asked, and what it answers.
+//! The store keeper's messages and replies.
 
 use actix::Message;
 use bytes::Bytes;
@@ -25,7 +25,7 @@ pub enum StoreOp {
 pub enum StoreReply {
     /// The state is merged and durable.
     Written,
-    /// The mint's reply; what it says is durable.
+    /// The durable result of a mint.
     Minted(MintReply),
 }
 
@@ -35,7 +35,7 @@ pub enum StoreReply {
 pub struct Apply {
     /// The operations.
     pub ops: Vec<StoreOp>,
-    /// Earlier mints for other nodes that need not be told again.
+    /// Earlier mints whose replies have reached their coordinators.
     pub heard: Vec<u128>,
 }
 
@@ -63,12 +63,12 @@ pub struct Recover {
 #[rtype(result = "Result<(), Fault>")]
 pub struct SaveMeta(pub Vec<(&'static str, Bytes)>);
 
-/// Asks for hints to be removed that their target has acknowledged. One that has changed since
-/// stays; an unreadable one goes, whatever it is said to be.
+/// Removes delivered hints. A hint that has changed since stays. An unreadable one is always
+/// removed.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), Fault>")]
 pub struct DropHints {
-    /// Whom they were for.
+    /// The node that they were kept for.
     pub target: NodeId,
     /// The keys, each with the encoded state that was acknowledged.
     pub acknowledged: Vec<(Key, Bytes)>,
@@ -116,7 +116,7 @@ pub struct CountOn;
 #[rtype(result = "Result<(), Fault>")]
 pub struct CloseStore;
 
-/// What is kept for one other node.
+/// The hints for one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct HintStatus {
     /// Keys.

@@ -1,4 +1,4 @@
-//! Decides a client's write on its record, and what is to be remembered of its request.
+//! Applies a client's write to its record, and decides whether to remember the request for retries.
 
 use std::time::Duration;
 
@@ -92,7 +92,7 @@ impl GroupCommit<'_> {
         at.is_some_and(|at| self.now.saturating_duration_since(at) < LATE_AFTER)
     }
 
-    /// A node that is away may have done what is now asked for again.
+    /// An unreachable node may have applied an earlier attempt of this request.
     fn remember_retries(&self, state: &mut State, mint: &Mint) {
         let members = self.view.ring.iter().flat_map(|ring| &ring.members);
         let losses = members.filter_map(|member| self.store.health.of(&member.id).lost_since());

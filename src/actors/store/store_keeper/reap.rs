@@ -1,4 +1,4 @@
-//! Removes what is left of deleted keys, each only if it is exactly what all owners agreed on.
+//! Removes tombstones, each only if it still equals the state that all owners agreed on.
 
 use actix::{Context, Handler, Message};
 use bytes::Bytes;

@@ -6,7 +6,7 @@ use crate::storage::Counts;
 const LEAST: u64 = 1000;
 /// A compaction rewrites all that is left, so at least this part of that must have gone.
 const PART: u64 = 8;
-/// It waits until nothing more has gone for so many observations …
+/// It waits for this many observations without a removal …
 const QUIET: u32 = 3;
 /// … but not for more than these.
 const PATIENCE: u32 = 60;

@@ -32,7 +32,7 @@ pub struct StoreStatus {
     pub keys: u64,
     /// Keys of which only the delete is left.
     pub tombstones: u64,
-    /// What is kept for other nodes, by their names.
+    /// The hints for each node.
     pub hints: BTreeMap<String, HintStatus>,
     /// Hints that their owners, or all present owners, have acknowledged since the start.
     pub hints_delivered: u64,
@@ -48,9 +48,9 @@ pub struct StoreStatus {
     pub disk: Option<Disk>,
     /// How many damaged records were found since the start.
     pub damaged: u64,
-    /// How many of them were mended.
+    /// How many of them were repaired.
     pub mended: u64,
-    /// The life in which this node mints, 16 hexadecimal digits.
+    /// This node's incarnation, as 16 hexadecimal digits.
     pub incarnation: String,
     /// The number of this start.
     pub boot: u64,

@@ -1,4 +1,4 @@
-//! The engine with what is known about it, and the writes of the node's own facts.
+//! The engine, the state derived from it, and writes of the node's metadata.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(super) struct Store {
     pub(super) unheard: RequestTimes,
     /// Mints whose requests have an `Idempotency-Key`.
     pub(super) keyed: RequestTimes,
-    /// The same of other nodes: when they came here.
+    /// When such mints of other nodes arrived here.
     pub(super) heard: RequestTimes,
     pub(super) health: HealthBoard,
     /// Whether records or hints have changed since the boot number last rose.
@@ -89,9 +89,9 @@ pub(super) enum Destination {
 pub(super) struct StagedRecord {
     pub(super) state: State,
     pub(super) minted: Option<Actor>,
-    /// What it was before the batch.
+    /// Its presence before the batch.
     pub(super) was: Presence,
-    /// What it counts for among the hints; `None` if it is no hint, or not there.
+    /// Its size as a hint; `None` for a record or a missing hint.
     pub(super) weight: Option<u64>,
     /// Whether the batch changes it.
     pub(super) changed: bool,
@@ -193,7 +193,7 @@ impl Store {
         self.renew(self.identity.boot)
     }
 
-    /// Goes on under a new incarnation, and as this start or a later one.
+    /// Begins a new incarnation, with a boot number of at least `boot`.
     pub(super) fn renew(&mut self, boot: u64) -> Result<(), EngineError> {
         let (old, renewed) = (self.identity.incarnation, Incarnation((self.random)()));
         self.save_identity(|identity| {
@@ -219,7 +219,7 @@ impl Store {
         Ok(self.lease.next_epoch())
     }
 
-    /// Takes over what a batch has left of hints, and shows it to their readers.
+    /// Adopts and publishes the hint totals after a batch.
     pub(super) fn note_hints(&mut self, hints: HintTally, now: Instant) {
         self.records.show_hints(&hints);
         let since = std::mem::take(&mut self.hinted_since);
@@ -302,7 +302,7 @@ impl StagedRecord {
     pub(super) fn recover(&mut self, state: State) {
         self.damaged = false;
         self.changed = true;
-        // It was counted as what it was, which in all likelihood is what it now is.
+        // The counts include the damaged record, most likely with the same presence.
         self.was = presence(&state);
         self.state = state;
         self.encoded = None;
@@ -318,7 +318,7 @@ impl StagedRecord {
     }
 }
 
-/// What a state is to a reader.
+/// Whether a state is live, deleted or absent.
 pub(super) fn presence(state: &State) -> Presence {
     if state.is_live() {
         Presence::Live

@@ -1,5 +1,5 @@
-//! Keeps the digests of the store: what a commit changes in them, and the scan that builds them in
-//! short slices between the commits. After a start that scan also finds out when values expire.
+//! Maintains the Merkle tree: updates by commits, and the scan that builds it in short slices
+//! between them. After a start, that scan also finds the expiry times.
 
 use std::time::Duration;
 
@@ -44,8 +44,8 @@ pub struct GetCounts;
 #[rtype(result = "Option<LeafDigests>")]
 pub struct GetLeaves(pub Partition);
 
-/// Tells that what is stored of a partition is not what the digests say, as when a record turned
-/// out to be damaged: they are built anew, and the owners that differ then repair it.
+/// Rebuilds the digests of a partition, for example after damage was found. Anti-entropy then
+/// repairs the difference.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct RebuildDigests(pub Partition);
@@ -61,7 +61,7 @@ pub(super) enum Redigest {
 }
 
 impl Redigest {
-    /// A damaged record's digest is not known, so its partition is built anew.
+    /// A damaged record's digest is unknown, so its partition is rebuilt.
     pub(super) fn of(key: &Key, before: &StagedRecord, new: Mark) -> Self {
         if before.was_damaged {
             return Self::Forget(key.hash().partition());
@@ -153,7 +153,7 @@ impl Handler<Slice> for StoreKeeper {
         }
         match self.store.build_digests() {
             Ok(()) => self.arrange_upkeep(ctx),
-            // After a full disk the keeper sees to it that the scan goes on.
+            // After a full disk, the disk check resumes the scan.
             Err(error) => {
                 self.failed(&error);
             }

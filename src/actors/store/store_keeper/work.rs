@@ -28,14 +28,14 @@ pub(super) enum Work {
     Remember(Box<ReplicaMint>, Destination),
 }
 
-/// The same, decided and not yet answered.
+/// Work that is decided and not yet answered.
 pub(super) enum DecidedWork {
     Write(PendingReply<()>, Reply<Result<(), Fault>>),
     Mint(Box<Tried>, Reply<Result<MintReply, Fault>>),
     Batch(Vec<PendingReply<StoreReply>>, Reply<Replies>),
     Meta(Reply<Result<(), Fault>>),
     DropHints(Vec<PendingReply<()>>, Reply<Result<(), Fault>>),
-    /// Nobody waits for it.
+    /// No reply is needed.
     Nothing,
 }
 
@@ -75,7 +75,7 @@ impl Work {
         }
     }
 
-    /// Decides on top of what is in the batch already.
+    /// Applies the work on top of the batch so far.
     pub(super) fn decide(self, batch: &mut GroupCommit<'_>) -> Result<DecidedWork, EngineError> {
         Ok(match self {
             Self::Write(write, reply) => DecidedWork::Write(batch.write(&write)?, reply),
@@ -134,8 +134,7 @@ impl Work {
 }
 
 impl DecidedWork {
-    /// Answers, now that the batch has been committed. Returns what is still to be done because
-    /// nobody heard the answer.
+    /// Answers after the commit. Returns follow-up work if the coordinator no longer waits.
     pub(super) fn answer(self, committed: Committed) -> Option<Work> {
         match self {
             Self::Write(answer, reply) => reply.send(answer.after(committed)),

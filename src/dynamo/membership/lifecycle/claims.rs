@@ -5,12 +5,10 @@
 //! a second node that was started by mistake. The node that is greeted asks the known member first.
 //! The claim is accepted only when that member has been silent for a while.
 //!
-//! The same holds for a process that greets as a member from a new address. The member may have
-//! moved, or a copy of its data directory was started. A copy has the member's identity and
-//! records, and must not take its place. One from which the member has gone on is told by its older
-//! start, or by having been made while the member ran. When a whole cluster is restored, every node
-//! is such a copy, so nodes that were copied themselves take each other as they are until all have
-//! met.
+//! The same applies to a process that greets as a member from a new address. Either the member has
+//! moved, or a copy of its data directory was started, which must not replace it. An outdated copy
+//! is detected by its older boot number, or because it was taken while the member ran. When a whole
+//! cluster is restored every node is a copy, so copied nodes accept each other until all have met.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,9 +28,9 @@ pub enum Answerer {
     Itself,
     /// Another process.
     Another,
-    /// A node that does not tell one process from another.
+    /// A node whose version does not identify its process.
     Untold,
-    /// Nobody, or a node of another name.
+    /// No node, or one with another name.
     Nobody,
 }
 
@@ -51,8 +49,8 @@ pub enum Copied {
 }
 
 impl Copied {
-    /// What is true of a directory that is started now; `is_elsewhere` if it was copied since it was
-    /// last started. One that was refused starts only after an operator has removed the note of it.
+    /// The status of a directory at a start; `is_elsewhere` if it was copied since the last one. A
+    /// refused copy starts only after an operator has removed its marker.
     #[must_use]
     pub fn at_start(before: Option<Self>, is_elsewhere: bool, was_stopped: bool) -> Option<Self> {
         match before {
@@ -88,7 +86,7 @@ pub(super) struct Claims {
     pub(super) own: bool,
 }
 
-/// Since when the same claimant wants the name.
+/// The time of this claimant's first claim to the name.
 fn since_when(
     claims: &mut BTreeMap<NodeId, (u64, Duration)>,
     name: &NodeId,
@@ -102,9 +100,8 @@ fn since_when(
 }
 
 impl LifecycleMachine {
-    /// Judges a greeting of the member `known` by a process that is not the one that was heard last,
-    /// or is elsewhere. `answerer` is what answers at the known address; `among_copies` if this node's
-    /// own data directory was copied too.
+    /// Checks a greeting as the member `known` from a new process or address. `answerer` is the
+    /// process at the known address. `among_copies` is true if this node's directory is a copy too.
     ///
     /// # Errors
     /// [`Refusal`] of a copy, and of a process that may be one.
@@ -162,7 +159,7 @@ impl LifecycleMachine {
         Ok(())
     }
 
-    /// Whether the claim has been heard: nobody else answers for the name.
+    /// Whether the claim is accepted: no other process answers for the name.
     pub(super) fn is_heard_claim(&self, from: &Member) -> bool {
         let claim = self.claims.heard.get(&from.id);
         let since = claim.filter(|c| c.0 == from.data_id).map(|c| c.1);

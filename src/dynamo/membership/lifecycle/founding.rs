@@ -1,12 +1,11 @@
 //! How a cluster begins: the first by name of the NEW nodes that see each other founds it, with
 //! the promise of all of them, so that one set of nodes never founds two clusters.
 //!
-//! What makes that safe: only its founder completes a founding, and only its latest attempt. A
-//! node keeps one founding, durably. It exchanges that for another only when the first is
-//! dead for ever: a later attempt of the same founder replaces it; the founder itself keeps
-//! another's; or it is its own and not completed, and it yields to a founder before it by name.
-//! A node that has kept another's founding never founds, so "dead" stays true and old messages
-//! do no harm.
+//! This is safe because only the founder completes a founding, and only its latest attempt. A node
+//! stores one founding. It replaces it only when that one can never complete: the same founder
+//! makes a later attempt; the founder has promised another node's founding; or it is the node's own
+//! unfinished one, and a founder with a smaller name asks. A node that has promised another's
+//! founding never founds, so delayed messages are harmless.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -48,7 +47,7 @@ impl Pledge {
         self.completed
     }
 
-    /// Keeps a founding in place of what it had. Store it before anybody is told.
+    /// Replaces the promised founding. The caller must store it before it replies.
     pub(super) fn keep(&mut self, founding: Founding) {
         *self = Self::from_disk(Some(founding));
     }
@@ -84,8 +83,8 @@ impl Pledge {
         self.own(me).is_some() && !self.completed && other.founder < me.id
     }
 
-    /// Whether the ring of this cluster, heard from this node, may be taken. One who has promised
-    /// takes no other ring while its founder may still count on it.
+    /// Whether this node may adopt the ring of that cluster. After a promise it adopts no other
+    /// ring while the founder may still rely on it.
     pub(super) fn lets_take(&self, me: &Member, cluster: ClusterId, from: &Member) -> bool {
         match &self.kept {
             None => true,
@@ -143,7 +142,7 @@ impl Pledge {
     }
 }
 
-/// Whether the founder itself has been heard to keep another's founding, which is for ever.
+/// Whether the founder is known to have promised another founding, which is final.
 fn given_up(kept: &Founding, seen: &Neighbours) -> bool {
     let founder = seen.last_of(&kept.founder);
     founder.is_some_and(|h| {
@@ -158,7 +157,7 @@ impl LifecycleMachine {
         let mut visible = self.seen.new_ones(self.now);
         visible.push(me.clone());
         visible.sort_by(|a, b| a.id.cmp(&b.id));
-        // Without a number, only what was begun goes on.
+        // Without an expected size, no new founding begins.
         let expect = self.expect().unwrap_or(usize::MAX);
         if visible.len() >= expect && self.may_found(&visible) {
             self.keep(self.first_founding(visible), out);

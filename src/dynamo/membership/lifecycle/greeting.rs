@@ -1,4 +1,4 @@
-//! How nodes meet: who is admitted, what a hello changes, and which refusals end a node.
+//! Greetings: which nodes are admitted, their effect, and which refusals are fatal.
 
 use super::hello::{Hello, Refusal, RingStamp};
 use super::limits::{STARTING, YOUNG};
@@ -23,7 +23,7 @@ impl LifecycleMachine {
         }
     }
 
-    /// Whether a greeting is answered and heard, or refused.
+    /// Accepts or refuses a greeting.
     ///
     /// # Errors
     /// [`Refusal`], which ends a node that starts under a name or in a cluster that is not its own.

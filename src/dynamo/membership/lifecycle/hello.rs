@@ -1,4 +1,4 @@
-//! What nodes tell each other about themselves.
+//! The messages in which nodes describe themselves.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Change, ClusterId, Departed, Departure, Member};
 
-/// What is said of a node that was taken out.
+/// The refusal for a removed node.
 pub const NO_MEMBER: &str = "its data directory is no member's any more";
 
 /// How far a node has come.
@@ -20,7 +20,7 @@ pub enum NodeState {
     Pending,
     /// A member that serves.
     Ready,
-    /// On its way out: it finishes what it has begun.
+    /// Leaving the cluster, after it has finished its work.
     Leaving,
 }
 
@@ -44,7 +44,7 @@ pub struct RingStamp {
     pub epoch: u64,
 }
 
-/// What a node says of itself, as a greeting and as the answer to one.
+/// A node's description of itself, in a greeting or its reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// The sender.
@@ -57,7 +57,7 @@ pub struct Hello {
     pub founding: Option<Founding>,
     /// The epoch for which it has pulled everything it gains.
     pub pulled: Option<u64>,
-    /// The NEW nodes that it has heard itself lately.
+    /// The NEW nodes that it has recently been in contact with.
     pub news: Vec<Member>,
     /// Its store holds no record: if its name is taken, it may be that member with a lost disk.
     #[serde(default)]
@@ -90,8 +90,8 @@ pub enum Refusal {
         /// The peer address at which it answers.
         original: String,
     },
-    /// Nobody answers for this member where it was, and it may have gone on there since this copy of
-    /// its data directory was made.
+    /// The member does not answer at its old address, and may have run there since this copy was
+    /// taken.
     Outdated {
         /// The member.
         name: NodeId,
@@ -113,7 +113,7 @@ pub enum Refusal {
         how: Departure,
         /// The epoch since which it is no member.
         epoch: u64,
-        /// What it keeps for others may be older than deletes that are forgotten by now.
+        /// Its hints may be older than tombstones that have been reaped.
         #[serde(default)]
         outdated: bool,
     },

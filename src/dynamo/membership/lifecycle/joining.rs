@@ -1,4 +1,4 @@
-//! What a node does about the ring that it has: get in, pull what it gains, have the move retired.
+//! A node's steps in an existing ring: join, pull its new partitions, and finish the move.
 
 use super::hello::{NodeState, Refusal, same_node};
 use super::limits::{COURTESY, GAINERS_FIRST, LOOK_AROUND, pause};
@@ -7,8 +7,8 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Change, Departed, Member, MemberChange, Ring};
 
 impl LifecycleMachine {
-    /// A member that owns nothing yet is PENDING; one that gains more beside what it serves stays
-    /// READY.
+    /// A member that owns nothing yet is PENDING. A serving member stays READY while it gains
+    /// partitions.
     pub(super) fn current_state(&self) -> NodeState {
         let id = &self.me.member.id;
         match &self.ring {
@@ -70,7 +70,7 @@ impl LifecycleMachine {
             return None;
         }
         if !self.me.fresh {
-            // What was deleted while it was away may be in there.
+            // Its store may hold values that were deleted while it was away.
             out.push(Effect::Exit(Refusal::NotEmpty { name: me.id }));
             return None;
         }
@@ -111,8 +111,8 @@ impl LifecycleMachine {
         gainers.contains(me) || self.now.saturating_sub(since) >= GAINERS_FIRST
     }
 
-    /// Whether a member has pulled all that it gains. That stays true once it is, so an old word of
-    /// the same data directory is as good as a new one.
+    /// Whether a member has pulled all its new partitions. That is final, so an old report from the
+    /// same data directory counts.
     pub(super) fn has_pulled(&self, ring: &Ring, id: &NodeId) -> bool {
         let epoch = Some(ring.move_epoch());
         if *id == self.me.member.id {
@@ -123,8 +123,8 @@ impl LifecycleMachine {
         word.is_some_and(|hello| hello.pulled == epoch)
     }
 
-    /// Whether this node is the first by name of those who want in, or has waited long enough for
-    /// the others. It looks around first, so that it knows the others.
+    /// Whether this node has the smallest name among the joining nodes, or has waited long enough
+    /// for them. It first takes time to discover them.
     fn is_my_turn(&mut self, ring: &Ring) -> bool {
         let line = self.seen.in_line(self.now);
         let mut before = line.range(..self.me.member.id.clone());

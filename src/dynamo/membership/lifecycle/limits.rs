@@ -1,4 +1,4 @@
-//! The waits of a node's life.
+//! The timeouts of the lifecycle.
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
-//! The life of one node, NEW → PENDING → READY → LEAVING, as events in and effects out.
+//! A node's lifecycle, NEW → PENDING → READY → LEAVING, as a state machine: events in, effects out.
 //!
-//! It follows the seed's joining protocol: NEW; wait while the ring moves; go in order of name;
-//! have the change predicted and accepted; PENDING while the gained partitions are pulled; READY.
-//! Where the seed trusted what it had read, each step here rests on something durable: a
-//! [`Founding`] that its members have promised, or an epoch of the ring that a majority accepted.
+//! NEW nodes wait while the ring moves, and then join in the order of their names. A join is
+//! predicted and accepted, and the node is PENDING until it has pulled its partitions. Each step
+//! rests on durable state: a [`Founding`] that its members have promised, or a ring epoch that a
+//! majority has accepted.
 
 mod claims;
 mod founding;
@@ -38,7 +38,7 @@ use limits::{CALM_HELLO, HELLO, pause};
 use neighbours::Neighbours;
 use seeds::SeedOutcomes;
 
-/// What a node is started with.
+/// A node's own identity and settings.
 #[derive(Debug, Clone)]
 pub struct Me {
     /// Itself.
@@ -58,10 +58,10 @@ pub struct Me {
     pub auto_commit: bool,
 }
 
-/// What the lifecycle is told.
+/// The inputs of the lifecycle.
 #[derive(Debug, Clone)]
 pub enum LifecycleEvent {
-    /// Time goes on; several times a second.
+    /// A timer tick, several times a second.
     Tick {
         /// Since this node started.
         now: Duration,
@@ -78,7 +78,7 @@ pub enum LifecycleEvent {
     Greeted {
         /// Which.
         address: String,
-        /// What is there.
+        /// The result.
         outcome: SeedOutcome,
     },
     /// The ring keeper has a ring, and has stored it.
@@ -87,15 +87,14 @@ pub enum LifecycleEvent {
     FoundAsked(Founding),
     /// A node has answered this founder's question.
     FoundAnswered {
-        /// Who.
+        /// The sender.
         from: NodeId,
         /// The attempt that it was asked about.
         attempt: u64,
         /// Its promise, or why not.
         answer: Result<(), FoundRefusal>,
     },
-    /// The proposal that was asked for has ended. If it was carried, or another was, the ring
-    /// change is told beside this.
+    /// The requested proposal has ended. A resulting ring change is a separate event.
     ProposalEnded(Result<(), Loss>),
     /// Everything that this node gains in the move has been pulled and verified.
     TransfersDone {
@@ -104,17 +103,16 @@ pub enum LifecycleEvent {
     },
     /// Whether this node keeps anything for others that they have yet to get.
     KeepsForOthers(bool),
-    /// So many partitions that this node owns must be recovered from their other owners, because
-    /// its store was lost.
+    /// The number of owned partitions that must be recovered after the loss of the store.
     Recovering(usize),
-    /// The discovery of nodes permits or forbids what a new node may begin.
+    /// Discovery changes the node's permission to found or join.
     Permitted(Permission),
     /// The operator stops this node.
     Drain,
 }
 
-/// What a node that is not a member may begin. Where a catalogue has to be heard first, or new nodes
-/// queue there, it is less than everything; what it has begun is decided by promises alone.
+/// Whether a new node may begin to found or join a cluster. Discovery can delay both, for example
+/// until it holds a lock. Safety depends on promises alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Permission {
     /// To found a cluster. Promising another founder needs no permission.
@@ -124,7 +122,7 @@ pub struct Permission {
 }
 
 impl Permission {
-    /// Nobody has to be asked.
+    /// No restriction.
     pub const ALL: Self = Self {
         found: true,
         join: true,
@@ -136,12 +134,12 @@ impl Permission {
     };
 }
 
-/// What the caller does, in this order.
+/// The actions for the caller, in order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
     /// Send [`LifecycleMachine::hello`] to every seed and to these; feed each answer back.
     SayHello {
-        /// The members, and the NEW nodes heard of lately.
+        /// The members, and recently seen NEW nodes.
         known: Vec<Member>,
     },
     /// Get this node's ring. A ring keeper that has a ring takes only newer ones of its cluster.
@@ -166,7 +164,7 @@ pub enum Effect {
     Propose {
         /// The epoch that the change makes.
         epoch: u64,
-        /// What is to change.
+        /// The proposed change.
         change: Change,
     },
     /// Pull the partitions that this node gains.
@@ -174,13 +172,13 @@ pub enum Effect {
         /// The epoch of the ring in which they move.
         epoch: u64,
     },
-    /// The state that others are told, and readiness, have changed.
+    /// The node's published state and readiness have changed.
     EnterState(NodeState),
     /// Stop: this node cannot take part.
     Exit(Refusal),
 }
 
-/// One node's life.
+/// The state machine of one node.
 #[derive(Debug)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -213,7 +211,7 @@ pub struct LifecycleMachine {
     /// Partitions to be recovered.
     recovering: usize,
     permitted: Permission,
-    /// It has asked to become a member, in this life.
+    /// It has asked to join since this start.
     asked: bool,
     /// It has asked, and was sent away: it asks no more.
     turned_away: bool,
@@ -224,7 +222,7 @@ pub struct LifecycleMachine {
 }
 
 impl LifecycleMachine {
-    /// Starts a node with what it was given and what is on its disk; and says what to do at once.
+    /// Starts from the node's settings and stored state, and returns the first effects.
     #[must_use]
     pub fn start(
         me: Me,
@@ -296,7 +294,7 @@ impl LifecycleMachine {
         out
     }
 
-    /// Greets the others within a short time: this node, or one of them, has yet to become known.
+    /// Schedules an early round of greetings, because two nodes do not know each other yet.
     pub fn greet_soon(&mut self) {
         self.next_hello = self.next_hello.min(self.now + HELLO);
     }
@@ -347,7 +345,7 @@ impl LifecycleMachine {
             .as_ref()
             .is_some_and(|own| own.epoch >= ring.epoch)
         {
-            // Of the same epoch it says where a member is reached now.
+            // A ring of the same epoch may carry newer addresses.
             self.ring = self
                 .ring
                 .take()
@@ -367,8 +365,8 @@ impl LifecycleMachine {
         self.turned_away |= self.asked && was_in && is_out;
     }
 
-    /// Why a node that was a member ends: at once if it was forgotten, and otherwise when what it
-    /// keeps for others is with them.
+    /// The reason for a former member to exit: at once if it was forgotten, otherwise after its
+    /// hints are delivered.
     fn farewell(&self) -> Option<Refusal> {
         let gone = self.departure()?;
         let waits = self.keeps_for_others && gone.how != Departure::Forgotten;

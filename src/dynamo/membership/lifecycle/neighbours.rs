@@ -1,4 +1,4 @@
-//! What a node remembers for a while of what the others have told it.
+//! A short-term memory of the other nodes' greetings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,8 +8,8 @@ use super::limits::LATELY;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Member;
 
-/// The last hello of every node, and hearsay of NEW ones. What is older than [`LATELY`] says
-/// nothing about who is there now, so a node that has crashed blocks nobody for longer.
+/// The last hello of every node, and reports of NEW ones. Entries expire after [`LATELY`], which
+/// bounds how long a crashed node blocks others.
 #[derive(Debug, Default)]
 pub(super) struct Neighbours {
     heard: BTreeMap<NodeId, (Duration, Hello)>,
@@ -44,20 +44,20 @@ impl Neighbours {
             .filter_map(fresh)
     }
 
-    /// The NEW nodes heard lately, by name.
+    /// The recently seen NEW nodes, by name.
     pub(super) fn new_ones(&self, now: Duration) -> Vec<Member> {
         let new = self.fresh(now).filter(|h| h.state == NodeState::New);
         new.map(|h| h.from.clone()).collect()
     }
 
-    /// The names of the NEW nodes that this node or one it has heard lately has heard.
+    /// The NEW nodes that this node or a recent neighbour has seen.
     pub(super) fn in_line(&self, now: Duration) -> BTreeSet<NodeId> {
         let new = self.new_ones(now).into_iter().map(|m| m.id);
         new.chain(self.rumoured(now).map(|m| m.id.clone()))
             .collect()
     }
 
-    /// Everybody who seems to be there.
+    /// All recently seen nodes.
     pub(super) fn known(&self, now: Duration) -> Vec<Member> {
         let heard = self.fresh(now).map(|h| &h.from);
         heard.chain(self.rumoured(now)).cloned().collect()

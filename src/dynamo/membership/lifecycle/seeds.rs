@@ -1,5 +1,5 @@
-//! What came of greeting the seeds. It tells an operator what a new node waits for, and the node
-//! whether it is one of its seeds itself.
+//! The outcomes of greeting the seeds. They explain why a new node waits, and show whether it is a
+//! seed itself.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use std::fmt;
 use super::LifecycleMachine;
 use crate::dynamo::ring::Member;
 
-/// Seeds that are told one by one; the others are counted.
+/// Seeds listed individually. The rest are counted.
 const MOST_TOLD: usize = 8;
 
 /// With how many NEW nodes, itself included, a node founds a cluster.
@@ -16,14 +16,15 @@ const MOST_TOLD: usize = 8;
 pub enum Expect {
     /// It founds none.
     JoinOnly,
-    /// With so many.
+    /// With this many nodes.
     Nodes(usize),
-    /// With so many, if one of its seeds turns out to be this node.
+    /// With this many nodes, if one of the seeds turns out to be this node.
     IfSeed(usize),
 }
 
-/// What was found at a seed. One with several addresses is what comes first here of what is at
-/// them: nobody may listen at some, and a name that leads to other nodes too is not this node's.
+/// The outcome of greeting a seed. A seed with several addresses takes the first variant that
+/// applies to any: some may be unused, and a name that also leads to other nodes is not this
+/// node's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SeedOutcome {
     /// A member of a cluster.
@@ -64,7 +65,7 @@ impl fmt::Display for SeedOutcome {
     }
 }
 
-/// The seeds, and what came of the last greeting to each address.
+/// The seeds, and the last outcome for each address.
 #[derive(Debug, Default)]
 pub(super) struct SeedOutcomes {
     /// The addresses of each seed.
@@ -120,7 +121,7 @@ fn is_loopback(address: &str) -> bool {
     address.starts_with("127.") || address.starts_with("[::1]:")
 }
 
-/// What is in the way comes first.
+/// Lists the blocking outcomes first.
 impl fmt::Display for SeedOutcomes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seeds = self.addresses.iter();
@@ -146,7 +147,7 @@ impl fmt::Display for SeedOutcomes {
 }
 
 impl LifecycleMachine {
-    /// What came of the last greeting to an address.
+    /// The outcome of the last greeting to an address.
     #[must_use]
     pub fn outcome_at(&self, address: &str) -> Option<SeedOutcome> {
         self.seeds.outcomes.get(address).copied()

@@ -1,11 +1,11 @@
-//! What a node that does not serve yet waits for, in words for its operator.
+//! Explains to an operator why a node does not serve yet.
 
 use super::LifecycleMachine;
 use super::hello::NodeState;
 use crate::dynamo::node_id::NodeId;
 
 impl LifecycleMachine {
-    /// What this node waits for and what is in the way; nothing when it is READY or leaving.
+    /// The reason for waiting; `None` when the node is READY or leaving.
     #[must_use]
     pub fn waiting_for(&self) -> Option<String> {
         let waiting = match self.state() {
@@ -110,7 +110,7 @@ impl LifecycleMachine {
         voters.map(|member| member.id.clone()).collect()
     }
 
-    /// Tells which of these nodes have not been heard lately.
+    /// Names those of the nodes that have not been seen recently.
     fn silent(&self, ids: &[NodeId]) -> String {
         let is_silent = |id: &&NodeId| self.seen.fresh(self.now).all(|h| h.from.id != **id);
         let silent: Vec<NodeId> = ids.iter().filter(is_silent).cloned().collect();

@@ -1,20 +1,19 @@
-//! A member's side of the promise: what it has bound itself to for the next epoch.
+//! The Paxos acceptor for the next epoch.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Accepted, Ballot, Proposal};
 use crate::dynamo::ring::{PlanError, Ring, RingHash, plan};
 
-/// What a member has promised and accepted for one epoch. It turns to the next epoch by itself
-/// when it is asked after the ring has moved on; store it when a call has changed it, before the
-/// answer leaves.
+/// A member's promise and accepted proposal for one epoch. It advances when it is called under a
+/// newer ring. The caller must store a change before it replies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Acceptor {
     /// The epoch that it decides about.
     pub epoch: u64,
     /// The highest ballot promised.
     pub promised: Option<Ballot>,
-    /// What was accepted last.
+    /// The last accepted proposal.
     pub accepted: Option<Accepted>,
 }
 
@@ -26,11 +25,11 @@ pub enum PredictReply {
     Promised {
         /// Of the ring as this member computed it; the proposer compares.
         hash: RingHash,
-        /// What it accepted earlier and may have been chosen.
+        /// An earlier accepted proposal, which may have been chosen.
         accepted: Option<Accepted>,
     },
-    /// A ballot at least as high was here before: perhaps this very one, in an earlier life of the
-    /// proposer or in a copy of the message.
+    /// An equal or higher ballot was promised before. It may be this one, from a duplicate message
+    /// or an earlier run of the proposer.
     Outbid(Ballot),
     /// This member's ring does not precede the proposed one.
     WrongEpoch {
@@ -64,8 +63,8 @@ pub enum AcceptReply {
 }
 
 impl Acceptor {
-    /// Computes the ring that the change would make, and promises it this ballot. A ballot is
-    /// promised once only, so two lives of a proposer never share a majority.
+    /// Computes the resulting ring, and promises the ballot. A ballot is promised only once, so two
+    /// runs of a proposer never share a majority.
     pub fn predict(
         &mut self,
         ring: &Ring,
@@ -122,8 +121,8 @@ impl Acceptor {
         AcceptReply::Accepted
     }
 
-    /// Forgets what was promised for an epoch that is decided; refuses, with the current epoch, to
-    /// speak about any but the next.
+    /// Drops the promises of a decided epoch. Refuses any epoch but the next, and then returns the
+    /// current one.
     fn turn_to(&mut self, ring: &Ring, epoch: u64) -> Result<(), u64> {
         let current = ring.epoch.max(self.epoch.saturating_sub(1));
         if epoch != current + 1 || ring.epoch != current {

@@ -1,7 +1,6 @@
-//! The promise of a ring epoch: each epoch is decided once, by single-decree Paxos among the
-//! members of the epoch before (Lamport, "Paxos Made Simple"). A *prediction* is its first phase.
-//! In the seed a predicted ring was only a read, so two joiners could both be told yes. Here it
-//! binds the member that answered.
+//! Each ring epoch is decided once, by single-decree Paxos among the members of the previous epoch
+//! (Lamport, "Paxos Made Simple"). A *prediction* is the first phase. It binds the member that
+//! answers, so two joining nodes cannot both succeed.
 //!
 //! A [`Proposer`] lives in memory and may be dropped at any time. An [`Acceptor`] must be stored
 //! whenever a call has changed it, before the answer is sent.
@@ -22,8 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Change, RingHash};
 
-/// The rank of an attempt: the higher round wins, and the proposer's name tells equal rounds
-/// apart.
+/// The rank of an attempt. The higher round wins, and the proposer's name breaks ties.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ballot {
     /// Rises with every attempt.
@@ -58,6 +56,6 @@ pub struct Proposal {
 pub struct Accepted {
     /// The highest ballot under which it was accepted.
     pub ballot: Ballot,
-    /// What was accepted.
+    /// The accepted proposal.
     pub proposal: Proposal,
 }

@@ -17,8 +17,8 @@ pub struct Unreachable;
 pub enum ProposerStep {
     /// Nothing yet.
     Wait,
-    /// A majority has promised: ask every acceptor to accept this, under the same ballot. It is
-    /// somebody else's proposal if that may have been chosen already.
+    /// A majority has promised: ask every acceptor to accept this under the same ballot. It is
+    /// another node's proposal if that may have been chosen already.
     Accept(Proposal),
     /// The epoch is decided, for good.
     Committed {
@@ -27,7 +27,7 @@ pub enum ProposerStep {
         /// False when an earlier proposal was finished instead of the proposer's own.
         mine: bool,
     },
-    /// No majority any more. The change may still be finished later by somebody else.
+    /// A majority is out of reach. Another proposer may still complete the change.
     Lost(Loss),
 }
 
@@ -42,7 +42,7 @@ pub enum Loss {
     CannotFollow(PlanError),
     /// An acceptor computes another ring from the same change.
     HashesDiffer {
-        /// Who.
+        /// That acceptor.
         node: NodeId,
         /// The proposer's ring.
         own: RingHash,
@@ -51,7 +51,7 @@ pub enum Loss {
     },
     /// The epoch was decided without this proposal: take the newer ring first.
     WrongEpoch {
-        /// The newest epoch heard of.
+        /// The newest reported epoch.
         current: u64,
     },
 }
@@ -121,7 +121,7 @@ impl Proposer {
         &self.ballot
     }
 
-    /// What it wants.
+    /// The proposal.
     #[must_use]
     pub fn proposal(&self) -> &Proposal {
         &self.own
@@ -189,7 +189,7 @@ impl Proposer {
         self.count(vote)
     }
 
-    /// Counts a vote of the phase, and goes on if that is decided by it.
+    /// Counts a vote, and advances if it decides the phase.
     fn count(&mut self, vote: Result<(), Loss>) -> ProposerStep {
         let Some(decided) = self.poll.count(vote, self.ring.epoch) else {
             return ProposerStep::Wait;
@@ -205,8 +205,8 @@ impl Proposer {
         }
     }
 
-    /// A majority has promised. What one of them accepted earlier may have been chosen, so it is
-    /// finished before anything new.
+    /// Begins the second phase. An earlier accepted proposal may have been chosen, so it takes
+    /// precedence.
     fn start_accepting(&mut self, earlier: Option<Accepted>) -> ProposerStep {
         let chosen = match earlier.map(|earlier| self.adopt(earlier)) {
             Some(Ok(proposal)) => proposal,
@@ -276,7 +276,7 @@ impl Poll {
         known.map(|i| self.silent.swap_remove(i)).is_some()
     }
 
-    /// What the phase comes to, once that is certain.
+    /// Counts a vote, and returns the phase's result once it is certain.
     fn count(&mut self, vote: Result<(), Loss>, epoch: u64) -> Option<Result<(), Loss>> {
         match vote {
             Ok(()) => self.votes += 1,

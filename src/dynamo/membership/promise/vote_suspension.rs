@@ -1,14 +1,13 @@
 //! What keeps a member from voting that has gone back in time, and so has forgotten promises.
 //!
-//! A member votes about epoch E + 1 only with ring E in force. So what it has forgotten is about
-//! epochs up to X + 1 if no ring after X had been decided by then. It knows such an X once enough
-//! voters of ring X have told it, since it started, of an older ring: none of them had voted about
-//! X + 1 when it forgot, and without one of them there is no majority.
+//! A member votes on epoch E + 1 only under ring E. So its lost promises concern epochs up to X +
+//! 1, if no ring after X was decided by then. It knows such an X once enough voters of ring X have
+//! reported an older ring since its start: none of them had voted on X + 1, and every majority
+//! includes one of them.
 //!
-//! Where most voters have gone back in time, as when a whole cluster is restored from copies, those
-//! that remember are no majority, and no ring would ever follow. Then the others vote again as soon
-//! as every voter has told which ring it has, and none has a later one: what they had agreed to and
-//! have forgotten is in force nowhere.
+//! If most voters were rolled back, as after a restore of the whole cluster, the rest are no
+//! majority and the ring could never change. The rolled-back voters then vote again once every
+//! voter has reported its ring and none is newer: their lost votes have taken effect nowhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +38,7 @@ impl VoteSuspension {
         }
     }
 
-    /// The first epoch that each node has told of since this began.
+    /// The first epoch that each node has reported during the suspension.
     pub fn heard(&self) -> impl Iterator<Item = (&NodeId, u64)> {
         self.heard.iter().map(|(node, epoch)| (node, *epoch))
     }
@@ -69,7 +68,7 @@ impl VoteSuspension {
         let voters = ring.voters().count();
         let was_behind = |id: &NodeId| self.heard.get(id).is_some_and(|epoch| *epoch < ring.epoch);
         let others = ring.voters().map(|m| &m.id).filter(|id| *id != me);
-        // Every majority has one of so many others.
+        // Every majority includes one of this many voters.
         let enough = voters - voters / 2;
         if self.through.is_none() && others.filter(|id| was_behind(id)).count() >= enough {
             self.through = Some(ring.epoch + 1);
@@ -95,7 +94,7 @@ impl VoteSuspension {
         let voters: Vec<&NodeId> = ring.voters().map(|member| &member.id).collect();
         let has_told = |id: &&&NodeId| self.heard.get(**id).is_some_and(|at| *at <= ring.epoch);
         let forgetful = |id: &&&NodeId| self.forgetful.contains(**id);
-        // This member is a voter that has not told itself, and is forgetful.
+        // This member is a rolled-back voter too, and has no report from itself.
         let all_told = voters.iter().filter(has_told).count() + 1 >= voters.len();
         let remember = voters
             .len()

@@ -1,4 +1,4 @@
-//! What the staged changes would do.
+//! The effects of the staged changes.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +21,9 @@ use crate::wire::transfers::Burden;
 
 /// A plan that is asked for.
 pub(super) struct Plan {
-    /// What is staged in it.
+    /// Its staged changes.
     pub(super) staged: Vec<MemberChange>,
-    /// Who is to get nothing; otherwise those that do not answer now.
+    /// The members that are to gain nothing. By default, those that do not answer.
     pub(super) without: Option<Vec<NodeId>>,
     /// Whether it is another one than before.
     pub(super) changed: bool,
@@ -31,7 +31,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// What is staged in this ring, by the request at hand or before.
+    /// The changes staged in this ring, by this request or earlier ones.
     pub(super) fn of(ring: &Ring, changed: bool) -> Self {
         Self {
             staged: ring.membership.staged.clone(),
@@ -49,7 +49,7 @@ impl Plan {
         }
     }
 
-    /// What it would do to the ring.
+    /// Answers with the plan's effect on the ring.
     pub(super) async fn answer(
         self,
         api: &AdminApi,
@@ -59,7 +59,7 @@ impl Plan {
         Ok(self.show(api, ring, &burdens))
     }
 
-    /// The same, by what the members have said already.
+    /// Shows the plan, from replies that the members have already given.
     pub(super) fn show(
         self,
         api: &AdminApi,
@@ -97,7 +97,7 @@ impl Plan {
     }
 }
 
-/// Says so in an answer if nothing was done.
+/// Marks the answer of a dry run.
 pub(super) fn mark(answer: &mut Value, dry_run: bool) {
     if dry_run {
         extend(answer, json!({"dry_run": true}));
@@ -191,8 +191,7 @@ pub(super) fn holds_its_data(id: &NodeId, burdens: &Answers<Burden>) -> bool {
     burden.is_some_and(|(_, burden)| burden.is_some_and(is_whole))
 }
 
-/// About what a node has to pull: its partitions, each as heavy as those of the owners are on
-/// average. The rate is its own.
+/// Estimates a node's transfer from the owners' average partition size and its own rate.
 fn cost(load: &Load, outline: &Outline, known: &BTreeMap<&NodeId, Burden>) -> Burden {
     let held = |node: &NodeId| {
         let load = outline.loads.iter().find(|load| load.node == *node);
@@ -227,8 +226,7 @@ fn owned_bytes(burden: &Burden) -> u128 {
     u128::from(burden.bytes) * owned_keys(burden) / u128::from(burden.keys.max(1))
 }
 
-/// Shares are counted in so small parts of a key, or byte, that what is rounded away of each of the
-/// partitions comes to nothing in their sum.
+/// The fixed-point scale of shares, so that rounding errors do not add up over partitions.
 const PARTS: u128 = 1 << 32;
 
 fn mean(of: impl Iterator<Item = u128>) -> u128 {
@@ -236,7 +234,7 @@ fn mean(of: impl Iterator<Item = u128>) -> u128 {
     sum / count.max(1)
 }
 
-/// What a node begins with that has not been measured.
+/// The rate assumed for a node that has reported none.
 const DEFAULT_RATE: u64 = 16 << 20;
 
 fn numbers(partitions: &[Partition]) -> Vec<u16> {

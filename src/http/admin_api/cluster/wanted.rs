@@ -48,7 +48,7 @@ pub(super) enum Wanted {
 }
 
 impl Wanted {
-    /// Whether what is lost by it has been accepted.
+    /// Whether the operator has accepted the possible data loss.
     pub(super) fn accepts_loss(&self) -> bool {
         match self {
             Self::Forget { accept, .. } => *accept,
@@ -89,7 +89,7 @@ impl Wanted {
 }
 
 fn is_replaced(ring: &Ring, old: &NodeId, new: &NodeId) -> bool {
-    // The ring knows who came in the change under way, and after that only who is there.
+    // The ring records a new member's join only while the change is under way.
     let mut before = ring.membership.under_way.iter().flat_map(|c| &c.before);
     let was_there = ring.is_leaving(old) && before.any(|m| m.id == *new);
     let is_there = ring.member(new).is_some() && !ring.is_leaving(new);

@@ -6,7 +6,7 @@ use super::super::history::{ClientAction, ClientOutcome, Operation};
 use super::key::{KeyHistory, had_expired};
 use super::violation::{Breach, Findings, describe, shows};
 
-/// Looks at each answer of the key that showed values.
+/// Checks each answer that showed values of the key.
 pub(super) fn check(key: &KeyHistory<'_>, findings: &mut Findings) {
     let mut last_of_session: BTreeMap<u32, &Operation> = BTreeMap::new();
     for read in &key.operations {
@@ -22,7 +22,7 @@ pub(super) fn check(key: &KeyHistory<'_>, findings: &mut Findings) {
     }
 }
 
-/// Values that nobody wrote, whose write was refused, or that are there twice.
+/// Finds values that were never written, were refused, or appear twice.
 fn foreign(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     let mut seen = BTreeSet::new();
     for value in read.values.iter().flatten() {
@@ -53,10 +53,8 @@ fn foreign(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     }
 }
 
-/// A value beside another that had covered it: no replica may ever hold both, unless it has yet to
-/// hear of one of them. A sloppy write may be with fallbacks only, and a write that two nodes minted,
-/// because the first kept silent, is known for one by those who have it; so a read that is not strict
-/// may show the first attempt once more, until they are heard.
+/// Finds a value that is shown beside one that covered it. A sloppy read is allowed to show that
+/// for a while: a write may be only on fallbacks, or may have been minted twice after a timeout.
 fn beside(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     let shown = key.shown(read);
     for (by, cover) in key.among(&shown) {

@@ -6,7 +6,7 @@ use super::super::history::{ClientAction, History, Operation, RunPhase};
 use super::key::KeyHistory;
 use super::violation::{Breach, Findings, describe, shows};
 
-/// Looks at each final read of the key, and compares them.
+/// Checks each final read of the key, and compares them.
 pub(super) fn check(key: &KeyHistory<'_>, findings: &mut Findings) {
     let finals = key.operations.iter();
     let finals = finals.filter(|o| o.is_final() && o.is_read());
@@ -54,7 +54,7 @@ fn returned(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     }
 }
 
-/// All nodes must show the same, and each of them the same twice. What expires may do so in between.
+/// All nodes must agree, in both rounds. A value may expire in between.
 fn compare(key: &KeyHistory<'_>, finals: &[&Operation], findings: &mut Findings) {
     let lasts = |value: &&String| key.writer(value).is_none_or(|write| write.ttl.is_none());
     let set = |read: &Operation| -> BTreeSet<String> {

@@ -24,8 +24,8 @@ pub(super) struct KeyHistory<'a> {
     by_value: HashMap<&'a str, usize>,
 }
 
-/// Whether the write's value had surely expired before the read began. Nobody knows when a write was done
-/// that was not answered.
+/// Whether the value had certainly expired before the read began. An unanswered write has no known
+/// time.
 pub(super) fn had_expired(write: &Operation, read: &Operation) -> bool {
     let ends = write
         .ttl
@@ -81,9 +81,8 @@ impl<'a> KeyHistory<'a> {
         covers.is_some_and(|covers| covers.contains(other))
     }
 
-    /// Rule 2: the writes whose absence or presence a read explains. They are shown, or covered by
-    /// what is shown, or by a delete that was under way before the read was answered, or may have expired
-    /// by then.
+    /// Rule 2: the writes that a read explains. Each is shown, covered by a shown value or by a
+    /// delete invoked before the read ended, or may have expired.
     pub(super) fn explained_by(&self, read: &Operation) -> Bits {
         let mut out = self.known_with(self.shown(read));
         out.join(&self.places(|write| {
@@ -120,7 +119,7 @@ impl<'a> KeyHistory<'a> {
         writes
     }
 
-    /// Values must be unique, or nobody can tell who wrote what.
+    /// Values must be unique, so that each identifies its write.
     fn name_writes(&mut self, key: &str) -> Result<(), Error> {
         for write in self.operations.iter().filter(|o| o.op != ClientAction::Get) {
             let (id, place) = (write.id, self.writes.len());

@@ -6,17 +6,17 @@ use serde::Serialize;
 
 use super::super::history::{ClientAction, ClientOutcome, History, Operation, RunPhase};
 
-/// Of the operations while a fault is there, so many of a hundred must have a known result.
+/// The percentage of operations during faults that must have a known result.
 const DETERMINATE_IN_FAULTS: usize = 30;
 
-/// Of all operations, so many.
+/// The percentage of all operations that must have one.
 const DETERMINATE: usize = 90;
 
 /// What there was to check.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(in super::super) struct RunCounts {
     pub(in super::super) keys: usize,
-    /// All but the final reads: done, surely not done, and those of which nobody knows.
+    /// All operations except the final reads, whatever their outcome.
     pub(in super::super) operations: usize,
     pub(in super::super) ok: usize,
     pub(in super::super) fail: usize,

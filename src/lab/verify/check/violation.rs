@@ -12,7 +12,7 @@ use super::super::history::{ClientAction, Operation};
 pub(super) enum Breach {
     /// An acknowledged value is gone, and nothing that had seen it stands in its place.
     Lost,
-    /// A value that nobody wrote there.
+    /// A value that was never written to the key.
     Phantom,
     /// A value whose write was refused.
     Dirty,
@@ -72,7 +72,7 @@ pub(in super::super) struct Violation {
     pub(super) value: String,
     /// What happened.
     text: String,
-    /// The operations to look at, the one that shows it first.
+    /// The relevant operations, starting with the one that shows the violation.
     pub(super) operations: Vec<u64>,
     /// The clock that goes with the value, if its write was answered.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -125,7 +125,7 @@ impl Findings {
         violation.answers += 1;
     }
 
-    /// Notes one of what `write` wrote; `other` is to be looked at too.
+    /// Records a violation about a write's value. `other` is a related operation.
     pub(super) fn note_write(
         &mut self,
         kind: Breach,
@@ -153,7 +153,7 @@ impl Findings {
         self.0.insert(place, violation);
     }
 
-    /// Whether this was noted already of what was written there.
+    /// Whether this violation is already recorded for the write.
     pub(super) fn has(&self, kind: Breach, write: &Operation) -> bool {
         let value = write.value.clone().unwrap_or_default();
         self.0.contains_key(&(kind, write.key.clone(), value))
