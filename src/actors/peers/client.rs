@@ -21,7 +21,7 @@ use rustls::pki_types::ServerName;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
-use super::streams::{Streamed, Streams};
+use super::streams::{StreamPool, Streamed};
 use crate::actors::view::timely::timely;
 use crate::discovery::names;
 use crate::dynamo::node_id::NodeId;
@@ -83,7 +83,7 @@ impl<'a> To<'a> {
 pub struct PeerClient {
     client: awc::Client,
     proof: PeerIdentity,
-    streams: Rc<Streams>,
+    streams: Rc<StreamPool>,
 }
 
 /// Why a call has no answer.

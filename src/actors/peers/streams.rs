@@ -27,7 +27,7 @@ const MOST_IDLE: usize = 128;
 
 /// The idle streams of one thread.
 #[derive(Default)]
-pub(super) struct Streams {
+pub(super) struct StreamPool {
     idle: RefCell<Vec<BatchStream>>,
     not_before: Cell<Option<Instant>>,
 }
@@ -48,7 +48,7 @@ pub(super) enum Streamed {
     Broken,
 }
 
-impl Streams {
+impl StreamPool {
     /// Sends a batch on an idle stream. Dropping the future closes the stream, so a late reply is never
     /// taken for that of another batch.
     pub(super) async fn exchange(&self, node: &NodeId, address: &str, batch: Bytes) -> Streamed {

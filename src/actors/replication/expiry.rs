@@ -30,8 +30,10 @@ const PAUSE: Duration = Duration::from_secs(2);
 const TURN_MS: u64 = 300_000;
 /// Records read together.
 const PAGE: usize = 256;
-/// After each record that was read and not changed: about a hundred times what reading it takes.
-const REST: Duration = Duration::from_micros(150);
+/// Expired records are collected over pages up to this number, since each removal syncs on every owner.
+const BATCH: usize = 64;
+/// The pause for each scanned record that has not expired: over a hundred times the cost of reading it.
+const REST: Duration = Duration::from_micros(300);
 /// What removing one record is taken to cost.
 const COST: u64 = 512;
 /// How long one call may take.
@@ -78,9 +80,10 @@ impl Expiry {
         removed: &mut usize,
     ) -> Result<(), Fault> {
         let (node, next, mut after) = (&self.0, self.0.records.next_expiry(), None);
+        let mut due = Vec::new();
         loop {
             let page = node.records.scan(partition, after.as_ref(), PAGE)?;
-            let (read, mut due) = (page.entries.len(), Vec::new());
+            let mut rest = Duration::ZERO;
             for (key, state) in page.entries {
                 let state = decode_state(&state).unwrap_or_default();
                 let over = state
@@ -88,15 +91,20 @@ impl Expiry {
                     .filter(|end| self.is_due(ring, partition, *end))
                     .max();
                 next.note(partition, state.ends().filter(|end| Some(*end) > over));
-                due.extend(over.map(|end| (end, key)));
+                match over {
+                    Some(end) => due.push((end, key)),
+                    None => rest += REST,
+                }
             }
-            let (asked, first) = (due.len(), due.iter().map(|(end, _)| *end).min());
-            let done = self.remove(ring, due).await?;
-            // The store may have refused some.
-            next.note(partition, first.filter(|_| done < asked));
-            *removed += done;
-            sleep(REST * u32::try_from(read - done).unwrap_or(0)).await;
             after = page.next_after;
+            if due.len() >= BATCH || after.is_none() {
+                let (asked, first) = (due.len(), due.iter().map(|(end, _)| *end).min());
+                let done = self.remove(ring, std::mem::take(&mut due)).await?;
+                // The store may have refused some.
+                next.note(partition, first.filter(|_| done < asked));
+                *removed += done;
+            }
+            sleep(rest).await;
             if after.is_none() {
                 return Ok(());
             }

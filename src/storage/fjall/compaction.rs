@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
 
 use fjall::AbstractTree;
 use rustix::process::setpriority_process;
@@ -12,11 +11,10 @@ use rustix::process::setpriority_process;
 use super::failure::of_io;
 use super::merge::merge_all;
 use super::opened::{NICE, Opened};
-use crate::clock::monotonic;
 use crate::storage::{EngineError, Mutation, Sync};
 
-/// A compaction that gave way to writes is tried again after this time.
-const RETRY_AFTER: Duration = Duration::from_mins(10);
+/// A compaction that gave way to writes is tried again after this many steps, which are a second apart.
+const RETRY_AFTER: u32 = 600;
 
 /// A full compaction of the records, in steps. No step waits for the engine's threads.
 #[derive(Default)]
@@ -28,7 +26,8 @@ pub(super) enum Compaction {
     Flushing,
     /// With the flag that stops the thread.
     Merging(JoinHandle<fjall::Result<bool>>, Arc<AtomicBool>),
-    Abandoned(Instant),
+    /// With the steps left until the retry.
+    Abandoned(u32),
 }
 
 impl Compaction {
@@ -59,18 +58,14 @@ impl Compaction {
             }
             Self::Merging(merging, _) if merging.is_finished() => match merging.join() {
                 Ok(Err(why)) => return Err(opened.failure(why)),
-                Ok(Ok(false)) => Self::Abandoned(monotonic()),
+                Ok(Ok(false)) => Self::Abandoned(RETRY_AFTER),
                 Ok(Ok(true)) | Err(_) => {
                     release(opened)?;
                     Self::Idle
                 }
             },
-            Self::Abandoned(at) if at.elapsed() >= RETRY_AFTER => Self::Wanted,
-            waiting @ (Self::Idle
-            | Self::Wanted
-            | Self::Flushing
-            | Self::Merging(..)
-            | Self::Abandoned(_)) => waiting,
+            Self::Abandoned(left) => left.checked_sub(1).map_or(Self::Wanted, Self::Abandoned),
+            waiting @ (Self::Idle | Self::Wanted | Self::Flushing | Self::Merging(..)) => waiting,
         })
     }
 

@@ -2,6 +2,7 @@
 //! every member allows their removal, and removes them.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,6 +33,8 @@ use crate::wire::state::decode_state;
 
 /// Records read at once.
 const PAGE: usize = 256;
+/// Tombstones are collected over pages up to this number, since each removal syncs on every owner.
+const BATCH: usize = 64;
 /// How long one call may take.
 const CALL_TIME: Duration = Duration::from_secs(5);
 
@@ -122,6 +125,7 @@ impl Sweeps {
             ring,
             partition,
             followed: Followed::default(),
+            is_allowed: false,
             reaped: 0,
         };
         let swept = pass.run(view, steady, &before).await;
@@ -272,12 +276,13 @@ struct TombstonePass<'a> {
     partition: Partition,
     /// Those that stay for now.
     followed: Followed,
+    /// Whether the members have been asked, and allow removals.
+    is_allowed: bool,
     reaped: u64,
 }
 
 impl TombstonePass<'_> {
-    /// Asks the other owners of those that are new, and of those that were agreed on long enough ago;
-    /// these are removed if they still agree.
+    /// Scans the partition, and advances each tombstone whose wait is over.
     async fn run(
         &mut self,
         view: &View,
@@ -289,12 +294,17 @@ impl TombstonePass<'_> {
         let owners = &ring.placement(partition).owners;
         let place = owners.iter().position(|id| *id == view.me).unwrap_or(0);
         let turn = sweeps.grace * u32::try_from(place).unwrap_or(u32::MAX);
-        let (mut after, mut is_allowed) = (None, false);
+        let is_early = |wait: &TombstoneWait| matches!(wait, TombstoneWait::Turn(since) if now < *since + turn);
+        if !before.is_empty() && before.values().all(is_early) {
+            // An earlier owner is still in charge, so the scan is saved.
+            return Err(SweepError::Blocked(Blocked::Grace));
+        }
+        let (mut new, mut due) = (Records::new(), Records::new());
+        let mut after = None;
         loop {
             let page = node.records.scan(partition, after.as_ref(), PAGE);
             let page = page.map_err(SweepError::Store)?;
             let bytes: usize = page.entries.iter().map(|(_, state)| state.len()).sum();
-            let (mut new, mut due) = (Records::new(), Records::new());
             for (key, state) in page.entries {
                 let Some(grace) = grace_of(&state, sweeps.grace) else {
                     continue;
@@ -312,27 +322,55 @@ impl TombstonePass<'_> {
                     }
                 }
             }
-            let agreed = sweeps.agree(ring, owners, new).await?;
-            let digests = agreed
-                .iter()
-                .map(|(key, state)| record_digest(key.as_bytes(), state));
-            self.followed
-                .extend(digests.map(|digest| (digest, TombstoneWait::Grace(now))));
-            let due = sweeps.agree(ring, owners, due).await?;
-            if !due.is_empty() && !is_allowed {
-                let statuses = sweeps.statuses(view, ring, partition, steady).await;
-                allowed(sweeps.grace, partition, &statuses).map_err(SweepError::Blocked)?;
-                is_allowed = true;
+            after = page
+                .next_after
+                .filter(|_| self.followed.len() + new.len() < FOLLOWED);
+            if after.is_some() {
+                node.background.turn(WorkKind::Reaping, bytes as u64).await;
+                if new.len() + due.len() < BATCH {
+                    continue;
+                }
             }
-            if !due.is_empty() {
-                self.reaped += sweeps.reap(ring, partition, due).await?;
-            }
-            after = page.next_after;
-            if after.is_none() || self.followed.len() >= FOLLOWED {
+            self.follow(take(&mut new), now).await?;
+            self.reap(view, steady, take(&mut due)).await?;
+            if after.is_none() {
                 return Ok(());
             }
-            node.background.turn(WorkKind::Reaping, bytes as u64).await;
         }
+    }
+
+    /// Starts the grace period of the tombstones that all owners hold.
+    async fn follow(&mut self, new: Records, now: Duration) -> Result<(), SweepError> {
+        let (sweeps, ring, partition) = (self.sweeps, self.ring, self.partition);
+        let owners = &ring.placement(partition).owners;
+        let agreed = sweeps.agree(ring, owners, new).await?;
+        let digests = agreed
+            .iter()
+            .map(|(key, state)| record_digest(key.as_bytes(), state));
+        self.followed
+            .extend(digests.map(|digest| (digest, TombstoneWait::Grace(now))));
+        Ok(())
+    }
+
+    /// Removes the tombstones that all owners hold, if every member allows it.
+    async fn reap(
+        &mut self,
+        view: &View,
+        steady: Duration,
+        due: Records,
+    ) -> Result<(), SweepError> {
+        let (sweeps, ring, partition) = (self.sweeps, self.ring, self.partition);
+        let owners = &ring.placement(partition).owners;
+        let due = sweeps.agree(ring, owners, due).await?;
+        if !due.is_empty() && !self.is_allowed {
+            let statuses = sweeps.statuses(view, ring, partition, steady).await;
+            allowed(sweeps.grace, partition, &statuses).map_err(SweepError::Blocked)?;
+            self.is_allowed = true;
+        }
+        if !due.is_empty() {
+            self.reaped += sweeps.reap(ring, partition, due).await?;
+        }
+        Ok(())
     }
 }
 

@@ -265,7 +265,7 @@ async fn a_tombstone_of_expired_values_alone_waits_for_steady_members_but_not_fo
     alone.write(&key("expired"), &expired).await;
     alone.write(&key("deleted"), &tombstone()).await;
     let mut sweeps = Sweeps::new(alone.context(), STEADY);
-    for (steady, reaped) in [(STEADY, 0), (STEADY / 2, 0), (STEADY, 1)] {
+    for (steady, reaped) in [(STEADY / 2, 0), (STEADY, 1), (STEADY, 1)] {
         assert_eq!(sweeps.sweep(steady).await.reaped, reaped);
     }
     assert_eq!(alone.state(&key("expired")), None);
