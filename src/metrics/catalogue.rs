@@ -133,7 +133,7 @@ catalogue! {
     REAPED Counter "quorate_tombstones_reaped" []
         "Deletes forgotten under this node's lead";
     REAP_CANDIDATES Gauge "quorate_tombstones_candidates" []
-        "Deletes on which all owners agree, and which wait for the grace";
+        "Deletes that wait for the grace period or for an earlier owner";
     REAP_BLOCKED Gauge "quorate_reaping_blocked_partitions" ["reason"]
         "Partitions whose deletes could not be forgotten in the last sweep";
     EPOCH Gauge "quorate_ring_epoch" []

@@ -39,7 +39,7 @@ pub struct ReapingStatus {
     pub grace_seconds: u64,
     /// For how long nothing has happened to this node, in seconds.
     pub steady_seconds: u64,
-    /// Tombstones on which all owners agree, and which wait for the grace.
+    /// Tombstones that wait for the grace period or for an earlier owner.
     pub candidates: usize,
     /// Tombstones removed under this node's lead since its start.
     pub reaped: u64,
