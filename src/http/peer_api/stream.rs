@@ -35,8 +35,9 @@ pub(in crate::http) async fn serve_stream(
     let (head, activity) = (request.head(), http.io_ref().activity());
     let is_proved = http.io_ref().inner().is_tls();
     let answer = match (check(node, head, is_proved), ws::handshake(head)) {
+        _ if request.path() != BATCH_PATH => Response::not_found().drop_body(),
         (Err(refusal), _) => Response::new(refusal.0).drop_body(),
-        (Ok(()), Ok(mut accept)) if request.path() == BATCH_PATH => accept.finish().drop_body(),
+        (Ok(()), Ok(mut accept)) => accept.finish().drop_body(),
         (Ok(()), _) => Response::bad_request().drop_body(),
     };
     let is_accepted = answer.status() == StatusCode::SWITCHING_PROTOCOLS;

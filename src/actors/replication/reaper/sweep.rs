@@ -294,9 +294,12 @@ impl TombstonePass<'_> {
         let owners = &ring.placement(partition).owners;
         let place = owners.iter().position(|id| *id == view.me).unwrap_or(0);
         let turn = sweeps.grace * u32::try_from(place).unwrap_or(u32::MAX);
-        let is_early = |wait: &TombstoneWait| matches!(wait, TombstoneWait::Turn(since) if now < *since + turn);
+        let is_early = |wait: &TombstoneWait| match *wait {
+            TombstoneWait::Turn(since) => now < since + turn,
+            TombstoneWait::Grace(_) => false,
+        };
         if !before.is_empty() && before.values().all(is_early) {
-            // An earlier owner is still in charge, so the scan is saved.
+            // An earlier owner is still in charge, so the scan is skipped.
             return Err(SweepError::Blocked(Blocked::Grace));
         }
         let (mut new, mut due) = (Records::new(), Records::new());
@@ -331,7 +334,7 @@ impl TombstonePass<'_> {
                     continue;
                 }
             }
-            self.follow(take(&mut new), now).await?;
+            self.follow(take(&mut new)).await?;
             self.reap(view, steady, take(&mut due)).await?;
             if after.is_none() {
                 return Ok(());
@@ -340,10 +343,11 @@ impl TombstonePass<'_> {
     }
 
     /// Starts the grace period of the tombstones that all owners hold.
-    async fn follow(&mut self, new: Records, now: Duration) -> Result<(), SweepError> {
+    async fn follow(&mut self, new: Records) -> Result<(), SweepError> {
         let (sweeps, ring, partition) = (self.sweeps, self.ring, self.partition);
         let owners = &ring.placement(partition).owners;
         let agreed = sweeps.agree(ring, owners, new).await?;
+        let now = sweeps.started.elapsed();
         let digests = agreed
             .iter()
             .map(|(key, state)| record_digest(key.as_bytes(), state));

@@ -351,7 +351,7 @@ impl<'a> GroupCommit<'a> {
         Ok(self.place(context))
     }
 
-    /// Where an operation under these terms is done.
+    /// Whether an operation goes to the record or to a hint.
     pub(super) fn place(&self, context: &ReplicaContext) -> Destination {
         let target = self.view.stands_for(context.set).cloned();
         target.map_or(Destination::Record, Destination::Hint)
