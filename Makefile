@@ -55,7 +55,7 @@ fix: rust
 	cargo fmt
 
 # A cluster beside what the machine allows, a release, and etcd and Redis if they are installed; about
-# six minutes after the builds. Fails if a target is missed. RELEASE is any commit.
+# ten minutes after the builds. Fails if a target is missed. RELEASE is any commit.
 RELEASE = 0ae24d0
 bench: rust $(TOOLS)/release-$(RELEASE)
 	cargo build --release

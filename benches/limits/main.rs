@@ -26,8 +26,12 @@ use process::Processes;
 /// Whatever goes wrong ends the run and is shown.
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
+/// Marks a target that is missed.
+const MISSED: &str = "MISSED";
+
 const USAGE: &str = "usage: limits [--seconds S] [--repeats N] [--quorate PATH] [--release PATH]
        limits growth [--seconds S] [--quorate PATH]
+       limits join [--quorate PATH]
        limits compare [--seconds S] [--repeats N] PATH[ FLAG…] PATH[ FLAG…]…
        limits echo ADDRESS
        limits bare ADDRESS LOG PEER PEER";
@@ -45,6 +49,10 @@ fn main() -> Outcome<()> {
         ["growth", ref words @ ..] => {
             let (plan, _) = plan(words)?;
             drive(|dir, processes| growth::measure(&plan, dir, processes))
+        }
+        ["join", ref words @ ..] => {
+            let (plan, _) = plan(words)?;
+            drive(|dir, processes| Ok(join::verdict(&plan, dir, processes)))
         }
         ref words => match plan(words)? {
             (plan, clusters) if clusters.is_empty() => {
@@ -121,7 +129,7 @@ fn drive(measure: impl FnOnce(&Path, &Processes) -> Outcome<String> + Send) -> O
     });
     let report = outcome?;
     std::io::stdout().write_all(report.as_bytes())?;
-    if report.contains(targets::MISSED) {
+    if report.contains(MISSED) {
         return Err("a target is missed".into());
     }
     Ok(())

@@ -4,15 +4,12 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use super::Outcome;
 use super::cells::{Cell, GET, GET_ALONE, Load, PUT, PUT_ALONE, PUT_SLOWLY, Plan, cell};
 use super::others::Other;
 use super::process::{Processes, largest_rss};
 use super::spread::Spread;
+use super::{MISSED, Outcome};
 use super::{join, systems};
-
-/// Marks a target that is missed.
-pub(crate) const MISSED: &str = "MISSED";
 
 const OURS: &str = "quorate";
 const RELEASE: &str = "quorate, release";
@@ -94,14 +91,7 @@ pub(crate) fn measure(plan: &Plan, dir: &Path, processes: &Processes) -> Outcome
     )?;
     verdicts(&rows, &mut out)?;
     processes.kill_all();
-    let seconds = join::measure(plan, &dir.join("join"), processes)?;
-    let verdict = if seconds.median <= 2.0 { "met" } else { MISSED };
-    let (load, shown) = (join::JOIN.name, seconds.shown(2));
-    writeln!(
-        out,
-        "| {load} | p99 of a second | before | {shown} | ≤ 2 | {verdict} |"
-    )?;
-    Ok(out)
+    Ok(out + &join::verdict(plan, &dir.join("join"), processes))
 }
 
 fn figures(rows: &[Row], out: &mut String) -> std::fmt::Result {
