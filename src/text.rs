@@ -63,6 +63,14 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     digits.map(Option::unwrap_or_default).collect()
 }
 
+/// The sixteen digits of a number, without an allocation.
+pub(crate) fn hex_digits(number: u64) -> [u8; 16] {
+    std::array::from_fn(|at| {
+        let digit = (number >> (60 - 4 * at) & 15) as u8;
+        digit + if digit < 10 { b'0' } else { b'a' - 10 }
+    })
+}
+
 /// Bytes as a part of a URL: all but letters, digits, `-._~` and these others are percent-encoded.
 pub(crate) fn percent_encoded(bytes: &[u8], others: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len());

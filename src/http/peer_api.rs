@@ -70,7 +70,7 @@ async fn serve(
     match request.path() {
         BATCH_PATH => {
             let batch = admitted_batch(&node, request.head(), &body)?;
-            encoded(node.batch(batch).await?.encode())
+            encoded(Ok(node.batch(batch).await?.encode()))
         }
         PING_PATH => Ok(HttpResponse::Ok().body(pong(&body, node.view.load().has_losses()))),
         // Identifies this process.

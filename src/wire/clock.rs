@@ -15,10 +15,12 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
+use super::state::request_out;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::ring::ClusterId;
 use crate::dynamo::version::{Actor, Clock, Context, Dot, Reason, Remembered, RequestId};
+use crate::text::hex_digits;
 
 /// Longest token in bytes that is looked at.
 pub const MAX_TOKEN_BYTES: usize = 16 * 1024;
@@ -87,12 +89,12 @@ pub type RequestClaim = (ActorName, u64, Reason, String);
 
 /// An [`Actor`] as text: `<incarnation, 16 hex digits>.<epoch>`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[serde(try_from = "&str", into = "String")]
 pub struct ActorName(pub Actor);
 
 /// A number as text: 16 lower-case hex digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[serde(try_from = "&str", into = "String")]
 pub struct Hex64(pub u64);
 
 impl ClockCodec {
@@ -118,18 +120,14 @@ impl ClockCodec {
 
     /// The token that says: its holder has seen these writes of this key.
     #[must_use]
-    #[expect(
-        clippy::expect_used,
-        clippy::missing_panics_doc,
-        reason = "writing to memory cannot fail, every key of a map is text, and there is a secret"
-    )]
     pub fn encode(&self, key: &Key, clock: &Clock) -> String {
-        let claims = ClockClaims::new(clock, key, self.cluster);
-        let mut text = serde_json::to_string(&claims).expect("claims are encodable");
-        text.truncate(text.len() - MAC_OPENS.len() - MAC_CLOSES.len());
-        let signing = self.keyed.first().expect("a cluster has a secret");
-        let mac = mac(signing, text.as_bytes(), key);
-        STANDARD.encode([text.as_str(), MAC_OPENS, &mac, MAC_CLOSES].concat())
+        let mut text = claims_text(clock, key, self.cluster);
+        // A cluster has at least one secret.
+        let mac = self.keyed.first().map(|signing| mac(signing, &text, key));
+        text.extend_from_slice(MAC_OPENS.as_bytes());
+        text.extend_from_slice(&mac.unwrap_or_default());
+        text.extend_from_slice(MAC_CLOSES.as_bytes());
+        STANDARD.encode(text)
     }
 
     /// Verifies a token for this key, and returns its clock.
@@ -146,7 +144,7 @@ impl ClockCodec {
         if claims.key.0 != key.hash().as_u64() {
             return Err(ClockError::OtherKey);
         }
-        let signed = |keyed| bool::from(mac(keyed, covered, key).as_bytes().ct_eq(shown));
+        let signed = |keyed| bool::from(mac(keyed, covered, key).ct_eq(shown));
         let genuine = self.keyed.iter().any(signed);
         let clock = claims.clock().filter(|_| genuine);
         clock.ok_or(ClockError::Forged)
@@ -154,38 +152,86 @@ impl ClockCodec {
 }
 
 /// The first half of the MAC, in hex digits.
-fn mac(keyed: &Hmac<Sha256>, claims: &[u8], key: &Key) -> String {
+fn mac(keyed: &Hmac<Sha256>, claims: &[u8], key: &Key) -> [u8; MAC_HEX_DIGITS] {
     // JSON text holds no NUL byte, so the two parts cannot be cut in another place.
     let mac = keyed.clone().chain_update(claims).chain_update([0]);
     let whole = mac.chain_update(key.as_bytes()).finalize().into_bytes();
-    let half = whole.iter().take(MAC_HEX_DIGITS / 2);
-    let half = half.fold(0, |half: u128, byte| half << 8 | u128::from(*byte));
-    format!("{half:032x}")
+    let mut digits = [0; MAC_HEX_DIGITS];
+    let parts = digits.as_chunks_mut().0.iter_mut();
+    for (part, bytes) in parts.zip(whole.as_chunks().0) {
+        *part = hex_digits(u64::from_be_bytes(*bytes));
+    }
+    digits
+}
+
+/// The JSON of [`ClockClaims`] up to its MAC. Every answer has a clock, so it is written directly.
+fn claims_text(clock: &Clock, key: &Key, cluster: ClusterId) -> Vec<u8> {
+    let mut text = ClaimsText(Vec::with_capacity(384));
+    text.raw("{\"v\":").number(VERSION.into());
+    let vector = clock.seen.vector();
+    text.raw(",\"vector\":{").each(vector, |text, &(actor, n)| {
+        text.actor(actor).raw(":").number(n);
+    });
+    let cloud = clock.seen.cloud().chunk_by(|a, b| a.actor == b.actor);
+    let cloud = cloud.filter_map(|dots| Some((dots.first()?.actor, dots)));
+    text.raw("},\"cloud\":{")
+        .each(cloud, |text, (actor, dots)| {
+            let text = text.actor(actor).raw(":[");
+            text.each(dots, |text, dot| text.number(dot.n)).raw("]");
+        });
+    text.raw("}");
+    if !clock.remembered.is_empty() {
+        let text = text.raw(",\"requests\":[");
+        text.each(&clock.remembered, ClaimsText::request).raw("]");
+    }
+    text.raw(",\"key\":\"").raw(hex_digits(key.hash().as_u64()));
+    text.raw("\",\"cluster\":\"")
+        .raw(hex_digits(cluster.0))
+        .raw("\"");
+    text.0
+}
+
+struct ClaimsText(Vec<u8>);
+
+impl ClaimsText {
+    fn raw(&mut self, text: impl AsRef<[u8]>) -> &mut Self {
+        self.0.extend_from_slice(text.as_ref());
+        self
+    }
+
+    fn number(&mut self, number: u64) {
+        self.raw(itoa::Buffer::new().format(number));
+    }
+
+    fn actor(&mut self, actor: Actor) -> &mut Self {
+        self.raw("\"").raw(hex_digits(actor.incarnation.0));
+        self.raw(".").number(actor.epoch);
+        self.raw("\"")
+    }
+
+    fn request(&mut self, named: &Remembered) {
+        let Dot { actor, n } = named.dot;
+        self.raw("[").actor(actor).raw(",").number(n);
+        let reason = serde_json::to_vec(&named.reason).unwrap_or_default();
+        self.raw(",").raw(reason).raw(",\"");
+        self.raw(request_out(named.request).map(hex_digits).as_flattened());
+        self.raw("\"]");
+    }
+
+    /// Writes items with commas between them.
+    fn each<T>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        write: impl Fn(&mut Self, T),
+    ) -> &mut Self {
+        for (at, item) in items.into_iter().enumerate() {
+            write(if at == 0 { self } else { self.raw(",") }, item);
+        }
+        self
+    }
 }
 
 impl ClockClaims {
-    /// The claims without a MAC.
-    fn new(clock: &Clock, key: &Key, cluster: ClusterId) -> Self {
-        let vector = clock.seen.vector().iter();
-        let mut cloud: BTreeMap<ActorName, Vec<u64>> = BTreeMap::new();
-        for dot in clock.seen.cloud() {
-            cloud.entry(ActorName(dot.actor)).or_default().push(dot.n);
-        }
-        let request = |r: &Remembered| {
-            let text = format!("{:032x}{:016x}", r.request.id, r.request.fingerprint);
-            (ActorName(r.dot.actor), r.dot.n, r.reason, text)
-        };
-        Self {
-            version: VERSION,
-            vector: vector.map(|&(actor, n)| (ActorName(actor), n)).collect(),
-            cloud,
-            requests: clock.remembered.iter().map(request).collect(),
-            key: Hex64(key.hash().as_u64()),
-            cluster: Hex64(cluster.0),
-            mac: String::new(),
-        }
-    }
-
     /// The clock that they describe; `None` if a request is malformed.
     fn clock(self) -> Option<Clock> {
         let cloud = self.cloud.into_iter().flat_map(|(ActorName(actor), all)| {
@@ -290,12 +336,12 @@ impl From<Hex64> for String {
     }
 }
 
-impl TryFrom<String> for ActorName {
+impl TryFrom<&str> for ActorName {
     type Error = ClockError;
 
-    fn try_from(text: String) -> Result<Self, ClockError> {
+    fn try_from(text: &str) -> Result<Self, ClockError> {
         let (incarnation, epoch) = text.split_once('.').ok_or(ClockError::NotAClock)?;
-        let Hex64(incarnation) = incarnation.to_owned().try_into()?;
+        let Hex64(incarnation) = incarnation.try_into()?;
         let plain = epoch.bytes().all(|b| b.is_ascii_digit());
         let epoch = epoch.parse().ok().filter(|_| plain);
         Ok(Self(Actor {
@@ -305,12 +351,12 @@ impl TryFrom<String> for ActorName {
     }
 }
 
-impl TryFrom<String> for Hex64 {
+impl TryFrom<&str> for Hex64 {
     type Error = ClockError;
 
-    fn try_from(text: String) -> Result<Self, ClockError> {
+    fn try_from(text: &str) -> Result<Self, ClockError> {
         let plain = |b: u8| b.is_ascii_digit() || (b'a'..=b'f').contains(&b);
-        let number = u64::from_str_radix(&text, 16).ok();
+        let number = u64::from_str_radix(text, 16).ok();
         let number = number.filter(|_| text.len() == 16 && text.bytes().all(plain));
         number.map(Self).ok_or(ClockError::NotAClock)
     }

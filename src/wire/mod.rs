@@ -8,6 +8,7 @@ pub mod export;
 pub mod figures;
 pub mod hello;
 pub mod membership;
+pub mod pack;
 pub mod peer;
 pub mod reaping;
 pub mod record;

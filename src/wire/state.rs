@@ -7,10 +7,8 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use memchr::memmem::Finder;
-use rmp_serde::decode::{Deserializer, Error as DecodeError};
-use serde::de::IgnoredAny;
-use serde::{Deserialize, Serialize};
 
+use super::pack::{Malformed, MapWriter, Unpacker, write_triple};
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::version::{
     Actor, Body, Context, Dot, Reason, Remembered, RequestId, Sibling, State,
@@ -19,15 +17,12 @@ use crate::dynamo::version::{
 /// No actor writes a record this often; beyond it the sums of the core could overflow.
 const MAX_COUNT: u64 = 1 << 62;
 
-/// Deepest nesting that is read; a state has three levels, a newer one may have a few more.
-const MAX_DEPTH: usize = 16;
-
 /// Why bytes are not a state.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
     /// Not MessagePack of the expected shape.
     #[error("not an encoded state: {0}")]
-    Malformed(#[from] DecodeError),
+    Malformed(#[from] Malformed),
     /// Something follows the state.
     #[error("bytes after the encoded state")]
     Trailing,
@@ -42,44 +37,6 @@ pub enum StateError {
     NotInContext,
 }
 
-type DotFields = (u64, u64, u64);
-type RequestFields = (u64, u64, u64);
-
-#[derive(Serialize, Deserialize)]
-struct StateFields<'a> {
-    vector: Vec<DotFields>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    cloud: Vec<DotFields>,
-    #[serde(borrow)]
-    siblings: Vec<SiblingFields<'a>>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    remembered: Vec<RememberedFields>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct SiblingFields<'a> {
-    dot: DotFields,
-    /// Nil for a tombstone; never left out, lest a sibling of a kind not known here read as one.
-    #[serde(borrow, deserialize_with = "Option::deserialize")]
-    value: Option<&'a serde_bytes::Bytes>,
-    request: RequestFields,
-    /// Until when the value lasts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    expires: Option<u64>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct RememberedFields {
-    dot: DotFields,
-    request: RequestFields,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    brief: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    doubtful: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    late: bool,
-}
-
 /// The state as bytes; equal states have equal bytes.
 #[must_use]
 pub fn encode_state(state: &State) -> Bytes {
@@ -89,21 +46,19 @@ pub fn encode_state(state: &State) -> Bytes {
 }
 
 /// Appends what [`encode_state`] gives.
-#[expect(
-    clippy::expect_used,
-    clippy::missing_panics_doc,
-    reason = "writing to memory cannot fail, and every length is known"
-)]
 pub fn append_state(out: &mut Vec<u8>, state: &State) {
     let (vector, cloud) = (state.context.vector(), state.context.cloud());
-    let counted = vector.iter().map(|&(actor, n)| Dot { actor, n });
-    let fields = StateFields {
-        vector: counted.map(dot_out).collect(),
-        cloud: cloud.iter().copied().map(dot_out).collect(),
-        siblings: state.siblings.iter().map(sibling_out).collect(),
-        remembered: state.remembered.iter().map(remembered_out).collect(),
-    };
-    rmp_serde::encode::write_named(out, &fields).expect("a state is encodable");
+    let mut map = MapWriter::new(out);
+    map.list("vector", vector, |out, &(actor, n)| {
+        write_triple(out, dot_out(Dot { actor, n }));
+    });
+    if !cloud.is_empty() {
+        map.list("cloud", cloud, |out, dot| write_triple(out, dot_out(*dot)));
+    }
+    map.list("siblings", &state.siblings, write_sibling);
+    if !state.remembered.is_empty() {
+        map.list("remembered", &state.remembered, write_remembered);
+    }
 }
 
 /// About how many bytes the encoded state has; rather too many than too few.
@@ -146,20 +101,26 @@ pub fn is_deleted(bytes: &[u8]) -> bool {
 /// # Errors
 /// [`StateError`]; never panics, whatever the bytes.
 pub fn decode_state(bytes: &Bytes) -> Result<State, StateError> {
-    let mut input = Deserializer::from_read_ref(bytes);
-    input.set_max_depth(MAX_DEPTH);
-    let fields = StateFields::deserialize(&mut input)?;
-    // Only at the very end can no marker be read.
-    let rest = IgnoredAny::deserialize(&mut input);
-    if !matches!(rest, Err(DecodeError::InvalidMarkerRead(_))) {
+    let mut input = Unpacker(bytes);
+    let (mut vector, mut siblings) = (None, None);
+    let (mut cloud, mut remembered) = (Vec::new(), Vec::new());
+    input.map(|input, name| {
+        match name {
+            b"vector" => vector = Some(input.list(|i| read_dot(i).map(|d| (d.actor, d.n)))?),
+            b"cloud" => cloud = input.list(read_dot)?,
+            b"siblings" => siblings = Some(input.list(|input| read_sibling(input, bytes))?),
+            b"remembered" => remembered = input.list(read_remembered)?,
+            _ => input.skip()?,
+        }
+        Ok::<_, Malformed>(())
+    })?;
+    if !input.0.is_empty() {
         return Err(StateError::Trailing);
     }
-    let context = context_in(fields.vector, fields.cloud)?;
-    let siblings = fields.siblings.iter().map(|s| sibling_in(bytes, s));
     let state = State {
-        context,
-        siblings: siblings.collect(),
-        remembered: fields.remembered.iter().map(remembered_in).collect(),
+        context: context_in(vector.ok_or(Malformed)?, cloud)?,
+        siblings: siblings.ok_or(Malformed)?,
+        remembered,
     };
     check(&state)?;
     Ok(state)
@@ -170,11 +131,10 @@ fn check(state: &State) -> Result<(), StateError> {
         return Err(StateError::NotCanonical("siblings"));
     }
     let remembered = &state.remembered;
-    let crowded = Reason::ALL.into_iter().any(|reason| {
-        let kind = remembered.iter().filter(|r| r.reason == reason);
-        let actors: Vec<Actor> = kind.map(|r| r.dot.actor).collect();
-        let mut runs = actors.windows(reason.most() + 1);
-        runs.any(|run| run.first() == run.last())
+    let mut of_actors = remembered.chunk_by(|a, b| a.dot.actor == b.dot.actor);
+    let crowded = of_actors.any(|own| {
+        let count = |reason| own.iter().filter(|r| r.reason == reason).count();
+        Reason::ALL.into_iter().any(|r| count(r) > r.most())
     });
     if crowded || !remembered.is_sorted_by(|a, b| (a.dot, a.reason) < (b.dot, b.reason)) {
         return Err(StateError::NotCanonical("remembered requests"));
@@ -187,18 +147,14 @@ fn check(state: &State) -> Result<(), StateError> {
     Ok(())
 }
 
-fn context_in(vector: Vec<DotFields>, cloud: Vec<DotFields>) -> Result<Context, StateError> {
-    let mut counts = vector.iter().chain(&cloud).map(|d| d.2);
+fn context_in(vector: Vec<(Actor, u64)>, cloud: Vec<Dot>) -> Result<Context, StateError> {
+    let mut counts = (vector.iter().map(|entry| entry.1)).chain(cloud.iter().map(|dot| dot.n));
     if let Some(n) = counts.find(|n| !(1..=MAX_COUNT).contains(n)) {
         return Err(StateError::ImpossibleCount(n));
     }
-    let sorted = vector.is_sorted_by(|a, b| (a.0, a.1) < (b.0, b.1)) && cloud.is_sorted();
+    let sorted = vector.is_sorted_by(|a, b| a.0 < b.0) && cloud.is_sorted();
     let lengths = (vector.len(), cloud.len());
-    let entry = |(incarnation, epoch, n)| (actor_in(incarnation, epoch), n);
-    let context = Context::from_parts(
-        vector.into_iter().map(entry).collect(),
-        cloud.into_iter().map(dot_in).collect(),
-    );
+    let context = Context::from_parts(vector, cloud);
     // Whatever is repeated, or belongs into the vector, has been dropped from its list.
     if !sorted || (context.vector().len(), context.cloud().len()) != lengths {
         return Err(StateError::NotCanonical("context's entries"));
@@ -206,82 +162,101 @@ fn context_in(vector: Vec<DotFields>, cloud: Vec<DotFields>) -> Result<Context, 
     Ok(context)
 }
 
-fn actor_in(incarnation: u64, epoch: u64) -> Actor {
+fn dot_out(dot: Dot) -> [u64; 3] {
+    [dot.actor.incarnation.0, dot.actor.epoch, dot.n]
+}
+
+fn read_dot(input: &mut Unpacker<'_>) -> Result<Dot, Malformed> {
+    let [incarnation, epoch, n] = input.triple()?;
     let incarnation = Incarnation(incarnation);
-    Actor { incarnation, epoch }
+    let actor = Actor { incarnation, epoch };
+    Ok(Dot { actor, n })
 }
 
-fn dot_in((incarnation, epoch, n): DotFields) -> Dot {
-    let actor = actor_in(incarnation, epoch);
-    Dot { actor, n }
-}
-
-fn request_in((high, low, fingerprint): RequestFields) -> RequestId {
-    RequestId {
-        id: (u128::from(high) << 64) | u128::from(low),
-        fingerprint,
-    }
-}
-
-fn sibling_in(whole: &Bytes, fields: &SiblingFields<'_>) -> Sibling {
-    Sibling {
-        dot: dot_in(fields.dot),
-        body: Body::of(
-            fields.value.map(|value| whole.slice_ref(value)),
-            fields.expires,
-        ),
-        request: request_in(fields.request),
-    }
-}
-
-fn remembered_in(fields: &RememberedFields) -> Remembered {
-    Remembered {
-        dot: dot_in(fields.dot),
-        reason: match (fields.brief, fields.doubtful) {
-            (true, true) => Reason::Retried,
-            (false, true) => Reason::Doubtful,
-            (true, false) => Reason::Afar,
-            (false, false) if fields.late => Reason::Late,
-            (false, false) => Reason::Keyed,
-        },
-        request: request_in(fields.request),
-    }
-}
-
-fn dot_out(dot: Dot) -> DotFields {
-    (dot.actor.incarnation.0, dot.actor.epoch, dot.n)
-}
-
+/// The two halves of the id, and the fingerprint.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "the two halves of the number"
 )]
-fn request_out(request: RequestId) -> RequestFields {
-    let RequestId { id, fingerprint } = request;
-    ((id >> 64) as u64, id as u64, fingerprint)
+pub(super) fn request_out(RequestId { id, fingerprint }: RequestId) -> [u64; 3] {
+    [(id >> 64) as u64, id as u64, fingerprint]
 }
 
-fn sibling_out(sibling: &Sibling) -> SiblingFields<'_> {
-    SiblingFields {
-        dot: dot_out(sibling.dot),
-        value: sibling
-            .body
-            .value()
-            .map(|value| serde_bytes::Bytes::new(value)),
-        request: request_out(sibling.request),
-        expires: sibling.body.expires(),
-    }
+fn read_request(input: &mut Unpacker<'_>) -> Result<RequestId, Malformed> {
+    let [high, low, fingerprint] = input.triple()?;
+    let id = (u128::from(high) << 64) | u128::from(low);
+    Ok(RequestId { id, fingerprint })
 }
 
-fn remembered_out(remembered: &Remembered) -> RememberedFields {
-    let reason = remembered.reason;
-    RememberedFields {
-        dot: dot_out(remembered.dot),
-        request: request_out(remembered.request),
-        brief: matches!(reason, Reason::Afar | Reason::Retried),
-        doubtful: matches!(reason, Reason::Doubtful | Reason::Retried),
-        late: reason == Reason::Late,
+/// A tombstone's value is nil and never left out, so that a sibling of an unknown kind is not read as one.
+fn write_sibling(out: &mut Vec<u8>, sibling: &Sibling) {
+    let mut map = MapWriter::new(out);
+    map.triple("dot", dot_out(sibling.dot));
+    match sibling.body.value() {
+        None => map.value("value", ()),
+        value => map.bytes("value", value),
     }
+    map.triple("request", request_out(sibling.request));
+    map.number("expires", sibling.body.expires());
+}
+
+fn read_sibling(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Sibling, Malformed> {
+    let (mut dot, mut value, mut request, mut expires) = (None, None, None, None);
+    input.map(|input, name| {
+        match name {
+            b"dot" => dot = Some(read_dot(input)?),
+            b"value" => value = Some(input.optional(Unpacker::bytes)?),
+            b"request" => request = Some(read_request(input)?),
+            b"expires" => expires = input.optional(Unpacker::number)?,
+            _ => input.skip()?,
+        }
+        Ok::<_, Malformed>(())
+    })?;
+    let value = value.ok_or(Malformed)?.map(|value| whole.slice_ref(value));
+    Ok(Sibling {
+        dot: dot.ok_or(Malformed)?,
+        body: Body::of(value, expires),
+        request: request.ok_or(Malformed)?,
+    })
+}
+
+fn write_remembered(out: &mut Vec<u8>, remembered: &Remembered) {
+    let (mut map, reason) = (MapWriter::new(out), remembered.reason);
+    map.triple("dot", dot_out(remembered.dot));
+    map.triple("request", request_out(remembered.request));
+    map.flag("brief", matches!(reason, Reason::Afar | Reason::Retried));
+    map.flag(
+        "doubtful",
+        matches!(reason, Reason::Doubtful | Reason::Retried),
+    );
+    map.flag("late", reason == Reason::Late);
+}
+
+fn read_remembered(input: &mut Unpacker<'_>) -> Result<Remembered, Malformed> {
+    let (mut dot, mut request) = (None, None);
+    let (mut brief, mut doubtful, mut late) = (false, false, false);
+    input.map(|input, name| {
+        match name {
+            b"dot" => dot = Some(read_dot(input)?),
+            b"request" => request = Some(read_request(input)?),
+            b"brief" => brief = input.flag()?,
+            b"doubtful" => doubtful = input.flag()?,
+            b"late" => late = input.flag()?,
+            _ => input.skip()?,
+        }
+        Ok::<_, Malformed>(())
+    })?;
+    Ok(Remembered {
+        dot: dot.ok_or(Malformed)?,
+        reason: match (brief, doubtful) {
+            (true, true) => Reason::Retried,
+            (false, true) => Reason::Doubtful,
+            (true, false) => Reason::Afar,
+            (false, false) if late => Reason::Late,
+            (false, false) => Reason::Keyed,
+        },
+        request: request.ok_or(Malformed)?,
+    })
 }
 
 #[cfg(test)]

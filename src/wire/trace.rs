@@ -17,13 +17,12 @@ pub struct TraceId {
 impl TraceId {
     /// Takes an id that is fit to be one.
     #[must_use]
-    pub fn new(id: &str) -> Option<Self> {
-        let is_plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
-        let mut text = [0; MAX_TRACE_BYTES];
-        let place = text.get_mut(..id.len())?;
-        place.copy_from_slice(id.as_bytes());
+    pub fn new(id: impl AsRef<[u8]>) -> Option<Self> {
+        let is_plain = |b: &u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
+        let (id, mut text) = (id.as_ref(), [0; MAX_TRACE_BYTES]);
+        text.get_mut(..id.len())?.copy_from_slice(id);
         let length = u8::try_from(id.len()).ok()?;
-        (length > 0 && id.bytes().all(is_plain)).then_some(Self { text, length })
+        (length > 0 && id.iter().all(is_plain)).then_some(Self { text, length })
     }
 
     /// The id as text.

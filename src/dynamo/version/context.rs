@@ -21,14 +21,12 @@ impl Context {
 
     /// Builds the set from any lists: sorts, drops zeros and duplicates, folds.
     #[must_use]
-    pub fn from_parts(vector: Vec<(Actor, u64)>, cloud: Vec<Dot>) -> Self {
-        let mut out = Self {
-            vector: Vec::with_capacity(vector.len()),
-            cloud,
-        };
-        for (actor, n) in vector {
-            out.raise(actor, n);
-        }
+    pub fn from_parts(mut vector: Vec<(Actor, u64)>, cloud: Vec<Dot>) -> Self {
+        // Each actor's highest entry comes first, and stays.
+        vector.sort_unstable_by_key(|&(actor, n)| (actor, std::cmp::Reverse(n)));
+        vector.dedup_by_key(|entry| entry.0);
+        vector.retain(|entry| entry.1 > 0);
+        let mut out = Self { vector, cloud };
         out.fold();
         out
     }

@@ -63,7 +63,7 @@ pub(in crate::http) async fn serve_stream(
         let (Ok(batch), false) = (batch, is_evicted) else {
             break;
         };
-        let Ok(Ok(reply)) = node.batch(batch).await.map(|reply| reply.encode()) else {
+        let Ok(reply) = node.batch(batch).await.map(|reply| reply.encode()) else {
             // No Close frame: the batch may have been applied.
             return Ok(());
         };

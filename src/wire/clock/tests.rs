@@ -224,7 +224,9 @@ proptest! {
     fn every_clock_comes_back_as_it_went(key in keys(), seen in clocks()) {
         let token = codec().encode(&key, &seen);
         prop_assert_eq!(codec().decode(&key, &token), Ok(seen.clone()));
-        prop_assert_eq!(describe(&token).unwrap().clock(), Some(seen));
+        let claims = describe(&token).unwrap();
+        prop_assert_eq!(STANDARD.encode(serde_json::to_vec(&claims).unwrap()), token);
+        prop_assert_eq!(claims.clock(), Some(seen));
     }
 
     #[test]

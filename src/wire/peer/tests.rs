@@ -4,7 +4,10 @@ use proptest::prelude::{any, proptest};
 
 use super::*;
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::version::{Actor, Context, Dot, Remembered};
+use crate::dynamo::ring::MemberNumber;
+use crate::dynamo::version::{
+    Actor, Body, Context, Dot, Reason, Remembered, RequestId, State, WriteKind,
+};
 
 fn context() -> Context {
     let actor = Actor {
@@ -90,10 +93,7 @@ fn batches_arrive_as_they_were_sent() {
         heard: vec![7, u128::MAX],
         ..batch_of(ops)
     };
-    assert_eq!(
-        Batch::decode(&batch.encode().unwrap().into()).unwrap(),
-        batch
-    );
+    assert_eq!(Batch::decode(&batch.encode().into()).unwrap(), batch);
 }
 
 #[test]
@@ -123,10 +123,7 @@ fn replies_arrive_as_they_were_sent() {
         Err(Fault::TimedOut),
     ];
     let reply = BatchReply { epoch: 13, results };
-    assert_eq!(
-        BatchReply::decode(&reply.encode().unwrap().into()).unwrap(),
-        reply
-    );
+    assert_eq!(BatchReply::decode(&reply.encode().into()).unwrap(), reply);
 }
 
 /// What this version sends, so that a change of the format is seen.
@@ -181,6 +178,35 @@ fn a_batch_tells_which_replies_were_heard_and_which_mints_are_second_attempts() 
     is_frozen(golden, &batch);
 }
 
+#[test]
+fn the_format_of_replies_is_frozen_and_unknown_fields_are_skipped() {
+    let state = Bytes::from_static(b"s");
+    let results = vec![
+        Ok(Done::Read(None)),
+        Ok(Done::Written),
+        Ok(Done::Minted(state.clone(), Clock::default(), 2, true)),
+        Ok(Done::AlreadyExists(state.clone())),
+        Ok(Done::NothingToDelete(state.clone())),
+        Ok(Done::TooManySiblings(state)),
+        Ok(Done::RequestReused),
+        Err(Fault::StaleRing),
+    ];
+    let fields: &[u8] = b"\xa5epoch\x0d\xa7results\x98\
+        \x81\xa7verdict\xa4read\
+        \x81\xa7verdict\xa7written\
+        \x85\xa7verdict\xa6minted\xa5state\xc4\x01s\
+            \xa5clock\xc4\x13\x82\xa6vector\x90\xa8siblings\x90\xa8siblings\x02\xa5wraps\xc3\
+        \x82\xa7verdict\xaealready_exists\xa5state\xc4\x01s\
+        \x82\xa7verdict\xb1nothing_to_delete\xa5state\xc4\x01s\
+        \x82\xa7verdict\xb1too_many_siblings\xa5state\xc4\x01s\
+        \x81\xa7verdict\xaerequest_reused\
+        \x81\xa7verdict\xaastale_ring";
+    let reply = BatchReply { epoch: 13, results };
+    assert_eq!(reply.encode(), [b"\x82", fields].concat());
+    let newer = [b"\x83\xa3new\x81\xa1a\x92\xc0\xa1b", fields].concat();
+    assert_eq!(BatchReply::decode(&newer.into()).unwrap(), reply);
+}
+
 fn batch_of(ops: Vec<Op>) -> Batch {
     Batch {
         epoch: 12,
@@ -194,7 +220,7 @@ fn is_frozen(golden: &str, batch: &Batch) {
     let bytes: Vec<u8> = (0..golden.len() / 2)
         .map(|i| u8::from_str_radix(&golden[2 * i..2 * i + 2], 16).unwrap())
         .collect();
-    assert_eq!(batch.encode().unwrap(), bytes);
+    assert_eq!(batch.encode(), bytes);
     assert_eq!(Batch::decode(&bytes.into()).unwrap(), *batch);
 }
 
@@ -204,5 +230,21 @@ proptest! {
         let bytes = Bytes::from(bytes);
         assert!(Batch::decode(&bytes).is_err() || !bytes.is_empty());
         assert!(BatchReply::decode(&bytes).is_err() || !bytes.is_empty());
+    }
+
+    #[test]
+    fn a_cut_batch_is_refused_and_a_damaged_one_is_read_or_refused(
+        at: proptest::sample::Index,
+        byte: u8,
+    ) {
+        let put = mint(WriteKind::Put, Body::Value(Bytes::from_static(b"1")), None);
+        let ops = [Action::Mint(put), Action::Read].map(|action| op(action, OwnerSet::Incoming));
+        let mut bytes = batch_of(ops.into()).encode();
+        let at = at.index(bytes.len());
+        assert!(Batch::decode(&Bytes::copy_from_slice(&bytes[..at])).is_err());
+        bytes[at] = byte;
+        if let Ok(batch) = Batch::decode(&bytes.into()) {
+            assert_eq!(Batch::decode(&batch.encode().into()).unwrap(), batch);
+        }
     }
 }

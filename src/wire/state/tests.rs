@@ -2,8 +2,14 @@
 
 use proptest::collection::vec;
 use proptest::prelude::{Strategy, any, proptest};
+use serde::Serialize;
 
 use super::*;
+
+fn actor_in(incarnation: u64, epoch: u64) -> Actor {
+    let incarnation = Incarnation(incarnation);
+    Actor { incarnation, epoch }
+}
 
 /// A state with everything a state can have.
 pub(crate) fn golden_state() -> State {
@@ -83,7 +89,8 @@ fn state_of(actors: Vec<Writes>) -> State {
             .join(&Context::from_parts(vec![(actor, n)], single));
         for (n, value, remember) in rest {
             let dot = Dot { actor, n };
-            let request = request_in((n, epoch, n));
+            let id = u128::from(n) << 64 | u128::from(epoch);
+            let request = RequestId { id, fingerprint: n };
             let body = value.map_or(Body::Tombstone, |v| Body::Value(v.into()));
             state.siblings.push(Sibling { dot, body, request });
             if remember {
@@ -148,6 +155,18 @@ proptest! {
         let bytes = encode_state(&state_of(actors));
         assert!(decode_state(&bytes.slice(..at.index(bytes.len()))).is_err());
     }
+}
+
+type DotFields = (u64, u64, u64);
+type RequestFields = (u64, u64, u64);
+
+#[derive(Serialize)]
+struct RememberedFields {
+    dot: DotFields,
+    request: RequestFields,
+    brief: bool,
+    doubtful: bool,
+    late: bool,
 }
 
 #[derive(Serialize)]

@@ -115,7 +115,7 @@ impl PeerParts {
         batch: &Batch,
         deadline: Instant,
     ) -> Result<BatchReply, PeerClientError> {
-        let body = Bytes::from(batch.encode().or(Err(PeerClientError::Unreachable))?);
+        let body = Bytes::from(batch.encode());
         let view = self.view.load();
         let (address, to) = addressed(&view, id)?;
         let post = || (self.client).post_once(address, BATCH_PATH, body.clone(), to, deadline);

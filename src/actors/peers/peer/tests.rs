@@ -116,7 +116,7 @@ fn context(time: Duration) -> ReplicaContext {
 }
 
 fn results(epoch: u64, results: Vec<Result<Done, Fault>>) -> Vec<u8> {
-    BatchReply { epoch, results }.encode().unwrap()
+    BatchReply { epoch, results }.encode()
 }
 
 fn all_written(batch: &Batch) -> Vec<u8> {

@@ -104,7 +104,7 @@ impl Linked {
             heard: Vec::new(),
         };
         let written = all_written(&batch);
-        let (batch, to) = (batch.encode().unwrap().into(), (None, &id("b")));
+        let (batch, to) = (batch.encode().into(), (None, &id("b")));
         let sent = self
             .client
             .stream_once(&self.address, batch, to, Instant::now() + PATIENCE);

@@ -1,0 +1,201 @@
+//! MessagePack maps with named fields, written and read directly. The bytes are those of `rmp_serde`.
+//! States and batches use this, because a request handles several of each.
+
+use rmp::Marker;
+use rmp::decode::{read_array_len, read_bin_len, read_bool, read_int, read_map_len, read_str_len};
+use rmp::encode::{write_array_len, write_bin, write_str, write_uint};
+use serde::Serialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+/// The deepest nesting of an unknown field that is skipped.
+const MAX_DEPTH: usize = 16;
+/// The longest list for which memory is reserved before its items are read.
+const MAX_RESERVED: usize = 256;
+
+/// The bytes are not MessagePack of the expected shape.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("malformed MessagePack, or a missing field")]
+pub struct Malformed;
+
+/// Appends a map of at most 15 fields.
+pub(super) struct MapWriter<'a> {
+    out: &'a mut Vec<u8>,
+    /// The position of the marker, which counts the fields.
+    marker: usize,
+}
+
+impl<'a> MapWriter<'a> {
+    pub(super) fn new(out: &'a mut Vec<u8>) -> Self {
+        let marker = out.len();
+        out.push(Marker::FixMap(0).to_u8());
+        Self { out, marker }
+    }
+
+    #[inline]
+    fn field(&mut self, name: &'static str) -> &mut Vec<u8> {
+        if let Some(marker) = self.out.get_mut(self.marker) {
+            *marker += 1;
+        }
+        in_memory(write_str(self.out, name));
+        self.out
+    }
+
+    /// Adds a number, unless it is `None`.
+    pub(super) fn number(&mut self, name: &'static str, number: impl Into<Option<u64>>) {
+        if let Some(number) = number.into() {
+            in_memory(write_uint(self.field(name), number));
+        }
+    }
+
+    /// Adds a flag, if it is set.
+    pub(super) fn flag(&mut self, name: &'static str, is_set: bool) {
+        if is_set {
+            self.field(name).push(Marker::True.to_u8());
+        }
+    }
+
+    /// Adds bytes, unless they are `None`.
+    pub(super) fn bytes(&mut self, name: &'static str, bytes: Option<impl AsRef<[u8]>>) {
+        if let Some(bytes) = bytes {
+            in_memory(write_bin(self.field(name), bytes.as_ref()));
+        }
+    }
+
+    pub(super) fn triple(&mut self, name: &'static str, numbers: [u64; 3]) {
+        write_triple(self.field(name), numbers);
+    }
+
+    /// Adds any other value.
+    pub(super) fn value(&mut self, name: &'static str, value: impl Serialize) {
+        in_memory(rmp_serde::encode::write_named(self.field(name), &value));
+    }
+
+    pub(super) fn map(&mut self, name: &'static str) -> MapWriter<'_> {
+        MapWriter::new(self.field(name))
+    }
+
+    pub(super) fn list<T>(
+        &mut self,
+        name: &'static str,
+        items: &[T],
+        write: impl Fn(&mut Vec<u8>, &T),
+    ) {
+        let out = self.field(name);
+        let length = u32::try_from(items.len()).unwrap_or(u32::MAX);
+        in_memory(write_array_len(out, length));
+        for item in items {
+            write(out, item);
+        }
+    }
+}
+
+pub(super) fn write_triple(out: &mut Vec<u8>, numbers: [u64; 3]) {
+    out.push(Marker::FixArray(3).to_u8());
+    for number in numbers {
+        in_memory(write_uint(out, number));
+    }
+}
+
+#[expect(clippy::expect_used, reason = "writing to memory cannot fail")]
+fn in_memory<T, E: std::fmt::Debug>(written: Result<T, E>) {
+    written.expect("the value is encodable");
+}
+
+/// The bytes that are not read yet.
+pub(super) struct Unpacker<'a>(pub(super) &'a [u8]);
+
+impl<'a> Unpacker<'a> {
+    /// Reads a map. `field` gets each name, and reads or [skips](Self::skip) its value.
+    pub(super) fn map<E: From<Malformed>>(
+        &mut self,
+        mut field: impl FnMut(&mut Self, &'a [u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        for _ in 0..read_map_len(&mut self.0).or(Err(Malformed))? {
+            let name = self.text()?;
+            field(self, name)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn list<T, E: From<Malformed>>(
+        &mut self,
+        mut item: impl FnMut(&mut Self) -> Result<T, E>,
+    ) -> Result<Vec<T>, E> {
+        let length = read_array_len(&mut self.0).or(Err(Malformed))? as usize;
+        let mut items = Vec::with_capacity(length.min(MAX_RESERVED));
+        for _ in 0..length {
+            items.push(item(self)?);
+        }
+        Ok(items)
+    }
+
+    /// Reads nil as `None`.
+    pub(super) fn optional<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, Malformed>,
+    ) -> Result<Option<T>, Malformed> {
+        let Some(rest) = self.0.strip_prefix(&[Marker::Null.to_u8()]) else {
+            return read(self).map(Some);
+        };
+        self.0 = rest;
+        Ok(None)
+    }
+
+    pub(super) fn number(&mut self) -> Result<u64, Malformed> {
+        read_int(&mut self.0).or(Err(Malformed))
+    }
+
+    pub(super) fn flag(&mut self) -> Result<bool, Malformed> {
+        read_bool(&mut self.0).or(Err(Malformed))
+    }
+
+    pub(super) fn triple(&mut self) -> Result<[u64; 3], Malformed> {
+        let marker = [Marker::FixArray(3).to_u8()];
+        self.0 = self.0.strip_prefix(&marker).ok_or(Malformed)?;
+        Ok([self.number()?, self.number()?, self.number()?])
+    }
+
+    pub(super) fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
+        let length = read_bin_len(&mut self.0).or(Err(Malformed))?;
+        self.0.split_off(..length as usize).ok_or(Malformed)
+    }
+
+    /// Reads a string without checking its encoding.
+    #[inline]
+    pub(super) fn text(&mut self) -> Result<&'a [u8], Malformed> {
+        let length = read_str_len(&mut self.0).or(Err(Malformed))?;
+        self.0.split_off(..length as usize).ok_or(Malformed)
+    }
+
+    /// Reads any other value.
+    pub(super) fn value<T: DeserializeOwned>(&mut self) -> Result<T, Malformed> {
+        let mut input = rmp_serde::Deserializer::new(&mut self.0);
+        input.set_max_depth(MAX_DEPTH);
+        T::deserialize(&mut input).or(Err(Malformed))
+    }
+
+    /// Passes over the value of a field that a newer version has added.
+    pub(super) fn skip(&mut self) -> Result<(), Malformed> {
+        self.value().map(|IgnoredAny| ())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lengths_and_depths_beyond_the_input_are_refused() {
+        let endless = |marker: Marker| [marker.to_u8(), 0xff, 0xff, 0xff, 0xff, 1];
+        let list = endless(Marker::Array32);
+        assert_eq!(Unpacker(&list).list(Unpacker::number), Err(Malformed));
+        assert_eq!(Unpacker(&endless(Marker::Bin32)).bytes(), Err(Malformed));
+        assert_eq!(Unpacker(&endless(Marker::Str32)).text(), Err(Malformed));
+        for marker in [Marker::Array32, Marker::Map32, Marker::Bin32, Marker::Str32] {
+            assert_eq!(Unpacker(&endless(marker)).skip(), Err(Malformed));
+        }
+        let nested = |depth| [vec![Marker::FixArray(1).to_u8(); depth], vec![1]].concat();
+        assert_eq!(Unpacker(&nested(3)).skip(), Ok(()));
+        assert_eq!(Unpacker(&nested(100_000)).skip(), Err(Malformed));
+    }
+}

@@ -1,0 +1,252 @@
+//! Batches and their replies as bytes. Fields with their default value are left out.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde::de::value::{Error as NameError, StrDeserializer};
+
+use super::{Action, Batch, BatchReply, Done, Op, PeerMessageError};
+use crate::dynamo::key::Key;
+use crate::dynamo::quorum::Fault;
+use crate::dynamo::ring::{MemberNumber, OwnerSet};
+use crate::dynamo::version::{Body, Clock, Mint, Reason, RequestId, State};
+use crate::wire::pack::{Malformed, MapWriter, Unpacker};
+use crate::wire::state::{decode_state, encode_state};
+use crate::wire::trace::TraceId;
+
+type Decoded<T> = Result<T, PeerMessageError>;
+
+impl Batch {
+    /// The message as bytes.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.ops.iter().map(|op| 32 + op.action.size()).sum());
+        let mut map = MapWriter::new(&mut out);
+        map.number("epoch", self.epoch);
+        map.list("ops", &self.ops, write_op);
+        let heard: Vec<u8> = self.heard.iter().flat_map(|id| id.to_be_bytes()).collect();
+        map.bytes("heard", (!heard.is_empty()).then_some(heard));
+        out
+    }
+
+    /// Reads a message; values and states are slices of it.
+    pub fn decode(message: &Bytes) -> Decoded<Self> {
+        let (mut epoch, mut ops, mut heard) = (None, None, &[][..]);
+        Unpacker(message).map(|input, name| {
+            match name {
+                b"epoch" => epoch = Some(input.number()?),
+                b"ops" => ops = Some(input.list(|input| read_op(input, message))?),
+                b"heard" => heard = input.bytes()?,
+                _ => input.skip()?,
+            }
+            Decoded::Ok(())
+        })?;
+        let heard = heard.as_chunks().0.iter().copied();
+        Ok(Self {
+            epoch: epoch.ok_or(Malformed)?,
+            ops: ops.ok_or(Malformed)?,
+            heard: heard.map(u128::from_be_bytes).collect(),
+        })
+    }
+}
+
+impl BatchReply {
+    /// The message as bytes.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.results.iter().flatten().map(Done::size).sum());
+        let mut map = MapWriter::new(&mut out);
+        map.number("epoch", self.epoch);
+        map.list("results", &self.results, write_result);
+        out
+    }
+
+    /// Reads a message; states are slices of it.
+    pub fn decode(message: &Bytes) -> Decoded<Self> {
+        let (mut epoch, mut results) = (None, None);
+        Unpacker(message).map(|input, name| {
+            match name {
+                b"epoch" => epoch = Some(input.number()?),
+                b"results" => results = Some(input.list(|input| read_result(input, message))?),
+                _ => input.skip()?,
+            }
+            Decoded::Ok(())
+        })?;
+        Ok(Self {
+            epoch: epoch.ok_or(Malformed)?,
+            results: results.ok_or(Malformed)?,
+        })
+    }
+}
+
+fn write_op(out: &mut Vec<u8>, op: &Op) {
+    let mut map = MapWriter::new(out);
+    map.bytes("key", Some(op.key.as_bytes()));
+    match op.set {
+        OwnerSet::Current => {}
+        OwnerSet::Incoming => map.flag("incoming", true),
+        OwnerSet::Fallback(MemberNumber(owner)) => map.number("stands_for", u64::from(owner)),
+    }
+    let left = u64::try_from(op.left.as_millis()).unwrap_or(u64::MAX);
+    map.number("left_ms", left);
+    if let Some(trace) = &op.trace {
+        map.value("trace", trace.as_str());
+    }
+    match &op.action {
+        Action::Read => {}
+        Action::Write(state) => map.bytes("state", Some(state)),
+        Action::Mint(mint) => write_mint(map.map("mint"), mint),
+    }
+}
+
+fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
+    let (mut key, mut left, mut trace) = (None, None, None);
+    let (mut incoming, mut stands_for, mut action) = (false, None, Action::Read);
+    input.map(|input, name| {
+        match name {
+            b"key" => key = Some(input.bytes()?),
+            b"incoming" => incoming = input.flag()?,
+            b"stands_for" => stands_for = input.value()?,
+            b"left_ms" => left = Some(Duration::from_millis(input.number()?)),
+            b"trace" => trace = TraceId::new(input.text()?),
+            b"state" => action = Action::Write(message.slice_ref(input.bytes()?)),
+            b"mint" => action = Action::Mint(read_mint(input, message)?),
+            _ => input.skip()?,
+        }
+        Decoded::Ok(())
+    })?;
+    // A copy of the key: it outlives the message in maps and queues, and is short.
+    let key = Key::new(Bytes::copy_from_slice(key.ok_or(Malformed)?));
+    Ok(Op {
+        key: key.or(Err(PeerMessageError::Key))?,
+        set: match (stands_for, incoming) {
+            (Some(owner), _) => OwnerSet::Fallback(MemberNumber(owner)),
+            (None, true) => OwnerSet::Incoming,
+            (None, false) => OwnerSet::Current,
+        },
+        left: left.ok_or(Malformed)?,
+        trace,
+        action,
+    })
+}
+
+fn write_mint(mut map: MapWriter<'_>, mint: &Mint) {
+    map.value("kind", mint.kind);
+    map.bytes("seen", Some(encode_clock(&mint.seen)));
+    map.flag("exact", mint.exact);
+    map.bytes("value", mint.body.value());
+    map.number("expires", mint.body.expires());
+    map.bytes("request", Some(mint.request.id.to_be_bytes()));
+    map.number("fingerprint", mint.request.fingerprint);
+    map.flag("remember", mint.remember.is_some());
+    map.flag("doubtful", mint.remember == Some(Reason::Doubtful));
+    map.bytes("merged", mint.merged.as_deref().map(encode_state));
+}
+
+fn read_mint(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Mint> {
+    let (mut kind, mut seen, mut id, mut fingerprint) = (None, None, None, None);
+    let (mut value, mut expires, mut merged) = (None, None, None);
+    let (mut exact, mut remember, mut doubtful) = (false, false, false);
+    input.map(|input, name| {
+        match name {
+            b"kind" => kind = Some(input.value()?),
+            b"seen" => seen = Some(decode_clock(&message.slice_ref(input.bytes()?))?),
+            b"exact" => exact = input.flag()?,
+            b"value" => value = Some(message.slice_ref(input.bytes()?)),
+            b"expires" => expires = Some(input.number()?),
+            b"request" => id = input.bytes()?.try_into().ok().map(u128::from_be_bytes),
+            b"fingerprint" => fingerprint = Some(input.number()?),
+            b"remember" => remember = input.flag()?,
+            b"doubtful" => doubtful = input.flag()?,
+            b"merged" => merged = Some(decode_state(&message.slice_ref(input.bytes()?))?),
+            _ => input.skip()?,
+        }
+        Decoded::Ok(())
+    })?;
+    Ok(Mint {
+        kind: kind.ok_or(Malformed)?,
+        seen: seen.ok_or(Malformed)?,
+        exact,
+        body: Body::of(value, expires),
+        request: RequestId {
+            id: id.ok_or(Malformed)?,
+            fingerprint: fingerprint.ok_or(Malformed)?,
+        },
+        remember: match (remember, doubtful) {
+            (false, _) => None,
+            (true, false) => Some(Reason::Keyed),
+            (true, true) => Some(Reason::Doubtful),
+        },
+        merged: merged.map(Box::new),
+    })
+}
+
+/// Results and faults share one set of names, the verdicts.
+fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
+    let mut map = MapWriter::new(out);
+    let (verdict, state) = match result {
+        Err(fault) => return map.value("verdict", fault),
+        Ok(Done::Read(state)) => ("read", state.as_ref()),
+        Ok(Done::Written) => ("written", None),
+        Ok(Done::Minted(state, ..)) => ("minted", Some(state)),
+        Ok(Done::AlreadyExists(state)) => ("already_exists", Some(state)),
+        Ok(Done::NothingToDelete(state)) => ("nothing_to_delete", Some(state)),
+        Ok(Done::TooManySiblings(state)) => ("too_many_siblings", Some(state)),
+        Ok(Done::RequestReused) => ("request_reused", None),
+    };
+    map.value("verdict", verdict);
+    map.bytes("state", state);
+    if let Ok(Done::Minted(_, answer, siblings, wraps)) = result {
+        map.bytes("clock", Some(encode_clock(answer)));
+        map.number("siblings", (*siblings > 0).then_some(*siblings as u64));
+        map.flag("wraps", *wraps);
+    }
+}
+
+fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done, Fault>> {
+    let (mut verdict, mut state, mut clock) = (None, None, Clock::default());
+    let (mut siblings, mut wraps) = (0, false);
+    input.map(|input, name| {
+        match name {
+            b"verdict" => verdict = Some(input.text()?),
+            b"state" => state = Some(message.slice_ref(input.bytes()?)),
+            b"clock" => clock = decode_clock(&message.slice_ref(input.bytes()?))?,
+            b"siblings" => siblings = input.value()?,
+            b"wraps" => wraps = input.flag()?,
+            _ => input.skip()?,
+        }
+        Decoded::Ok(())
+    })?;
+    let or_empty = |state: Option<Bytes>| state.unwrap_or_else(|| encode_state(&State::default()));
+    Ok(Ok(match verdict.ok_or(Malformed)? {
+        b"read" => Done::Read(state),
+        b"written" => Done::Written,
+        b"minted" => Done::Minted(or_empty(state), clock, siblings, wraps),
+        b"already_exists" => Done::AlreadyExists(or_empty(state)),
+        b"nothing_to_delete" => Done::NothingToDelete(or_empty(state)),
+        b"too_many_siblings" => Done::TooManySiblings(or_empty(state)),
+        b"request_reused" => Done::RequestReused,
+        fault => {
+            let name = StrDeserializer::<NameError>::new(str::from_utf8(fault).unwrap_or(""));
+            return Ok(Err(Fault::deserialize(name).or(Err(Malformed))?));
+        }
+    }))
+}
+
+/// Encodes a clock as a state without siblings.
+fn encode_clock(clock: &Clock) -> Bytes {
+    encode_state(&State {
+        context: clock.seen.clone(),
+        siblings: Vec::new(),
+        remembered: clock.remembered.clone(),
+    })
+}
+
+fn decode_clock(bytes: &Bytes) -> Decoded<Clock> {
+    let state = decode_state(bytes)?;
+    Ok(Clock {
+        seen: state.context,
+        remembered: state.remembered,
+    })
+}
