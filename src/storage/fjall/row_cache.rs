@@ -1,26 +1,43 @@
 //! Small records that were read lately.
 //!
-//! Each key has one slot. A reader holds the slot's lock while it reads the tree, and a commit updates the
-//! slot after it has changed the tree. So no old record is left when the commit returns.
+//! Each key belongs to one set of a few rows. A reader holds the set's lock while it reads the tree, and a
+//! commit updates the set after it has changed the tree. So no old record is left when the commit returns.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use crate::dynamo::key::{Key, Partition};
+use crate::dynamo::key::{Key, KeyHash, Partition};
 use crate::storage::Mutation;
 
-const SLOTS: u16 = 1 << 15;
-/// Of a key and its record. The cache takes about [`SLOTS`] times that at most: 24 MiB.
+const SETS: u16 = 1 << 13;
+/// Rows in a set. With one row a set, a quarter of 10 000 keys would evict each other.
+const WAYS: usize = 4;
+/// Of a key and its record. All rows together take at most 24 MiB.
 const LARGEST: usize = 768;
 
-type CachedRow = Option<(Partition, Key, Bytes)>;
+struct CachedRow {
+    /// Compared first, since the key's bytes lie elsewhere in memory.
+    hash: KeyHash,
+    partition: Partition,
+    key: Key,
+    record: Bytes,
+}
 
-pub(super) struct RowCache(Box<[Mutex<CachedRow>]>);
+/// The newest row first.
+type RowSet = [Option<CachedRow>; WAYS];
+
+pub(super) struct RowCache(Box<[Mutex<RowSet>]>);
 
 impl Default for RowCache {
     fn default() -> Self {
-        Self((0..SLOTS).map(|_| Mutex::default()).collect())
+        Self((0..SETS).map(|_| Mutex::default()).collect())
+    }
+}
+
+impl CachedRow {
+    fn is(&self, hash: KeyHash, partition: Partition, key: &Key) -> bool {
+        (self.hash, self.partition, &self.key) == (hash, partition, key)
     }
 }
 
@@ -31,17 +48,23 @@ impl RowCache {
         key: &Key,
         read: impl FnOnce() -> Result<Option<Bytes>, E>,
     ) -> Result<Option<Bytes>, E> {
-        let mut slot = self.slot(key);
-        if let Some((p, k, record)) = &*slot
-            && (*p, k) == (partition, key)
-        {
-            return Ok(Some(record.clone()));
+        let hash = key.hash();
+        let mut set = self.set(hash);
+        if let Some(row) = set.iter().flatten().find(|r| r.is(hash, partition, key)) {
+            return Ok(Some(row.record.clone()));
         }
         let found = read()?;
-        if let Some(record) = &found
-            && fits(key, record)
-        {
-            *slot = Some((partition, key.detached(), record.clone()));
+        if let Some(record) = found.clone().filter(|record| fits(key, record)) {
+            let mut moved = Some(CachedRow {
+                hash,
+                partition,
+                key: key.detached(),
+                record,
+            });
+            // Older rows move back, into the first gap or out of the set.
+            for place in set.iter_mut() {
+                moved = moved.and_then(|row| place.replace(row));
+            }
         }
         Ok(found)
     }
@@ -53,16 +76,18 @@ impl RowCache {
             Mutation::Remove(partition, key) => (partition, key, None),
             Mutation::PutHint(..) | Mutation::RemoveHint(..) | Mutation::Meta(..) => return,
         };
-        let mut slot = self.slot(&key);
-        if let Some((_, key, _)) = slot.take_if(|(p, k, _)| *p == partition && *k == key) {
-            let record = record.filter(|record| fits(&key, record));
-            *slot = record.map(|record| (partition, key, record));
+        let (hash, mut record) = (key.hash(), record.filter(|record| fits(&key, record)));
+        for place in self.set(hash).iter_mut() {
+            if let Some(row) = place.take_if(|row| row.is(hash, partition, &key)) {
+                *place = record.take().map(|record| CachedRow { record, ..row });
+                return;
+            }
         }
     }
 
     pub(super) fn clear(&self) {
-        for slot in &self.0 {
-            *slot.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        for set in &self.0 {
+            *set.lock().unwrap_or_else(PoisonError::into_inner) = RowSet::default();
         }
     }
 
@@ -70,8 +95,8 @@ impl RowCache {
         clippy::indexing_slicing,
         reason = "the index is taken modulo the length"
     )]
-    fn slot(&self, key: &Key) -> MutexGuard<'_, CachedRow> {
-        let at = usize::try_from(key.hash().as_u64() % u64::from(SLOTS)).unwrap_or(0);
+    fn set(&self, hash: KeyHash) -> MutexGuard<'_, RowSet> {
+        let at = usize::try_from(hash.as_u64() % u64::from(SETS)).unwrap_or(0);
         self.0[at].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -120,17 +145,30 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_share_a_slot_keep_their_own_records() {
+    fn keys_that_fill_a_third_of_the_cache_rarely_evict_each_other() {
+        let (cache, partition) = (RowCache::default(), Partition::new(0).unwrap());
+        let keys = || (0..10_000).map(|n: u32| Key::new(n.to_string().into()).unwrap());
+        for key in keys() {
+            let stored = || Ok::<_, ()>(Some(Bytes::new()));
+            cache.get_or_read(partition, &key, stored).unwrap();
+        }
+        let is_missed = |key: &Key| cache.get_or_read(partition, key, || Err(())).is_err();
+        assert!(keys().filter(is_missed).count() < 200);
+    }
+
+    #[test]
+    fn keys_that_share_a_set_keep_their_own_records() {
         let (cache, partition) = (RowCache::default(), Partition::new(0).unwrap());
         let read = |key: &Key, stored| cache.get_or_read(partition, key, || stored);
-        for n in 0..=SLOTS {
+        let rows = usize::from(SETS) * WAYS;
+        for n in 0..=rows {
             let key = Key::new(n.to_string().into()).unwrap();
             let record = Ok(Some(key.as_bytes().clone()));
             assert_eq!(read(&key, record.clone()), record);
             assert_eq!(read(&key, Err("not cached")), record);
         }
         cache.clear();
-        let last = Key::new(SLOTS.to_string().into()).unwrap();
+        let last = Key::new(rows.to_string().into()).unwrap();
         assert_eq!(read(&last, Err("damaged")), Err("damaged"));
     }
 }
