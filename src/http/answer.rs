@@ -39,6 +39,15 @@ impl Object {
         self
     }
 
+    /// Adds `clock`. A token is base64, which needs no escapes.
+    pub(super) fn with_clock(mut self, token: &str) -> Self {
+        self.name("clock");
+        for part in ["\"", token, "\""] {
+            self.0.extend_from_slice(part.as_bytes());
+        }
+        self
+    }
+
     /// Adds `value`: the live values of a record, and until when they last.
     pub(super) fn with_values(mut self, state: &State) -> Self {
         let live = state.live();

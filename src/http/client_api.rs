@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use actix_web::body::MessageBody;
 use actix_web::dev::{ServiceFactory, ServiceRequest, ServiceResponse};
+use actix_web::http::header::{HeaderName, HeaderValue};
 use actix_web::http::{Method, StatusCode};
 use actix_web::{App, Error, HttpRequest, HttpResponse, HttpResponseBuilder, middleware, web};
 use serde_json::json;
@@ -157,7 +158,7 @@ impl ClientApi {
             return Ok(plain::answer(found, &answer.state, clock));
         }
         let body = Object::default().with_values(&answer.state);
-        Ok(found.body(body.with("clock", clock).finish()))
+        Ok(found.body(body.with_clock(&clock).finish()))
     }
 
     /// A refusal shows the values that are in the way only to a caller that may read them.
@@ -183,7 +184,7 @@ impl ClientApi {
             WriteKind::Delete => (StatusCode::OK, "Deleted"),
         };
         let body = Object::default().with("message", message);
-        let mut body = body.with("clock", clocks.encode(&key, &answer.clock));
+        let mut body = body.with_clock(&clocks.encode(&key, &answer.clock));
         if kind == WriteKind::Put {
             body = body.with("siblings", answer.siblings);
         }
@@ -240,8 +241,8 @@ fn not_found(clock: String, acks: Acks) -> ApiError {
 /// An answer that met its quorum, and the tag of the values that there are now.
 fn met(status: StatusCode, acks: Acks, tag: Option<u64>) -> HttpResponseBuilder {
     let mut answer = HttpResponse::build(status);
-    answer.content_type("application/json");
-    answer.insert_header((ACKS, acks_text(acks)));
+    answer.content_type(const { HeaderValue::from_static("application/json") });
+    answer.insert_header((const { HeaderName::from_static(ACKS) }, acks_text(acks)));
     if let Some(tag) = tag {
         answer.insert_header(etag(tag));
     }

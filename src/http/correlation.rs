@@ -20,7 +20,7 @@ use crate::wire::trace::TraceId;
 
 /// Follows a request through nodes and logs: the client's own id if it is 1 to 64 of
 /// `A–Z a–z 0–9 . _ -`, else a new one.
-const CORRELATION_ID: &str = "x-correlation-id";
+static CORRELATION_ID: HeaderName = HeaderName::from_static("x-correlation-id");
 
 /// Middleware: gives every request a correlation id, and every answer the id of its request; refuses
 /// what its caller may not ask, and counts it.
@@ -74,14 +74,14 @@ pub(super) fn answer_with_id(request: &HeaderMap, answer: &mut HeaderMap) {
 fn put_on(headers: &mut HeaderMap, trace: TraceId) {
     // An id is visible ASCII, so this never fails.
     if let Ok(id) = HeaderValue::from_str(trace.as_str()) {
-        headers.insert(HeaderName::from_static(CORRELATION_ID), id);
+        headers.insert(CORRELATION_ID.clone(), id);
     }
 }
 
 fn given_or_new(headers: &HeaderMap) -> TraceId {
-    let mut given = headers.get_all(CORRELATION_ID);
+    let mut given = headers.get_all(&CORRELATION_ID);
     let only = given.next().filter(|_| given.next().is_none());
-    let taken = only.and_then(|id| TraceId::new(id.to_str().ok()?));
+    let taken = only.and_then(TraceId::new);
     // Unique enough for searching logs. It need not be secret.
     taken.unwrap_or_else(|| TraceId::from(RandomState::new().build_hasher().finish()))
 }
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     fn taken(ids: &[&str]) -> TraceId {
-        let name = HeaderName::from_static(CORRELATION_ID);
+        let name = CORRELATION_ID.clone();
         let pair = |id: &&str| (name.clone(), HeaderValue::from_str(id).unwrap());
         given_or_new(&ids.iter().map(pair).collect())
     }
@@ -124,7 +124,7 @@ mod tests {
             assert_eq!(trace.as_str() == given, is_taken, "{given}");
             let mut answer = HeaderMap::new();
             put_on(&mut answer, trace);
-            assert_eq!(answer.get(CORRELATION_ID).unwrap(), trace.as_str());
+            assert_eq!(answer.get(&CORRELATION_ID).unwrap(), trace.as_str());
             assert!(!trace.as_str().is_empty());
         }
         assert!(!["a", "b"].contains(&taken(&["a", "b"]).as_str()));

@@ -113,7 +113,7 @@ pub(super) fn shown(page: &ListAnswer, with_prefixes: bool, clocks: &ClockCodec)
             None => shown.with_expiries(listed.expiries.iter().copied()),
             Some(state) => {
                 let clock = clocks.encode(&listed.key, &Clock::of(state));
-                shown.with_values(state).with("clock", clock)
+                shown.with_values(state).with_clock(&clock)
             }
         }
     });

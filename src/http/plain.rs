@@ -81,7 +81,7 @@ pub(super) fn stored(
 pub(super) fn answer(mut found: HttpResponseBuilder, state: &State, clock: String) -> HttpResponse {
     found.insert_header((CLOCK, &*clock));
     let [(sibling, value)] = state.live()[..] else {
-        let body = Object::default().with_values(state).with("clock", clock);
+        let body = Object::default().with_values(state).with_clock(&clock);
         return found
             .status(StatusCode::MULTIPLE_CHOICES)
             .body(body.finish());

@@ -1,6 +1,6 @@
 //! The parts that many kinds of request have: a key, query parameters, an `Idempotency-Key`.
 
-use actix_web::http::header::HeaderMap;
+use actix_web::http::header::{HeaderMap, HeaderName};
 use sha2::{Digest, Sha256};
 
 use super::api_error::{ApiError, Code, excerpt};
@@ -9,7 +9,7 @@ use crate::dynamo::version::{RequestId, WriteKind};
 use crate::text::percent_decoded;
 
 /// Names a request, so that its retries do not count twice.
-const IDEMPOTENCY_KEY: &str = "idempotency-key";
+static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 const IDEMPOTENCY_KEY_BYTES: usize = 128;
 
@@ -72,7 +72,7 @@ pub(super) fn positive(name: &str, value: &[u8]) -> Result<usize, ApiError> {
 
 /// The request's `Idempotency-Key`, hashed; `None` if it has none.
 pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<u128>, ApiError> {
-    let mut given = headers.get_all(IDEMPOTENCY_KEY);
+    let mut given = headers.get_all(&IDEMPOTENCY_KEY);
     let (Some(key), again) = (given.next(), given.next()) else {
         return Ok(None);
     };

@@ -31,7 +31,8 @@ pub enum WriteFollowUp {
 
 #[derive(Debug)]
 struct OwnerCount {
-    owners: Vec<NodeId>,
+    is_incoming: bool,
+    owners: usize,
     needed: usize,
 }
 
@@ -40,6 +41,9 @@ type Outcome = Result<(), Fault>;
 #[derive(Debug)]
 struct Slot {
     owner: NodeId,
+    /// Whether the owner is in the current set, and whether in the incoming one.
+    is_current: bool,
+    is_incoming: bool,
     home: Option<Outcome>,
     /// The last fallback that was called up, and its outcome.
     fallback: Option<(NodeId, Option<Outcome>)>,
@@ -85,13 +89,17 @@ impl WriteQuorum {
     /// to the size of each set.
     #[must_use]
     pub fn new(placement: &Placement, w: usize) -> Self {
-        let sets = std::iter::once(&placement.owners).chain(placement.incoming.as_ref());
-        let count = |owners: &Vec<NodeId>| OwnerCount {
-            owners: owners.clone(),
+        let incoming = placement.incoming.as_ref();
+        let sets = std::iter::once((false, &placement.owners)).chain(incoming.map(|o| (true, o)));
+        let count = |(is_incoming, owners): (bool, &Vec<NodeId>)| OwnerCount {
+            is_incoming,
+            owners: owners.len(),
             needed: w.clamp(1, owners.len().max(1)),
         };
         let slot = |owner: &NodeId| Slot {
             owner: owner.clone(),
+            is_current: placement.owners.contains(owner),
+            is_incoming: incoming.is_some_and(|owners| owners.contains(owner)),
             home: None,
             fallback: None,
             discounted: false,
@@ -184,7 +192,7 @@ impl WriteQuorum {
             let lost = self
                 .count(set, |slot| slot.discounted || slot.is_lost())
                 .saturating_sub(self.spare.len());
-            if set.owners.len() - lost < set.needed {
+            if set.owners - lost < set.needed {
                 let needed = set.needed;
                 return Decision::Failed(Shortfall { needed, got });
             }
@@ -287,7 +295,14 @@ impl WriteQuorum {
     }
 
     fn count(&self, set: &OwnerCount, which: impl Fn(&Slot) -> bool) -> usize {
-        let slots = self.slots.iter().filter(|s| set.owners.contains(&s.owner));
+        let is_in_set = |slot: &&Slot| {
+            if set.is_incoming {
+                slot.is_incoming
+            } else {
+                slot.is_current
+            }
+        };
+        let slots = self.slots.iter().filter(is_in_set);
         slots.filter(|slot| which(slot)).count()
     }
 }
