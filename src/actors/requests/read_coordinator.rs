@@ -129,7 +129,12 @@ impl ReadCoordinator {
         };
         let placement = ring.placement(self.key.hash().partition());
         self.quorum = ReadQuorum::new(placement, self.set, self.needed);
-        let mut order = self.router.by_preference(&self.quorum.owners());
+        let mut order = if self.set == OwnerSet::Current {
+            self.router.for_reading(&self.quorum.owners())
+        } else {
+            // The incoming owners stay in front, since some of them count for both quorums.
+            self.router.by_preference(&self.quorum.owners())
+        };
         if self.writes_back {
             // What those reply that stay owners need not be written to others before the answer.
             order.sort_by_key(|id| !(placement.keeps(id) && self.router.reaches(id)));

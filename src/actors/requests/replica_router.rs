@@ -19,7 +19,7 @@ use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifeView;
 use crate::actors::view::replica::Replica;
 use crate::actors::view::ring_view::{RingView, View};
-use crate::dynamo::health::Hedge;
+use crate::dynamo::health::{Hedge, Reachability};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
@@ -124,12 +124,21 @@ impl ReplicaRouter {
     #[must_use]
     pub fn by_preference(&self, nodes: &[NodeId]) -> Vec<NodeId> {
         let me = &self.view().me;
-        ranked(nodes, |id| {
-            let health = self.0.shared.health.of(id);
-            // Coarse steps: noise of microseconds must not pin all load on one node.
-            let slowness = health.latency().as_millis() / 4;
-            (id != me, health.condition(), slowness)
-        })
+        ranked(nodes, |id| (id != me, self.fitness(id)))
+    }
+
+    /// The same order for a read. Among equals, each node prefers those that follow it by name: its
+    /// reads then share few batches, and all nodes still get the same load.
+    #[must_use]
+    pub fn for_reading(&self, nodes: &[NodeId]) -> Vec<NodeId> {
+        let me = &self.view().me;
+        ranked(nodes, |id| (id != me, self.fitness(id), id < me, id))
+    }
+
+    /// Lower is better. The steps are coarse, so that noise does not pin all load on one node.
+    fn fitness(&self, node: &NodeId) -> (Reachability, u128) {
+        let health = self.0.shared.health.of(node);
+        (health.condition(), health.latency().as_millis() / 4)
     }
 
     /// Whether the node answers in normal time, as far as is known.
@@ -287,7 +296,7 @@ impl RequestLog {
     }
 }
 
-fn ranked<R: Ord>(nodes: &[NodeId], rank: impl Fn(&NodeId) -> R) -> Vec<NodeId> {
+fn ranked<'a, R: Ord>(nodes: &'a [NodeId], rank: impl Fn(&'a NodeId) -> R) -> Vec<NodeId> {
     let mut ranked: Vec<_> = nodes.iter().map(|id| (rank(id), id)).collect();
     ranked.sort_by(|(a, _), (b, _)| a.cmp(b));
     ranked.into_iter().map(|(_, id)| id.clone()).collect()

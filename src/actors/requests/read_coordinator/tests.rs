@@ -89,6 +89,15 @@ async fn a_replica_that_fails_is_followed_by_the_next_at_once() {
 }
 
 #[actix::test]
+async fn among_equal_owners_the_next_by_name_is_asked_whatever_the_ring_order() {
+    let stage = three();
+    for owners in [["c", "a", "b", "A"], ["A", "b", "c", "a"]] {
+        let order = stage.router.for_reading(&owners.map(id));
+        assert_eq!(order, ["a", "b", "c", "A"].map(id));
+    }
+}
+
+#[actix::test]
 async fn an_unreachable_node_is_asked_last() {
     pause();
     let mut stage = three();
