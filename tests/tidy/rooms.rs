@@ -36,7 +36,7 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "wire",
-        may: &["dynamo", "limits"],
+        may: &["dynamo", "limits", "text"],
         never: &[
             "actix",
             "actix_rt",
@@ -74,6 +74,7 @@ const ROOMS: &[Room] = &[
             "logging",
             "metrics",
             "security",
+            "crash_point",
         ],
         never: &["actix_web", "fjall"],
     },
@@ -97,7 +98,15 @@ const ROOMS: &[Room] = &[
     Room {
         name: "lab",
         may: &[
-            "dynamo", "storage", "wire", "config", "client", "terminal", "security", "text",
+            "dynamo",
+            "storage",
+            "wire",
+            "config",
+            "client",
+            "terminal",
+            "security",
+            "text",
+            "crash_point",
         ],
         never: &["actix", "actix_rt", "actix_web", "awc", "fjall"],
     },
@@ -118,6 +127,11 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "mutant",
+        may: &[],
+        never: &ASYNC,
+    },
+    Room {
+        name: "crash_point",
         may: &[],
         never: &ASYNC,
     },

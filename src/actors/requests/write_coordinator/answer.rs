@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use super::WriteCoordinator;
 use crate::actors::requests::request::{Applied, Failure, WriteAnswer};
+use crate::crash_point::CrashPoint;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault, Shortfall};
 use crate::dynamo::version::{Body, tag_of};
@@ -18,7 +19,9 @@ impl WriteCoordinator {
                 let left = self.owners_until.saturating_duration_since(Instant::now());
                 ctx.run_later(left, |act, ctx| act.decide(act.quorum.decide(), ctx));
             }
+            (Decision::Done, Some(_)) if self.reply.is_none() => CrashPoint::Answered.pass(),
             (Decision::Done, Some(done)) => {
+                CrashPoint::QuorumMet.pass();
                 let answer = WriteAnswer {
                     clock: done.answer.clone(),
                     siblings: done.siblings,
@@ -46,7 +49,7 @@ impl WriteCoordinator {
     }
 
     fn warn_of_siblings(&self, siblings: usize) {
-        if siblings >= SIBLINGS_WARN && self.reply.is_some() {
+        if siblings >= SIBLINGS_WARN {
             let hash = format!("{:016x}", self.write.key.hash().as_u64());
             warn!(self.log.open(), "a key has many siblings: its writers do not merge what they read";
                 "quorate.key.hash" => hash, "quorate.siblings" => siblings);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use actix::Recipient;
 use bytes::Bytes;
+use fnv::{FnvBuildHasher, FnvHashMap};
 use slog::error;
 use tokio::time::Instant;
 
@@ -16,6 +17,7 @@ use crate::actors::view::replica::{
     MintReply, MintedAhead, ReplicaContext, ReplicaMint, ReplicaWrite,
 };
 use crate::actors::view::ring_view::View;
+use crate::crash_point::CrashPoint;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
@@ -64,7 +66,7 @@ pub(super) struct GroupCommit<'a> {
     pub(super) store: &'a mut Store,
     pub(super) view: Arc<View>,
     pub(super) now: Instant,
-    entries: HashMap<Key, StagedRecord>,
+    entries: FnvHashMap<Key, StagedRecord>,
     hints: HashMap<(NodeId, Key), StagedRecord>,
     tally: HintTally,
     meta: Vec<Mutation>,
@@ -117,7 +119,7 @@ impl<'a> GroupCommit<'a> {
             store,
             view,
             now,
-            entries: HashMap::with_capacity(operations),
+            entries: FnvHashMap::with_capacity_and_hasher(operations, FnvBuildHasher::default()),
             hints: HashMap::new(),
             meta: Vec::new(),
             ahead: Vec::new(),
@@ -140,6 +142,7 @@ impl<'a> GroupCommit<'a> {
     pub(super) fn write(&mut self, write: &ReplicaWrite) -> Result<PendingReply<()>, EngineError> {
         let admitted = self.admit(&write.key, &write.context, View::admit_write);
         self.on_entry(&write.key, admitted, |batch, entry| {
+            CrashPoint::Received.pass();
             entry.check_whole()?;
             let incoming = decode_state(&write.state).map_err(|why| {
                 error!(batch.store.log, "a replica sent a state that cannot be read";
@@ -191,6 +194,7 @@ impl<'a> GroupCommit<'a> {
         let is_record = matches!(admitted, Ok(Destination::Record));
         self.on_entry(&mint.key, admitted, |batch, entry| {
             let reply = batch.mint_on(entry, &mint.mint, remote)?;
+            CrashPoint::Decided.pass();
             if let (Some(coordinator), MintReply::Minted(minted)) = (&mint.ahead, &reply)
                 && is_record
                 && entry.state.may_go_ahead()
@@ -250,6 +254,7 @@ impl<'a> GroupCommit<'a> {
         let went_ahead = !self.ahead.is_empty() && self.store.syncs_with_room();
         for (coordinator, minted) in self.ahead.drain(..).filter(|_| went_ahead) {
             coordinator.do_send(minted);
+            CrashPoint::SentAhead.pass();
         }
         let meta = std::mem::take(&mut self.meta);
         let records = self.records();

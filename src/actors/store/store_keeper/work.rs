@@ -7,6 +7,7 @@ use super::store::Destination;
 use super::{DropHints, Recover, SaveMeta, StoreOp, StoreReply};
 use crate::actors::view::deferred::Reply;
 use crate::actors::view::replica::{MintReply, ReplicaMint, ReplicaWrite};
+use crate::crash_point::CrashPoint;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::Reason;
@@ -140,6 +141,7 @@ impl DecidedWork {
             Self::Write(answer, reply) => reply.send(answer.after(committed)),
             Self::Mint(tried, reply) => return tried.answer(committed, reply),
             Self::Batch(answers, reply) => {
+                CrashPoint::ReplicaSynced.pass();
                 let answers = answers.into_iter().map(|answer| answer.after(committed));
                 reply.send(answers.collect());
             }
@@ -159,6 +161,7 @@ impl DecidedWork {
 
 impl Tried {
     fn answer(self, committed: Committed, reply: Reply<Result<MintReply, Fault>>) -> Option<Work> {
+        CrashPoint::MinterSynced.pass();
         match reply.deliver(self.answer.after(committed)) {
             Err(Ok(MintReply::Minted(_))) if self.mint.mint.remember != Some(Reason::Doubtful) => {
                 Some(Work::Remember(self.mint, self.place))
