@@ -38,6 +38,8 @@ pub(super) struct Faults<'a, 'b> {
 struct Begun {
     fault: InjectedFault,
     record: RecordedFault,
+    /// When it really began, which is later than scheduled on a busy machine.
+    began: Instant,
     /// How much the relay had disturbed before.
     disturbed: u64,
     /// Has the change of members made that is not over yet.
@@ -45,8 +47,8 @@ struct Begun {
 }
 
 impl Faults<'_, '_> {
-    /// Begins and ends every fault at its time. A change of members that does not end although
-    /// nothing fails any more ends everything; it is given in words.
+    /// Runs the schedule. A fault that begins late still lasts its planned duration. A membership
+    /// change that does not finish ends the schedule, and its description is returned.
     pub(super) async fn run(
         mut self,
         steps: &[ScheduledFault],
@@ -55,12 +57,16 @@ impl Faults<'_, '_> {
         let mut steps = steps.iter().peekable();
         while let Some(step) = steps.next() {
             sleep_until(begin + step.from).await;
-            let mut open = vec![self.begin(step).await?];
-            if let Some(second) = steps.next_if(|next| next.from < step.until) {
-                sleep_until(begin + second.from).await;
-                open.push(self.begin(second).await?);
+            let first = self.begin(step).await?;
+            let began = first.began;
+            let (mut open, mut end) = (vec![first], began + step.duration());
+            if let Some(next) = steps.next_if(|next| next.from < step.until) {
+                sleep_until(began + next.from.saturating_sub(step.from)).await;
+                let second = self.begin(next).await?;
+                end = end.max(second.began + next.duration());
+                open.push(second);
             }
-            sleep_until(begin + step.until).await;
+            sleep_until(end).await;
             while let Some(begun) = open.pop() {
                 let stuck = self.end(begun).await?;
                 if stuck.is_some() {
@@ -85,6 +91,7 @@ impl Faults<'_, '_> {
         let mut begun = Begun {
             fault,
             record: self.recorder.borrow_mut().fault_begins(kind, target),
+            began: Instant::now(),
             disturbed: self.cluster.disturbed(),
             operator: None,
         };
@@ -124,7 +131,7 @@ impl Faults<'_, '_> {
         } else {
             return Ok(asked);
         };
-        let within = step.until.saturating_sub(step.from) / 2;
+        let within = step.duration() / 2;
         if !self.disk_lost || self.is_repaired(within).await {
             return Ok(asked);
         }
@@ -239,6 +246,44 @@ impl Begun {
             }
             // The operator has waited for the end of a change.
             InjectedFault::RestartStorm | InjectedFault::Change(..) => Ok(true),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn faults_that_begin_late_last_as_long_as_planned() {
+        let partition = |from, until| ScheduledFault {
+            from: Duration::from_secs(from),
+            until: Duration::from_secs(until),
+            kind: FaultKind::Partition,
+            fault: InjectedFault::Links(Vec::new(), Treatment::Cut),
+        };
+        // The second overlaps the first, and is recorded before it.
+        let steps = [partition(2, 6), partition(4, 6), partition(8, 11)];
+        for late in [0, 3, 60] {
+            let dir = tempfile::tempdir().unwrap();
+            let recorder = RefCell::new(Recorder::create(&dir.path().join("h")).unwrap());
+            let without_members = Cluster::start((0, 1), false, dir.path(), &[]);
+            let faults = Faults {
+                cluster: &mut without_members.await.unwrap(),
+                recorder: &recorder,
+                streams: &mut Streams {
+                    data: &mut Vec::new(),
+                    chatter: &mut Vec::new(),
+                    is_terminal: false,
+                },
+                disk_lost: false,
+            };
+            let begin = Instant::now();
+            tokio::time::advance(Duration::from_secs(late)).await;
+            assert_eq!(faults.run(&steps, begin).await.unwrap(), None);
+            let recorded = recorder.into_inner().history.faults;
+            let seconds = recorded.iter().map(|f| (f.until - f.from) / 1_000_000);
+            assert_eq!(seconds.collect::<Vec<_>>(), [2, 4, 3], "{late} s late");
         }
     }
 }

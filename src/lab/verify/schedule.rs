@@ -82,6 +82,12 @@ pub(super) struct ScheduledFault {
     pub(super) fault: InjectedFault,
 }
 
+impl ScheduledFault {
+    pub(super) fn duration(&self) -> Duration {
+        self.until.saturating_sub(self.from)
+    }
+}
+
 impl FaultKind {
     /// As it is typed, and as histories name it.
     pub(crate) fn name(self) -> String {
