@@ -1,4 +1,4 @@
-//! What a command reads and writes on a terminal or a pipe: data, chatter, and tables for people.
+//! What a command reads and writes on a terminal or a pipe: data, stderr, and tables for people.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -12,7 +12,7 @@ pub(crate) struct Streams<'a> {
     /// The command's output.
     pub(crate) data: &'a mut dyn Write,
     /// Progress and notices.
-    pub(crate) chatter: &'a mut dyn Write,
+    pub(crate) stderr: &'a mut dyn Write,
     /// Whether a person reads the data.
     pub(crate) is_terminal: bool,
 }
@@ -67,7 +67,7 @@ impl OutputArgs {
 /// Shows progress periodically: on one line of a terminal, or as separate lines in a pipe.
 pub(crate) struct Progress {
     is_terminal: bool,
-    told: Instant,
+    last_shown: Instant,
 }
 
 impl Progress {
@@ -75,37 +75,37 @@ impl Progress {
     pub(crate) fn new() -> Self {
         Self {
             is_terminal: io::stderr().is_terminal(),
-            told: Instant::now(),
+            last_shown: Instant::now(),
         }
     }
 
     /// Shows the progress, with the fraction done if it is known.
-    pub(crate) fn tell(
+    pub(crate) fn update(
         &mut self,
         done: &str,
         percent: Option<u64>,
-        chatter: &mut dyn Write,
+        stderr: &mut dyn Write,
     ) -> io::Result<()> {
         let every = Duration::from_secs(if self.is_terminal { 1 } else { 10 });
-        if self.told.elapsed() < every {
+        if self.last_shown.elapsed() < every {
             return Ok(());
         }
-        self.told = Instant::now();
+        self.last_shown = Instant::now();
         let share = percent.map(|percent| format!(" ({percent} %)"));
         let share = share.unwrap_or_default();
         if !self.is_terminal {
-            return writeln!(chatter, "{done} so far{share}");
+            return writeln!(stderr, "{done} so far{share}");
         }
         let full = |percent| "=".repeat(usize::try_from(percent / 5).unwrap_or(0));
         let bar = percent.map(|percent| format!("[{:20}] ", full(percent)));
-        write!(chatter, "\r{}{done}{share}\x1b[K", bar.unwrap_or_default())?;
-        chatter.flush()
+        write!(stderr, "\r{}{done}{share}\x1b[K", bar.unwrap_or_default())?;
+        stderr.flush()
     }
 
     /// Leaves nothing of it on a terminal.
-    pub(crate) fn end(&self, chatter: &mut dyn Write) -> io::Result<()> {
+    pub(crate) fn end(&self, stderr: &mut dyn Write) -> io::Result<()> {
         if self.is_terminal {
-            write!(chatter, "\r\x1b[K")?;
+            write!(stderr, "\r\x1b[K")?;
         }
         Ok(())
     }

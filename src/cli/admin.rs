@@ -9,6 +9,9 @@ use super::failure::CliError;
 use crate::client::Request;
 use crate::terminal::{OutputArgs, Streams};
 
+/// Prints an answer for people.
+pub(super) type Show = fn(&Value, &mut Streams<'_>) -> std::io::Result<()>;
+
 /// Where operators are served, and who asks.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct AdminArgs {
@@ -43,6 +46,17 @@ impl AdminArgs {
         self.send("GET", path, None, streams).await
     }
 
+    /// Prints the answer to a GET.
+    pub(super) async fn print(
+        &self,
+        path: &str,
+        show: Show,
+        streams: &mut Streams<'_>,
+    ) -> Result<(), CliError> {
+        let answer = self.get(path, streams).await?;
+        Ok(self.output.report(&answer, show, streams)?)
+    }
+
     /// The answer to any request.
     pub(super) async fn send(
         &self,
@@ -51,20 +65,11 @@ impl AdminArgs {
         body: Option<&Value>,
         streams: &mut Streams<'_>,
     ) -> Result<Value, CliError> {
-        let request = Request {
-            method,
-            path: path.to_owned(),
-            fields: String::new(),
-            body: body.map(|body| body.to_string().into_bytes()),
-        };
-        let credentials = self
-            .authority
-            .credentials(&self.admin, self.token_file.as_deref())?;
+        let request = Request::json(method, path, body);
+        let token = self.token_file.as_deref();
+        let credentials = self.authority.credentials(&self.admin, token)?;
         let how = (&credentials, self.timeout.timeout);
-        let answer = ask(&self.admin, how, &request, streams.chatter).await?;
-        if !answer.is_success() {
-            return Err(answer.refusal());
-        }
-        Ok(serde_json::from_slice(&answer.body)?)
+        let answer = ask(&self.admin, how, &request, streams.stderr).await?;
+        Ok(serde_json::from_slice(&answer.successful()?.body)?)
     }
 }

@@ -56,7 +56,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         keys: args.keys,
         rate: args.rate,
     };
-    let report = bench::run(options, streams.chatter).await?;
+    let report = bench::run(options, streams.stderr).await?;
     match args.output.for_reports(streams) {
         Format::Json => line(streams.data, &serde_json::to_vec(&report)?)?,
         Format::Table => report.table(args.timeline, streams.data)?,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::admin::AdminArgs;
+use super::admin::{AdminArgs, Show};
 use super::failure::CliError;
 use crate::dynamo::node_id::NodeId;
 use crate::node::NodeError;
@@ -19,10 +19,10 @@ use crate::storage::directory::Separation;
 use crate::terminal::{Format, OutputArgs, Streams, line, list};
 
 use args::Limited;
-pub(super) use args::{Common, Verb};
+pub(super) use args::{ChangeArgs, Verb};
 
 /// Between two looks at a change that is waited for.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_EVERY: Duration = Duration::from_millis(500);
 
 const HOW_TO_JOIN: &str = "\
 A node joins when it is started with the peer addresses of members:
@@ -35,44 +35,46 @@ Its join is then staged, and this command's verbs `plan` and `commit` go on from
 /// Does what was asked for.
 pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
     match verb {
-        Verb::Plan { admin } => {
-            let plan = admin.get("/cluster/plan", streams).await?;
-            Ok(admin.output.report(&plan, show::plan, streams)?)
-        }
+        Verb::Plan { admin } => admin.print("/cluster/plan", show::plan, streams).await,
         Verb::Commit {
             epoch,
             without,
             common,
-        } => commit(epoch, without, &common, streams).await,
+        } => common.commit(epoch, without, streams).await,
         Verb::Revert { node, common } => {
-            let plan = change(&common, "revert", json!({"node": node}), streams).await?;
-            conclude(&common, &plan, show::plan, streams).await
+            let plan = common
+                .send("revert", json!({"node": node}), streams)
+                .await?;
+            common.finish(&plan, show::plan, streams).await
         }
         Verb::Join => Ok(line(streams.data, HOW_TO_JOIN.as_bytes())?),
         Verb::Leave { node, common } => {
-            stage(&common, json!({"change": "leave", "node": node}), streams).await
+            let wanted = json!({"change": "leave", "node": node});
+            common.stage(wanted, streams).await
         }
         Verb::Replace { old, new, common } => {
             let wanted = json!({"change": "replace", "old": old, "new": new});
-            stage(&common, wanted, streams).await
+            common.stage(wanted, streams).await
         }
         Verb::Weight { node, to, common } => {
             let wanted = json!({"change": "weight", "node": node, "weight": to});
-            stage(&common, wanted, streams).await
+            common.stage(wanted, streams).await
         }
         Verb::Zone { node, to, common } => {
             let wanted = json!({"change": "zone", "node": node, "zone": to});
-            stage(&common, wanted, streams).await
+            common.stage(wanted, streams).await
         }
         Verb::Forget {
             node,
             accept_data_loss,
             common,
-        } => forget(&node, accept_data_loss, &common, streams).await,
-        Verb::Down { node, common } => act(&common, "down", json!({"node": node}), streams).await,
-        Verb::Up { node, common } => act(&common, "up", json!({"node": node}), streams).await,
+        } => common.forget(&node, accept_data_loss, streams).await,
+        Verb::Down { node, common } => common.apply("down", json!({"node": node}), streams).await,
+        Verb::Up { node, common } => common.apply("up", json!({"node": node}), streams).await,
         Verb::Cancel { force, common } => {
-            act(&common, "cancel", json!({"force": force}), streams).await
+            common
+                .apply("cancel", json!({"force": force}), streams)
+                .await
         }
         Verb::Transfers { wait: true, admin } => until_at_rest(&admin, streams).await,
         Verb::Transfers { wait: false, admin } => {
@@ -86,8 +88,8 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
             common,
         } => {
             let limits = json!({"at_once": at_once, "bytes_s": bytes_s.0});
-            let told = change(&common, "transfers", limits, streams).await?;
-            conclude(&common, &told, show::limited, streams).await
+            let answer = common.send("transfers", limits, streams).await?;
+            common.finish(&answer, show::limited, streams).await
         }
         Verb::Rejoin {
             data_dir,
@@ -102,148 +104,141 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
     }
 }
 
-/// Stages a change and shows the plan with it; or only shows it.
-async fn stage(common: &Common, wanted: Value, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let path = if common.dry_run {
-        "/cluster/plan"
-    } else {
-        "/cluster/stage"
-    };
-    let plan = common
-        .admin
-        .send("POST", path, Some(&wanted), streams)
-        .await?;
-    conclude(common, &plan, show::plan, streams).await
-}
-
-/// Who has not said that they accept a loss is told what there is to accept, if there is anything.
-async fn forget(
-    node: &str,
-    accepts: bool,
-    common: &Common,
-    streams: &mut Streams<'_>,
-) -> Result<(), CliError> {
-    let wanted = |loss: bool| json!({"change": "forget", "node": node, "accept_data_loss": loss});
-    let staged = stage(common, wanted(accepts || common.dry_run), streams).await;
-    if refused_with(&staged, &["data_loss_not_accepted"]) {
-        let wanted = wanted(true);
-        let plan = common
-            .admin
-            .send("POST", "/cluster/plan", Some(&wanted), streams);
-        // The refusal is told even where the plan cannot be had.
-        if let Ok(plan) = plan.await {
-            show::partitions_told(&plan, streams.chatter)?;
-        }
+impl ChangeArgs {
+    /// Stages a change and prints the new plan. A dry run only prints the plan.
+    async fn stage(&self, wanted: Value, streams: &mut Streams<'_>) -> Result<(), CliError> {
+        let path = format!("/cluster/{}", if self.dry_run { "plan" } else { "stage" });
+        let plan = self.admin.send("POST", &path, Some(&wanted), streams);
+        self.finish(&plan.await?, show::plan, streams).await
     }
-    staged
+
+    /// Stages the removal of a lost member. If it needs `--accept-data-loss`, prints the partitions
+    /// at risk.
+    async fn forget(
+        &self,
+        node: &str,
+        accepts: bool,
+        streams: &mut Streams<'_>,
+    ) -> Result<(), CliError> {
+        let wanted = |ok: bool| json!({"change": "forget", "node": node, "accept_data_loss": ok});
+        let staged = self.stage(wanted(accepts || self.dry_run), streams).await;
+        // The refusal is reported even if the plan cannot be fetched.
+        if refused_with(&staged, &["data_loss_not_accepted"]) {
+            let (admin, wanted) = (&self.admin, wanted(true));
+            let plan = admin.send("POST", "/cluster/plan", Some(&wanted), streams);
+            if let Ok(plan) = plan.await {
+                show::partition_warnings(&plan, streams.stderr)?;
+            }
+        }
+        staged
+    }
+
+    /// Commits the plan of the given epoch. Without an epoch, prints the current plan and commits
+    /// that.
+    async fn commit(
+        &self,
+        epoch: Option<u64>,
+        without: Option<Vec<String>>,
+        streams: &mut Streams<'_>,
+    ) -> Result<(), CliError> {
+        let without = without.map(|nodes| nodes.into_iter().filter(|node| node != "none"));
+        let without = without.map(Value::from_iter);
+        let shown = if let Some(epoch) = epoch {
+            json!({"epoch": epoch, "without": without})
+        } else {
+            let plan = self.admin.get("/cluster/plan", streams).await?;
+            if !self.dry_run {
+                show_on_stderr(&plan, streams)?;
+            }
+            let without = without.or_else(|| plan.get("spared").cloned());
+            json!({"epoch": plan.get("epoch"), "without": without})
+        };
+        let answer = self.send("commit", shown, streams).await;
+        // The refusal is reported even if the plan cannot be fetched.
+        if refused_with(&answer, &["ring_changed", "plan_changed"])
+            && let Ok(plan) = self.admin.get("/cluster/plan", streams).await
+        {
+            show_on_stderr(&plan, streams)?;
+        }
+        let show = if self.dry_run { show::plan } else { show::made };
+        self.finish(&answer?, show, streams).await
+    }
+
+    /// Makes a change that needs no staging, and prints the result.
+    pub(super) async fn apply(
+        &self,
+        what: &str,
+        body: Value,
+        streams: &mut Streams<'_>,
+    ) -> Result<(), CliError> {
+        let made = self.send(what, body, streams).await?;
+        self.finish(&made, show::made, streams).await
+    }
+
+    /// Sends a change to `/cluster/{what}`, as a dry run if that was requested.
+    async fn send(
+        &self,
+        what: &str,
+        mut body: Value,
+        streams: &mut Streams<'_>,
+    ) -> Result<Value, CliError> {
+        let path = format!("/cluster/{what}");
+        if let (Some(fields), true) = (body.as_object_mut(), self.dry_run) {
+            fields.insert("dry_run".to_owned(), Value::Bool(true));
+        }
+        // Transfer limits are a resource that is replaced. All other changes are actions.
+        let method = if what == "transfers" { "PUT" } else { "POST" };
+        self.admin.send(method, &path, Some(&body), streams).await
+    }
+
+    /// Prints the result, and waits if `--wait` is given. JSON output then has only the final state.
+    async fn finish(
+        &self,
+        done: &Value,
+        show: Show,
+        streams: &mut Streams<'_>,
+    ) -> Result<(), CliError> {
+        let (admin, waits) = (&self.admin, self.wait && !self.dry_run);
+        if !waits || admin.output.for_reports(streams) == Format::Table {
+            admin.output.report(done, show, streams)?;
+        }
+        // Standard error is unbuffered, and must not overtake this output.
+        streams.data.flush()?;
+        if self.dry_run {
+            writeln!(streams.stderr, "nothing was changed")?;
+        }
+        if waits {
+            if done.get("staged").is_some() {
+                until_committed(admin, streams).await?;
+            }
+            until_at_rest(admin, streams).await?;
+        }
+        Ok(())
+    }
 }
 
 fn refused_with<T>(answer: &Result<T, CliError>, codes: &[&str]) -> bool {
     matches!(answer, Err(CliError::Refused { code, .. }) if codes.contains(&code.as_str()))
 }
 
-/// Makes what is staged, as it was shown: by the epoch that is given, or by the plan that is
-/// printed first.
-async fn commit(
-    epoch: Option<u64>,
-    without: Option<Vec<String>>,
-    common: &Common,
-    streams: &mut Streams<'_>,
-) -> Result<(), CliError> {
-    let (admin, dry_run) = (&common.admin, common.dry_run);
-    let without = without.map(|nodes| nodes.into_iter().filter(|node| node != "none"));
-    let without = without.map(|nodes| json!(nodes.collect::<Vec<_>>()));
-    let shown = if let Some(epoch) = epoch {
-        json!({"epoch": epoch, "without": without})
-    } else {
-        let plan = admin.get("/cluster/plan", streams).await?;
-        if !dry_run {
-            show_aside(&plan, streams)?;
-        }
-        let without = without.or_else(|| plan.get("spared").cloned());
-        json!({"epoch": plan.get("epoch"), "without": without})
-    };
-    let answer = change(common, "commit", shown, streams).await;
-    // The refusal is told even where the plan cannot be had.
-    if refused_with(&answer, &["ring_changed", "plan_changed"])
-        && let Ok(plan) = admin.get("/cluster/plan", streams).await
-    {
-        show_aside(&plan, streams)?;
-    }
-    let show = if dry_run { show::plan } else { show::made };
-    conclude(common, &answer?, show, streams).await
-}
-
-/// A plan that is not what was asked for, but what an operator has to see.
-fn show_aside(plan: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
-    let mut aside = Streams {
-        data: &mut *streams.chatter,
-        chatter: &mut io::sink(),
+/// Prints a plan that the operator must see, but that is not the command's result.
+fn show_on_stderr(plan: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
+    let mut redirected = Streams {
+        data: &mut *streams.stderr,
+        stderr: &mut io::sink(),
         is_terminal: streams.is_terminal,
     };
-    show::plan(plan, &mut aside)
-}
-
-/// Does something that moves nothing, or less.
-pub(super) async fn act(
-    common: &Common,
-    what: &str,
-    body: Value,
-    streams: &mut Streams<'_>,
-) -> Result<(), CliError> {
-    let made = change(common, what, body, streams).await?;
-    conclude(common, &made, show::made, streams).await
-}
-
-/// Asks for a change of the cluster, or for what it would do.
-async fn change(
-    common: &Common,
-    what: &str,
-    mut body: Value,
-    streams: &mut Streams<'_>,
-) -> Result<Value, CliError> {
-    let path = format!("/cluster/{what}");
-    if let (Some(fields), true) = (body.as_object_mut(), common.dry_run) {
-        fields.insert("dry_run".to_owned(), Value::Bool(true));
-    }
-    // The limits of transfers are replaced; everything else is an act.
-    let method = if what == "transfers" { "PUT" } else { "POST" };
-    common.admin.send(method, &path, Some(&body), streams).await
-}
-
-/// Shows what has been done. With `--wait`, a program gets one answer: what came of it.
-async fn conclude(
-    common: &Common,
-    done: &Value,
-    show: fn(&Value, &mut Streams<'_>) -> io::Result<()>,
-    streams: &mut Streams<'_>,
-) -> Result<(), CliError> {
-    let (admin, waits) = (&common.admin, common.wait && !common.dry_run);
-    if !waits || admin.output.for_reports(streams) == Format::Table {
-        admin.output.report(done, show, streams)?;
-    }
-    // What follows goes another way, and must not come first.
-    streams.data.flush()?;
-    if common.dry_run {
-        writeln!(streams.chatter, "nothing was changed")?;
-    }
-    if waits {
-        if done.get("staged").is_some() {
-            until_committed(admin, streams).await?;
-        }
-        until_at_rest(admin, streams).await?;
-    }
-    Ok(())
+    show::plan(plan, &mut redirected)
 }
 
 /// Until nothing is staged.
 async fn until_committed(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let mut told = false;
+    let mut announced = false;
     while !list(&admin.get("/cluster/plan", streams).await?, "staged").is_empty() {
-        if !std::mem::replace(&mut told, true) {
-            writeln!(streams.chatter, "waiting for somebody to commit it")?;
+        if !std::mem::replace(&mut announced, true) {
+            writeln!(streams.stderr, "waiting for somebody to commit it")?;
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_EVERY).await;
     }
     Ok(())
 }
@@ -258,10 +253,10 @@ async fn until_at_rest(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result<(
         }
         let now = show::progress(&shown);
         if now != last {
-            writeln!(streams.chatter, "{now}")?;
+            writeln!(streams.stderr, "{now}")?;
             last = now;
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_EVERY).await;
     }
 }
 

@@ -27,14 +27,14 @@ use crate::storage::{Disk, Space, free_space};
 use crate::terminal::{OutputArgs, Streams, cell, list};
 
 /// How long another program may take to answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// With fewer open files a node can keep few connections.
 const FEW_FILES: usize = 4096;
 /// So many writes to the disk are timed.
 const SYNCS: u32 = 8;
 /// A write that waits longer for the disk is slow for its client.
 const SLOW_SYNC: Duration = Duration::from_millis(20);
-/// Answers tell the time in whole seconds.
+/// Answers print the time in whole seconds.
 const CLOCK_SECONDS: u64 = 2;
 
 /// What `doctor` takes.
@@ -53,11 +53,9 @@ type Finding = Result<String, String>;
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let config = Config::load(args.node)?;
     let mut findings: Vec<Finding> = vec![Ok("the settings go together".to_owned())];
-    let is_running = runs(&config).await;
-    if let Some(state) = &is_running {
-        findings.push(state.clone());
-    } else {
-        findings.extend(ports(&config));
+    match running_node(&config).await {
+        Some(finding) => findings.push(finding),
+        None => findings.extend(ports(&config)),
     }
     findings.push(files(open_files()));
     findings.extend(disk(&config.data_dir));
@@ -66,7 +64,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         let host = address
             .rsplit_once(':')
             .map_or(&**address, |(host, _)| host);
-        if names::renewed(address, PATIENCE).await.addresses.is_empty() {
+        if names::renewed(address, TIMEOUT).await.addresses.is_empty() {
             findings.push(Err(format!(
                 "other machines are told to reach this one as {host}, which no name server knows: \
                  name it there, or give its address with --advertise-client, --advertise-admin and \
@@ -78,15 +76,15 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     if let Some(consul) = &config.consul {
         findings.push(reachable("Consul's agent", &consul.address).await);
     }
-    tell(&config.notices, &findings, args.output, streams)?;
+    print(&config.notices, &findings, args.output, streams)?;
     match findings.iter().filter(|finding| finding.is_err()).count() {
         0 => Ok(()),
-        wrong => Err(CliError::Unwell(wrong)),
+        wrong => Err(CliError::Problems(wrong)),
     }
 }
 
 /// The node logs `notices` at its start too; some of what they say may be as it is wanted.
-fn tell(
+fn print(
     notices: &[String],
     findings: &[Finding],
     output: OutputArgs,
@@ -111,23 +109,15 @@ fn show(report: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
 }
 
 /// Whether the node runs already, and how it is.
-async fn runs(config: &Config) -> Option<Finding> {
+async fn running_node(config: &Config) -> Option<Finding> {
     let at = connectable(&config.listen.client.to_string());
-    let tls = config.trust.client_tls.is_some();
-    let at = if tls { [HTTPS, &at].concat() } else { at };
-    let ask = async |path| {
-        let mut client = Client::new(&at);
-        client.ask(&Request::get(path), PATIENCE).await
-    };
-    if tls {
-        // Its certificate is not looked at: whoever holds the port speaks for itself.
+    if config.trust.client_tls.is_some() {
+        // With TLS only the port is checked, because no trusted certificate is at hand.
         let is_taken = TcpListener::bind(config.listen.client).is_err();
-        return is_taken.then(|| {
-            Ok(format!(
-                "{at} is in use; `quorate health` says how the node is"
-            ))
-        });
+        let finding = format!("{HTTPS}{at} is in use; `quorate health` says how the node is");
+        return is_taken.then_some(Ok(finding));
     }
+    let ask = async |path| Client::new(&at).ask(&Request::get(path), TIMEOUT).await;
     let live = ask("/livez").await.ok()?;
     if !live.is_success() || !live.body.starts_with(br#"{"status":"live"#) {
         return None;
@@ -171,10 +161,10 @@ fn files(limit: usize) -> Finding {
 }
 
 fn disk(data_dir: &Path) -> Vec<Finding> {
-    let there = data_dir.ancestors().find(|folder| folder.is_dir());
-    let there = there.map_or_else(|| PathBuf::from("."), Path::to_owned);
-    let at = there.display();
-    let space = free_space(&there).map_err(|why| format!("{at}: {why}"));
+    let existing = data_dir.ancestors().find(|folder| folder.is_dir());
+    let existing = existing.map_or_else(|| PathBuf::from("."), Path::to_owned);
+    let at = existing.display();
+    let space = free_space(&existing).map_err(|why| format!("{at}: {why}"));
     let space = space.and_then(|Disk { space, free, reserve }| {
         let mib = |bytes: u64| bytes >> 20;
         match space {
@@ -186,7 +176,7 @@ fn disk(data_dir: &Path) -> Vec<Finding> {
             )),
         }
     });
-    let sync = match sync_time(&there) {
+    let sync = match sync_time(&existing) {
         Ok(time) if time < SLOW_SYNC => Ok(format!("a write reaches the disk in {time:.1?}")),
         Ok(time) => Err(format!(
             "a write takes {time:.0?} to reach the disk, and each client waits for it: use a faster \
@@ -226,14 +216,14 @@ fn sync_time(folder: &Path) -> io::Result<Duration> {
 }
 
 async fn reachable(what: &str, address: &str) -> Finding {
-    let known = names::renewed(address, PATIENCE).await;
+    let known = names::renewed(address, TIMEOUT).await;
     if known.addresses.is_empty() {
         let why = known.trouble.unwrap_or_default();
         return Err(format!(
             "{what} {address}: {why}; correct the name, or the name server"
         ));
     }
-    match timeout(PATIENCE, TcpStream::connect(&*known.addresses)).await {
+    match timeout(TIMEOUT, TcpStream::connect(&*known.addresses)).await {
         Ok(Ok(_)) => Ok(format!("{what} {address} can be reached")),
         Ok(Err(why)) => Err(format!("{what} {address}: {why}; see that it runs")),
         Err(_) => Err(format!(
@@ -250,27 +240,25 @@ async fn peer(config: &Config, address: &str) -> Finding {
         Some(_) => [HTTPS, address].concat(),
         None => address.to_owned(),
     };
-    let (mut request, fields) = (Vec::new(), "");
-    write_request(&mut request, "GET", "/", address, fields, None);
+    let mut request = Vec::new();
+    write_request(&mut request, "GET", "/", address, "", None);
     let asking = async {
         let mut connection = Connection::open(&endpoint, tls.as_ref()).await?;
         let answer = connection.exchange(&request).await?;
         let seconds = header(answer.head, "date").and_then(clock_difference);
         Ok((answer.body.starts_with(b"{"), seconds))
     };
-    let answer = timeout(PATIENCE, asking).await;
+    let answer = timeout(TIMEOUT, asking).await;
     match answer.unwrap_or(Err(Broken::TimedOut)) {
         Ok((true, _)) => Err(format!(
             "{address} is an address for clients or operators: a seed is what --peer of that node says"
         )),
-        Ok((false, seconds)) => match seconds {
-            Some(seconds) if seconds > CLOCK_SECONDS => Err(format!(
-                "the clock of {address} is {seconds} s away from this machine's: see that both are \
-                 synchronised"
-            )),
-            Some(_) => Ok(format!("{reached}, and its clock agrees")),
-            None => Ok(reached),
-        },
+        Ok((false, Some(seconds))) if seconds > CLOCK_SECONDS => Err(format!(
+            "the clock of {address} is {seconds} s away from this machine's: see that both are \
+             synchronised"
+        )),
+        Ok((false, Some(_))) => Ok(format!("{reached}, and its clock agrees")),
+        Ok((false, None)) => Ok(reached),
         Err(Broken::Connect(why)) => Err(format!(
             "the seed {address} can be reached, but not as a node of this cluster: {why}; see that \
              --cluster-secret-file is the same, and that the port is that of --peer"

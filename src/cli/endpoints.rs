@@ -17,9 +17,6 @@ use crate::security::certificate::trusting;
 use crate::terminal::printable;
 use crate::text;
 
-/// How long a request may take, by default.
-const DEFAULT_TIMEOUT: &str = "5";
-
 /// Where the REST API is.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct EndpointArgs {
@@ -69,10 +66,7 @@ impl AuthorityArgs {
         let authorization = match token {
             None => String::new(),
             Some(path) => {
-                let text = text::read(path).map_err(|source| CliError::File {
-                    path: path.to_owned(),
-                    source,
-                })?;
+                let text = text::read(path).map_err(CliError::file(path))?;
                 let token = text.trim();
                 if token.is_empty() || !token.bytes().all(|b| b.is_ascii_graphic()) {
                     return Err(CliError::Usage(
@@ -95,7 +89,7 @@ impl AuthorityArgs {
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(super) struct TimeoutArgs {
     /// How long each endpoint may take to answer
-    #[arg(long, value_name = "SECONDS", value_parser = seconds, default_value = DEFAULT_TIMEOUT)]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds, default_value = "5")]
     pub(super) timeout: Duration,
 }
 
@@ -127,34 +121,40 @@ pub(super) fn host_port(text: &str) -> Result<String, &'static str> {
 
 /// The part of an error that every error has.
 #[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 struct ErrorBody {
-    #[serde(default)]
     message: String,
-    #[serde(default)]
     code: String,
-    #[serde(default)]
     outcome: String,
 }
 
 impl Answer {
+    /// Turns an error answer into an error.
+    pub(super) fn successful(self) -> Result<Self, CliError> {
+        if !self.is_success() {
+            return Err(self.refusal());
+        }
+        Ok(self)
+    }
+
     /// The error that it is.
     pub(super) fn refusal(&self) -> CliError {
-        let complaint = self.complaint();
+        let body = self.error_body();
         CliError::Refused {
             status: self.status,
-            code: complaint.code,
-            message: printable(&complaint.message),
-            may_appear: complaint.outcome == "unknown",
+            code: body.code,
+            message: printable(&body.message),
+            may_appear: body.outcome == "unknown",
         }
     }
 
     /// Whether this node did nothing, for a reason that may not hold for another.
-    fn leaves_it_to_another(&self) -> bool {
-        self.status == 503 && self.complaint().outcome == "not_applied"
+    fn is_retryable_elsewhere(&self) -> bool {
+        self.status == 503 && self.error_body().outcome == "not_applied"
     }
 
     /// What an error says of itself. Something between us and the node may answer without saying.
-    fn complaint(&self) -> ErrorBody {
+    fn error_body(&self) -> ErrorBody {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| ErrorBody {
             message: "an answer that does not come from a node".to_owned(),
             ..ErrorBody::default()
@@ -170,7 +170,7 @@ pub(super) async fn ask(
     endpoints: &[String],
     (credentials, timeout): (&Credentials, Duration),
     request: &Request,
-    chatter: &mut dyn Write,
+    stderr: &mut dyn Write,
 ) -> Result<Answer, CliError> {
     let mut tried = Vec::new();
     let mut refused = None;
@@ -178,7 +178,7 @@ pub(super) async fn ask(
     while let Some(endpoint) = left.next() {
         let mut client = Client::new(endpoint).with(credentials);
         let why = match client.ask(request, timeout).await {
-            Ok(answer) if answer.leaves_it_to_another() => {
+            Ok(answer) if answer.is_retryable_elsewhere() => {
                 let why = answer.refusal().to_string();
                 refused = Some(answer);
                 why
@@ -187,7 +187,7 @@ pub(super) async fn ask(
             Err(broken) => {
                 if request.method != "GET" && !matches!(broken, Broken::Connect(_)) {
                     // Another node's refusal says nothing about this attempt.
-                    writeln!(chatter, "{endpoint} may have done it without answering")?;
+                    writeln!(stderr, "{endpoint} may have done it without answering")?;
                 }
                 let why = broken.to_string();
                 tried.push((endpoint.clone(), broken));
@@ -195,7 +195,7 @@ pub(super) async fn ask(
             }
         };
         if let Some(next) = left.peek() {
-            writeln!(chatter, "{endpoint}: {why}; asking {next}")?;
+            writeln!(stderr, "{endpoint}: {why}; asking {next}")?;
         }
     }
     refused.ok_or(CliError::Unreachable(tried))
@@ -206,20 +206,17 @@ const ATTEMPTS: usize = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Asks the endpoints again and again, over connections that stay open.
-pub(super) struct Asker {
+pub(super) struct RetryingClient {
     clients: VecDeque<Client>,
     timeout: Duration,
 }
 
-impl Asker {
+impl RetryingClient {
     /// Asks the first endpoint that answers; each new one begins with the next of them.
     pub(super) fn new(at: &EndpointArgs, number: usize) -> Result<Self, CliError> {
         let credentials = at.credentials()?;
-        let clients = at
-            .endpoints
-            .iter()
-            .map(|at| Client::new(at).with(&credentials));
-        let mut clients: VecDeque<Client> = clients.collect();
+        let client = |endpoint| Client::new(endpoint).with(&credentials);
+        let mut clients: VecDeque<Client> = at.endpoints.iter().map(client).collect();
         clients.rotate_left(number % clients.len().max(1));
         let timeout = at.timeout.timeout;
         Ok(Self { clients, timeout })
@@ -302,11 +299,11 @@ mod tests {
             (vec![ok, nobody()], 200, 0),
         ];
         for (endpoints, status, notes) in rows {
-            let mut chatter = Vec::new();
+            let mut stderr = Vec::new();
             let how = (&Credentials::default(), TIMEOUT);
-            let answer = ask(&endpoints, how, &get(), &mut chatter).await.unwrap();
+            let answer = ask(&endpoints, how, &get(), &mut stderr).await.unwrap();
             assert_eq!(answer.status, status, "{endpoints:?}");
-            let noted = String::from_utf8(chatter).unwrap();
+            let noted = String::from_utf8(stderr).unwrap();
             assert_eq!(noted.lines().count(), notes, "{noted}");
         }
     }
@@ -318,12 +315,12 @@ mod tests {
             ("PUT", nobody(), false),
             ("GET", server(""), false),
         ] {
-            let (request, mut chatter) = (Request { method, ..get() }, Vec::new());
+            let (request, mut stderr) = (Request { method, ..get() }, Vec::new());
             let how = (&Credentials::default(), TIMEOUT);
-            ask(&[first, server(BUSY)], how, &request, &mut chatter)
+            ask(&[first, server(BUSY)], how, &request, &mut stderr)
                 .await
                 .unwrap();
-            let noted = String::from_utf8(chatter).unwrap();
+            let noted = String::from_utf8(stderr).unwrap();
             assert_eq!(noted.contains("may have done it"), is_in_doubt, "{noted}");
         }
     }

@@ -10,7 +10,7 @@ use crate::terminal::Streams;
 const PREFIX: &str = "QUORATE_";
 
 /// What the images, Compose files and scripts of the project read.
-const OF_CONTAINERS: [&str; 10] = [
+const CONTAINER_VARIABLES: [&str; 10] = [
     "QUORATE_ADDRESS",
     "QUORATE_ADMIN_LISTEN",
     "QUORATE_CLIENT_TOKENS",
@@ -41,28 +41,28 @@ pub(super) fn unknown(command: &Command) -> Vec<String> {
     let set = env::vars_os().filter(|(_, value)| !value.is_empty());
     let names = set.filter_map(|(name, _)| name.into_string().ok());
     let known = known(command);
-    names.filter_map(|name| complaint(&name, &known)).collect()
+    names.filter_map(|name| warning(&name, &known)).collect()
 }
 
 /// Says so where there is no log.
-pub(super) fn tell(unknown: &[String], streams: &mut Streams<'_>) -> io::Result<()> {
+pub(super) fn warn(unknown: &[String], streams: &mut Streams<'_>) -> io::Result<()> {
     let mut unknown = unknown.iter();
-    unknown.try_for_each(|text| writeln!(streams.chatter, "quorate: {text}"))
+    unknown.try_for_each(|text| writeln!(streams.stderr, "quorate: {text}"))
 }
 
-fn complaint(name: &str, known: &[String]) -> Option<String> {
+fn warning(name: &str, known: &[String]) -> Option<String> {
     let word = name.strip_prefix(PREFIX)?;
-    if known.iter().any(|known| known == name) || is_of_containers(name) {
+    if known.iter().any(|known| known == name) || is_container_variable(name) {
         return None;
     }
-    let likeness = |known: &&String| {
+    let similarity = |known: &&String| {
         let known = known.trim_start_matches(PREFIX);
         let is_part = known.contains(word) || word.contains(known);
         f64::from(u8::from(is_part)) + strsim::jaro_winkler(word, known)
     };
     let nearest = known
         .iter()
-        .max_by(|a, b| likeness(a).total_cmp(&likeness(b)))?;
+        .max_by(|a, b| similarity(a).total_cmp(&similarity(b)))?;
     Some(format!(
         "the variable {name} is unknown and has no effect; the nearest known one is {nearest}"
     ))
@@ -70,8 +70,8 @@ fn complaint(name: &str, known: &[String]) -> Option<String> {
 
 /// Kubernetes tells every container where services are: with one called `quorate`, in variables such
 /// as `QUORATE_SERVICE_HOST` and `QUORATE_PORT_8080_TCP`. No setting has a port in its name.
-fn is_of_containers(name: &str) -> bool {
-    OF_CONTAINERS.contains(&name) || name.contains("_PORT") || name.ends_with("_SERVICE_HOST")
+fn is_container_variable(name: &str) -> bool {
+    CONTAINER_VARIABLES.contains(&name) || name.contains("_PORT") || name.ends_with("_SERVICE_HOST")
 }
 
 /// The variables of a command and of those below it.
@@ -109,7 +109,7 @@ mod tests {
             ("PATH", None),
         ];
         for (name, nearest) in rows {
-            let said = complaint(name, &known);
+            let said = warning(name, &known);
             let expected = nearest.map(|nearest| format!("known one is {nearest}"));
             match (&said, &expected) {
                 (None, None) => {}
@@ -136,7 +136,7 @@ mod tests {
                 let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
                 for name in words.filter(|word| word.len() > PREFIX.len()) {
                     looked_at += usize::from(name.starts_with(PREFIX));
-                    assert_eq!(complaint(name, &known), None, "{}", path.display());
+                    assert_eq!(warning(name, &known), None, "{}", path.display());
                 }
             }
         }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::admin::AdminArgs;
-use super::cluster::{Common, act};
+use super::cluster::ChangeArgs;
 use super::failure::CliError;
 use super::records::ttl;
 use crate::terminal::{Streams, cell, list, table, with_head};
@@ -28,24 +28,21 @@ pub(super) enum Verb {
         #[arg(long, value_name = "TIME", value_parser = ttl)]
         max: Option<u64>,
         #[command(flatten)]
-        common: Common,
+        common: ChangeArgs,
     },
     /// Remove the rule for keys that begin so; values keep the time that they have
     Unset {
         /// What the keys begin with
         prefix: String,
         #[command(flatten)]
-        common: Common,
+        common: ChangeArgs,
     },
 }
 
 /// Shows or changes the rules.
 pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
     match verb {
-        Verb::List { admin } => {
-            let rules = admin.get("/cluster/expiry", streams).await?;
-            Ok(admin.output.report(&rules, show, streams)?)
-        }
+        Verb::List { admin } => admin.print("/cluster/expiry", show, streams).await,
         Verb::Set {
             prefix,
             default,
@@ -53,10 +50,12 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
             common,
         } => {
             let rule = json!({"prefix": prefix, "default": default, "max": max});
-            act(&common, "expiry", rule, streams).await
+            common.apply("expiry", rule, streams).await
         }
         Verb::Unset { prefix, common } => {
-            act(&common, "expiry", json!({"prefix": prefix}), streams).await
+            common
+                .apply("expiry", json!({"prefix": prefix}), streams)
+                .await
         }
     }
 }
@@ -71,10 +70,8 @@ fn show(rules: &Value, streams: &mut Streams<'_>) -> std::io::Result<()> {
         vec![prefix, time(rule, "default"), time(rule, "max")]
     };
     let rows = list(rules, "rules").iter().map(row);
-    table(
-        streams.data,
-        &with_head(&["PREFIX", "DEFAULT", "MAX"], rows),
-    )
+    let head = ["PREFIX", "DEFAULT", "MAX"];
+    table(streams.data, &with_head(&head, rows))
 }
 
 /// A time as it is typed, in the largest unit that fits.

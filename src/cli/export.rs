@@ -30,12 +30,8 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let (mut after, mut file) = (None, None);
     if let Some(path) = &args.file {
-        let opened = open(path, args.resume).map_err(|source| CliError::File {
-            path: path.clone(),
-            source,
-        })?;
-        after = opened.0;
-        file = Some(BufWriter::new(opened.1));
+        let (last_key, opened) = open(path, args.resume).map_err(CliError::file(path))?;
+        (after, file) = (last_key, Some(BufWriter::new(opened)));
     }
     let (mut records, mut progress) = (0_usize, Progress::new());
     let mut pages = args.range.pages(PAGE_KEYS, true, after)?;
@@ -50,17 +46,14 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
             line(out, text.as_bytes())?;
             records += 1;
         }
-        progress.tell(
-            &format!("{records} records"),
-            pages.percent(),
-            streams.chatter,
-        )?;
+        let done = format!("{records} records");
+        progress.update(&done, pages.percent(), streams.stderr)?;
     }
     if let Some(file) = file {
         file.into_inner().map_err(io::Error::from)?.sync_all()?;
     }
-    progress.end(streams.chatter)?;
-    Ok(writeln!(streams.chatter, "{records} records exported")?)
+    progress.end(streams.stderr)?;
+    Ok(writeln!(streams.stderr, "{records} records exported")?)
 }
 
 /// The file, and the last key in it. What an interruption has left of a line is cut off.

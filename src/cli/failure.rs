@@ -1,7 +1,7 @@
 //! Why a command failed, and what its exit code says about it.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::client::connection::Broken;
 use crate::config::ConfigError;
@@ -15,92 +15,67 @@ use crate::wire::clock::ClockError;
 /// Why a command failed. Displayed to the person who typed it.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CliError {
-    /// The node's configuration is refused.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// There is nowhere to log to.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The node ended.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// A data directory was not made one of a cluster of its own.
     #[error(transparent)]
     Separation(#[from] SeparationError),
-    /// A file of tokens or certificates that cannot be used.
+    /// A file of tokens or certificates is invalid.
     #[error("{0}")]
     Trust(String),
-    /// Arguments that do not go together.
+    /// The arguments are invalid, or conflict with each other.
     #[error("{0}")]
     Usage(&'static str),
-    /// No endpoint gave an answer.
     #[error("no node answered: {}", list(.0))]
     Unreachable(Vec<(String, Broken)>),
-    /// The cluster said no.
+    /// A node answered with an HTTP error.
     #[error("{}", refusal(message, code, *status, *may_appear))]
     Refused {
-        /// HTTP status.
         status: u16,
-        /// The stable code.
+        /// The stable error code of the API.
         code: String,
-        /// For people.
         message: String,
-        /// Whether it may have been done, or be done later, all the same.
+        /// Whether the request may have taken effect, or may still do so.
         may_appear: bool,
     },
-    /// One value was wanted.
+    /// `get --one` found siblings.
     #[error(
         "the key has {0} values in conflict: quorate get without --one shows them and how they are \
         merged"
     )]
     Conflict(usize),
-    /// A node that does not serve now, and why.
     #[error("not ready: {0}")]
     NotServing(String),
-    /// So many findings of `doctor`.
+    /// The number of problems that `doctor` found.
     #[error("{0} of these need a change")]
-    Unwell(usize),
-    /// An answer that no version of this program gives.
+    Problems(usize),
     #[error("the answer cannot be understood: {0}")]
     Answer(#[from] serde_json::Error),
-    /// By Ctrl-C.
     #[error("interrupted")]
     Interrupted,
-    /// An import has not reached the end of its input.
+    /// An import ended early. All lines before `next_line` are imported.
     #[error("{why}; to go on, import again with --from-line {next_line}")]
-    ImportStopped {
-        /// What has stopped it.
-        why: String,
-        /// All lines before this one are imported.
-        next_line: usize,
-    },
-    /// So many lines of an import.
+    ImportStopped { why: String, next_line: usize },
     #[error(
         "{0} lines were not imported; import again once they can be: what is there already stays as \
         it is"
     )]
     NotImported(u64),
-    /// Not a clock.
     #[error("not a clock: {0}")]
     Clock(#[from] ClockError),
-    /// A file could not be used.
     #[error("{}: {source}", path.display())]
-    File {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// A testing tool failed, or has found that promises were broken.
+    File { path: PathBuf, source: io::Error },
+    /// A testing tool failed, or found a broken promise.
     #[error(transparent)]
     Lab(#[from] lab::Error),
-    /// Consul did not say what it was asked.
     #[error(transparent)]
     Consul(#[from] ConsulError),
-    /// The operating system has no random numbers.
     #[error("no random numbers: {0}")]
-    Random(getrandom::Error),
-    /// A stream of this process.
+    Random(#[from] getrandom::Error),
+    /// Standard input, output or error failed.
     #[error(transparent)]
     Stream(#[from] io::Error),
 }
@@ -130,6 +105,14 @@ fn refusal(message: &str, code: &str, status: u16, may_appear: bool) -> String {
 }
 
 impl CliError {
+    /// Adds the path to an I/O error.
+    pub(super) fn file(path: &Path) -> impl Fn(io::Error) -> Self + Copy {
+        move |source| Self::File {
+            path: path.to_owned(),
+            source,
+        }
+    }
+
     /// 1 error, 2 usage, 3 not found, 4 quorum not met, 5 unauthorised, 6 several values.
     pub(super) fn exit_code(&self) -> u8 {
         match self {
@@ -149,7 +132,7 @@ impl CliError {
             | Self::Log(_)
             | Self::Unreachable(_)
             | Self::NotServing(_)
-            | Self::Unwell(_)
+            | Self::Problems(_)
             | Self::Answer(_)
             | Self::Interrupted
             | Self::ImportStopped { .. }

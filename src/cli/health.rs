@@ -1,6 +1,6 @@
 //! `quorate health`: the probe of a container or a supervisor, so that neither needs another program.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use serde_json::Value;
@@ -38,10 +38,8 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     let path = if args.live { "/livez" } else { "/readyz" };
     let address = connectable(&args.client);
     // Its own machine is asked, whose name is in no certificate: it is known by the whole of it.
-    let tls = args
-        .tls_cert
-        .as_deref()
-        .map(|file| pinned("--tls-cert", file));
+    let certificate = args.tls_cert.as_deref();
+    let tls = certificate.map(|file| pinned("--tls-cert", file));
     let tls = tls.transpose().map_err(CliError::Trust)?;
     let endpoint = match (&tls, address.starts_with(HTTPS)) {
         (Some(_), false) => [HTTPS, &address].concat(),
@@ -64,13 +62,8 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
 /// A node that listens on every interface is asked on the loopback one.
 pub(super) fn connectable(listen: &str) -> String {
     match listen.parse::<SocketAddr>() {
-        Ok(at) if at.ip().is_unspecified() => {
-            let ip = match at.ip() {
-                IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::LOCALHOST),
-                IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::LOCALHOST),
-            };
-            SocketAddr::new(ip, at.port()).to_string()
-        }
+        Ok(SocketAddr::V4(at)) if at.ip().is_unspecified() => format!("127.0.0.1:{}", at.port()),
+        Ok(SocketAddr::V6(at)) if at.ip().is_unspecified() => format!("[::1]:{}", at.port()),
         Ok(_) | Err(_) => listen.to_owned(),
     }
 }

@@ -13,7 +13,7 @@ use futures_util::stream::{FuturesOrdered, StreamExt};
 use tokio::sync::{RwLock, mpsc};
 use tokio::time::{Instant, sleep};
 
-use super::endpoints::{Asker, EndpointArgs};
+use super::endpoints::{EndpointArgs, RetryingClient};
 use super::failure::CliError;
 use super::records::idempotency_key;
 use crate::client::Request;
@@ -23,7 +23,7 @@ use crate::text::without_mark;
 use crate::wire::export::{Existing, ExportLine, FailedLine, ImportReport};
 
 /// A line that fails with one of these codes is sent again.
-const PASSING: [&str; 4] = [
+const TRANSIENT: [&str; 4] = [
     "overloaded",
     "not_ready",
     "quorum_not_met",
@@ -31,7 +31,7 @@ const PASSING: [&str; 4] = [
 ];
 
 /// Lines are given up when none of their request has succeeded for so long.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_TIME: Duration = Duration::from_secs(10);
 /// After a request in which none has.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -71,28 +71,25 @@ struct Chunk {
 
 /// Writes all lines, and names those that cannot be written.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let of_file = |source| CliError::File {
-        path: args.file.clone(),
-        source,
-    };
+    let file_error = CliError::file(&args.file);
     let requests = args.at_once.get().div_ceil(IMPORT_AT_ONCE);
-    let (mut chunks, length) = open(&args, args.at_once.get() / requests).map_err(of_file)?;
-    let askers = (0..requests).map(|number| Asker::new(&args.at, number));
-    let mut idle = askers.collect::<Result<Vec<_>, _>>()?;
+    let (mut chunks, length) = open(&args, args.at_once.get() / requests).map_err(file_error)?;
+    let clients = (0..requests).map(|number| RetryingClient::new(&args.at, number));
+    let mut idle = clients.collect::<Result<Vec<_>, _>>()?;
     let (mut total, mut failed) = (ImportReport::default(), 0);
     let (mut progress, mut next_line) = (Progress::new(), args.from_line.get());
-    let turns = &RwLock::new(());
+    let exclusion = &RwLock::new(());
     let (mut busy, mut is_read) = (FuturesOrdered::new(), false);
     let mut interrupted = pin!(tokio::signal::ctrl_c());
     let stopped = loop {
-        let (chunk, sent, asker): (Chunk, _, _) = tokio::select! {
+        let (chunk, sent, client): (Chunk, _, _) = tokio::select! {
             Some(answered) = busy.next() => answered,
             chunk = chunks.recv(), if !is_read && !idle.is_empty() => {
-                match chunk.transpose().map_err(of_file)?.zip(idle.pop()) {
+                match chunk.transpose().map_err(file_error)?.zip(idle.pop()) {
                     None => is_read = true,
-                    Some((chunk, mut asker)) => busy.push_back(async move {
-                        let sent = send_chunk(&mut asker, &chunk, args.existing, turns).await;
-                        (chunk, sent, asker)
+                    Some((chunk, mut client)) => busy.push_back(async move {
+                        let sent = send_chunk(&mut client, &chunk, args.existing, exclusion).await;
+                        (chunk, sent, client)
                     }),
                 }
                 continue;
@@ -100,27 +97,27 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
             _ = &mut interrupted, if !is_read || !busy.is_empty() => break Some("interrupted".into()),
             else => break None,
         };
-        idle.push(asker);
+        idle.push(client);
         match sent {
             Ok(report) => total.add(report),
             Err(why) => break Some(CliError::to_string(&why)),
         }
         for failure in total.failed.drain(..) {
             failed += 1;
-            progress.end(streams.chatter)?;
+            progress.end(streams.stderr)?;
             let (why, code) = (printable(&failure.message), printable(&failure.code));
-            writeln!(streams.chatter, "line {}: {why} ({code})", failure.line)?;
+            writeln!(streams.stderr, "line {}: {why} ({code})", failure.line)?;
         }
         if failed == 0 {
             next_line = chunk.lines_read + 1;
         }
         let percent = (chunk.bytes_read * 100).checked_div(length);
         let lines = format!("{} lines", chunk.lines_read);
-        progress.tell(&lines, percent, streams.chatter)?;
+        progress.update(&lines, percent, streams.stderr)?;
     };
-    progress.end(streams.chatter)?;
+    progress.end(streams.stderr)?;
     writeln!(
-        streams.chatter,
+        streams.stderr,
         "{} created, {} unchanged, {} merged, {} replaced, {} kept as they were",
         total.created, total.unchanged, total.merged, total.replaced, total.kept
     )?;
@@ -144,8 +141,8 @@ fn open(args: &Args, most: usize) -> io::Result<(mpsc::Receiver<io::Result<Chunk
     let ((sender, chunks), from_line) = (mpsc::channel(1), args.from_line.get());
     let at_once = args.at_once.get();
     std::thread::Builder::new().spawn(move || {
-        let give = |chunk| sender.blocking_send(Ok(chunk)).map_err(io::Error::other);
-        let read = read(BufReader::new(source), from_line, (most, at_once), give);
+        let emit = |chunk| sender.blocking_send(Ok(chunk)).map_err(io::Error::other);
+        let read = read(BufReader::new(source), from_line, (most, at_once), emit);
         read.or_else(|why| sender.blocking_send(Err(why)))
     })?;
     Ok((chunks, length))
@@ -155,10 +152,10 @@ fn read(
     source: impl BufRead,
     from_line: usize,
     (most, at_once): (usize, usize),
-    give: impl Fn(Chunk) -> io::Result<()>,
+    emit: impl Fn(Chunk) -> io::Result<()>,
 ) -> io::Result<()> {
     let (mut chunk, mut bytes_read) = (Chunk::default(), 0);
-    let room = Limits::default().body_bytes();
+    let max_bytes = Limits::default().body_bytes();
     // The last keys, each with the count of records up to it.
     let (mut recent, mut records) = (HashMap::new(), 0);
     for (number, line) in (1..).zip(source.split(b'\n')) {
@@ -177,41 +174,41 @@ fn read(
         }
         let record = serde_json::from_slice::<ExportLine<'_>>(&line);
         let is_repeated = record.is_ok_and(|record| recent.insert(record.key, records).is_some());
-        if chunk.bytes > 0 && (is_repeated || chunk.bytes + line.len() > room) {
-            give(std::mem::take(&mut chunk))?;
+        if chunk.bytes > 0 && (is_repeated || chunk.bytes + line.len() > max_bytes) {
+            emit(std::mem::take(&mut chunk))?;
         }
         chunk.repeats_a_key |= is_repeated;
         chunk.bytes += line.len();
         chunk.lines.push((number, line));
         (chunk.lines_read, chunk.bytes_read) = (number, bytes_read);
         if chunk.lines.len() == most {
-            give(std::mem::take(&mut chunk))?;
+            emit(std::mem::take(&mut chunk))?;
         }
     }
     if chunk.bytes > 0 {
-        give(chunk)?;
+        emit(chunk)?;
     }
     Ok(())
 }
 
 /// A conflict that is too long for one request is sent value by value.
 async fn send_chunk(
-    asker: &mut Asker,
+    client: &mut RetryingClient,
     chunk: &Chunk,
     existing: Existing,
-    turns: &RwLock<()>,
+    exclusion: &RwLock<()>,
 ) -> Result<ImportReport, CliError> {
-    let _turn = if chunk.repeats_a_key {
-        Either::Left(turns.write().await)
+    let _guard = if chunk.repeats_a_key {
+        Either::Left(exclusion.write().await)
     } else {
-        Either::Right(turns.read().await)
+        Either::Right(exclusion.read().await)
     };
-    let room = Limits::default().body_bytes();
-    let Some((number, line)) = chunk.lines.first().filter(|_| chunk.bytes > room) else {
-        return send(asker, chunk.lines.iter().collect(), existing).await;
+    let max_bytes = Limits::default().body_bytes();
+    let Some((number, line)) = chunk.lines.first().filter(|_| chunk.bytes > max_bytes) else {
+        return send(client, chunk.lines.iter().collect(), existing).await;
     };
     let mut report = ImportReport::default();
-    let Some(parts) = split(line).filter(|parts| parts.iter().all(|part| part.len() <= room))
+    let Some(parts) = split(line).filter(|parts| parts.iter().all(|part| part.len() <= max_bytes))
     else {
         report.failed.push(FailedLine {
             line: *number,
@@ -222,7 +219,7 @@ async fn send_chunk(
     };
     let mut mode = existing;
     for part in parts {
-        let sent = send(asker, vec![&(*number, part)], mode).await?;
+        let sent = send(client, vec![&(*number, part)], mode).await?;
         let was_written = report.created + report.replaced + report.merged > 0;
         if !was_written || !sent.failed.is_empty() {
             report = sent;
@@ -246,7 +243,7 @@ fn split(line: &[u8]) -> Option<Vec<Vec<u8>>> {
 
 /// Sends lines, and again those that have failed for a passing reason, while that helps.
 async fn send(
-    asker: &mut Asker,
+    client: &mut RetryingClient,
     mut lines: Vec<&Numbered>,
     existing: Existing,
 ) -> Result<ImportReport, CliError> {
@@ -256,11 +253,11 @@ async fn send(
         fields: idempotency_key()?,
         body: None,
     };
-    let (mut total, mut until) = (ImportReport::default(), Instant::now() + PATIENCE);
+    let (mut total, mut until) = (ImportReport::default(), Instant::now() + RETRY_TIME);
     while !lines.is_empty() {
         let texts: Vec<&[u8]> = lines.iter().map(|(_, line)| &line[..]).collect();
         request.body = Some(texts.concat());
-        let answer = asker.ask(&request).await?;
+        let answer = client.ask(&request).await?;
         let mut report: ImportReport = match answer.status {
             200 => serde_json::from_slice(&answer.body)?,
             405 => {
@@ -275,16 +272,16 @@ async fn send(
             let sent = lines.get(failed.line.wrapping_sub(1)).copied();
             failed.line = sent.map_or(0, |(number, _)| *number);
             let repeated =
-                sent.filter(|_| Instant::now() < until && PASSING.contains(&&*failed.code));
+                sent.filter(|_| Instant::now() < until && TRANSIENT.contains(&&*failed.code));
             again.extend(repeated);
             repeated.is_none()
         });
         total.add(report);
         if again.len() == lines.len() {
-            asker.try_another();
+            client.try_another();
             sleep(PAUSE).await;
         } else {
-            until = Instant::now() + PATIENCE;
+            until = Instant::now() + RETRY_TIME;
         }
         lines = again;
     }

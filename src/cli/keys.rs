@@ -1,6 +1,6 @@
 //! `quorate keys`.
 
-use std::io;
+use std::cmp::Reverse;
 use std::pin::pin;
 
 use serde::{Deserialize, Serialize};
@@ -47,7 +47,7 @@ struct KeyRow {
 /// What was found so far.
 #[derive(Debug, Default)]
 struct KeyTally {
-    looked_at: usize,
+    scanned: usize,
     count: usize,
     largest: Vec<KeyRow>,
     /// Keys that are no line of text.
@@ -62,7 +62,8 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         ..KeyTally::default()
     };
     let mut pages = args.range.pages(PAGE_KEYS, false, after)?;
-    let is_silent = args.count || args.conflicts || args.largest.is_some() || !streams.is_terminal;
+    let shows_progress =
+        args.count || args.conflicts || args.largest.is_some() || !streams.is_terminal;
     let mut progress = Progress::new();
     let mut interrupted = pin!(tokio::signal::ctrl_c());
     let ended = loop {
@@ -74,23 +75,23 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         args.take(pages.entries(&answer)?, &mut found, streams)?;
         // For whoever reads along.
         streams.data.flush()?;
-        if is_silent {
-            let keys = format!("{} keys", found.looked_at);
-            progress.tell(&keys, pages.percent(), streams.chatter)?;
+        if shows_progress {
+            let keys = format!("{} keys", found.scanned);
+            progress.update(&keys, pages.percent(), streams.stderr)?;
         }
     };
-    if is_silent {
-        progress.end(streams.chatter)?;
+    if shows_progress {
+        progress.end(streams.stderr)?;
     }
     if let Some(key) = pages.position().filter(|_| args.count) {
         let count = found.count;
         writeln!(
-            streams.chatter,
+            streams.stderr,
             "to go on, count again with --resume {count}:{key}"
         )?;
     }
     ended?;
-    args.end(&found, streams)
+    args.end(found, streams)
 }
 
 fn resume_point(text: &str) -> Result<(usize, KeyName), &'static str> {
@@ -114,58 +115,42 @@ impl Args {
         streams: &mut Streams<'_>,
     ) -> Result<(), CliError> {
         for key in page {
-            found.looked_at += 1;
+            found.scanned += 1;
             if self.conflicts && key.siblings < 2 {
                 continue;
             }
             found.count += 1;
             if self.largest.is_some() {
                 found.largest.push(key);
+            } else if !self.count && self.output.is_json() {
+                line(streams.data, &serde_json::to_vec(&key)?)?;
             } else if !self.count {
-                self.show(&key, found, streams)?;
+                line(streams.data, found.name(&key).as_bytes())?;
             }
         }
         if let Some(most) = self.largest {
-            found
-                .largest
-                .sort_by_key(|key| std::cmp::Reverse(key.bytes));
+            found.largest.sort_by_key(|key| Reverse(key.bytes));
             found.largest.truncate(most);
         }
         Ok(())
     }
 
-    fn show(
-        &self,
-        key: &KeyRow,
-        found: &mut KeyTally,
-        streams: &mut Streams<'_>,
-    ) -> io::Result<()> {
-        if self.output.is_json() {
-            return line(streams.data, &serde_json::to_vec(key)?);
-        }
-        line(streams.data, found.name(key).as_bytes())
-    }
-
-    fn end(&self, found: &KeyTally, streams: &mut Streams<'_>) -> Result<(), CliError> {
-        let mut encoded = found.encoded;
+    fn end(&self, mut found: KeyTally, streams: &mut Streams<'_>) -> Result<(), CliError> {
+        let largest = std::mem::take(&mut found.largest);
         if self.count {
             writeln!(streams.data, "{}", found.count)?;
         } else if self.output.is_json() {
-            for key in &found.largest {
+            for key in &largest {
                 line(streams.data, &serde_json::to_vec(key)?)?;
             }
         } else if self.largest.is_some() {
-            let mut names = KeyTally::default();
-            let rows = found.largest.iter().map(|key| {
-                let bytes = key.bytes.to_string();
-                vec![bytes, names.name(key)]
-            });
-            table(streams.data, &with_head(&["BYTES", "KEY"], rows))?;
-            encoded = names.encoded;
+            let row = |key: &KeyRow| vec![key.bytes.to_string(), found.name(key)];
+            let rows = with_head(&["BYTES", "KEY"], largest.iter().map(row));
+            table(streams.data, &rows)?;
         }
-        if encoded > 0 {
+        if let encoded @ 1.. = found.encoded {
             writeln!(
-                streams.chatter,
+                streams.stderr,
                 "keys that are not a line of text are percent-encoded: {encoded}; -o json shows which"
             )?;
         }
@@ -210,10 +195,10 @@ mod tests {
             json!({"keys": [entry(json!("a b"), 1, 5), entry(json!("a\nb"), 2, 9)]}),
             json!({"keys": [entry(json!({"encoded": "%FF"}), 1, 7)]}),
         ];
-        let (mut data, mut chatter) = (Vec::new(), Vec::new());
+        let (mut data, mut stderr) = (Vec::new(), Vec::new());
         let mut streams = Streams {
             data: &mut data,
-            chatter: &mut chatter,
+            stderr: &mut stderr,
             is_terminal: false,
         };
         let (args, mut found) = (args(words), KeyTally::default());
@@ -221,9 +206,9 @@ mod tests {
             let keys = serde_json::from_value(page["keys"].clone()).unwrap();
             args.take(keys, &mut found, &mut streams).unwrap();
         }
-        args.end(&found, &mut streams).unwrap();
+        args.end(found, &mut streams).unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
-        (text(data), text(chatter))
+        (text(data), text(stderr))
     }
 
     #[test]
@@ -245,9 +230,9 @@ mod tests {
             ),
         ];
         for (words, want, is_told) in rows {
-            let (data, chatter) = printed(words);
+            let (data, stderr) = printed(words);
             assert_eq!(data, want, "{words:?}");
-            assert_eq!(chatter.contains("percent-encoded"), is_told, "{words:?}");
+            assert_eq!(stderr.contains("percent-encoded"), is_told, "{words:?}");
         }
     }
 }

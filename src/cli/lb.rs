@@ -1,7 +1,5 @@
 //! `quorate lb`: what a load balancer has to know, for those who run no consul-template.
 
-use crate::terminal::Streams;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -11,10 +9,10 @@ use tokio::time::sleep;
 use super::failure::CliError;
 use crate::config::{ConsulConfig, Settings};
 use crate::discovery::consul::agent::Agent;
-use crate::discovery::consul::upstream::{Upstream, ready};
+use crate::terminal::Streams;
 
 /// Changes within this time are one.
-const CALM: Duration = Duration::from_millis(500);
+const DEBOUNCE: Duration = Duration::from_millis(500);
 /// Between two questions to a Consul that does not answer.
 const PAUSE: Duration = Duration::from_secs(2);
 
@@ -65,12 +63,12 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         service_tags: args.service_tags.clone(),
         ..Settings::default()
     })?;
-    let agent = Agent::new(consul.clone());
+    let agent = Agent::new(consul);
     if args.watch {
-        return watch(&args, &consul, &agent, streams).await;
+        return watch(&args, &agent, streams).await;
     }
-    let now = ready(&agent, &consul.service, &consul.tags, None).await?;
-    let text = render(&now.nodes);
+    let (nodes, _) = agent.ready_nodes(None).await?;
+    let text = render(&nodes);
     match &args.out {
         Some(path) => replace(path, &text),
         None => Ok(streams.data.write_all(text.as_bytes())?),
@@ -79,47 +77,36 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
 
 /// Follows Consul. While it is away, and when it names no node after it has named some, what was
 /// written stays: nginx finds out by itself which of the last nodes answer.
-async fn watch(
-    args: &Args,
-    consul: &ConsulConfig,
-    agent: &Agent,
-    streams: &mut Streams<'_>,
-) -> Result<(), CliError> {
-    let (mut since, mut trouble) = (None, None);
+async fn watch(args: &Args, agent: &Agent, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    let (mut since, mut last_error) = (None, None);
     // What was written before this start stays too, until some node is READY.
-    let mut written = args
-        .out
-        .as_deref()
-        .filter(|path| names_some(path))
-        .map(|_| Vec::new());
-    let mut is_bare = false;
+    let mut written = args.out.as_deref().is_some_and(lists_nodes).then(Vec::new);
+    let mut is_empty = false;
     loop {
-        match ready(agent, &consul.service, &consul.tags, since).await {
-            Ok(Upstream { nodes, index }) => {
-                trouble = None;
-                since = (index > 0 && since.is_none_or(|before| index >= before)).then_some(index);
-                let was_bare = std::mem::replace(&mut is_bare, nodes.is_empty());
-                if is_news(written.as_ref(), &nodes) {
+        match agent.ready_nodes(since.take()).await {
+            Ok((nodes, index)) => {
+                (since, last_error) = (index, None);
+                let was_empty = std::mem::replace(&mut is_empty, nodes.is_empty());
+                if needs_rewrite(written.as_ref(), &nodes) {
                     apply(args, &nodes, streams)?;
                     written = Some(nodes);
-                } else if is_bare && !was_bare {
-                    tell(streams, "no node is READY; the last ones stay")?;
+                } else if is_empty && !was_empty {
+                    writeln!(streams.stderr, "no node is READY; the last ones stay")?;
                 }
-                sleep(CALM).await;
+                sleep(DEBOUNCE).await;
             }
             Err(error) => {
-                since = None;
-                if trouble.as_ref() != Some(&error) {
-                    tell(streams, &format!("{error}; the last nodes stay"))?;
+                if last_error.as_ref() != Some(&error) {
+                    writeln!(streams.stderr, "{error}; the last nodes stay")?;
                 }
-                trouble = Some(error);
+                last_error = Some(error);
                 sleep(PAUSE).await;
             }
         }
     }
 }
 
-fn is_news(written: Option<&Vec<String>>, nodes: &[String]) -> bool {
+fn needs_rewrite(written: Option<&Vec<String>>, nodes: &[String]) -> bool {
     match written {
         None => true,
         Some(written) => written != nodes && !nodes.is_empty(),
@@ -127,7 +114,7 @@ fn is_news(written: Option<&Vec<String>>, nodes: &[String]) -> bool {
 }
 
 /// Whether the file names nodes; one that cannot be read does not.
-fn names_some(path: &Path) -> bool {
+fn lists_nodes(path: &Path) -> bool {
     std::fs::read_to_string(path).is_ok_and(|text| text.contains("max_fails"))
 }
 
@@ -135,19 +122,15 @@ fn apply(args: &Args, nodes: &[String], streams: &mut Streams<'_>) -> Result<(),
     if let Some(path) = &args.out {
         replace(path, &render(nodes))?;
     }
-    tell(streams, &format!("{} nodes are READY", nodes.len()))?;
+    writeln!(streams.stderr, "{} nodes are READY", nodes.len())?;
     let Some(command) = &args.exec else {
         return Ok(());
     };
     let status = Command::new("sh").args(["-c", command]).status()?;
     if !status.success() {
-        tell(streams, &format!("{command:?} ended with {status}"))?;
+        writeln!(streams.stderr, "{command:?} ended with {status}")?;
     }
     Ok(())
-}
-
-fn tell(streams: &mut Streams<'_>, what: &str) -> io::Result<()> {
-    writeln!(streams.chatter, "{what}")
 }
 
 /// As the template of docker/lb has it. nginx wants a server in every upstream.
@@ -161,14 +144,10 @@ fn render(nodes: &[String]) -> String {
 
 /// Nobody ever reads half a file.
 fn replace(path: &Path, text: &str) -> Result<(), CliError> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".new");
-    let beside = PathBuf::from(beside);
-    let written = std::fs::write(&beside, text).and_then(|()| std::fs::rename(&beside, path));
-    written.map_err(|source| CliError::File {
-        path: path.to_owned(),
-        source,
-    })
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
+    let written = std::fs::write(&temporary, text).and_then(|()| std::fs::rename(&temporary, path));
+    written.map_err(CliError::file(path))
 }
 
 #[cfg(test)]
@@ -195,7 +174,7 @@ mod tests {
             (Some(&none), &some, true),
         ];
         for (written, nodes, want) in rows {
-            assert_eq!(is_news(written, nodes), want, "{written:?} {nodes:?}");
+            assert_eq!(needs_rewrite(written, nodes), want, "{written:?} {nodes:?}");
         }
     }
 

@@ -1,10 +1,12 @@
 //! `quorate members`.
 
+use std::iter::once;
+
 use serde_json::{Value, json};
 
 use super::admin::AdminArgs;
 use super::failure::CliError;
-use crate::terminal::{Streams, cell, list, table, with_head};
+use crate::terminal::{Streams, cell, list, table};
 
 const COLUMNS: [&str; 10] = [
     "name",
@@ -19,28 +21,18 @@ const COLUMNS: [&str; 10] = [
     "peer",
 ];
 
-/// What `members` takes.
-#[derive(Debug, clap::Args)]
-pub(super) struct Args {
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
 /// Prints the members as the asked node sees them.
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let status = args.admin.get("/status", streams).await?;
+pub(super) async fn run(admin: AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    let status = admin.get("/status", streams).await?;
     let members = list(&status, "members");
     let show = |_: &Value, streams: &mut Streams<'_>| table(streams.data, &rows(members));
-    Ok(args.admin.output.report(&json!(members), show, streams)?)
+    Ok(admin.output.report(&json!(members), show, streams)?)
 }
 
 fn rows(members: &[Value]) -> Vec<Vec<String>> {
     let row = |member: &Value| COLUMNS.iter().map(|c| cell(member.get(c))).collect();
-    let head = COLUMNS.map(str::to_ascii_uppercase);
-    with_head(
-        &head.each_ref().map(String::as_str),
-        members.iter().map(row),
-    )
+    let head = COLUMNS.map(str::to_ascii_uppercase).to_vec();
+    once(head).chain(members.iter().map(row)).collect()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The `quorate` command: one file for the verbs on a key, and one for each other verb. Data goes to standard output, chatter to standard error,
+//! The `quorate` command: one file for the verbs on a key, and one for each other verb. Data goes to standard output, stderr to standard error,
 //! and the exit code says what happened.
 //!
 //! Nothing imports this room. Flags, variables, exit codes and JSON must stay compatible.
@@ -7,7 +7,6 @@ mod admin;
 mod bench;
 mod clock;
 mod cluster;
-mod dev;
 mod doctor;
 mod endpoints;
 mod environment;
@@ -19,7 +18,6 @@ mod import;
 mod keys;
 mod lb;
 mod log_level;
-mod manual;
 mod members;
 mod pages;
 mod records;
@@ -31,12 +29,18 @@ mod verify;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap_complete::Shell;
+use tokio::runtime::Builder;
+use tokio::task::LocalSet;
 
 use crate::config::Settings;
+use crate::lab::dev;
 use crate::terminal::Streams;
+use admin::AdminArgs;
 use failure::CliError;
 
 /// A leaderless, always-writable key-value store in the manner of Dynamo
@@ -81,7 +85,7 @@ enum Verb {
     /// Run a node
     Server(Settings),
     /// Run a cluster on this machine, one process a node, until Ctrl-C
-    Dev(dev::Args),
+    Dev(dev::DevOptions),
     /// Read a key: its values, one a line
     Get(records::Get),
     /// Write a key that has no value
@@ -101,9 +105,9 @@ enum Verb {
     /// Succeed if a node is ready to serve
     Health(health::Args),
     /// Show how a node is
-    Status(status::Args),
+    Status(AdminArgs),
     /// List the cluster's members
-    Members(members::Args),
+    Members(AdminArgs),
     /// Show who owns what, or where one key lives
     Ring(ring::Args),
     /// Configure a load balancer
@@ -128,9 +132,16 @@ enum Verb {
     /// Find out whether a cluster keeps its promises while faults happen
     Verify(Box<verify::Args>),
     /// Print the completions for a shell
-    Completions(manual::Completions),
+    Completions {
+        /// For which shell
+        #[arg(value_enum)]
+        shell: Shell,
+    },
     /// Write the manual pages to a folder
-    Manual(manual::Manual),
+    Manual {
+        /// Where to write them; it is made if it is missing
+        dir: PathBuf,
+    },
 }
 
 impl Cli {
@@ -149,10 +160,10 @@ impl Cli {
 /// The same command, whose help lists the verbs by tasks.
 fn by_tasks(command: Command) -> Command {
     // Clap adds this verb only when it reads the command line.
-    const OF_HELP: &str = "Print this message or the help of the given subcommand(s)";
+    const HELP_ABOUT: &str = "Print this message or the help of the given subcommand(s)";
     let listed = |name: &&str| {
         let about = command.find_subcommand(name).and_then(Command::get_about);
-        let about = about.map_or_else(|| OF_HELP.to_owned(), ToString::to_string);
+        let about = about.map_or_else(|| HELP_ABOUT.to_owned(), ToString::to_string);
         format!("  {name:<11} {about}\n")
     };
     let tasks = TASKS.map(|(task, names)| {
@@ -185,7 +196,7 @@ pub fn run(cli: Cli) -> ExitCode {
     let result = {
         let mut streams = Streams {
             data: &mut data,
-            chatter: &mut &stderr,
+            stderr: &mut &stderr,
             is_terminal,
         };
         perform(cli.verb, &mut streams).and_then(|()| Ok(data.flush()?))
@@ -210,7 +221,7 @@ fn report(failure: &CliError, mut stderr: &io::Stderr) -> ExitCode {
 fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let unknown = environment::unknown(&Cli::command());
     if !matches!(verb, Verb::Server(_)) {
-        environment::tell(&unknown, streams)?;
+        environment::warn(&unknown, streams)?;
     }
     match verb {
         Verb::Server(settings) => server::run(settings, unknown, streams),
@@ -235,17 +246,22 @@ fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
         Verb::Token(token::Verb::New(args)) => token::new(&args, streams),
         Verb::Bench(args) => block_on(bench::run(args, streams)),
         Verb::Verify(args) => block_on(verify::run(*args, streams)),
-        Verb::Completions(args) => manual::completions(args, Cli::command(), streams),
-        Verb::Manual(args) => manual::manual(args, Cli::command()),
+        Verb::Completions { shell } => {
+            // The generator would panic on a closed pipe, so it writes to memory.
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "quorate", &mut script);
+            Ok(streams.data.write_all(&script)?)
+        }
+        Verb::Manual { dir } => std::fs::create_dir_all(&dir)
+            .and_then(|()| clap_mangen::generate_to(Cli::command(), &dir))
+            .map_err(CliError::file(&dir)),
     }
 }
 
 /// Runs a client verb on this thread.
-fn block_on(verb: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?
-        .block_on(tokio::task::LocalSet::new().run_until(verb))
+fn block_on(verb: impl Future<Output = Result<(), impl Into<CliError>>>) -> Result<(), CliError> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    LocalSet::new().block_on(&runtime, verb).map_err(Into::into)
 }
 
 #[cfg(test)]

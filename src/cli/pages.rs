@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::endpoints::{Asker, EndpointArgs};
+use super::endpoints::{EndpointArgs, RetryingClient};
 use super::failure::CliError;
 use super::records::QuorumArgs;
 use crate::client::connection::segment;
@@ -23,7 +23,7 @@ pub(super) struct RangeArgs {
 
 /// Asks for one page after the other.
 pub(super) struct Pages {
-    asker: Asker,
+    client: RetryingClient,
     query: String,
     /// Behind which key.
     after: Option<KeyName>,
@@ -57,7 +57,7 @@ impl RangeArgs {
         ];
         let parts: Vec<String> = parts.into_iter().chain(self.quorum.parameters()).collect();
         Ok(Pages {
-            asker: Asker::new(&self.at, 0)?,
+            client: RetryingClient::new(&self.at, 0)?,
             query: parts.join("&"),
             after,
             is_over: false,
@@ -78,17 +78,14 @@ impl Pages {
         let path = format!("/v1/?{}{}", self.query, after.unwrap_or_default());
         if self.listed > 0 && !std::mem::replace(&mut self.is_estimated, true) {
             let asked = Request::get(format!("{path}&estimate=true"));
-            let answer = self.asker.ask(&asked).await?;
+            let answer = self.client.ask(&asked).await?;
             // An older node does not know the parameter.
             if answer.is_success() {
                 return Ok(Some(answer));
             }
         }
-        let answer = self.asker.ask(&Request::get(path)).await?;
-        if !answer.is_success() {
-            return Err(answer.refusal());
-        }
-        Ok(Some(answer))
+        let answer = self.client.ask(&Request::get(path)).await?;
+        answer.successful().map(Some)
     }
 
     /// The keys of the page that was fetched last. The next page begins behind them.
@@ -96,15 +93,12 @@ impl Pages {
         &mut self,
         page: &'a Answer,
     ) -> Result<Vec<T>, CliError> {
-        let ListBody {
-            keys,
-            next,
-            estimate,
-        } = serde_json::from_slice(&page.body)?;
-        (self.is_over, self.after) = (next.is_none(), next);
-        self.estimate = self.estimate.or(estimate.map(|left| self.listed + left));
-        self.listed += keys.len() as u64;
-        Ok(keys)
+        let body: ListBody<T> = serde_json::from_slice(&page.body)?;
+        (self.is_over, self.after) = (body.next.is_none(), body.next);
+        let total = body.estimate.map(|left| self.listed + left);
+        self.estimate = self.estimate.or(total);
+        self.listed += body.keys.len() as u64;
+        Ok(body.keys)
     }
 
     /// The key behind which the next page begins, percent-encoded.

@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use super::endpoints::{EndpointArgs, ask};
 use super::failure::CliError;
 use crate::client::connection::segment;
-use crate::client::{Answer, Request};
+use crate::client::{Answer, Request, write_body};
 use crate::terminal::{OutputArgs, Streams, line, printable};
 use crate::text::{decoded, hex};
 
@@ -35,7 +35,7 @@ pub(super) struct Create {
     #[arg(allow_hyphen_values = true)]
     value: String,
     #[command(flatten)]
-    lasts: TtlArgs,
+    expiry: TtlArgs,
 }
 
 /// What `put` takes.
@@ -51,7 +51,7 @@ pub(super) struct Put {
     #[arg(long, short, value_name = "CLOCK")]
     clock: Option<String>,
     #[command(flatten)]
-    lasts: TtlArgs,
+    expiry: TtlArgs,
 }
 
 /// For how long a value lasts.
@@ -145,14 +145,14 @@ pub(super) async fn get(args: Get, streams: &mut Streams<'_>) -> Result<(), CliE
     streams.data.flush()?;
     if values > 1 {
         writeln!(
-            streams.chatter,
+            streams.stderr,
             "{values} values are in conflict, one a line; to merge them, write the one that replaces \
              them: quorate put KEY VALUE --clock CLOCK"
         )?;
     }
-    writeln!(streams.chatter, "clock: {}", found.clock)?;
+    writeln!(streams.stderr, "clock: {}", found.clock)?;
     for expires in found.expires.iter().flatten() {
-        writeln!(streams.chatter, "expires: {}", printable(expires))?;
+        writeln!(streams.stderr, "expires: {}", printable(expires))?;
     }
     show_acks(&answer, streams)
 }
@@ -160,15 +160,15 @@ pub(super) async fn get(args: Get, streams: &mut Streams<'_>) -> Result<(), CliE
 /// Writes a key that has no value; prints the clock. If it has one, says which.
 pub(super) async fn create(args: Create, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let value = value(&args.value, streams)?;
-    let body = body(Some(&value), None)?;
-    let answer = args.record.ask("POST", Some(body), args.lasts.ttl, streams);
+    let body = write_body(Some(value.get()), None);
+    let answer = args.record.ask("POST", body, args.expiry.ttl, streams);
     let answer = answer.await?;
     if answer.status == 409 && !args.record.output.is_json() {
         let found: RecordBody = serde_json::from_slice(&answer.body)?;
         for value in &found.value {
-            writeln!(streams.chatter, "there is: {}", value.get())?;
+            writeln!(streams.stderr, "there is: {}", value.get())?;
         }
-        writeln!(streams.chatter, "clock: {}", found.clock)?;
+        writeln!(streams.stderr, "clock: {}", found.clock)?;
     }
     args.record.show_write(&answer, streams)
 }
@@ -178,25 +178,23 @@ pub(super) async fn put(args: Put, streams: &mut Streams<'_>) -> Result<(), CliE
     let value = value(&args.value, streams)?;
     let clock = match args.clock {
         Some(clock) => clock,
-        None => seen(&args.record, streams).await?,
+        None => current_clock(&args.record, streams).await?,
     };
-    let body = body(Some(&value), Some(&clock))?;
-    let answer = args.record.ask("PUT", Some(body), args.lasts.ttl, streams);
-    let answer = answer.await?;
-    args.record.show_write(&answer, streams)
+    let body = write_body(Some(value.get()), Some(&clock));
+    let answer = args.record.ask("PUT", body, args.expiry.ttl, streams);
+    args.record.show_write(&answer.await?, streams)
 }
 
 /// The clock of what is there now, be it nothing.
-async fn seen(record: &RecordArgs, streams: &mut Streams<'_>) -> Result<String, CliError> {
+async fn current_clock(record: &RecordArgs, streams: &mut Streams<'_>) -> Result<String, CliError> {
     let answer = record.ask("GET", None, None, streams).await?;
     if answer.status != 404 {
         record.show_refusal(&answer, streams)?;
     }
     let found: RecordBody = serde_json::from_slice(&answer.body)?;
-    if found.value.len() > 1 {
-        let n = found.value.len();
+    if let n @ 2.. = found.value.len() {
         writeln!(
-            streams.chatter,
+            streams.stderr,
             "the key has {n} siblings: this value replaces them all"
         )?;
     }
@@ -205,8 +203,7 @@ async fn seen(record: &RecordArgs, streams: &mut Streams<'_>) -> Result<String, 
 
 /// Deletes a key; prints the clock.
 pub(super) async fn delete(args: Delete, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let clock = args.clock.as_deref();
-    let body = clock.map(|clock| body(None, Some(clock))).transpose()?;
+    let body = write_body(None, args.clock.as_deref());
     let answer = args.record.ask("DELETE", body, None, streams).await?;
     args.record.show_write(&answer, streams)
 }
@@ -241,7 +238,7 @@ impl RecordArgs {
         };
         let credentials = self.at.credentials()?;
         let how = (&credentials, self.at.timeout.timeout);
-        ask(&self.at.endpoints, how, &request, streams.chatter).await
+        ask(&self.at.endpoints, how, &request, streams.stderr).await
     }
 
     fn path(&self, ttl: Option<u64>) -> String {
@@ -255,13 +252,9 @@ impl RecordArgs {
     fn show_write(&self, answer: &Answer, streams: &mut Streams<'_>) -> Result<(), CliError> {
         self.show_refusal(answer, streams)?;
         let written: Written = serde_json::from_slice(&answer.body)?;
-        writeln!(streams.chatter, "{}", printable(&written.message))?;
-        if written.siblings > 1 {
-            writeln!(
-                streams.chatter,
-                "the key now has {} siblings",
-                written.siblings
-            )?;
+        writeln!(streams.stderr, "{}", printable(&written.message))?;
+        if let n @ 2.. = written.siblings {
+            writeln!(streams.stderr, "the key now has {n} siblings")?;
         }
         show_acks(answer, streams)?;
         let clock = written.clock.as_bytes();
@@ -306,28 +299,16 @@ pub(super) fn ttl(text: &str) -> Result<u64, &'static str> {
 /// A header line with a name for one write.
 pub(super) fn idempotency_key() -> Result<String, CliError> {
     let mut id = [0; 16];
-    getrandom::fill(&mut id).map_err(CliError::Random)?;
+    getrandom::fill(&mut id)?;
     Ok(format!("idempotency-key: {}\r\n", hex(&id)))
 }
 
 /// Says who stands behind an answer.
 fn show_acks(answer: &Answer, streams: &mut Streams<'_>) -> Result<(), CliError> {
     if let Some(acks) = &answer.acks {
-        writeln!(streams.chatter, "acks: {acks}")?;
+        writeln!(streams.stderr, "acks: {acks}")?;
     }
     Ok(())
-}
-
-/// What is sent: the raw JSON of a value, and a token from an answer.
-fn body(value: Option<&RawValue>, clock: Option<&str>) -> Result<Vec<u8>, CliError> {
-    #[derive(serde::Serialize)]
-    struct Body<'a> {
-        #[serde(skip_serializing_if = "Option::is_none")]
-        value: Option<&'a RawValue>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        clock: Option<&'a str>,
-    }
-    Ok(serde_json::to_vec(&Body { value, clock })?)
 }
 
 /// The same JSON on one line: a line break in JSON is always white space between two tokens.
@@ -354,7 +335,7 @@ fn value(argument: &str, streams: &mut Streams<'_>) -> Result<Box<RawValue>, Cli
         && let Err(why) = serde_json::from_str::<IgnoredAny>(text)
     {
         writeln!(
-            streams.chatter,
+            streams.stderr,
             "the value looks like JSON, but is not ({why}): it is written as a text"
         )?;
     }
@@ -376,7 +357,7 @@ mod tests {
         #[command(flatten)]
         record: RecordArgs,
         #[command(flatten)]
-        lasts: TtlArgs,
+        expiry: TtlArgs,
     }
 
     #[test]
@@ -416,7 +397,7 @@ mod tests {
         ];
         for (args, want) in rows {
             let line = Line::try_parse_from([&["get"], args].concat()).unwrap();
-            assert_eq!(line.record.path(line.lasts.ttl), want);
+            assert_eq!(line.record.path(line.expiry.ttl), want);
         }
     }
 
@@ -451,14 +432,14 @@ mod tests {
             ("plain text", None),
         ];
         for (text, note) in rows {
-            let (mut data, mut chatter) = (Vec::new(), Vec::new());
+            let (mut data, mut stderr) = (Vec::new(), Vec::new());
             let mut streams = Streams {
                 data: &mut data,
-                chatter: &mut chatter,
+                stderr: &mut stderr,
                 is_terminal: false,
             };
             assert!(value(text, &mut streams).is_ok());
-            let said = String::from_utf8(chatter).unwrap();
+            let said = String::from_utf8(stderr).unwrap();
             assert_eq!(said.is_empty(), note.is_none(), "{text}: {said}");
             assert!(said.contains(note.unwrap_or_default()), "{text}: {said}");
         }
@@ -466,14 +447,15 @@ mod tests {
 
     #[test]
     fn a_body_holds_only_what_is_given() {
-        let value = json_or_string("1.0").unwrap();
-        let body = |value, clock| String::from_utf8(body(value, clock).unwrap()).unwrap();
-        assert_eq!(body(Some(&*value), None), "{\"value\":1.0}");
+        let body = |value, clock| String::from_utf8(write_body(value, clock).unwrap()).unwrap();
+        assert_eq!(body(Some("1.0"), None), "{\"value\":1.0}");
         assert_eq!(
-            body(Some(&*value), Some("c")),
+            body(Some("1.0"), Some("c")),
             "{\"value\":1.0,\"clock\":\"c\"}"
         );
         assert_eq!(body(None, Some("c")), "{\"clock\":\"c\"}");
+        assert_eq!(body(None, Some("\"")), r#"{"clock":"\""}"#);
+        assert_eq!(write_body(None, None), None);
     }
 
     #[test]

@@ -1,13 +1,12 @@
 //! `quorate ring`.
 
-use crate::client::connection::segment;
 use std::collections::BTreeMap;
-use std::io;
 
 use serde_json::Value;
 
-use super::admin::AdminArgs;
+use super::admin::{AdminArgs, Show};
 use super::failure::CliError;
+use crate::client::connection::segment;
 use crate::terminal::{Streams, cell, joined, list, table, with_head};
 
 /// What `ring` takes.
@@ -21,9 +20,9 @@ pub(super) struct Args {
 
 /// Prints who owns what, or where one key lives.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let (path, show): (_, fn(&Value, &mut Streams<'_>) -> io::Result<()>) = match &args.key {
+    let (path, show): (_, Show) = match &args.key {
         Some(key) => (format!("/ring/{}", segment(key)), |answer, streams| {
-            table(streams.data, &home(answer))
+            table(streams.data, &placement(answer))
         }),
         None => ("/ring".to_owned(), |ring, streams| {
             let (epoch, hash) = (cell(ring.get("epoch")), cell(ring.get("hash")));
@@ -31,8 +30,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
             table(streams.data, &shares(list(ring, "partitions")))
         }),
     };
-    let answer = args.admin.get(&path, streams).await?;
-    Ok(args.admin.output.report(&answer, show, streams)?)
+    args.admin.print(&path, show, streams).await
 }
 
 /// One row a member: how many partitions it holds, how many it is the first owner of, its share.
@@ -46,18 +44,13 @@ fn shares(partitions: &[Value]) -> Vec<Vec<String>> {
         }
     }
     let rows = held.into_iter().map(|(name, (all, first))| {
-        let percent = all * 100 / partitions.len().max(1);
-        vec![
-            name,
-            all.to_string(),
-            first.to_string(),
-            format!("{percent} %"),
-        ]
+        let percent = format!("{} %", all * 100 / partitions.len().max(1));
+        vec![name, all.to_string(), first.to_string(), percent]
     });
     with_head(&["NAME", "PARTITIONS", "FIRST OWNER", "HOLDS"], rows)
 }
 
-fn home(answer: &Value) -> Vec<Vec<String>> {
+fn placement(answer: &Value) -> Vec<Vec<String>> {
     let fact = |name: &str| {
         let value = match answer.get(name) {
             Some(Value::Array(names)) => joined(names, ", "),
@@ -88,7 +81,7 @@ mod tests {
     #[test]
     fn a_keys_home_is_four_facts() {
         let answer = json!({"partition": 7, "hash": "00ff", "owners": ["a", "b"], "fallbacks": []});
-        let rows: Vec<String> = home(&answer).iter().map(|r| r.join(": ")).collect();
+        let rows: Vec<String> = placement(&answer).iter().map(|r| r.join(": ")).collect();
         assert_eq!(
             rows,
             ["partition: 7", "hash: 00ff", "owners: a, b", "fallbacks: "]

@@ -1,6 +1,6 @@
 //! `quorate server`.
 
-use std::io::{self, Read};
+use std::io;
 
 use rustix::process::{Signal, getpid, kill_process};
 use slog::{error, warn};
@@ -22,7 +22,7 @@ pub(super) fn run(
         Ok(config) => config,
         Err(refused) => {
             // What is missing may be in a variable of another name.
-            environment::tell(&unknown, streams)?;
+            environment::warn(&unknown, streams)?;
             return Err(refused.into());
         }
     };
@@ -43,7 +43,7 @@ pub(super) fn run(
     logs.flush();
     let lost = logs.lost();
     if lost > 0 {
-        writeln!(streams.chatter, "{lost} log lines could not be written")?;
+        writeln!(streams.stderr, "{lost} log lines could not be written")?;
     }
     Ok(end?)
 }
@@ -51,13 +51,8 @@ pub(super) fn run(
 /// A parent that dies cannot send a signal any more, but its end of a pipe closes: the node then
 /// tells itself.
 fn terminate_when_stdin_ends() {
-    let mut ignored = [0; 256];
-    let mut stdin = io::stdin().lock();
-    let mut goes_on = || match stdin.read(&mut ignored) {
-        Ok(bytes) => bytes > 0,
-        Err(error) => error.kind() == io::ErrorKind::Interrupted,
-    };
-    while goes_on() {}
+    // A read error counts as the end of the input.
+    drop(io::copy(&mut io::stdin().lock(), &mut io::sink()));
     if kill_process(getpid(), Signal::TERM).is_err() {
         std::process::abort();
     }

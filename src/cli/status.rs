@@ -9,25 +9,15 @@ use super::admin::AdminArgs;
 use super::failure::CliError;
 use crate::terminal::{Format, Streams, cell, line, table};
 
-/// What `status` takes.
-#[derive(Debug, clap::Args)]
-pub(super) struct Args {
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
 /// Prints whether all is well, and everything a node says about itself but its members, which have a
 /// verb of their own.
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let status = args.admin.get("/status", streams).await?;
+pub(super) async fn run(admin: AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    let status = admin.get("/status", streams).await?;
     let summary = verdict::of(&status);
-    match args.admin.output.for_reports(streams) {
-        Format::Json => line(streams.data, &for_programs(&summary, &status)?)?,
+    match admin.output.for_reports(streams) {
+        Format::Json => line(streams.data, &as_json(&summary, &status)?)?,
         Format::Table => {
-            for text in &summary {
-                writeln!(streams.data, "{text}")?;
-            }
-            writeln!(streams.data)?;
+            writeln!(streams.data, "{}\n", summary.join("\n"))?;
             table(streams.data, &rows(&status))?;
         }
     }
@@ -35,7 +25,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
 }
 
 /// All that the node says, and the verdict before it.
-fn for_programs(summary: &[String], status: &Value) -> serde_json::Result<Vec<u8>> {
+fn as_json(summary: &[String], status: &Value) -> serde_json::Result<Vec<u8>> {
     #[derive(Serialize)]
     struct Shown<'a> {
         summary: &'a [String],
@@ -109,7 +99,7 @@ mod tests {
     #[test]
     fn programs_get_the_verdict_beside_all_that_the_node_says() {
         let (summary, status) = (&["All well".to_owned()][..], &json!({"node": "n1"}));
-        let shown = String::from_utf8(for_programs(summary, status).unwrap()).unwrap();
+        let shown = String::from_utf8(as_json(summary, status).unwrap()).unwrap();
         assert_eq!(shown, r#"{"summary":["All well"],"node":"n1"}"#);
     }
 }

@@ -5,10 +5,8 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-
 use super::failure::CliError;
+use crate::client::random_token;
 use crate::security::tokens::{Caller, Grant, Tokens};
 use crate::terminal::{Streams, line};
 
@@ -50,9 +48,7 @@ pub(super) struct New {
 
 /// Makes a token.
 pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let mut random = [0; 32];
-    getrandom::fill(&mut random).map_err(CliError::Random)?;
-    let token = URL_SAFE_NO_PAD.encode(random);
+    let token = random_token()?;
     let wanted = [
         (args.read, Grant::Read),
         (args.write, Grant::Write),
@@ -72,14 +68,14 @@ pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), CliError>
         Some(path) => {
             add(path, &caller)?;
             writeln!(
-                streams.chatter,
+                streams.stderr,
                 "the token of {} is shown only now; its hash is in {}",
                 caller.name,
                 path.display()
             )?;
         }
         None => writeln!(
-            streams.chatter,
+            streams.stderr,
             "add this line to the file of tokens:\n{caller}"
         )?,
     }
@@ -88,26 +84,23 @@ pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), CliError>
 
 /// Adds a line to a file, which then still is one of tokens.
 fn add(path: &Path, caller: &Caller) -> Result<(), CliError> {
-    let of_file = |source| CliError::File {
-        path: path.to_owned(),
-        source,
-    };
-    let there = match crate::text::read(path) {
+    let file_error = CliError::file(path);
+    let existing = match crate::text::read(path) {
         Err(why) if why.kind() == std::io::ErrorKind::NotFound => String::new(),
-        there => there.map_err(of_file)?,
+        existing => existing.map_err(file_error)?,
     };
-    let break_before = if there.is_empty() || there.ends_with('\n') {
+    let break_before = if existing.is_empty() || existing.ends_with('\n') {
         ""
     } else {
         "\n"
     };
     let added = format!("{break_before}{caller}\n");
-    let whole = [&there[..], &added].concat();
+    let whole = [&existing[..], &added].concat();
     Tokens::parse(&whole).map_err(|why| CliError::Trust(format!("{}: {why}", path.display())))?;
     let mut options = OpenOptions::new();
     let file = options.create(true).append(true).mode(0o600).open(path);
     file.and_then(|mut file| file.write_all(added.as_bytes()))
-        .map_err(of_file)
+        .map_err(file_error)
 }
 
 #[cfg(test)]
@@ -126,10 +119,10 @@ mod tests {
         let words = ["new"].iter().chain(words).copied();
         let mut args = Line::try_parse_from(words).unwrap().new;
         args.file = Some(file.to_owned());
-        let (mut data, mut chatter) = (Vec::new(), Vec::new());
+        let (mut data, mut stderr) = (Vec::new(), Vec::new());
         let mut streams = Streams {
             data: &mut data,
-            chatter: &mut chatter,
+            stderr: &mut stderr,
             is_terminal: false,
         };
         new(&args, &mut streams).map_err(|why| why.to_string())?;

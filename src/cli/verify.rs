@@ -87,10 +87,8 @@ pub(super) struct Args {
 }
 
 fn minutes(text: &str) -> Result<Duration, &'static str> {
-    let minutes = text
-        .parse::<f64>()
-        .ok()
-        .filter(|m| *m > 0.0 && *m <= 24.0 * 60.0);
+    let minutes = text.parse::<f64>().ok();
+    let minutes = minutes.filter(|m| *m > 0.0 && *m <= 24.0 * 60.0);
     let minutes = minutes.ok_or("must be a number of minutes, more than 0 and at most a day")?;
     Ok(Duration::from_secs_f64(minutes * 60.0))
 }
@@ -110,7 +108,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     }
     let seed = match args.seed {
         Some(seed) => seed,
-        None => u64::from(getrandom::u32().map_err(CliError::Random)?),
+        None => u64::from(getrandom::u32()?),
     };
     let options = args.options(seed)?;
     Ok(verify::run(&options, format, streams).await?)
@@ -157,12 +155,8 @@ impl Args {
         if self.nemesis.contains(&FaultKind::None) && self.nemesis.len() > 1 {
             return Err(CliError::Usage("--nemesis none goes with no other fault"));
         }
-        for fault in self
-            .nemesis
-            .iter()
-            .filter(|fault| **fault != FaultKind::None)
-        {
-            if !faults.contains(fault) && self.endpoints.is_empty() {
+        for fault in &self.nemesis {
+            if *fault != FaultKind::None && !faults.contains(fault) && self.endpoints.is_empty() {
                 faults.push(*fault);
             }
         }

@@ -6,7 +6,10 @@ pub(crate) mod response;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rustls::ClientConfig;
+use serde_json::Value;
 use tokio::time::timeout;
 
 use connection::{Broken, Connection, write_request};
@@ -62,6 +65,29 @@ impl Request {
             ..Self::default()
         }
     }
+
+    pub(crate) fn json(method: &'static str, path: &str, body: Option<&Value>) -> Self {
+        Self {
+            method,
+            body: body.map(|body| body.to_string().into_bytes()),
+            ..Self::get(path)
+        }
+    }
+}
+
+/// The body of a write or delete, if it has one. The value is JSON text, and is sent unchanged.
+pub(crate) fn write_body(value: Option<&str>, clock: Option<&str>) -> Option<Vec<u8>> {
+    let value = value.map(|value| format!("\"value\":{value}"));
+    let clock = clock.map(|clock| format!("\"clock\":{}", Value::from(clock)));
+    let fields: Vec<String> = value.into_iter().chain(clock).collect();
+    (!fields.is_empty()).then(|| format!("{{{}}}", fields.join(",")).into_bytes())
+}
+
+/// A new token or secret.
+pub(crate) fn random_token() -> Result<String, getrandom::Error> {
+    let mut random = [0; 32];
+    getrandom::fill(&mut random)?;
+    Ok(URL_SAFE_NO_PAD.encode(random))
 }
 
 impl Answer {

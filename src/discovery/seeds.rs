@@ -29,9 +29,9 @@ pub struct SeedsSettings {
 pub struct Seeds {
     addresses: Vec<String>,
     surroundings: Surroundings,
-    told: Option<PeersFound>,
+    published: Option<PeersFound>,
     /// The seeds whose last lookup failed.
-    in_trouble: BTreeSet<String>,
+    failing: BTreeSet<String>,
 }
 
 impl Seeds {
@@ -43,22 +43,22 @@ impl Seeds {
             seeds.into_iter().zip(known).collect::<Vec<_>>()
         };
         ctx.spawn(looking.into_actor(self).map(|found, act, ctx| {
-            act.note_troubles(&found);
-            act.tell(&found);
+            act.log_failures(&found);
+            act.publish(&found);
             ctx.run_later(ROUND, |act, ctx| act.look_up(ctx));
         }));
     }
 
     /// Logs each failure once, and once more when it ends.
-    fn note_troubles(&mut self, found: &[(String, ResolvedName)]) {
+    fn log_failures(&mut self, found: &[(String, ResolvedName)]) {
         let log = &self.surroundings.log;
         for (seed, known) in found {
             match &known.trouble {
-                Some(why) if self.in_trouble.insert(seed.clone()) => {
+                Some(why) if self.failing.insert(seed.clone()) => {
                     warn!(log, "name look-up failed; the last known addresses stay in use";
                         "quorate.seed" => seed, "error.message" => why);
                 }
-                None if self.in_trouble.remove(seed) => {
+                None if self.failing.remove(seed) => {
                     info!(log, "name look-up works again"; "quorate.seed" => seed);
                 }
                 Some(_) | None => {}
@@ -67,17 +67,17 @@ impl Seeds {
     }
 
     /// A round in which no name is known takes nothing back: it is the resolver that is away.
-    fn tell(&mut self, found: &[(String, ResolvedName)]) {
+    fn publish(&mut self, found: &[(String, ResolvedName)]) {
         let at = |known: &ResolvedName| known.addresses.iter().map(ToString::to_string).collect();
         let found = found.iter().map(|(seed, known)| (seed.clone(), at(known)));
         let found = PeersFound(found.collect());
         let is_lost = found.addresses().is_empty() && !self.addresses.is_empty();
-        if is_lost && self.told.is_some() {
+        if is_lost && self.published.is_some() {
             return;
         }
-        if self.told.as_ref() != Some(&found) {
+        if self.published.as_ref() != Some(&found) {
             self.surroundings.peers.do_send(found.clone());
-            self.told = Some(found);
+            self.published = Some(found);
         }
     }
 }
@@ -91,8 +91,8 @@ impl Discovery for Seeds {
         Self {
             addresses: settings.seeds,
             surroundings,
-            told: None,
-            in_trouble: BTreeSet::new(),
+            published: None,
+            failing: BTreeSet::new(),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 mod secure;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use super::harness::not_ready;
 use crate::client::Credentials;
 use crate::dynamo::membership::lifecycle::NO_MEMBER;
 use crate::storage::DataDirectory;
-use crate::terminal::{Streams, table};
+use crate::terminal::{Streams, table, with_head};
 
 /// How long the nodes may take until they all serve.
 const READY_WITHIN: Duration = Duration::from_mins(2);
@@ -28,7 +28,28 @@ const ASK_EVERY: Duration = Duration::from_millis(100);
 /// How long the nodes may take to end in good order.
 const STOP_WITHIN: Duration = Duration::from_secs(10);
 
-/// What happens to the cluster from outside.
+/// The arguments of `quorate dev`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct DevOptions {
+    /// How many nodes
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
+    nodes: u16,
+    /// Node i serves clients on this port + 10·i, operators on the next one, nodes on the one after
+    #[arg(long, default_value_t = 8080, value_parser = clap::value_parser!(u16).range(1..))]
+    base_port: u16,
+    /// Where the nodes keep data and logs; a second start goes on with them [default:
+    /// ~/.local/share/quorate/dev]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// With everything switched on: TLS between nodes and for clients, and tokens
+    #[arg(long)]
+    secure: bool,
+    /// Further flags of `quorate server`, for every node
+    #[arg(last = true, value_name = "SERVER FLAGS")]
+    flags: Vec<String>,
+}
+
+/// The signals that this process waits for.
 struct Events {
     interrupt: Signal,
     terminate: Signal,
@@ -55,27 +76,22 @@ impl Events {
 }
 
 /// Starts the nodes, waits until they serve, and keeps them until it is told to stop.
-pub(crate) async fn run(
-    nodes: u16,
-    base_port: u16,
-    dir: Option<PathBuf>,
-    (flags, is_secure): (&[String], bool),
-    streams: &mut Streams<'_>,
-) -> Result<(), Error> {
-    let dir = dir.unwrap_or_else(default_dir);
-    let secure = is_secure.then(|| Secure::prepare(&dir)).transpose()?;
+pub(crate) async fn run(options: DevOptions, streams: &mut Streams<'_>) -> Result<(), Error> {
+    let dir = options.dir.unwrap_or_else(default_dir);
+    let secure = options.secure.then(|| Secure::prepare(&dir)).transpose()?;
     let own = secure.iter().flat_map(Secure::flags);
-    let flags: Vec<String> = own.chain(flags.iter().cloned()).collect();
-    let mut nodes = existing_members(nodes, base_port, &dir, streams)?;
+    let flags: Vec<String> = own.chain(options.flags).collect();
+    let layout = NodeProcess::layout(options.nodes, options.base_port, false, &dir)?;
+    let mut nodes = without_departed(layout, streams)?;
     nodes.iter().try_for_each(NodeProcess::check_ports)?;
-    writeln!(streams.chatter, "data and logs: {}", dir.display())?;
+    writeln!(streams.stderr, "data and logs: {}", dir.display())?;
     let mut events = Events::listen()?;
     let seeds: Vec<u16> = nodes.iter().map(NodeProcess::seen_port).collect();
     let started = nodes
         .iter_mut()
         .try_for_each(|n| n.start(&seeds, &flags, &[]));
     let result = match started {
-        Ok(()) => attend(&mut nodes, secure.as_ref(), &mut events, streams).await,
+        Ok(()) => supervise(&mut nodes, secure.as_ref(), &mut events, streams).await,
         Err(error) => Err(error),
     };
     stop(&mut nodes, &mut events, streams).await?;
@@ -84,16 +100,14 @@ pub(crate) async fn run(
 
 /// All nodes but those that have left their cluster: such a node would end at once, and the start
 /// with it.
-fn existing_members(
-    nodes: u16,
-    base_port: u16,
-    dir: &Path,
+fn without_departed(
+    layout: Vec<NodeProcess>,
     streams: &mut Streams<'_>,
 ) -> Result<Vec<NodeProcess>, Error> {
     let mut members = Vec::new();
-    for node in NodeProcess::layout(nodes, base_port, false, dir)? {
+    for node in layout {
         match DataDirectory::why_left(&node.dir)? {
-            Some(why) => writeln!(streams.chatter, "{} is not started: {why}", node.name)?,
+            Some(why) => writeln!(streams.stderr, "{} is not started: {why}", node.name)?,
             None => members.push(node),
         }
     }
@@ -104,7 +118,7 @@ fn existing_members(
 }
 
 /// From the start of the nodes to the wish to end them.
-async fn attend(
+async fn supervise(
     nodes: &mut Vec<NodeProcess>,
     secure: Option<&Secure>,
     events: &mut Events,
@@ -118,7 +132,7 @@ async fn attend(
     while events.next().await {
         for (node, status) in take_ended(nodes)? {
             let (name, log) = (&node.name, node.log.display());
-            writeln!(streams.chatter, "{name} ended with {status}; see {log}")?;
+            writeln!(streams.stderr, "{name} ended with {status}; see {log}")?;
         }
         if nodes.is_empty() {
             return Err(Error::AllDied);
@@ -149,7 +163,7 @@ async fn until_ready(
                     return Err(Error::NotReady { seconds, waiting });
                 }
             }
-            goes_on = events.next() => if !goes_on {
+            keeps_running = events.next() => if !keeps_running {
                 return Ok(false);
             },
         }
@@ -158,7 +172,7 @@ async fn until_ready(
             if nodes.is_empty() || !died.to_string().contains(NO_MEMBER) {
                 return Err(died);
             }
-            writeln!(streams.chatter, "{died}")?;
+            writeln!(streams.stderr, "{died}")?;
         }
     }
 }
@@ -181,16 +195,9 @@ fn show(
     secure: Option<&Secure>,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
-    let mut rows = vec![
-        ["NAME", "PID", "CLIENT", "ADMIN"]
-            .map(str::to_owned)
-            .to_vec(),
-    ];
-    for node in nodes {
-        let pid = node.pid().to_string();
-        rows.push(vec![node.name.clone(), pid, node.client(), node.admin()]);
-    }
-    table(streams.data, &rows)?;
+    let row = |n: &NodeProcess| vec![n.name.clone(), n.pid().to_string(), n.client(), n.admin()];
+    let head = ["NAME", "PID", "CLIENT", "ADMIN"];
+    table(streams.data, &with_head(&head, nodes.iter().map(row)))?;
     if let (Some(first), Some(secure)) = (nodes.first(), secure) {
         let file = |name| secure.file(name).display().to_string();
         let (ca, token, operator) = (file("ca.pem"), file("client-token"), file("operator-token"));
@@ -240,7 +247,7 @@ async fn stop(
             let (name, log) = (&node.name, node.log.display());
             let seconds = STOP_WITHIN.as_secs();
             writeln!(
-                streams.chatter,
+                streams.stderr,
                 "{name} did not end within {seconds} s: killed; see {log}"
             )?;
         }

@@ -60,7 +60,7 @@ pub(crate) enum Error {
     #[error("the run shows nothing")]
     Void,
     #[error("no random numbers: {0}")]
-    Random(getrandom::Error),
+    Random(#[from] getrandom::Error),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
     /// A stream of this process.

@@ -25,14 +25,14 @@ pub(in crate::cli) enum Verb {
         #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
         without: Option<Vec<String>>,
         #[command(flatten)]
-        common: Common,
+        common: ChangeArgs,
     },
     /// Drop what is staged
     Revert {
         /// Only what is about this node
         node: Option<String>,
         #[command(flatten)]
-        common: Common,
+        common: ChangeArgs,
     },
     /// How a node joins
     Join,
@@ -41,7 +41,7 @@ pub(in crate::cli) enum Verb {
         /// Which member
         node: String,
         #[command(flatten)]
-        common: Common,
+        common: ChangeArgs,
     },
     /// Stage that a new node takes exactly what a member owns
     Replace {
@@ -50,21 +50,21 @@ pub(in crate::cli) enum Verb {
         /// The node that comes: started without --auto-commit, and so staged
         new: String,
         #[command(flatten)]
-        common: Common,
+        common: ChangeArgs,
     },
     /// Have requests steered round a member at once; moves nothing
     Down {
         /// Which member
         node: String,
         #[command(flatten)]
-        common: Common,
+        common: ChangeArgs,
     },
     /// Have requests steered to it again
     Up {
         /// Which member
         node: String,
         #[command(flatten)]
-        common: Common,
+        common: ChangeArgs,
     },
     /// Stage that a member that is gone for good is one no more, with no replacement
     Forget {
@@ -75,7 +75,7 @@ pub(in crate::cli) enum Verb {
         #[arg(long)]
         accept_data_loss: bool,
         #[command(flatten)]
-        common: Common,
+        common: ChangeArgs,
     },
     /// Stage another share of the data for a member
     Weight {
@@ -85,7 +85,7 @@ pub(in crate::cli) enum Verb {
         #[arg(value_name = "WEIGHT")]
         to: NonZeroU32,
         #[command(flatten)]
-        common: Common,
+        common: ChangeArgs,
     },
     /// Stage another failure domain for a member
     Zone {
@@ -95,7 +95,7 @@ pub(in crate::cli) enum Verb {
         #[arg(value_name = "ZONE")]
         to: String,
         #[command(flatten)]
-        common: Common,
+        common: ChangeArgs,
     },
     /// Go back to the owners before the change under way
     Cancel {
@@ -103,7 +103,7 @@ pub(in crate::cli) enum Verb {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        common: Common,
+        common: ChangeArgs,
     },
     /// Show what is moving, how far it is, and what it waits for
     Transfers {
@@ -124,7 +124,7 @@ pub(in crate::cli) enum Verb {
         #[arg(value_parser = rate)]
         bytes_s: Rate,
         #[command(flatten)]
-        common: Common,
+        common: ChangeArgs,
     },
     /// Make the data directory of a node that is no member any more one of a new node
     Rejoin {
@@ -152,7 +152,7 @@ pub(in crate::cli) enum Verb {
 
 /// What every verb takes that changes something.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Common {
+pub(in crate::cli) struct ChangeArgs {
     /// Show what it would do, and do nothing
     #[arg(long)]
     pub(super) dry_run: bool,

@@ -12,21 +12,12 @@ const REASONS: usize = 3;
 
 /// A number of bytes as people say it.
 fn bytes(count: u64) -> String {
-    let (mut whole, mut tenths) = (count, None);
-    let mut units = ["B", "KiB", "MiB", "GiB", "TiB"].into_iter();
-    let mut unit = units.next();
-    while whole >= 1024
-        && let Some(next) = units.next()
-    {
-        tenths = Some(whole % 1024 * 10 / 1024);
-        (whole, unit) = (whole / 1024, Some(next));
-    }
-    let tenths = tenths.map(|tenths| format!(".{tenths}"));
-    format!(
-        "{whole}{} {}",
-        tenths.unwrap_or_default(),
-        unit.unwrap_or_default()
-    )
+    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
+    let Some((bits, unit)) = units.into_iter().find(|(bits, _)| count >> bits > 0) else {
+        return format!("{count} B");
+    };
+    let tenths = (count >> (bits - 10)) * 10 / 1024;
+    format!("{}.{} {unit}", tenths / 10, tenths % 10)
 }
 
 /// What is staged and what it would do.
@@ -61,31 +52,23 @@ pub(super) fn plan(plan: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
         out,
         "{moving} partitions move, about {total} in about {seconds} s"
     )?;
-    partitions_told(plan, out)?;
+    partition_warnings(plan, out)?;
     let unreachable = "these do not answer and yet get partitions, for the others are too few; \
         the change waits for them: ";
-    for (field, text) in [
-        (
-            "silent",
-            "these did not answer, so the figures leave them out: ",
-        ),
-        ("spared", "these do not answer and get nothing: "),
-        ("waits_for", unreachable),
-    ] {
-        nodes_told(plan, field, text, out)?;
-    }
+    let silent = "these did not answer, so the figures leave them out: ";
+    node_list(plan, "silent", silent, out)?;
+    node_list(plan, "spared", "these do not answer and get nothing: ", out)?;
+    node_list(plan, "waits_for", unreachable, out)?;
     // What follows goes another way, and must not come first.
     out.flush()?;
     // Said even if it is nobody, so that what is committed is what was shown.
-    let spared = list(plan, "spared");
-    let without = if spared.is_empty() {
-        "none".to_owned()
-    } else {
-        joined(spared, ",")
+    let without = match list(plan, "spared") {
+        [] => "none".to_owned(),
+        spared => joined(spared, ","),
     };
     if !flag(plan, "dry_run") {
         writeln!(
-            streams.chatter,
+            streams.stderr,
             "to make it so: quorate cluster commit --epoch {epoch} --without {without}"
         )?;
     }
@@ -93,7 +76,7 @@ pub(super) fn plan(plan: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
 }
 
 /// A line about some nodes, if there are any.
-fn nodes_told(shown: &Value, field: &str, text: &str, out: &mut dyn Write) -> io::Result<()> {
+fn node_list(shown: &Value, field: &str, text: &str, out: &mut dyn Write) -> io::Result<()> {
     match list(shown, field) {
         [] => Ok(()),
         nodes => writeln!(out, "{text}{}", joined(nodes, ", ")),
@@ -101,7 +84,7 @@ fn nodes_told(shown: &Value, field: &str, text: &str, out: &mut dyn Write) -> io
 }
 
 /// The partitions that something is to be said of, every one.
-pub(super) fn partitions_told(plan: &Value, out: &mut dyn Write) -> io::Result<()> {
+pub(super) fn partition_warnings(plan: &Value, out: &mut dyn Write) -> io::Result<()> {
     for (field, text) in [
         ("zones_violated", "with fewer zones than there could be"),
         (
@@ -132,23 +115,20 @@ fn ranges(numbers: &[Value]) -> String {
             _ => runs.push((n, n)),
         }
     }
-    let told = runs.into_iter().map(|(first, last)| {
+    let ranges = runs.into_iter().map(|(first, last)| {
         if first == last {
             first.to_string()
         } else {
             format!("{first}-{last}")
         }
     });
-    told.collect::<Vec<_>>().join(", ")
+    ranges.collect::<Vec<_>>().join(", ")
 }
 
 /// What a change has made, or would make.
 pub(super) fn made(made: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
-    let (epoch, moving, out) = (
-        number(made, "epoch"),
-        number(made, "moving"),
-        &mut *streams.data,
-    );
+    let (epoch, moving) = (number(made, "epoch"), number(made, "moving"));
+    let out = &mut *streams.data;
     if made.get("changed") == Some(&Value::Bool(false)) {
         writeln!(out, "there is nothing to change; epoch {epoch}")?;
     } else if flag(made, "dry_run") {
@@ -170,15 +150,18 @@ pub(super) fn made(made: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
 }
 
 /// Who pulls how fast from now on, or would.
-pub(super) fn limited(told: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
-    let rate = told.get("bytes_s").and_then(Value::as_u64);
+pub(super) fn limited(limits: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
+    let rate = limits.get("bytes_s").and_then(Value::as_u64);
     let rate = rate.map_or_else(|| "any number of".to_owned(), |rate| rate.to_string());
-    let (at_once, nodes) = (number(told, "at_once"), joined(list(told, "limited"), ", "));
+    let (at_once, nodes) = (
+        number(limits, "at_once"),
+        joined(list(limits, "limited"), ", "),
+    );
     writeln!(
         streams.data,
         "at most {at_once} partitions at a time and {rate} bytes a second each: {nodes}"
     )?;
-    nodes_told(told, "silent", "no answer from ", streams.data)
+    node_list(limits, "silent", "no answer from ", streams.data)
 }
 
 /// Everything that is on its way.
@@ -195,10 +178,8 @@ pub(super) fn transfers(shown: &Value, streams: &mut Streams<'_>) -> io::Result<
         }
     } else {
         let rows = list(shown, "transfers").iter().map(|t| {
-            let mut row: Vec<String> = ["partition", "from", "to", "step"]
-                .iter()
-                .map(|field| cell(t.get(field)))
-                .collect();
+            let fields = ["partition", "from", "to", "step"];
+            let mut row = fields.map(|field| cell(t.get(field))).to_vec();
             row.push(format!("{}/{}", number(t, "done"), number(t, "total")));
             row.push(format!("{}/s", bytes(number(t, "rate_bytes_s"))));
             row.push(cell(t.get("waiting_for")));
@@ -214,7 +195,7 @@ pub(super) fn transfers(shown: &Value, streams: &mut Streams<'_>) -> io::Result<
             "WAITING FOR",
         ];
         table(out, &with_head(&head, rows))?;
-        nodes_told(shown, "silent", "no answer from ", out)?;
+        node_list(shown, "silent", "no answer from ", out)?;
     }
     for kept in list(shown, "kept") {
         let (node, left) = (cell(kept.get("node")), number(kept, "partitions"));
@@ -291,14 +272,14 @@ mod tests {
     }
 
     fn told(show: impl FnOnce(&mut Streams<'_>) -> io::Result<()>) -> String {
-        let (mut data, mut chatter) = (Vec::new(), Vec::new());
+        let (mut data, mut stderr) = (Vec::new(), Vec::new());
         let mut streams = Streams {
             data: &mut data,
-            chatter: &mut chatter,
+            stderr: &mut stderr,
             is_terminal: true,
         };
         show(&mut streams).unwrap();
-        data.extend(chatter);
+        data.extend(stderr);
         String::from_utf8(data).unwrap()
     }
 

@@ -8,16 +8,13 @@ use crate::terminal::{cell, flag, list, number};
 /// The verdict, and a line for each thing to know.
 pub(super) fn of(status: &Value) -> Vec<String> {
     let (node, members) = (cell(status.get("node")), list(status, "members"));
-    let is_ready = |m: &&Value| answers(m) && state(m) == "READY";
+    let is_ready = |m: &&Value| is_reachable(m) && state(m) == "READY";
     let ready = members.iter().filter(is_ready).count();
-    let silent = members.iter().filter(|m| !answers(m));
-    let silent = silent.map(|member| lost(&cell(member.get("name")), &node));
+    let silent = members.iter().filter(|m| !is_reachable(m));
+    let silent = silent.map(|member| unreachable_member(&cell(member.get("name")), &node));
     let clocks = members.iter().filter_map(|member| clock(member, &node));
-    let wrong: Vec<String> = own(status, &node)
-        .into_iter()
-        .chain(silent)
-        .chain(clocks)
-        .collect();
+    let mut wrong = own_problems(status, &node);
+    wrong.extend(silent.chain(clocks));
     let verdict = if wrong.is_empty() {
         "All well"
     } else {
@@ -28,14 +25,14 @@ pub(super) fn of(status: &Value) -> Vec<String> {
         all => format!("{verdict}: {ready} of {all} nodes ready"),
     };
     let others = members.iter().filter(|m| cell(m.get("name")) != node);
-    let passing = others.filter(|m| answers(m) && !is_ready(m));
-    let passing = passing.map(|m| format!("{} is {}", cell(m.get("name")), state(m)));
-    let more = wrong.into_iter().chain(passing).chain(under_way(status));
+    let changing = others.filter(|m| is_reachable(m) && !is_ready(m));
+    let changing = changing.map(|m| format!("{} is {}", cell(m.get("name")), state(m)));
+    let more = wrong.into_iter().chain(changing).chain(in_progress(status));
     let more = more.map(|text| format!("- {text}"));
     std::iter::once(verdict).chain(more).collect()
 }
 
-fn answers(member: &Value) -> bool {
+fn is_reachable(member: &Value) -> bool {
     member.get("reachable").and_then(Value::as_bool) != Some(false)
 }
 
@@ -44,7 +41,7 @@ fn state(of: &Value) -> String {
 }
 
 /// A member that is away, as the node sees it.
-fn lost(name: &str, node: &str) -> String {
+fn unreachable_member(name: &str, node: &str) -> String {
     format!(
         "{name} does not answer {node}: start it again. If it is gone for good: \
          quorate cluster replace {name} NEW, or quorate cluster forget {name}"
@@ -63,7 +60,7 @@ fn clock(member: &Value, node: &str) -> Option<String> {
 }
 
 /// What is wrong with the node that answers, and with its ring.
-fn own(status: &Value, node: &str) -> Vec<String> {
+fn own_problems(status: &Value, node: &str) -> Vec<String> {
     let mut wrong = Vec::new();
     let state = state(status);
     if state != "READY" {
@@ -95,26 +92,26 @@ fn own(status: &Value, node: &str) -> Vec<String> {
 }
 
 /// What is as somebody wanted it, and not yet over.
-fn under_way(status: &Value) -> Vec<String> {
+fn in_progress(status: &Value) -> Vec<String> {
     let ring = at(status, "/ring");
-    let mut told = Vec::new();
+    let mut lines = Vec::new();
     let moving = number(ring, "moving");
     if moving > 0 {
-        told.push(format!(
+        lines.push(format!(
             "partitions on their way to new owners: {moving}; see quorate cluster transfers"
         ));
     }
     for staged in list(ring, "staged") {
         let staged = cell(Some(staged));
-        told.push(format!("staged: {staged}; see quorate cluster plan"));
+        lines.push(format!("staged: {staged}; see quorate cluster plan"));
     }
     for down in list(ring, "down") {
         let name = cell(Some(down));
-        told.push(format!(
+        lines.push(format!(
             "requests are steered round {name}, until quorate cluster up {name}"
         ));
     }
-    told
+    lines
 }
 
 fn at<'a>(status: &'a Value, path: &str) -> &'a Value {
@@ -148,12 +145,12 @@ mod tests {
             (json!(1000), Some("n2 is 1 s ahead of that of n1")),
             (json!(-90_250), Some("n2 is 90 s behind that of n1")),
         ];
-        for (lead, told) in rows {
+        for (lead, want) in rows {
             let mut status = three();
             status["members"][1]["clock_lead_ms"] = lead.clone();
             let lines = of(&status);
-            assert_eq!(lines.len(), 1 + usize::from(told.is_some()), "{lines:?}");
-            let is_told = lines.concat().contains(told.unwrap_or_default());
+            assert_eq!(lines.len(), 1 + usize::from(want.is_some()), "{lines:?}");
+            let is_told = lines.concat().contains(want.unwrap_or_default());
             assert!(is_told, "{lead}: {lines:?}");
         }
     }
@@ -222,9 +219,9 @@ mod tests {
         for (path, value, verdict, line) in rows {
             let mut status = three();
             *status.pointer_mut(path).unwrap() = value;
-            let told = of(&status);
-            assert_eq!((told.len(), told[0].as_str()), (2, verdict), "{told:?}");
-            assert!(told[1].starts_with(line), "{told:?}");
+            let lines = of(&status);
+            assert_eq!((lines.len(), lines[0].as_str()), (2, verdict), "{lines:?}");
+            assert!(lines[1].starts_with(line), "{lines:?}");
         }
     }
 
@@ -233,11 +230,11 @@ mod tests {
         let status = json!({
             "node": "n1", "state": "NEW", "waiting_for": "getting it", "ring": null, "members": [],
         });
-        let told = of(&status);
+        let shown = of(&status);
         let lines = [
             "Not all well: n1 is in no cluster yet",
             "- n1 is NEW: getting it",
         ];
-        assert_eq!(told, lines);
+        assert_eq!(shown, lines);
     }
 }

@@ -9,12 +9,16 @@ use awc::{ClientRequest, SendClientRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::entry::ServiceEntry;
 use crate::config::ConsulConfig;
 use crate::discovery::names;
 
 /// How long the agent may take. It is on this machine, but some answers come from a server that is
 /// not, and that may have lost its leader.
 pub(super) const ANSWER_TIME: Duration = Duration::from_secs(5);
+/// How long Consul waits for a change of the READY nodes, and the timeout of that call. Consul adds
+/// up to a sixteenth to the wait.
+const READY_WAIT: (Duration, Duration) = (Duration::from_mins(1), Duration::from_secs(75));
 /// Longest answer; an instance of a service takes some 2 KiB.
 const MAX_ANSWER_BYTES: usize = 16 * 1024 * 1024;
 /// As much of a refusal as is worth showing.
@@ -24,17 +28,11 @@ const MAX_REFUSAL_CHARS: usize = 200;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConsulError {
     /// The agent is unreachable.
-    #[error("Consul cannot be reached at {address}")]
-    Unreachable {
-        /// Where.
-        address: String,
-    },
-    /// It does not answer.
-    #[error("Consul at {address} does not answer within {ANSWER_TIME:?}")]
-    TimedOut {
-        /// Where.
-        address: String,
-    },
+    #[error("Consul cannot be reached at {0}")]
+    Unreachable(String),
+    /// The agent does not answer in time.
+    #[error("Consul at {0} does not answer within {ANSWER_TIME:?}")]
+    TimedOut(String),
     /// It answers, but not this: no leader, no permission.
     #[error("Consul answers {status}: {message}")]
     Refused {
@@ -44,11 +42,8 @@ pub enum ConsulError {
         message: String,
     },
     /// The answer is none of Consul's, or broke off.
-    #[error("the answer of Consul at {address} makes no sense")]
-    Unreadable {
-        /// Where.
-        address: String,
-    },
+    #[error("the answer of Consul at {0} makes no sense")]
+    Unreadable(String),
 }
 
 /// The way to the agent; of the thread that made it.
@@ -76,8 +71,43 @@ impl Agent {
         Ok(self.get_indexed(path, ANSWER_TIME).await?.map(|(it, _)| it))
     }
 
-    /// A blocking query, with its index and a longer timeout.
-    pub async fn get_indexed<T: DeserializeOwned>(
+    /// The instances of the service. With `since`, Consul waits up to `wait` for a change after
+    /// that index. Also returns the index for the next call.
+    pub(super) async fn instances(
+        &self,
+        only_passing: bool,
+        since: Option<u64>,
+        (wait, timeout): (Duration, Duration),
+    ) -> Result<(Vec<ServiceEntry>, Option<u64>), ConsulError> {
+        let passing = only_passing.then(|| "passing=1".to_owned());
+        let blocking = since.map(|index| format!("index={index}&wait={}s", wait.as_secs()));
+        let query: Vec<String> = passing.into_iter().chain(blocking).collect();
+        let path = format!(
+            "/v1/health/service/{}?{}",
+            self.consul.service,
+            query.join("&")
+        );
+        let answer = self
+            .get_indexed(path.trim_end_matches('?'), timeout)
+            .await?;
+        let (entries, index) = answer.unwrap_or_default();
+        Ok((entries, next_index(since, index)))
+    }
+
+    /// The client addresses of the READY nodes, in the order of consul-template, and the index for
+    /// the next call.
+    pub async fn ready_nodes(
+        &self,
+        since: Option<u64>,
+    ) -> Result<(Vec<String>, Option<u64>), ConsulError> {
+        let (mut entries, index) = self.instances(true, since, READY_WAIT).await?;
+        entries.retain(|entry| entry.has_tags(&self.consul.tags));
+        entries.sort_by(|a, b| (&a.node.node, &a.service.id).cmp(&(&b.node.node, &b.service.id)));
+        Ok((entries.iter().map(ServiceEntry::client).collect(), index))
+    }
+
+    /// A GET that also returns Consul's index, or 0 if there is none.
+    pub(super) async fn get_indexed<T: DeserializeOwned>(
         &self,
         path: &str,
         time: Duration,
@@ -137,19 +167,44 @@ impl Agent {
         let address = self.consul.address.clone();
         match error {
             SendRequestError::Connect(ConnectError::Timeout) | SendRequestError::Timeout => {
-                ConsulError::TimedOut { address }
+                ConsulError::TimedOut(address)
             }
             SendRequestError::Connect(_) | SendRequestError::Url(_) => {
-                ConsulError::Unreachable { address }
+                ConsulError::Unreachable(address)
             }
             _ => self.unreadable(),
         }
     }
 
     fn unreadable(&self) -> ConsulError {
-        let address = self.consul.address.clone();
-        ConsulError::Unreadable { address }
+        ConsulError::Unreadable(self.consul.address.clone())
     }
 }
 
 type Answer = awc::ClientResponse<actix_http::BoxedPayloadStream>;
+
+/// The index of the next blocking query. It is reset if Consul's index is missing or went
+/// backwards.
+fn next_index(before: Option<u64>, now: u64) -> Option<u64> {
+    (now > 0 && before.is_none_or(|before| now >= before)).then_some(now)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_index_that_goes_backwards_or_is_missing_is_not_waited_on() {
+        let rows = [
+            (None, 7, Some(7)),
+            (Some(7), 7, Some(7)),
+            (Some(7), 9, Some(9)),
+            (Some(7), 3, None),
+            (Some(7), 0, None),
+            (None, 0, None),
+        ];
+        for (before, now, want) in rows {
+            assert_eq!(next_index(before, now), want, "{before:?} {now}");
+        }
+    }
+}

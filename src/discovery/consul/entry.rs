@@ -22,7 +22,7 @@ const PEER: &str = "peer";
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Registration {
     #[serde(rename = "ID")]
-    pub(super) id: String,
+    id: String,
     name: String,
     tags: Vec<String>,
     address: String,
@@ -129,11 +129,9 @@ impl Registration {
         }
     }
 
-    /// A registration that starts as passing, so that a ready node stays in rotation.
-    pub(super) fn passing(&self) -> Self {
-        let mut passing = self.clone();
-        passing.check.status = "passing";
-        passing
+    /// Makes the check start as passing, so that a ready node stays in rotation.
+    pub(super) fn set_passing(&mut self) {
+        self.check.status = "passing";
     }
 
     /// Whether the agent knows exactly this.
@@ -149,7 +147,7 @@ impl Registration {
 impl GossipMember {
     /// Whether the catalogue has another agent by its name. At another address it may be another
     /// machine's, which is not ours to remove.
-    pub(super) fn is_kept_out_by(&self, known: &CatalogueNode) -> bool {
+    pub(super) fn conflicts_with(&self, known: &CatalogueNode) -> bool {
         let id = self.tags.get("id");
         let differs = id.is_some_and(|id| !known.id.is_empty() && *id != known.id);
         differs && self.addr == known.address
@@ -171,11 +169,6 @@ impl ServiceEntry {
             return format!("[{address}]:{port}");
         }
         format!("{address}:{port}")
-    }
-
-    /// Whether clients reach it at this address.
-    pub(super) fn serves_at(&self, client: &str) -> bool {
-        self.client() == client
     }
 
     pub(super) fn has_tags(&self, wanted: &[String]) -> bool {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use actix::prelude::{Actor, Addr, Handler, Message, MessageResult, SyncArbiter, SyncContext};
+use actix::prelude::{Actor, Addr, Handler, Message, SyncArbiter, SyncContext};
 use consul::kv::{KV, KVPair};
 use consul::session::{Session, SessionEntry};
 use consul::{Client, Config};
@@ -82,7 +82,7 @@ impl JoinLock {
         };
         self.session = Some(id.clone());
         let held = consul.acquire(&self.lock(&id), None);
-        Ok(held.map_err(|_says_nothing| NoAnswer)?.0)
+        Ok(held.or(Err(NoAnswer))?.0)
     }
 
     fn new_session(&self, consul: &Client) -> Result<String, NoAnswer> {
@@ -94,7 +94,7 @@ impl JoinLock {
             ..SessionEntry::default()
         };
         let made = Session::create(consul, &session, None);
-        let (made, _) = made.map_err(|_says_nothing| NoAnswer)?;
+        let (made, _) = made.or(Err(NoAnswer))?;
         made.ID.ok_or(NoAnswer)
     }
 
@@ -113,12 +113,8 @@ fn lives(consul: &Client, id: &str) -> Result<bool, NoAnswer> {
     if consul.renew(id, None).is_ok() {
         return Ok(true);
     }
-    let (found, _) = consul.info(id, None).map_err(|_says_nothing| NoAnswer)?;
-    if found.is_empty() {
-        Ok(false)
-    } else {
-        Err(NoAnswer)
-    }
+    let (found, _) = consul.info(id, None).or(Err(NoAnswer))?;
+    found.is_empty().then_some(false).ok_or(NoAnswer)
 }
 
 impl Actor for JoinLock {
@@ -135,13 +131,12 @@ impl Handler<Hold> for JoinLock {
 
 /// What cannot be given back ends with its session.
 impl Handler<Release> for JoinLock {
-    type Result = MessageResult<Release>;
+    type Result = ();
 
-    fn handle(&mut self, _: Release, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: Release, _: &mut Self::Context) {
         if let (Some(id), Ok(consul)) = (self.session.take(), self.client()) {
             drop(consul.release(&self.lock(&id), None));
             drop(Session::destroy(&consul, &id, None));
         }
-        MessageResult(())
     }
 }

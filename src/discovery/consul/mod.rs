@@ -7,16 +7,16 @@
 
 pub mod agent;
 mod catalogue;
-mod complaint;
 mod entry;
 mod join_lock;
 mod registrar;
+mod repeated_error;
 mod turns;
-pub mod upstream;
 
 #[cfg(test)]
 pub(in crate::discovery) mod tests;
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -27,9 +27,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use self::agent::Agent;
-use self::catalogue::{Catalogue, CatalogueView};
-use self::registrar::Registrar;
-use self::turns::Turns;
+use self::catalogue::CatalogueView;
 use super::{Depart, Discovery, Retire, Surroundings};
 use crate::config;
 use crate::dynamo::membership::lifecycle::Permission;
@@ -37,7 +35,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Addresses;
 
 /// The polling interval. Up to a quarter is added as jitter.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// Consul, and the node as it is to appear there.
 #[derive(Debug, Clone)]
@@ -57,13 +55,18 @@ pub struct ConsulSettings {
 }
 
 /// The actor; see the module.
-#[derive(Debug)]
 pub struct Consul {
-    settings: ConsulSettings,
-    surroundings: Surroundings,
-    seen: watch::Sender<CatalogueView>,
+    context: Rc<ConsulContext>,
     leaving: watch::Sender<bool>,
     registering: Option<JoinHandle<()>>,
+}
+
+/// The state that the actor and its three tasks share.
+struct ConsulContext {
+    agent: Agent,
+    settings: ConsulSettings,
+    surroundings: Surroundings,
+    view: RefCell<CatalogueView>,
 }
 
 impl Discovery for Consul {
@@ -73,9 +76,12 @@ impl Discovery for Consul {
 
     fn new(settings: ConsulSettings, surroundings: Surroundings) -> Self {
         Self {
-            settings,
-            surroundings,
-            seen: watch::Sender::default(),
+            context: Rc::new(ConsulContext {
+                agent: Agent::new(settings.consul.clone()),
+                settings,
+                surroundings,
+                view: RefCell::default(),
+            }),
             leaving: watch::Sender::new(false),
             registering: None,
         }
@@ -86,30 +92,29 @@ impl Actor for Consul {
     type Context = Context<Self>;
 
     fn started(&mut self, _ctx: &mut Self::Context) {
-        let agent = Rc::new(Agent::new(self.settings.consul.clone()));
-        let (settings, surroundings) = (self.settings.clone(), self.surroundings.clone());
-        let catalogue = Catalogue::new(agent.clone(), settings.clone(), surroundings.clone());
-        actix::spawn(catalogue.follow(self.seen.clone()));
-        let turns = Turns::new(
-            settings.clone(),
-            surroundings.clone(),
-            self.seen.subscribe(),
-        );
-        actix::spawn(turns.take());
-        if self.settings.consul.registers {
-            let registrar = Registrar::new(agent, &settings, surroundings);
-            self.registering = Some(actix::spawn(registrar.keep(self.leaving.subscribe())));
+        actix::spawn(catalogue::follow(self.context.clone()));
+        actix::spawn(turns::take(self.context.clone()));
+        if self.context.settings.consul.registers {
+            let keep = registrar::keep(self.context.clone(), self.leaving.subscribe());
+            self.registering = Some(actix::spawn(keep));
         }
     }
 }
 
-impl Consul {
+impl ConsulContext {
     /// The node's service id; `None` if it is not in the catalogue.
     fn own_id(&self) -> Option<String> {
         if self.settings.consul.registers {
             return Some(entry::id(&self.settings));
         }
-        self.seen.borrow().own.clone()
+        self.view.borrow().own.clone()
+    }
+
+    /// Sleeps for one polling interval.
+    async fn pause(&self) {
+        let quarter = u64::try_from(POLL_EVERY.as_millis()).unwrap_or(u64::MAX) / 4;
+        let jitter = Duration::from_millis((self.surroundings.dice)() % quarter);
+        sleep(POLL_EVERY + jitter).await;
     }
 }
 
@@ -118,8 +123,8 @@ impl Handler<Retire> for Consul {
     type Result = ResponseFuture<()>;
 
     fn handle(&mut self, _: Retire, _ctx: &mut Self::Context) -> Self::Result {
-        let agent = Agent::new(self.settings.consul.clone());
-        let (id, log) = (self.own_id(), self.surroundings.log.clone());
+        let agent = Agent::new(self.context.settings.consul.clone());
+        let (id, log) = (self.context.own_id(), self.context.surroundings.log.clone());
         let registering = self.registering.take();
         self.leaving.send_replace(true);
         Box::pin(async move {
@@ -145,22 +150,16 @@ impl Handler<Depart> for Consul {
     type Result = ResponseFuture<()>;
 
     fn handle(&mut self, _: Depart, _ctx: &mut Self::Context) -> Self::Result {
-        let agent = Agent::new(self.settings.consul.clone());
-        let (settings, log) = (self.settings.clone(), self.surroundings.log.clone());
+        let context = self.context.clone();
         Box::pin(async move {
+            let (settings, log) = (&context.settings, &context.surroundings.log);
             if !settings.consul.registers {
                 return;
             }
-            let path = format!("/v1/agent/service/deregister/{}", entry::id(&settings));
-            if let Err(error) = agent.put(&path).await {
+            let path = format!("/v1/agent/service/deregister/{}", entry::id(settings));
+            if let Err(error) = Agent::new(settings.consul.clone()).put(&path).await {
                 warn!(log, "still registered in Consul"; "error.message" => %error);
             }
         })
     }
-}
-
-/// Sleeps for one polling interval.
-async fn rest(dice: fn() -> u64) {
-    let quarter = u64::try_from(LOOK_EVERY.as_millis()).unwrap_or(u64::MAX) / 4;
-    sleep(LOOK_EVERY + Duration::from_millis(dice() % quarter)).await;
 }

@@ -372,7 +372,7 @@ async fn a_refusal_says_what_consul_says() {
     }
     agent.refuse(Some((200, "<html>")));
     let error = asks.get::<Value>("/v1/x").await.unwrap_err();
-    assert!(matches!(error, ConsulError::Unreadable { .. }), "{error}");
+    assert!(matches!(error, ConsulError::Unreadable(_)), "{error}");
     let nobody = crate::discovery::conformance::nobody();
     let error = Agent::new(consul(&nobody)).put("/v1/x").await.unwrap_err();
     assert_eq!(
@@ -386,5 +386,5 @@ async fn a_refusal_says_what_consul_says() {
         .get_indexed::<Value>("/v1/x", soon)
         .await
         .unwrap_err();
-    assert!(matches!(error, ConsulError::TimedOut { .. }), "{error}");
+    assert!(matches!(error, ConsulError::TimedOut(_)), "{error}");
 }

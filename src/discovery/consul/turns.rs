@@ -1,17 +1,15 @@
 //! Lets one new node go ahead at a time, by a lock in Consul. The lock is a courtesy that saves
 //! proposals; what keeps two joins apart is the ring's promise, so nothing hangs on it.
 
+use std::rc::Rc;
 use std::time::Duration;
 
-use actix::prelude::Addr;
 use slog::{Logger, info, warn};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::catalogue::CatalogueView;
-use super::complaint::RepeatedError;
+use super::ConsulContext;
 use super::join_lock::{Hold, JoinLock, NoAnswer, Release};
-use super::{ConsulSettings, Surroundings, rest};
+use super::repeated_error::RepeatedError;
 use crate::discovery::Permitted;
 use crate::dynamo::membership::lifecycle::{NodeState, Permission};
 
@@ -23,62 +21,34 @@ const MAX_TURN: Duration = Duration::from_mins(1);
 /// How long it then lets the others try.
 const STEP_BACK: Duration = Duration::from_secs(10);
 
-/// See the module.
-pub(super) struct Turns {
-    lock: Addr<JoinLock>,
-    surroundings: Surroundings,
-    seen: watch::Receiver<CatalogueView>,
-    turn: LockTurn,
-    told: Option<Permission>,
-    complaint: RepeatedError,
-}
-
-impl Turns {
-    pub(super) fn new(
-        settings: ConsulSettings,
-        surroundings: Surroundings,
-        seen: watch::Receiver<CatalogueView>,
-    ) -> Self {
-        Self {
-            lock: JoinLock::start(settings),
-            seen,
-            turn: LockTurn::default(),
-            told: None,
-            complaint: RepeatedError::new(surroundings.log.clone(), "join lock"),
-            surroundings,
-        }
-    }
-
-    /// Runs until the node stops.
-    pub(super) async fn take(mut self) {
-        loop {
-            self.look().await;
-            rest(self.surroundings.dice).await;
-        }
-    }
-
-    async fn look(&mut self) {
-        let state = (self.surroundings.state)();
-        let (now, since) = (Instant::now(), self.seen.borrow().since);
-        match self.turn.next(state, now) {
+/// Holds the lock while the node joins, and publishes its permission, until the node stops.
+pub(super) async fn take(context: Rc<ConsulContext>) {
+    let (lock, surroundings) = (
+        JoinLock::start(context.settings.clone()),
+        &context.surroundings,
+    );
+    let mut errors = RepeatedError::new(surroundings.log.clone(), "join lock");
+    let (mut turn, mut published) = (LockTurn::default(), None);
+    loop {
+        let state = (surroundings.state)();
+        let (now, since) = (Instant::now(), context.view.borrow().since);
+        match turn.next(state, now) {
             LockStep::Hold => {
-                let answer = self.lock.send(Hold).await;
-                let answer = answer.unwrap_or(Err(NoAnswer));
-                self.complaint.note(&answer);
-                self.turn
-                    .answered(answer, state, now, &self.surroundings.log);
+                let answer = lock.send(Hold).await.unwrap_or(Err(NoAnswer));
+                errors.note(&answer);
+                turn.answered(answer, state, now, &surroundings.log);
             }
-            LockStep::Release => drop(self.lock.send(Release).await),
+            LockStep::Release => drop(lock.send(Release).await),
             LockStep::Rest => {}
         }
         let permission = Permission {
             found: since.is_some_and(|since| now - since >= CALM),
-            join: self.turn.held_since.is_some() && since.is_some(),
+            join: turn.held_since.is_some() && since.is_some(),
         };
-        if self.told != Some(permission) {
-            self.surroundings.permitted.do_send(Permitted(permission));
-            self.told = Some(permission);
+        if published.replace(permission) != Some(permission) {
+            surroundings.permitted.do_send(Permitted(permission));
         }
+        context.pause().await;
     }
 }
 
@@ -101,9 +71,8 @@ struct LockTurn {
 
 impl LockTurn {
     fn next(&mut self, state: NodeState, now: Instant) -> LockStep {
-        let overdue = |since: Instant| state == NodeState::New && now - since >= MAX_TURN;
         match state {
-            NodeState::New | NodeState::Pending if self.held_since.is_some_and(overdue) => {
+            NodeState::New if self.held_since.is_some_and(|since| now - since >= MAX_TURN) => {
                 self.held_since = None;
                 self.not_before = Some(now + STEP_BACK);
                 LockStep::Release
@@ -117,8 +86,7 @@ impl LockTurn {
             }
             NodeState::Ready | NodeState::Leaving => {
                 self.held_since = None;
-                let asked = std::mem::take(&mut self.asked);
-                if asked {
+                if std::mem::take(&mut self.asked) {
                     LockStep::Release
                 } else {
                     LockStep::Rest

@@ -5,11 +5,9 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 
-use crate::client::Credentials;
+use crate::client::{Credentials, random_token};
 use crate::lab::Error;
 use crate::security::certificate::trusting;
 use crate::security::tokens::{Caller, Grant};
@@ -37,13 +35,7 @@ impl Secure {
     }
 
     fn make(&self) -> Result<(), Error> {
-        let mut texts = [const { String::new() }; 3];
-        for text in &mut texts {
-            let mut random = [0; 32];
-            getrandom::fill(&mut random).map_err(Error::Random)?;
-            *text = URL_SAFE_NO_PAD.encode(random);
-        }
-        let [secret, client, operator] = texts;
+        let (secret, client, operator) = (random_token()?, random_token()?, random_token()?);
         let grants = vec![Grant::Read, Grant::Write];
         let caller = Caller::new("dev", client.as_bytes(), grants, vec![Vec::new()]);
         let caller = caller.map_err(Error::Secure)?;
@@ -87,10 +79,8 @@ impl Secure {
             ("--admin-tls-cert", "cert.pem"),
             ("--admin-tls-key", "key.pem"),
         ];
-        let flags = flags.into_iter();
-        let flags =
-            flags.flat_map(|(f, name)| [f.to_owned(), self.file(name).display().to_string()]);
-        flags.collect()
+        let words = |(flag, name): (&str, _)| [flag.into(), self.file(name).display().to_string()];
+        flags.into_iter().flat_map(words).collect()
     }
 
     /// How the nodes are known.

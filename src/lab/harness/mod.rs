@@ -9,7 +9,6 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use super::Error;
@@ -23,7 +22,7 @@ use relay::{Relay, Treatment};
 const READY_WITHIN: Duration = Duration::from_mins(1);
 
 /// How long a node may take to say whether it serves.
-const SAID_WITHIN: Duration = Duration::from_secs(2);
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
@@ -64,17 +63,17 @@ impl Cluster {
     /// Starts the founders in the directory, and waits until they serve. Ports are reserved for the
     /// spare nodes.
     pub(super) async fn start(
-        (founders, more): (u16, u16),
+        founders: u16,
+        spares: u16,
         relayed: bool,
         dir: &Path,
         flags: &[String],
     ) -> Result<Self, Error> {
-        let nodes = free_layout(founders + more, relayed, dir)?;
-        let relay = if relayed {
-            Some(Relay::start(&nodes).await?)
-        } else {
-            None
-        };
+        let nodes = free_layout(founders + spares, relayed, dir)?;
+        let mut relay = None;
+        if relayed {
+            relay = Some(Relay::start(&nodes).await?);
+        }
         let mut cluster = Self {
             nodes,
             flags: flags.to_vec(),
@@ -84,7 +83,7 @@ impl Cluster {
             endpoints: Endpoints::default(),
         };
         for node in cluster.members() {
-            cluster.start_node(node, &[], &[])?;
+            cluster.start_node(node)?;
         }
         cluster.publish_endpoints();
         cluster.ready().await?;
@@ -110,7 +109,11 @@ impl Cluster {
 
     /// The members that are not fully ready, with their reasons.
     pub(super) async fn not_ready(&self) -> Vec<String> {
-        not_ready(self.members.iter().map(|node| &self.nodes[*node]), None).await
+        not_ready(self.member_nodes(), None).await
+    }
+
+    fn member_nodes(&self) -> impl Iterator<Item = &NodeProcess> {
+        self.members.iter().map(|node| &self.nodes[*node])
     }
 
     /// Fails if a node has exited unexpectedly.
@@ -130,16 +133,14 @@ impl Cluster {
     }
 
     fn publish_endpoints(&self) {
-        let members = self.members.iter().map(|node| self.nodes[*node].client());
+        let members = self.member_nodes().map(NodeProcess::client);
         self.endpoints.replace(members.collect());
     }
 
     /// Names and admin addresses of the members.
     pub(super) fn admins(&self) -> Vec<(String, String)> {
-        let members = self.members.iter().map(|node| &self.nodes[*node]);
-        members
-            .map(|node| (node.name.clone(), node.admin()))
-            .collect()
+        let admin = |node: &NodeProcess| (node.name.clone(), node.admin());
+        self.member_nodes().map(admin).collect()
     }
 
     pub(super) fn admin(&self, node: usize) -> String {
@@ -163,8 +164,13 @@ impl Cluster {
         self.members.difference(&self.down).copied().collect()
     }
 
-    /// Starts a node, which knows the members, with these further flags and variables.
-    pub(super) fn start_node(
+    /// Starts a node with the members as its seeds.
+    pub(super) fn start_node(&mut self, node: usize) -> Result<(), Error> {
+        self.start_node_with(node, &[], &[])
+    }
+
+    /// Starts a node with additional flags and environment variables.
+    pub(super) fn start_node_with(
         &mut self,
         node: usize,
         flags: &[&str],
@@ -172,11 +178,7 @@ impl Cluster {
     ) -> Result<(), Error> {
         let flags = flags.iter().map(ToString::to_string);
         let flags: Vec<String> = self.flags.iter().cloned().chain(flags).collect();
-        let seeds = self
-            .members
-            .iter()
-            .map(|node| self.nodes[*node].seen_port());
-        let seeds: Vec<u16> = seeds.collect();
+        let seeds: Vec<u16> = self.member_nodes().map(NodeProcess::seen_port).collect();
         self.nodes[node].start(&seeds, &flags, variables)?;
         self.down.remove(&node);
         Ok(())
@@ -195,24 +197,14 @@ impl Cluster {
         self.publish_endpoints();
     }
 
-    pub(super) fn runs(&mut self, node: usize) -> Result<bool, Error> {
-        Ok(self.nodes[node].runs()?)
+    pub(super) fn process(&mut self, node: usize) -> &mut NodeProcess {
+        &mut self.nodes[node]
     }
 
     /// SIGKILL; `false` if it was not running.
     pub(super) fn kill(&mut self, node: usize) -> Result<bool, Error> {
         self.down.insert(node);
         Ok(self.nodes[node].kill()?)
-    }
-
-    /// Sends the node a signal; `false` if it was not running.
-    pub(super) fn signal(&mut self, node: usize, signal: Signal) -> Result<bool, Error> {
-        Ok(self.nodes[node].signal(signal)?)
-    }
-
-    /// Removes all that a killed node had on its disk; `false` if there was nothing.
-    pub(super) fn wipe(&self, node: usize) -> Result<bool, Error> {
-        self.nodes[node].wipe()
     }
 
     /// Applies the treatment to these directed links, and heals all others.
@@ -239,12 +231,12 @@ pub(super) async fn not_ready(
             Some(credentials) => Client::new([HTTPS, &node.client()].concat()).with(credentials),
             None => Client::new(node.client()),
         };
-        let said = match client.ask(&Request::get("/readyz"), SAID_WITHIN).await {
+        let reason = match client.ask(&Request::get("/readyz"), ANSWER_WITHIN).await {
             Ok(answer) if answer.status == 200 => continue,
             Ok(answer) => String::from_utf8_lossy(&answer.body).into_owned(),
             Err(broken) => broken.to_string(),
         };
-        waiting.push(format!("{}: {}", node.name, printable(&said)));
+        waiting.push(format!("{}: {}", node.name, printable(&reason)));
     }
     waiting
 }
@@ -264,18 +256,14 @@ pub(super) fn fake_time(days: i8) -> Result<[(&'static str, String); 3], Error> 
 
 /// Nodes on free ports.
 fn free_layout(nodes: u16, relayed: bool, dir: &Path) -> Result<Vec<NodeProcess>, Error> {
-    let mut random = Random::new(getrandom::u64().map_err(Error::Random)?);
+    let mut random = Random::new(getrandom::u64()?);
     let mut tries = 0..50;
     loop {
         let place = u16::try_from(random.below(usize::from(PORTS / 10 - nodes))).unwrap_or(0);
         let layout = NodeProcess::layout(nodes, FIRST_PORT + 10 * place, relayed, dir)?;
-        match (
-            layout.iter().try_for_each(NodeProcess::check_ports),
-            tries.next(),
-        ) {
-            (Ok(()), _) => return Ok(layout),
-            (Err(taken), None) => return Err(taken),
-            (Err(_), Some(_)) => {}
+        match layout.iter().try_for_each(NodeProcess::check_ports) {
+            Err(_) if tries.next().is_some() => {}
+            checked => return checked.map(|()| layout),
         }
     }
 }

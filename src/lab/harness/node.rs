@@ -28,14 +28,14 @@ const NOT_INHERITED: [&str; 6] = [
 /// A node's process. It exits when this value is dropped or its standard input closes. If it is
 /// paused then, the kernel resumes its orphaned process group.
 #[derive(Debug)]
-pub(in crate::lab) struct NodeProcess {
-    pub(in crate::lab) name: String,
+pub(crate) struct NodeProcess {
+    pub(crate) name: String,
     /// Clients are served here, operators on the next port, nodes on the one after.
     port: u16,
     /// Whether the other nodes reach it through a relay, on the port after those.
     relayed: bool,
-    pub(in crate::lab) dir: PathBuf,
-    pub(in crate::lab) log: PathBuf,
+    pub(crate) dir: PathBuf,
+    pub(crate) log: PathBuf,
     /// Where the lines of its last start begin.
     log_start: usize,
     process: Option<Child>,
@@ -43,7 +43,7 @@ pub(in crate::lab) struct NodeProcess {
 
 impl NodeProcess {
     /// Node i has the ports from base + 10·i on, and its files in the directory.
-    pub(in crate::lab) fn layout(
+    pub(crate) fn layout(
         nodes: u16,
         base: u16,
         relayed: bool,
@@ -69,11 +69,11 @@ impl NodeProcess {
         Ok((0..nodes).map(node).collect())
     }
 
-    pub(in crate::lab) fn client(&self) -> String {
+    pub(crate) fn client(&self) -> String {
         address(self.port)
     }
 
-    pub(in crate::lab) fn admin(&self) -> String {
+    pub(crate) fn admin(&self) -> String {
         address(self.port + 1)
     }
 
@@ -82,12 +82,12 @@ impl NodeProcess {
     }
 
     /// Where the other nodes find it.
-    pub(in crate::lab) fn seen_port(&self) -> u16 {
+    pub(crate) fn seen_port(&self) -> u16 {
         self.peer_port() + u16::from(self.relayed)
     }
 
     /// Checks the ports first, so that a taken port gets its own error.
-    pub(in crate::lab) fn check_ports(&self) -> Result<(), Error> {
+    pub(crate) fn check_ports(&self) -> Result<(), Error> {
         for port in self.port..=self.seen_port() {
             TcpListener::bind(("127.0.0.1", port)).map_err(|source| Error::Port {
                 port,
@@ -99,7 +99,7 @@ impl NodeProcess {
     }
 
     /// Starts the process with these seed ports.
-    pub(in crate::lab) fn start(
+    pub(crate) fn start(
         &mut self,
         seeds: &[u16],
         flags: &[String],
@@ -160,23 +160,23 @@ impl NodeProcess {
     }
 
     /// Its process id, or 0 if it was never started.
-    pub(in crate::lab) fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.process.as_ref().map_or(0, Child::id)
     }
 
     /// How its process ended, if it has.
-    pub(in crate::lab) fn ended(&mut self) -> io::Result<Option<ExitStatus>> {
+    pub(crate) fn ended(&mut self) -> io::Result<Option<ExitStatus>> {
         let ended = self.process.as_mut().map(Child::try_wait).transpose()?;
         Ok(ended.flatten())
     }
 
     /// Whether there is a process.
-    pub(in crate::lab) fn runs(&mut self) -> io::Result<bool> {
+    pub(crate) fn runs(&mut self) -> io::Result<bool> {
         Ok(self.process.is_some() && self.ended()?.is_none())
     }
 
     /// Sends its process a signal; `false` if there is none.
-    pub(in crate::lab) fn signal(&mut self, signal: Signal) -> io::Result<bool> {
+    pub(crate) fn signal(&mut self, signal: Signal) -> io::Result<bool> {
         let runs = self.runs()?;
         if let Some(process) = self.process.as_ref().filter(|_| runs) {
             kill_process(Pid::from_child(process), signal)?;
@@ -186,7 +186,7 @@ impl NodeProcess {
 
     /// Kills the process; `false` if there was none. Also removes libfaketime's shared memory,
     /// which would block a later process with the same id.
-    pub(in crate::lab) fn kill(&mut self) -> io::Result<bool> {
+    pub(crate) fn kill(&mut self) -> io::Result<bool> {
         let runs = self.signal(Signal::KILL)?;
         if let Some(process) = self.process.as_mut().filter(|_| runs) {
             process.wait()?;
@@ -201,14 +201,14 @@ impl NodeProcess {
     }
 
     /// Removes all that it has on its disk; `false` if there was nothing.
-    pub(in crate::lab) fn wipe(&self) -> Result<bool, Error> {
+    pub(crate) fn wipe(&self) -> Result<bool, Error> {
         let existed = self.dir.exists();
         fs::remove_dir_all(&self.dir).map_err(Error::file(&self.dir))?;
         Ok(existed)
     }
 
     /// The error that its end is, with the last lines it wrote.
-    pub(in crate::lab) fn died(&self, status: ExitStatus) -> Error {
+    pub(crate) fn died(&self, status: ExitStatus) -> Error {
         match fs::read(&self.log) {
             Ok(bytes) => Error::NodeDied {
                 name: self.name.clone(),

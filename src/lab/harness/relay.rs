@@ -10,6 +10,8 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -114,11 +116,11 @@ impl Relay {
 
 impl Links {
     /// Carries one connection to a node, until either side or the treatment ends it.
-    async fn carry(&self, caller: TcpStream, node: usize, port: u16) -> io::Result<()> {
+    async fn carry(&self, mut caller: TcpStream, node: usize, port: u16) -> io::Result<()> {
         caller.set_nodelay(true)?;
-        let mut head = Vec::new();
+        let mut head = Vec::with_capacity(READ_BYTES);
         while !head.windows(4).any(|w| w == b"\r\n\r\n") {
-            if !read_some(&caller, &mut head).await? || head.len() > MAX_HEAD_BYTES {
+            if caller.read_buf(&mut head).await? == 0 || head.len() > MAX_HEAD_BYTES {
                 return Ok(());
             }
         }
@@ -127,36 +129,38 @@ impl Links {
         let Some(from) = from else {
             return Ok(());
         };
-        let server = TcpStream::connect(("127.0.0.1", port)).await?;
+        let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
         server.set_nodelay(true)?;
+        let ((requests, to_caller), (answers, to_server)) = (caller.split(), server.split());
+        let unread = Vec::with_capacity(READ_BYTES);
         tokio::select! {
-            ended = self.pass(&caller, &server, (from, node), head) => ended,
-            ended = self.pass(&server, &caller, (node, from), Vec::new()) => ended,
+            ended = self.pass(requests, to_server, (from, node), head) => ended,
+            ended = self.pass(answers, to_caller, (node, from), unread) => ended,
         }
     }
 
     /// Forwards the bytes already read, and then the rest.
     async fn pass(
         &self,
-        from: &TcpStream,
-        to: &TcpStream,
+        mut from: ReadHalf<'_>,
+        mut to: WriteHalf<'_>,
         link: (usize, usize),
         mut bytes: Vec<u8>,
     ) -> io::Result<()> {
         loop {
-            if !bytes.is_empty() && !self.endure(link, bytes.len()).await {
+            if !bytes.is_empty() && !self.apply_treatment(link, bytes.len()).await {
                 return Ok(());
             }
-            send(to, &bytes).await?;
+            to.write_all(&bytes).await?;
             bytes.clear();
-            if !read_some(from, &mut bytes).await? {
+            if from.read_buf(&mut bytes).await? == 0 {
                 return Ok(());
             }
         }
     }
 
     /// Holds a piece back as its link is treated; `false` if the connection is to break.
-    async fn endure(&self, link: (usize, usize), bytes: usize) -> bool {
+    async fn apply_treatment(&self, link: (usize, usize), bytes: usize) -> bool {
         let Some(treatment) = self.treated.borrow().get(&link).copied() else {
             return true;
         };
@@ -179,34 +183,6 @@ impl Links {
             }
         }
     }
-}
-
-/// Appends what there is; `false` at the end of the stream.
-async fn read_some(stream: &TcpStream, out: &mut Vec<u8>) -> io::Result<bool> {
-    let mut bytes = vec![0; READ_BYTES];
-    loop {
-        stream.readable().await?;
-        match stream.try_read(&mut bytes) {
-            Ok(n) => {
-                out.extend_from_slice(bytes.get(..n).unwrap_or_default());
-                return Ok(n > 0);
-            }
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
-            Err(e) => return Err(e),
-        }
-    }
-}
-
-/// Sends all of the bytes.
-async fn send(stream: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
-    while !bytes.is_empty() {
-        match stream.try_write(bytes) {
-            Ok(n) => bytes = bytes.get(n..).unwrap_or_default(),
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock => stream.writable().await?,
-            Err(e) => return Err(e),
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use tokio::time::timeout;
 
@@ -33,13 +34,11 @@ pub(super) struct ObservedAnswer {
 
 /// The fields of any body.
 #[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 struct AnswerBody {
-    #[serde(default)]
     value: Vec<Box<RawValue>>,
     clock: Option<String>,
-    #[serde(default)]
     code: String,
-    #[serde(default)]
     outcome: String,
 }
 
@@ -51,13 +50,18 @@ pub(super) async fn ask(client: &mut Client, request: &Request) -> Result<client
 }
 
 /// The JSON of an answer of status 200.
-pub(super) async fn ask_json<T: for<'a> Deserialize<'a>>(
+pub(super) async fn ask_json<T: DeserializeOwned>(
     client: &mut Client,
     request: &Request,
 ) -> Option<T> {
     let answer = ask(client, request).await.ok()?;
     let is_ok = answer.status == 200;
     is_ok.then(|| serde_json::from_slice(&answer.body).ok())?
+}
+
+/// The JSON of a GET on a new connection.
+pub(super) async fn get_json<T: DeserializeOwned>(endpoint: &str, path: &str) -> Option<T> {
+    ask_json(&mut Client::new(endpoint), &Request::get(path)).await
 }
 
 impl ObservedAnswer {

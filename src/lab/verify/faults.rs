@@ -1,7 +1,6 @@
-//! Does the scheduled faults to the cluster, and records of each whether it bit.
+//! Does the scheduled faults to the cluster, and records of each whether it had an effect.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -35,7 +34,7 @@ pub(super) struct Faults<'a, 'b> {
 }
 
 /// A fault that has begun.
-struct Begun {
+struct ActiveFault {
     fault: InjectedFault,
     record: RecordedFault,
     /// When it really began, which is later than scheduled on a busy machine.
@@ -67,8 +66,8 @@ impl Faults<'_, '_> {
                 open.push(second);
             }
             sleep_until(end).await;
-            while let Some(begun) = open.pop() {
-                let stuck = self.end(begun).await?;
+            while let Some(active) = open.pop() {
+                let stuck = self.end(active).await?;
                 if stuck.is_some() {
                     return Ok(stuck);
                 }
@@ -77,42 +76,42 @@ impl Faults<'_, '_> {
         Ok(None)
     }
 
-    async fn begin(&mut self, step: &ScheduledFault) -> Result<Begun, Error> {
+    async fn begin(&mut self, step: &ScheduledFault) -> Result<ActiveFault, Error> {
         self.cluster.check()?;
-        let (kind, fault) = self.spare_the_disk(step).await?;
+        let (kind, fault) = self.avoid_second_disk_loss(step).await?;
         self.disk_lost |= matches!(
             fault,
             InjectedFault::Wipe(_) | InjectedFault::Change(MembershipChange::Forget(_), _)
         );
         let (kind, target) = (kind.name(), target(self.cluster, &fault));
         let (from, until) = (step.from.as_secs_f32(), step.until.as_secs_f32());
-        let chatter = &mut self.streams.chatter;
-        writeln!(chatter, "{from:>6.1} to {until:>6.1} s: {kind} {target}")?;
-        let mut begun = Begun {
+        let stderr = &mut self.streams.stderr;
+        writeln!(stderr, "{from:>6.1} to {until:>6.1} s: {kind} {target}")?;
+        let mut active = ActiveFault {
             fault,
             record: self.recorder.borrow_mut().fault_begins(kind, target),
             began: Instant::now(),
             disturbed: self.cluster.disturbed(),
             operator: None,
         };
-        begun.inject(self.cluster).await?;
-        Ok(begun)
+        active.inject(self.cluster).await?;
+        Ok(active)
     }
 
-    async fn end(&mut self, mut begun: Begun) -> Result<Option<String>, Error> {
+    async fn end(&mut self, mut active: ActiveFault) -> Result<Option<String>, Error> {
         self.cluster.check()?;
-        let stuck = match begun.operator.take() {
+        let stuck = match active.operator.take() {
             Some(operator) => operator.until_over(self.cluster).await?,
             None => None,
         };
-        begun.record.bit &= stuck.is_none() && begun.repair(self.cluster)?;
-        self.recorder.borrow_mut().fault_ends(begun.record);
+        active.record.had_effect &= stuck.is_none() && active.repair(self.cluster)?;
+        self.recorder.borrow_mut().fault_ends(active.record);
         Ok(stuck)
     }
 
     /// Replaces a disk wipe if the previous one is not repaired in time. Two lost disks may hold
     /// all W copies of a write.
-    async fn spare_the_disk(
+    async fn avoid_second_disk_loss(
         &mut self,
         step: &ScheduledFault,
     ) -> Result<(FaultKind, InjectedFault), Error> {
@@ -120,12 +119,7 @@ impl Faults<'_, '_> {
         let (node, milder) = if let InjectedFault::Wipe(node) = step.fault {
             (node, (FaultKind::Kill, InjectedFault::Kill(node)))
         } else if let InjectedFault::Change(MembershipChange::Forget(node), middle) = &step.fault {
-            let is_plain = middle.is_none();
-            let kind = if is_plain {
-                FaultKind::Leave
-            } else {
-                step.kind
-            };
+            let kind = middle.as_ref().map_or(FaultKind::Leave, |_| step.kind);
             let leave = InjectedFault::Change(MembershipChange::Leave(*node), middle.clone());
             (*node, (kind, leave))
         } else {
@@ -136,7 +130,7 @@ impl Faults<'_, '_> {
             return Ok(asked);
         }
         writeln!(
-            self.streams.chatter,
+            self.streams.stderr,
             "{} keeps its disk: not all is repaired since the last loss",
             self.cluster.name(node)
         )?;
@@ -154,7 +148,7 @@ impl Faults<'_, '_> {
             }
             sleep(ASK_EVERY).await;
         }
-        let keys: BTreeSet<String> = self.recorder.borrow().keys.clone();
+        let keys = self.recorder.borrow().keys.clone();
         let left = deadline.saturating_duration_since(Instant::now());
         converge(&keys, &admins, left).await.differing.is_empty()
     }
@@ -162,10 +156,8 @@ impl Faults<'_, '_> {
 
 async fn has_no_hints(admins: &[(String, String)]) -> bool {
     for (_, admin) in admins {
-        if status(admin)
-            .await
-            .is_none_or(|status| !status.hints.is_empty())
-        {
+        let status = status(admin).await;
+        if status.is_none_or(|status| !status.hints.is_empty()) {
             return false;
         }
     }
@@ -182,30 +174,30 @@ fn target(cluster: &Cluster, fault: &InjectedFault) -> String {
         InjectedFault::RestartStorm => "all nodes".to_owned(),
         InjectedFault::Links(links, _) => link_names(cluster, links),
         InjectedFault::Change(change, _) => {
-            let both = change.old_one().into_iter().chain(change.new_one());
+            let both = change.departing().into_iter().chain(change.joining());
             let names: Vec<&str> = both.map(|node| cluster.name(node)).collect();
             names.join(" ")
         }
     }
 }
 
-impl Begun {
+impl ActiveFault {
     /// Does the fault, and notes whether it found something to harm.
     async fn inject(&mut self, cluster: &mut Cluster) -> Result<(), Error> {
-        self.record.bit = match &self.fault {
+        self.record.had_effect = match &self.fault {
             InjectedFault::Kill(node) => cluster.kill(*node)?,
-            InjectedFault::Pause(node) => cluster.signal(*node, Signal::STOP)?,
-            InjectedFault::Wipe(node) => cluster.kill(*node)? && cluster.wipe(*node)?,
+            InjectedFault::Pause(node) => cluster.process(*node).signal(Signal::STOP)?,
+            InjectedFault::Wipe(node) => cluster.kill(*node)? && cluster.process(*node).wipe()?,
             InjectedFault::Clock(node, days) => {
                 let killed = cluster.kill(*node)?;
-                cluster.start_node(*node, &[], &fake_time(*days)?)?;
+                cluster.start_node_with(*node, &[], &fake_time(*days)?)?;
                 killed
             }
             InjectedFault::RestartStorm => {
                 let mut all = true;
                 for node in cluster.members() {
                     all &= cluster.kill(node)?;
-                    cluster.start_node(node, &[], &[])?;
+                    cluster.start_node(node)?;
                     sleep(STORM_EVERY).await;
                 }
                 all
@@ -216,12 +208,12 @@ impl Begun {
             }
             InjectedFault::Change(change, middle) => {
                 let mut operator = Operator::begin(cluster, *change, middle.is_some())?;
-                let bit = match middle {
+                let had_effect = match middle {
                     None => operator.until_agreed(cluster).await?,
                     Some(fault) => inject(cluster, &mut operator, fault, &mut self.record).await?,
                 };
                 self.operator = Some(operator);
-                bit
+                had_effect
             }
         };
         Ok(())
@@ -231,13 +223,13 @@ impl Begun {
     fn repair(&self, cluster: &mut Cluster) -> Result<bool, Error> {
         match &self.fault {
             InjectedFault::Kill(node) | InjectedFault::Wipe(node) => {
-                cluster.start_node(*node, &[], &[])?;
+                cluster.start_node(*node)?;
                 Ok(true)
             }
-            InjectedFault::Pause(node) => cluster.signal(*node, Signal::CONT),
+            InjectedFault::Pause(node) => Ok(cluster.process(*node).signal(Signal::CONT)?),
             InjectedFault::Clock(node, _) => {
                 let ran = cluster.kill(*node)?;
-                cluster.start_node(*node, &[], &[])?;
+                cluster.start_node(*node)?;
                 Ok(ran)
             }
             InjectedFault::Links(..) => {
@@ -267,13 +259,13 @@ mod tests {
         for late in [0, 3, 60] {
             let dir = tempfile::tempdir().unwrap();
             let recorder = RefCell::new(Recorder::create(&dir.path().join("h")).unwrap());
-            let without_members = Cluster::start((0, 1), false, dir.path(), &[]);
+            let without_members = Cluster::start(0, 1, false, dir.path(), &[]);
             let faults = Faults {
                 cluster: &mut without_members.await.unwrap(),
                 recorder: &recorder,
                 streams: &mut Streams {
                     data: &mut Vec::new(),
-                    chatter: &mut Vec::new(),
+                    stderr: &mut Vec::new(),
                     is_terminal: false,
                 },
                 disk_lost: false,

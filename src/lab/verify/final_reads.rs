@@ -2,17 +2,17 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::iter::repeat;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::answer::{ObservedAnswer, ask_json};
-use super::history::{ClientAction, ClientOutcome, Convergence, Operation, RunPhase};
+use super::answer::ask_json;
+use super::history::{ClientOutcome, Convergence, Operation, RunPhase, micros};
 use super::recorder::{Recorder, perform};
 use crate::client::connection::segment;
 use crate::client::{Client, Credentials, Request};
@@ -35,7 +35,7 @@ const AFTER_FAILURE: Duration = Duration::from_millis(200);
 
 /// A key's owners, from the admin API.
 #[derive(Deserialize)]
-struct Home {
+struct KeyOwners {
     owners: Vec<String>,
 }
 
@@ -65,51 +65,33 @@ pub(super) async fn converge(
     limit: Duration,
 ) -> Convergence {
     let begin = Instant::now();
-    let mut lanes = JoinSet::new();
-    for lane in 0..LANES {
-        let keys: Vec<String> = keys.iter().skip(lane).step_by(LANES).cloned().collect();
-        let admins = admins.iter();
-        let admins = admins.map(|(name, admin)| (name.clone(), Client::new(admin)));
-        lanes.spawn_local(compare(keys, admins.collect(), begin, limit));
-    }
-    let mut whole = Convergence::default();
-    for lane in lanes.join_all().await {
-        whole.after = whole.after.max(lane.after);
-        whole.differing.extend(lane.differing);
-    }
-    whole.differing.sort_unstable();
-    whole
-}
-
-/// Polls these keys until their replicas agree or the time is over.
-async fn compare(
-    mut keys: Vec<String>,
-    mut admins: Admins,
-    begin: Instant,
-    limit: Duration,
-) -> Convergence {
-    loop {
-        let mut differing = Vec::new();
-        for key in keys {
-            if is_equal(&key, &mut admins).await != Some(true) {
-                differing.push(key);
+    let lanes = (0..LANES).map(async |lane| {
+        let connect = |(name, admin): &(String, String)| (name.clone(), Client::new(admin));
+        let mut admins: Admins = admins.iter().map(connect).collect();
+        let mut keys: Vec<String> = keys.iter().skip(lane).step_by(LANES).cloned().collect();
+        loop {
+            for key in std::mem::take(&mut keys) {
+                if is_equal(&key, &mut admins).await != Some(true) {
+                    keys.push(key);
+                }
             }
+            if keys.is_empty() || begin.elapsed() > limit {
+                return keys;
+            }
+            sleep(COMPARE_EVERY).await;
         }
-        let elapsed = begin.elapsed();
-        if differing.is_empty() || elapsed > limit {
-            let after = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
-            return Convergence { after, differing };
-        }
-        keys = differing;
-        sleep(COMPARE_EVERY).await;
-    }
+    });
+    let mut differing = join_all(lanes).await.concat();
+    differing.sort_unstable();
+    let after = micros(begin.elapsed());
+    Convergence { after, differing }
 }
 
 /// Whether all owners of the key hold the same; `None` if any of them does not answer.
 async fn is_equal(key: &str, admins: &mut Admins) -> Option<bool> {
     let key = segment(key);
     let any = admins.values_mut().next()?;
-    let home: Home = ask_json(any, &Request::get(format!("/ring/{key}"))).await?;
+    let home: KeyOwners = ask_json(any, &Request::get(format!("/ring/{key}"))).await?;
     let request = Request::get(format!("/replica/{key}"));
     let mut held: Vec<Value> = Vec::new();
     for owner in &home.owners {
@@ -121,60 +103,48 @@ async fn is_equal(key: &str, admins: &mut Admins) -> Option<bool> {
 /// Reads every key from every node, alone and in a list.
 pub(super) async fn read_all(
     phase: RunPhase,
-    (endpoints, credentials): (&[String], &Credentials),
-    recorder: &Rc<RefCell<Recorder>>,
+    endpoints: &[String],
+    credentials: &Credentials,
+    recorder: &RefCell<Recorder>,
 ) {
-    let keys: Rc<[String]> = recorder.borrow().keys.iter().cloned().collect();
-    let mut readers = JoinSet::new();
-    let lanes = endpoints
-        .iter()
-        .flat_map(|at| (0..READERS).map(move |lane| (at, lane)));
-    for ((endpoint, lane), session) in lanes.zip(FIRST_READER..) {
-        let (keys, recorder) = (Rc::clone(&keys), Rc::clone(recorder));
-        let mut client = Client::new(endpoint).with(credentials);
-        readers.spawn_local(async move {
+    let keys: &Vec<String> = &recorder.borrow().keys.iter().cloned().collect();
+    let operation = |session, key: &String| Operation {
+        session,
+        phase,
+        key: key.clone(),
+        ..Operation::default()
+    };
+    let lanes = endpoints.iter().flat_map(|at| repeat(at).zip(0..READERS));
+    let readers = (FIRST_READER..)
+        .zip(lanes)
+        .map(async |(session, (endpoint, lane))| {
+            let mut client = Client::new(endpoint).with(credentials);
             for key in keys.iter().skip(lane).step_by(READERS) {
-                read(&mut client, &recorder, key, (phase, session)).await;
+                read(&mut client, recorder, operation(session, key)).await;
             }
         });
-    }
-    let listers = (FIRST_READER..).skip(endpoints.len() * READERS);
-    for (endpoint, session) in endpoints.iter().zip(listers) {
-        let (keys, recorder) = (Rc::clone(&keys), Rc::clone(recorder));
+    let sessions = (FIRST_READER..).skip(endpoints.len() * READERS);
+    let listers = sessions.zip(endpoints).map(async |(session, endpoint)| {
         let mut client = Client::new(endpoint).with(credentials);
-        readers.spawn_local(async move {
-            let Some(listed) = list(&mut client, &common_prefix(&keys)).await else {
-                return;
-            };
-            let unlisted = keys.iter().filter(|key| !listed.contains_key(*key));
-            let unlisted = unlisted.map(|key| (key.clone(), Vec::new()));
-            let unlisted: Vec<_> = unlisted.collect();
-            for (key, values) in listed.into_iter().chain(unlisted) {
-                let operation = Operation {
-                    session,
-                    phase,
-                    key,
-                    endpoint: client.endpoint.clone(),
-                    ..Operation::default()
-                };
-                let answer = ObservedAnswer {
-                    text: "listed".to_owned(),
-                    result: ClientOutcome::Ok,
-                    values: Some(values),
-                    ..ObservedAnswer::default()
-                };
-                recorder.borrow_mut().listed(operation, &answer);
-            }
-        });
-    }
-    readers.join_all().await;
+        let Some(mut listed) = list(&mut client, &common_prefix(keys)).await else {
+            return;
+        };
+        for key in keys {
+            listed.entry(key.clone()).or_default();
+        }
+        for (key, values) in listed {
+            let read = operation(session, &key);
+            recorder.borrow_mut().listed(read, endpoint, values);
+        }
+    });
+    tokio::join!(join_all(readers), join_all(listers));
 }
 
 /// A node's list with values; `None` if it cannot list, like version 0.1.0.
 async fn list(client: &mut Client, prefix: &str) -> Option<Listed> {
-    let (mut listed, mut behind, mut failures) = (Listed::new(), String::new(), 0);
+    let (mut listed, mut after, mut failures) = (Listed::new(), String::new(), 0);
     loop {
-        let path = format!("/v1/?values=true&prefix={}{behind}", segment(prefix));
+        let path = format!("/v1/?values=true&prefix={}{after}", segment(prefix));
         let page: Option<ListedPage> = ask_json(client, &Request::get(path)).await;
         let Some(page) = page else {
             failures += 1;
@@ -188,7 +158,7 @@ async fn list(client: &mut Client, prefix: &str) -> Option<Listed> {
         let Some(next) = page.next else {
             return Some(listed);
         };
-        behind = format!("&after={}", segment(&next));
+        after = format!("&after={}", segment(&next));
     }
 }
 
@@ -202,21 +172,9 @@ fn common_prefix(keys: &[String]) -> String {
     shared.take_while(|(a, b)| a == b).map(|(a, _)| a).collect()
 }
 
-async fn read(
-    client: &mut Client,
-    recorder: &RefCell<Recorder>,
-    key: &str,
-    (phase, session): (RunPhase, u32),
-) {
+async fn read(client: &mut Client, recorder: &RefCell<Recorder>, operation: Operation) {
     for _ in 0..ATTEMPTS {
-        let operation = Operation {
-            session,
-            phase,
-            key: key.to_owned(),
-            op: ClientAction::Get,
-            ..Operation::default()
-        };
-        let (_, answer) = perform(recorder, client, operation, None).await;
+        let (_, answer) = perform(recorder, client, operation.clone(), None).await;
         if answer.result == ClientOutcome::Ok {
             return;
         }

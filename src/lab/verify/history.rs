@@ -1,5 +1,7 @@
 //! The history of a run: one JSON object per line, sufficient to repeat the check.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use super::members::{ChangeStage, MoveRole};
@@ -39,7 +41,7 @@ pub(super) struct Operation {
     pub(super) key: String,
     pub(super) op: ClientAction,
     /// Whether only owners were to serve.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) strict: bool,
     /// The name of the written value, unique within the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -116,7 +118,8 @@ pub(super) struct RecordedFault {
     pub(super) from: u64,
     pub(super) until: u64,
     /// Whether the fault had an effect.
-    pub(super) bit: bool,
+    #[serde(rename = "bit")]
+    pub(super) had_effect: bool,
     /// The part that the node had which was killed in the middle of a change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) role: Option<MoveRole>,
@@ -166,11 +169,8 @@ impl History {
 
     /// Takes one more line of text, the `number`-th of its file.
     pub(super) fn add_text(&mut self, number: usize, text: &str) -> Result<(), Error> {
-        let line = serde_json::from_str(text);
-        let line = line.map_err(|source| {
-            Error::History(format!("line {number} is not of a history: {source}"))
-        })?;
-        self.add(line);
+        let invalid = |why| Error::History(format!("line {number} is not of a history: {why}"));
+        self.add(serde_json::from_str(text).map_err(invalid)?);
         Ok(())
     }
 }
@@ -192,12 +192,20 @@ impl Operation {
     }
 }
 
-#[expect(
-    clippy::trivially_copy_pass_by_ref,
-    reason = "serde asks for a reference"
-)]
-fn is_false(flag: &bool) -> bool {
-    !flag
+impl ClientAction {
+    pub(super) fn method(self) -> &'static str {
+        match self {
+            Self::Get => "GET",
+            Self::Post => "POST",
+            Self::Put => "PUT",
+            Self::Delete => "DELETE",
+        }
+    }
+}
+
+/// A duration in the unit of histories.
+pub(super) fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

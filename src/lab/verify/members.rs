@@ -131,10 +131,9 @@ impl Members {
     }
 
     pub(super) fn replace(&mut self, random: &mut Random) -> Option<MembershipChange> {
-        let new = self.outside.first().copied()?;
-        let old = self.exit(random);
-        self.enter();
-        Some(MembershipChange::Replace { old, new })
+        let old = self.may_grow().then(|| self.exit(random))?;
+        self.enter()
+            .map(|new| MembershipChange::Replace { old, new })
     }
 
     /// Any change.
@@ -208,7 +207,7 @@ fn nth<T: Copy, const LEN: usize>(of: &[T; LEN], n: usize) -> T {
 
 impl MembershipChange {
     /// The joining node.
-    pub(super) fn new_one(self) -> Option<usize> {
+    pub(super) fn joining(self) -> Option<usize> {
         match self {
             Self::Join(new) | Self::Replace { new, .. } => Some(new),
             Self::Leave(_) | Self::Forget(_) => None,
@@ -216,7 +215,7 @@ impl MembershipChange {
     }
 
     /// The departing node.
-    pub(super) fn old_one(self) -> Option<usize> {
+    pub(super) fn departing(self) -> Option<usize> {
         match self {
             Self::Leave(old) | Self::Replace { old, .. } | Self::Forget(old) => Some(old),
             Self::Join(_) => None,
@@ -241,8 +240,8 @@ mod tests {
                 let after: BTreeSet<usize> = members.inside.iter().copied().collect();
                 let came: Vec<usize> = after.difference(&before).copied().collect();
                 let went: Vec<usize> = before.difference(&after).copied().collect();
-                assert_eq!(change.new_one().into_iter().collect::<Vec<_>>(), came);
-                assert_eq!(change.old_one().into_iter().collect::<Vec<_>>(), went);
+                assert_eq!(change.joining().into_iter().collect::<Vec<_>>(), came);
+                assert_eq!(change.departing().into_iter().collect::<Vec<_>>(), went);
                 assert!((4..=7).contains(&after.len()), "{seed}: {after:?}");
                 assert_eq!(members.inside.len() + members.outside.len(), 7);
             }

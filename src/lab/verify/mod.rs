@@ -18,26 +18,23 @@ mod workload;
 use std::cell::{Cell, RefCell};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::Error;
-use super::harness::{Cluster, Endpoints, fake_time};
+use super::harness::{Cluster, fake_time};
 use crate::client::Credentials;
 use crate::terminal::{Format, Streams, line};
 use crate::text;
 use check::Verdict;
 use faults::Faults;
-use history::{History, HistoryLine, Rest, Run, RunPhase};
+use history::{History, HistoryLine, Rest, Run, RunPhase, micros};
 use operator::{OVER_WITHIN, still_moving};
 use recorder::Recorder;
 pub(crate) use schedule::FaultKind;
-use session::{Session, SessionPlan};
-use workload::Keys;
+use session::Sessions;
 pub(crate) use workload::Workload;
 
 /// The smallest cluster that can spare a member.
@@ -105,11 +102,11 @@ async fn run_and_check(
     let history = || dir.join(format!("history-{seed}.jsonl"));
     let history = options.history.clone().unwrap_or_else(history);
     writeln!(
-        streams.chatter,
+        streams.stderr,
         "seed {seed}; history: {}",
         history.display()
     )?;
-    let recorder = Rc::new(RefCell::new(Recorder::create(&history)?));
+    let recorder = RefCell::new(Recorder::create(&history)?);
     recorder.borrow_mut().record(HistoryLine::Run(Run {
         seed,
         command: options.command.clone(),
@@ -118,8 +115,8 @@ async fn run_and_check(
     let result = if options.endpoints.is_empty() {
         with_faults(options, &dir, &recorder, streams).await
     } else {
-        let endpoints = Endpoints::new(RefCell::new(options.endpoints.clone()));
-        work(options, &endpoints, &Rc::new(Cell::new(true)), &recorder).await;
+        let (endpoints, faults_over) = (RefCell::new(options.endpoints.clone()), Cell::new(true));
+        Sessions::run(options, &endpoints, &faults_over, &recorder).await;
         sleep(options.settle).await;
         read_finally(options, &options.endpoints, &recorder, streams).await
     };
@@ -129,7 +126,7 @@ async fn run_and_check(
     if options.dir.is_none() && checked.is_ok() {
         fs::remove_dir_all(&dir).map_err(Error::file(&dir))?;
     } else {
-        writeln!(streams.chatter, "kept: {}", dir.display())?;
+        writeln!(streams.stderr, "kept: {}", dir.display())?;
     }
     checked
 }
@@ -138,7 +135,7 @@ async fn run_and_check(
 async fn with_faults(
     options: &VerifyOptions,
     dir: &Path,
-    recorder: &Rc<RefCell<Recorder>>,
+    recorder: &RefCell<Recorder>,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
     let (kinds, nodes) = (&options.faults, options.nodes);
@@ -150,11 +147,11 @@ async fn with_faults(
         ));
     }
     let at = dir.display();
-    writeln!(streams.chatter, "starting {nodes} nodes in {at}")?;
+    writeln!(streams.stderr, "starting {nodes} nodes in {at}")?;
     let relayed = kinds.iter().any(|kind| kind.needs_relay());
-    let size = (nodes, schedule::spares(kinds));
-    let mut cluster = Cluster::start(size, relayed, dir, &options.flags).await?;
-    let (endpoints, over) = (cluster.endpoints(), Rc::new(Cell::new(false)));
+    let spares = schedule::spares(kinds);
+    let mut cluster = Cluster::start(nodes, spares, relayed, dir, &options.flags).await?;
+    let (endpoints, over) = (cluster.endpoints(), Cell::new(false));
     let failing = async {
         let faults = Faults {
             cluster: &mut cluster,
@@ -166,96 +163,46 @@ async fn with_faults(
         over.set(true);
         stuck
     };
-    let working = work(options, &endpoints, &over, recorder);
+    let working = Sessions::run(options, &endpoints, &over, recorder);
     let ((), stuck) = tokio::join!(working, failing);
     let stuck = stuck?;
     if kinds.iter().any(|kind| kind.changes_members()) {
-        writeln!(streams.chatter, "waiting until nothing moves")?;
+        writeln!(streams.stderr, "waiting until nothing moves")?;
         let began = Instant::now();
-        let is_stuck = stuck.is_some();
-        let within = if is_stuck {
-            Duration::ZERO
-        } else {
-            OVER_WITHIN
-        };
+        let within = stuck.as_ref().map_or(OVER_WITHIN, |_| Duration::ZERO);
         let mut restless = still_moving(&cluster, within).await;
         restless.extend(stuck);
-        let after = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let after = micros(began.elapsed());
         let rest = HistoryLine::Rest(Rest { after, restless });
         recorder.borrow_mut().record(rest);
     }
     cluster.ready().await?;
     if !options.converge.is_zero() {
-        writeln!(streams.chatter, "comparing the replicas")?;
+        writeln!(streams.stderr, "comparing the replicas")?;
         let keys = recorder.borrow().keys.clone();
         let converged = final_reads::converge(&keys, &cluster.admins(), options.converge).await;
-        recorder
-            .borrow_mut()
-            .record(HistoryLine::Convergence(converged));
+        let line = HistoryLine::Convergence(converged);
+        recorder.borrow_mut().record(line);
     }
     let endpoints = endpoints.borrow().clone();
     read_finally(options, &endpoints, recorder, streams).await?;
     cluster.check()
 }
 
-/// Lets the clients work, until their time is up and the last fault is over.
-async fn work(
-    options: &VerifyOptions,
-    endpoints: &Endpoints,
-    over: &Rc<Cell<bool>>,
-    recorder: &Rc<RefCell<Recorder>>,
-) {
-    let (begin, seed) = (Instant::now(), options.seed);
-    // In its own cluster, a seed always gives the same keys. An existing cluster may still hold an
-    // earlier run's values.
-    let prefix = if options.endpoints.is_empty() {
-        format!("verify-{seed}")
-    } else {
-        format!("verify-{seed}-{}", std::process::id())
-    };
-    let workloads = options.workloads.iter().map(|workload| {
-        let keys = Keys::new(format!("{prefix}-{workload:?}").to_lowercase());
-        (*workload, Rc::new(RefCell::new(keys)))
-    });
-    let workloads: Vec<_> = workloads.collect();
-    let mut sessions = JoinSet::new();
-    for number in 0..options.sessions {
-        let (n, of) = (number as usize, workloads.len().max(1));
-        let Some((workload, keys)) = workloads.get(n % of) else {
-            continue;
-        };
-        let plan = SessionPlan {
-            number,
-            workload: *workload,
-            strict: n / of % 2 == 1,
-            moves: number % 2 == 1,
-            endpoints: Rc::clone(endpoints),
-            credentials: options.credentials.clone(),
-            begin,
-            end: begin + options.time,
-            over: Rc::clone(over),
-            seed,
-        };
-        let session = Session::new(plan, Rc::clone(recorder), Rc::clone(keys));
-        sessions.spawn_local(session.run());
-    }
-    sessions.join_all().await;
-}
-
 /// Reads everything from every node, and again later.
 async fn read_finally(
     options: &VerifyOptions,
     endpoints: &[String],
-    recorder: &Rc<RefCell<Recorder>>,
+    recorder: &RefCell<Recorder>,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
     let keys = recorder.borrow().keys.len();
-    writeln!(streams.chatter, "reading {keys} keys from every node")?;
-    let nodes = (endpoints, &options.credentials);
-    final_reads::read_all(RunPhase::Final1, nodes, recorder).await;
+    writeln!(streams.stderr, "reading {keys} keys from every node")?;
+    let read = |phase| final_reads::read_all(phase, endpoints, &options.credentials, recorder);
+    read(RunPhase::Final1).await;
     sleep(options.settle).await;
-    writeln!(streams.chatter, "reading them again")?;
-    final_reads::read_all(RunPhase::Final2, nodes, recorder).await;
+    writeln!(streams.stderr, "reading them again")?;
+    read(RunPhase::Final2).await;
     Ok(())
 }
 

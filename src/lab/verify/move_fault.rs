@@ -6,19 +6,18 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::answer::ask_json;
+use super::answer::get_json;
 use super::history::RecordedFault;
 use super::members::{ChangeStage, MembershipChange, MoveFault, MoveRole};
 use super::operator::{OVER_WITHIN, Operator, commit, send};
-use crate::client::{Client, Request};
 use crate::lab::Error;
 use crate::lab::harness::Cluster;
 use crate::lab::harness::relay::Treatment;
 
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// The time allowed for setting the transfer limit of a new node.
-const TOLD_WITHIN: Duration = Duration::from_secs(20);
+const LIMITED_WITHIN: Duration = Duration::from_secs(20);
 
 /// One member's report of the transfers.
 #[derive(Debug, Deserialize)]
@@ -45,40 +44,39 @@ pub(super) async fn inject(
     "nobody: it was over too soon".clone_into(&mut record.target);
     slow_down(cluster, operator, true).await;
     let deadline = Instant::now() + OVER_WITHIN;
-    let (mut most, mut bit) = (0, false);
+    let (mut most, mut had_effect) = (0, false);
     while Instant::now() < deadline {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_EVERY).await;
         cluster.check()?;
-        let Some(status) = operator.look(cluster).await else {
+        let Some(status) = operator.poll_status(cluster).await else {
             continue;
         };
         if operator.is_over(cluster, &status) {
             break;
         }
         if fault.when == ChangeStage::Asked && operator.is_staged(cluster, &status) {
-            bit = while_asked(cluster, operator, status.ring.epoch, fault, record).await?;
+            had_effect = during_commit(cluster, operator, status.ring.epoch, fault, record).await?;
             break;
         }
         if status.ring.moving == 0 {
-            operator.push(cluster, &status).await;
+            operator.advance(cluster, &status).await;
             continue;
         }
         let all = transfers(cluster, operator).await;
-        if is_now(fault.when, &all, &mut most) {
-            bit = in_move(cluster, operator, &all, fault, record).await?;
+        if has_reached(fault.when, &all, &mut most) {
+            had_effect = during_move(cluster, operator, &all, fault, record).await?;
             break;
         }
     }
     slow_down(cluster, operator, false).await;
-    Ok(bit)
+    Ok(had_effect)
 }
 
 async fn transfers(cluster: &Cluster, operator: &Operator) -> Vec<ListedTransfer> {
     let Some(contact) = operator.contact(cluster) else {
         return Vec::new();
     };
-    let mut client = Client::new(cluster.admin(contact));
-    let all = ask_json(&mut client, &Request::get("/cluster/transfers")).await;
+    let all = get_json(&cluster.admin(contact), "/cluster/transfers").await;
     all.map_or_else(Vec::new, |all: Transfers| all.transfers)
 }
 
@@ -90,17 +88,14 @@ async fn slow_down(cluster: &Cluster, operator: &Operator, slow: bool) {
     } else {
         json!({"at_once": 4, "bytes_s": null})
     };
-    let deadline = Instant::now() + TOLD_WITHIN;
+    let deadline = Instant::now() + LIMITED_WITHIN;
     // Each node separately, since a new one may not reach the others yet.
-    for node in cluster
-        .running()
-        .into_iter()
-        .chain(operator.change.new_one())
-    {
+    let joining = operator.change.joining();
+    for node in cluster.running().into_iter().chain(joining) {
         let admin = cluster.admin(node);
         while !send(&admin, "PUT", "/cluster/transfers", &limits).await && Instant::now() < deadline
         {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
     }
 }
@@ -111,7 +106,7 @@ fn left(all: &[ListedTransfer]) -> impl Iterator<Item = &ListedTransfer> {
 }
 
 /// Whether the move has come so far. `most` is how many partitions have been under way at once.
-fn is_now(when: ChangeStage, all: &[ListedTransfer], most: &mut usize) -> bool {
+fn has_reached(when: ChangeStage, all: &[ListedTransfer], most: &mut usize) -> bool {
     let left = left(all).count();
     *most = left.max(*most);
     match when {
@@ -123,7 +118,7 @@ fn is_now(when: ChangeStage, all: &[ListedTransfer], most: &mut usize) -> bool {
 }
 
 /// Kills a node before the one that was asked to commit has answered, or just afterwards.
-async fn while_asked(
+async fn during_commit(
     cluster: &mut Cluster,
     operator: &mut Operator,
     epoch: u64,
@@ -139,23 +134,23 @@ async fn while_asked(
         cluster.kill(node)
     };
     let (is_agreed, killed) = tokio::join!(commit(&admin, epoch), killing);
-    let bit = killed? && (!is_agreed || still_moves(cluster, operator).await);
+    let had_effect = killed? && (!is_agreed || still_moves(cluster, operator).await);
     sleep(fault.hold).await;
     restart(cluster, operator, node)?;
     record.target = format!(
         "{}, the {} of {}, {} ms after it was asked for{}",
         cluster.name(node),
         role.name(),
-        operator.words(cluster),
+        operator.describe(cluster),
         fault.after.as_millis(),
         if is_agreed { " and agreed" } else { "" }
     );
     (record.role, record.moment) = (Some(role), Some(fault.when));
-    Ok(bit)
+    Ok(had_effect)
 }
 
 /// Cuts links and kills a node while partitions move.
-async fn in_move(
+async fn during_move(
     cluster: &mut Cluster,
     operator: &mut Operator,
     all: &[ListedTransfer],
@@ -182,7 +177,7 @@ async fn in_move(
     }
     sleep(rest).await;
     cluster.treat(&[], Treatment::Cut);
-    let bites = if fault.cut.is_empty() {
+    let had_effect = if fault.cut.is_empty() {
         killed.is_some()
     } else {
         cluster.disturbed() > disturbed
@@ -196,18 +191,18 @@ async fn in_move(
         hit.join(" and "),
         left(all).count(),
         all.len(),
-        operator.words(cluster)
+        operator.describe(cluster)
     );
     record.role = killed.map(|(role, _)| role);
     // An automatic move has no request that a fault could hit.
     record.moment = Some(fault.when.max(ChangeStage::Begun));
-    Ok(moves && bites)
+    Ok(moves && had_effect)
 }
 
 /// Starts a node that was killed, which may be the one that leaves.
 fn restart(cluster: &mut Cluster, operator: &Operator, node: usize) -> Result<(), Error> {
-    cluster.start_node(node, &[], &[])?;
-    if operator.change.old_one() == Some(node) {
+    cluster.start_node(node)?;
+    if operator.change.departing() == Some(node) {
         cluster.leaves(node);
     }
     Ok(())
@@ -229,8 +224,8 @@ fn with_role(
     let named = match role {
         MoveRole::Proposer => Some(asked),
         MoveRole::Source => (moving.find_map(|t| t.from.as_ref().and_then(place)))
-            .or(change.old_one().filter(is_there)),
-        MoveRole::Receiver => moving.find_map(|t| place(&t.to)).or(change.new_one()),
+            .or(change.departing().filter(is_there)),
+        MoveRole::Receiver => moving.find_map(|t| place(&t.to)).or(change.joining()),
     };
     // If no node has the role, any other member is chosen.
     let other = || cluster.running().into_iter().find(|node| *node != asked);
@@ -240,7 +235,7 @@ fn with_role(
 /// Whether the move continues after the fault, which shows that the fault interrupted it.
 async fn still_moves(cluster: &Cluster, operator: &mut Operator) -> bool {
     for _ in 0..cluster.members().len() {
-        if let Some(status) = operator.look(cluster).await {
+        if let Some(status) = operator.poll_status(cluster).await {
             return status.ring.moving > 0;
         }
     }
@@ -280,7 +275,7 @@ mod tests {
         for (moment, column) in moments.iter().zip(0..) {
             let mut most = 0;
             for (left, want) in &rows {
-                let now = is_now(*moment, &transfers(*left), &mut most);
+                let now = has_reached(*moment, &transfers(*left), &mut most);
                 assert_eq!(Some(&now), want.get::<usize>(column), "{left}, {moment:?}");
             }
         }

@@ -9,7 +9,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::answer::ask_json;
+use super::answer::{ask_json, get_json};
 use super::members::MembershipChange;
 use crate::client::{Client, Request};
 use crate::lab::Error;
@@ -61,15 +61,15 @@ impl Operator {
         change: MembershipChange,
         staged: bool,
     ) -> Result<Self, Error> {
-        if let Some(new) = change.new_one() {
+        if let Some(new) = change.joining() {
             let is_staged = staged || change != MembershipChange::Join(new);
             let flags = ["--auto-commit", "false"];
-            cluster.start_node(new, if is_staged { &flags } else { &[] }, &[])?;
+            cluster.start_node_with(new, if is_staged { &flags } else { &[] }, &[])?;
         }
         if let MembershipChange::Forget(old) = change {
             cluster.kill(old)?;
         }
-        if let Some(old) = change.old_one() {
+        if let Some(old) = change.departing() {
             cluster.leaves(old);
         }
         Ok(Self {
@@ -80,7 +80,7 @@ impl Operator {
     }
 
     /// As the cluster words it.
-    pub(super) fn words(&self, cluster: &Cluster) -> String {
+    pub(super) fn describe(&self, cluster: &Cluster) -> String {
         let name = |node| cluster.name(node);
         match self.change {
             MembershipChange::Join(new) => format!("join {}", name(new)),
@@ -99,7 +99,7 @@ impl Operator {
     }
 
     /// How things are; if a member is silent, the next one is asked the next time.
-    pub(super) async fn look(&mut self, cluster: &Cluster) -> Option<Status> {
+    pub(super) async fn poll_status(&mut self, cluster: &Cluster) -> Option<Status> {
         let status = status(&cluster.admin(self.contact(cluster)?)).await;
         self.turn += usize::from(status.is_none());
         status
@@ -108,17 +108,17 @@ impl Operator {
     pub(super) fn is_over(&self, cluster: &Cluster, status: &Status) -> bool {
         let has = |node| status.members.iter().any(|m| m.name == cluster.name(node));
         status.ring.moving == 0
-            && self.change.new_one().is_none_or(has)
-            && !self.change.old_one().is_some_and(has)
+            && self.change.joining().is_none_or(has)
+            && !self.change.departing().is_some_and(has)
     }
 
     /// Whether nothing is left but to commit it.
     pub(super) fn is_staged(&self, cluster: &Cluster, status: &Status) -> bool {
-        status.ring.moving == 0 && status.ring.staged.contains(&self.words(cluster))
+        status.ring.moving == 0 && status.ring.staged.contains(&self.describe(cluster))
     }
 
     /// Requests the next step: staging or commit.
-    pub(super) async fn push(&mut self, cluster: &Cluster, status: &Status) {
+    pub(super) async fn advance(&mut self, cluster: &Cluster, status: &Status) {
         let joins_by_itself = matches!(self.change, MembershipChange::Join(_)) && !self.staged;
         if status.ring.moving > 0 || joins_by_itself {
             return;
@@ -152,11 +152,11 @@ impl Operator {
         let deadline = Instant::now() + AGREED_WITHIN;
         while Instant::now() < deadline {
             cluster.check()?;
-            if let Some(status) = self.look(cluster).await {
+            if let Some(status) = self.poll_status(cluster).await {
                 if status.ring.moving > 0 || self.is_over(cluster, &status) {
                     return Ok(true);
                 }
-                self.push(cluster, &status).await;
+                self.advance(cluster, &status).await;
             }
             sleep(ASK_EVERY).await;
         }
@@ -173,26 +173,26 @@ impl Operator {
         let (mut last, mut is_over) = (Status::default(), false);
         while Instant::now() < deadline {
             cluster.check()?;
-            if let Some(status) = self.look(cluster).await {
+            if let Some(status) = self.poll_status(cluster).await {
                 is_over = self.is_over(cluster, &status);
                 if !is_over {
-                    self.push(cluster, &status).await;
+                    self.advance(cluster, &status).await;
                 }
                 last = status;
             }
-            let old = self.change.old_one();
-            let lingers = old.map(|old| cluster.runs(old)).transpose()?;
-            if is_over && lingers != Some(true) {
-                if let Some(new) = self.change.new_one() {
+            let old = self.change.departing();
+            let still_runs = old.map(|old| cluster.process(old).runs()).transpose()?;
+            if is_over && still_runs != Some(true) {
+                if let Some(new) = self.change.joining() {
                     cluster.joined(new);
                 }
                 // Its place is free for another node.
-                old.map(|old| cluster.wipe(old)).transpose()?;
+                old.map(|old| cluster.process(old).wipe()).transpose()?;
                 return Ok(None);
             }
             sleep(ASK_EVERY).await;
         }
-        let what = self.words(cluster);
+        let what = self.describe(cluster);
         Ok(Some(if is_over {
             format!("{what}: who left has not ended")
         } else {
@@ -204,8 +204,7 @@ impl Operator {
 
 /// Commits the plan as shown. Returns whether that succeeded.
 pub(super) async fn commit(admin: &str, epoch: u64) -> bool {
-    let plan = ask_json(&mut Client::new(admin), &Request::get("/cluster/plan")).await;
-    let Some::<Value>(plan) = plan else {
+    let Some(plan) = get_json::<Value>(admin, "/cluster/plan").await else {
         return false;
     };
     let shown = json!({"epoch": epoch, "without": plan.get("spared")});
@@ -214,18 +213,14 @@ pub(super) async fn commit(admin: &str, epoch: u64) -> bool {
 
 /// Sends a request with a body; whether it was done.
 pub(super) async fn send(admin: &str, method: &'static str, path: &str, body: &Value) -> bool {
-    let request = Request {
-        method,
-        body: Some(body.to_string().into_bytes()),
-        ..Request::get(path)
-    };
+    let request = Request::json(method, path, Some(body));
     let answer: Option<IgnoredAny> = ask_json(&mut Client::new(admin), &request).await;
     answer.is_some()
 }
 
 /// How things are, as this node says.
 pub(super) async fn status(admin: &str) -> Option<Status> {
-    ask_json(&mut Client::new(admin), &Request::get("/status")).await
+    get_json(admin, "/status").await
 }
 
 /// What never came to rest although nothing fails any more; nothing if all did.

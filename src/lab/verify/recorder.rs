@@ -3,22 +3,25 @@
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
-use std::hash::Hasher;
+use std::hash::BuildHasher;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use fnv::FnvHasher;
+use fnv::FnvBuildHasher;
 use serde::Deserialize;
+use serde_json::value::RawValue;
 use tokio::time::Instant;
 
 use super::answer::{ObservedAnswer, ask};
-use super::history::{ClientAction, History, HistoryLine, Operation, RecordedFault, RunPhase};
+use super::history::{
+    ClientAction, ClientOutcome, History, HistoryLine, Operation, RecordedFault, RunPhase, micros,
+};
 use crate::client::connection::segment;
 use crate::client::{Client, Request};
 use crate::lab::Error;
 
 /// Characters shown of an unknown value.
-const STRANGE_CHARS: usize = 40;
+const UNKNOWN_VALUE_CHARS: usize = 40;
 
 /// Records one run.
 pub(super) struct Recorder {
@@ -58,12 +61,7 @@ pub(super) async fn perform(
         .concat()
         .replacen('&', "?", 1);
     let request = Request {
-        method: match operation.op {
-            ClientAction::Get => "GET",
-            ClientAction::Post => "POST",
-            ClientAction::Put => "PUT",
-            ClientAction::Delete => "DELETE",
-        },
+        method: operation.op.method(),
         path: format!("/v1/{}{query}", segment(&operation.key)),
         fields: format!("x-correlation-id: verify-{}\r\n", operation.id),
         body,
@@ -92,8 +90,8 @@ impl Recorder {
     }
 
     /// Microseconds since the beginning.
-    pub(super) fn now(&self) -> u64 {
-        u64::try_from(self.begin.elapsed().as_micros()).unwrap_or(u64::MAX)
+    fn now(&self) -> u64 {
+        micros(self.begin.elapsed())
     }
 
     fn begins(&mut self, operation: &mut Operation) {
@@ -120,9 +118,16 @@ impl Recorder {
     }
 
     /// Records a list's entry for a key as a read.
-    pub(super) fn listed(&mut self, mut operation: Operation, answer: &ObservedAnswer) {
-        self.begins(&mut operation);
-        self.ends(operation, answer);
+    pub(super) fn listed(&mut self, mut read: Operation, at: &str, values: Vec<Box<RawValue>>) {
+        let answer = ObservedAnswer {
+            text: "listed".to_owned(),
+            result: ClientOutcome::Ok,
+            values: Some(values),
+            ..ObservedAnswer::default()
+        };
+        at.clone_into(&mut read.endpoint);
+        self.begins(&mut read);
+        self.ends(read, &answer);
     }
 
     /// A value of this name is about to be written, as this text.
@@ -135,7 +140,7 @@ impl Recorder {
         let named = serde_json::from_str(text).map(|named: Named| named.w);
         match named {
             Ok(name) if self.written.get(&name) == Some(&hash(text)) => name,
-            Ok(_) | Err(_) => text.chars().take(STRANGE_CHARS).collect(),
+            Ok(_) | Err(_) => text.chars().take(UNKNOWN_VALUE_CHARS).collect(),
         }
     }
 
@@ -179,9 +184,7 @@ impl Recorder {
 }
 
 fn hash(text: &str) -> u64 {
-    let mut hasher = FnvHasher::default();
-    hasher.write(text.as_bytes());
-    hasher.finish()
+    FnvBuildHasher::default().hash_one(text)
 }
 
 #[cfg(test)]

@@ -5,14 +5,14 @@ use std::io::{self, Write};
 use serde::Serialize;
 
 use super::check::{CheckReport, Verdict};
-use super::history::{Convergence, History};
+use super::history::History;
 
 /// The most violations in the text report. JSON has all.
 const SHOWN: usize = 20;
 
-/// Everything that is said at the end.
+/// The report and the parameters of its run.
 #[derive(Serialize)]
-struct Said<'a> {
+struct JsonReport<'a> {
     #[serde(flatten)]
     report: &'a CheckReport,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -26,11 +26,11 @@ struct Said<'a> {
 /// For programs: one JSON object.
 pub(super) fn json(report: &CheckReport, history: &History) -> Result<Vec<u8>, serde_json::Error> {
     let run = history.run.as_ref();
-    serde_json::to_vec(&Said {
+    serde_json::to_vec(&JsonReport {
         report,
         seed: run.map(|run| run.seed),
         repeat: run.map(|run| run.command.as_str()),
-        convergence_seconds: history.convergence.as_ref().and_then(converged),
+        convergence_seconds: convergence_seconds(history),
     })
 }
 
@@ -39,7 +39,8 @@ pub(super) fn json(report: &CheckReport, history: &History) -> Result<Vec<u8>, s
     clippy::cast_precision_loss,
     reason = "milliseconds of minutes are far below 2^52"
 )]
-fn converged(convergence: &Convergence) -> Option<f64> {
+fn convergence_seconds(history: &History) -> Option<f64> {
+    let convergence = history.convergence.as_ref()?;
     let equal = convergence.differing.is_empty();
     equal.then(|| (convergence.after / 1000) as f64 / 1000.0)
 }
@@ -66,7 +67,7 @@ pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History)
         let each = n.faults.iter().map(|(fault, n)| format!("{n} × {fault}"));
         writeln!(out, "faults: {}", each.collect::<Vec<_>>().join(", "))?;
     }
-    if let Some(seconds) = history.convergence.as_ref().and_then(converged) {
+    if let Some(seconds) = convergence_seconds(history) {
         writeln!(
             out,
             "all replicas equal {seconds:.1} s after the last fault"
@@ -121,7 +122,7 @@ mod tests {
         history
     }
 
-    fn said(history: &History) -> String {
+    fn printed(history: &History) -> String {
         let mut out = Vec::new();
         text(&mut out, &check(history).unwrap(), history).unwrap();
         String::from_utf8(out).unwrap()
@@ -143,7 +144,7 @@ mod tests {
             ),
         ];
         for (finals, parts) in rows {
-            let text = said(&history(finals));
+            let text = printed(&history(finals));
             for part in parts {
                 assert!(text.contains(part), "{part:?} is not in: {text}");
             }
@@ -160,13 +161,13 @@ mod tests {
         let mut history = history("[\"a\"]");
         let rest = r#"{"line":"rest","after":60000000,"restless":["leave n2: 7 partitions are moving in epoch 3"]}"#;
         history.add_text(9, rest).unwrap();
-        let text = said(&history);
+        let text = printed(&history);
         let stuck = "\nSTUCK (P9): although nothing failed any more: leave n2: 7 partitions are \
                      moving in epoch 3\n";
         assert!(text.contains(stuck), "{text}");
         assert!(text.contains("\nVIOLATED: 1 times\n"), "{text}");
         history.rest = Some(Rest::default());
-        assert!(said(&history).contains("\nOK: "));
+        assert!(printed(&history).contains("\nOK: "));
     }
 
     #[test]

@@ -102,7 +102,7 @@ impl FaultKind {
     }
 
     /// Whether something fails in the middle of a change.
-    fn has_middle(self) -> bool {
+    fn interrupts_change(self) -> bool {
         matches!(self, Self::KillDuringMove | Self::PartitionDuringMove)
     }
 
@@ -111,16 +111,16 @@ impl FaultKind {
         matches!(
             self,
             Self::Join | Self::Leave | Self::Replace | Self::Forget
-        ) || self.has_middle()
+        ) || self.interrupts_change()
     }
 
     /// Whether the other may begin while this one lasts. Links know one treatment at a time, and a
     /// storm hits every node. What already has something in its middle has enough.
-    fn may_meet(self, other: Self) -> bool {
+    fn may_overlap(self, other: Self) -> bool {
         let is_single = matches!(other, Self::Kill | Self::Pause) || other.needs_relay();
         self != other
             && self != Self::RestartStorm
-            && !self.has_middle()
+            && !self.interrupts_change()
             && is_single
             && !other.changes_members()
             && !(self.needs_relay() && other.needs_relay())
@@ -180,7 +180,10 @@ pub(super) fn schedule(
             kind,
             fault,
         });
-        let others = kinds.iter().copied().filter(|other| kind.may_meet(*other));
+        let others = kinds
+            .iter()
+            .copied()
+            .filter(|other| kind.may_overlap(*other));
         let others: Vec<FaultKind> = others.collect();
         let other = others.get(random.below(others.len() * 3)).copied();
         // Joining and departing nodes are left alone.
@@ -232,7 +235,7 @@ fn fault(kind: FaultKind, members: &mut Members, random: &mut Random) -> Injecte
         FaultKind::PartitionDuringMove => {
             let mut all = members.inside.clone();
             let change = members.any(random);
-            all.extend(change.new_one());
+            all.extend(change.joining());
             let node = random.below(all.len());
             let links = partition(&all, node, random);
             return InjectedFault::Change(change, Some(members.cut(links, random)));
@@ -332,7 +335,10 @@ mod tests {
                 );
                 assert!(step.until + LEAD <= time, "{seed}: {step:?}");
                 if let Some(last) = last.filter(|last| last.until > step.from) {
-                    assert!(last.kind.may_meet(step.kind), "{seed}: {last:?} {step:?}");
+                    assert!(
+                        last.kind.may_overlap(step.kind),
+                        "{seed}: {last:?} {step:?}"
+                    );
                     assert!(last.from < step.from && last.until == step.until, "{seed}");
                     met += 1;
                 }
@@ -402,8 +408,11 @@ mod tests {
                     InjectedFault::Change(change, fault) => {
                         changes += 1;
                         struck += usize::from(fault.is_some());
-                        assert!(change.new_one().is_none_or(|n| inside.insert(n)), "{seed}");
-                        assert!(change.old_one().is_none_or(|n| inside.remove(&n)), "{seed}");
+                        assert!(change.joining().is_none_or(|n| inside.insert(n)), "{seed}");
+                        assert!(
+                            change.departing().is_none_or(|n| inside.remove(&n)),
+                            "{seed}"
+                        );
                         assert!((4..=7).contains(&inside.len()), "{seed}: {inside:?}");
                     }
                 }

@@ -1,19 +1,19 @@
-//! One client: it does one thing after the other, remembers the last clock it saw of each key, and
-//! never repeats a request. Whatever it tries next is a new operation with a new value.
+//! The clients of a run. Each performs one operation at a time, remembers the last clock that it saw
+//! for each key, and never repeats a request: a retry is a new operation with a new value.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
-use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
+use super::VerifyOptions;
 use super::history::{ClientAction, ClientOutcome, Operation};
 use super::recorder::{Recorder, perform};
 use super::workload::{Keys, NextOperation, Workload};
-use crate::client::{Client, Credentials};
-use crate::lab::harness::Endpoints;
+use crate::client::{Client, write_body};
 use crate::lab::random::Random;
 
 /// The range of a client's pause between operations, in milliseconds.
@@ -25,21 +25,13 @@ const AFTER_FAILURE: Duration = Duration::from_millis(200);
 /// Keys of W5 over the whole run; more would only make the final reads longer.
 const BULK_KEYS: u64 = 2000;
 
-/// What kind of client it is.
-pub(super) struct SessionPlan {
-    pub(super) number: u32,
-    pub(super) workload: Workload,
-    /// Whether it asks owners only.
-    pub(super) strict: bool,
-    /// Whether it goes from node to node; otherwise it stays, whatever happens.
-    pub(super) moves: bool,
-    pub(super) endpoints: Endpoints,
-    pub(super) credentials: Credentials,
-    pub(super) begin: Instant,
-    pub(super) end: Instant,
-    /// Whether the last fault has ended. Clients run until then.
-    pub(super) over: Rc<Cell<bool>>,
-    pub(super) seed: u64,
+/// The state that all clients of a run share.
+pub(super) struct Sessions<'a> {
+    options: &'a VerifyOptions,
+    endpoints: &'a RefCell<Vec<String>>,
+    faults_over: &'a Cell<bool>,
+    recorder: &'a RefCell<Recorder>,
+    begin: Instant,
 }
 
 /// A client's last answer for a key, with its clock and the writes that it covers.
@@ -51,61 +43,101 @@ struct LastRead {
 }
 
 /// One client.
-pub(super) struct Session {
-    plan: SessionPlan,
+struct Session<'a> {
+    shared: &'a Sessions<'a>,
+    number: u32,
+    workload: Workload,
+    keys: &'a RefCell<Keys>,
+    /// Whether only owners may serve it.
+    strict: bool,
     client: Client,
     random: Random,
-    recorder: Rc<RefCell<Recorder>>,
-    keys: Rc<RefCell<Keys>>,
     seen: HashMap<String, LastRead>,
     writes: u64,
 }
 
-impl Session {
-    /// A client that begins at a node of its own.
-    pub(super) fn new(
-        plan: SessionPlan,
-        recorder: Rc<RefCell<Recorder>>,
-        keys: Rc<RefCell<Keys>>,
-    ) -> Self {
-        let stream = (u64::from(plan.number) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let mut session = Self {
-            client: Client::new(""),
-            random: Random::new(plan.seed ^ stream),
+impl<'a> Sessions<'a> {
+    /// Runs the clients until their time is up and the last fault is over.
+    pub(super) async fn run(
+        options: &'a VerifyOptions,
+        endpoints: &'a RefCell<Vec<String>>,
+        faults_over: &'a Cell<bool>,
+        recorder: &'a RefCell<Recorder>,
+    ) {
+        let (begin, seed) = (Instant::now(), options.seed);
+        let shared = &Self {
+            options,
+            endpoints,
+            faults_over,
             recorder,
+            begin,
+        };
+        // In its own cluster, a seed always gives the same keys. An existing cluster may still hold
+        // an earlier run's values.
+        let prefix = if options.endpoints.is_empty() {
+            format!("verify-{seed}")
+        } else {
+            format!("verify-{seed}-{}", std::process::id())
+        };
+        let keys = |workload| Keys::new(format!("{prefix}-{workload:?}").to_lowercase());
+        let workloads = options
+            .workloads
+            .iter()
+            .map(|w| (*w, RefCell::new(keys(w))));
+        let workloads: Vec<_> = workloads.collect();
+        let numbered = (0..options.sessions).zip(workloads.iter().cycle());
+        let sessions = numbered.map(|(number, (workload, keys))| Session {
+            shared,
+            number,
+            workload: *workload,
             keys,
+            strict: number as usize / workloads.len() % 2 == 1,
+            client: Client::new(""),
+            random: Random::new(seed ^ (u64::from(number) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)),
             seen: HashMap::new(),
             writes: 0,
-            plan,
-        };
-        session.turn_to(usize::try_from(session.plan.number).unwrap_or(0));
-        session
+        });
+        join_all(sessions.map(Session::run)).await;
     }
 
-    /// Works until the end.
-    pub(super) async fn run(mut self) {
-        while Instant::now() < self.plan.end || !self.plan.over.get() {
+    /// How many keys of W5 may exist by now.
+    fn bulk_by_now(&self) -> usize {
+        let whole = self.options.time.as_millis().max(1);
+        let share = u128::from(BULK_KEYS) * self.begin.elapsed().as_millis() / whole;
+        usize::try_from(share).unwrap_or(0).max(3)
+    }
+}
+
+impl Session<'_> {
+    async fn run(mut self) {
+        let shared = self.shared;
+        self.connect_to(self.number as usize);
+        while shared.begin.elapsed() < shared.options.time || !shared.faults_over.get() {
             sleep(self.random.millis(PAUSE_MS)).await;
             // Clients leave a node that is no longer a member.
-            let is_gone = !self.plan.endpoints.borrow().contains(&self.client.endpoint);
-            if is_gone || self.plan.moves && self.random.below(4) == 0 {
-                self.move_on();
+            let is_gone = !shared.endpoints.borrow().contains(&self.client.endpoint);
+            if is_gone || self.changes_nodes() && self.random.below(4) == 0 {
+                self.change_node();
             }
             self.turn().await;
         }
     }
 
-    fn move_on(&mut self) {
-        let nodes = self.plan.endpoints.borrow().len();
-        let next = self.random.below(nodes);
-        self.turn_to(next);
+    /// Every second client moves between nodes. The others stay with one node, even if it fails.
+    fn changes_nodes(&self) -> bool {
+        self.number % 2 == 1
     }
 
-    fn turn_to(&mut self, node: usize) {
-        let endpoints = self.plan.endpoints.borrow();
+    fn change_node(&mut self) {
+        let next = self.random.below(self.shared.endpoints.borrow().len());
+        self.connect_to(next);
+    }
+
+    fn connect_to(&mut self, node: usize) {
+        let endpoints = self.shared.endpoints.borrow();
         let next = endpoints.get(node % endpoints.len().max(1));
         if let Some(next) = next.filter(|next| **next != self.client.endpoint) {
-            self.client = Client::new(next).with(&self.plan.credentials);
+            self.client = Client::new(next).with(&self.shared.options.credentials);
         }
     }
 
@@ -127,7 +159,7 @@ impl Session {
     }
 
     fn choose(&mut self) -> (NextOperation, String) {
-        let (workload, bulk) = (self.plan.workload, self.bulk_by_now());
+        let (workload, bulk) = (self.workload, self.shared.bulk_by_now());
         let random = &mut self.random;
         let mut keys = self.keys.borrow_mut();
         if workload != Workload::W5 {
@@ -143,12 +175,6 @@ impl Session {
         }
     }
 
-    fn bulk_by_now(&self) -> usize {
-        let whole = (self.plan.end - self.plan.begin).as_millis().max(1);
-        let share = u128::from(BULK_KEYS) * self.plan.begin.elapsed().as_millis() / whole;
-        usize::try_from(share).unwrap_or(0).max(3)
-    }
-
     /// Performs one operation, and returns its answer, if any.
     async fn perform(
         &mut self,
@@ -161,20 +187,21 @@ impl Session {
             ClientAction::Get | ClientAction::Delete => None,
         };
         let operation = Operation {
-            session: self.plan.number,
+            session: self.number,
             key: key.to_owned(),
             op,
-            strict: self.plan.strict,
+            strict: self.strict,
             value: value.as_ref().map(|(name, _)| name.clone()),
-            ttl: self.plan.workload.ttl().filter(|_| value.is_some()),
+            ttl: self.workload.ttl().filter(|_| value.is_some()),
             clock: with.as_ref().map(|seen| seen.op),
             ..Operation::default()
         };
-        let body = body(value.as_ref().map(|(_, value)| value), with.as_ref());
-        let (id, answer) = perform(&self.recorder, &mut self.client, operation, body).await;
+        let text = value.as_ref().map(|(_, value)| value.to_string());
+        let body = write_body(text.as_deref(), with.as_ref().map(|seen| &*seen.token));
+        let (id, answer) = perform(self.shared.recorder, &mut self.client, operation, body).await;
         if answer.result != ClientOutcome::Ok && answer.token.is_none() {
-            if self.plan.moves {
-                self.move_on();
+            if self.changes_nodes() {
+                self.change_node();
             }
             sleep(AFTER_FAILURE).await;
         }
@@ -198,18 +225,11 @@ impl Session {
     /// A unique value, and its name.
     fn new_value(&mut self, with: Option<&LastRead>) -> (String, Value) {
         self.writes += 1;
-        let name = format!("s{}.{}", self.plan.number, self.writes);
+        let name = format!("s{}.{}", self.number, self.writes);
         let seen = with.map_or(&[][..], |seen| &seen.values);
-        let value = self.plan.workload.value(&name, self.plan.number, seen);
-        self.recorder.borrow_mut().writes(&name, &value.to_string());
+        let value = self.workload.value(&name, self.number, seen);
+        let mut recorder = self.shared.recorder.borrow_mut();
+        recorder.writes(&name, &value.to_string());
         (name, value)
     }
-}
-
-/// The body of a request, if it has one. Values are written as the recorder hashed them.
-fn body(value: Option<&Value>, with: Option<&LastRead>) -> Option<Vec<u8>> {
-    let value = value.map(|value| format!("\"value\":{value}"));
-    let clock = with.map(|seen| format!("\"clock\":\"{}\"", seen.token));
-    let fields: Vec<String> = value.into_iter().chain(clock).collect();
-    (!fields.is_empty()).then(|| format!("{{{}}}", fields.join(",")).into_bytes())
 }

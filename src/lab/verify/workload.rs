@@ -141,11 +141,10 @@ impl Keys {
 
     /// A key in use.
     pub(super) fn pick(&mut self, random: &mut Random) -> String {
-        let next = self.next;
         let mut number = 0;
         if let Some((key, uses)) = self.slots.get_mut(random.below(SLOTS)) {
             if *uses >= USES {
-                (*key, *uses) = (next, 0);
+                (*key, *uses) = (self.next, 0);
                 self.next += 1;
             }
             *uses += 1;

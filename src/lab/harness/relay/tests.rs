@@ -18,13 +18,10 @@ async fn node() -> u16 {
     let port = listener.local_addr().unwrap().port();
     spawn_local(async move {
         loop {
-            let (stream, _) = listener.accept().await.unwrap();
+            let (mut stream, _) = listener.accept().await.unwrap();
             spawn_local(async move {
                 let mut request = Vec::new();
-                while read_some(&stream, &mut request)
-                    .await
-                    .is_ok_and(|more| more)
-                {
+                while stream.read_buf(&mut request).await.is_ok_and(|n| n > 0) {
                     if request.ends_with(b"\r\n\r\n") {
                         request.clear();
                         let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";

@@ -39,16 +39,10 @@ impl Bits {
     }
 }
 
-impl Extend<usize> for Bits {
-    fn extend<T: IntoIterator<Item = usize>>(&mut self, numbers: T) {
-        numbers.into_iter().for_each(|n| self.insert(n));
-    }
-}
-
 impl FromIterator<usize> for Bits {
     fn from_iter<T: IntoIterator<Item = usize>>(numbers: T) -> Self {
         let mut out = Self::default();
-        out.extend(numbers);
+        numbers.into_iter().for_each(|n| out.insert(n));
         out
     }
 }

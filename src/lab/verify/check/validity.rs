@@ -14,24 +14,24 @@ const DETERMINATE: usize = 90;
 
 /// What there was to check.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub(in super::super) struct RunCounts {
-    pub(in super::super) keys: usize,
+pub(crate) struct RunCounts {
+    pub(crate) keys: usize,
     /// All operations except the final reads, whatever their outcome.
-    pub(in super::super) operations: usize,
-    pub(in super::super) ok: usize,
-    pub(in super::super) fail: usize,
-    pub(in super::super) info: usize,
+    pub(crate) operations: usize,
+    pub(crate) ok: usize,
+    pub(crate) fail: usize,
+    pub(crate) info: usize,
     /// Operations while a fault was there,
-    pub(in super::super) in_faults: usize,
+    pub(crate) in_faults: usize,
     /// and those of them whose result is known.
-    pub(in super::super) determinate_in_faults: usize,
+    pub(crate) determinate_in_faults: usize,
     /// Creates, puts and deletes.
-    pub(in super::super) acked_writes: usize,
+    pub(crate) acked_writes: usize,
     /// Reads that were answered.
-    pub(in super::super) strict_reads: usize,
-    pub(in super::super) final_reads: usize,
-    /// Faults that bit, by kind.
-    pub(in super::super) faults: BTreeMap<String, usize>,
+    pub(crate) strict_reads: usize,
+    pub(crate) final_reads: usize,
+    /// Faults that had an effect, by kind.
+    pub(crate) faults: BTreeMap<String, usize>,
 }
 
 impl RunCounts {
@@ -44,7 +44,7 @@ impl RunCounts {
         for operation in &history.operations {
             out.add(operation);
         }
-        for fault in history.faults.iter().filter(|f| f.bit) {
+        for fault in history.faults.iter().filter(|f| f.had_effect) {
             *out.faults.entry(fault.kind.clone()).or_default() += 1;
         }
         out
@@ -80,19 +80,14 @@ pub(super) fn check(history: &History, counts: &RunCounts) -> Vec<String> {
     for fault in wanted.filter(|f| !counts.faults.contains_key(*f)) {
         out.push(format!("the fault {fault} did not bite"));
     }
-    let determinate = counts.ok + counts.fail;
-    if is_below(determinate, counts.operations, DETERMINATE) {
-        let all = counts.operations;
+    let (determinate, all) = (counts.ok + counts.fail, counts.operations);
+    if is_below(determinate, all, DETERMINATE) {
         out.push(format!(
             "only {determinate} of {all} operations have a known result: less than {DETERMINATE} %"
         ));
     }
-    if is_below(
-        counts.determinate_in_faults,
-        counts.in_faults,
-        DETERMINATE_IN_FAULTS,
-    ) {
-        let (known, all) = (counts.determinate_in_faults, counts.in_faults);
+    let (known, all) = (counts.determinate_in_faults, counts.in_faults);
+    if is_below(known, all, DETERMINATE_IN_FAULTS) {
         out.push(format!(
             "only {known} of {all} operations during faults have a known result: less than \
              {DETERMINATE_IN_FAULTS} %"
@@ -161,10 +156,10 @@ mod tests {
                 faults: vec!["kill".to_owned(), "pause".to_owned()],
                 ..Run::default()
             });
-            for (fault, bit) in [("kill", true), ("pause", false)] {
+            for (fault, had_effect) in [("kill", true), ("pause", false)] {
                 s.history.faults.push(RecordedFault {
                     kind: fault.to_owned(),
-                    bit,
+                    had_effect,
                     ..RecordedFault::default()
                 });
             }

@@ -64,7 +64,7 @@ impl Serialize for Breach {
 
 /// A broken promise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(in super::super) struct Violation {
+pub(crate) struct Violation {
     pub(super) kind: Breach,
     /// Empty if it is about no key.
     key: String,
@@ -178,10 +178,9 @@ pub(super) fn describe(operation: &Operation) -> String {
     let verb = match op {
         ClientAction::Get if operation.is_final() => "final GET",
         ClientAction::Get if operation.strict => "strict GET",
-        ClientAction::Get => "GET",
-        ClientAction::Post => "POST",
-        ClientAction::Put => "PUT",
-        ClientAction::Delete => "DELETE",
+        ClientAction::Get | ClientAction::Post | ClientAction::Put | ClientAction::Delete => {
+            op.method()
+        }
     };
     let (from, until) = (seconds(operation.invoked), seconds(operation.completed));
     let clock = operation.clock;

@@ -8,32 +8,32 @@ use slog::{Logger, info, warn};
 #[derive(Debug)]
 pub(super) struct RepeatedError {
     log: Logger,
-    what: &'static str,
-    told: Option<String>,
+    step: &'static str,
+    last: Option<String>,
 }
 
 impl RepeatedError {
-    pub(super) fn new(log: Logger, what: &'static str) -> Self {
+    pub(super) fn new(log: Logger, step: &'static str) -> Self {
         Self {
             log,
-            what,
-            told: None,
+            step,
+            last: None,
         }
     }
 
     pub(super) fn note<T>(&mut self, outcome: &Result<T, impl Display>) {
-        let told = outcome.as_ref().err().map(ToString::to_string);
+        let error = outcome.as_ref().err().map(ToString::to_string);
         let log = &self.log;
-        match &told {
-            Some(why) if self.told != told => {
+        match &error {
+            Some(why) if self.last != error => {
                 warn!(log, "Consul unavailable; the node goes on with what it knows";
-                    "quorate.consul.step" => self.what, "error.message" => why);
+                    "quorate.consul.step" => self.step, "error.message" => why);
             }
-            None if self.told.is_some() => {
-                info!(log, "Consul available again"; "quorate.consul.step" => self.what);
+            None if self.last.is_some() => {
+                info!(log, "Consul available again"; "quorate.consul.step" => self.step);
             }
             Some(_) | None => {}
         }
-        self.told = told;
+        self.last = error;
     }
 }
