@@ -1,4 +1,4 @@
-//! What a command reads and writes on a terminal or a pipe: data, stderr, and tables for people.
+//! The output of commands: data, notices, progress and tables.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use clap::ValueEnum;
 use serde_json::Value;
 use tokio::time::Instant;
 
-/// A command's two ways out.
+/// A command's output streams.
 pub(crate) struct Streams<'a> {
     /// The command's output.
     pub(crate) data: &'a mut dyn Write,
@@ -45,7 +45,7 @@ impl OutputArgs {
         self.output.unwrap_or(usual)
     }
 
-    /// Writes a report: as JSON for programs, or as `show` does it for people.
+    /// Writes a report as JSON, or as text with `show`.
     pub(crate) fn report(
         self,
         report: &Value,
@@ -102,7 +102,7 @@ impl Progress {
         stderr.flush()
     }
 
-    /// Leaves nothing of it on a terminal.
+    /// Clears the progress line on a terminal.
     pub(crate) fn end(&self, stderr: &mut dyn Write) -> io::Result<()> {
         if self.is_terminal {
             write!(stderr, "\r\x1b[K")?;
@@ -142,7 +142,7 @@ pub(crate) fn with_head(
     std::iter::once(head).chain(rows).collect()
 }
 
-/// Text from elsewhere, with nothing in it that a terminal would obey.
+/// Escapes control characters, so that foreign text cannot control the terminal.
 pub(crate) fn printable(text: &str) -> String {
     let escaped = text.escape_debug().to_string();
     escaped.replace(r"\'", "'").replace(r#"\""#, "\"")

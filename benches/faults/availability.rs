@@ -13,14 +13,14 @@ use super::{Outcome, tell};
 
 /// The load: half reads, half writes.
 const LOAD: &str = "--op mixed --connections 32 --rate 1000 --keys 2000 --seconds 30";
-/// The seconds of the fault, counted from the beginning of the load.
+/// The start and end of the fault, in seconds since the load began.
 const BEGIN: usize = 10;
 const END: usize = 20;
-/// After so many seconds all must be as before.
-const FOUND_OUT: usize = 2;
-/// A slow node stands still for most of the time.
-const STANDS: Duration = Duration::from_millis(90);
-const RUNS: Duration = Duration::from_millis(10);
+/// Latency must be back to normal this many seconds after the fault begins.
+const DETECTION: usize = 2;
+/// A slow node is paused for most of the time.
+const PAUSED: Duration = Duration::from_millis(90);
+const RUNNING: Duration = Duration::from_millis(10);
 
 /// What happens to the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ enum Fault {
     Slow,
 }
 
-/// Measures all three faults, and says whether the bounds were kept.
+/// Measures all three faults. Returns whether the bounds were met.
 pub(crate) fn measure() -> Outcome<bool> {
     tell(
         "| fault | success, % | p99 healthy, ms | p99 in the fault's first 2 s, ms | p99 after, ms | ratio |",
@@ -57,7 +57,7 @@ pub(crate) fn measure() -> Outcome<bool> {
     Ok(kept)
 }
 
-/// A load with one fault in the middle, second by second.
+/// Runs the load with one fault in the middle. Returns its timeline.
 fn one(fault: Fault) -> Outcome<Vec<Second>> {
     let mut cluster = Cluster::start(5)?;
     let endpoints = cluster.endpoints(4);
@@ -82,16 +82,16 @@ fn one(fault: Fault) -> Outcome<Vec<Second>> {
     load.finish()
 }
 
-/// Lets the node stand still again and again until the other thing is over.
+/// Pauses and resumes the node repeatedly until `over` returns.
 fn slowed(node: &Node, over: impl FnOnce()) -> Outcome<()> {
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let slowing = scope.spawn(|| {
             while !done.load(Ordering::Relaxed) {
                 node.signal(Signal::STOP)?;
-                sleep(STANDS);
+                sleep(PAUSED);
                 node.signal(Signal::CONT)?;
-                sleep(RUNS);
+                sleep(RUNNING);
             }
             Ok(())
         });
@@ -107,13 +107,13 @@ fn slowed(node: &Node, over: impl FnOnce()) -> Outcome<()> {
     reason = "thousands of operations are far below 2^52"
 )]
 fn row(fault: Fault, seconds: &[Second]) -> Outcome<bool> {
-    let [healthy, found_out, after] = [1..BEGIN, BEGIN..BEGIN + FOUND_OUT, BEGIN + FOUND_OUT..END]
+    let [healthy, detection, after] = [1..BEGIN, BEGIN..BEGIN + DETECTION, BEGIN + DETECTION..END]
         .map(|range| seconds.get(range).unwrap_or_default());
     let (done, failed): (u64, u64) = seconds.iter().fold((0, 0), |(done, failed), s| {
         (done + s.done, failed + s.failed)
     });
     let success = 100.0 * done as f64 / (done + failed) as f64;
-    let worst = found_out.iter().map(|s| s.p99_ms).fold(0.0, f64::max);
+    let worst = detection.iter().map(|s| s.p99_ms).fold(0.0, f64::max);
     let (healthy, after) = (median(healthy), median(after));
     let ratio = after / healthy;
     tell(&format!(

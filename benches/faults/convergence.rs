@@ -1,4 +1,4 @@
-//! P8: how long until all replicas are equal, and whether there is silence then.
+//! P8: the time until all replicas are equal, and whether repair traffic then stops.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -9,12 +9,12 @@ use serde_json::Value;
 use super::nodes::{Cluster, Node, until};
 use super::{Outcome, bench, run, tell};
 
-/// Waited for at most, beyond every bound.
-const PATIENCE: Duration = Duration::from_mins(10);
-/// For so long nothing may be sent once all is equal.
-const SILENCE: Duration = Duration::from_secs(10);
+/// The longest wait. It exceeds every bound.
+const MAX_WAIT: Duration = Duration::from_mins(10);
+/// No repair traffic may be sent for this long once the replicas are equal.
+const IDLE: Duration = Duration::from_secs(10);
 
-/// Measures all three bounds, and says whether they were kept.
+/// Measures all three cases. Returns whether the bounds were met.
 pub(crate) fn measure() -> Outcome<bool> {
     tell("| what was missed | keys | equal after, s | bound, s | then sent while idle |")?;
     tell("|---|---|---|---|---|")?;
@@ -27,7 +27,7 @@ pub(crate) fn measure() -> Outcome<bool> {
     Ok(hinted && alone && wiped)
 }
 
-/// Writes keys through the first so many nodes.
+/// Writes keys through the first `through` nodes.
 fn write(cluster: &Cluster, through: usize, keys: u32, bytes: u32) -> Outcome<()> {
     let flags = format!("--op get --seconds 1 --keys {keys} --value-size {bytes}");
     let report = run(bench(&cluster.endpoints(through), &flags)?)?;
@@ -45,7 +45,7 @@ fn hinted() -> Outcome<bool> {
     cluster.start_last()?;
     cluster.wait_ready()?;
     let began = Instant::now();
-    until(PATIENCE, || {
+    until(MAX_WAIT, || {
         let kept = |node: &Node| Ok(node.asked("/status")?["hints"] != serde_json::json!({}));
         let kept = cluster
             .nodes
@@ -64,7 +64,8 @@ fn hinted() -> Outcome<bool> {
     )
 }
 
-/// One of three nodes is away while 1 % of the keys are written anew; nobody can keep hints.
+/// One of three nodes is down while 1 % of the keys are rewritten. No fallback exists to hold
+/// hints.
 fn by_comparison(cluster: &mut Cluster) -> Outcome<bool> {
     cluster.last()?.kill()?;
     write(cluster, 2, 1000, 1024)?;
@@ -88,7 +89,7 @@ fn wiped(cluster: &mut Cluster) -> Outcome<bool> {
 
 /// Waits until all owners of every partition have the same root.
 fn settle(cluster: &Cluster) -> Outcome<Duration> {
-    until(PATIENCE, || {
+    until(MAX_WAIT, || {
         let mut of: BTreeMap<String, Value> = BTreeMap::new();
         for node in &cluster.nodes {
             let Value::Object(roots) = node.asked("/merkle")?["roots"].take() else {
@@ -105,25 +106,20 @@ fn settle(cluster: &Cluster) -> Outcome<Duration> {
     })
 }
 
-/// Messages of anti-entropy beyond the comparison itself.
+/// Counts anti-entropy messages, apart from the comparison of roots.
 fn exchanges(cluster: &Cluster) -> Outcome<u64> {
     let of = |node: &Node| {
         let status = node.asked("/status")?;
         Ok(status["anti_entropy"]["exchanges"].as_u64().unwrap_or(0))
     };
-    let all = cluster
-        .nodes
-        .iter()
-        .map(of)
-        .collect::<Outcome<Vec<u64>>>()?;
-    Ok(all.into_iter().sum())
+    cluster.nodes.iter().map(of).sum()
 }
 
 fn row(cluster: &Cluster, what: &str, keys: u32, took: Duration, bound: u64) -> Outcome<bool> {
-    // What is under way comes to its end: a comparison that has just found all equal.
+    // Lets exchanges that are still in progress finish.
     sleep(Duration::from_secs(3));
     let before = exchanges(cluster)?;
-    sleep(SILENCE);
+    sleep(IDLE);
     let sent = exchanges(cluster)? - before;
     let seconds = took.as_secs_f64();
     tell(&format!(

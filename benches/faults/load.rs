@@ -1,4 +1,4 @@
-//! A load at an even rate while something happens, second by second.
+//! A load at a constant rate, with results for each second.
 
 use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStderr, Stdio};
@@ -9,14 +9,14 @@ use serde_json::Value;
 
 use super::{Outcome, bench};
 
-/// It says for the first time how far it is when so much of what counts is over.
-const FIRST_WORD: Duration = Duration::from_millis(500);
+/// The measured time that has passed when `quorate bench` prints its first progress line.
+const FIRST_PROGRESS: Duration = Duration::from_millis(500);
 
-/// One that is under way.
+/// A running `quorate bench`.
 pub(crate) struct Load {
     bench: Child,
     words: Lines<BufReader<ChildStderr>>,
-    first_word: Instant,
+    first_progress: Instant,
 }
 
 /// One second of the load.
@@ -28,7 +28,7 @@ pub(crate) struct Second {
 }
 
 impl Load {
-    /// Starts one, and waits until it counts.
+    /// Starts the load, and waits until its measurement has begun.
     pub(crate) fn start(endpoints: &[String], flags: &str) -> Outcome<Self> {
         let mut bench = bench(endpoints, flags)?.stderr(Stdio::piped()).spawn()?;
         let words = bench.stderr.take().map(BufReader::new).ok_or("no words")?;
@@ -38,21 +38,21 @@ impl Load {
         Ok(Self {
             bench,
             words,
-            first_word: Instant::now(),
+            first_progress: Instant::now(),
         })
     }
 
-    /// How much of what counts is over.
+    /// The time since the measurement began.
     pub(crate) fn elapsed(&self) -> Duration {
-        FIRST_WORD + self.first_word.elapsed()
+        FIRST_PROGRESS + self.first_progress.elapsed()
     }
 
-    /// Waits until so much of it is.
+    /// Sleeps until the measurement has run for `due`.
     pub(crate) fn wait_until(&self, due: Duration) {
         sleep(due.saturating_sub(self.elapsed()));
     }
 
-    /// Waits for its end.
+    /// Waits until the load ends, and returns its timeline.
     pub(crate) fn finish(self) -> Outcome<Vec<Second>> {
         self.words.map_while(Result::ok).for_each(drop);
         let output = self.bench.wait_with_output()?;
@@ -70,8 +70,7 @@ fn second(moment: &Value) -> Second {
     }
 }
 
-/// The median of the seconds' percentiles: one second in which the machine was busy elsewhere says
-/// nothing.
+/// The median of the p99 of each second. It ignores single seconds in which the machine was busy.
 pub(crate) fn median(seconds: &[Second]) -> f64 {
     let mut all: Vec<f64> = seconds.iter().map(|second| second.p99_ms).collect();
     all.sort_by(f64::total_cmp);

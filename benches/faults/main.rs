@@ -1,6 +1,6 @@
-//! What faults cost: how a cluster of five serves while one node is dead, stopped or slow, and how
-//! long the replicas take to become equal again, and how it serves while members change. `make
-//! faults` runs it; it fails if a bound of the promises P8, P9 and P10 is missed.
+//! Measures the cost of faults: service while a node is dead, paused or slow, the time until
+//! replicas converge, and service during membership changes. `make faults` runs it. It fails if a
+//! bound of the promises P8, P9 or P10 is missed.
 
 #![allow(
     clippy::disallowed_methods,
@@ -25,7 +25,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-/// Whatever goes wrong ends the run and is shown.
+/// Any error ends the run and is printed.
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 fn main() -> Outcome<()> {
@@ -51,7 +51,7 @@ fn main() -> Outcome<()> {
     }
 }
 
-/// A line of the report, at once.
+/// Prints a line of the report, and flushes it.
 fn tell(line: &str) -> Outcome<()> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{line}")?;
@@ -77,7 +77,7 @@ fn bench(endpoints: &[String], flags: &str) -> Outcome<Command> {
     Ok(bench)
 }
 
-/// Runs it to its end.
+/// Runs the benchmark, and returns its report.
 fn run(mut bench: Command) -> Outcome<Value> {
     let output = bench.output()?;
     if !output.status.success() {

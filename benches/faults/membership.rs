@@ -1,13 +1,12 @@
-//! P9: a node joins, leaves, replaces another and is forgotten, one after the other, under load at
-//! an even rate through four members that stay; and what was acknowledged meanwhile is there
-//! afterwards.
+//! P9: a join, a leave, a replacement and a forget, under constant load through four permanent
+//! members. Every acknowledged write must be readable afterwards.
 
 use std::process::Command;
 use std::time::Duration;
 
 use super::load::{Load, Second, median};
 use super::nodes::{Cluster, until};
-use super::witness::{Testimony, Witness};
+use super::witness::{Witness, WitnessReport};
 use super::{Outcome, quorate, tell};
 
 /// The load: half reads, half writes.
@@ -15,15 +14,15 @@ const LOAD: &str =
     "--op mixed --connections 32 --rate 1000 --keys 20000 --value-size 1000 --seconds 150";
 /// When the first change begins, from the beginning of the load.
 const BEGIN: Duration = Duration::from_secs(15);
-/// Between the end of a change and the next one.
+/// The pause between two changes.
 const CALM: Duration = Duration::from_secs(8);
-/// Before this second nothing happens.
+/// The seconds before this one are the healthy baseline.
 const HEALTHY: usize = 14;
 /// How long a change may take.
 const OVER_WITHIN: Duration = Duration::from_secs(40);
 
-/// A change that was made, and the seconds that it took.
-struct Made {
+/// A completed change and its timing.
+struct TimedChange {
     what: &'static str,
     from: usize,
     until: usize,
@@ -31,7 +30,7 @@ struct Made {
     took: Duration,
 }
 
-/// Measures all four changes, and says whether the bounds were kept.
+/// Measures all four changes. Returns whether the bounds were met.
 pub(crate) fn measure() -> Outcome<bool> {
     let mut cluster = Cluster::start(5)?;
     let endpoints = cluster.endpoints(4);
@@ -49,7 +48,7 @@ pub(crate) fn measure() -> Outcome<bool> {
         let from = load.elapsed();
         let partitions = change(&mut cluster)?;
         let took = load.elapsed().saturating_sub(from);
-        made.push(Made {
+        made.push(TimedChange {
             what,
             from: whole(from),
             until: whole(from + took),
@@ -60,7 +59,7 @@ pub(crate) fn measure() -> Outcome<bool> {
     }
     let seconds = load.finish()?;
     let kept = show(&seconds, &made)?;
-    let Testimony { acknowledged, lost } = witness.finish(&endpoints)?;
+    let WitnessReport { acknowledged, lost } = witness.finish(&endpoints)?;
     tell(&format!(
         "\n{acknowledged} writes beside the load were acknowledged; {} of {} reads of \
          them, through every node, miss one",
@@ -135,7 +134,7 @@ fn moving(cluster: &Cluster) -> Outcome<u64> {
     status["ring"]["moving"].as_u64().ok_or("no ring".into())
 }
 
-/// Waits until nothing moves; how many partitions did.
+/// Waits until no partition moves. Returns how many were moving.
 fn rest(cluster: &Cluster, members: usize) -> Outcome<u64> {
     let partitions = moving(cluster)?;
     until(OVER_WITHIN, || {
@@ -150,7 +149,7 @@ fn rest(cluster: &Cluster, members: usize) -> Outcome<u64> {
     clippy::cast_precision_loss,
     reason = "thousands of operations are far below 2^52"
 )]
-fn show(seconds: &[Second], made: &[Made]) -> Outcome<bool> {
+fn show(seconds: &[Second], made: &[TimedChange]) -> Outcome<bool> {
     let healthy = median(seconds.get(1..HEALTHY).unwrap_or_default());
     tell(&format!("p99 before the first change: {healthy:.1} ms\n"))?;
     tell(

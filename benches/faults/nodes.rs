@@ -1,4 +1,4 @@
-//! Nodes as processes: started, and ended on every way out.
+//! Node processes. They are killed when they are dropped.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use super::{Outcome, quorate};
 
 /// How long nodes may take until they serve.
 const READY_WITHIN: Duration = Duration::from_mins(6);
-/// Each look costs the nodes what they could give to clients.
+/// The polling interval. Frequent polling would take capacity from the clients.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
 /// One node.
@@ -28,14 +28,14 @@ pub(crate) struct Node {
     child: Option<Child>,
 }
 
-/// Some nodes, which end with this value, and so does their data.
+/// The nodes of a cluster. Dropping it kills them and removes their data.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     dir: TempDir,
 }
 
 impl Cluster {
-    /// So many nodes that serve.
+    /// Starts `count` nodes, and waits until they are ready.
     pub(crate) fn start(count: usize) -> Outcome<Self> {
         let dir = tempfile::tempdir()?;
         let nodes = (1..=count).map(|n| Node::new(n, dir.path()));
@@ -49,7 +49,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The client addresses of the first so many.
+    /// The client addresses of the first `count` nodes.
     pub(crate) fn endpoints(&self, count: usize) -> Vec<String> {
         let some = self.nodes.iter().take(count);
         some.map(|node| node.client.clone()).collect()
@@ -61,7 +61,7 @@ impl Cluster {
         self.last()?.start(&seeds, &[])
     }
 
-    /// Starts one more node, which finds the others and is known to none.
+    /// Starts a new node, with the existing ones as its seeds.
     pub(crate) fn add(&mut self, flags: &[&str]) -> Outcome<()> {
         let seeds = seeds(&self.nodes);
         let mut node = Node::new(self.nodes.len() + 1, self.dir.path())?;
@@ -128,7 +128,7 @@ impl Node {
         Ok(())
     }
 
-    /// Removes all that it has on its disk.
+    /// Removes the data directory.
     pub(crate) fn wipe(&self) -> Outcome<()> {
         Ok(std::fs::remove_dir_all(&self.data)?)
     }
@@ -145,7 +145,7 @@ impl Node {
             .is_ok()
     }
 
-    /// What its admin listener says.
+    /// Sends a GET to the admin listener.
     pub(crate) fn asked(&self, path: &str) -> Outcome<Value> {
         let mut answer = ureq::get(format!("http://{}{path}", self.admin)).call()?;
         Ok(serde_json::from_reader(answer.body_mut().as_reader())?)
@@ -154,13 +154,13 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // One that is stopped or gone needs nothing else, and there is nobody left to tell.
+        // An error cannot be reported here. The node also exits when its standard input closes.
         drop(self.kill());
     }
 }
 
-/// Free when asked, and from below the ports that the system takes for the near ends of connections:
-/// a node that starts first must not take the port of the next one.
+/// Finds a free port below the ephemeral range, so that no outgoing connection takes it before the
+/// node starts.
 fn free_address() -> Outcome<String> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let candidate = || {
@@ -174,7 +174,7 @@ fn free_address() -> Outcome<String> {
     Ok(free.ok_or("no port is free")?)
 }
 
-/// Waits for something, and gives how long that took.
+/// Polls until the condition holds. Returns the time that took.
 pub(crate) fn until(
     limit: Duration,
     mut is_so: impl FnMut() -> Outcome<bool>,

@@ -1,5 +1,5 @@
-//! A modest writer beside the load, which remembers what was acknowledged: whether all of it is
-//! there in the end can be told only by who knows what it was.
+//! A slow writer that runs beside the load. It remembers its acknowledged writes, and checks at the
+//! end that none is lost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,20 +13,20 @@ use super::Outcome;
 /// Twenty writes a second, at most.
 const WRITE_EVERY: Duration = Duration::from_millis(50);
 
-/// A key and the value that is in it.
+/// A key and its value.
 type Written = (String, Value);
 
-/// One that is under way.
+/// A running writer.
 pub(crate) struct Witness {
     writer: JoinHandle<Vec<Written>>,
     stop: Arc<AtomicBool>,
 }
 
-/// What it has found.
-pub(crate) struct Testimony {
+/// The result of the check.
+pub(crate) struct WitnessReport {
     /// How many writes were acknowledged.
     pub(crate) acknowledged: usize,
-    /// Keys whose value a node did not have, and what it answered.
+    /// Each read that missed its value, with the answer.
     pub(crate) lost: Vec<String>,
 }
 
@@ -52,8 +52,8 @@ impl Witness {
         Self { writer, stop }
     }
 
-    /// Ends it, and reads all that was acknowledged through every one of these nodes.
-    pub(crate) fn finish(self, endpoints: &[String]) -> Outcome<Testimony> {
+    /// Stops the writer, and reads each acknowledged write through each of these nodes.
+    pub(crate) fn finish(self, endpoints: &[String]) -> Outcome<WitnessReport> {
         self.stop.store(true, Ordering::Relaxed);
         let written = self.writer.join().map_err(|_panic| "the writer failed")?;
         let mut lost = Vec::new();
@@ -65,14 +65,14 @@ impl Witness {
                 }
             }
         }
-        Ok(Testimony {
+        Ok(WitnessReport {
             acknowledged: written.len(),
             lost,
         })
     }
 }
 
-/// Whether it was acknowledged. What was not may be there all the same, or not.
+/// Returns whether the write was acknowledged. An unacknowledged write may still exist.
 fn create(node: &str, key: &str, value: &Value) -> bool {
     let body = json!({ "value": value }).to_string();
     let request = ureq::post(format!("http://{node}/v1/{key}"));

@@ -1,4 +1,4 @@
-//! Asking a node's admin listener.
+//! Requests to a node's admin listener.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ use crate::terminal::{OutputArgs, Streams};
 /// Prints an answer for people.
 pub(super) type Show = fn(&Value, &mut Streams<'_>) -> std::io::Result<()>;
 
-/// Where operators are served, and who asks.
+/// The admin addresses and the operator's credentials.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct AdminArgs {
     /// Admin addresses of nodes; the next is asked when one does not answer
@@ -37,7 +37,7 @@ pub(super) struct AdminArgs {
 }
 
 impl AdminArgs {
-    /// The answer to a GET.
+    /// Sends a GET, and returns the JSON of its answer.
     pub(super) async fn get(
         &self,
         path: &str,
@@ -57,7 +57,7 @@ impl AdminArgs {
         Ok(self.output.report(&answer, show, streams)?)
     }
 
-    /// The answer to any request.
+    /// Sends a request, and returns the JSON of its answer.
     pub(super) async fn send(
         &self,
         method: &'static str,

@@ -9,7 +9,7 @@ use super::records::ttl;
 use crate::lab::bench::{self, BenchOp, BenchOptions};
 use crate::terminal::{Format, OutputArgs, Streams, line};
 
-/// What `bench` takes.
+/// The arguments of `bench`.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Args {
     #[command(flatten)]

@@ -5,7 +5,7 @@ use crate::wire::clock::describe;
 use super::failure::CliError;
 use crate::terminal::{Streams, line};
 
-/// What can be done with a clock.
+/// The subcommands of `quorate clock`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Verb {
     /// Show what a clock has seen
@@ -15,7 +15,7 @@ pub(super) enum Verb {
     },
 }
 
-/// Prints what the token claims. Only its own cluster can tell whether it is genuine.
+/// Prints the contents of a clock token. Only its own cluster can verify it.
 pub(super) fn run(verb: &Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let Verb::Decode { token } = verb;
     let claims = describe(token)?;

@@ -1,4 +1,4 @@
-//! `quorate cluster`: who is a member, and how that changes.
+//! `quorate cluster`: shows and changes the membership.
 
 mod args;
 mod show;
@@ -21,7 +21,7 @@ use crate::terminal::{Format, OutputArgs, Streams, line, list};
 use args::Limited;
 pub(super) use args::{ChangeArgs, Verb};
 
-/// Between two looks at a change that is waited for.
+/// The polling interval of `--wait`.
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
 const HOW_TO_JOIN: &str = "\
@@ -32,7 +32,7 @@ A node joins when it is started with the peer addresses of members:
 Its join is then staged, and this command's verbs `plan` and `commit` go on from there; with \
 --auto-commit true it becomes a member at once.";
 
-/// Does what was asked for.
+/// Runs a subcommand.
 pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
     match verb {
         Verb::Plan { admin } => admin.print("/cluster/plan", show::plan, streams).await,
@@ -231,7 +231,7 @@ fn show_on_stderr(plan: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     show::plan(plan, &mut redirected)
 }
 
-/// Until nothing is staged.
+/// Waits until no change is staged.
 async fn until_committed(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let mut announced = false;
     while !list(&admin.get("/cluster/plan", streams).await?, "staged").is_empty() {
@@ -243,7 +243,7 @@ async fn until_committed(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result
     Ok(())
 }
 
-/// Until nothing moves, and whoever has left has ended.
+/// Waits until no partition moves and all departing nodes have exited.
 async fn until_at_rest(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let mut last = String::new();
     loop {

@@ -1,5 +1,5 @@
-//! `quorate doctor`: looks at what a node needs of its machine and network, before the start or while it
-//! runs, and says what to change.
+//! `quorate doctor`: checks the machine and the network of a node, and says what to change. The
+//! node may be running or stopped.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -28,16 +28,16 @@ use crate::terminal::{OutputArgs, Streams, cell, list};
 
 /// How long another program may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// With fewer open files a node can keep few connections.
+/// A lower limit of open files allows too few connections.
 const FEW_FILES: usize = 4096;
-/// So many writes to the disk are timed.
+/// The number of disk writes that are timed.
 const SYNCS: u32 = 8;
-/// A write that waits longer for the disk is slow for its client.
+/// A longer sync time is reported as slow.
 const SLOW_SYNC: Duration = Duration::from_millis(20);
-/// Answers print the time in whole seconds.
+/// The tolerated clock difference. The `Date` header has only whole seconds.
 const CLOCK_SECONDS: u64 = 2;
 
-/// What `doctor` takes.
+/// The arguments of `doctor`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     #[command(flatten)]
@@ -46,10 +46,10 @@ pub(super) struct Args {
     output: OutputArgs,
 }
 
-/// One thing that was looked at: what it is like and, if that is wrong, what to change.
+/// The result of one check. An error says what to change.
 type Finding = Result<String, String>;
 
-/// Looks at everything. Fails if there is something to change.
+/// Runs all checks. Fails if any of them finds a problem.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let config = Config::load(args.node)?;
     let mut findings: Vec<Finding> = vec![Ok("the settings go together".to_owned())];
@@ -83,7 +83,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     }
 }
 
-/// The node logs `notices` at its start too; some of what they say may be as it is wanted.
+/// Prints the findings. `notices` are the node's start-up warnings, and do not count as problems.
 fn print(
     notices: &[String],
     findings: &[Finding],
@@ -108,7 +108,7 @@ fn show(report: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether the node runs already, and how it is.
+/// The state of the node, if it is already running.
 async fn running_node(config: &Config) -> Option<Finding> {
     let at = connectable(&config.listen.client.to_string());
     if config.trust.client_tls.is_some() {
@@ -196,7 +196,7 @@ fn disk(data_dir: &Path) -> Vec<Finding> {
     [space, sync].into_iter().chain(open).collect()
 }
 
-/// How long a small write takes until it is on the disk.
+/// The mean time of a small write with its sync.
 fn sync_time(folder: &Path) -> io::Result<Duration> {
     let path = folder.join(format!(".quorate-doctor-{}", std::process::id()));
     let written = || {
@@ -232,7 +232,7 @@ async fn reachable(what: &str, address: &str) -> Finding {
     }
 }
 
-/// Another node, by the address for nodes.
+/// Checks a seed: it must be reachable, be a peer listener, and have a similar clock.
 async fn peer(config: &Config, address: &str) -> Finding {
     let reached = reachable("the seed", address).await?;
     let tls = PeerIdentity::new(config.trust.cluster.clone()).client();

@@ -1,5 +1,5 @@
-//! Asking one of several nodes: the next when one does not answer, or says that it did nothing and
-//! another may.
+//! Sends a request to one of several nodes. It tries the next node if one does not answer, or
+//! refuses without effect.
 
 use std::collections::VecDeque;
 use std::io::Write;
@@ -17,7 +17,7 @@ use crate::security::certificate::trusting;
 use crate::terminal::printable;
 use crate::text;
 
-/// Where the REST API is.
+/// The client addresses and the client's credentials.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct EndpointArgs {
     /// Client addresses of nodes; the next is asked when one does not answer
@@ -49,7 +49,7 @@ pub(super) struct AuthorityArgs {
 }
 
 impl EndpointArgs {
-    /// What the nodes are shown.
+    /// Loads the token and the trusted authorities.
     pub(super) fn credentials(&self) -> Result<Credentials, CliError> {
         let token = self.token_file.as_deref();
         self.authority.credentials(&self.endpoints, token)
@@ -57,7 +57,7 @@ impl EndpointArgs {
 }
 
 impl AuthorityArgs {
-    /// What nodes at these endpoints are shown.
+    /// Loads the token, and the trusted authorities if an endpoint uses HTTPS.
     pub(super) fn credentials(
         &self,
         endpoints: &[String],
@@ -103,7 +103,7 @@ pub(super) fn seconds(text: &str) -> Result<Duration, &'static str> {
         .ok_or("must be a number of seconds, more than 0 and at most a day")
 }
 
-/// An address to ask: `host:port`, with `https://` in front if it was typed so.
+/// Parses an endpoint into `host:port` or `https://host:port`.
 pub(super) fn host_port(text: &str) -> Result<String, &'static str> {
     let (scheme, address) = match text.split_once("://") {
         None => ("", text),
@@ -119,7 +119,7 @@ pub(super) fn host_port(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// The part of an error that every error has.
+/// The fields that every error answer has.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct ErrorBody {
@@ -137,7 +137,7 @@ impl Answer {
         Ok(self)
     }
 
-    /// The error that it is.
+    /// Converts this answer into an error.
     pub(super) fn refusal(&self) -> CliError {
         let body = self.error_body();
         CliError::Refused {
@@ -148,12 +148,12 @@ impl Answer {
         }
     }
 
-    /// Whether this node did nothing, for a reason that may not hold for another.
+    /// Whether the request had no effect, and another node may accept it.
     fn is_retryable_elsewhere(&self) -> bool {
         self.status == 503 && self.error_body().outcome == "not_applied"
     }
 
-    /// What an error says of itself. Something between us and the node may answer without saying.
+    /// Parses the body of an error. A proxy may send a body in another format.
     fn error_body(&self) -> ErrorBody {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| ErrorBody {
             message: "an answer that does not come from a node".to_owned(),
@@ -162,8 +162,8 @@ impl Answer {
     }
 }
 
-/// Asks the endpoints in their order until one answers. An answer that leaves it to another node is
-/// kept in case nobody has a better one.
+/// Tries the endpoints in order until one answers. A retryable refusal is returned only if no other
+/// node gives a better answer.
 ///
 /// A write that is sent to a second node must carry an `Idempotency-Key`.
 pub(super) async fn ask(
@@ -201,18 +201,18 @@ pub(super) async fn ask(
     refused.ok_or(CliError::Unreachable(tried))
 }
 
-/// How often a cluster is asked that cannot answer, and the pause in between.
+/// The attempts for each endpoint, and the pause after each round.
 const ATTEMPTS: usize = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Asks the endpoints again and again, over connections that stay open.
+/// A client for many requests. It keeps its connections open, and retries on other endpoints.
 pub(super) struct RetryingClient {
     clients: VecDeque<Client>,
     timeout: Duration,
 }
 
 impl RetryingClient {
-    /// Asks the first endpoint that answers; each new one begins with the next of them.
+    /// Creates a client. `number` selects its first endpoint, which spreads clients over the nodes.
     pub(super) fn new(at: &EndpointArgs, number: usize) -> Result<Self, CliError> {
         let credentials = at.credentials()?;
         let client = |endpoint| Client::new(endpoint).with(&credentials);
@@ -227,7 +227,7 @@ impl RetryingClient {
         self.clients.rotate_left(self.clients.len().min(1));
     }
 
-    /// Asks until a node can answer, or for some seconds. A write must carry an `Idempotency-Key`.
+    /// Retries for some seconds until a node answers. A write must carry an `Idempotency-Key`.
     pub(super) async fn ask(&mut self, request: &Request) -> Result<Answer, CliError> {
         let mut attempts = 1..ATTEMPTS * self.clients.len();
         loop {

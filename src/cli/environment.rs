@@ -1,5 +1,4 @@
-//! The variables that the command reads: those that are set to nothing, and those that it does not
-//! know.
+//! Handles environment variables that are empty or unknown.
 
 use std::{env, io};
 
@@ -9,7 +8,7 @@ use crate::terminal::Streams;
 
 const PREFIX: &str = "QUORATE_";
 
-/// What the images, Compose files and scripts of the project read.
+/// The variables that the project's images, Compose files and scripts read.
 const CONTAINER_VARIABLES: [&str; 10] = [
     "QUORATE_ADDRESS",
     "QUORATE_ADMIN_LISTEN",
@@ -23,7 +22,7 @@ const CONTAINER_VARIABLES: [&str; 10] = [
     "QUORATE_URL",
 ];
 
-/// The same command, to which a variable that is set to nothing is not set.
+/// Makes the command treat empty variables as unset.
 pub(super) fn without_empty(command: Command) -> Command {
     let command = command.mut_args(|arg| {
         let value = arg.get_env().and_then(env::var_os);
@@ -36,7 +35,7 @@ pub(super) fn without_empty(command: Command) -> Command {
     command.mut_subcommands(without_empty)
 }
 
-/// What to say of each variable that is meant for the command, by its name, and has no effect.
+/// A warning for each `QUORATE_` variable that has no effect.
 pub(super) fn unknown(command: &Command) -> Vec<String> {
     let set = env::vars_os().filter(|(_, value)| !value.is_empty());
     let names = set.filter_map(|(name, _)| name.into_string().ok());
@@ -44,7 +43,7 @@ pub(super) fn unknown(command: &Command) -> Vec<String> {
     names.filter_map(|name| warning(&name, &known)).collect()
 }
 
-/// Says so where there is no log.
+/// Prints the warnings to standard error.
 pub(super) fn warn(unknown: &[String], streams: &mut Streams<'_>) -> io::Result<()> {
     let mut unknown = unknown.iter();
     unknown.try_for_each(|text| writeln!(streams.stderr, "quorate: {text}"))
@@ -68,13 +67,13 @@ fn warning(name: &str, known: &[String]) -> Option<String> {
     ))
 }
 
-/// Kubernetes tells every container where services are: with one called `quorate`, in variables such
-/// as `QUORATE_SERVICE_HOST` and `QUORATE_PORT_8080_TCP`. No setting has a port in its name.
+/// Also accepts the variables that Kubernetes sets for a service named `quorate`, such as
+/// `QUORATE_SERVICE_HOST` and `QUORATE_PORT_8080_TCP`. No setting has `PORT` in its name.
 fn is_container_variable(name: &str) -> bool {
     CONTAINER_VARIABLES.contains(&name) || name.contains("_PORT") || name.ends_with("_SERVICE_HOST")
 }
 
-/// The variables of a command and of those below it.
+/// The variables of a command and its subcommands.
 fn known(command: &Command) -> Vec<String> {
     let own = command.get_arguments().filter_map(clap::Arg::get_env);
     let own = own.map(|name| name.to_string_lossy().into_owned());
@@ -119,7 +118,7 @@ mod tests {
         }
     }
 
-    /// Whoever has them in a shell's environment for Compose is told nothing of them.
+    /// Variables that are exported for Compose cause no warning.
     #[test]
     fn the_variables_of_the_containers_are_known() {
         let (known, mut looked_at) = (known(&Cli::command()), 0);

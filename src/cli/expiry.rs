@@ -1,4 +1,4 @@
-//! `quorate expiry`: how long the values of keys last that begin with a prefix.
+//! `quorate expiry`: the expiry rules for key prefixes.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use super::failure::CliError;
 use super::records::ttl;
 use crate::terminal::{Streams, cell, list, table, with_head};
 
-/// What to do with the rules.
+/// The subcommands of `quorate expiry`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Verb {
     /// Show the rules
@@ -74,7 +74,7 @@ fn show(rules: &Value, streams: &mut Streams<'_>) -> std::io::Result<()> {
     table(streams.data, &with_head(&head, rows))
 }
 
-/// A time as it is typed, in the largest unit that fits.
+/// Formats seconds in the largest unit that divides them.
 fn shown(seconds: u64) -> String {
     let units = [(86_400, 'd'), (3_600, 'h'), (60, 'm')];
     let unit = units

@@ -1,4 +1,4 @@
-//! `quorate export`: records as lines of JSON, each a key and all its values.
+//! `quorate export`: writes one JSON line for each key, with all its values.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
@@ -10,10 +10,10 @@ use super::records::one_line;
 use crate::terminal::{Progress, Streams, line};
 use crate::wire::export::{ExportLine, KeyName};
 
-/// Keys in one answer; it ends earlier if their values are long.
+/// The most keys in a page. A node sends fewer if the values are large.
 const PAGE_KEYS: usize = 5_000;
 
-/// What `export` takes.
+/// The arguments of `export`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     #[command(flatten)]
@@ -26,7 +26,7 @@ pub(super) struct Args {
     resume: bool,
 }
 
-/// Writes every record that there is all the time.
+/// Exports every record that exists during the whole export.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let (mut after, mut file) = (None, None);
     if let Some(path) = &args.file {
@@ -56,7 +56,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     Ok(writeln!(streams.stderr, "{records} records exported")?)
 }
 
-/// The file, and the last key in it. What an interruption has left of a line is cut off.
+/// Opens the file, and returns its last key. An incomplete last line is removed.
 fn open(path: &Path, resume: bool) -> io::Result<(Option<KeyName>, File)> {
     let mut options = OpenOptions::new();
     let file = options.read(true).append(true).create(true).open(path)?;

@@ -1,4 +1,4 @@
-//! Why a command failed, and what its exit code says about it.
+//! The errors of commands, and their exit codes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -85,7 +85,7 @@ fn list(tried: &[(String, Broken)]) -> String {
     each.collect::<Vec<_>>().join("; ")
 }
 
-/// What a node said, or something that is no node, or the wrong one of a node's listeners.
+/// Describes an error answer, with a hint if the address belongs to the wrong listener.
 fn refusal(message: &str, code: &str, status: u16, may_appear: bool) -> String {
     match code {
         "" if status == 404 => format!(
@@ -146,7 +146,7 @@ impl CliError {
         }
     }
 
-    /// Whether all that happened is that nobody reads the output any more.
+    /// Whether the reader of the output has closed the pipe.
     pub(super) fn is_closed_pipe(&self) -> bool {
         matches!(self, Self::Stream(e) | Self::Lab(lab::Error::Stream(e)) if e.kind() == io::ErrorKind::BrokenPipe)
     }

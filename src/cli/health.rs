@@ -1,4 +1,4 @@
-//! `quorate health`: the probe of a container or a supervisor, so that neither needs another program.
+//! `quorate health`: a health probe for containers and supervisors.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use crate::client::{Answer, Client, Credentials, HTTPS, Request};
 use crate::security::certificate::pinned;
 use crate::terminal::{Streams, line, printable};
 
-/// What `health` takes.
+/// The arguments of `health`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The node's client address, as `quorate server` is given it
@@ -33,11 +33,11 @@ pub(super) struct Args {
     timeout: TimeoutArgs,
 }
 
-/// Says `ready` or `live`, or fails with what is in the way.
+/// Prints `ready` or `live`, or fails with the reason.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let path = if args.live { "/livez" } else { "/readyz" };
     let address = connectable(&args.client);
-    // Its own machine is asked, whose name is in no certificate: it is known by the whole of it.
+    // The certificate need not name the local address, so it is pinned instead.
     let certificate = args.tls_cert.as_deref();
     let tls = certificate.map(|file| pinned("--tls-cert", file));
     let tls = tls.transpose().map_err(CliError::Trust)?;
@@ -59,7 +59,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     Ok(line(streams.data, state)?)
 }
 
-/// A node that listens on every interface is asked on the loopback one.
+/// Replaces a wildcard address with the loopback address.
 pub(super) fn connectable(listen: &str) -> String {
     match listen.parse::<SocketAddr>() {
         Ok(SocketAddr::V4(at)) if at.ip().is_unspecified() => format!("127.0.0.1:{}", at.port()),
@@ -68,7 +68,7 @@ pub(super) fn connectable(listen: &str) -> String {
     }
 }
 
-/// The reason a node gives is what an operator looks for.
+/// Prefers the node's reason for not being ready to the general error.
 fn refusal(answer: &Answer) -> CliError {
     let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let text = |field| body.get(field).and_then(Value::as_str);

@@ -30,12 +30,12 @@ const TRANSIENT: [&str; 4] = [
     "deadline_exceeded",
 ];
 
-/// Lines are given up when none of their request has succeeded for so long.
+/// Retries end when no line of a request has succeeded for this long.
 const RETRY_TIME: Duration = Duration::from_secs(10);
-/// After a request in which none has.
+/// The pause after a request in which no line succeeded.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What `import` takes.
+/// The arguments of `import`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The lines of an export; - reads standard input
@@ -63,13 +63,13 @@ struct Chunk {
     bytes: usize,
     /// Whether it has a key of a chunk that may still be in flight. It is then sent alone.
     repeats_a_key: bool,
-    /// The lines of the input up to the chunk's end.
+    /// The number of input lines up to the end of the chunk.
     lines_read: usize,
-    /// The same in bytes.
+    /// The number of input bytes up to the end of the chunk.
     bytes_read: u64,
 }
 
-/// Writes all lines, and names those that cannot be written.
+/// Imports all lines, and reports those that fail.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let file_error = CliError::file(&args.file);
     let requests = args.at_once.get().div_ceil(IMPORT_AT_ONCE);
@@ -128,8 +128,8 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     }
 }
 
-/// The input in chunks of at most so many lines, and its length; 0 if that is unknown. A thread reads
-/// it, so that a slow pipe does not hold up the requests in flight.
+/// Returns the input in chunks of at most `most` lines, and its length, or 0 if that is unknown. A
+/// thread reads it, so that a slow pipe does not delay the requests in flight.
 fn open(args: &Args, most: usize) -> io::Result<(mpsc::Receiver<io::Result<Chunk>>, u64)> {
     let (source, length): (Box<dyn Read + Send>, _) = if args.file.as_os_str() == "-" {
         (Box::new(io::stdin()), 0)
@@ -156,7 +156,7 @@ fn read(
 ) -> io::Result<()> {
     let (mut chunk, mut bytes_read) = (Chunk::default(), 0);
     let max_bytes = Limits::default().body_bytes();
-    // The last keys, each with the count of records up to it.
+    // The recent keys, each with its record number.
     let (mut recent, mut records) = (HashMap::new(), 0);
     for (number, line) in (1..).zip(source.split(b'\n')) {
         let mut line = line?;
@@ -191,7 +191,7 @@ fn read(
     Ok(())
 }
 
-/// A conflict that is too long for one request is sent value by value.
+/// Sends a chunk. A record whose siblings exceed one request is sent one value at a time.
 async fn send_chunk(
     client: &mut RetryingClient,
     chunk: &Chunk,
@@ -232,7 +232,8 @@ async fn send_chunk(
     Ok(report)
 }
 
-/// A line for each value of a record, the longest lasting one first: it decides about the others.
+/// Splits a record into one line for each value. The value that expires last comes first, because
+/// its result decides whether the others are sent.
 fn split(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     let record: ExportLine<'_> = serde_json::from_slice(line).ok()?;
     let mut values = record.values();
@@ -241,7 +242,7 @@ fn split(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     values.into_iter().map(alone).collect()
 }
 
-/// Sends lines, and again those that have failed for a passing reason, while that helps.
+/// Sends lines. Lines with transient errors are retried as long as some succeed.
 async fn send(
     client: &mut RetryingClient,
     mut lines: Vec<&Numbered>,

@@ -10,10 +10,10 @@ use super::pages::{RangeArgs, encoded};
 use crate::terminal::{OutputArgs, Progress, Streams, line, table, with_head};
 use crate::wire::export::KeyName;
 
-/// Keys in one answer: as many as a node gives.
+/// The largest page that a node allows.
 const PAGE_KEYS: usize = 10_000;
 
-/// What `keys` takes.
+/// The arguments of `keys`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     #[command(flatten)]
@@ -34,7 +34,7 @@ pub(super) struct Args {
     output: OutputArgs,
 }
 
-/// A key of a list.
+/// One entry of a key list.
 #[derive(Debug, Serialize, Deserialize)]
 struct KeyRow {
     bytes: u64,
@@ -44,13 +44,13 @@ struct KeyRow {
     siblings: u64,
 }
 
-/// What was found so far.
+/// The totals so far.
 #[derive(Debug, Default)]
 struct KeyTally {
     scanned: usize,
     count: usize,
     largest: Vec<KeyRow>,
-    /// Keys that are no line of text.
+    /// The number of keys that were printed percent-encoded.
     encoded: usize,
 }
 
@@ -73,7 +73,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         };
         let Ok(Some(answer)) = page else { break page };
         args.take(pages.entries(&answer)?, &mut found, streams)?;
-        // For whoever reads along.
+        // A reader of the pipe gets each page at once.
         streams.data.flush()?;
         if shows_progress {
             let keys = format!("{} keys", found.scanned);
@@ -159,7 +159,7 @@ impl Args {
 }
 
 impl KeyTally {
-    /// The key as a line, percent-encoded if it would not be one.
+    /// The key as printed. It is percent-encoded if it is not one line of text.
     fn name(&mut self, entry: &KeyRow) -> String {
         match &entry.key {
             KeyName::Text(text) if !text.contains(char::is_control) => text.clone(),

@@ -1,4 +1,4 @@
-//! `quorate lb`: what a load balancer has to know, for those who run no consul-template.
+//! `quorate lb`: renders a load balancer's upstream list without consul-template.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,19 +11,19 @@ use crate::config::{ConsulConfig, Settings};
 use crate::discovery::consul::agent::Agent;
 use crate::terminal::Streams;
 
-/// Changes within this time are one.
+/// Changes within this time cause one rewrite.
 const DEBOUNCE: Duration = Duration::from_millis(500);
-/// Between two questions to a Consul that does not answer.
+/// The pause after a failed call to Consul.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// What can be done for a load balancer.
+/// The subcommands of `quorate lb`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Verb {
     /// Print nginx's `server` lines: the READY nodes in Consul
     Render(Args),
 }
 
-/// What `lb render` takes.
+/// The arguments of `lb render`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The Consul agent of this machine [default: 127.0.0.1:8500]
@@ -75,11 +75,11 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     }
 }
 
-/// Follows Consul. While it is away, and when it names no node after it has named some, what was
-/// written stays: nginx finds out by itself which of the last nodes answer.
+/// Rewrites the file when the READY nodes change. The last nodes stay in it while Consul is
+/// unavailable or lists none, because nginx detects dead nodes itself.
 async fn watch(args: &Args, agent: &Agent, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let (mut since, mut last_error) = (None, None);
-    // What was written before this start stays too, until some node is READY.
+    // A file from an earlier run also stays until a node is READY.
     let mut written = args.out.as_deref().is_some_and(lists_nodes).then(Vec::new);
     let mut is_empty = false;
     loop {
@@ -113,7 +113,7 @@ fn needs_rewrite(written: Option<&Vec<String>>, nodes: &[String]) -> bool {
     }
 }
 
-/// Whether the file names nodes; one that cannot be read does not.
+/// Whether the file is readable and lists a node.
 fn lists_nodes(path: &Path) -> bool {
     std::fs::read_to_string(path).is_ok_and(|text| text.contains("max_fails"))
 }
@@ -133,7 +133,7 @@ fn apply(args: &Args, nodes: &[String], streams: &mut Streams<'_>) -> Result<(),
     Ok(())
 }
 
-/// As the template of docker/lb has it. nginx wants a server in every upstream.
+/// Renders the same text as the template in docker/lb. nginx requires a server in every upstream.
 fn render(nodes: &[String]) -> String {
     if nodes.is_empty() {
         return "server 127.0.0.1:65535 down;\n".to_owned();
@@ -142,7 +142,7 @@ fn render(nodes: &[String]) -> String {
     nodes.iter().map(line).collect()
 }
 
-/// Nobody ever reads half a file.
+/// Replaces the file atomically.
 fn replace(path: &Path, text: &str) -> Result<(), CliError> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");

@@ -6,7 +6,7 @@ use super::admin::AdminArgs;
 use super::failure::CliError;
 use crate::terminal::{Streams, cell, line};
 
-/// What `log-level` takes.
+/// The arguments of `log-level`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The level from now on, until the node starts again; without it, the present one is shown

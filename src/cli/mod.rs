@@ -1,5 +1,5 @@
-//! The `quorate` command: one file for the verbs on a key, and one for each other verb. Data goes to standard output, stderr to standard error,
-//! and the exit code says what happened.
+//! The `quorate` command, with one file for each subcommand or group. Data goes to standard output,
+//! and notices go to standard error.
 //!
 //! Nothing imports this room. Flags, variables, exit codes and JSON must stay compatible.
 
@@ -54,7 +54,7 @@ pub struct Cli {
 const EXIT_CODES: &str = "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 quorum not met, \
     5 unauthorised, 6 several values where --one was wanted";
 
-/// What people come for, in the order in which they do.
+/// The groups of subcommands in the help, in the order of a new user's needs.
 const TASKS: [(&str, &[&str]); 5] = [
     ("Run", &["dev", "server", "doctor"]),
     (
@@ -145,8 +145,7 @@ enum Verb {
 }
 
 impl Cli {
-    /// What the command line and the environment say. Ends the process if that makes no sense, or if
-    /// it was asked for help.
+    /// Parses the command line and the environment. Exits on a usage error, or after printing help.
     #[must_use]
     pub fn read() -> Self {
         let words = with_verb(std::env::args_os().collect());
@@ -157,7 +156,7 @@ impl Cli {
     }
 }
 
-/// The same command, whose help lists the verbs by tasks.
+/// Makes the help list the subcommands in groups.
 fn by_tasks(command: Command) -> Command {
     // Clap adds this verb only when it reads the command line.
     const HELP_ABOUT: &str = "Print this message or the help of the given subcommand(s)";
@@ -176,7 +175,7 @@ fn by_tasks(command: Command) -> Command {
     ))
 }
 
-/// Flags alone are those of a node.
+/// Inserts `server` if the command line starts with a flag.
 fn with_verb(mut words: Vec<OsString>) -> Vec<OsString> {
     let first = words.get(1).and_then(|word| word.to_str());
     let is_flag = first.is_some_and(|word| word.starts_with("--") && word.len() > 2);
@@ -186,7 +185,7 @@ fn with_verb(mut words: Vec<OsString>) -> Vec<OsString> {
     words
 }
 
-/// Does what the command line says. What went wrong is on standard error.
+/// Runs the command, and prints its error to standard error.
 #[must_use]
 pub fn run(cli: Cli) -> ExitCode {
     let (stdout, stderr) = (io::stdout(), io::stderr());
@@ -207,7 +206,7 @@ pub fn run(cli: Cli) -> ExitCode {
     }
 }
 
-/// A reader that went away has had enough: that is no failure.
+/// Prints the error, and returns its exit code. A closed pipe is not an error.
 fn report(failure: &CliError, mut stderr: &io::Stderr) -> ExitCode {
     if failure.is_closed_pipe() {
         return ExitCode::SUCCESS;

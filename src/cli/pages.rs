@@ -1,4 +1,4 @@
-//! The pages of a list, one after the other.
+//! Fetches a key list page by page.
 
 use serde::Deserialize;
 
@@ -9,7 +9,7 @@ use crate::client::connection::segment;
 use crate::client::{Answer, Request};
 use crate::wire::export::KeyName;
 
-/// Which keys, and where they are asked for.
+/// The key prefix, the quorum and the endpoints of a list.
 #[derive(Debug, clap::Args)]
 pub(super) struct RangeArgs {
     /// Only keys that begin so
@@ -21,16 +21,16 @@ pub(super) struct RangeArgs {
     at: EndpointArgs,
 }
 
-/// Asks for one page after the other.
+/// A cursor over the pages of a list.
 pub(super) struct Pages {
     client: RetryingClient,
     query: String,
-    /// Behind which key.
+    /// The next page begins after this key.
     after: Option<KeyName>,
     is_over: bool,
-    /// Keys of the pages so far.
+    /// The number of keys listed so far.
     listed: u64,
-    /// About how many there are in all, once a node has told.
+    /// The estimated total of keys, once a node has sent it.
     estimate: Option<u64>,
     is_estimated: bool,
 }
@@ -43,7 +43,7 @@ struct ListBody<T> {
 }
 
 impl RangeArgs {
-    /// All pages, of so many keys each, behind a key.
+    /// Creates a cursor with `keys` keys in a page, starting after the key `after`.
     pub(super) fn pages(
         &self,
         keys: usize,
@@ -69,7 +69,7 @@ impl RangeArgs {
 }
 
 impl Pages {
-    /// The next page; nothing behind the last one.
+    /// Fetches the next page; `None` after the last one.
     pub(super) async fn next(&mut self) -> Result<Option<Answer>, CliError> {
         if self.is_over {
             return Ok(None);
@@ -88,7 +88,7 @@ impl Pages {
         answer.successful().map(Some)
     }
 
-    /// The keys of the page that was fetched last. The next page begins behind them.
+    /// Parses a page, and moves the cursor past it.
     pub(super) fn entries<'a, T: Deserialize<'a>>(
         &mut self,
         page: &'a Answer,
@@ -101,18 +101,18 @@ impl Pages {
         Ok(body.keys)
     }
 
-    /// The key behind which the next page begins, percent-encoded.
+    /// The key after which the next page begins, percent-encoded.
     pub(super) fn position(&self) -> Option<String> {
         self.after.as_ref().map(encoded)
     }
 
-    /// About how many percent of the keys have been listed.
+    /// The estimated percentage of keys listed.
     pub(super) fn percent(&self) -> Option<u64> {
         Some((self.listed * 100).checked_div(self.estimate?)?.min(99))
     }
 }
 
-/// A key of an answer, as a path or a query has it.
+/// Percent-encodes a key for a path or a query.
 pub(super) fn encoded(key: &KeyName) -> String {
     match key {
         KeyName::Text(text) => segment(text),

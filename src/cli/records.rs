@@ -16,7 +16,7 @@ use crate::client::{Answer, Request, write_body};
 use crate::terminal::{OutputArgs, Streams, line, printable};
 use crate::text::{decoded, hex};
 
-/// What `get` takes.
+/// The arguments of `get`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Get {
     #[command(flatten)]
@@ -26,7 +26,7 @@ pub(super) struct Get {
     one: bool,
 }
 
-/// What `create` takes.
+/// The arguments of `create`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Create {
     #[command(flatten)]
@@ -38,7 +38,7 @@ pub(super) struct Create {
     expiry: TtlArgs,
 }
 
-/// What `put` takes.
+/// The arguments of `put`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Put {
     #[command(flatten)]
@@ -54,7 +54,7 @@ pub(super) struct Put {
     expiry: TtlArgs,
 }
 
-/// For how long a value lasts.
+/// `--ttl`.
 #[derive(Debug, clap::Args)]
 struct TtlArgs {
     /// The value expires after this time: 90 or 90s, 30m, 12h, 7d
@@ -62,7 +62,7 @@ struct TtlArgs {
     ttl: Option<u64>,
 }
 
-/// What `delete` takes.
+/// The arguments of `delete`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Delete {
     #[command(flatten)]
@@ -72,7 +72,7 @@ pub(super) struct Delete {
     clock: Option<String>,
 }
 
-/// A key, and how its requests want to be served.
+/// The arguments that all commands on one key share.
 #[derive(Debug, Clone, clap::Args)]
 struct RecordArgs {
     /// Which record
@@ -104,20 +104,20 @@ enum Mode {
     Strict,
 }
 
-/// What a read, or an error that shows the record, says.
+/// The body of a read, or of an error that includes the record.
 #[derive(Debug, Deserialize)]
 struct RecordBody {
     /// Every concurrent value.
     #[serde(default)]
     value: Vec<Box<RawValue>>,
-    /// What covers exactly these.
+    /// The clock that covers exactly these values.
     clock: String,
-    /// Until when each of them lasts, if one expires.
+    /// The expiry time of each value, if any of them expires.
     #[serde(default)]
     expires: Vec<Option<String>>,
 }
 
-/// What a write says.
+/// The body of the answer to a write.
 #[derive(Debug, Deserialize)]
 struct Written {
     message: String,
@@ -126,8 +126,8 @@ struct Written {
     siblings: u64,
 }
 
-/// Prints the values, one a line, as raw JSON; their clock goes to standard error, and so does how
-/// they are merged if they are several. With `-o json` the whole answer.
+/// Prints each value as one line of JSON, or the whole answer with `-o json`. The clock and a hint
+/// on merging siblings go to standard error.
 pub(super) async fn get(args: Get, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let answer = args.record.ask("GET", None, None, streams).await?;
     args.record.show_refusal(&answer, streams)?;
@@ -157,7 +157,7 @@ pub(super) async fn get(args: Get, streams: &mut Streams<'_>) -> Result<(), CliE
     show_acks(&answer, streams)
 }
 
-/// Writes a key that has no value; prints the clock. If it has one, says which.
+/// Creates a key, and prints the clock. If the key exists, prints its values.
 pub(super) async fn create(args: Create, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let value = value(&args.value, streams)?;
     let body = write_body(Some(value.get()), None);
@@ -185,7 +185,7 @@ pub(super) async fn put(args: Put, streams: &mut Streams<'_>) -> Result<(), CliE
     args.record.show_write(&answer.await?, streams)
 }
 
-/// The clock of what is there now, be it nothing.
+/// Reads the key's clock. A missing key has one too.
 async fn current_clock(record: &RecordArgs, streams: &mut Streams<'_>) -> Result<String, CliError> {
     let answer = record.ask("GET", None, None, streams).await?;
     if answer.status != 404 {
@@ -209,7 +209,7 @@ pub(super) async fn delete(args: Delete, streams: &mut Streams<'_>) -> Result<()
 }
 
 impl QuorumArgs {
-    /// As a query has them.
+    /// The query parameters for these options.
     pub(super) fn parameters(&self) -> impl Iterator<Item = String> {
         let quorum = self.quorum.map(|n| format!("quorum={n}"));
         let mode = self.mode.map(|Mode::Strict| "mode=strict".to_owned());
@@ -218,8 +218,8 @@ impl QuorumArgs {
 }
 
 impl RecordArgs {
-    /// Sends a request about the record; the answer may be a refusal. Each change has a name of its
-    /// own: asked twice, it is done once.
+    /// Sends a request for the key, and returns any answer, also an error. Each write has an
+    /// idempotency key, so that a retry is applied once.
     async fn ask(
         &self,
         method: &'static str,
@@ -248,7 +248,7 @@ impl RecordArgs {
         format!("/v1/{}{mark}{}", segment(&self.key), query.join("&"))
     }
 
-    /// Shows what a write did: its clock, for the next one, and the rest beside it.
+    /// Prints the new clock to standard output, and the details to standard error.
     fn show_write(&self, answer: &Answer, streams: &mut Streams<'_>) -> Result<(), CliError> {
         self.show_refusal(answer, streams)?;
         let written: Written = serde_json::from_slice(&answer.body)?;
@@ -266,7 +266,7 @@ impl RecordArgs {
         Ok(line(streams.data, data)?)
     }
 
-    /// Ends the command if the answer is a refusal, having shown it where JSON is wanted.
+    /// Fails if the answer is an error. With `-o json`, prints its body first.
     fn show_refusal(&self, answer: &Answer, streams: &mut Streams<'_>) -> Result<(), CliError> {
         if answer.is_success() {
             return Ok(());
@@ -279,7 +279,7 @@ impl RecordArgs {
     }
 }
 
-/// A time of at least a second, in seconds.
+/// Parses a time of at least one second, into seconds.
 pub(super) fn ttl(text: &str) -> Result<u64, &'static str> {
     let text = text.trim().to_ascii_lowercase();
     let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
@@ -296,14 +296,14 @@ pub(super) fn ttl(text: &str) -> Result<u64, &'static str> {
     seconds.ok_or("must be a number of seconds, or of minutes, hours or days as in 30m, 12h, 7d")
 }
 
-/// A header line with a name for one write.
+/// An `Idempotency-Key` header line with a random key.
 pub(super) fn idempotency_key() -> Result<String, CliError> {
     let mut id = [0; 16];
     getrandom::fill(&mut id)?;
     Ok(format!("idempotency-key: {}\r\n", hex(&id)))
 }
 
-/// Says who stands behind an answer.
+/// Prints how many replicas acknowledged the request.
 fn show_acks(answer: &Answer, streams: &mut Streams<'_>) -> Result<(), CliError> {
     if let Some(acks) = &answer.acks {
         writeln!(streams.stderr, "acks: {acks}")?;
@@ -311,13 +311,13 @@ fn show_acks(answer: &Answer, streams: &mut Streams<'_>) -> Result<(), CliError>
     Ok(())
 }
 
-/// The same JSON on one line: a line break in JSON is always white space between two tokens.
+/// Puts JSON on one line. This is safe because a line break in JSON is always white space.
 pub(super) fn one_line(json: &str) -> String {
     json.replace(['\n', '\r'], " ")
 }
 
-/// A value from the command line: itself if it is JSON, a JSON string if it is not, and read from
-/// standard input if it is `-`. Says so if something that looks like JSON is none.
+/// Parses a value argument; `-` reads standard input. Text that is not JSON becomes a JSON string,
+/// with a warning if it looks like JSON.
 fn value(argument: &str, streams: &mut Streams<'_>) -> Result<Box<RawValue>, CliError> {
     let mut text = argument.to_owned();
     if argument == "-" {

@@ -9,7 +9,7 @@ use super::failure::CliError;
 use crate::client::connection::segment;
 use crate::terminal::{Streams, cell, joined, list, table, with_head};
 
-/// What `ring` takes.
+/// The arguments of `ring`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// Where this key lives; without it, who owns how much
@@ -18,7 +18,7 @@ pub(super) struct Args {
     admin: AdminArgs,
 }
 
-/// Prints who owns what, or where one key lives.
+/// Prints each member's share of the ring, or the owners of one key.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let (path, show): (_, Show) = match &args.key {
         Some(key) => (format!("/ring/{}", segment(key)), |answer, streams| {
@@ -33,7 +33,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     args.admin.print(&path, show, streams).await
 }
 
-/// One row a member: how many partitions it holds, how many it is the first owner of, its share.
+/// One row for each member: its partitions, those of which it is the first owner, and its share.
 fn shares(partitions: &[Value]) -> Vec<Vec<String>> {
     let mut held: BTreeMap<String, (usize, usize)> = BTreeMap::new();
     for owners in partitions.iter().filter_map(Value::as_array) {

@@ -12,7 +12,7 @@ use super::environment;
 use super::failure::CliError;
 use crate::terminal::Streams;
 
-/// Runs a node until it is told to end. `unknown` tells of variables that have no effect.
+/// Runs a node until it is stopped. `unknown` holds warnings about unknown variables.
 pub(super) fn run(
     flags: Settings,
     unknown: Vec<String>,
@@ -21,7 +21,7 @@ pub(super) fn run(
     let config = match Config::load(flags) {
         Ok(config) => config,
         Err(refused) => {
-            // What is missing may be in a variable of another name.
+            // A misspelt variable may be the cause of the error.
             environment::warn(&unknown, streams)?;
             return Err(refused.into());
         }
@@ -48,8 +48,7 @@ pub(super) fn run(
     Ok(end?)
 }
 
-/// A parent that dies cannot send a signal any more, but its end of a pipe closes: the node then
-/// tells itself.
+/// Sends SIGTERM to this process when standard input closes, as it does when the parent dies.
 fn terminate_when_stdin_ends() {
     // A read error counts as the end of the input.
     drop(io::copy(&mut io::stdin().lock(), &mut io::sink()));

@@ -9,8 +9,7 @@ use super::admin::AdminArgs;
 use super::failure::CliError;
 use crate::terminal::{Format, Streams, cell, line, table};
 
-/// Prints whether all is well, and everything a node says about itself but its members, which have a
-/// verb of their own.
+/// Prints a health summary and the node's status. `quorate members` lists the members.
 pub(super) async fn run(admin: AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let status = admin.get("/status", streams).await?;
     let summary = verdict::of(&status);
@@ -24,7 +23,7 @@ pub(super) async fn run(admin: AdminArgs, streams: &mut Streams<'_>) -> Result<(
     Ok(())
 }
 
-/// All that the node says, and the verdict before it.
+/// The status as JSON, with the summary as its first field.
 fn as_json(summary: &[String], status: &Value) -> serde_json::Result<Vec<u8>> {
     #[derive(Serialize)]
     struct Shown<'a> {
@@ -35,10 +34,10 @@ fn as_json(summary: &[String], status: &Value) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(&Shown { summary, status })
 }
 
-/// What a person looks for first; the rest follows by name.
+/// These rows come first. The others follow in order of name.
 const FIRST: [&str; 5] = ["node", "state", "waiting_for", "ring.", "members"];
 
-/// One row a leaf, named by its path.
+/// One row for each leaf of the JSON, named by its path.
 fn rows(status: &Value) -> Vec<Vec<String>> {
     let mut out = Vec::new();
     flatten("", status, &mut out);

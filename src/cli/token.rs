@@ -10,14 +10,14 @@ use crate::client::random_token;
 use crate::security::tokens::{Caller, Grant, Tokens};
 use crate::terminal::{Streams, line};
 
-/// What can be done about tokens.
+/// The subcommands of `quorate token`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Verb {
     /// Make a token: print it once, and add its hash to the file that nodes read
     New(New),
 }
 
-/// What `token new` takes.
+/// The arguments of `token new`.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one for each grant")]
 pub(super) struct New {
@@ -82,7 +82,7 @@ pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), CliError>
     Ok(line(streams.data, token.as_bytes())?)
 }
 
-/// Adds a line to a file, which then still is one of tokens.
+/// Appends the caller to the token file, if the file stays valid.
 fn add(path: &Path, caller: &Caller) -> Result<(), CliError> {
     let file_error = CliError::file(path);
     let existing = match crate::text::read(path) {

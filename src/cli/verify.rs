@@ -8,7 +8,7 @@ use super::failure::CliError;
 use crate::lab::verify::{self, FaultKind, VerifyOptions, Workload};
 use crate::terminal::{OutputArgs, Streams};
 
-/// What `verify` takes.
+/// The arguments of `verify`.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Args {
     /// Checks a recorded history again, and runs nothing
@@ -118,7 +118,7 @@ impl Args {
     fn options(mut self, seed: u64) -> Result<VerifyOptions, CliError> {
         let faults = self.faults()?;
         if faults.contains(&FaultKind::Clock) {
-            // A node whose clock is a day off shows no session.
+            // A node whose clock is a day off would hide the expiring values of W6.
             self.workloads.retain(|workload| *workload != Workload::W6);
         }
         if self.workloads.is_empty() {
@@ -163,7 +163,7 @@ impl Args {
         Ok(faults)
     }
 
-    /// The command that does it again.
+    /// The command that repeats this run.
     fn command(&self, seed: u64) -> String {
         let mut words = vec!["quorate verify".to_owned()];
         let mut flag = |name: &str, value: String| words.push(format!("--{name} {value}"));

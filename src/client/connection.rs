@@ -19,7 +19,7 @@ use crate::text::percent_encoded;
 
 const READ_BYTES: usize = 16 * 1024;
 
-/// Why there is no answer.
+/// Why a request got no answer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Broken {
     /// No connection: nothing was sent.
@@ -28,10 +28,10 @@ pub(crate) enum Broken {
     /// The connection failed with the request under way.
     #[error("the connection failed: {0}")]
     Io(#[from] io::Error),
-    /// It ended instead of an answer.
+    /// The server closed the connection without an answer.
     #[error("the connection was closed without an answer")]
     Closed,
-    /// The answer is not HTTP as we know it.
+    /// The answer is not valid HTTP/1.1.
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// No answer in time.
@@ -42,7 +42,7 @@ pub(crate) enum Broken {
 /// An open connection.
 pub(crate) struct Connection {
     stream: Stream,
-    /// What was read is in front; the rest is space.
+    /// The receive buffer. Its first `read` bytes are filled.
     bytes: Vec<u8>,
     read: usize,
 }
@@ -56,7 +56,7 @@ pub(crate) struct Response<'a> {
     pub(crate) head: &'a [u8],
     /// Its body.
     pub(crate) body: &'a [u8],
-    /// Whether the connection is of no further use.
+    /// Whether the server closes the connection after this answer.
     pub(crate) close: bool,
 }
 
@@ -84,8 +84,7 @@ impl Connection {
         })
     }
 
-    /// Sends a whole request and waits for its whole answer. After an error the connection is of
-    /// no further use.
+    /// Sends a request, and waits for the whole answer. An error makes the connection unusable.
     pub(crate) async fn exchange(&mut self, request: &[u8]) -> Result<Response<'_>, Broken> {
         self.stream.write_all(request).await?;
         self.stream.flush().await?;
@@ -99,8 +98,8 @@ impl Connection {
         })
     }
 
-    /// Whether the other side has ended it, or said something that nobody asked for: then it is of
-    /// no further use.
+    /// Whether the server has closed the connection or sent unexpected bytes. Either makes it
+    /// unusable.
     pub(crate) fn is_spent(&mut self) -> bool {
         self.stream.read(&mut [0]).now_or_never().is_some()
     }

@@ -1,4 +1,4 @@
-//! HTTP to nodes, as any client speaks it: for the commands and for the testing tools.
+//! The HTTP client of the commands and the testing tools.
 
 pub(crate) mod connection;
 pub(crate) mod response;
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use connection::{Broken, Connection, write_request};
 use response::header;
 
-/// How an endpoint begins that speaks TLS.
+/// The prefix of an endpoint that uses TLS.
 pub(crate) const HTTPS: &str = "https://";
 
 /// A request to a node.
@@ -40,16 +40,16 @@ pub(crate) struct Answer {
     pub(crate) acks: Option<String>,
 }
 
-/// What a client shows nodes, and how it knows them.
+/// A client's token, and the certificates that it trusts.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Credentials {
-    /// A header line, ended by CR LF; empty if nothing is shown.
+    /// A header line, ended by CR LF; empty without a token.
     pub(crate) authorization: String,
     /// For endpoints that begin with `https://`.
     pub(crate) tls: Option<Arc<ClientConfig>>,
 }
 
-/// Asks one node, over a connection that is kept as long as it is good.
+/// A client of one node. It reuses its connection.
 pub(crate) struct Client {
     pub(crate) endpoint: String,
     credentials: Credentials,
@@ -107,7 +107,7 @@ impl Client {
         }
     }
 
-    /// The same, with something to show.
+    /// Sets the credentials.
     pub(crate) fn with(self, credentials: &Credentials) -> Self {
         Self {
             credentials: credentials.clone(),
@@ -136,7 +136,7 @@ impl Client {
 
     async fn exchange(&mut self, request: &Request) -> Result<Answer, Broken> {
         self.connect().await?;
-        // It stays away if this fails, or is given up half-way.
+        // The connection is put back only on success, so an error or a timeout drops it.
         let Some(mut connection) = self.connection.take() else {
             return Err(Broken::Closed);
         };

@@ -1,12 +1,11 @@
-//! The few things of an HTTP/1.1 response that this program's own servers say: status, length, and
-//! whether the connection stays.
+//! Parses the head of an HTTP/1.1 response: status, length, and whether the connection stays open.
 
 use std::str;
 
 /// Longest head in bytes.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
 
-/// Longest body in bytes: a hundred siblings of 1 MiB, and some.
+/// Longest body in bytes: enough for a hundred siblings of 1 MiB.
 const MAX_BODY_BYTES: usize = 128 * 1024 * 1024;
 
 /// The framing of a response whose head has arrived.
@@ -25,21 +24,21 @@ pub(crate) struct Frame {
 /// The bytes are not a response this program reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Malformed {
-    /// The first line.
+    /// The status line is invalid.
     #[error("not an HTTP/1.1 response")]
     StatusLine,
-    /// A head without end.
+    /// The head exceeds its limit.
     #[error("a response head of more than 64 KiB")]
     HeadTooLong,
     /// No length, two lengths, or one that is not a number.
     #[error("a response without one plain content-length")]
     Length,
-    /// A length beyond all bounds.
+    /// The body exceeds its limit.
     #[error("a response of more than 128 MiB")]
     BodyTooLong,
 }
 
-/// Reads the head at the front of the bytes; `None` while it is not there whole.
+/// Parses the head at the start of the bytes; `None` while it is incomplete.
 pub(crate) fn frame(bytes: &[u8]) -> Result<Option<Frame>, Malformed> {
     let Some(end) = bytes.windows(4).position(|w| w == b"\r\n\r\n") else {
         return if bytes.len() > MAX_HEAD_BYTES {

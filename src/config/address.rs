@@ -62,7 +62,7 @@ impl HostPort {
         matches!(self.host, Host::Ip(ip) if ip.is_unspecified())
     }
 
-    /// Whether it is this port of the machine of this name, by its short or its full name.
+    /// Whether this address has the given port, and the machine's short or full name.
     pub(super) fn is_on(&self, machine: &str, port: u16) -> bool {
         let Host::Name(name) = &self.host else {
             return false;

@@ -98,7 +98,7 @@ fn drain_delay(settings: &Settings) -> Duration {
     Duration::from_secs(settings.drain_delay.unwrap_or(default).into())
 }
 
-/// A node that is not named has the name of its machine.
+/// The default name of a node is the host name.
 fn own_name(given: Option<String>) -> Result<String, ConfigError> {
     let machine = || Some(machine_name()).filter(|name| !name.is_empty());
     let needed = "--name is needed: the node's name, unique in the cluster";
@@ -226,7 +226,7 @@ fn seeds(settings: &Settings, own: &Listener) -> Result<(Vec<String>, FoundingRu
         .map(HostPort::to_string)
         .collect();
     let listed = others.len() < all.len();
-    // It is still greeted, since it may be another node on this machine.
+    // A seed with this machine's name is still contacted, since it may be another node.
     let machine = machine_name();
     let named = all
         .iter()
@@ -235,7 +235,7 @@ fn seeds(settings: &Settings, own: &Listener) -> Result<(Vec<String>, FoundingRu
     let in_consul = settings.discovery.unwrap_or_default() == DiscoveryMethod::Consul;
     let founding = match settings.bootstrap_expect {
         Some(expect) => FoundingRule::Expect(count("--bootstrap-expect", expect)?),
-        // Nodes that are yet to be found in Consul are not none.
+        // With Consul, an empty list of seeds does not mean that the node is alone.
         None if listed || named || (all.is_empty() && !in_consul) => {
             FoundingRule::Expect(NonZeroUsize::new(nodes).unwrap_or(NonZeroUsize::MIN))
         }
@@ -244,7 +244,7 @@ fn seeds(settings: &Settings, own: &Listener) -> Result<(Vec<String>, FoundingRu
     Ok((others, founding))
 }
 
-/// What this machine calls itself; nothing where the system does not say.
+/// The host name, or an empty string if it is unavailable.
 fn machine_name() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     name.trim().to_ascii_lowercase()

@@ -1,4 +1,4 @@
-//! How a node finds others, and is found, in Consul.
+//! The settings for Consul discovery.
 
 use super::address::HostPort;
 use super::{ConfigError, DiscoveryMethod, Register, Settings};
@@ -11,7 +11,7 @@ const LONGEST_LABEL: usize = 63;
 pub struct ConsulConfig {
     /// `host:port` of the agent.
     pub address: String,
-    /// Shown with every request.
+    /// The ACL token, sent with every request.
     pub token: Option<Secret>,
     /// The service whose instances are the cluster's nodes.
     pub service: String,
@@ -81,7 +81,7 @@ fn tags(given: &[String]) -> Result<Vec<String>, ConfigError> {
     given.map(|tag| label("--service-tags", tag)).collect()
 }
 
-/// A part of a domain name: services and their tags are looked up by DNS too.
+/// Validates a DNS label. Services and their tags are also looked up by DNS.
 fn label(flag: &str, value: &str) -> Result<String, ConfigError> {
     let inside = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     let ends = [value.bytes().next(), value.bytes().next_back()];

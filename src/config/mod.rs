@@ -51,7 +51,7 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Peer addresses of other nodes, each once, without this node's own.
     pub seeds: Vec<String>,
-    /// Where it finds other nodes, and is found, beside the seeds.
+    /// The Consul settings, if Consul is used for discovery.
     pub consul: Option<ConsulConfig>,
     /// Whether it may found a cluster.
     pub founding: FoundingRule,
@@ -63,7 +63,7 @@ pub struct Config {
     pub write_quorum: NonZeroUsize,
     /// When a write is acknowledged.
     pub durability: Durability,
-    /// What records are kept in.
+    /// The storage engine.
     pub storage: Storage,
     /// Secrets, tokens and certificates.
     pub trust: Trust,
@@ -71,11 +71,11 @@ pub struct Config {
     pub workers: NonZeroUsize,
     /// Requests in flight beyond which the node answers that it is overloaded.
     pub max_in_flight: NonZeroUsize,
-    /// For how long nothing may have happened to any node until a delete is forgotten.
+    /// How long the cluster must be undisturbed before a tombstone is removed.
     pub tombstone_grace: Duration,
-    /// For how long a copy is kept of a partition that others own now.
+    /// How long the node keeps its copy of a partition that has moved away.
     pub quarantine: Duration,
-    /// Bytes kept for other nodes while they are away.
+    /// The most bytes of hints held for other nodes.
     pub hint_bytes: u64,
     /// Whether a node that joins becomes a member at once.
     pub auto_commit: bool,
@@ -87,7 +87,7 @@ pub struct Config {
     pub log_format: LogFormat,
     /// Where JSON lines are added as well.
     pub log_file: Option<PathBuf>,
-    /// Whether every client's operation is a line.
+    /// Whether each client operation is logged.
     pub log_actions: bool,
     /// Whether lines show keys, and not only their hashes.
     pub log_keys: bool,
@@ -112,15 +112,15 @@ pub struct Listen {
 /// Whether a node that belongs to no cluster, and finds none, may found one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FoundingRule {
-    /// Only if one of the seeds turns out to be this node, with as many as there are seeds. Else it
-    /// waits until it can join.
+    /// The node waits to join. If a seed turns out to be this node, it founds a cluster with as
+    /// many nodes as there are seeds.
     JoinOnly,
     /// With this many nodes, itself included, once they see each other.
     Expect(NonZeroUsize),
 }
 
 impl Config {
-    /// Reads the file that the flags name, lays the flags over it, and checks the whole.
+    /// Reads the configuration file, overrides it with the flags, and validates the result.
     ///
     /// # Errors
     /// [`ConfigError`]: what to change, in the operator's terms.

@@ -1,5 +1,5 @@
-//! Configuration as it is written: by flag, by environment variable, in a file. Nothing in here is
-//! checked beyond its type.
+//! The raw configuration from flags, environment variables and a file. Only its types are checked
+//! here.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -195,7 +195,7 @@ impl Settings {
         toml::from_str(&text).map_err(|why| refused(&why))
     }
 
-    /// These settings where they are given, the others where they are not.
+    /// Fills the settings that are not given from `below`.
     #[must_use]
     pub fn over(self, below: Self) -> Self {
         Self {
@@ -322,7 +322,7 @@ pub enum YesNo {
 }
 
 impl YesNo {
-    /// Whether it is.
+    /// Whether this is `Yes`.
     pub fn is_yes(self) -> bool {
         match self {
             Self::Yes => true,

@@ -23,22 +23,22 @@ const SECRET_FLAG: &str = "--cluster-secret-file";
 /// The credentials of a node. They are reloaded when their files change.
 #[derive(Debug, Clone)]
 pub struct Trust {
-    /// Shared by all nodes. Those of the development secret, on loopback only, if none was given.
+    /// The cluster's keys. Without a secret file they come from the development secret.
     pub cluster: Arc<Watched<ClusterKeys>>,
-    /// Those of operators; `None` only where the admin listener is loopback.
+    /// Operator tokens; `None` only if the admin listener is on loopback.
     pub operators: Option<Arc<Watched<Tokens>>>,
     /// Client tokens; `None` allows everything.
     pub clients: Option<Arc<Watched<Tokens>>>,
-    /// For clients; `None` if they are served plainly.
+    /// TLS for the client listener; `None` for plain HTTP.
     pub client_tls: Option<Arc<Watched<ServerConfig>>>,
-    /// For operators; `None` if they are served plainly.
+    /// TLS for the admin listener; `None` for plain HTTP.
     pub admin_tls: Option<Arc<Watched<ServerConfig>>>,
     /// Names under which browsers may reach the listeners, beside those that are advertised.
     pub hosts: Vec<String>,
 }
 
 impl Trust {
-    /// What files say; each is to be looked at now and then.
+    /// The files to poll for changes.
     pub fn files(&self) -> Vec<Arc<dyn Look>> {
         let mut files: Vec<Arc<dyn Look>> = vec![self.cluster.clone()];
         for tokens in [&self.operators, &self.clients].into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! What holds for every discovery, and what the tests of all need.
+//! The conformance suite of the discovery methods, and its fixtures.
 
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
@@ -18,13 +18,13 @@ use crate::dynamo::membership::lifecycle::{NodeState, Permission};
 /// How long anything here may take.
 const SOON: Duration = Duration::from_secs(20);
 
-/// Stands for the lifecycle.
+/// A stand-in for the lifecycle actor.
 struct Listener {
     peers: UnboundedSender<Vec<String>>,
     permitted: UnboundedSender<Permission>,
 }
 
-/// What it has been told, and the state that it is in.
+/// The messages that the listener received, and the node's state.
 pub(super) struct Told {
     peers: UnboundedReceiver<Vec<String>>,
     permitted: UnboundedReceiver<Permission>,
@@ -99,7 +99,7 @@ pub(super) fn nobody() -> String {
     socket.local_addr().unwrap().to_string()
 }
 
-/// Peers are told, a node that starts gets ahead in the end, and it can end.
+/// Discovery reports peers, eventually permits a new node to start, and shuts down.
 async fn lives_through<D: Discovery>(settings: D::Settings, want: &[&str]) {
     let (mut told, surroundings) = surroundings(NodeState::New);
     let presence = start::<D>(&actix::Arbiter::current(), settings, surroundings);
@@ -118,7 +118,7 @@ async fn lives_through<D: Discovery>(settings: D::Settings, want: &[&str]) {
         .unwrap();
 }
 
-/// Where nothing is found, a node can still end at once.
+/// A node that finds no peers still shuts down at once.
 async fn ends_alone<D: Discovery>(settings: D::Settings) {
     let (_told, surroundings) = surroundings(NodeState::Ready);
     let presence = start::<D>(&actix::Arbiter::current(), settings, surroundings);

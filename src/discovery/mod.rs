@@ -1,4 +1,4 @@
-//! Where other nodes are found, and when a new one may go ahead.
+//! Finds other nodes, and decides when a new node may found or join a cluster.
 //!
 //! Discovery yields only addresses to greet. The ring alone decides membership and ownership, so a
 //! wrong or missing catalogue removes no member and moves no data.
@@ -22,8 +22,7 @@ use crate::dynamo::membership::lifecycle::{NodeState, Permission};
 pub use self::consul::{Consul, ConsulSettings};
 pub use self::seeds::{Seeds, SeedsSettings};
 
-/// Where nodes of the cluster may be, all that is known now: the peer addresses of each seed, none
-/// if its name is unknown.
+/// All known peer addresses, by seed. A seed whose name does not resolve has none.
 #[derive(Debug, Clone, PartialEq, Eq, Message)]
 #[rtype(result = "()")]
 pub struct PeersFound(pub BTreeMap<String, BTreeSet<String>>);
@@ -42,18 +41,18 @@ impl PeersFound {
     }
 }
 
-/// What this node may begin has changed.
+/// The node's permission to found or join has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Message)]
 #[rtype(result = "()")]
 pub struct Permitted(pub Permission);
 
-/// The node is about to end: take it out of rotation. Answered when that is done or has failed;
-/// balancers may take a while to hear of it.
+/// Takes the node out of rotation before it shuts down. The reply comes after success or failure;
+/// balancers may notice later.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Retire;
 
-/// The node has finished its last request: forget it. Answered when that is done or has failed.
+/// Deregisters the node after its last request. The reply comes after success or failure.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Depart;
@@ -77,7 +76,7 @@ pub struct Surroundings {
     pub peers: Recipient<PeersFound>,
     /// Receives the permission to found or join.
     pub permitted: Recipient<Permitted>,
-    /// How far the node has come.
+    /// Returns the node's current state.
     pub state: Arc<dyn Fn() -> NodeState + Send + Sync>,
     /// Random numbers.
     pub dice: fn() -> u64,
@@ -91,12 +90,12 @@ impl fmt::Debug for Surroundings {
     }
 }
 
-/// The started discovery: how the node takes its leave of it.
+/// The recipients for shutting down a running discovery.
 #[derive(Debug, Clone)]
 pub struct DiscoveryHandle {
-    /// Out of rotation.
+    /// Takes the node out of rotation.
     pub retire: Recipient<Retire>,
-    /// Gone.
+    /// Deregisters the node.
     pub depart: Recipient<Depart>,
 }
 

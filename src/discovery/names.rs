@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 
 /// The most concurrent lookups. The system abandons an unanswered one after about 10 to 30 s.
 const MOST_AT_ONCE: usize = 16;
-/// A name is not looked up again earlier.
+/// The shortest time between two lookups of a name.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The resolver that all threads share.
@@ -29,7 +29,7 @@ type LookUp = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 /// The cached result for a name.
 #[derive(Debug, Clone, Default)]
 pub struct ResolvedName {
-    /// The addresses that it had when it was last looked up with success.
+    /// The addresses from the last successful lookup.
     pub addresses: Vec<SocketAddr>,
     /// The error of the last lookup.
     pub trouble: Option<String>,
@@ -38,8 +38,8 @@ pub struct ResolvedName {
     is_under_way: bool,
 }
 
-/// The addresses of `host:port`: those that are known, at once. Only a name that never had any is
-/// waited for, until the system gives up; callers have deadlines of their own.
+/// Returns the cached addresses of `host:port` at once. It waits for the lookup only if there are
+/// none, so callers need their own deadline.
 pub async fn addresses(name: &str) -> io::Result<Vec<SocketAddr>> {
     NAMES.addresses(name).await
 }

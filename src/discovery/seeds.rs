@@ -1,5 +1,5 @@
-//! A list of addresses from the operator. Names in it are looked up again and again: an orchestrator
-//! may give one name to all nodes, and a node that moves takes its name along.
+//! Discovery from the operator's list of seeds. Names are resolved repeatedly, because one name may
+//! stand for all nodes, and a node may change its address.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::dynamo::membership::lifecycle::Permission;
 
 /// How often names are looked up.
 const ROUND: Duration = Duration::from_secs(5);
-/// How long the others wait for a name whose server is silent.
+/// The longest wait for a name in one round.
 const LOOK_UP_TIME: Duration = Duration::from_secs(2);
 
 /// The addresses, as the operator wrote them.
@@ -66,7 +66,7 @@ impl Seeds {
         }
     }
 
-    /// A round in which no name is known takes nothing back: it is the resolver that is away.
+    /// Publishes changed addresses. A round without any address is ignored as a resolver failure.
     fn publish(&mut self, found: &[(String, ResolvedName)]) {
         let at = |known: &ResolvedName| known.addresses.iter().map(ToString::to_string).collect();
         let found = found.iter().map(|(seed, known)| (seed.clone(), at(known)));

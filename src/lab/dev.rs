@@ -25,7 +25,7 @@ const READY_WITHIN: Duration = Duration::from_mins(2);
 /// How often they are asked.
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
-/// How long the nodes may take to end in good order.
+/// How long the nodes may take to shut down gracefully.
 const STOP_WITHIN: Duration = Duration::from_secs(10);
 
 /// The arguments of `quorate dev`.
@@ -98,8 +98,7 @@ pub(crate) async fn run(options: DevOptions, streams: &mut Streams<'_>) -> Resul
     result
 }
 
-/// All nodes but those that have left their cluster: such a node would end at once, and the start
-/// with it.
+/// Leaves out the nodes that have left their cluster. They would exit at once and fail the start.
 fn without_departed(
     layout: Vec<NodeProcess>,
     streams: &mut Streams<'_>,
@@ -117,7 +116,7 @@ fn without_departed(
     Ok(members)
 }
 
-/// From the start of the nodes to the wish to end them.
+/// Waits until the nodes are ready, and then reports exits until a stop signal arrives.
 async fn supervise(
     nodes: &mut Vec<NodeProcess>,
     secure: Option<&Secure>,
@@ -177,7 +176,7 @@ async fn until_ready(
     }
 }
 
-/// Takes out the nodes whose process has ended, each with how.
+/// Removes the nodes that have exited, and returns them with their exit status.
 fn take_ended(nodes: &mut Vec<NodeProcess>) -> Result<Vec<(NodeProcess, ExitStatus)>, Error> {
     let (mut ended, mut left) = (Vec::new(), Vec::new());
     for mut node in nodes.drain(..) {
@@ -223,7 +222,7 @@ fn show(
     Ok(streams.data.flush()?)
 }
 
-/// Ends every node: asked first, and forced when its time is over.
+/// Stops every node with SIGTERM, and with SIGKILL after a timeout.
 async fn stop(
     nodes: &mut Vec<NodeProcess>,
     events: &mut Events,

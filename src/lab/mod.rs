@@ -63,7 +63,7 @@ pub(crate) enum Error {
     Random(#[from] getrandom::Error),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
-    /// A stream of this process.
+    /// Standard output or standard error failed.
     #[error(transparent)]
     Stream(#[from] io::Error),
 }

@@ -1,5 +1,5 @@
-//! Numbers that look random and cost nothing (`SplitMix64`, Steele et al. 2014). Two runs with the
-//! same arguments ask for the same keys in the same order.
+//! Fast pseudo-random numbers (`SplitMix64`, Steele et al. 2014). Two runs with the same arguments
+//! use the same keys in the same order.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The verbs of `quorate cluster` and what they take.
+//! The subcommands of `quorate cluster` and their arguments.
 
 use std::num::{NonZeroU32, NonZeroU64};
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use crate::cli::admin::AdminArgs;
 use crate::dynamo::node_id::NodeId;
 use crate::terminal::OutputArgs;
 
-/// What can be done with a cluster's members.
+/// The subcommands of `quorate cluster`.
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Verb {
     /// Show what is staged, and what it would move
@@ -150,7 +150,7 @@ pub(in crate::cli) enum Verb {
     },
 }
 
-/// What every verb takes that changes something.
+/// The arguments of every subcommand that changes the cluster.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ChangeArgs {
     /// Show what it would do, and do nothing
@@ -163,7 +163,7 @@ pub(in crate::cli) struct ChangeArgs {
     pub(super) admin: AdminArgs,
 }
 
-/// What may be limited.
+/// The subject of `quorate cluster limit`.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 pub(in crate::cli) enum Limited {
     /// The partitions on their way to new owners

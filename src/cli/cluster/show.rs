@@ -1,4 +1,4 @@
-//! Plans and transfers for people.
+//! Prints plans and transfers as text.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use crate::terminal::{Streams, cell, flag, joined, list, number, table, with_head};
 
-/// Reasons told in one line.
+/// The most reasons for waiting in one progress line.
 const REASONS: usize = 3;
 
-/// A number of bytes as people say it.
+/// Formats a size with a binary unit and one decimal.
 fn bytes(count: u64) -> String {
     let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
     let Some((bits, unit)) = units.into_iter().find(|(bits, _)| count >> bits > 0) else {
@@ -20,7 +20,7 @@ fn bytes(count: u64) -> String {
     format!("{}.{} {unit}", tenths / 10, tenths % 10)
 }
 
-/// What is staged and what it would do.
+/// Prints the staged changes and their effects.
 pub(super) fn plan(plan: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     let (epoch, staged) = (number(plan, "epoch"), list(plan, "staged"));
     let out = &mut *streams.data;
@@ -59,9 +59,9 @@ pub(super) fn plan(plan: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     node_list(plan, "silent", silent, out)?;
     node_list(plan, "spared", "these do not answer and get nothing: ", out)?;
     node_list(plan, "waits_for", unreachable, out)?;
-    // What follows goes another way, and must not come first.
+    // Standard error is unbuffered, and must not overtake this output.
     out.flush()?;
-    // Said even if it is nobody, so that what is committed is what was shown.
+    // The list is printed even if it is empty, so that the commit matches the plan shown.
     let without = match list(plan, "spared") {
         [] => "none".to_owned(),
         spared => joined(spared, ","),
@@ -75,7 +75,7 @@ pub(super) fn plan(plan: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// A line about some nodes, if there are any.
+/// Prints the text and the nodes in a field, if there are any.
 fn node_list(shown: &Value, field: &str, text: &str, out: &mut dyn Write) -> io::Result<()> {
     match list(shown, field) {
         [] => Ok(()),
@@ -83,7 +83,7 @@ fn node_list(shown: &Value, field: &str, text: &str, out: &mut dyn Write) -> io:
     }
 }
 
-/// The partitions that something is to be said of, every one.
+/// Lists all partitions that the plan puts at risk.
 pub(super) fn partition_warnings(plan: &Value, out: &mut dyn Write) -> io::Result<()> {
     for (field, text) in [
         ("zones_violated", "with fewer zones than there could be"),
@@ -106,7 +106,7 @@ pub(super) fn partition_warnings(plan: &Value, out: &mut dyn Write) -> io::Resul
     Ok(())
 }
 
-/// Numbers in order, those that follow on each other as one.
+/// Formats sorted numbers, with consecutive ones as ranges.
 fn ranges(numbers: &[Value]) -> String {
     let mut runs: Vec<(u64, u64)> = Vec::new();
     for n in numbers.iter().filter_map(Value::as_u64) {
@@ -125,7 +125,7 @@ fn ranges(numbers: &[Value]) -> String {
     ranges.collect::<Vec<_>>().join(", ")
 }
 
-/// What a change has made, or would make.
+/// Prints the result of a change, or of its dry run.
 pub(super) fn made(made: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     let (epoch, moving) = (number(made, "epoch"), number(made, "moving"));
     let out = &mut *streams.data;
@@ -149,7 +149,7 @@ pub(super) fn made(made: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// Who pulls how fast from now on, or would.
+/// Prints the new transfer limits and the nodes that apply them.
 pub(super) fn limited(limits: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     let rate = limits.get("bytes_s").and_then(Value::as_u64);
     let rate = rate.map_or_else(|| "any number of".to_owned(), |rate| rate.to_string());
@@ -164,7 +164,7 @@ pub(super) fn limited(limits: &Value, streams: &mut Streams<'_>) -> io::Result<(
     node_list(limits, "silent", "no answer from ", streams.data)
 }
 
-/// Everything that is on its way.
+/// Prints the transfers in progress and the old copies that nodes keep.
 pub(super) fn transfers(shown: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     let out = &mut *streams.data;
     if number(shown, "moving") == 0 {
@@ -208,13 +208,13 @@ pub(super) fn transfers(shown: &Value, streams: &mut Streams<'_>) -> io::Result<
     Ok(())
 }
 
-/// The end of what was waited for.
+/// Prints the last line of `--wait`.
 pub(super) fn at_rest(shown: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     let epoch = number(shown, "epoch");
     writeln!(streams.data, "done; epoch {epoch} is at rest")
 }
 
-/// How far a move is, in one line.
+/// The progress of a move, in one line.
 pub(super) fn progress(shown: &Value) -> String {
     let parting = list(shown, "parting");
     if number(shown, "moving") == 0 && !parting.is_empty() {

@@ -1,11 +1,10 @@
-//! Whether all is well with a cluster, as one of its nodes sees it; if not, what is wrong and what
-//! helps.
+//! The health summary of a cluster as one node sees it, with advice for each problem.
 
 use serde_json::Value;
 
 use crate::terminal::{cell, flag, list, number};
 
-/// The verdict, and a line for each thing to know.
+/// The verdict, followed by one line for each problem or change in progress.
 pub(super) fn of(status: &Value) -> Vec<String> {
     let (node, members) = (cell(status.get("node")), list(status, "members"));
     let is_ready = |m: &&Value| is_reachable(m) && state(m) == "READY";
@@ -40,7 +39,7 @@ fn state(of: &Value) -> String {
     cell(of.get("state"))
 }
 
-/// A member that is away, as the node sees it.
+/// The advice for a member that the node cannot reach.
 fn unreachable_member(name: &str, node: &str) -> String {
     format!(
         "{name} does not answer {node}: start it again. If it is gone for good: \
@@ -48,7 +47,7 @@ fn unreachable_member(name: &str, node: &str) -> String {
     )
 }
 
-/// A member whose clock is more than a second away.
+/// A warning if the member's clock differs by a second or more.
 fn clock(member: &Value, node: &str) -> Option<String> {
     let lead = member.get("clock_lead_ms").and_then(Value::as_i64)?;
     let seconds = Some(lead.unsigned_abs() / 1000).filter(|seconds| *seconds > 0)?;
@@ -59,7 +58,7 @@ fn clock(member: &Value, node: &str) -> Option<String> {
     ))
 }
 
-/// What is wrong with the node that answers, and with its ring.
+/// The problems of the answering node and of its ring.
 fn own_problems(status: &Value, node: &str) -> Vec<String> {
     let mut wrong = Vec::new();
     let state = state(status);
@@ -91,7 +90,7 @@ fn own_problems(status: &Value, node: &str) -> Vec<String> {
     wrong
 }
 
-/// What is as somebody wanted it, and not yet over.
+/// The changes that an operator has requested and that are not finished.
 fn in_progress(status: &Value) -> Vec<String> {
     let ring = at(status, "/ring");
     let mut lines = Vec::new();

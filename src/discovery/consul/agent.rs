@@ -13,15 +13,15 @@ use super::entry::ServiceEntry;
 use crate::config::ConsulConfig;
 use crate::discovery::names;
 
-/// How long the agent may take. It is on this machine, but some answers come from a server that is
-/// not, and that may have lost its leader.
+/// The timeout of a call. The agent is local, but forwards some calls to a server that may have no
+/// leader.
 pub(super) const ANSWER_TIME: Duration = Duration::from_secs(5);
 /// How long Consul waits for a change of the READY nodes, and the timeout of that call. Consul adds
 /// up to a sixteenth to the wait.
 const READY_WAIT: (Duration, Duration) = (Duration::from_mins(1), Duration::from_secs(75));
 /// Longest answer; an instance of a service takes some 2 KiB.
 const MAX_ANSWER_BYTES: usize = 16 * 1024 * 1024;
-/// As much of a refusal as is worth showing.
+/// The most characters shown of an error message.
 const MAX_REFUSAL_CHARS: usize = 200;
 
 /// Why a call to the agent failed.
@@ -33,7 +33,7 @@ pub enum ConsulError {
     /// The agent does not answer in time.
     #[error("Consul at {0} does not answer within {ANSWER_TIME:?}")]
     TimedOut(String),
-    /// It answers, but not this: no leader, no permission.
+    /// Consul refuses the call, for example without a leader or without permission.
     #[error("Consul answers {status}: {message}")]
     Refused {
         /// The HTTP status.
@@ -41,12 +41,12 @@ pub enum ConsulError {
         /// The agent's explanation.
         message: String,
     },
-    /// The answer is none of Consul's, or broke off.
+    /// The answer is incomplete, or is not from Consul.
     #[error("the answer of Consul at {0} makes no sense")]
     Unreadable(String),
 }
 
-/// The way to the agent; of the thread that made it.
+/// A client of the agent. It belongs to the thread that created it.
 #[derive(Clone)]
 pub struct Agent {
     client: awc::Client,
@@ -66,7 +66,7 @@ impl Agent {
         Self { client, consul }
     }
 
-    /// Asks for something; `None` if there is no such thing.
+    /// Sends a GET; `None` on status 404.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, ConsulError> {
         Ok(self.get_indexed(path, ANSWER_TIME).await?.map(|(it, _)| it))
     }
@@ -124,14 +124,14 @@ impl Agent {
         Ok(Some((read, index.unwrap_or(0))))
     }
 
-    /// Has the agent do something.
+    /// Sends a PUT without a body.
     pub async fn put(&self, path: &str) -> Result<(), ConsulError> {
         self.answered(self.request(Method::PUT, path).send())
             .await?;
         Ok(())
     }
 
-    /// Has the agent do something about this.
+    /// Sends a PUT with a JSON body.
     pub async fn put_json(&self, path: &str, body: &impl Serialize) -> Result<(), ConsulError> {
         self.answered(self.request(Method::PUT, path).send_json(body))
             .await?;

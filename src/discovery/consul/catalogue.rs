@@ -1,5 +1,4 @@
-//! Follows the catalogue: which nodes there are, by blocking queries; and whether this node is one
-//! of them.
+//! Follows the catalogue with blocking queries, to find the peers and this node's own entry.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -10,7 +9,7 @@ use tokio::time::Instant;
 
 use super::entry::{self, ServiceEntry};
 use super::repeated_error::RepeatedError;
-use super::{ConsulContext, ConsulSettings};
+use super::{ConsulContext, ConsulSettings, pause};
 use crate::discovery::PeersFound;
 
 /// How long Consul waits for a change, and the timeout of that call. Consul adds up to a sixteenth
@@ -20,9 +19,9 @@ const WAIT: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs
 /// The part of the catalogue that other tasks need.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct CatalogueView {
-    /// Since when it is answered, and has this node; nothing while it is not.
+    /// Since when the catalogue has been reachable and has listed this node without a gap.
     pub(super) since: Option<Instant>,
-    /// What this node is called there.
+    /// This node's service id in the catalogue.
     pub(super) own: Option<String>,
 }
 
@@ -46,7 +45,7 @@ pub(super) async fn follow(context: Rc<ConsulContext>) {
         } else {
             context.view.borrow_mut().since = None;
         }
-        context.pause().await;
+        pause(context.surroundings.dice).await;
     }
 }
 

@@ -9,9 +9,9 @@ use super::ConsulSettings;
 
 /// The interval of the agent's readiness check.
 const CHECK_EVERY: &str = "1s";
-/// How long the node may take to say so.
+/// The timeout of that check.
 const CHECK_TIME: &str = "1s";
-/// After how long a node that is gone is forgotten, unless it comes back.
+/// Consul deregisters a node whose check has failed for this long.
 const FORGET_AFTER: &str = "10m";
 
 /// Name of a node's peer address in the metadata of its registration.
@@ -68,7 +68,7 @@ pub(super) struct ServiceEntry {
     pub(super) service: Service,
 }
 
-/// The machine whose agent knows it.
+/// The machine on which an instance runs.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct CatalogueNode {
@@ -78,7 +78,7 @@ pub(super) struct CatalogueNode {
     address: String,
 }
 
-/// An agent, as the agents know each other.
+/// An agent in Consul's gossip pool.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct GossipMember {
@@ -87,7 +87,7 @@ pub(super) struct GossipMember {
     tags: BTreeMap<String, String>,
 }
 
-/// A check of a service, as the agent that makes it knows it.
+/// A health check, as its agent reports it.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct AgentCheck {
@@ -134,7 +134,7 @@ impl Registration {
         self.check.status = "passing";
     }
 
-    /// Whether the agent knows exactly this.
+    /// Whether the agent's copy equals this registration.
     pub(super) fn is_known_as(&self, known: &Service) -> bool {
         let meta = known.meta.iter().flatten();
         let meta = meta.map(|(name, value)| (name.as_str(), value));
@@ -145,8 +145,8 @@ impl Registration {
 }
 
 impl GossipMember {
-    /// Whether the catalogue has another agent by its name. At another address it may be another
-    /// machine's, which is not ours to remove.
+    /// Whether the catalogue has this agent's name and address under another id. An entry with
+    /// another address may belong to another machine, and must stay.
     pub(super) fn conflicts_with(&self, known: &CatalogueNode) -> bool {
         let id = self.tags.get("id");
         let differs = id.is_some_and(|id| !known.id.is_empty() && *id != known.id);

@@ -1,5 +1,5 @@
-//! The lock that lets one new node go ahead at a time, by the crate `consul`. Its calls block, so
-//! they have a thread of their own.
+//! The join lock, implemented with the `consul` crate. Its calls block, so they run on their own
+//! thread.
 
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ const SESSION_LIFE: &str = "15s";
 /// Seconds for which a lock stays unavailable after its holder is lost.
 const LOCK_DELAY: u64 = 1;
 
-/// The crate's call has failed. Why it does not say: it takes every refusal for bad JSON.
+/// A call of the `consul` crate failed. The crate reports every refusal as invalid JSON, so the
+/// cause is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("Consul does not answer, or refuses")]
 pub(super) struct NoAnswer;
@@ -31,12 +32,12 @@ pub(super) struct JoinLock {
     session: Option<String>,
 }
 
-/// Take the lock, or keep it; whether this node has it now.
+/// Acquires or renews the lock. Returns whether this node holds it.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Result<bool, NoAnswer>")]
 pub(super) struct Hold;
 
-/// Let others have the lock.
+/// Releases the lock.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct Release;
@@ -129,7 +130,7 @@ impl Handler<Hold> for JoinLock {
     }
 }
 
-/// What cannot be given back ends with its session.
+/// Errors are ignored, because the lock also ends when its session expires.
 impl Handler<Release> for JoinLock {
     type Result = ();
 

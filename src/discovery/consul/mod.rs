@@ -109,16 +109,9 @@ impl ConsulContext {
         }
         self.view.borrow().own.clone()
     }
-
-    /// Sleeps for one polling interval.
-    async fn pause(&self) {
-        let quarter = u64::try_from(POLL_EVERY.as_millis()).unwrap_or(u64::MAX) / 4;
-        let jitter = Duration::from_millis((self.surroundings.dice)() % quarter);
-        sleep(POLL_EVERY + jitter).await;
-    }
 }
 
-/// Balancers that ask Consul hear from it that the node is out of rotation.
+/// Puts the service into maintenance mode, which takes it out of the balancers.
 impl Handler<Retire> for Consul {
     type Result = ResponseFuture<()>;
 
@@ -162,4 +155,10 @@ impl Handler<Depart> for Consul {
             }
         })
     }
+}
+
+/// Sleeps for one polling interval.
+async fn pause(dice: fn() -> u64) {
+    let quarter = u64::try_from(POLL_EVERY.as_millis()).unwrap_or(u64::MAX) / 4;
+    sleep(POLL_EVERY + Duration::from_millis(dice() % quarter)).await;
 }

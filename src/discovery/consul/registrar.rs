@@ -6,10 +6,10 @@ use std::rc::Rc;
 use slog::info;
 use tokio::sync::watch;
 
-use super::ConsulContext;
 use super::agent::ConsulError;
 use super::entry::{self, AgentCheck, GossipMember, Registration, Service, ServiceEntry};
 use super::repeated_error::RepeatedError;
+use super::{ConsulContext, pause};
 use crate::dynamo::membership::lifecycle::NodeState;
 
 /// Checks of the agent for each check of the catalogue.
@@ -33,7 +33,7 @@ pub(super) async fn keep(context: Rc<ConsulContext>, mut leaving: watch::Receive
         }
         tokio::select! {
             _ = leaving.changed() => return,
-            () = context.pause() => {}
+            () = pause(context.surroundings.dice) => {}
         }
     }
 }

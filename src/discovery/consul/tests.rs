@@ -1,5 +1,5 @@
-//! Against an agent made up here, which can be what a real one is only now and then: empty, reset,
-//! slow, without a leader, forbidding. `tests/machine/discovery.rs` asks a real one.
+//! Tests against a fake agent that can be empty, reset, slow, leaderless or forbidding.
+//! `tests/machine/discovery.rs` uses a real one.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -319,7 +319,7 @@ async fn nodes_do_not_look_in_step() {
     ];
     for (dice, want) in rows {
         let begun = tokio::time::Instant::now();
-        rest(dice).await;
+        pause(dice).await;
         assert_eq!(begun.elapsed(), Duration::from_millis(want));
     }
 }

@@ -1,5 +1,5 @@
-//! Lets one new node go ahead at a time, by a lock in Consul. The lock is a courtesy that saves
-//! proposals; what keeps two joins apart is the ring's promise, so nothing hangs on it.
+//! Lets one new node join at a time, with a lock in Consul. The lock only avoids competing
+//! proposals. Safety does not depend on it, because the ring's consensus orders the joins.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -7,18 +7,18 @@ use std::time::Duration;
 use slog::{Logger, info, warn};
 use tokio::time::Instant;
 
-use super::ConsulContext;
 use super::join_lock::{Hold, JoinLock, NoAnswer, Release};
 use super::repeated_error::RepeatedError;
+use super::{ConsulContext, pause};
 use crate::discovery::Permitted;
 use crate::dynamo::membership::lifecycle::{NodeState, Permission};
 
-/// How long the catalogue must have had this node until a cluster is founded: nodes that serve
-/// have registered again by then, if Consul had forgotten them.
+/// The catalogue must list this node for this long before it founds a cluster. If Consul has lost
+/// its data, the running nodes register again within that time.
 const CALM: Duration = Duration::from_secs(5);
 /// How long a node may hold the lock without having become a member.
 const MAX_TURN: Duration = Duration::from_mins(1);
-/// How long it then lets the others try.
+/// How long it then waits before it tries again.
 const STEP_BACK: Duration = Duration::from_secs(10);
 
 /// Holds the lock while the node joins, and publishes its permission, until the node stops.
@@ -48,7 +48,7 @@ pub(super) async fn take(context: Rc<ConsulContext>) {
         if published.replace(permission) != Some(permission) {
             surroundings.permitted.do_send(Permitted(permission));
         }
-        context.pause().await;
+        pause(context.surroundings.dice).await;
     }
 }
 
@@ -95,7 +95,7 @@ impl LockTurn {
         }
     }
 
-    /// A lock that Consul does not confirm is no lock.
+    /// Records Consul's answer. Without a confirmation, the lock counts as lost.
     fn answered(
         &mut self,
         answer: Result<bool, NoAnswer>,

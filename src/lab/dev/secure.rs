@@ -12,10 +12,10 @@ use crate::lab::Error;
 use crate::security::certificate::trusting;
 use crate::security::tokens::{Caller, Grant};
 
-/// How the certificate names the nodes.
+/// The host names in the certificate.
 const NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// The files.
+/// The directory of these files.
 pub(super) struct Secure {
     dir: PathBuf,
 }
@@ -27,7 +27,7 @@ impl Secure {
             dir: dir.join("secure"),
         };
         fs::create_dir_all(&secure.dir).map_err(Error::file(&secure.dir))?;
-        // The last file that is made stands for all.
+        // This file is written last, so all others exist if it does.
         if !secure.file("key.pem").exists() {
             secure.make()?;
         }
@@ -83,7 +83,7 @@ impl Secure {
         flags.into_iter().flat_map(words).collect()
     }
 
-    /// How the nodes are known.
+    /// The credentials that trust the nodes' certificate.
     pub(super) fn credentials(&self) -> Result<Credentials, Error> {
         let tls = trusting("--ca-file", Some(&self.file("ca.pem"))).map_err(Error::Secure)?;
         Ok(Credentials {

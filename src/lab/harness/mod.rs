@@ -1,4 +1,4 @@
-//! A cluster of real processes, and everything that can be done to them.
+//! A cluster of real processes, and the faults that can be injected into it.
 
 pub(super) mod node;
 pub(super) mod relay;
@@ -26,7 +26,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
-/// Ports are looked for from here on, below those that systems give to connections.
+/// The start of the port range. The range lies below the ephemeral ports.
 const FIRST_PORT: u16 = 10_000;
 
 /// The size of the port range. Each node takes ten.
@@ -43,13 +43,13 @@ const FAKE_TIME: [&str; 4] = [
 /// The client addresses of the members, as they are now.
 pub(super) type Endpoints = Rc<RefCell<Vec<String>>>;
 
-/// Some nodes, and perhaps a relay between them. A node goes by its place; once it has left, another
-/// one may take that.
+/// The nodes, and an optional relay between them. A node is identified by its index. A new node may
+/// reuse the index of one that has left.
 pub(super) struct Cluster {
     nodes: Vec<NodeProcess>,
     flags: Vec<String>,
     members: BTreeSet<usize>,
-    /// Those whose process was ended on purpose, or may end by itself.
+    /// The nodes that were killed on purpose, or that are expected to exit.
     down: BTreeSet<usize>,
     relay: Option<Relay>,
     endpoints: Endpoints,
@@ -184,7 +184,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The node has become a member: clients may go there.
+    /// Adds the node to the members, so that clients use it.
     pub(super) fn joined(&mut self, node: usize) {
         self.members.insert(node);
         self.publish_endpoints();
@@ -214,7 +214,7 @@ impl Cluster {
         }
     }
 
-    /// How much of what nodes sent to each other was treated badly so far.
+    /// The number of reads that the relay has delayed or dropped so far.
     pub(super) fn disturbed(&self) -> u64 {
         self.relay.as_ref().map_or(0, Relay::disturbed)
     }

@@ -170,7 +170,7 @@ impl NodeProcess {
         Ok(ended.flatten())
     }
 
-    /// Whether there is a process.
+    /// Whether the process is running.
     pub(crate) fn runs(&mut self) -> io::Result<bool> {
         Ok(self.process.is_some() && self.ended()?.is_none())
     }
@@ -200,14 +200,14 @@ impl NodeProcess {
         Ok(runs)
     }
 
-    /// Removes all that it has on its disk; `false` if there was nothing.
+    /// Removes the data directory; `false` if there was none.
     pub(crate) fn wipe(&self) -> Result<bool, Error> {
         let existed = self.dir.exists();
         fs::remove_dir_all(&self.dir).map_err(Error::file(&self.dir))?;
         Ok(existed)
     }
 
-    /// The error that its end is, with the last lines it wrote.
+    /// The error for an unexpected exit, with the end of the node's log.
     pub(crate) fn died(&self, status: ExitStatus) -> Error {
         match fs::read(&self.log) {
             Ok(bytes) => Error::NodeDied {
@@ -232,7 +232,7 @@ fn address(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
 
-/// What fits a node among others on one machine, unless its user says otherwise by variable or flag.
+/// Defaults for nodes that share a machine. The user's variables and flags override them.
 fn defaults(nodes: usize) -> [(&'static str, String); 4] {
     let cores = available_parallelism().map_or(1, usize::from);
     let workers = (cores / nodes.max(1)).max(1);

@@ -1,5 +1,5 @@
-//! Bad networks without root: every byte between two nodes passes here, where it may be kept, held
-//! back, or lost with its connection, for each direction of each pair.
+//! Network faults without root. All traffic between nodes passes through this relay, which can
+//! block, delay or break each direction of each link.
 //!
 //! A node is known to the others by its relay's address. Nodes name themselves in a header of every
 //! call.
@@ -22,42 +22,42 @@ use crate::client::response::header;
 use crate::lab::random::Random;
 use crate::wire::peer::FROM_HEADER;
 
-/// Longest head of a call that is waited for.
+/// The longest request head.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 
 const READ_BYTES: usize = 16 * 1024;
 
-/// How late everything is on a slow link, and how many bytes a second pass.
+/// The delay of a slow link, and its bytes per second.
 const SLOW: (Duration, u32) = (Duration::from_millis(150), 64 * 1024);
 
-/// How late everything is on a lossy link, and of how many pieces one ends its connection.
+/// The delay of a lossy link, and n: one read in n breaks the connection.
 const LOSSY: (Duration, usize) = (Duration::from_millis(5), 5);
 
-/// What becomes of what one node sends to another.
+/// The fault on a directed link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::lab) enum Treatment {
-    /// Nothing passes; it does once the cut is over.
+    /// Data is held back until the link heals.
     Cut,
-    /// As over a bad long line.
+    /// Data is delayed and throttled.
     Slow,
     /// Connections break again and again.
     Lossy,
 }
 
-/// The directions that are treated badly.
+/// The directed links that have a fault.
 type Treated = HashMap<(usize, usize), Treatment>;
 
-/// The relay before every node. Its connections end with it.
+/// The relay in front of all nodes. Dropping it closes its connections.
 pub(super) struct Relay {
     links: Rc<Links>,
     _listeners: JoinSet<()>,
 }
 
 struct Links {
-    /// The nodes' names, by their places.
+    /// The nodes' names, by index.
     names: Vec<String>,
     treated: watch::Sender<Treated>,
-    /// How many pieces were treated badly.
+    /// The number of reads that were delayed or dropped.
     disturbed: Cell<u64>,
     random: RefCell<Random>,
 }
@@ -89,7 +89,7 @@ impl Relay {
                 while let Ok((stream, _)) = listener.accept().await {
                     let links = Rc::clone(&links);
                     connections.spawn_local(async move {
-                        // Its end is what both sides see.
+                        // Both sides see an error as a closed connection.
                         drop(links.carry(stream, node, behind).await);
                     });
                     while connections.try_join_next().is_some() {}
@@ -102,13 +102,13 @@ impl Relay {
         })
     }
 
-    /// Treats these directions so, and all others well.
+    /// Applies the treatment to these directed links, and heals all others.
     pub(super) fn treat(&self, links: &[(usize, usize)], treatment: Treatment) {
         let treated = links.iter().map(|link| (*link, treatment)).collect();
         self.links.treated.send_replace(treated);
     }
 
-    /// How many pieces have been treated badly so far.
+    /// The number of reads that were delayed or dropped so far.
     pub(super) fn disturbed(&self) -> u64 {
         self.links.disturbed.get()
     }
@@ -159,7 +159,7 @@ impl Links {
         }
     }
 
-    /// Holds a piece back as its link is treated; `false` if the connection is to break.
+    /// Delays a read according to its link's treatment; `false` if the connection must break.
     async fn apply_treatment(&self, link: (usize, usize), bytes: usize) -> bool {
         let Some(treatment) = self.treated.borrow().get(&link).copied() else {
             return true;

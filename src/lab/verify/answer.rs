@@ -12,16 +12,16 @@ use super::history::{ClientAction, ClientOutcome};
 use crate::client::connection::Broken;
 use crate::client::{self, Client, Request};
 
-/// How long a connection may take to come about: the nodes are near.
+/// The connect timeout. It is short because the nodes are nearby.
 const CONNECT_TIME: Duration = Duration::from_secs(1);
 
-/// Longer than any operation may take: 4 s and a half, and some for a busy machine.
+/// Longer than the 4.5 s that an operation may take, with a margin for a busy machine.
 const ANSWER_TIME: Duration = Duration::from_secs(6);
 
 /// The observed result of an operation.
 #[derive(Debug, Default)]
 pub(super) struct ObservedAnswer {
-    /// In a word or two, for people.
+    /// The status and error code, or the connection error.
     pub(super) text: String,
     pub(super) result: ClientOutcome,
     /// Fallbacks among those that acknowledged.

@@ -33,7 +33,7 @@ pub(super) enum Verdict {
     /// Every promise was kept, and the run could have shown otherwise.
     Ok,
     Violated,
-    /// The run shows nothing.
+    /// The run is inconclusive.
     Void,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct CheckReport {
     pub(super) verdict: Verdict,
     /// Each broken promise once for each value.
     pub(super) violations: Vec<Violation>,
-    /// Why the run shows nothing; empty if it does.
+    /// Why the run is inconclusive; empty if it is conclusive.
     pub(super) void: Vec<String>,
     pub(super) counts: RunCounts,
 }

@@ -1,4 +1,4 @@
-//! Does the scheduled faults to the cluster, and records of each whether it had an effect.
+//! Injects the scheduled faults, and records whether each had an effect.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -18,18 +18,18 @@ use crate::lab::harness::relay::Treatment;
 use crate::lab::harness::{Cluster, fake_time};
 use crate::terminal::Streams;
 
-/// Between two nodes of a restart storm.
+/// The pause between two nodes of a restart storm.
 const STORM_EVERY: Duration = Duration::from_millis(400);
 
 /// How often the nodes are asked whether all is repaired.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// What happens to the cluster of a run.
+/// The fault injector of a run.
 pub(super) struct Faults<'a, 'b> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) recorder: &'a RefCell<Recorder>,
     pub(super) streams: &'a mut Streams<'b>,
-    /// Whether a node has lost its disk: the next one may do so only once that is repaired.
+    /// Whether a node has lost its disk. A further loss must then wait for the repair.
     pub(super) disk_lost: bool,
 }
 
@@ -39,9 +39,9 @@ struct ActiveFault {
     record: RecordedFault,
     /// When it really began, which is later than scheduled on a busy machine.
     began: Instant,
-    /// How much the relay had disturbed before.
+    /// The relay's count of disturbed reads when the fault began.
     disturbed: u64,
-    /// Has the change of members made that is not over yet.
+    /// Drives the fault's membership change, if it has one.
     operator: Option<Operator>,
 }
 
@@ -51,11 +51,11 @@ impl Faults<'_, '_> {
     pub(super) async fn run(
         mut self,
         steps: &[ScheduledFault],
-        begin: Instant,
+        start: Instant,
     ) -> Result<Option<String>, Error> {
         let mut steps = steps.iter().peekable();
         while let Some(step) = steps.next() {
-            sleep_until(begin + step.from).await;
+            sleep_until(start + step.from).await;
             let first = self.begin(step).await?;
             let began = first.began;
             let (mut open, mut end) = (vec![first], began + step.duration());
@@ -182,7 +182,7 @@ fn target(cluster: &Cluster, fault: &InjectedFault) -> String {
 }
 
 impl ActiveFault {
-    /// Does the fault, and notes whether it found something to harm.
+    /// Injects the fault, and records whether it had an effect.
     async fn inject(&mut self, cluster: &mut Cluster) -> Result<(), Error> {
         self.record.had_effect = match &self.fault {
             InjectedFault::Kill(node) => cluster.kill(*node)?,
@@ -273,8 +273,11 @@ mod tests {
             let begin = Instant::now();
             tokio::time::advance(Duration::from_secs(late)).await;
             assert_eq!(faults.run(&steps, begin).await.unwrap(), None);
-            let recorded = recorder.into_inner().history.faults;
-            let seconds = recorded.iter().map(|f| (f.until - f.from) / 1_000_000);
+            let history = recorder.into_inner().history;
+            let seconds = history
+                .faults
+                .iter()
+                .map(|f| (f.until - f.from) / 1_000_000);
             assert_eq!(seconds.collect::<Vec<_>>(), [2, 4, 3], "{late} s late");
         }
     }

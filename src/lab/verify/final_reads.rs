@@ -1,4 +1,4 @@
-//! After the faults: do the replicas become equal, and what does every node show?
+//! The checks after the faults: replica convergence, and the final reads from every node.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +29,7 @@ const READERS: usize = 3;
 /// Final readers are numbered from here.
 const FIRST_READER: u32 = 1000;
 
-/// How often a final read is tried, each time as a new operation, and how long after the last time.
+/// The attempts of a final read, each recorded as an operation, and the pause after a failure.
 const ATTEMPTS: usize = 5;
 const AFTER_FAILURE: Duration = Duration::from_millis(200);
 
@@ -162,12 +162,12 @@ async fn list(client: &mut Client, prefix: &str) -> Option<Listed> {
     }
 }
 
-/// What all of them begin with; other keys are not of this run.
+/// The common prefix of the run's keys. It keeps other keys out of the list.
 fn common_prefix(keys: &[String]) -> String {
     let (Some(first), Some(last)) = (keys.first(), keys.last()) else {
         return String::new();
     };
-    // They are in order, so what these two share all of them do.
+    // The keys are sorted, so the first and the last determine the prefix.
     let shared = first.chars().zip(last.chars());
     shared.take_while(|(a, b)| a == b).map(|(a, _)| a).collect()
 }

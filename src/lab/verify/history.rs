@@ -23,7 +23,7 @@ pub(super) enum HistoryLine {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Run {
     pub(super) seed: u64,
-    /// The command that does it again.
+    /// The command that repeats the run.
     pub(super) command: String,
     /// The kinds of faults that had to happen.
     #[serde(default)]
@@ -34,7 +34,7 @@ pub(super) struct Run {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Operation {
     pub(super) id: u64,
-    /// Which client: its operations follow each other.
+    /// The client. Its operations never overlap.
     pub(super) session: u32,
     pub(super) endpoint: String,
     pub(super) phase: RunPhase,
@@ -46,17 +46,17 @@ pub(super) struct Operation {
     /// The name of the written value, unique within the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) value: Option<String>,
-    /// For how many seconds that lasts, if it is to expire.
+    /// The lifetime of the value in seconds, if it expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) ttl: Option<u64>,
     /// The operation whose answer carried the clock that was sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) clock: Option<u64>,
     pub(super) invoked: u64,
-    /// When its answer was there, or when it was given up.
+    /// When the answer arrived, or the request failed.
     pub(super) completed: u64,
     pub(super) result: ClientOutcome,
-    /// What exactly was answered, or why nothing was.
+    /// The status and error code, or the connection error.
     pub(super) answer: String,
     /// Of the acknowledgements, how many came from fallbacks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -69,18 +69,18 @@ pub(super) struct Operation {
     pub(super) token: Option<String>,
 }
 
-/// When in the run.
+/// The phase of the run in which an operation began.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum RunPhase {
-    /// No fault is there.
+    /// No fault is active.
     #[default]
     Calm,
-    /// At least one is.
+    /// At least one fault is active.
     Faults,
-    /// Everything is healed and had time to converge: the final reads, first …
+    /// The first round of final reads, after healing and convergence.
     Final1,
-    /// … and second.
+    /// The second round of final reads.
     Final2,
 }
 
@@ -101,7 +101,7 @@ pub(super) enum ClientAction {
 pub(super) enum ClientOutcome {
     /// Done.
     Ok,
-    /// Not done, never: 4xx, `not_applied`, or nothing was sent.
+    /// Certainly not applied: 4xx, `not_applied`, or nothing was sent.
     Fail,
     /// Unknown.
     #[default]
@@ -120,7 +120,7 @@ pub(super) struct RecordedFault {
     /// Whether the fault had an effect.
     #[serde(rename = "bit")]
     pub(super) had_effect: bool,
-    /// The part that the node had which was killed in the middle of a change.
+    /// The role of the node that was killed during a membership change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) role: Option<MoveRole>,
     /// How far the change had come.
@@ -128,19 +128,19 @@ pub(super) struct RecordedFault {
     pub(super) moment: Option<ChangeStage>,
 }
 
-/// What became of the replicas once all was well again, asked one by one.
+/// The result of comparing the replicas after the last fault.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Convergence {
     /// Microseconds until the owners converged, or until the wait timed out.
     pub(super) after: u64,
-    /// The keys whose owners still did not.
+    /// The keys whose owners still differed.
     pub(super) differing: Vec<String>,
 }
 
-/// What became of the ring once nothing failed any more.
+/// The state of the ring after the last fault.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Rest {
-    /// How long until nothing moved, in microseconds, or for how long it was waited in vain.
+    /// Microseconds until no partition moved, or until the wait timed out.
     pub(super) after: u64,
     /// Descriptions of activity that had not ended.
     pub(super) restless: Vec<String>,
@@ -167,7 +167,7 @@ impl History {
         }
     }
 
-    /// Takes one more line of text, the `number`-th of its file.
+    /// Parses and adds a line. `number` is its line number, for errors.
     pub(super) fn add_text(&mut self, number: usize, text: &str) -> Result<(), Error> {
         let invalid = |why| Error::History(format!("line {number} is not of a history: {why}"));
         self.add(serde_json::from_str(text).map_err(invalid)?);

@@ -26,7 +26,7 @@ pub(super) enum MembershipChange {
         old: usize,
         new: usize,
     },
-    /// One has ended for good, and is forgotten.
+    /// A node is killed permanently, and is forgotten.
     Forget(usize),
 }
 
@@ -57,7 +57,7 @@ pub(super) enum ChangeStage {
     Late,
 }
 
-/// A part that a node has in a change.
+/// A node's role in a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum MoveRole {
@@ -70,7 +70,7 @@ pub(super) enum MoveRole {
     Receiver,
 }
 
-/// In the order in which they are killed, each at the next of the moments.
+/// Kills cycle through the roles and the stages in this order.
 const ROLES: [MoveRole; 3] = [MoveRole::Proposer, MoveRole::Source, MoveRole::Receiver];
 const MOMENTS: [ChangeStage; 4] = [
     ChangeStage::Asked,
@@ -87,7 +87,7 @@ pub(super) struct Members {
     founders: usize,
     /// Kills in the middle of changes so far.
     kills: usize,
-    /// How often links were cut there.
+    /// Partitions in the middle of changes so far.
     cuts: usize,
 }
 
@@ -161,8 +161,7 @@ impl Members {
         old
     }
 
-    /// A kill in the middle of a change. Each has another role and another moment than the one before,
-    /// and every role is met at every moment before anything is repeated.
+    /// A kill during a change. Twelve consecutive kills cover every role at every stage.
     pub(super) fn kill(&mut self, random: &mut Random) -> MoveFault {
         let n = self.kills;
         self.kills += 1;
@@ -175,8 +174,7 @@ impl Members {
         }
     }
 
-    /// Links are cut in the middle of a change. Every other time, the first among them, a node is
-    /// killed while they are.
+    /// A partition during a change. Every second one, starting with the first, also kills a node.
     pub(super) fn cut(&mut self, cut: Vec<(usize, usize)>, random: &mut Random) -> MoveFault {
         let n = self.cuts;
         self.cuts += 1;

@@ -42,13 +42,13 @@ const LEAST_TO_CHANGE: u16 = 3;
 
 /// The options of a run.
 pub(crate) struct VerifyOptions {
-    /// The clients of a cluster that is there; if empty, one is started.
+    /// The client addresses of an existing cluster. If there are none, the run starts its own.
     pub(crate) endpoints: Vec<String>,
     pub(crate) credentials: Credentials,
     pub(crate) workloads: Vec<Workload>,
     /// The faults that happen, each kind once.
     pub(crate) faults: Vec<FaultKind>,
-    /// What all choices follow from.
+    /// The seed of all random choices.
     pub(crate) seed: u64,
     pub(crate) time: Duration,
     pub(crate) nodes: u16,
@@ -61,7 +61,7 @@ pub(crate) struct VerifyOptions {
     pub(crate) dir: Option<PathBuf>,
     pub(crate) history: Option<PathBuf>,
     pub(crate) flags: Vec<String>,
-    /// The command that does it again.
+    /// The command that repeats the run.
     pub(crate) command: String,
 }
 

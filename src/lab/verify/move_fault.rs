@@ -33,8 +33,8 @@ struct ListedTransfer {
     step: String,
 }
 
-/// Brings a change to the moment, does the fault, and makes it good again. Records what it hit;
-/// `false` if that was not while the change was under way.
+/// Drives a change to the fault's stage, injects the fault, heals it, and records its target.
+/// Returns `false` if the fault missed the change.
 pub(super) async fn inject(
     cluster: &mut Cluster,
     operator: &mut Operator,
@@ -105,7 +105,8 @@ fn left(all: &[ListedTransfer]) -> impl Iterator<Item = &ListedTransfer> {
     all.iter().filter(|t| t.step != "flipped")
 }
 
-/// Whether the move has come so far. `most` is how many partitions have been under way at once.
+/// Whether the move has reached this stage. `most` tracks the highest count of unflipped
+/// partitions.
 fn has_reached(when: ChangeStage, all: &[ListedTransfer], most: &mut usize) -> bool {
     let left = left(all).count();
     *most = left.max(*most);
@@ -117,7 +118,7 @@ fn has_reached(when: ChangeStage, all: &[ListedTransfer], most: &mut usize) -> b
     }
 }
 
-/// Kills a node before the one that was asked to commit has answered, or just afterwards.
+/// Kills a node during the commit request, or just after it.
 async fn during_commit(
     cluster: &mut Cluster,
     operator: &mut Operator,
@@ -208,7 +209,7 @@ fn restart(cluster: &mut Cluster, operator: &Operator, node: usize) -> Result<()
     Ok(())
 }
 
-/// The node that has this part now, or will have it if nothing moves yet.
+/// The node that has this role now, or will have it once partitions move.
 fn with_role(
     cluster: &Cluster,
     operator: &Operator,

@@ -1,5 +1,4 @@
-//! Changes of members as operators make them: staged, committed as they were shown, waited for. All
-//! by the admin listener, as `quorate cluster` does it.
+//! Makes membership changes through the admin API, as `quorate cluster` does: stage, commit, wait.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,34 +16,34 @@ use crate::lab::harness::Cluster;
 
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
-/// A change that is asked for again and again is agreed within this, or never.
+/// The time allowed for a change to be committed, with retries.
 const AGREED_WITHIN: Duration = Duration::from_secs(40);
 
-/// Once nothing fails any more a change is over within this, or never.
+/// The time allowed for a change to finish after the last fault.
 pub(super) const OVER_WITHIN: Duration = Duration::from_mins(1);
 
-/// Has one change made.
+/// Drives one membership change.
 pub(super) struct Operator {
     pub(super) change: MembershipChange,
-    /// Whether a node that comes waits to be committed; otherwise it joins by itself.
+    /// Whether a joining node waits for a commit, instead of joining automatically.
     staged: bool,
-    /// The members take turns in being asked.
+    /// Selects the member to contact. It advances after each failure.
     turn: usize,
 }
 
-/// How things are, as one member says.
+/// A member's answer to `/status`.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Status {
     pub(super) ring: RingStatus,
     members: Vec<ListedMember>,
-    /// By the node they are for.
+    /// The hints that it holds, by target node.
     pub(super) hints: BTreeMap<String, Value>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct RingStatus {
     pub(super) epoch: u64,
-    /// Partitions on their way.
+    /// The number of moving partitions.
     pub(super) moving: u64,
     staged: Vec<String>,
 }
@@ -79,7 +78,7 @@ impl Operator {
         })
     }
 
-    /// As the cluster words it.
+    /// The change as it appears in the list of staged changes.
     pub(super) fn describe(&self, cluster: &Cluster) -> String {
         let name = |node| cluster.name(node);
         match self.change {
@@ -92,13 +91,13 @@ impl Operator {
         }
     }
 
-    /// The member whose turn it is to be asked.
+    /// The member to contact next.
     pub(super) fn contact(&self, cluster: &Cluster) -> Option<usize> {
         let running = cluster.running();
         running.get(self.turn % running.len().max(1)).copied()
     }
 
-    /// How things are; if a member is silent, the next one is asked the next time.
+    /// Fetches the status. After a failure, the next call contacts another member.
     pub(super) async fn poll_status(&mut self, cluster: &Cluster) -> Option<Status> {
         let status = status(&cluster.admin(self.contact(cluster)?)).await;
         self.turn += usize::from(status.is_none());
@@ -147,7 +146,7 @@ impl Operator {
         self.turn += usize::from(!done);
     }
 
-    /// Until partitions move, or have moved; whether that came about.
+    /// Drives the change until partitions move or have moved. Returns `false` on a timeout.
     pub(super) async fn until_agreed(&mut self, cluster: &mut Cluster) -> Result<bool, Error> {
         let deadline = Instant::now() + AGREED_WITHIN;
         while Instant::now() < deadline {
@@ -211,19 +210,20 @@ pub(super) async fn commit(admin: &str, epoch: u64) -> bool {
     send(admin, "POST", "/cluster/commit", &shown).await
 }
 
-/// Sends a request with a body; whether it was done.
+/// Sends a request with a body. Returns whether it succeeded.
 pub(super) async fn send(admin: &str, method: &'static str, path: &str, body: &Value) -> bool {
     let request = Request::json(method, path, Some(body));
     let answer: Option<IgnoredAny> = ask_json(&mut Client::new(admin), &request).await;
     answer.is_some()
 }
 
-/// How things are, as this node says.
+/// Fetches a node's status.
 pub(super) async fn status(admin: &str) -> Option<Status> {
     get_json(admin, "/status").await
 }
 
-/// What never came to rest although nothing fails any more; nothing if all did.
+/// Waits until all members have the same epoch and no partition moves. On a timeout, describes what
+/// is unfinished.
 pub(super) async fn still_moving(cluster: &Cluster, within: Duration) -> Vec<String> {
     let deadline = Instant::now() + within;
     loop {

@@ -26,14 +26,14 @@ const UNKNOWN_VALUE_CHARS: usize = 40;
 /// Records one run.
 pub(super) struct Recorder {
     pub(super) history: History,
-    /// The keys that were ever written to, or tried to.
+    /// The keys of all attempted writes.
     pub(super) keys: BTreeSet<String>,
     path: PathBuf,
     out: BufWriter<File>,
     failed: Option<io::Error>,
     begin: Instant,
     next: u64,
-    /// How many faults are there now.
+    /// The number of active faults.
     faults: usize,
     /// The hash of each written value, by name. Answers must match it.
     written: HashMap<String, u64>,
@@ -45,8 +45,7 @@ struct Named {
     w: String,
 }
 
-/// Does an operation, whose key, action and session are given, and records it. Gives its id and its
-/// answer.
+/// Performs and records an operation. Returns its id and its answer.
 pub(super) async fn perform(
     recorder: &RefCell<Recorder>,
     client: &mut Client,
@@ -73,7 +72,7 @@ pub(super) async fn perform(
 }
 
 impl Recorder {
-    /// Begins a history in this file; time begins too.
+    /// Creates the history file, and starts the run's clock.
     pub(super) fn create(path: &Path) -> Result<Self, Error> {
         let file = File::create(path).map_err(Error::file(path))?;
         Ok(Self {
@@ -130,7 +129,7 @@ impl Recorder {
         self.ends(read, &answer);
     }
 
-    /// A value of this name is about to be written, as this text.
+    /// Remembers the text of a value before it is written.
     pub(super) fn writes(&mut self, name: &str, text: &str) {
         self.written.insert(name.to_owned(), hash(text));
     }
@@ -149,7 +148,7 @@ impl Recorder {
         if let Err(error) = written.and_then(|()| self.out.write_all(b"\n")) {
             self.failed.get_or_insert(error);
         }
-        // A long run reads a million times, and verdicts show the clocks of writes.
+        // Reports need only the clocks of writes. Dropping those of reads saves memory.
         if let HistoryLine::Op(operation) = &mut line
             && operation.op == ClientAction::Get
         {
@@ -175,7 +174,7 @@ impl Recorder {
         self.record(HistoryLine::Fault(fault));
     }
 
-    /// Brings everything to the file; fails if any of it could not be written.
+    /// Flushes the file. Fails if any line could not be written.
     pub(super) fn finish(&mut self) -> Result<(), Error> {
         let flushed = self.out.flush();
         let result = self.failed.take().map_or(flushed, Err);

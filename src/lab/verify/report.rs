@@ -23,7 +23,7 @@ struct JsonReport<'a> {
     convergence_seconds: Option<f64>,
 }
 
-/// For programs: one JSON object.
+/// The report as one JSON object.
 pub(super) fn json(report: &CheckReport, history: &History) -> Result<Vec<u8>, serde_json::Error> {
     let run = history.run.as_ref();
     serde_json::to_vec(&JsonReport {
@@ -45,7 +45,7 @@ fn convergence_seconds(history: &History) -> Option<f64> {
     equal.then(|| (convergence.after / 1000) as f64 / 1000.0)
 }
 
-/// For people.
+/// Prints the report as text.
 pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History) -> io::Result<()> {
     let n = &report.counts;
     writeln!(

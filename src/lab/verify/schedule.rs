@@ -14,10 +14,10 @@ const LEAD: Duration = Duration::from_secs(2);
 /// How long a fault lasts, in milliseconds.
 const FAULT_MS: (usize, usize) = (2_000, 7_000);
 
-/// How long it is calm between two.
+/// The pause between two faults, in milliseconds.
 const CALM_MS: (usize, usize) = (1_500, 4_000);
 
-/// Nodes beside the founders, where members change.
+/// The spare nodes of a run with membership changes.
 const SPARES: u16 = 2;
 
 /// What can be done to a cluster.
@@ -58,7 +58,7 @@ pub(crate) enum FaultKind {
     PartitionDuringMove,
 }
 
-/// One fault, on nodes by their places.
+/// One fault. Nodes are given by index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum InjectedFault {
     Kill(usize),
@@ -89,7 +89,7 @@ impl ScheduledFault {
 }
 
 impl FaultKind {
-    /// As it is typed, and as histories name it.
+    /// The name on the command line and in histories.
     pub(crate) fn name(self) -> String {
         let value = self.to_possible_value();
         value.map_or_else(String::new, |v| v.get_name().to_owned())
@@ -114,8 +114,8 @@ impl FaultKind {
         ) || self.interrupts_change()
     }
 
-    /// Whether the other may begin while this one lasts. Links know one treatment at a time, and a
-    /// storm hits every node. What already has something in its middle has enough.
+    /// Whether `other` may begin during this fault. The relay applies one treatment at a time, a
+    /// storm hits every node, and an interrupted change already has a second fault.
     fn may_overlap(self, other: Self) -> bool {
         let is_single = matches!(other, Self::Kill | Self::Pause) || other.needs_relay();
         self != other
@@ -159,7 +159,7 @@ pub(super) fn schedule(
         let before = members.inside.clone();
         let (kind, fault) = match make_room(kind, &mut members, &mut random) {
             Some((other, room)) => {
-                // Its turn comes once there is room for it.
+                // The kind is scheduled again after the preparing change.
                 first.push(kind);
                 (other, InjectedFault::Change(room, None))
             }
@@ -275,10 +275,10 @@ fn links(nodes: &[usize]) -> Vec<(usize, usize)> {
     all.filter(|(a, b)| a != b).collect()
 }
 
-/// The directed links that are cut, as seen from the node in this place.
+/// The directed links that a partition cuts. `from` is the index of its first node.
 fn partition(nodes: &[usize], from: usize, random: &mut Random) -> Vec<(usize, usize)> {
     let (shape, count) = (random.below(4), nodes.len());
-    // The nodes in a ring that begins anywhere, and how many of them are on this side.
+    // Positions on a circle that starts at `from`. The first `side` of them form one half.
     let place = |node: usize| {
         let place = nodes.iter().position(|n| *n == node).unwrap_or(0);
         (place + count - from) % count
@@ -307,7 +307,7 @@ mod tests {
 
     use super::*;
 
-    /// All that happen.
+    /// All kinds except `none`.
     fn kinds() -> &'static [FaultKind] {
         &FaultKind::value_variants()[1..]
     }
@@ -387,7 +387,7 @@ mod tests {
         }
     }
 
-    /// Whoever is hit is a member, and whoever comes was none, whatever came before.
+    /// Faults hit only members, and only non-members join.
     #[test]
     fn only_members_are_hit_and_only_others_join() {
         let (mut struck, mut changes) = (0, 0);

@@ -167,7 +167,7 @@ impl Session<'_> {
             let turn = workload.turn(random, self.seen.contains_key(&key));
             return (turn, key);
         }
-        // They are spread over the whole run, so that every fault meets some.
+        // Creates are spread over the whole run, so that every fault meets some.
         if workload.turn(random, false) == NextOperation::Create && keys.made() <= bulk {
             (NextOperation::Create, keys.fresh())
         } else {

@@ -44,7 +44,7 @@ pub(super) enum NextOperation {
 }
 
 impl Workload {
-    /// The next turn; what needs something seen becomes a merge when nothing is.
+    /// Picks the next operation. One that needs a clock becomes a merge if the client has none.
     pub(super) fn turn(self, random: &mut Random, has_seen: bool) -> NextOperation {
         let roll = random.below(100);
         let turn = match (self, roll) {
@@ -71,12 +71,12 @@ impl Workload {
         }
     }
 
-    /// For how many seconds its values last; for ever if it does not say.
+    /// The lifetime of its values in seconds; `None` if they do not expire.
     pub(super) fn ttl(self) -> Option<u64> {
         (self == Self::W6).then_some(SESSION_SECONDS)
     }
 
-    /// The value of this name that the session writes, having seen these.
+    /// Builds the value that a session writes after it has read `seen`.
     pub(super) fn value(self, name: &str, session: u32, seen: &[Value]) -> Value {
         match self {
             Self::W1 => {
@@ -100,7 +100,7 @@ impl Workload {
     }
 }
 
-/// The counts of all siblings merged, and the session's own one more.
+/// Merges the counts of all siblings, and increments the session's own.
 fn count(session: u32, seen: &[Value]) -> BTreeMap<String, u64> {
     let mut out = BTreeMap::new();
     let maps = seen
@@ -118,7 +118,7 @@ fn count(session: u32, seen: &[Value]) -> BTreeMap<String, u64> {
 /// the check fast.
 pub(super) struct Keys {
     prefix: String,
-    /// The keys in use, by number, and how often they were.
+    /// The number and the use count of each active key.
     slots: [(usize, usize); SLOTS],
     next: usize,
 }
@@ -130,7 +130,7 @@ const SLOTS: usize = 3;
 const USES: usize = 120;
 
 impl Keys {
-    /// Keys whose names begin so.
+    /// Creates keys with this prefix.
     pub(super) fn new(prefix: String) -> Self {
         Self {
             prefix,
@@ -159,12 +159,12 @@ impl Keys {
         self.name(self.next - 1)
     }
 
-    /// Any that was ever made.
+    /// Any key created so far.
     pub(super) fn any(&self, random: &mut Random) -> String {
         self.name(random.below(self.next))
     }
 
-    /// How many were ever made.
+    /// The number of keys created so far.
     pub(super) fn made(&self) -> usize {
         self.next
     }

@@ -1,5 +1,4 @@
-//! Sets of a key's writes by their places: a key has a few hundred, and a set of them is a few
-//! words.
+//! Bit sets of a key's writes, by index. A key has only a few hundred writes.
 
 /// A set of small numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

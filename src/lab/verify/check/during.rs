@@ -1,4 +1,4 @@
-//! What every answer must keep at any time, and rule 4: what strict reads must keep during the run.
+//! The checks of every answer, and rule 4: the checks of strict reads during the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,7 +82,7 @@ fn is_firm(write: &Operation) -> bool {
     write.is_acked() && (write.strict || write.hinted == Some(0))
 }
 
-/// A strict read without something that owners had acknowledged before it.
+/// Finds a write that owners acknowledged before a strict read, and that the read misses.
 fn stale(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     let explained = key.explained_by(read);
     let due =
@@ -98,7 +98,7 @@ fn stale(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     }
 }
 
-/// A strict read with something that owners had acknowledged to be replaced or deleted before it.
+/// Finds a value in a strict read whose replacement or deletion owners had already acknowledged.
 fn returned(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     for (place, write) in key.among(&key.shown(read)) {
         let before = |y: &Operation| is_firm(y) && y.completed < read.invoked;
@@ -115,7 +115,7 @@ fn returned(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     }
 }
 
-/// A strict read without something that the session's last one showed.
+/// Finds a value that the session's previous strict read showed, and that this one misses.
 fn forgotten(key: &KeyHistory<'_>, before: &Operation, read: &Operation, findings: &mut Findings) {
     if before.completed > read.invoked {
         return;

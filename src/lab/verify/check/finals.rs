@@ -18,7 +18,7 @@ pub(super) fn check(key: &KeyHistory<'_>, findings: &mut Findings) {
     compare(key, &finals, findings);
 }
 
-/// Acknowledged, and neither there nor replaced by anything that had seen it.
+/// Finds an acknowledged write that is neither present nor covered.
 fn lost(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     let explained = key.explained_by(read);
     let acked = key.places(|w| w.is_acked() && w.op != ClientAction::Delete);
@@ -34,7 +34,7 @@ fn lost(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     }
 }
 
-/// There, although an acknowledged write or delete had covered it.
+/// Finds a value that is present although an acknowledged write or delete covered it.
 fn returned(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     for (place, write) in key.among(&key.shown(read)) {
         let deleted = key.acked_cover(place, |o| o.op == ClientAction::Delete);

@@ -12,12 +12,12 @@ use crate::lab::Error;
 /// How far the clocks of two nodes may be apart, and how much later an answer may be.
 const CLOCKS_MICROS: u64 = 1_000_000;
 
-/// One key's operations, ready to be asked.
+/// One key's operations, indexed for the checks.
 pub(super) struct KeyHistory<'a> {
     /// All, in the order of their invocation.
     pub(super) operations: Vec<&'a Operation>,
-    /// Creates, puts and deletes in that order, each with what it surely covers if it took effect;
-    /// sets are of their places in this list.
+    /// Creates, puts and deletes in that order, each with the writes that it covers if it took
+    /// effect. The sets hold indexes into this list.
     writes: Vec<(&'a Operation, Bits)>,
     /// Deletes that may have taken effect, and all that each may have covered.
     deletes: Vec<(&'a Operation, Bits)>,
@@ -49,13 +49,13 @@ impl<'a> KeyHistory<'a> {
         Ok(history)
     }
 
-    /// The writes in these places.
+    /// The writes with these indexes.
     pub(super) fn among(&self, places: &Bits) -> impl Iterator<Item = (usize, &'a Operation)> {
         let writes = self.writes.iter().map(|(write, _)| *write).enumerate();
         writes.filter(|(place, _)| places.contains(*place))
     }
 
-    /// The places of the writes for which `is_such` holds.
+    /// The indexes of the writes for which `is_such` holds.
     pub(super) fn places(&self, is_such: impl Fn(&Operation) -> bool) -> Bits {
         let writes = self.writes.iter().enumerate();
         let such = writes.filter(|(_, (write, _))| is_such(write));
@@ -139,8 +139,8 @@ impl<'a> KeyHistory<'a> {
         Ok(())
     }
 
-    /// A clock was answered before it was used, and what the answer showed was invoked before that:
-    /// so in the order of invocation everything is known when it is needed.
+    /// Computes what each write covers. One pass in order of invocation suffices, because a clock
+    /// covers only writes that were invoked before its use.
     fn follow_clocks(&mut self) -> Result<(), Error> {
         let operations = self.operations.iter();
         let sources: HashMap<u64, &Operation> = operations.map(|o| (o.id, *o)).collect();

@@ -1,5 +1,5 @@
-//! Correct histories: the product's own rules of causality over three replicas of one key, driven
-//! by rolls of dice, with writes of which the client never hears, early, late or never done.
+//! Generates correct histories from the product's own causality rules, on three replicas of one
+//! key. Unanswered writes take effect at once, later or never.
 
 use bytes::Bytes;
 

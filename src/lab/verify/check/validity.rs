@@ -12,7 +12,7 @@ const DETERMINATE_IN_FAULTS: usize = 30;
 /// The percentage of all operations that must have one.
 const DETERMINATE: usize = 90;
 
-/// What there was to check.
+/// The statistics of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct RunCounts {
     pub(crate) keys: usize,
@@ -21,9 +21,9 @@ pub(crate) struct RunCounts {
     pub(crate) ok: usize,
     pub(crate) fail: usize,
     pub(crate) info: usize,
-    /// Operations while a fault was there,
+    /// Operations during faults.
     pub(crate) in_faults: usize,
-    /// and those of them whose result is known.
+    /// Operations during faults whose result is known.
     pub(crate) determinate_in_faults: usize,
     /// Creates, puts and deletes.
     pub(crate) acked_writes: usize,
@@ -70,7 +70,7 @@ impl RunCounts {
     }
 }
 
-/// The reasons why the run shows nothing.
+/// The reasons why the run is inconclusive.
 pub(super) fn check(history: &History, counts: &RunCounts) -> Vec<String> {
     let mut out = Vec::new();
     if counts.acked_writes == 0 {
@@ -107,7 +107,7 @@ fn is_below(part: usize, whole: usize, percent: usize) -> bool {
     part * 100 < whole * percent
 }
 
-/// The final reads that should be there and are not: of every written key, from every node, twice.
+/// The missing final reads. Every written key must be read twice from every node.
 fn unread(history: &History) -> Vec<(&str, &str)> {
     let finals = || history.operations.iter().filter(|o| o.is_final());
     let mut nodes: BTreeSet<&str> = finals().map(|o| o.endpoint.as_str()).collect();

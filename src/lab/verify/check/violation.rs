@@ -1,4 +1,4 @@
-//! A broken promise, said so that a person understands it and finds the operations.
+//! Violations of promises, with a description and the operations involved.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -99,7 +99,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Violations as they are found, by breach, key and value: the same one again is only counted.
+/// The violations by kind, key and value. Repetitions are only counted.
 #[derive(Debug, Default)]
 pub(super) struct Findings(BTreeMap<(Breach, String, String), Violation>);
 
@@ -138,7 +138,7 @@ impl Findings {
         self.note(kind, read, (value, Some(other)), || text(value));
     }
 
-    /// Notes what no operation shows.
+    /// Records a violation that belongs to no single operation.
     pub(super) fn note_whole(&mut self, kind: Breach, key: &str, text: String) {
         let violation = Violation {
             kind,
