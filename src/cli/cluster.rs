@@ -40,7 +40,7 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
             epoch,
             without,
             common,
-        } => common.commit(epoch, without, streams).await,
+        } => common.commit_plan(epoch, without, streams).await,
         Verb::Revert { node, common } => {
             let plan = common
                 .send("revert", json!({"node": node}), streams)
@@ -135,7 +135,7 @@ impl ChangeArgs {
 
     /// Commits the plan of the given epoch. Without an epoch, prints the current plan and commits
     /// that.
-    async fn commit(
+    async fn commit_plan(
         &self,
         epoch: Option<u64>,
         without: Option<Vec<String>>,
