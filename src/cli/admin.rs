@@ -1,4 +1,4 @@
-//! Asking a node's admin listener.
+//! Requests to a node's admin listener.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,10 @@ use super::failure::CliError;
 use crate::client::Request;
 use crate::terminal::{OutputArgs, Streams};
 
-/// Where operators are served, and who asks.
+/// Prints an answer for people.
+pub(super) type Show = fn(&Value, &mut Streams<'_>) -> std::io::Result<()>;
+
+/// The admin addresses and the operator's credentials.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct AdminArgs {
     /// Admin addresses of nodes; the next is asked when one does not answer
@@ -34,7 +37,7 @@ pub(super) struct AdminArgs {
 }
 
 impl AdminArgs {
-    /// The answer to a GET.
+    /// Sends a GET, and returns the JSON of its answer.
     pub(super) async fn get(
         &self,
         path: &str,
@@ -43,7 +46,18 @@ impl AdminArgs {
         self.send("GET", path, None, streams).await
     }
 
-    /// The answer to any request.
+    /// Prints the answer to a GET.
+    pub(super) async fn print(
+        &self,
+        path: &str,
+        show: Show,
+        streams: &mut Streams<'_>,
+    ) -> Result<(), CliError> {
+        let answer = self.get(path, streams).await?;
+        Ok(self.output.report(&answer, show, streams)?)
+    }
+
+    /// Sends a request, and returns the JSON of its answer.
     pub(super) async fn send(
         &self,
         method: &'static str,
@@ -51,20 +65,11 @@ impl AdminArgs {
         body: Option<&Value>,
         streams: &mut Streams<'_>,
     ) -> Result<Value, CliError> {
-        let request = Request {
-            method,
-            path: path.to_owned(),
-            fields: String::new(),
-            body: body.map(|body| body.to_string().into_bytes()),
-        };
-        let credentials = self
-            .authority
-            .credentials(&self.admin, self.token_file.as_deref())?;
+        let request = Request::json(method, path, body);
+        let token = self.token_file.as_deref();
+        let credentials = self.authority.credentials(&self.admin, token)?;
         let how = (&credentials, self.timeout.timeout);
-        let answer = ask(&self.admin, how, &request, streams.chatter).await?;
-        if !answer.is_success() {
-            return Err(answer.refusal());
-        }
-        Ok(serde_json::from_slice(&answer.body)?)
+        let answer = ask(&self.admin, how, &request, streams.stderr).await?;
+        Ok(serde_json::from_slice(&answer.successful()?.body)?)
     }
 }

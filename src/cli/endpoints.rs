@@ -1,5 +1,5 @@
-//! Asking one of several nodes: the next when one does not answer, or says that it did nothing and
-//! another may.
+//! Sends a request to one of several nodes. It tries the next node if one does not answer, or
+//! refuses without effect.
 
 use std::collections::VecDeque;
 use std::io::Write;
@@ -17,10 +17,7 @@ use crate::security::certificate::trusting;
 use crate::terminal::printable;
 use crate::text;
 
-/// How long a request may take, by default.
-const DEFAULT_TIMEOUT: &str = "5";
-
-/// Where the REST API is.
+/// The client addresses and the client's credentials.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct EndpointArgs {
     /// Client addresses of nodes; the next is asked when one does not answer
@@ -52,7 +49,7 @@ pub(super) struct AuthorityArgs {
 }
 
 impl EndpointArgs {
-    /// What the nodes are shown.
+    /// Loads the token and the trusted authorities.
     pub(super) fn credentials(&self) -> Result<Credentials, CliError> {
         let token = self.token_file.as_deref();
         self.authority.credentials(&self.endpoints, token)
@@ -60,7 +57,7 @@ impl EndpointArgs {
 }
 
 impl AuthorityArgs {
-    /// What nodes at these endpoints are shown.
+    /// Loads the token, and the trusted authorities if an endpoint uses HTTPS.
     pub(super) fn credentials(
         &self,
         endpoints: &[String],
@@ -69,10 +66,7 @@ impl AuthorityArgs {
         let authorization = match token {
             None => String::new(),
             Some(path) => {
-                let text = text::read(path).map_err(|source| CliError::File {
-                    path: path.to_owned(),
-                    source,
-                })?;
+                let text = text::read(path).map_err(CliError::file(path))?;
                 let token = text.trim();
                 if token.is_empty() || !token.bytes().all(|b| b.is_ascii_graphic()) {
                     return Err(CliError::Usage(
@@ -95,7 +89,7 @@ impl AuthorityArgs {
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(super) struct TimeoutArgs {
     /// How long each endpoint may take to answer
-    #[arg(long, value_name = "SECONDS", value_parser = seconds, default_value = DEFAULT_TIMEOUT)]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds, default_value = "5")]
     pub(super) timeout: Duration,
 }
 
@@ -109,7 +103,7 @@ pub(super) fn seconds(text: &str) -> Result<Duration, &'static str> {
         .ok_or("must be a number of seconds, more than 0 and at most a day")
 }
 
-/// An address to ask: `host:port`, with `https://` in front if it was typed so.
+/// Parses an endpoint into `host:port` or `https://host:port`.
 pub(super) fn host_port(text: &str) -> Result<String, &'static str> {
     let (scheme, address) = match text.split_once("://") {
         None => ("", text),
@@ -125,36 +119,42 @@ pub(super) fn host_port(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// The part of an error that every error has.
+/// The fields that every error answer has.
 #[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 struct ErrorBody {
-    #[serde(default)]
     message: String,
-    #[serde(default)]
     code: String,
-    #[serde(default)]
     outcome: String,
 }
 
 impl Answer {
-    /// The error that it is.
+    /// Turns an error answer into an error.
+    pub(super) fn successful(self) -> Result<Self, CliError> {
+        if !self.is_success() {
+            return Err(self.refusal());
+        }
+        Ok(self)
+    }
+
+    /// Converts this answer into an error.
     pub(super) fn refusal(&self) -> CliError {
-        let complaint = self.complaint();
+        let body = self.error_body();
         CliError::Refused {
             status: self.status,
-            code: complaint.code,
-            message: printable(&complaint.message),
-            may_appear: complaint.outcome == "unknown",
+            code: body.code,
+            message: printable(&body.message),
+            may_appear: body.outcome == "unknown",
         }
     }
 
-    /// Whether this node did nothing, for a reason that may not hold for another.
-    fn leaves_it_to_another(&self) -> bool {
-        self.status == 503 && self.complaint().outcome == "not_applied"
+    /// Whether the request had no effect, and another node may accept it.
+    fn is_retryable_elsewhere(&self) -> bool {
+        self.status == 503 && self.error_body().outcome == "not_applied"
     }
 
-    /// What an error says of itself. Something between us and the node may answer without saying.
-    fn complaint(&self) -> ErrorBody {
+    /// Parses the body of an error. A proxy may send a body in another format.
+    fn error_body(&self) -> ErrorBody {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| ErrorBody {
             message: "an answer that does not come from a node".to_owned(),
             ..ErrorBody::default()
@@ -162,15 +162,15 @@ impl Answer {
     }
 }
 
-/// Asks the endpoints in their order until one answers. An answer that leaves it to another node is
-/// kept in case nobody has a better one.
+/// Tries the endpoints in order until one answers. A retryable refusal is returned only if no other
+/// node gives a better answer.
 ///
 /// A write that is sent to a second node must carry an `Idempotency-Key`.
 pub(super) async fn ask(
     endpoints: &[String],
     (credentials, timeout): (&Credentials, Duration),
     request: &Request,
-    chatter: &mut dyn Write,
+    stderr: &mut dyn Write,
 ) -> Result<Answer, CliError> {
     let mut tried = Vec::new();
     let mut refused = None;
@@ -178,7 +178,7 @@ pub(super) async fn ask(
     while let Some(endpoint) = left.next() {
         let mut client = Client::new(endpoint).with(credentials);
         let why = match client.ask(request, timeout).await {
-            Ok(answer) if answer.leaves_it_to_another() => {
+            Ok(answer) if answer.is_retryable_elsewhere() => {
                 let why = answer.refusal().to_string();
                 refused = Some(answer);
                 why
@@ -187,7 +187,7 @@ pub(super) async fn ask(
             Err(broken) => {
                 if request.method != "GET" && !matches!(broken, Broken::Connect(_)) {
                     // Another node's refusal says nothing about this attempt.
-                    writeln!(chatter, "{endpoint} may have done it without answering")?;
+                    writeln!(stderr, "{endpoint} may have done it without answering")?;
                 }
                 let why = broken.to_string();
                 tried.push((endpoint.clone(), broken));
@@ -195,31 +195,28 @@ pub(super) async fn ask(
             }
         };
         if let Some(next) = left.peek() {
-            writeln!(chatter, "{endpoint}: {why}; asking {next}")?;
+            writeln!(stderr, "{endpoint}: {why}; asking {next}")?;
         }
     }
     refused.ok_or(CliError::Unreachable(tried))
 }
 
-/// How often a cluster is asked that cannot answer, and the pause in between.
+/// The attempts for each endpoint, and the pause after each round.
 const ATTEMPTS: usize = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Asks the endpoints again and again, over connections that stay open.
-pub(super) struct Asker {
+/// A client for many requests. It keeps its connections open, and retries on other endpoints.
+pub(super) struct RetryingClient {
     clients: VecDeque<Client>,
     timeout: Duration,
 }
 
-impl Asker {
-    /// Asks the first endpoint that answers; each new one begins with the next of them.
+impl RetryingClient {
+    /// Creates a client. `number` selects its first endpoint, which spreads clients over the nodes.
     pub(super) fn new(at: &EndpointArgs, number: usize) -> Result<Self, CliError> {
         let credentials = at.credentials()?;
-        let clients = at
-            .endpoints
-            .iter()
-            .map(|at| Client::new(at).with(&credentials));
-        let mut clients: VecDeque<Client> = clients.collect();
+        let client = |endpoint| Client::new(endpoint).with(&credentials);
+        let mut clients: VecDeque<Client> = at.endpoints.iter().map(client).collect();
         clients.rotate_left(number % clients.len().max(1));
         let timeout = at.timeout.timeout;
         Ok(Self { clients, timeout })
@@ -230,7 +227,7 @@ impl Asker {
         self.clients.rotate_left(self.clients.len().min(1));
     }
 
-    /// Asks until a node can answer, or for some seconds. A write must carry an `Idempotency-Key`.
+    /// Retries for some seconds until a node answers. A write must carry an `Idempotency-Key`.
     pub(super) async fn ask(&mut self, request: &Request) -> Result<Answer, CliError> {
         let mut attempts = 1..ATTEMPTS * self.clients.len();
         loop {
@@ -302,11 +299,11 @@ mod tests {
             (vec![ok, nobody()], 200, 0),
         ];
         for (endpoints, status, notes) in rows {
-            let mut chatter = Vec::new();
+            let mut stderr = Vec::new();
             let how = (&Credentials::default(), TIMEOUT);
-            let answer = ask(&endpoints, how, &get(), &mut chatter).await.unwrap();
+            let answer = ask(&endpoints, how, &get(), &mut stderr).await.unwrap();
             assert_eq!(answer.status, status, "{endpoints:?}");
-            let noted = String::from_utf8(chatter).unwrap();
+            let noted = String::from_utf8(stderr).unwrap();
             assert_eq!(noted.lines().count(), notes, "{noted}");
         }
     }
@@ -318,12 +315,12 @@ mod tests {
             ("PUT", nobody(), false),
             ("GET", server(""), false),
         ] {
-            let (request, mut chatter) = (Request { method, ..get() }, Vec::new());
+            let (request, mut stderr) = (Request { method, ..get() }, Vec::new());
             let how = (&Credentials::default(), TIMEOUT);
-            ask(&[first, server(BUSY)], how, &request, &mut chatter)
+            ask(&[first, server(BUSY)], how, &request, &mut stderr)
                 .await
                 .unwrap();
-            let noted = String::from_utf8(chatter).unwrap();
+            let noted = String::from_utf8(stderr).unwrap();
             assert_eq!(noted.contains("may have done it"), is_in_doubt, "{noted}");
         }
     }

@@ -1,5 +1,4 @@
-//! The variables that the command reads: those that are set to nothing, and those that it does not
-//! know.
+//! Handles environment variables that are empty or unknown.
 
 use std::{env, io};
 
@@ -9,8 +8,8 @@ use crate::terminal::Streams;
 
 const PREFIX: &str = "QUORATE_";
 
-/// What the images, Compose files and scripts of the project read.
-const OF_CONTAINERS: [&str; 10] = [
+/// The variables that the project's images, Compose files and scripts read.
+const CONTAINER_VARIABLES: [&str; 10] = [
     "QUORATE_ADDRESS",
     "QUORATE_ADMIN_LISTEN",
     "QUORATE_CLIENT_TOKENS",
@@ -23,7 +22,7 @@ const OF_CONTAINERS: [&str; 10] = [
     "QUORATE_URL",
 ];
 
-/// The same command, to which a variable that is set to nothing is not set.
+/// Makes the command treat empty variables as unset.
 pub(super) fn without_empty(command: Command) -> Command {
     let command = command.mut_args(|arg| {
         let value = arg.get_env().and_then(env::var_os);
@@ -36,45 +35,45 @@ pub(super) fn without_empty(command: Command) -> Command {
     command.mut_subcommands(without_empty)
 }
 
-/// What to say of each variable that is meant for the command, by its name, and has no effect.
+/// A warning for each `QUORATE_` variable that has no effect.
 pub(super) fn unknown(command: &Command) -> Vec<String> {
     let set = env::vars_os().filter(|(_, value)| !value.is_empty());
     let names = set.filter_map(|(name, _)| name.into_string().ok());
     let known = known(command);
-    names.filter_map(|name| complaint(&name, &known)).collect()
+    names.filter_map(|name| warning(&name, &known)).collect()
 }
 
-/// Says so where there is no log.
-pub(super) fn tell(unknown: &[String], streams: &mut Streams<'_>) -> io::Result<()> {
+/// Prints the warnings to standard error.
+pub(super) fn warn(unknown: &[String], streams: &mut Streams<'_>) -> io::Result<()> {
     let mut unknown = unknown.iter();
-    unknown.try_for_each(|text| writeln!(streams.chatter, "quorate: {text}"))
+    unknown.try_for_each(|text| writeln!(streams.stderr, "quorate: {text}"))
 }
 
-fn complaint(name: &str, known: &[String]) -> Option<String> {
+fn warning(name: &str, known: &[String]) -> Option<String> {
     let word = name.strip_prefix(PREFIX)?;
-    if known.iter().any(|known| known == name) || is_of_containers(name) {
+    if known.iter().any(|known| known == name) || is_container_variable(name) {
         return None;
     }
-    let likeness = |known: &&String| {
+    let similarity = |known: &&String| {
         let known = known.trim_start_matches(PREFIX);
         let is_part = known.contains(word) || word.contains(known);
         f64::from(u8::from(is_part)) + strsim::jaro_winkler(word, known)
     };
     let nearest = known
         .iter()
-        .max_by(|a, b| likeness(a).total_cmp(&likeness(b)))?;
+        .max_by(|a, b| similarity(a).total_cmp(&similarity(b)))?;
     Some(format!(
         "the variable {name} is unknown and has no effect; the nearest known one is {nearest}"
     ))
 }
 
-/// Kubernetes tells every container where services are: with one called `quorate`, in variables such
-/// as `QUORATE_SERVICE_HOST` and `QUORATE_PORT_8080_TCP`. No setting has a port in its name.
-fn is_of_containers(name: &str) -> bool {
-    OF_CONTAINERS.contains(&name) || name.contains("_PORT") || name.ends_with("_SERVICE_HOST")
+/// Also accepts the variables that Kubernetes sets for a service named `quorate`, such as
+/// `QUORATE_SERVICE_HOST` and `QUORATE_PORT_8080_TCP`. No setting has `PORT` in its name.
+fn is_container_variable(name: &str) -> bool {
+    CONTAINER_VARIABLES.contains(&name) || name.contains("_PORT") || name.ends_with("_SERVICE_HOST")
 }
 
-/// The variables of a command and of those below it.
+/// The variables of a command and its subcommands.
 fn known(command: &Command) -> Vec<String> {
     let own = command.get_arguments().filter_map(clap::Arg::get_env);
     let own = own.map(|name| name.to_string_lossy().into_owned());
@@ -109,7 +108,7 @@ mod tests {
             ("PATH", None),
         ];
         for (name, nearest) in rows {
-            let said = complaint(name, &known);
+            let said = warning(name, &known);
             let expected = nearest.map(|nearest| format!("known one is {nearest}"));
             match (&said, &expected) {
                 (None, None) => {}
@@ -119,7 +118,7 @@ mod tests {
         }
     }
 
-    /// Whoever has them in a shell's environment for Compose is told nothing of them.
+    /// Variables that are exported for Compose cause no warning.
     #[test]
     fn the_variables_of_the_containers_are_known() {
         let (known, mut looked_at) = (known(&Cli::command()), 0);
@@ -136,7 +135,7 @@ mod tests {
                 let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
                 for name in words.filter(|word| word.len() > PREFIX.len()) {
                     looked_at += usize::from(name.starts_with(PREFIX));
-                    assert_eq!(complaint(name, &known), None, "{}", path.display());
+                    assert_eq!(warning(name, &known), None, "{}", path.display());
                 }
             }
         }

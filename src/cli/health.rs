@@ -1,6 +1,6 @@
-//! `quorate health`: the probe of a container or a supervisor, so that neither needs another program.
+//! `quorate health`: a health probe for containers and supervisors.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use serde_json::Value;
@@ -11,7 +11,7 @@ use crate::client::{Answer, Client, Credentials, HTTPS, Request};
 use crate::security::certificate::pinned;
 use crate::terminal::{Streams, line, printable};
 
-/// What `health` takes.
+/// The arguments of `health`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The node's client address, as `quorate server` is given it
@@ -33,15 +33,13 @@ pub(super) struct Args {
     timeout: TimeoutArgs,
 }
 
-/// Says `ready` or `live`, or fails with what is in the way.
+/// Prints `ready` or `live`, or fails with the reason.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let path = if args.live { "/livez" } else { "/readyz" };
     let address = connectable(&args.client);
-    // Its own machine is asked, whose name is in no certificate: it is known by the whole of it.
-    let tls = args
-        .tls_cert
-        .as_deref()
-        .map(|file| pinned("--tls-cert", file));
+    // The certificate need not name the local address, so it is pinned instead.
+    let certificate = args.tls_cert.as_deref();
+    let tls = certificate.map(|file| pinned("--tls-cert", file));
     let tls = tls.transpose().map_err(CliError::Trust)?;
     let endpoint = match (&tls, address.starts_with(HTTPS)) {
         (Some(_), false) => [HTTPS, &address].concat(),
@@ -61,21 +59,16 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     Ok(line(streams.data, state)?)
 }
 
-/// A node that listens on every interface is asked on the loopback one.
+/// Replaces a wildcard address with the loopback address.
 pub(super) fn connectable(listen: &str) -> String {
     match listen.parse::<SocketAddr>() {
-        Ok(at) if at.ip().is_unspecified() => {
-            let ip = match at.ip() {
-                IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::LOCALHOST),
-                IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::LOCALHOST),
-            };
-            SocketAddr::new(ip, at.port()).to_string()
-        }
+        Ok(SocketAddr::V4(at)) if at.ip().is_unspecified() => format!("127.0.0.1:{}", at.port()),
+        Ok(SocketAddr::V6(at)) if at.ip().is_unspecified() => format!("[::1]:{}", at.port()),
         Ok(_) | Err(_) => listen.to_owned(),
     }
 }
 
-/// The reason a node gives is what an operator looks for.
+/// Prefers the node's reason for not being ready to the general error.
 fn refusal(answer: &Answer) -> CliError {
     let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let text = |field| body.get(field).and_then(Value::as_str);

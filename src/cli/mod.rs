@@ -1,5 +1,5 @@
-//! The `quorate` command: one file for the verbs on a key, and one for each other verb. Data goes to standard output, chatter to standard error,
-//! and the exit code says what happened.
+//! The `quorate` command, with one file for each subcommand or group. Data goes to standard output,
+//! and notices go to standard error.
 //!
 //! Nothing imports this room. Flags, variables, exit codes and JSON must stay compatible.
 
@@ -7,7 +7,6 @@ mod admin;
 mod bench;
 mod clock;
 mod cluster;
-mod dev;
 mod doctor;
 mod endpoints;
 mod environment;
@@ -19,7 +18,6 @@ mod import;
 mod keys;
 mod lb;
 mod log_level;
-mod manual;
 mod members;
 mod pages;
 mod records;
@@ -31,12 +29,18 @@ mod verify;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap_complete::Shell;
+use tokio::runtime::Builder;
+use tokio::task::LocalSet;
 
 use crate::config::Settings;
+use crate::lab::dev;
 use crate::terminal::Streams;
+use admin::AdminArgs;
 use failure::CliError;
 
 /// A leaderless, always-writable key-value store in the manner of Dynamo
@@ -50,7 +54,7 @@ pub struct Cli {
 const EXIT_CODES: &str = "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 quorum not met, \
     5 unauthorised, 6 several values where --one was wanted";
 
-/// What people come for, in the order in which they do.
+/// The groups of subcommands in the help, in the order of a new user's needs.
 const TASKS: [(&str, &[&str]); 5] = [
     ("Run", &["dev", "server", "doctor"]),
     (
@@ -81,7 +85,7 @@ enum Verb {
     /// Run a node
     Server(Settings),
     /// Run a cluster on this machine, one process a node, until Ctrl-C
-    Dev(dev::Args),
+    Dev(dev::DevOptions),
     /// Read a key: its values, one a line
     Get(records::Get),
     /// Write a key that has no value
@@ -101,9 +105,9 @@ enum Verb {
     /// Succeed if a node is ready to serve
     Health(health::Args),
     /// Show how a node is
-    Status(status::Args),
+    Status(AdminArgs),
     /// List the cluster's members
-    Members(members::Args),
+    Members(AdminArgs),
     /// Show who owns what, or where one key lives
     Ring(ring::Args),
     /// Configure a load balancer
@@ -128,14 +132,20 @@ enum Verb {
     /// Find out whether a cluster keeps its promises while faults happen
     Verify(Box<verify::Args>),
     /// Print the completions for a shell
-    Completions(manual::Completions),
+    Completions {
+        /// For which shell
+        #[arg(value_enum)]
+        shell: Shell,
+    },
     /// Write the manual pages to a folder
-    Manual(manual::Manual),
+    Manual {
+        /// Where to write them; it is made if it is missing
+        dir: PathBuf,
+    },
 }
 
 impl Cli {
-    /// What the command line and the environment say. Ends the process if that makes no sense, or if
-    /// it was asked for help.
+    /// Parses the command line and the environment. Exits on a usage error, or after printing help.
     #[must_use]
     pub fn read() -> Self {
         let words = with_verb(std::env::args_os().collect());
@@ -146,13 +156,13 @@ impl Cli {
     }
 }
 
-/// The same command, whose help lists the verbs by tasks.
+/// Makes the help list the subcommands in groups.
 fn by_tasks(command: Command) -> Command {
     // Clap adds this verb only when it reads the command line.
-    const OF_HELP: &str = "Print this message or the help of the given subcommand(s)";
+    const HELP_ABOUT: &str = "Print this message or the help of the given subcommand(s)";
     let listed = |name: &&str| {
         let about = command.find_subcommand(name).and_then(Command::get_about);
-        let about = about.map_or_else(|| OF_HELP.to_owned(), ToString::to_string);
+        let about = about.map_or_else(|| HELP_ABOUT.to_owned(), ToString::to_string);
         format!("  {name:<11} {about}\n")
     };
     let tasks = TASKS.map(|(task, names)| {
@@ -165,7 +175,7 @@ fn by_tasks(command: Command) -> Command {
     ))
 }
 
-/// Flags alone are those of a node.
+/// Inserts `server` if the command line starts with a flag.
 fn with_verb(mut words: Vec<OsString>) -> Vec<OsString> {
     let first = words.get(1).and_then(|word| word.to_str());
     let is_flag = first.is_some_and(|word| word.starts_with("--") && word.len() > 2);
@@ -175,7 +185,7 @@ fn with_verb(mut words: Vec<OsString>) -> Vec<OsString> {
     words
 }
 
-/// Does what the command line says. What went wrong is on standard error.
+/// Runs the command, and prints its error to standard error.
 #[must_use]
 pub fn run(cli: Cli) -> ExitCode {
     let (stdout, stderr) = (io::stdout(), io::stderr());
@@ -185,7 +195,7 @@ pub fn run(cli: Cli) -> ExitCode {
     let result = {
         let mut streams = Streams {
             data: &mut data,
-            chatter: &mut &stderr,
+            stderr: &mut &stderr,
             is_terminal,
         };
         perform(cli.verb, &mut streams).and_then(|()| Ok(data.flush()?))
@@ -196,7 +206,7 @@ pub fn run(cli: Cli) -> ExitCode {
     }
 }
 
-/// A reader that went away has had enough: that is no failure.
+/// Prints the error, and returns its exit code. A closed pipe is not an error.
 fn report(failure: &CliError, mut stderr: &io::Stderr) -> ExitCode {
     if failure.is_closed_pipe() {
         return ExitCode::SUCCESS;
@@ -210,7 +220,7 @@ fn report(failure: &CliError, mut stderr: &io::Stderr) -> ExitCode {
 fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let unknown = environment::unknown(&Cli::command());
     if !matches!(verb, Verb::Server(_)) {
-        environment::tell(&unknown, streams)?;
+        environment::warn(&unknown, streams)?;
     }
     match verb {
         Verb::Server(settings) => server::run(settings, unknown, streams),
@@ -235,17 +245,22 @@ fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
         Verb::Token(token::Verb::New(args)) => token::new(&args, streams),
         Verb::Bench(args) => block_on(bench::run(args, streams)),
         Verb::Verify(args) => block_on(verify::run(*args, streams)),
-        Verb::Completions(args) => manual::completions(args, Cli::command(), streams),
-        Verb::Manual(args) => manual::manual(args, Cli::command()),
+        Verb::Completions { shell } => {
+            // The generator would panic on a closed pipe, so it writes to memory.
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "quorate", &mut script);
+            Ok(streams.data.write_all(&script)?)
+        }
+        Verb::Manual { dir } => std::fs::create_dir_all(&dir)
+            .and_then(|()| clap_mangen::generate_to(Cli::command(), &dir))
+            .map_err(CliError::file(&dir)),
     }
 }
 
 /// Runs a client verb on this thread.
-fn block_on(verb: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?
-        .block_on(tokio::task::LocalSet::new().run_until(verb))
+fn block_on(verb: impl Future<Output = Result<(), impl Into<CliError>>>) -> Result<(), CliError> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    LocalSet::new().block_on(&runtime, verb).map_err(Into::into)
 }
 
 #[cfg(test)]

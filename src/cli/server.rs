@@ -1,6 +1,6 @@
 //! `quorate server`.
 
-use std::io::{self, Read};
+use std::io;
 
 use rustix::process::{Signal, getpid, kill_process};
 use slog::{error, warn};
@@ -12,7 +12,7 @@ use super::environment;
 use super::failure::CliError;
 use crate::terminal::Streams;
 
-/// Runs a node until it is told to end. `unknown` tells of variables that have no effect.
+/// Runs a node until it is stopped. `unknown` holds warnings about unknown variables.
 pub(super) fn run(
     flags: Settings,
     unknown: Vec<String>,
@@ -21,8 +21,8 @@ pub(super) fn run(
     let config = match Config::load(flags) {
         Ok(config) => config,
         Err(refused) => {
-            // What is missing may be in a variable of another name.
-            environment::tell(&unknown, streams)?;
+            // A misspelt variable may be the cause of the error.
+            environment::warn(&unknown, streams)?;
             return Err(refused.into());
         }
     };
@@ -43,21 +43,15 @@ pub(super) fn run(
     logs.flush();
     let lost = logs.lost();
     if lost > 0 {
-        writeln!(streams.chatter, "{lost} log lines could not be written")?;
+        writeln!(streams.stderr, "{lost} log lines could not be written")?;
     }
     Ok(end?)
 }
 
-/// A parent that dies cannot send a signal any more, but its end of a pipe closes: the node then
-/// tells itself.
+/// Sends SIGTERM to this process when standard input closes, as it does when the parent dies.
 fn terminate_when_stdin_ends() {
-    let mut ignored = [0; 256];
-    let mut stdin = io::stdin().lock();
-    let mut goes_on = || match stdin.read(&mut ignored) {
-        Ok(bytes) => bytes > 0,
-        Err(error) => error.kind() == io::ErrorKind::Interrupted,
-    };
-    while goes_on() {}
+    // A read error counts as the end of the input.
+    drop(io::copy(&mut io::stdin().lock(), &mut io::sink()));
     if kill_process(getpid(), Signal::TERM).is_err() {
         std::process::abort();
     }

@@ -9,33 +9,22 @@ use super::admin::AdminArgs;
 use super::failure::CliError;
 use crate::terminal::{Format, Streams, cell, line, table};
 
-/// What `status` takes.
-#[derive(Debug, clap::Args)]
-pub(super) struct Args {
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-/// Prints whether all is well, and everything a node says about itself but its members, which have a
-/// verb of their own.
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let status = args.admin.get("/status", streams).await?;
+/// Prints a health summary and the node's status. `quorate members` lists the members.
+pub(super) async fn run(admin: AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    let status = admin.get("/status", streams).await?;
     let summary = verdict::of(&status);
-    match args.admin.output.for_reports(streams) {
-        Format::Json => line(streams.data, &for_programs(&summary, &status)?)?,
+    match admin.output.for_reports(streams) {
+        Format::Json => line(streams.data, &as_json(&summary, &status)?)?,
         Format::Table => {
-            for text in &summary {
-                writeln!(streams.data, "{text}")?;
-            }
-            writeln!(streams.data)?;
+            writeln!(streams.data, "{}\n", summary.join("\n"))?;
             table(streams.data, &rows(&status))?;
         }
     }
     Ok(())
 }
 
-/// All that the node says, and the verdict before it.
-fn for_programs(summary: &[String], status: &Value) -> serde_json::Result<Vec<u8>> {
+/// The status as JSON, with the summary as its first field.
+fn as_json(summary: &[String], status: &Value) -> serde_json::Result<Vec<u8>> {
     #[derive(Serialize)]
     struct Shown<'a> {
         summary: &'a [String],
@@ -45,10 +34,10 @@ fn for_programs(summary: &[String], status: &Value) -> serde_json::Result<Vec<u8
     serde_json::to_vec(&Shown { summary, status })
 }
 
-/// What a person looks for first; the rest follows by name.
+/// These rows come first. The others follow in order of name.
 const FIRST: [&str; 5] = ["node", "state", "waiting_for", "ring.", "members"];
 
-/// One row a leaf, named by its path.
+/// One row for each leaf of the JSON, named by its path.
 fn rows(status: &Value) -> Vec<Vec<String>> {
     let mut out = Vec::new();
     flatten("", status, &mut out);
@@ -109,7 +98,7 @@ mod tests {
     #[test]
     fn programs_get_the_verdict_beside_all_that_the_node_says() {
         let (summary, status) = (&["All well".to_owned()][..], &json!({"node": "n1"}));
-        let shown = String::from_utf8(for_programs(summary, status).unwrap()).unwrap();
+        let shown = String::from_utf8(as_json(summary, status).unwrap()).unwrap();
         assert_eq!(shown, r#"{"summary":["All well"],"node":"n1"}"#);
     }
 }

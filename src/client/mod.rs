@@ -1,4 +1,4 @@
-//! HTTP to nodes, as any client speaks it: for the commands and for the testing tools.
+//! The HTTP client of the commands and the testing tools.
 
 pub(crate) mod connection;
 pub(crate) mod response;
@@ -6,13 +6,16 @@ pub(crate) mod response;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rustls::ClientConfig;
+use serde_json::Value;
 use tokio::time::timeout;
 
 use connection::{Broken, Connection, write_request};
 use response::header;
 
-/// How an endpoint begins that speaks TLS.
+/// The prefix of an endpoint that uses TLS.
 pub(crate) const HTTPS: &str = "https://";
 
 /// A request to a node.
@@ -37,16 +40,16 @@ pub(crate) struct Answer {
     pub(crate) acks: Option<String>,
 }
 
-/// What a client shows nodes, and how it knows them.
+/// A client's token, and the certificates that it trusts.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Credentials {
-    /// A header line, ended by CR LF; empty if nothing is shown.
+    /// A header line, ended by CR LF; empty without a token.
     pub(crate) authorization: String,
     /// For endpoints that begin with `https://`.
     pub(crate) tls: Option<Arc<ClientConfig>>,
 }
 
-/// Asks one node, over a connection that is kept as long as it is good.
+/// A client of one node. It reuses its connection.
 pub(crate) struct Client {
     pub(crate) endpoint: String,
     credentials: Credentials,
@@ -62,6 +65,29 @@ impl Request {
             ..Self::default()
         }
     }
+
+    pub(crate) fn json(method: &'static str, path: &str, body: Option<&Value>) -> Self {
+        Self {
+            method,
+            body: body.map(|body| body.to_string().into_bytes()),
+            ..Self::get(path)
+        }
+    }
+}
+
+/// The body of a write or delete, if it has one. The value is JSON text, and is sent unchanged.
+pub(crate) fn write_body(value: Option<&str>, clock: Option<&str>) -> Option<Vec<u8>> {
+    let value = value.map(|value| format!("\"value\":{value}"));
+    let clock = clock.map(|clock| format!("\"clock\":{}", Value::from(clock)));
+    let fields: Vec<String> = value.into_iter().chain(clock).collect();
+    (!fields.is_empty()).then(|| format!("{{{}}}", fields.join(",")).into_bytes())
+}
+
+/// A new token or secret.
+pub(crate) fn random_token() -> Result<String, getrandom::Error> {
+    let mut random = [0; 32];
+    getrandom::fill(&mut random)?;
+    Ok(URL_SAFE_NO_PAD.encode(random))
 }
 
 impl Answer {
@@ -81,7 +107,7 @@ impl Client {
         }
     }
 
-    /// The same, with something to show.
+    /// Sets the credentials.
     pub(crate) fn with(self, credentials: &Credentials) -> Self {
         Self {
             credentials: credentials.clone(),
@@ -110,7 +136,7 @@ impl Client {
 
     async fn exchange(&mut self, request: &Request) -> Result<Answer, Broken> {
         self.connect().await?;
-        // It stays away if this fails, or is given up half-way.
+        // The connection is put back only on success, so an error or a timeout drops it.
         let Some(mut connection) = self.connection.take() else {
             return Err(Broken::Closed);
         };

@@ -60,10 +60,10 @@ pub(crate) enum Error {
     #[error("the run shows nothing")]
     Void,
     #[error("no random numbers: {0}")]
-    Random(getrandom::Error),
+    Random(#[from] getrandom::Error),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
-    /// A stream of this process.
+    /// Standard output or standard error failed.
     #[error(transparent)]
     Stream(#[from] io::Error),
 }

@@ -1,9 +1,9 @@
-//! The lock that lets one new node go ahead at a time, by the crate `consul`. Its calls block, so
-//! they have a thread of their own.
+//! The join lock, implemented with the `consul` crate. Its calls block, so they run on their own
+//! thread.
 
 use std::time::Duration;
 
-use actix::prelude::{Actor, Addr, Handler, Message, MessageResult, SyncArbiter, SyncContext};
+use actix::prelude::{Actor, Addr, Handler, Message, SyncArbiter, SyncContext};
 use consul::kv::{KV, KVPair};
 use consul::session::{Session, SessionEntry};
 use consul::{Client, Config};
@@ -18,7 +18,8 @@ const SESSION_LIFE: &str = "15s";
 /// Seconds for which a lock stays unavailable after its holder is lost.
 const LOCK_DELAY: u64 = 1;
 
-/// The crate's call has failed. Why it does not say: it takes every refusal for bad JSON.
+/// A call of the `consul` crate failed. The crate reports every refusal as invalid JSON, so the
+/// cause is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("Consul does not answer, or refuses")]
 pub(super) struct NoAnswer;
@@ -31,12 +32,12 @@ pub(super) struct JoinLock {
     session: Option<String>,
 }
 
-/// Take the lock, or keep it; whether this node has it now.
+/// Acquires or renews the lock. Returns whether this node holds it.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Result<bool, NoAnswer>")]
 pub(super) struct Hold;
 
-/// Let others have the lock.
+/// Releases the lock.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct Release;
@@ -82,7 +83,7 @@ impl JoinLock {
         };
         self.session = Some(id.clone());
         let held = consul.acquire(&self.lock(&id), None);
-        Ok(held.map_err(|_says_nothing| NoAnswer)?.0)
+        Ok(held.or(Err(NoAnswer))?.0)
     }
 
     fn new_session(&self, consul: &Client) -> Result<String, NoAnswer> {
@@ -94,7 +95,7 @@ impl JoinLock {
             ..SessionEntry::default()
         };
         let made = Session::create(consul, &session, None);
-        let (made, _) = made.map_err(|_says_nothing| NoAnswer)?;
+        let (made, _) = made.or(Err(NoAnswer))?;
         made.ID.ok_or(NoAnswer)
     }
 
@@ -113,12 +114,8 @@ fn lives(consul: &Client, id: &str) -> Result<bool, NoAnswer> {
     if consul.renew(id, None).is_ok() {
         return Ok(true);
     }
-    let (found, _) = consul.info(id, None).map_err(|_says_nothing| NoAnswer)?;
-    if found.is_empty() {
-        Ok(false)
-    } else {
-        Err(NoAnswer)
-    }
+    let (found, _) = consul.info(id, None).or(Err(NoAnswer))?;
+    found.is_empty().then_some(false).ok_or(NoAnswer)
 }
 
 impl Actor for JoinLock {
@@ -133,15 +130,14 @@ impl Handler<Hold> for JoinLock {
     }
 }
 
-/// What cannot be given back ends with its session.
+/// Errors are ignored, because the lock also ends when its session expires.
 impl Handler<Release> for JoinLock {
-    type Result = MessageResult<Release>;
+    type Result = ();
 
-    fn handle(&mut self, _: Release, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: Release, _: &mut Self::Context) {
         if let (Some(id), Ok(consul)) = (self.session.take(), self.client()) {
             drop(consul.release(&self.lock(&id), None));
             drop(Session::destroy(&consul, &id, None));
         }
-        MessageResult(())
     }
 }

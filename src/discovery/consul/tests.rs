@@ -1,5 +1,5 @@
-//! Against an agent made up here, which can be what a real one is only now and then: empty, reset,
-//! slow, without a leader, forbidding. `tests/machine/discovery.rs` asks a real one.
+//! Tests against a fake agent that can be empty, reset, slow, leaderless or forbidding.
+//! `tests/machine/discovery.rs` uses a real one.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -319,7 +319,7 @@ async fn nodes_do_not_look_in_step() {
     ];
     for (dice, want) in rows {
         let begun = tokio::time::Instant::now();
-        rest(dice).await;
+        pause(dice).await;
         assert_eq!(begun.elapsed(), Duration::from_millis(want));
     }
 }
@@ -372,7 +372,7 @@ async fn a_refusal_says_what_consul_says() {
     }
     agent.refuse(Some((200, "<html>")));
     let error = asks.get::<Value>("/v1/x").await.unwrap_err();
-    assert!(matches!(error, ConsulError::Unreadable { .. }), "{error}");
+    assert!(matches!(error, ConsulError::Unreadable(_)), "{error}");
     let nobody = crate::discovery::conformance::nobody();
     let error = Agent::new(consul(&nobody)).put("/v1/x").await.unwrap_err();
     assert_eq!(
@@ -386,5 +386,5 @@ async fn a_refusal_says_what_consul_says() {
         .get_indexed::<Value>("/v1/x", soon)
         .await
         .unwrap_err();
-    assert!(matches!(error, ConsulError::TimedOut { .. }), "{error}");
+    assert!(matches!(error, ConsulError::TimedOut(_)), "{error}");
 }

@@ -5,19 +5,17 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 
-use crate::client::Credentials;
+use crate::client::{Credentials, random_token};
 use crate::lab::Error;
 use crate::security::certificate::trusting;
 use crate::security::tokens::{Caller, Grant};
 
-/// How the certificate names the nodes.
+/// The host names in the certificate.
 const NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// The files.
+/// The directory of these files.
 pub(super) struct Secure {
     dir: PathBuf,
 }
@@ -29,7 +27,7 @@ impl Secure {
             dir: dir.join("secure"),
         };
         fs::create_dir_all(&secure.dir).map_err(Error::file(&secure.dir))?;
-        // The last file that is made stands for all.
+        // This file is written last, so all others exist if it does.
         if !secure.file("key.pem").exists() {
             secure.make()?;
         }
@@ -37,13 +35,7 @@ impl Secure {
     }
 
     fn make(&self) -> Result<(), Error> {
-        let mut texts = [const { String::new() }; 3];
-        for text in &mut texts {
-            let mut random = [0; 32];
-            getrandom::fill(&mut random).map_err(Error::Random)?;
-            *text = URL_SAFE_NO_PAD.encode(random);
-        }
-        let [secret, client, operator] = texts;
+        let (secret, client, operator) = (random_token()?, random_token()?, random_token()?);
         let grants = vec![Grant::Read, Grant::Write];
         let caller = Caller::new("dev", client.as_bytes(), grants, vec![Vec::new()]);
         let caller = caller.map_err(Error::Secure)?;
@@ -87,13 +79,11 @@ impl Secure {
             ("--admin-tls-cert", "cert.pem"),
             ("--admin-tls-key", "key.pem"),
         ];
-        let flags = flags.into_iter();
-        let flags =
-            flags.flat_map(|(f, name)| [f.to_owned(), self.file(name).display().to_string()]);
-        flags.collect()
+        let words = |(flag, name): (&str, _)| [flag.into(), self.file(name).display().to_string()];
+        flags.into_iter().flat_map(words).collect()
     }
 
-    /// How the nodes are known.
+    /// The credentials that trust the nodes' certificate.
     pub(super) fn credentials(&self) -> Result<Credentials, Error> {
         let tls = trusting("--ca-file", Some(&self.file("ca.pem"))).map_err(Error::Secure)?;
         Ok(Credentials {

@@ -1,5 +1,5 @@
-//! Bad networks without root: every byte between two nodes passes here, where it may be kept, held
-//! back, or lost with its connection, for each direction of each pair.
+//! Network faults without root. All traffic between nodes passes through this relay, which can
+//! block, delay or break each direction of each link.
 //!
 //! A node is known to the others by its relay's address. Nodes name themselves in a header of every
 //! call.
@@ -10,6 +10,8 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -20,42 +22,42 @@ use crate::client::response::header;
 use crate::lab::random::Random;
 use crate::wire::peer::FROM_HEADER;
 
-/// Longest head of a call that is waited for.
+/// The longest request head.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 
 const READ_BYTES: usize = 16 * 1024;
 
-/// How late everything is on a slow link, and how many bytes a second pass.
+/// The delay of a slow link, and its bytes per second.
 const SLOW: (Duration, u32) = (Duration::from_millis(150), 64 * 1024);
 
-/// How late everything is on a lossy link, and of how many pieces one ends its connection.
+/// The delay of a lossy link, and n: one read in n breaks the connection.
 const LOSSY: (Duration, usize) = (Duration::from_millis(5), 5);
 
-/// What becomes of what one node sends to another.
+/// The fault on a directed link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::lab) enum Treatment {
-    /// Nothing passes; it does once the cut is over.
+    /// Data is held back until the link heals.
     Cut,
-    /// As over a bad long line.
+    /// Data is delayed and throttled.
     Slow,
     /// Connections break again and again.
     Lossy,
 }
 
-/// The directions that are treated badly.
+/// The directed links that have a fault.
 type Treated = HashMap<(usize, usize), Treatment>;
 
-/// The relay before every node. Its connections end with it.
+/// The relay in front of all nodes. Dropping it closes its connections.
 pub(super) struct Relay {
     links: Rc<Links>,
     _listeners: JoinSet<()>,
 }
 
 struct Links {
-    /// The nodes' names, by their places.
+    /// The nodes' names, by index.
     names: Vec<String>,
     treated: watch::Sender<Treated>,
-    /// How many pieces were treated badly.
+    /// The number of reads that were delayed or dropped.
     disturbed: Cell<u64>,
     random: RefCell<Random>,
 }
@@ -87,7 +89,7 @@ impl Relay {
                 while let Ok((stream, _)) = listener.accept().await {
                     let links = Rc::clone(&links);
                     connections.spawn_local(async move {
-                        // Its end is what both sides see.
+                        // Both sides see an error as a closed connection.
                         drop(links.carry(stream, node, behind).await);
                     });
                     while connections.try_join_next().is_some() {}
@@ -100,13 +102,13 @@ impl Relay {
         })
     }
 
-    /// Treats these directions so, and all others well.
+    /// Applies the treatment to these directed links, and heals all others.
     pub(super) fn treat(&self, links: &[(usize, usize)], treatment: Treatment) {
         let treated = links.iter().map(|link| (*link, treatment)).collect();
         self.links.treated.send_replace(treated);
     }
 
-    /// How many pieces have been treated badly so far.
+    /// The number of reads that were delayed or dropped so far.
     pub(super) fn disturbed(&self) -> u64 {
         self.links.disturbed.get()
     }
@@ -114,11 +116,11 @@ impl Relay {
 
 impl Links {
     /// Carries one connection to a node, until either side or the treatment ends it.
-    async fn carry(&self, caller: TcpStream, node: usize, port: u16) -> io::Result<()> {
+    async fn carry(&self, mut caller: TcpStream, node: usize, port: u16) -> io::Result<()> {
         caller.set_nodelay(true)?;
-        let mut head = Vec::new();
+        let mut head = Vec::with_capacity(READ_BYTES);
         while !head.windows(4).any(|w| w == b"\r\n\r\n") {
-            if !read_some(&caller, &mut head).await? || head.len() > MAX_HEAD_BYTES {
+            if caller.read_buf(&mut head).await? == 0 || head.len() > MAX_HEAD_BYTES {
                 return Ok(());
             }
         }
@@ -127,36 +129,38 @@ impl Links {
         let Some(from) = from else {
             return Ok(());
         };
-        let server = TcpStream::connect(("127.0.0.1", port)).await?;
+        let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
         server.set_nodelay(true)?;
+        let ((requests, to_caller), (answers, to_server)) = (caller.split(), server.split());
+        let unread = Vec::with_capacity(READ_BYTES);
         tokio::select! {
-            ended = self.pass(&caller, &server, (from, node), head) => ended,
-            ended = self.pass(&server, &caller, (node, from), Vec::new()) => ended,
+            ended = self.pass(requests, to_server, (from, node), head) => ended,
+            ended = self.pass(answers, to_caller, (node, from), unread) => ended,
         }
     }
 
     /// Forwards the bytes already read, and then the rest.
     async fn pass(
         &self,
-        from: &TcpStream,
-        to: &TcpStream,
+        mut from: ReadHalf<'_>,
+        mut to: WriteHalf<'_>,
         link: (usize, usize),
         mut bytes: Vec<u8>,
     ) -> io::Result<()> {
         loop {
-            if !bytes.is_empty() && !self.endure(link, bytes.len()).await {
+            if !bytes.is_empty() && !self.apply_treatment(link, bytes.len()).await {
                 return Ok(());
             }
-            send(to, &bytes).await?;
+            to.write_all(&bytes).await?;
             bytes.clear();
-            if !read_some(from, &mut bytes).await? {
+            if from.read_buf(&mut bytes).await? == 0 {
                 return Ok(());
             }
         }
     }
 
-    /// Holds a piece back as its link is treated; `false` if the connection is to break.
-    async fn endure(&self, link: (usize, usize), bytes: usize) -> bool {
+    /// Delays a read according to its link's treatment; `false` if the connection must break.
+    async fn apply_treatment(&self, link: (usize, usize), bytes: usize) -> bool {
         let Some(treatment) = self.treated.borrow().get(&link).copied() else {
             return true;
         };
@@ -179,34 +183,6 @@ impl Links {
             }
         }
     }
-}
-
-/// Appends what there is; `false` at the end of the stream.
-async fn read_some(stream: &TcpStream, out: &mut Vec<u8>) -> io::Result<bool> {
-    let mut bytes = vec![0; READ_BYTES];
-    loop {
-        stream.readable().await?;
-        match stream.try_read(&mut bytes) {
-            Ok(n) => {
-                out.extend_from_slice(bytes.get(..n).unwrap_or_default());
-                return Ok(n > 0);
-            }
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
-            Err(e) => return Err(e),
-        }
-    }
-}
-
-/// Sends all of the bytes.
-async fn send(stream: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
-    while !bytes.is_empty() {
-        match stream.try_write(bytes) {
-            Ok(n) => bytes = bytes.get(n..).unwrap_or_default(),
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock => stream.writable().await?,
-            Err(e) => return Err(e),
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use tokio::time::timeout;
 
@@ -11,16 +12,16 @@ use super::history::{ClientAction, ClientOutcome};
 use crate::client::connection::Broken;
 use crate::client::{self, Client, Request};
 
-/// How long a connection may take to come about: the nodes are near.
+/// The connect timeout. It is short because the nodes are nearby.
 const CONNECT_TIME: Duration = Duration::from_secs(1);
 
-/// Longer than any operation may take: 4 s and a half, and some for a busy machine.
+/// Longer than the 4.5 s that an operation may take, with a margin for a busy machine.
 const ANSWER_TIME: Duration = Duration::from_secs(6);
 
 /// The observed result of an operation.
 #[derive(Debug, Default)]
 pub(super) struct ObservedAnswer {
-    /// In a word or two, for people.
+    /// The status and error code, or the connection error.
     pub(super) text: String,
     pub(super) result: ClientOutcome,
     /// Fallbacks among those that acknowledged.
@@ -33,13 +34,11 @@ pub(super) struct ObservedAnswer {
 
 /// The fields of any body.
 #[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 struct AnswerBody {
-    #[serde(default)]
     value: Vec<Box<RawValue>>,
     clock: Option<String>,
-    #[serde(default)]
     code: String,
-    #[serde(default)]
     outcome: String,
 }
 
@@ -51,13 +50,18 @@ pub(super) async fn ask(client: &mut Client, request: &Request) -> Result<client
 }
 
 /// The JSON of an answer of status 200.
-pub(super) async fn ask_json<T: for<'a> Deserialize<'a>>(
+pub(super) async fn ask_json<T: DeserializeOwned>(
     client: &mut Client,
     request: &Request,
 ) -> Option<T> {
     let answer = ask(client, request).await.ok()?;
     let is_ok = answer.status == 200;
     is_ok.then(|| serde_json::from_slice(&answer.body).ok())?
+}
+
+/// The JSON of a GET on a new connection.
+pub(super) async fn get_json<T: DeserializeOwned>(endpoint: &str, path: &str) -> Option<T> {
+    ask_json(&mut Client::new(endpoint), &Request::get(path)).await
 }
 
 impl ObservedAnswer {

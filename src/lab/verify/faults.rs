@@ -1,7 +1,6 @@
-//! Does the scheduled faults to the cluster, and records of each whether it bit.
+//! Injects the scheduled faults, and records whether each had an effect.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -19,50 +18,56 @@ use crate::lab::harness::relay::Treatment;
 use crate::lab::harness::{Cluster, fake_time};
 use crate::terminal::Streams;
 
-/// Between two nodes of a restart storm.
+/// The pause between two nodes of a restart storm.
 const STORM_EVERY: Duration = Duration::from_millis(400);
 
 /// How often the nodes are asked whether all is repaired.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// What happens to the cluster of a run.
+/// The fault injector of a run.
 pub(super) struct Faults<'a, 'b> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) recorder: &'a RefCell<Recorder>,
     pub(super) streams: &'a mut Streams<'b>,
-    /// Whether a node has lost its disk: the next one may do so only once that is repaired.
+    /// Whether a node has lost its disk. A further loss must then wait for the repair.
     pub(super) disk_lost: bool,
 }
 
 /// A fault that has begun.
-struct Begun {
+struct ActiveFault {
     fault: InjectedFault,
     record: RecordedFault,
-    /// How much the relay had disturbed before.
+    /// When it really began, which is later than scheduled on a busy machine.
+    began: Instant,
+    /// The relay's count of disturbed reads when the fault began.
     disturbed: u64,
-    /// Has the change of members made that is not over yet.
+    /// Drives the fault's membership change, if it has one.
     operator: Option<Operator>,
 }
 
 impl Faults<'_, '_> {
-    /// Begins and ends every fault at its time. A change of members that does not end although
-    /// nothing fails any more ends everything; it is given in words.
+    /// Runs the schedule. A fault that begins late still lasts its planned duration. A membership
+    /// change that does not finish ends the schedule, and its description is returned.
     pub(super) async fn run(
         mut self,
         steps: &[ScheduledFault],
-        begin: Instant,
+        start: Instant,
     ) -> Result<Option<String>, Error> {
         let mut steps = steps.iter().peekable();
         while let Some(step) = steps.next() {
-            sleep_until(begin + step.from).await;
-            let mut open = vec![self.begin(step).await?];
-            if let Some(second) = steps.next_if(|next| next.from < step.until) {
-                sleep_until(begin + second.from).await;
-                open.push(self.begin(second).await?);
+            sleep_until(start + step.from).await;
+            let first = self.begin(step).await?;
+            let began = first.began;
+            let (mut open, mut end) = (vec![first], began + step.duration());
+            if let Some(next) = steps.next_if(|next| next.from < step.until) {
+                sleep_until(began + next.from.saturating_sub(step.from)).await;
+                let second = self.begin(next).await?;
+                end = end.max(second.began + next.duration());
+                open.push(second);
             }
-            sleep_until(begin + step.until).await;
-            while let Some(begun) = open.pop() {
-                let stuck = self.end(begun).await?;
+            sleep_until(end).await;
+            while let Some(active) = open.pop() {
+                let stuck = self.end(active).await?;
                 if stuck.is_some() {
                     return Ok(stuck);
                 }
@@ -71,41 +76,42 @@ impl Faults<'_, '_> {
         Ok(None)
     }
 
-    async fn begin(&mut self, step: &ScheduledFault) -> Result<Begun, Error> {
+    async fn begin(&mut self, step: &ScheduledFault) -> Result<ActiveFault, Error> {
         self.cluster.check()?;
-        let (kind, fault) = self.spare_the_disk(step).await?;
+        let (kind, fault) = self.avoid_second_disk_loss(step).await?;
         self.disk_lost |= matches!(
             fault,
             InjectedFault::Wipe(_) | InjectedFault::Change(MembershipChange::Forget(_), _)
         );
         let (kind, target) = (kind.name(), target(self.cluster, &fault));
         let (from, until) = (step.from.as_secs_f32(), step.until.as_secs_f32());
-        let chatter = &mut self.streams.chatter;
-        writeln!(chatter, "{from:>6.1} to {until:>6.1} s: {kind} {target}")?;
-        let mut begun = Begun {
+        let stderr = &mut self.streams.stderr;
+        writeln!(stderr, "{from:>6.1} to {until:>6.1} s: {kind} {target}")?;
+        let mut active = ActiveFault {
             fault,
             record: self.recorder.borrow_mut().fault_begins(kind, target),
+            began: Instant::now(),
             disturbed: self.cluster.disturbed(),
             operator: None,
         };
-        begun.inject(self.cluster).await?;
-        Ok(begun)
+        active.inject(self.cluster).await?;
+        Ok(active)
     }
 
-    async fn end(&mut self, mut begun: Begun) -> Result<Option<String>, Error> {
+    async fn end(&mut self, mut active: ActiveFault) -> Result<Option<String>, Error> {
         self.cluster.check()?;
-        let stuck = match begun.operator.take() {
+        let stuck = match active.operator.take() {
             Some(operator) => operator.until_over(self.cluster).await?,
             None => None,
         };
-        begun.record.bit &= stuck.is_none() && begun.repair(self.cluster)?;
-        self.recorder.borrow_mut().fault_ends(begun.record);
+        active.record.had_effect &= stuck.is_none() && active.repair(self.cluster)?;
+        self.recorder.borrow_mut().fault_ends(active.record);
         Ok(stuck)
     }
 
     /// Replaces a disk wipe if the previous one is not repaired in time. Two lost disks may hold
     /// all W copies of a write.
-    async fn spare_the_disk(
+    async fn avoid_second_disk_loss(
         &mut self,
         step: &ScheduledFault,
     ) -> Result<(FaultKind, InjectedFault), Error> {
@@ -113,23 +119,18 @@ impl Faults<'_, '_> {
         let (node, milder) = if let InjectedFault::Wipe(node) = step.fault {
             (node, (FaultKind::Kill, InjectedFault::Kill(node)))
         } else if let InjectedFault::Change(MembershipChange::Forget(node), middle) = &step.fault {
-            let is_plain = middle.is_none();
-            let kind = if is_plain {
-                FaultKind::Leave
-            } else {
-                step.kind
-            };
+            let kind = middle.as_ref().map_or(FaultKind::Leave, |_| step.kind);
             let leave = InjectedFault::Change(MembershipChange::Leave(*node), middle.clone());
             (*node, (kind, leave))
         } else {
             return Ok(asked);
         };
-        let within = step.until.saturating_sub(step.from) / 2;
+        let within = step.duration() / 2;
         if !self.disk_lost || self.is_repaired(within).await {
             return Ok(asked);
         }
         writeln!(
-            self.streams.chatter,
+            self.streams.stderr,
             "{} keeps its disk: not all is repaired since the last loss",
             self.cluster.name(node)
         )?;
@@ -147,7 +148,7 @@ impl Faults<'_, '_> {
             }
             sleep(ASK_EVERY).await;
         }
-        let keys: BTreeSet<String> = self.recorder.borrow().keys.clone();
+        let keys = self.recorder.borrow().keys.clone();
         let left = deadline.saturating_duration_since(Instant::now());
         converge(&keys, &admins, left).await.differing.is_empty()
     }
@@ -155,10 +156,8 @@ impl Faults<'_, '_> {
 
 async fn has_no_hints(admins: &[(String, String)]) -> bool {
     for (_, admin) in admins {
-        if status(admin)
-            .await
-            .is_none_or(|status| !status.hints.is_empty())
-        {
+        let status = status(admin).await;
+        if status.is_none_or(|status| !status.hints.is_empty()) {
             return false;
         }
     }
@@ -175,30 +174,30 @@ fn target(cluster: &Cluster, fault: &InjectedFault) -> String {
         InjectedFault::RestartStorm => "all nodes".to_owned(),
         InjectedFault::Links(links, _) => link_names(cluster, links),
         InjectedFault::Change(change, _) => {
-            let both = change.old_one().into_iter().chain(change.new_one());
+            let both = change.departing().into_iter().chain(change.joining());
             let names: Vec<&str> = both.map(|node| cluster.name(node)).collect();
             names.join(" ")
         }
     }
 }
 
-impl Begun {
-    /// Does the fault, and notes whether it found something to harm.
+impl ActiveFault {
+    /// Injects the fault, and records whether it had an effect.
     async fn inject(&mut self, cluster: &mut Cluster) -> Result<(), Error> {
-        self.record.bit = match &self.fault {
+        self.record.had_effect = match &self.fault {
             InjectedFault::Kill(node) => cluster.kill(*node)?,
-            InjectedFault::Pause(node) => cluster.signal(*node, Signal::STOP)?,
-            InjectedFault::Wipe(node) => cluster.kill(*node)? && cluster.wipe(*node)?,
+            InjectedFault::Pause(node) => cluster.process(*node).signal(Signal::STOP)?,
+            InjectedFault::Wipe(node) => cluster.kill(*node)? && cluster.process(*node).wipe()?,
             InjectedFault::Clock(node, days) => {
                 let killed = cluster.kill(*node)?;
-                cluster.start_node(*node, &[], &fake_time(*days)?)?;
+                cluster.start_node_with(*node, &[], &fake_time(*days)?)?;
                 killed
             }
             InjectedFault::RestartStorm => {
                 let mut all = true;
                 for node in cluster.members() {
                     all &= cluster.kill(node)?;
-                    cluster.start_node(node, &[], &[])?;
+                    cluster.start_node(node)?;
                     sleep(STORM_EVERY).await;
                 }
                 all
@@ -209,12 +208,12 @@ impl Begun {
             }
             InjectedFault::Change(change, middle) => {
                 let mut operator = Operator::begin(cluster, *change, middle.is_some())?;
-                let bit = match middle {
+                let had_effect = match middle {
                     None => operator.until_agreed(cluster).await?,
                     Some(fault) => inject(cluster, &mut operator, fault, &mut self.record).await?,
                 };
                 self.operator = Some(operator);
-                bit
+                had_effect
             }
         };
         Ok(())
@@ -224,13 +223,13 @@ impl Begun {
     fn repair(&self, cluster: &mut Cluster) -> Result<bool, Error> {
         match &self.fault {
             InjectedFault::Kill(node) | InjectedFault::Wipe(node) => {
-                cluster.start_node(*node, &[], &[])?;
+                cluster.start_node(*node)?;
                 Ok(true)
             }
-            InjectedFault::Pause(node) => cluster.signal(*node, Signal::CONT),
+            InjectedFault::Pause(node) => Ok(cluster.process(*node).signal(Signal::CONT)?),
             InjectedFault::Clock(node, _) => {
                 let ran = cluster.kill(*node)?;
-                cluster.start_node(*node, &[], &[])?;
+                cluster.start_node(*node)?;
                 Ok(ran)
             }
             InjectedFault::Links(..) => {
@@ -239,6 +238,47 @@ impl Begun {
             }
             // The operator has waited for the end of a change.
             InjectedFault::RestartStorm | InjectedFault::Change(..) => Ok(true),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn faults_that_begin_late_last_as_long_as_planned() {
+        let partition = |from, until| ScheduledFault {
+            from: Duration::from_secs(from),
+            until: Duration::from_secs(until),
+            kind: FaultKind::Partition,
+            fault: InjectedFault::Links(Vec::new(), Treatment::Cut),
+        };
+        // The second overlaps the first, and is recorded before it.
+        let steps = [partition(2, 6), partition(4, 6), partition(8, 11)];
+        for late in [0, 3, 60] {
+            let dir = tempfile::tempdir().unwrap();
+            let recorder = RefCell::new(Recorder::create(&dir.path().join("h")).unwrap());
+            let without_members = Cluster::start(0, 1, false, dir.path(), &[]);
+            let faults = Faults {
+                cluster: &mut without_members.await.unwrap(),
+                recorder: &recorder,
+                streams: &mut Streams {
+                    data: &mut Vec::new(),
+                    stderr: &mut Vec::new(),
+                    is_terminal: false,
+                },
+                disk_lost: false,
+            };
+            let begin = Instant::now();
+            tokio::time::advance(Duration::from_secs(late)).await;
+            assert_eq!(faults.run(&steps, begin).await.unwrap(), None);
+            let history = recorder.into_inner().history;
+            let seconds = history
+                .faults
+                .iter()
+                .map(|f| (f.until - f.from) / 1_000_000);
+            assert_eq!(seconds.collect::<Vec<_>>(), [2, 4, 3], "{late} s late");
         }
     }
 }

@@ -26,7 +26,7 @@ pub(super) enum MembershipChange {
         old: usize,
         new: usize,
     },
-    /// One has ended for good, and is forgotten.
+    /// A node is killed permanently, and is forgotten.
     Forget(usize),
 }
 
@@ -57,7 +57,7 @@ pub(super) enum ChangeStage {
     Late,
 }
 
-/// A part that a node has in a change.
+/// A node's role in a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum MoveRole {
@@ -70,7 +70,7 @@ pub(super) enum MoveRole {
     Receiver,
 }
 
-/// In the order in which they are killed, each at the next of the moments.
+/// Kills cycle through the roles and the stages in this order.
 const ROLES: [MoveRole; 3] = [MoveRole::Proposer, MoveRole::Source, MoveRole::Receiver];
 const MOMENTS: [ChangeStage; 4] = [
     ChangeStage::Asked,
@@ -87,7 +87,7 @@ pub(super) struct Members {
     founders: usize,
     /// Kills in the middle of changes so far.
     kills: usize,
-    /// How often links were cut there.
+    /// Partitions in the middle of changes so far.
     cuts: usize,
 }
 
@@ -131,10 +131,9 @@ impl Members {
     }
 
     pub(super) fn replace(&mut self, random: &mut Random) -> Option<MembershipChange> {
-        let new = self.outside.first().copied()?;
-        let old = self.exit(random);
-        self.enter();
-        Some(MembershipChange::Replace { old, new })
+        let old = self.may_grow().then(|| self.exit(random))?;
+        self.enter()
+            .map(|new| MembershipChange::Replace { old, new })
     }
 
     /// Any change.
@@ -162,8 +161,7 @@ impl Members {
         old
     }
 
-    /// A kill in the middle of a change. Each has another role and another moment than the one before,
-    /// and every role is met at every moment before anything is repeated.
+    /// A kill during a change. Twelve consecutive kills cover every role at every stage.
     pub(super) fn kill(&mut self, random: &mut Random) -> MoveFault {
         let n = self.kills;
         self.kills += 1;
@@ -176,8 +174,7 @@ impl Members {
         }
     }
 
-    /// Links are cut in the middle of a change. Every other time, the first among them, a node is
-    /// killed while they are.
+    /// A partition during a change. Every second one, starting with the first, also kills a node.
     pub(super) fn cut(&mut self, cut: Vec<(usize, usize)>, random: &mut Random) -> MoveFault {
         let n = self.cuts;
         self.cuts += 1;
@@ -208,7 +205,7 @@ fn nth<T: Copy, const LEN: usize>(of: &[T; LEN], n: usize) -> T {
 
 impl MembershipChange {
     /// The joining node.
-    pub(super) fn new_one(self) -> Option<usize> {
+    pub(super) fn joining(self) -> Option<usize> {
         match self {
             Self::Join(new) | Self::Replace { new, .. } => Some(new),
             Self::Leave(_) | Self::Forget(_) => None,
@@ -216,7 +213,7 @@ impl MembershipChange {
     }
 
     /// The departing node.
-    pub(super) fn old_one(self) -> Option<usize> {
+    pub(super) fn departing(self) -> Option<usize> {
         match self {
             Self::Leave(old) | Self::Replace { old, .. } | Self::Forget(old) => Some(old),
             Self::Join(_) => None,
@@ -241,8 +238,8 @@ mod tests {
                 let after: BTreeSet<usize> = members.inside.iter().copied().collect();
                 let came: Vec<usize> = after.difference(&before).copied().collect();
                 let went: Vec<usize> = before.difference(&after).copied().collect();
-                assert_eq!(change.new_one().into_iter().collect::<Vec<_>>(), came);
-                assert_eq!(change.old_one().into_iter().collect::<Vec<_>>(), went);
+                assert_eq!(change.joining().into_iter().collect::<Vec<_>>(), came);
+                assert_eq!(change.departing().into_iter().collect::<Vec<_>>(), went);
                 assert!((4..=7).contains(&after.len()), "{seed}: {after:?}");
                 assert_eq!(members.inside.len() + members.outside.len(), 7);
             }

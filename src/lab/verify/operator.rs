@@ -1,5 +1,4 @@
-//! Changes of members as operators make them: staged, committed as they were shown, waited for. All
-//! by the admin listener, as `quorate cluster` does it.
+//! Makes membership changes through the admin API, as `quorate cluster` does: stage, commit, wait.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +8,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::answer::ask_json;
+use super::answer::{ask_json, get_json};
 use super::members::MembershipChange;
 use crate::client::{Client, Request};
 use crate::lab::Error;
@@ -17,34 +16,34 @@ use crate::lab::harness::Cluster;
 
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
-/// A change that is asked for again and again is agreed within this, or never.
+/// The time allowed for a change to be committed, with retries.
 const AGREED_WITHIN: Duration = Duration::from_secs(40);
 
-/// Once nothing fails any more a change is over within this, or never.
+/// The time allowed for a change to finish after the last fault.
 pub(super) const OVER_WITHIN: Duration = Duration::from_mins(1);
 
-/// Has one change made.
+/// Drives one membership change.
 pub(super) struct Operator {
     pub(super) change: MembershipChange,
-    /// Whether a node that comes waits to be committed; otherwise it joins by itself.
+    /// Whether a joining node waits for a commit, instead of joining automatically.
     staged: bool,
-    /// The members take turns in being asked.
+    /// Selects the member to contact. It advances after each failure.
     turn: usize,
 }
 
-/// How things are, as one member says.
+/// A member's answer to `/status`.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Status {
     pub(super) ring: RingStatus,
     members: Vec<ListedMember>,
-    /// By the node they are for.
+    /// The hints that it holds, by target node.
     pub(super) hints: BTreeMap<String, Value>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct RingStatus {
     pub(super) epoch: u64,
-    /// Partitions on their way.
+    /// The number of moving partitions.
     pub(super) moving: u64,
     staged: Vec<String>,
 }
@@ -61,15 +60,15 @@ impl Operator {
         change: MembershipChange,
         staged: bool,
     ) -> Result<Self, Error> {
-        if let Some(new) = change.new_one() {
+        if let Some(new) = change.joining() {
             let is_staged = staged || change != MembershipChange::Join(new);
             let flags = ["--auto-commit", "false"];
-            cluster.start_node(new, if is_staged { &flags } else { &[] }, &[])?;
+            cluster.start_node_with(new, if is_staged { &flags } else { &[] }, &[])?;
         }
         if let MembershipChange::Forget(old) = change {
             cluster.kill(old)?;
         }
-        if let Some(old) = change.old_one() {
+        if let Some(old) = change.departing() {
             cluster.leaves(old);
         }
         Ok(Self {
@@ -79,8 +78,8 @@ impl Operator {
         })
     }
 
-    /// As the cluster words it.
-    pub(super) fn words(&self, cluster: &Cluster) -> String {
+    /// The change as it appears in the list of staged changes.
+    pub(super) fn describe(&self, cluster: &Cluster) -> String {
         let name = |node| cluster.name(node);
         match self.change {
             MembershipChange::Join(new) => format!("join {}", name(new)),
@@ -92,14 +91,14 @@ impl Operator {
         }
     }
 
-    /// The member whose turn it is to be asked.
+    /// The member to contact next.
     pub(super) fn contact(&self, cluster: &Cluster) -> Option<usize> {
         let running = cluster.running();
         running.get(self.turn % running.len().max(1)).copied()
     }
 
-    /// How things are; if a member is silent, the next one is asked the next time.
-    pub(super) async fn look(&mut self, cluster: &Cluster) -> Option<Status> {
+    /// Fetches the status. After a failure, the next call contacts another member.
+    pub(super) async fn poll_status(&mut self, cluster: &Cluster) -> Option<Status> {
         let status = status(&cluster.admin(self.contact(cluster)?)).await;
         self.turn += usize::from(status.is_none());
         status
@@ -108,17 +107,17 @@ impl Operator {
     pub(super) fn is_over(&self, cluster: &Cluster, status: &Status) -> bool {
         let has = |node| status.members.iter().any(|m| m.name == cluster.name(node));
         status.ring.moving == 0
-            && self.change.new_one().is_none_or(has)
-            && !self.change.old_one().is_some_and(has)
+            && self.change.joining().is_none_or(has)
+            && !self.change.departing().is_some_and(has)
     }
 
     /// Whether nothing is left but to commit it.
     pub(super) fn is_staged(&self, cluster: &Cluster, status: &Status) -> bool {
-        status.ring.moving == 0 && status.ring.staged.contains(&self.words(cluster))
+        status.ring.moving == 0 && status.ring.staged.contains(&self.describe(cluster))
     }
 
     /// Requests the next step: staging or commit.
-    pub(super) async fn push(&mut self, cluster: &Cluster, status: &Status) {
+    pub(super) async fn advance(&mut self, cluster: &Cluster, status: &Status) {
         let joins_by_itself = matches!(self.change, MembershipChange::Join(_)) && !self.staged;
         if status.ring.moving > 0 || joins_by_itself {
             return;
@@ -147,16 +146,16 @@ impl Operator {
         self.turn += usize::from(!done);
     }
 
-    /// Until partitions move, or have moved; whether that came about.
+    /// Drives the change until partitions move or have moved. Returns `false` on a timeout.
     pub(super) async fn until_agreed(&mut self, cluster: &mut Cluster) -> Result<bool, Error> {
         let deadline = Instant::now() + AGREED_WITHIN;
         while Instant::now() < deadline {
             cluster.check()?;
-            if let Some(status) = self.look(cluster).await {
+            if let Some(status) = self.poll_status(cluster).await {
                 if status.ring.moving > 0 || self.is_over(cluster, &status) {
                     return Ok(true);
                 }
-                self.push(cluster, &status).await;
+                self.advance(cluster, &status).await;
             }
             sleep(ASK_EVERY).await;
         }
@@ -173,26 +172,26 @@ impl Operator {
         let (mut last, mut is_over) = (Status::default(), false);
         while Instant::now() < deadline {
             cluster.check()?;
-            if let Some(status) = self.look(cluster).await {
+            if let Some(status) = self.poll_status(cluster).await {
                 is_over = self.is_over(cluster, &status);
                 if !is_over {
-                    self.push(cluster, &status).await;
+                    self.advance(cluster, &status).await;
                 }
                 last = status;
             }
-            let old = self.change.old_one();
-            let lingers = old.map(|old| cluster.runs(old)).transpose()?;
-            if is_over && lingers != Some(true) {
-                if let Some(new) = self.change.new_one() {
+            let old = self.change.departing();
+            let still_runs = old.map(|old| cluster.process(old).runs()).transpose()?;
+            if is_over && still_runs != Some(true) {
+                if let Some(new) = self.change.joining() {
                     cluster.joined(new);
                 }
                 // Its place is free for another node.
-                old.map(|old| cluster.wipe(old)).transpose()?;
+                old.map(|old| cluster.process(old).wipe()).transpose()?;
                 return Ok(None);
             }
             sleep(ASK_EVERY).await;
         }
-        let what = self.words(cluster);
+        let what = self.describe(cluster);
         Ok(Some(if is_over {
             format!("{what}: who left has not ended")
         } else {
@@ -204,31 +203,27 @@ impl Operator {
 
 /// Commits the plan as shown. Returns whether that succeeded.
 pub(super) async fn commit(admin: &str, epoch: u64) -> bool {
-    let plan = ask_json(&mut Client::new(admin), &Request::get("/cluster/plan")).await;
-    let Some::<Value>(plan) = plan else {
+    let Some(plan) = get_json::<Value>(admin, "/cluster/plan").await else {
         return false;
     };
     let shown = json!({"epoch": epoch, "without": plan.get("spared")});
     send(admin, "POST", "/cluster/commit", &shown).await
 }
 
-/// Sends a request with a body; whether it was done.
+/// Sends a request with a body. Returns whether it succeeded.
 pub(super) async fn send(admin: &str, method: &'static str, path: &str, body: &Value) -> bool {
-    let request = Request {
-        method,
-        body: Some(body.to_string().into_bytes()),
-        ..Request::get(path)
-    };
+    let request = Request::json(method, path, Some(body));
     let answer: Option<IgnoredAny> = ask_json(&mut Client::new(admin), &request).await;
     answer.is_some()
 }
 
-/// How things are, as this node says.
+/// Fetches a node's status.
 pub(super) async fn status(admin: &str) -> Option<Status> {
-    ask_json(&mut Client::new(admin), &Request::get("/status")).await
+    get_json(admin, "/status").await
 }
 
-/// What never came to rest although nothing fails any more; nothing if all did.
+/// Waits until all members have the same epoch and no partition moves. On a timeout, describes what
+/// is unfinished.
 pub(super) async fn still_moving(cluster: &Cluster, within: Duration) -> Vec<String> {
     let deadline = Instant::now() + within;
     loop {

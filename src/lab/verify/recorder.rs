@@ -3,34 +3,37 @@
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
-use std::hash::Hasher;
+use std::hash::BuildHasher;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use fnv::FnvHasher;
+use fnv::FnvBuildHasher;
 use serde::Deserialize;
+use serde_json::value::RawValue;
 use tokio::time::Instant;
 
 use super::answer::{ObservedAnswer, ask};
-use super::history::{ClientAction, History, HistoryLine, Operation, RecordedFault, RunPhase};
+use super::history::{
+    ClientAction, ClientOutcome, History, HistoryLine, Operation, RecordedFault, RunPhase, micros,
+};
 use crate::client::connection::segment;
 use crate::client::{Client, Request};
 use crate::lab::Error;
 
 /// Characters shown of an unknown value.
-const STRANGE_CHARS: usize = 40;
+const UNKNOWN_VALUE_CHARS: usize = 40;
 
 /// Records one run.
 pub(super) struct Recorder {
     pub(super) history: History,
-    /// The keys that were ever written to, or tried to.
+    /// The keys of all attempted writes.
     pub(super) keys: BTreeSet<String>,
     path: PathBuf,
     out: BufWriter<File>,
     failed: Option<io::Error>,
     begin: Instant,
     next: u64,
-    /// How many faults are there now.
+    /// The number of active faults.
     faults: usize,
     /// The hash of each written value, by name. Answers must match it.
     written: HashMap<String, u64>,
@@ -42,8 +45,7 @@ struct Named {
     w: String,
 }
 
-/// Does an operation, whose key, action and session are given, and records it. Gives its id and its
-/// answer.
+/// Performs and records an operation. Returns its id and its answer.
 pub(super) async fn perform(
     recorder: &RefCell<Recorder>,
     client: &mut Client,
@@ -58,12 +60,7 @@ pub(super) async fn perform(
         .concat()
         .replacen('&', "?", 1);
     let request = Request {
-        method: match operation.op {
-            ClientAction::Get => "GET",
-            ClientAction::Post => "POST",
-            ClientAction::Put => "PUT",
-            ClientAction::Delete => "DELETE",
-        },
+        method: operation.op.method(),
         path: format!("/v1/{}{query}", segment(&operation.key)),
         fields: format!("x-correlation-id: verify-{}\r\n", operation.id),
         body,
@@ -75,7 +72,7 @@ pub(super) async fn perform(
 }
 
 impl Recorder {
-    /// Begins a history in this file; time begins too.
+    /// Creates the history file, and starts the run's clock.
     pub(super) fn create(path: &Path) -> Result<Self, Error> {
         let file = File::create(path).map_err(Error::file(path))?;
         Ok(Self {
@@ -92,8 +89,8 @@ impl Recorder {
     }
 
     /// Microseconds since the beginning.
-    pub(super) fn now(&self) -> u64 {
-        u64::try_from(self.begin.elapsed().as_micros()).unwrap_or(u64::MAX)
+    fn now(&self) -> u64 {
+        micros(self.begin.elapsed())
     }
 
     fn begins(&mut self, operation: &mut Operation) {
@@ -120,12 +117,19 @@ impl Recorder {
     }
 
     /// Records a list's entry for a key as a read.
-    pub(super) fn listed(&mut self, mut operation: Operation, answer: &ObservedAnswer) {
-        self.begins(&mut operation);
-        self.ends(operation, answer);
+    pub(super) fn listed(&mut self, mut read: Operation, at: &str, values: Vec<Box<RawValue>>) {
+        let answer = ObservedAnswer {
+            text: "listed".to_owned(),
+            result: ClientOutcome::Ok,
+            values: Some(values),
+            ..ObservedAnswer::default()
+        };
+        at.clone_into(&mut read.endpoint);
+        self.begins(&mut read);
+        self.ends(read, &answer);
     }
 
-    /// A value of this name is about to be written, as this text.
+    /// Remembers the text of a value before it is written.
     pub(super) fn writes(&mut self, name: &str, text: &str) {
         self.written.insert(name.to_owned(), hash(text));
     }
@@ -135,7 +139,7 @@ impl Recorder {
         let named = serde_json::from_str(text).map(|named: Named| named.w);
         match named {
             Ok(name) if self.written.get(&name) == Some(&hash(text)) => name,
-            Ok(_) | Err(_) => text.chars().take(STRANGE_CHARS).collect(),
+            Ok(_) | Err(_) => text.chars().take(UNKNOWN_VALUE_CHARS).collect(),
         }
     }
 
@@ -144,7 +148,7 @@ impl Recorder {
         if let Err(error) = written.and_then(|()| self.out.write_all(b"\n")) {
             self.failed.get_or_insert(error);
         }
-        // A long run reads a million times, and verdicts show the clocks of writes.
+        // Reports need only the clocks of writes. Dropping those of reads saves memory.
         if let HistoryLine::Op(operation) = &mut line
             && operation.op == ClientAction::Get
         {
@@ -170,7 +174,7 @@ impl Recorder {
         self.record(HistoryLine::Fault(fault));
     }
 
-    /// Brings everything to the file; fails if any of it could not be written.
+    /// Flushes the file. Fails if any line could not be written.
     pub(super) fn finish(&mut self) -> Result<(), Error> {
         let flushed = self.out.flush();
         let result = self.failed.take().map_or(flushed, Err);
@@ -179,9 +183,7 @@ impl Recorder {
 }
 
 fn hash(text: &str) -> u64 {
-    let mut hasher = FnvHasher::default();
-    hasher.write(text.as_bytes());
-    hasher.finish()
+    FnvBuildHasher::default().hash_one(text)
 }
 
 #[cfg(test)]

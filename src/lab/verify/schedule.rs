@@ -14,10 +14,10 @@ const LEAD: Duration = Duration::from_secs(2);
 /// How long a fault lasts, in milliseconds.
 const FAULT_MS: (usize, usize) = (2_000, 7_000);
 
-/// How long it is calm between two.
+/// The pause between two faults, in milliseconds.
 const CALM_MS: (usize, usize) = (1_500, 4_000);
 
-/// Nodes beside the founders, where members change.
+/// The spare nodes of a run with membership changes.
 const SPARES: u16 = 2;
 
 /// What can be done to a cluster.
@@ -58,7 +58,7 @@ pub(crate) enum FaultKind {
     PartitionDuringMove,
 }
 
-/// One fault, on nodes by their places.
+/// One fault. Nodes are given by index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum InjectedFault {
     Kill(usize),
@@ -82,8 +82,14 @@ pub(super) struct ScheduledFault {
     pub(super) fault: InjectedFault,
 }
 
+impl ScheduledFault {
+    pub(super) fn duration(&self) -> Duration {
+        self.until.saturating_sub(self.from)
+    }
+}
+
 impl FaultKind {
-    /// As it is typed, and as histories name it.
+    /// The name on the command line and in histories.
     pub(crate) fn name(self) -> String {
         let value = self.to_possible_value();
         value.map_or_else(String::new, |v| v.get_name().to_owned())
@@ -96,7 +102,7 @@ impl FaultKind {
     }
 
     /// Whether something fails in the middle of a change.
-    fn has_middle(self) -> bool {
+    fn interrupts_change(self) -> bool {
         matches!(self, Self::KillDuringMove | Self::PartitionDuringMove)
     }
 
@@ -105,16 +111,16 @@ impl FaultKind {
         matches!(
             self,
             Self::Join | Self::Leave | Self::Replace | Self::Forget
-        ) || self.has_middle()
+        ) || self.interrupts_change()
     }
 
-    /// Whether the other may begin while this one lasts. Links know one treatment at a time, and a
-    /// storm hits every node. What already has something in its middle has enough.
-    fn may_meet(self, other: Self) -> bool {
+    /// Whether `other` may begin during this fault. The relay applies one treatment at a time, a
+    /// storm hits every node, and an interrupted change already has a second fault.
+    fn may_overlap(self, other: Self) -> bool {
         let is_single = matches!(other, Self::Kill | Self::Pause) || other.needs_relay();
         self != other
             && self != Self::RestartStorm
-            && !self.has_middle()
+            && !self.interrupts_change()
             && is_single
             && !other.changes_members()
             && !(self.needs_relay() && other.needs_relay())
@@ -153,7 +159,7 @@ pub(super) fn schedule(
         let before = members.inside.clone();
         let (kind, fault) = match make_room(kind, &mut members, &mut random) {
             Some((other, room)) => {
-                // Its turn comes once there is room for it.
+                // The kind is scheduled again after the preparing change.
                 first.push(kind);
                 (other, InjectedFault::Change(room, None))
             }
@@ -174,7 +180,10 @@ pub(super) fn schedule(
             kind,
             fault,
         });
-        let others = kinds.iter().copied().filter(|other| kind.may_meet(*other));
+        let others = kinds
+            .iter()
+            .copied()
+            .filter(|other| kind.may_overlap(*other));
         let others: Vec<FaultKind> = others.collect();
         let other = others.get(random.below(others.len() * 3)).copied();
         // Joining and departing nodes are left alone.
@@ -226,7 +235,7 @@ fn fault(kind: FaultKind, members: &mut Members, random: &mut Random) -> Injecte
         FaultKind::PartitionDuringMove => {
             let mut all = members.inside.clone();
             let change = members.any(random);
-            all.extend(change.new_one());
+            all.extend(change.joining());
             let node = random.below(all.len());
             let links = partition(&all, node, random);
             return InjectedFault::Change(change, Some(members.cut(links, random)));
@@ -266,10 +275,10 @@ fn links(nodes: &[usize]) -> Vec<(usize, usize)> {
     all.filter(|(a, b)| a != b).collect()
 }
 
-/// The directed links that are cut, as seen from the node in this place.
+/// The directed links that a partition cuts. `from` is the index of its first node.
 fn partition(nodes: &[usize], from: usize, random: &mut Random) -> Vec<(usize, usize)> {
     let (shape, count) = (random.below(4), nodes.len());
-    // The nodes in a ring that begins anywhere, and how many of them are on this side.
+    // Positions on a circle that starts at `from`. The first `side` of them form one half.
     let place = |node: usize| {
         let place = nodes.iter().position(|n| *n == node).unwrap_or(0);
         (place + count - from) % count
@@ -298,7 +307,7 @@ mod tests {
 
     use super::*;
 
-    /// All that happen.
+    /// All kinds except `none`.
     fn kinds() -> &'static [FaultKind] {
         &FaultKind::value_variants()[1..]
     }
@@ -326,7 +335,10 @@ mod tests {
                 );
                 assert!(step.until + LEAD <= time, "{seed}: {step:?}");
                 if let Some(last) = last.filter(|last| last.until > step.from) {
-                    assert!(last.kind.may_meet(step.kind), "{seed}: {last:?} {step:?}");
+                    assert!(
+                        last.kind.may_overlap(step.kind),
+                        "{seed}: {last:?} {step:?}"
+                    );
                     assert!(last.from < step.from && last.until == step.until, "{seed}");
                     met += 1;
                 }
@@ -375,7 +387,7 @@ mod tests {
         }
     }
 
-    /// Whoever is hit is a member, and whoever comes was none, whatever came before.
+    /// Faults hit only members, and only non-members join.
     #[test]
     fn only_members_are_hit_and_only_others_join() {
         let (mut struck, mut changes) = (0, 0);
@@ -396,8 +408,11 @@ mod tests {
                     InjectedFault::Change(change, fault) => {
                         changes += 1;
                         struck += usize::from(fault.is_some());
-                        assert!(change.new_one().is_none_or(|n| inside.insert(n)), "{seed}");
-                        assert!(change.old_one().is_none_or(|n| inside.remove(&n)), "{seed}");
+                        assert!(change.joining().is_none_or(|n| inside.insert(n)), "{seed}");
+                        assert!(
+                            change.departing().is_none_or(|n| inside.remove(&n)),
+                            "{seed}"
+                        );
                         assert!((4..=7).contains(&inside.len()), "{seed}: {inside:?}");
                     }
                 }

@@ -1,5 +1,4 @@
-//! Sets of a key's writes by their places: a key has a few hundred, and a set of them is a few
-//! words.
+//! Bit sets of a key's writes, by index. A key has only a few hundred writes.
 
 /// A set of small numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,16 +38,10 @@ impl Bits {
     }
 }
 
-impl Extend<usize> for Bits {
-    fn extend<T: IntoIterator<Item = usize>>(&mut self, numbers: T) {
-        numbers.into_iter().for_each(|n| self.insert(n));
-    }
-}
-
 impl FromIterator<usize> for Bits {
     fn from_iter<T: IntoIterator<Item = usize>>(numbers: T) -> Self {
         let mut out = Self::default();
-        out.extend(numbers);
+        numbers.into_iter().for_each(|n| out.insert(n));
         out
     }
 }

@@ -1,4 +1,4 @@
-//! A broken promise, said so that a person understands it and finds the operations.
+//! Violations of promises, with a description and the operations involved.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -64,7 +64,7 @@ impl Serialize for Breach {
 
 /// A broken promise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(in super::super) struct Violation {
+pub(crate) struct Violation {
     pub(super) kind: Breach,
     /// Empty if it is about no key.
     key: String,
@@ -99,7 +99,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Violations as they are found, by breach, key and value: the same one again is only counted.
+/// The violations by kind, key and value. Repetitions are only counted.
 #[derive(Debug, Default)]
 pub(super) struct Findings(BTreeMap<(Breach, String, String), Violation>);
 
@@ -138,7 +138,7 @@ impl Findings {
         self.note(kind, read, (value, Some(other)), || text(value));
     }
 
-    /// Notes what no operation shows.
+    /// Records a violation that belongs to no single operation.
     pub(super) fn note_whole(&mut self, kind: Breach, key: &str, text: String) {
         let violation = Violation {
             kind,
@@ -178,10 +178,9 @@ pub(super) fn describe(operation: &Operation) -> String {
     let verb = match op {
         ClientAction::Get if operation.is_final() => "final GET",
         ClientAction::Get if operation.strict => "strict GET",
-        ClientAction::Get => "GET",
-        ClientAction::Post => "POST",
-        ClientAction::Put => "PUT",
-        ClientAction::Delete => "DELETE",
+        ClientAction::Get | ClientAction::Post | ClientAction::Put | ClientAction::Delete => {
+            op.method()
+        }
     };
     let (from, until) = (seconds(operation.invoked), seconds(operation.completed));
     let clock = operation.clock;
