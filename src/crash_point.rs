@@ -30,7 +30,7 @@ pub enum CrashPoint {
     ReplicaSynced,
     /// The quorum is met. The client has no answer.
     QuorumMet,
-    /// The client is answered. The coordinator still follows the last replica.
+    /// The client is answered. The last replica has replied, and no hint is left for it yet if it failed.
     Answered,
 }
 

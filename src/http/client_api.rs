@@ -155,7 +155,7 @@ impl ClientApi {
             return Ok(found.status(StatusCode::NOT_MODIFIED).finish());
         }
         if request.path().starts_with(plain::PATH) {
-            return Ok(plain::answer(found, &answer.state, clock));
+            return Ok(plain::answer(found, &answer.state, &clock));
         }
         let body = Object::default().with_values(&answer.state);
         Ok(found.body(body.with_clock(&clock).finish()))

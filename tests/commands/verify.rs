@@ -282,6 +282,20 @@ fn bitten(history: &Path, kind: &str, field: &str) -> BTreeSet<String> {
     said.map(Option::unwrap_or_default).collect()
 }
 
+#[test]
+fn p1_p2_p3_p4_p6_p7_p8_hold_while_nodes_die_at_every_step_of_a_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let words = "--nemesis kill-during-write --seconds 56 --settle 2 --seed 3";
+    let said = run(words, dir.path());
+    assert_eq!(said["verdict"], "ok", "{said}");
+    let history = dir.path().join("history-3.jsonl");
+    let hit = bitten(&history, "kill-during-write", "target");
+    for step in quorate::crash_point::CrashPoint::ALL {
+        let step = format!(" at {}", step.name());
+        assert!(hit.iter().any(|it| it.ends_with(&step)), "{step}: {hit:?}");
+    }
+}
+
 /// Changes of members under load end, and break no promise (P9).
 #[test]
 fn p9_p1_p2_p3_p4_p6_p7_p8_hold_while_nodes_join_leave_are_replaced_and_forgotten() {

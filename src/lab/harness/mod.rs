@@ -5,15 +5,18 @@ pub(super) mod relay;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use super::Error;
 use super::random::Random;
 use crate::client::{Client, Credentials, HTTPS, Request};
+use crate::crash_point::{self, CrashPoint};
 use crate::terminal::printable;
 use node::NodeProcess;
 use relay::{Relay, Treatment};
@@ -23,6 +26,9 @@ const READY_WITHIN: Duration = Duration::from_mins(1);
 
 /// How long a node may take to say whether it serves.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+/// How long a restarted node may take to reach its crash point.
+const CRASH_WITHIN: Duration = Duration::from_secs(30);
 
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
@@ -205,6 +211,23 @@ impl Cluster {
     pub(super) fn kill(&mut self, node: usize) -> Result<bool, Error> {
         self.down.insert(node);
         Ok(self.nodes[node].kill()?)
+    }
+
+    /// Restarts a node so that it dies at a step of a write, and waits for that. Returns `false` if no
+    /// write reached the step. The node is down afterwards in both cases.
+    pub(super) async fn crash(&mut self, node: usize, at: CrashPoint) -> Result<bool, Error> {
+        self.kill(node)?;
+        self.start_node_with(node, &[], &[(crash_point::VARIABLE, at.name().to_owned())])?;
+        let deadline = Instant::now() + CRASH_WITHIN;
+        while self.nodes[node].runs()? && Instant::now() < deadline {
+            sleep(ASK_EVERY).await;
+        }
+        match self.nodes[node].ended()? {
+            Some(status) if status.signal() != Some(Signal::KILL.as_raw()) => {
+                Err(self.nodes[node].died(status))
+            }
+            _ => Ok(!self.kill(node)?),
+        }
     }
 
     /// Applies the treatment to these directed links, and heals all others.

@@ -170,6 +170,7 @@ fn target(cluster: &Cluster, fault: &InjectedFault) -> String {
         InjectedFault::Kill(node) | InjectedFault::Pause(node) | InjectedFault::Wipe(node) => {
             cluster.name(*node).to_owned()
         }
+        InjectedFault::Crash(node, at) => format!("{} at {}", cluster.name(*node), at.name()),
         InjectedFault::Clock(node, days) => format!("{} by {days} days", cluster.name(*node)),
         InjectedFault::RestartStorm => "all nodes".to_owned(),
         InjectedFault::Links(links, _) => link_names(cluster, links),
@@ -186,6 +187,7 @@ impl ActiveFault {
     async fn inject(&mut self, cluster: &mut Cluster) -> Result<(), Error> {
         self.record.had_effect = match &self.fault {
             InjectedFault::Kill(node) => cluster.kill(*node)?,
+            InjectedFault::Crash(node, at) => cluster.crash(*node, *at).await?,
             InjectedFault::Pause(node) => cluster.process(*node).signal(Signal::STOP)?,
             InjectedFault::Wipe(node) => cluster.kill(*node)? && cluster.process(*node).wipe()?,
             InjectedFault::Clock(node, days) => {
@@ -222,7 +224,9 @@ impl ActiveFault {
     /// Ends the fault. Returns `false` if it had no effect.
     fn repair(&self, cluster: &mut Cluster) -> Result<bool, Error> {
         match &self.fault {
-            InjectedFault::Kill(node) | InjectedFault::Wipe(node) => {
+            InjectedFault::Kill(node)
+            | InjectedFault::Crash(node, _)
+            | InjectedFault::Wipe(node) => {
                 cluster.start_node(*node)?;
                 Ok(true)
             }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::crash_point::CrashPoint;
 use crate::lab::random::Random;
 
 /// How long a fault in the middle of a change lasts, in milliseconds.
@@ -89,6 +90,8 @@ pub(super) struct Members {
     kills: usize,
     /// Partitions in the middle of changes so far.
     cuts: usize,
+    /// Kills in the middle of writes so far.
+    crashes: usize,
 }
 
 impl Members {
@@ -100,6 +103,7 @@ impl Members {
             founders,
             kills: 0,
             cuts: 0,
+            crashes: 0,
         }
     }
 
@@ -172,6 +176,12 @@ impl Members {
             cut: Vec::new(),
             hold: random.millis(HOLD_MS),
         }
+    }
+
+    /// Each step of a write in turn.
+    pub(super) fn next_crash_point(&mut self) -> CrashPoint {
+        self.crashes += 1;
+        nth(&CrashPoint::ALL, self.crashes - 1)
     }
 
     /// A partition during a change. Every second one, starting with the first, also kills a node.

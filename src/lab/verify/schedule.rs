@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 
 use super::members::{Members, MembershipChange, MoveFault};
+use crate::crash_point::CrashPoint;
 use crate::lab::harness::relay::Treatment;
 use crate::lab::random::Random;
 
@@ -56,12 +57,15 @@ pub(crate) enum FaultKind {
     /// Members change; in the middle, some nodes cannot reach some others, and every other time one
     /// of those that take part is killed meanwhile
     PartitionDuringMove,
+    /// One node dies at a step of a write, at another step each time, and is started again later
+    KillDuringWrite,
 }
 
 /// One fault. Nodes are given by index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum InjectedFault {
     Kill(usize),
+    Crash(usize, CrashPoint),
     Pause(usize),
     Wipe(usize),
     RestartStorm,
@@ -167,6 +171,7 @@ pub(super) fn schedule(
         };
         let hit = match fault {
             InjectedFault::Kill(node)
+            | InjectedFault::Crash(node, _)
             | InjectedFault::Pause(node)
             | InjectedFault::Wipe(node)
             | InjectedFault::Clock(node, _) => Some(node),
@@ -228,6 +233,9 @@ fn fault(kind: FaultKind, members: &mut Members, random: &mut Random) -> Injecte
         FaultKind::Leave => Some(members.leave(random)),
         FaultKind::Replace => members.replace(random),
         FaultKind::Forget => Some(members.forget(random)),
+        FaultKind::KillDuringWrite => {
+            return InjectedFault::Crash(members.pick(random), members.next_crash_point());
+        }
         FaultKind::KillDuringMove => {
             let change = members.any(random);
             return InjectedFault::Change(change, Some(members.kill(random)));
@@ -396,6 +404,7 @@ mod tests {
             for step in schedule(kinds(), 5, seed, 4 * MINUTE) {
                 match &step.fault {
                     InjectedFault::Kill(n)
+                    | InjectedFault::Crash(n, _)
                     | InjectedFault::Pause(n)
                     | InjectedFault::Wipe(n)
                     | InjectedFault::Clock(n, _) => {
