@@ -59,7 +59,7 @@ use crate::storage::{
 };
 
 /// The minimum drain time of a node that has left, since balancers do not expect it to exit.
-const PARTING_TIME: Duration = Duration::from_secs(2);
+const LEAVE_DRAIN_TIME: Duration = Duration::from_secs(2);
 
 /// The time for the last accepted connections to reach the workers.
 const HANDOVER_TIME: Duration = Duration::from_millis(100);
@@ -100,10 +100,10 @@ pub enum NodeError {
 
 /// Serves until SIGTERM or Ctrl-C, then drains; must run in an actix `System`.
 pub async fn run(config: Config, log: Logger, logs: LogControl) -> Result<(), NodeError> {
-    panic::ends_the_node(log.clone());
+    panic::exit_on_panic(log.clone());
     let mut signals = Signals::listen(&config)?;
     let sockets = Sockets::bind(config.listen)?;
-    let entrance = sockets.client.try_clone()?;
+    let client_socket = sockets.client.try_clone()?;
     let mut node = Node::assemble(&config, &log, &logs)?;
     let (server, watcher) = node.serve(&config, sockets)?;
     let handle = server.handle();
@@ -119,17 +119,16 @@ pub async fn run(config: Config, log: Logger, logs: LogControl) -> Result<(), No
     let has_left = matches!(&end, Err(NodeError::Refused(why)) if why.is_farewell());
     info!(log, "draining"; "event.action" => "draining");
     node.readiness.do_send(lifecycle::Drain);
-    let least = if has_left {
-        PARTING_TIME
-    } else {
-        Duration::ZERO
-    };
+    let mut drain_time = config.drain_delay;
+    if has_left {
+        drain_time = drain_time.max(LEAVE_DRAIN_TIME);
+    }
     tokio::select! {
-        () = node.retire(&log, config.drain_delay.max(least)) => {}
+        () = node.retire(&log, drain_time) => {}
         // A second signal skips the drain.
         () = signals.end(&logs, &log) => {}
     }
-    close(entrance).await;
+    close(client_socket).await;
     node.lifecycle.do_send(lifecycle::Drain);
     watcher.do_send(watcher::CloseEvents);
     handle.stop(end.is_ok()).await;
@@ -181,10 +180,10 @@ impl Sockets {
 
 /// Refuses new connections from now on, and serves those that were made. A server that is stopped
 /// would drop the ones that its workers have yet to get.
-async fn close(entrance: TcpListener) {
+async fn close(client_socket: TcpListener) {
     // The standard library can shut down only streams, which are sockets too.
-    let entrance = TcpStream::from(OwnedFd::from(entrance));
-    if entrance.shutdown(Shutdown::Read).is_ok() {
+    let client_socket = TcpStream::from(OwnedFd::from(client_socket));
+    if client_socket.shutdown(Shutdown::Read).is_ok() {
         sleep(HANDOVER_TIME).await;
     }
 }
@@ -227,7 +226,7 @@ impl Node {
         let health = HealthBoard::default();
         let parts = (view.clone(), health.clone(), identity, config.hint_bytes);
         let store = start_store(&engine, &records, parts, log)?;
-        let (control, background) = (Arbiter::new(), yielding());
+        let (control, background) = (Arbiter::new(), low_priority_thread());
         let ring_keeper = start_ring_keeper(&control, &*engine, &identity, publisher, &store, log)?;
         let (exit, refused) = mpsc::channel(1);
         let life = LifePublisher::default();
@@ -252,12 +251,12 @@ impl Node {
             control: control.handle(),
         };
         let lifecycle = shared.start_lifecycle(&control, config, (me, past, life, exit));
-        let readiness = shared.start_readiness(&control, config, ready);
-        shared.start_unasked(&control, &background);
+        let readiness = shared.start_readiness(&control, ready);
+        shared.start_periodic(&control, &background);
         let to = lifecycle.clone().recipient();
         let handoff = shared.start(&background, "handoff", |node| Handoff::new(node, to));
         lifecycle.do_send(MeetHandoff(handoff.clone().recipient()));
-        let transfer_source = shared.start(&background, "transfer_source", TransferSource::new);
+        let transfer_source = shared.start(&background, "transfer_source", TransferSource);
         let entropy = shared.start(&background, "anti_entropy", AntiEntropy::new);
         let (grace, quarantine) = (config.tombstone_grace, config.quarantine);
         let reaper = shared.start(&background, "reaper", move |node| Reaper::new(node, grace));
@@ -289,7 +288,7 @@ impl Node {
 }
 
 /// A low-priority thread, for work that no client waits for.
-fn yielding() -> Arbiter {
+fn low_priority_thread() -> Arbiter {
     const NICE: i32 = 10;
     let arbiter = Arbiter::new();
     // `None` means the calling thread. A refusal is ignored.

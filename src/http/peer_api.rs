@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use super::body;
 use super::connections::OverTls;
 use crate::actors::handles::admin_handle::AdminHandle;
-use crate::actors::handles::cluster_query::{LimitOwn, OwnBurden, OwnTransfers};
+use crate::actors::handles::cluster_query::{ClusterQuery, RunQuery};
 use crate::actors::handles::node_statistics;
 use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::peers::call::LIFE_PATH;
@@ -67,6 +67,7 @@ async fn serve(
     request: HttpRequest,
     Message(body): Message,
 ) -> Answer {
+    let queries = &node.cluster_query;
     match request.path() {
         BATCH_PATH => {
             let batch = admitted_batch(&node, request.head(), &body)?;
@@ -97,9 +98,13 @@ async fn serve(
         "/peer/v1/merkle/sync" => served(node.entropy.send(AnswerSync(decoded(&body)?)).await?),
         "/peer/v1/steady" => served(node.reaper.send(AnswerSteady(decoded(&body)?)).await?),
         "/peer/v1/reap" => served(node.reaper.send(AnswerReap(decoded(&body)?)).await?),
-        "/peer/v1/transfers" => told(node.cluster_query.send(OwnTransfers).await?),
-        "/peer/v1/burden" => told(node.cluster_query.send(OwnBurden).await?),
-        "/peer/v1/limit" => told(node.cluster_query.send(LimitOwn(decoded(&body)?)).await?),
+        "/peer/v1/transfers" => told(queries.send(RunQuery(ClusterQuery::own_transfers)).await?),
+        "/peer/v1/burden" => told(queries.send(RunQuery(ClusterQuery::own_burden)).await?),
+        "/peer/v1/limit" => {
+            let limits = decoded(&body)?;
+            let limit = RunQuery(move |query: ClusterQuery| query.limit_own(limits));
+            told(queries.send(limit).await?)
+        }
         // For the page that another node shows to an operator.
         node_statistics::PATH => match request.app_data::<web::Data<AdminHandle>>() {
             Some(node) => told(node.figures().await?),

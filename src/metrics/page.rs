@@ -57,31 +57,12 @@ impl MetricsPage {
 
     /// Adds a histogram of durations.
     pub fn durations(&mut self, spec: &'static Spec, labels: &[&str], shown: &Shown) {
-        let seconds = |micros: u64| real(micros) / 1e6;
-        let steps = shown_steps(MICROS, &shown.steps, is_shown);
-        let steps = steps
-            .into_iter()
-            .map(|(bound, count)| (bound.map_or(f64::INFINITY, seconds), count));
-        let value = Value::Steps {
-            sum: seconds(shown.sum),
-            count: shown.count(),
-            steps: steps.collect(),
-        };
-        self.add(spec, labels, value);
+        self.add(spec, labels, histogram(shown, MICROS, 1e6, is_shown));
     }
 
     /// Adds a histogram of siblings.
     pub fn siblings(&mut self, spec: &'static Spec, shown: &Shown) {
-        let steps = shown_steps(SIBLINGS, &shown.steps, |_| true);
-        let steps = steps
-            .into_iter()
-            .map(|(bound, count)| (bound.map_or(f64::INFINITY, real), count));
-        let value = Value::Steps {
-            sum: real(shown.sum),
-            count: shown.count(),
-            steps: steps.collect(),
-        };
-        self.add(spec, &[], value);
+        self.add(spec, &[], histogram(shown, SIBLINGS, 1.0, |_| true));
     }
 
     fn add(&mut self, spec: &'static Spec, labels: &[&str], value: Value) {
@@ -161,6 +142,18 @@ fn metric_type(kind: MetricKind) -> MetricType {
         MetricKind::Counter => MetricType::Counter,
         MetricKind::Gauge => MetricType::Gauge,
         MetricKind::Histogram => MetricType::Histogram,
+    }
+}
+
+/// A histogram as it is exposed. Its bounds and its sum are divided by `per_unit`.
+fn histogram(shown: &Shown, bounds: &[u64], per_unit: f64, is_shown: fn(u64) -> bool) -> Value {
+    let scaled = |number| real(number) / per_unit;
+    let steps = shown_steps(bounds, &shown.steps, is_shown).into_iter();
+    let steps = steps.map(|(bound, count)| (bound.map_or(f64::INFINITY, scaled), count));
+    Value::Steps {
+        sum: scaled(shown.sum),
+        count: shown.count(),
+        steps: steps.collect(),
     }
 }
 

@@ -6,7 +6,7 @@ use super::EXIT_FATAL;
 
 /// Ends the process at the next panic: the other parts must not go on as if the one were there. The
 /// log says what happened, and how to report it.
-pub(super) fn ends_the_node(log: Logger) {
+pub(super) fn exit_on_panic(log: Logger) {
     std::panic::set_hook(Box::new(move |panic| {
         crit!(log, "a part of the node has panicked, and the node ends. That is a fault of Quorate: \
             please report it, as docs/operations.md says, with this line and the log before it. Keep \
@@ -36,7 +36,7 @@ mod tests {
                 ..Settings::default()
             };
             let (log, _logs) = logging::start(&Config::load(settings).unwrap()).unwrap();
-            ends_the_node(log);
+            exit_on_panic(log);
             panic!("the reason");
         }
         let this = "node::panic::tests::\

@@ -23,7 +23,7 @@ use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::replica_router::{Quorums, ReplicaRouter, RouterShared};
 use crate::actors::ring::lifecycle::{Lifecycle, LifecycleParts, StoredLifecycle};
 use crate::actors::ring::node_context::NodeContext;
-use crate::actors::ring::readiness_keeper::{ReadinessKeeper, ReadinessParts};
+use crate::actors::ring::readiness_keeper::ReadinessKeeper;
 use crate::actors::ring::ring_keeper::RingKeeper;
 use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::{LocalReader, LocalRecords};
@@ -68,7 +68,7 @@ pub(super) struct Shared {
 
 /// The lifecycle's own inputs: identity, stored state, its publisher, and the channel for a fatal
 /// refusal.
-pub(super) type LifeBegins = (Me, StoredLifecycle, LifePublisher, mpsc::Sender<Refusal>);
+pub(super) type LifecycleInputs = (Me, StoredLifecycle, LifePublisher, mpsc::Sender<Refusal>);
 
 impl Shared {
     /// Starts an actor on a thread, with the context that it needs there.
@@ -102,7 +102,7 @@ impl Shared {
         &self,
         thread: &Arbiter,
         config: &Config,
-        (me, past, publisher, exit): LifeBegins,
+        (me, past, publisher, exit): LifecycleInputs,
     ) -> Addr<Lifecycle> {
         let parts = LifecycleParts {
             seeds: config.seeds.clone(),
@@ -122,28 +122,22 @@ impl Shared {
     pub(super) fn start_readiness(
         &self,
         thread: &Arbiter,
-        config: &Config,
         readiness: watch::Sender<Readiness>,
     ) -> Addr<ReadinessKeeper> {
-        let parts = ReadinessParts {
-            keys: config.trust.cluster.clone(),
-            identity: self.proof.clone(),
-            clocks: self.clocks.clone(),
-            readiness,
-        };
+        let (identity, clocks) = (self.proof.clone(), self.clocks.clone());
         self.start(thread, "readiness", |node| {
-            ReadinessKeeper::new(node, parts)
+            ReadinessKeeper::new(node, identity, clocks, readiness)
         })
     }
 
     /// Starts the actors that receive no messages.
-    pub(super) fn start_unasked(&self, control: &Arbiter, background: &Arbiter) {
+    pub(super) fn start_periodic(&self, control: &Arbiter, background: &Arbiter) {
         self.start(control, "prober", |node| {
             Prober::new(node.view, node.health, node.peers, node.log)
         });
         self.start(background, "recovery", Recovery::new);
-        self.start(background, "mender", RecordRepair::new);
-        self.start(background, "expiry", Expiry::new);
+        self.start(background, "mender", RecordRepair);
+        self.start(background, "expiry", Expiry);
         let shared = self.clone();
         self.start(background, "hint_keeper", move |node| {
             HintKeeper::new(node, shared.router("hint_keeper"))

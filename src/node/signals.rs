@@ -13,7 +13,7 @@ use crate::logging::LogControl;
 use crate::security::watched::Look;
 
 /// How often files of secrets, tokens and certificates are looked at.
-const LOOK_AT_FILES: Duration = Duration::from_millis(500);
+const CHECK_FILES_EVERY: Duration = Duration::from_millis(500);
 
 /// The signals, and the files.
 pub(super) struct Signals {
@@ -21,7 +21,7 @@ pub(super) struct Signals {
     interrupt: Signal,
     hang_up: Signal,
     files: Vec<Arc<dyn Look>>,
-    looks: Interval,
+    file_checks: Interval,
 }
 
 impl Signals {
@@ -31,7 +31,7 @@ impl Signals {
             interrupt: signal(SignalKind::interrupt())?,
             hang_up: signal(SignalKind::hangup())?,
             files: config.trust.files(),
-            looks: interval(LOOK_AT_FILES),
+            file_checks: interval(CHECK_FILES_EVERY),
         })
     }
 
@@ -43,8 +43,8 @@ impl Signals {
                 _ = self.terminate.recv() => return,
                 _ = self.interrupt.recv() => return,
                 _ = self.hang_up.recv() => {}
-                _ = self.looks.tick() => {
-                    self.look(log);
+                _ = self.file_checks.tick() => {
+                    self.reload_files(log);
                     continue;
                 }
             }
@@ -60,7 +60,7 @@ impl Signals {
         }
     }
 
-    fn look(&self, log: &Logger) {
+    fn reload_files(&self, log: &Logger) {
         for read in self.files.iter().filter_map(|file| file.look()) {
             match read {
                 Ok(file) => info!(log, "file reloaded"; "event.action" => "reloaded",

@@ -24,7 +24,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 const LINGER: Duration = Duration::from_secs(1);
 
 /// The most refused callers that are remembered. Beyond that, some are logged again.
-const MOST_TOLD: usize = 1024;
+const MOST_LOGGED: usize = 1024;
 
 /// The answer to a plain request where TLS is spoken: how its head begins, and its body.
 const WANTS_HTTPS: [&str; 2] = [
@@ -53,7 +53,7 @@ pub enum Entrance {
 /// Logs each caller with a wrong secret once.
 #[derive(Clone)]
 pub struct RefusalLog {
-    told: Arc<Mutex<BTreeSet<IpAddr>>>,
+    logged: Arc<Mutex<BTreeSet<IpAddr>>>,
     log: Logger,
 }
 
@@ -61,16 +61,16 @@ impl RefusalLog {
     /// Writes to this logger.
     #[must_use]
     pub fn told_to(log: Logger) -> Self {
-        let told = Arc::default();
-        Self { told, log }
+        let logged = Arc::default();
+        Self { logged, log }
     }
 
-    fn tell(&self, caller: Option<IpAddr>, why: &io::Error) {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        if told.len() >= MOST_TOLD {
-            told.clear();
+    fn log_once(&self, caller: Option<IpAddr>, why: &io::Error) {
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged.len() >= MOST_LOGGED {
+            logged.clear();
         }
-        if let Some(caller) = caller.filter(|caller| told.insert(*caller)) {
+        if let Some(caller) = caller.filter(|caller| logged.insert(*caller)) {
             warn!(self.log, "a caller without this cluster's secret was refused";
                 "client.ip" => %caller, "error.message" => %why);
         }
@@ -81,7 +81,7 @@ impl Entrance {
     /// Lets a connection in.
     ///
     /// # Errors
-    /// When the caller does not say, or not prove, what is asked here. It has been told why, if it
+    /// When the caller does not say, or not prove, what is asked here. It has been logged why, if it
     /// speaks plainly.
     pub async fn admit(&self, tcp: TcpStream) -> io::Result<Stream> {
         let (config, for_plain) = match self {
@@ -102,7 +102,7 @@ impl Entrance {
         if first != [TLS_HANDSHAKE] {
             return match for_plain {
                 None => Ok(Stream::Plain(tcp)),
-                Some(answer) => Err(turn_away(tcp, answer).await),
+                Some(answer) => Err(refuse(tcp, answer).await),
             };
         }
         let caller = tcp.peer_addr().map(|address| address.ip()).ok();
@@ -115,7 +115,7 @@ impl Entrance {
                 if let Self::Peers(_, refused) = self
                     && fault.is_some()
                 {
-                    refused.tell(caller, &why);
+                    refused.log_once(caller, &why);
                 }
                 Err(why)
             }
@@ -124,7 +124,7 @@ impl Entrance {
 }
 
 /// Answers and closes. Pending input is read first, since a reset would discard the answer.
-async fn turn_away(mut tcp: TcpStream, [head, body]: [&str; 2]) -> io::Error {
+async fn refuse(mut tcp: TcpStream, [head, body]: [&str; 2]) -> io::Error {
     let length = body.len();
     let answer =
         format!("HTTP/1.1 {head}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}");

@@ -120,6 +120,12 @@ impl PeerIdentity {
         }
     }
 
+    /// The current keys.
+    #[must_use]
+    pub fn keys(&self) -> Arc<ClusterKeys> {
+        self.keys.now()
+    }
+
     /// The calling node.
     #[must_use]
     pub fn caller(&self) -> Option<&NodeId> {
@@ -154,21 +160,13 @@ impl PeerIdentity {
     /// How to serve other nodes; `None` if plainly.
     #[must_use]
     pub fn server(&self) -> Option<Arc<ServerConfig>> {
-        self.keys
-            .now()
-            .tls
-            .as_ref()
-            .map(|(server, _)| server.clone())
+        Some(self.keys().tls.as_ref()?.0.clone())
     }
 
     /// How to call other nodes; `None` if plainly.
     #[must_use]
     pub fn client(&self) -> Option<Arc<ClientConfig>> {
-        self.keys
-            .now()
-            .tls
-            .as_ref()
-            .map(|(_, client)| client.clone())
+        Some(self.keys().tls.as_ref()?.1.clone())
     }
 
     /// Whether plain calls are over.

@@ -7,7 +7,7 @@
 //!
 //! A key prefix is written as in a URL (`%20` for a space), and `*` is every key.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -228,12 +228,8 @@ impl Caller {
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {DIGEST}{}", self.name, hex(&self.digest))?;
-        let mut separator = ' ';
-        for grant in &self.grants {
-            f.write_char(separator)?;
-            f.write_str(grant.as_str())?;
-            separator = ',';
-        }
+        let grants: Vec<&str> = self.grants.iter().map(|grant| grant.as_str()).collect();
+        write!(f, " {}", grants.join(","))?;
         self.prefixes
             .iter()
             .try_for_each(|prefix| match &prefix[..] {
@@ -267,15 +263,10 @@ impl Grant {
 fn digest(word: &str) -> Option<[u8; 32]> {
     let (front, hex) = word.split_at_checked(DIGEST.len())?;
     let plain = hex.len() == 64 && front.eq_ignore_ascii_case(DIGEST);
-    let bytes = percent_decoded(
-        &hex.as_bytes()
-            .chunks(2)
-            .fold(String::new(), |mut all, pair| {
-                all.push('%');
-                all.extend(pair.iter().copied().map(char::from));
-                all
-            }),
-    )?;
+    let digit = |byte: u8| char::from(byte).to_digit(16);
+    let pairs = hex.as_bytes().as_chunks().0.iter();
+    let bytes = pairs.map(|&[high, low]| u8::try_from(digit(high)? << 4 | digit(low)?).ok());
+    let bytes: Vec<u8> = bytes.collect::<Option<_>>()?;
     bytes.try_into().ok().filter(|_| plain)
 }
 

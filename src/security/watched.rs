@@ -82,9 +82,9 @@ impl<T: Send + Sync> Look for Watched<T> {
     fn look(&self) -> Option<Result<String, String>> {
         let now = stamps(&self.files);
         let mut stamps = self.stamps.lock().unwrap_or_else(PoisonError::into_inner);
-        let rests = stamps.seen == now;
+        let is_unchanged = stamps.seen == now;
         stamps.seen.clone_from(&now);
-        if !rests || stamps.read == now {
+        if !is_unchanged || stamps.read == now {
             return None;
         }
         stamps.read = now;

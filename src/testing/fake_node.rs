@@ -243,7 +243,7 @@ impl FakeNode {
             records: self.records.clone(),
             scanner: KeyScanner::new(self.records.clone(), self.view.clone()).start(),
             store: self.store.clone(),
-            transfer_source: TransferSource::new(self.context()).start(),
+            transfer_source: TransferSource(self.context()).start(),
             ring_keeper: self.ring_keeper.clone(),
             lifecycle: self.lifecycle.clone(),
             cluster_query: self.cluster_query(),

@@ -2,13 +2,15 @@
 
 use std::time::Instant;
 
-use actix::{Addr, Handler, Message};
+use actix::Addr;
 use slog::{Logger, info};
 
-use crate::actors::handles::cluster_query::ClusterQuery;
-use crate::actors::replication::anti_entropy::{self, AntiEntropy, EntropyStatus};
-use crate::actors::replication::reaper::{self, Reaper, ReapingStatus};
-use crate::actors::replication::retired_partitions::{self, QuarantineStatus, RetiredPartitions};
+use crate::actors::handles::cluster_query::{ClusterQuery, RunQuery};
+use crate::actors::replication::anti_entropy::{AntiEntropy, EntropyStatus, GetEntropyStatus};
+use crate::actors::replication::reaper::{GetReapingStatus, Reaper, ReapingStatus};
+use crate::actors::replication::retired_partitions::{
+    GetQuarantineStatus, QuarantineStatus, RetiredPartitions,
+};
 use crate::actors::requests::admission::InFlight;
 use crate::actors::requests::read_counts::{ReadCounts, ReadTotals};
 use crate::actors::ring::lifecycle::{Lifecycle, ProposeChange};
@@ -94,28 +96,22 @@ impl AdminHandle {
 
     /// How far this node and the other owners are apart.
     pub async fn entropy(&self) -> Result<EntropyStatus, GoingDown> {
-        let status = self.entropy.send(anti_entropy::GetEntropyStatus).await;
-        status.or(Err(GoingDown))
+        self.entropy.send(GetEntropyStatus).await.or(Err(GoingDown))
     }
 
     /// How the copies are that this node keeps of what others own now.
     pub async fn quarantine(&self) -> Result<QuarantineStatus, GoingDown> {
-        let status = self
-            .retired_partitions
-            .send(retired_partitions::GetQuarantineStatus)
-            .await;
+        let status = self.retired_partitions.send(GetQuarantineStatus).await;
         status.or(Err(GoingDown))
     }
 
-    /// What all members say.
-    pub async fn survey<M>(&self, question: M) -> Result<M::Result, GoingDown>
-    where
-        M: Message + Send + 'static,
-        M::Result: Send,
-        ClusterQuery: Handler<M>,
-        <ClusterQuery as actix::Actor>::Context: actix::dev::ToEnvelope<ClusterQuery, M>,
-    {
-        self.cluster_query.send(question).await.or(Err(GoingDown))
+    /// Runs a query of all members, such as [`ClusterQuery::burdens`].
+    pub async fn survey<R: Future<Output: Send> + 'static>(
+        &self,
+        query: impl FnOnce(ClusterQuery) -> R + Send + 'static,
+    ) -> Result<R::Output, GoingDown> {
+        let answer = self.cluster_query.send(RunQuery(query)).await;
+        answer.or(Err(GoingDown))
     }
 
     /// Proposes a change of the ring of this epoch; gives the epoch that it made.
@@ -133,8 +129,7 @@ impl AdminHandle {
 
     /// How far the reaping of deletes is.
     pub async fn reaping(&self) -> Result<ReapingStatus, GoingDown> {
-        let status = self.reaper.send(reaper::GetReapingStatus).await;
-        status.or(Err(GoingDown))
+        self.reaper.send(GetReapingStatus).await.or(Err(GoingDown))
     }
 
     /// The digests of the partitions that this node owns; `None` for one not built yet.
@@ -162,16 +157,16 @@ impl AdminHandle {
 
     /// Sets the log level. The change is logged under the more verbose of the two levels.
     pub fn set_log_level(&self, level: LevelName) {
-        let tell = || {
+        let log_change = || {
             info!(self.log, "log level changed"; "event.action" => "log-level-set",
                 "quorate.log.level" => level.as_str());
         };
         if level.0 < self.logs.level() {
-            tell();
+            log_change();
             self.logs.set_level(level.0);
         } else {
             self.logs.set_level(level.0);
-            tell();
+            log_change();
         }
     }
 

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use crate::actors::peers::client::To;
 use crate::actors::peers::prober::PING_PATH;
 use crate::actors::replication::handoff::{GetTransfers, Handoff, SetAtOnce};
-use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
+use crate::actors::replication::retired_partitions::{GetQuarantineStatus, RetiredPartitions};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::GetStoreStatus;
 use crate::actors::view::background::{SetLimits, WorkKind};
@@ -38,40 +38,13 @@ pub struct ClusterQuery {
 /// A member, and its answer if it gave one.
 pub type Answers<T> = Vec<(NodeId, Option<T>)>;
 
-/// Asks how far the partitions are that this node gains.
-#[derive(Debug, Clone, Copy, Message)]
-#[rtype(result = "Vec<Transfer>")]
-pub struct OwnTransfers;
+/// Runs a method of [`ClusterQuery`] on the actor's thread, which owns its connections.
+#[derive(Debug)]
+pub struct RunQuery<F>(pub F);
 
-/// Asks how much this node holds.
-#[derive(Debug, Clone, Copy, Message)]
-#[rtype(result = "Burden")]
-pub struct OwnBurden;
-
-/// Limits this node's transfers.
-#[derive(Debug, Clone, Copy, Message)]
-#[rtype(result = "()")]
-pub struct LimitOwn(pub LimitCall);
-
-/// Asks how far all partitions are that move.
-#[derive(Debug, Clone, Copy, Message)]
-#[rtype(result = "Answers<Vec<Transfer>>")]
-pub struct AllTransfers;
-
-/// Asks how much each member holds.
-#[derive(Debug, Clone, Copy, Message)]
-#[rtype(result = "Answers<Burden>")]
-pub struct AllBurdens;
-
-/// Asks which former members are still running. They hand over their hints before they exit.
-#[derive(Debug, Clone, Copy, Message)]
-#[rtype(result = "Vec<NodeId>")]
-pub struct StillParting;
-
-/// Limits the transfers of all members.
-#[derive(Debug, Clone, Copy, Message)]
-#[rtype(result = "Answers<()>")]
-pub struct LimitAll(pub LimitCall);
+impl<F: FnOnce(ClusterQuery) -> R, R: Future<Output: 'static>> Message for RunQuery<F> {
+    type Result = R::Output;
+}
 
 /// Every partition on its way to every node, also of those that do not answer.
 #[must_use]
@@ -110,19 +83,16 @@ impl ClusterQuery {
         }
     }
 
-    async fn own_transfers(&self) -> Vec<Transfer> {
+    /// The progress of the partitions that this node gains.
+    pub async fn own_transfers(self) -> Vec<Transfer> {
         self.handoff.send(GetTransfers).await.unwrap_or_default()
     }
 
-    async fn own_burden(&self) -> Burden {
-        let (store, background) = (
-            self.node.store.send(GetStoreStatus).await,
-            self.node.background.status().await,
-        );
-        let kept = self
-            .retired_partitions
-            .send(retired_partitions::GetQuarantineStatus)
-            .await;
+    /// How much data this node holds.
+    pub async fn own_burden(self) -> Burden {
+        let store = self.node.store.send(GetStoreStatus).await;
+        let background = self.node.background.status().await;
+        let kept = self.retired_partitions.send(GetQuarantineStatus).await;
         let (kept, view) = (kept.unwrap_or_default(), self.node.view.load());
         let transfers = background
             .ok()
@@ -142,16 +112,37 @@ impl ClusterQuery {
         }
     }
 
-    async fn limit_own(&self, limits: LimitCall) {
+    /// Limits this node's transfers.
+    pub async fn limit_own(self, limits: LimitCall) {
         if let Some(at_once) = limits.at_once {
             self.handoff.do_send(SetAtOnce(at_once));
         }
-        let limit = vec![(
-            WorkKind::Transfers,
-            limits.bytes_s.and_then(NonZeroU64::new),
-        )];
+        let rate = limits.bytes_s.and_then(NonZeroU64::new);
+        let limit = vec![(WorkKind::Transfers, rate)];
         // A controller that is gone limits nothing any more.
         drop(self.node.background.limit(SetLimits(limit)).await);
+    }
+
+    /// The progress of the partitions that each member gains.
+    pub async fn transfers(self) -> Answers<Vec<Transfer>> {
+        let mut all = self.ask_others("/peer/v1/transfers", &()).await;
+        all.push((self.node.me(), Some(self.own_transfers().await)));
+        all
+    }
+
+    /// How much data each member holds.
+    pub async fn burdens(self) -> Answers<Burden> {
+        let mut all = self.ask_others("/peer/v1/burden", &()).await;
+        all.push((self.node.me(), Some(self.own_burden().await)));
+        all
+    }
+
+    /// Limits the transfers of all members.
+    pub async fn limit(self, limits: LimitCall) -> Answers<()> {
+        let mut all = self.ask_others("/peer/v1/limit", &limits).await;
+        all.push((self.node.me(), Some(())));
+        self.limit_own(limits).await;
+        all
     }
 
     /// Sends one query to all other members.
@@ -172,8 +163,9 @@ impl ClusterQuery {
         join_all(asked).await
     }
 
-    /// The former members that still answer. A new node with the same name does not count.
-    async fn still_parting(&self) -> Vec<NodeId> {
+    /// The former members that still run, to hand over their hints. A new node with the same name
+    /// does not count.
+    pub async fn still_parting(self) -> Vec<NodeId> {
         let view = self.node.view.load();
         let Some(ring) = view.ring.as_deref() else {
             return Vec::new();
@@ -181,10 +173,8 @@ impl ClusterQuery {
         let went = [Departure::Left, Departure::Replaced];
         let is_gone = |member: &&Member| went.iter().any(|how| ring.is_gone(&member.id, *how));
         let asked = view.parting.iter().filter(is_gone).map(async |member| {
-            let (peer, to) = (
-                &member.addresses.peer,
-                To::node(Some(ring.cluster), &member.id),
-            );
+            let peer = &member.addresses.peer;
+            let to = To::node(Some(ring.cluster), &member.id);
             let answer = (self.node.peers).post(peer, PING_PATH, Vec::new(), to, PING_TIME);
             answer.await.is_ok().then(|| member.id.clone())
         });
@@ -196,78 +186,10 @@ impl Actor for ClusterQuery {
     type Context = Context<Self>;
 }
 
-impl Handler<OwnTransfers> for ClusterQuery {
-    type Result = ResponseFuture<Vec<Transfer>>;
+impl<F: FnOnce(Self) -> R, R: Future + 'static> Handler<RunQuery<F>> for ClusterQuery {
+    type Result = ResponseFuture<R::Output>;
 
-    fn handle(&mut self, _: OwnTransfers, _ctx: &mut Self::Context) -> Self::Result {
-        let query = self.clone();
-        Box::pin(async move { query.own_transfers().await })
-    }
-}
-
-impl Handler<OwnBurden> for ClusterQuery {
-    type Result = ResponseFuture<Burden>;
-
-    fn handle(&mut self, _: OwnBurden, _ctx: &mut Self::Context) -> Self::Result {
-        let query = self.clone();
-        Box::pin(async move { query.own_burden().await })
-    }
-}
-
-impl Handler<LimitOwn> for ClusterQuery {
-    type Result = ResponseFuture<()>;
-
-    fn handle(&mut self, LimitOwn(limits): LimitOwn, _ctx: &mut Self::Context) -> Self::Result {
-        let query = self.clone();
-        Box::pin(async move { query.limit_own(limits).await })
-    }
-}
-
-impl Handler<AllTransfers> for ClusterQuery {
-    type Result = ResponseFuture<Answers<Vec<Transfer>>>;
-
-    fn handle(&mut self, _: AllTransfers, _ctx: &mut Self::Context) -> Self::Result {
-        let query = self.clone();
-        Box::pin(async move {
-            let mut all = query.ask_others("/peer/v1/transfers", &()).await;
-            all.push((query.node.me(), Some(query.own_transfers().await)));
-            all
-        })
-    }
-}
-
-impl Handler<AllBurdens> for ClusterQuery {
-    type Result = ResponseFuture<Answers<Burden>>;
-
-    fn handle(&mut self, _: AllBurdens, _ctx: &mut Self::Context) -> Self::Result {
-        let query = self.clone();
-        Box::pin(async move {
-            let mut all = query.ask_others("/peer/v1/burden", &()).await;
-            all.push((query.node.me(), Some(query.own_burden().await)));
-            all
-        })
-    }
-}
-
-impl Handler<StillParting> for ClusterQuery {
-    type Result = ResponseFuture<Vec<NodeId>>;
-
-    fn handle(&mut self, _: StillParting, _ctx: &mut Self::Context) -> Self::Result {
-        let query = self.clone();
-        Box::pin(async move { query.still_parting().await })
-    }
-}
-
-impl Handler<LimitAll> for ClusterQuery {
-    type Result = ResponseFuture<Answers<()>>;
-
-    fn handle(&mut self, LimitAll(limits): LimitAll, _ctx: &mut Self::Context) -> Self::Result {
-        let query = self.clone();
-        Box::pin(async move {
-            let mut all = query.ask_others("/peer/v1/limit", &limits).await;
-            query.limit_own(limits).await;
-            all.push((query.node.me(), Some(())));
-            all
-        })
+    fn handle(&mut self, RunQuery(query): RunQuery<F>, _ctx: &mut Self::Context) -> Self::Result {
+        Box::pin(query(self.clone()))
     }
 }

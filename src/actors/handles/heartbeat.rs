@@ -25,7 +25,7 @@ const BEATS_A_SAMPLE: u64 = 2;
 const SAMPLE: usize = 20;
 
 /// How many records are looked at for that: deletes lie among them.
-const LOOKS: usize = 1024;
+const MOST_SCANNED: usize = 1024;
 
 /// The actor; see the module.
 #[derive(Debug, Clone)]
@@ -61,29 +61,28 @@ impl Heartbeat {
     fn beat(&mut self, ctx: &mut Context<Self>) {
         let now = self.clone();
         self.beats += 1;
-        let sampled = now.tell().into_actor(self);
+        let sampled = now.log().into_actor(self);
         ctx.spawn(sampled.map(|sampled, act, _| act.sampled = sampled));
     }
 
     /// Logs the node's state, and the keys if a sample is due. Returns the latest sample.
-    async fn tell(mut self) -> KeySample {
+    async fn log(mut self) -> KeySample {
         let store = &self.node.store;
         let asked = join(store.send(GetStoreStatus), store.send(GetRoots)).await;
         // A store that does not answer is shutting down, and logs that itself.
         if let (Ok(store), Ok(roots)) = asked {
-            self.tell_state(&store);
+            self.log_state(&store);
             if self.beats.is_multiple_of(BEATS_A_SAMPLE) {
-                self.tell_keys(&store, roots);
+                self.log_keys(&store, roots);
             }
         }
         self.sampled
     }
 
-    fn tell_state(&self, store: &StoreStatus) {
+    fn log_state(&self, store: &StoreStatus) {
         let (view, life) = (self.node.view.load(), self.node.life.load());
         let members = view.ring.iter().flat_map(|ring| &ring.members);
-        let is_there = |id: &&_| **id == view.me || self.node.health.of(id).is_reachable();
-        let reachable = members.clone().map(|member| &member.id).filter(is_there);
+        let reachable = members.clone().filter(|m| self.node.reaches(&m.id));
         let hints: u64 = store.hints.values().map(|hints| hints.count).sum();
         info!(self.node.log, "heartbeat"; "event.action" => "heartbeat",
             "service.state" => view.state(life.state).to_string(),
@@ -94,7 +93,7 @@ impl Heartbeat {
             "quorate.log.lost" => self.logs.lost());
     }
 
-    fn tell_keys(&mut self, store: &StoreStatus, roots: Vec<Option<Digest>>) {
+    fn log_keys(&mut self, store: &StoreStatus, roots: Vec<Option<Digest>>) {
         if roots != self.sampled.roots {
             match self.sample() {
                 Ok(keys) => self.sampled = KeySample { keys, roots },
@@ -115,12 +114,12 @@ impl Heartbeat {
         let mut places: Vec<(Partition, Option<Key>)> = Partition::all()
             .map(|partition| (partition, None))
             .collect();
-        let (mut sample, mut looks) = (Vec::new(), 0);
+        let (mut sample, mut scanned) = (Vec::new(), 0);
         while !places.is_empty() {
             let mut further = Vec::new();
             for (partition, after) in places {
-                looks += 1;
-                if sample.len() == SAMPLE || looks > LOOKS {
+                scanned += 1;
+                if sample.len() == SAMPLE || scanned > MOST_SCANNED {
                     return Ok(sample);
                 }
                 let page = self.node.records.scan(partition, after.as_ref(), 1)?;

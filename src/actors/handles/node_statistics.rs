@@ -8,7 +8,6 @@ use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::peers::call::ask;
 use crate::actors::peers::client::PeerClient;
 use crate::actors::view::life_view::GoingDown;
-use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
 use crate::metrics::counter::Label;
@@ -19,7 +18,7 @@ use crate::wire::figures::{Figures, HintFigures, OperationFigures};
 /// Where a node is asked for its figures.
 pub const PATH: &str = "/peer/v1/figures";
 /// The timeout for each member. The console polls once a second.
-const PATIENCE: Duration = Duration::from_millis(800);
+const ASK_TIME: Duration = Duration::from_millis(800);
 
 impl AdminHandle {
     /// This node's own figures.
@@ -37,9 +36,9 @@ impl AdminHandle {
             };
             (target, figures)
         });
-        let done = |(kind, shown): (&'static str, crate::actors::view::background::KindShown)| {
-            (kind.to_owned(), shown.done_bytes)
-        };
+        let done = background.into_iter();
+        let done = done.map(|(kind, status)| (kind.to_owned(), status.done_bytes));
+        let pairs = || entropy.pairs.iter();
         Ok(Figures {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             state: view.state(life.state).to_string(),
@@ -54,17 +53,13 @@ impl AdminHandle {
             hints_delivered: store.hints_delivered,
             siblings: self.in_flight.counts().siblings().steps,
             read_repairs: self.reads().repaired,
-            keys_repaired: entropy.pairs.iter().map(|p| p.keys_repaired).sum(),
-            differing: entropy
-                .pairs
-                .iter()
-                .map(|p| p.partitions_differing as u64)
-                .sum(),
+            keys_repaired: pairs().map(|p| p.keys_repaired).sum(),
+            differing: pairs().map(|p| p.partitions_differing as u64).sum(),
             damaged: (store.damaged, store.mended),
             in_flight: (depth as u64, capacity as u64),
             gaining: self.gaining(),
-            recovering: count(|partition| view.is_recovering(partition)),
-            background: background.into_iter().map(done).collect(),
+            recovering: view.recovering().count() as u64,
+            background: done.collect(),
             cpu_ms: millis(Duration::try_from_secs_f64(process.cpu_seconds).unwrap_or_default()),
             resident_bytes: process.resident_bytes,
         })
@@ -81,20 +76,17 @@ impl AdminHandle {
         let others = ring.members.iter().filter(|member| member.id != *me);
         let asked = others.map(|member| async move {
             // A member that does not answer would hold up the whole page each time.
-            let is_there = self.health.of(&member.id).is_reachable();
-            let answer = async {
-                ask(client, (ring, &member.id), PATH, &(), PATIENCE)
-                    .await
-                    .ok()
-            };
-            let figures = if is_there { answer.await } else { None };
-            (member.id.clone(), figures)
+            if !self.health.of(&member.id).is_reachable() {
+                return (member.id.clone(), None);
+            }
+            let figures = ask(client, (ring, &member.id), PATH, &(), ASK_TIME).await;
+            (member.id.clone(), figures.ok())
         });
-        let mut told = join_all(asked).await;
-        told.push((me.clone(), Some(own)));
+        let mut all = join_all(asked).await;
+        all.push((me.clone(), Some(own)));
         let place = |id: &NodeId| ring.members.iter().position(|member| member.id == *id);
-        told.sort_by_key(|(id, _)| place(id));
-        Ok(told)
+        all.sort_by_key(|(id, _)| place(id));
+        Ok(all)
     }
 
     fn operations(&self) -> std::collections::BTreeMap<String, OperationFigures> {
@@ -118,12 +110,6 @@ impl AdminHandle {
             .filter(|partition| !view.is_complete(*partition))
             .count() as u64
     }
-}
-
-fn count(is_so: impl Fn(Partition) -> bool) -> u64 {
-    Partition::all()
-        .filter(|partition| is_so(*partition))
-        .count() as u64
 }
 
 fn millis(duration: Duration) -> u64 {

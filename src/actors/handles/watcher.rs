@@ -18,7 +18,7 @@ use crate::actors::handles::admin_handle::AdminHandle;
 use crate::clock;
 
 /// The interval between two snapshots.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const SNAPSHOT_EVERY: Duration = Duration::from_millis(500);
 /// How many past events a new subscriber gets.
 const REMEMBERED: usize = 200;
 /// How far a listener may be behind before it misses some.
@@ -62,9 +62,9 @@ pub struct CloseEvents;
 pub struct Watcher {
     node: AdminHandle,
     before: Option<Snapshot>,
-    told: VecDeque<ConsoleEvent>,
+    recent: VecDeque<ConsoleEvent>,
     next: u64,
-    tell: Option<broadcast::Sender<ConsoleEvent>>,
+    sender: Option<broadcast::Sender<ConsoleEvent>>,
 }
 
 impl Watcher {
@@ -74,24 +74,24 @@ impl Watcher {
         Self {
             node,
             before: None,
-            told: VecDeque::new(),
+            recent: VecDeque::new(),
             next: 1,
-            tell: Some(broadcast::Sender::new(QUEUED)),
+            sender: Some(broadcast::Sender::new(QUEUED)),
         }
     }
 
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn take_snapshot(&mut self, ctx: &mut Context<Self>) {
         let node = self.node.clone();
-        let looked = async move { Snapshot::of(&node).await };
-        ctx.spawn(looked.into_actor(self).map(|snapshot, act, ctx| {
+        let snapshot = async move { Snapshot::of(&node).await };
+        ctx.spawn(snapshot.into_actor(self).map(|snapshot, act, ctx| {
             if let Ok(now) = snapshot {
-                act.saw(now);
+                act.publish_changes(now);
             }
-            ctx.run_later(LOOK_EVERY, Self::look);
+            ctx.run_later(SNAPSHOT_EVERY, Self::take_snapshot);
         }));
     }
 
-    fn saw(&mut self, now: Snapshot) {
+    fn publish_changes(&mut self, now: Snapshot) {
         let news = match &self.before {
             None => vec![("started", json!({}))],
             Some(before) => before.changes(&now),
@@ -117,13 +117,13 @@ impl Watcher {
             text: event.to_string().into(),
         };
         self.next += 1;
-        if let Some(tell) = &self.tell {
+        if let Some(sender) = &self.sender {
             // Without a listener it is only remembered.
-            let _listeners = tell.send(event.clone());
+            let _listeners = sender.send(event.clone());
         }
-        self.told.push_back(event);
-        if self.told.len() > REMEMBERED {
-            self.told.pop_front();
+        self.recent.push_back(event);
+        if self.recent.len() > REMEMBERED {
+            self.recent.pop_front();
         }
     }
 }
@@ -132,7 +132,7 @@ impl Actor for Watcher {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.look(ctx);
+        self.take_snapshot(ctx);
     }
 }
 
@@ -144,15 +144,15 @@ impl Handler<SubscribeToEvents> for Watcher {
         SubscribeToEvents { after }: SubscribeToEvents,
         _: &mut Self::Context,
     ) -> Self::Result {
-        let tell = self.tell.as_ref();
-        let tell = tell.filter(|tell| tell.receiver_count() < LISTENERS);
-        MessageResult(tell.map(|tell| {
+        let sender = self.sender.as_ref();
+        let sender = sender.filter(|sender| sender.receiver_count() < LISTENERS);
+        MessageResult(sender.map(|sender| {
             // A number from the future was given out before a restart.
             let after = if after >= self.next { 0 } else { after };
-            let recent = self.told.iter().filter(|event| event.seq > after);
+            let recent = self.recent.iter().filter(|event| event.seq > after);
             Subscription {
                 recent: recent.cloned().collect(),
-                coming: tell.subscribe(),
+                coming: sender.subscribe(),
             }
         }))
     }
@@ -163,6 +163,6 @@ impl Handler<CloseEvents> for Watcher {
 
     fn handle(&mut self, _: CloseEvents, _: &mut Self::Context) {
         self.publish("draining", json!({}));
-        self.tell = None;
+        self.sender = None;
     }
 }

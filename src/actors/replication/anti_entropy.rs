@@ -59,10 +59,6 @@ pub struct AntiEntropy {
     status: EntropyStatus,
 }
 
-#[derive(Message)]
-#[rtype(result = "()")]
-struct RoundEnded(EntropyStatus);
-
 impl AntiEntropy {
     /// Compares from its start on.
     #[must_use]
@@ -79,31 +75,22 @@ impl AntiEntropy {
     pub(crate) fn every(self, pause: Duration) -> Self {
         Self { pause, ..self }
     }
+
+    /// Runs one round, and schedules the next.
+    fn compare(&mut self, mut rounds: Rounds, ctx: &mut Context<Self>) {
+        let round = async move { (rounds.round().await, rounds) };
+        ctx.spawn(round.into_actor(self).map(|(status, rounds), act, ctx| {
+            act.status = status;
+            ctx.run_later(act.pause, |act, ctx| act.compare(rounds, ctx));
+        }));
+    }
 }
 
 impl Actor for AntiEntropy {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        let mut rounds = Rounds::new(self.node.clone());
-        let (me, pause) = (ctx.address().downgrade(), self.pause);
-        let comparing = async move {
-            // Ends with the actor.
-            while let Some(me) = me.upgrade() {
-                me.do_send(RoundEnded(rounds.round().await));
-                drop(me);
-                tokio::time::sleep(pause).await;
-            }
-        };
-        ctx.spawn(comparing.into_actor(self).map(|(), _, _| ()));
-    }
-}
-
-impl Handler<RoundEnded> for AntiEntropy {
-    type Result = ();
-
-    fn handle(&mut self, RoundEnded(status): RoundEnded, _: &mut Self::Context) {
-        self.status = status;
+        self.compare(Rounds::new(self.node.clone()), ctx);
     }
 }
 

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use slog::{debug, info};
 use tokio::time::sleep;
 
+use crate::actors::replication::exchange::send_states;
 use crate::actors::ring::node_context::{NodeContext, as_owner};
 use crate::actors::store::store_keeper::RemoveExpired;
 use crate::actors::view::background::WorkKind;
@@ -21,7 +22,6 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
 use crate::dynamo::version::most_say_over;
-use crate::wire::entropy::{SyncCall, SyncReply};
 use crate::wire::state::decode_state;
 
 /// Between two sweeps.
@@ -41,15 +41,9 @@ const CALL_TIME: Duration = Duration::from_secs(5);
 
 /// The actor; see the module.
 #[derive(Debug, Clone)]
-pub struct Expiry(NodeContext);
+pub struct Expiry(pub NodeContext);
 
 impl Expiry {
-    /// The actor for this node.
-    #[must_use]
-    pub fn new(node: NodeContext) -> Self {
-        Self(node)
-    }
-
     /// Removes the expired values that this node is responsible for. Returns the number of changed
     /// records.
     pub(crate) async fn sweep(&self) -> usize {
@@ -121,7 +115,7 @@ impl Expiry {
         let context = as_owner(ring.epoch, CALL_TIME);
         let done = self.0.store.send(RemoveExpired { due, context }).await;
         let done = done.or(Err(Fault::Broken))??;
-        self.tell_others(ring, &done).await;
+        self.send_to_owners(ring, &done).await;
         Ok(done.len())
     }
 
@@ -148,21 +142,17 @@ impl Expiry {
     }
 
     /// An owner that does not hear of it finds out when it compares its records.
-    async fn tell_others(&self, ring: &Ring, changed: &[(Key, Bytes)]) {
-        let (me, mut told) = (self.0.me(), BTreeMap::<&NodeId, Vec<_>>::new());
+    async fn send_to_owners(&self, ring: &Ring, changed: &[(Key, Bytes)]) {
+        let (me, mut by_owner) = (self.0.me(), BTreeMap::<&NodeId, Vec<_>>::new());
         for (key, state) in changed {
             let writers = ring.placement(key.hash().partition()).writers();
             for owner in writers.filter(|owner| **owner != me) {
                 let record = (key.as_bytes().clone(), Some(state.clone()));
-                told.entry(owner).or_default().push(record);
+                by_owner.entry(owner).or_default().push(record);
             }
         }
-        for (owner, records) in told {
-            let call = SyncCall::new(ring.epoch, records);
-            let to = (ring, owner);
-            let heard = self.0.ask(to, "/peer/v1/merkle/sync", &call, CALL_TIME);
-            let heard: Result<SyncReply, _> = heard.await;
-            if let Err(why) = heard {
+        for (owner, records) in by_owner {
+            if let Err(why) = send_states(&self.0, (ring, owner), records, CALL_TIME).await {
                 debug!(self.0.log, "an owner was not told what has expired";
                     "quorate.peer" => %owner, "error.message" => %why);
             }

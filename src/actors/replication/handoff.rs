@@ -210,10 +210,10 @@ async fn discard_old_copy(node: &NodeContext, partition: Partition) -> Result<bo
         return Ok(view.has_old_copy(partition));
     }
     loop {
-        let removed = node.store.send(Clear(partition)).await;
-        let removed = removed.or(Err(TransferError::NotStored))?;
-        if removed.or(Err(TransferError::NotStored))?.is_empty {
-            break;
+        match node.store.send(Clear(partition)).await {
+            Ok(Ok(removed)) if removed.is_empty => break,
+            Ok(Ok(_)) => {}
+            Ok(Err(_)) | Err(_) => return Err(TransferError::NotStored),
         }
     }
     node.note(view.epoch(), partition, ReplicaEvent::Settled)
@@ -255,10 +255,8 @@ async fn end_reads_of(transfer: &PartitionTransfer<'_>, owner: &NodeId, pulled: 
             partition,
             pulled,
         };
-        return matches!(
-            node.ring_keeper.send(flip).await,
-            Ok(Ok(FlipReply::Flipped))
-        );
+        let reply = node.ring_keeper.send(flip).await;
+        return matches!(reply, Ok(Ok(FlipReply::Flipped)));
     }
     let call = FlipCall {
         epoch,

@@ -52,15 +52,6 @@ struct Delivery {
     router: ReplicaRouter,
 }
 
-/// What became of one pass over the hints for a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum DeliveryOutcome {
-    /// Every hint has been looked at, under the ring of this epoch.
-    Whole(u64),
-    /// It ended early.
-    CutShort,
-}
-
 /// A key and an encoded state.
 type Hint = (Key, Bytes);
 
@@ -84,7 +75,7 @@ impl HintKeeper {
         self.settled.retain(|target, _| targets.contains(target));
         for target in targets.iter() {
             let is_settled = self.settled.get(target) == Some(&view.epoch());
-            let is_away = !self.delivery.is_there(&view, target);
+            let is_away = !self.delivery.is_reachable_member(&view, target);
             if self.busy.contains(target) || (is_away && is_settled) {
                 continue;
             }
@@ -94,8 +85,8 @@ impl HintKeeper {
             ctx.spawn(pass.into_actor(self).map(|(pass, target), act, _| {
                 act.busy.remove(&target);
                 match pass {
-                    DeliveryOutcome::Whole(epoch) => drop(act.settled.insert(target, epoch)),
-                    DeliveryOutcome::CutShort => drop(act.settled.remove(&target)),
+                    Some(epoch) => drop(act.settled.insert(target, epoch)),
+                    None => drop(act.settled.remove(&target)),
                 }
             }));
         }
@@ -104,19 +95,19 @@ impl HintKeeper {
 
 impl Delivery {
     /// Whether hints for the node can go to it.
-    fn is_there(&self, view: &View, target: &NodeId) -> bool {
+    fn is_reachable_member(&self, view: &View, target: &NodeId) -> bool {
         let ring = view.ring.as_ref();
         let is_member = ring.is_some_and(|ring| ring.member(target).is_some());
         is_member && self.router.reaches(target)
     }
 
-    /// One pass over the hints for a node.
-    async fn hand_over(&self, target: &NodeId) -> DeliveryOutcome {
+    /// One pass over the hints for a node. Returns the ring's epoch, or `None` if it ended early.
+    async fn hand_over(&self, target: &NodeId) -> Option<u64> {
         let (mut after, mut handed_over, began) = (None, 0_usize, Instant::now());
         let epoch = self.router.view().epoch();
         let pass = loop {
             let Ok(page) = self.node.records.hints(target, after.as_ref(), PAGE_HINTS) else {
-                break DeliveryOutcome::CutShort;
+                break None;
             };
             let (hints, rest_begins) = first_bytes(page.entries, page.next_after);
             let bytes = hints
@@ -127,11 +118,11 @@ impl Delivery {
             let (taken, failed) = self.deliver(target, hints).await;
             handed_over += taken.len();
             if !self.forget(target, taken).await || failed {
-                break DeliveryOutcome::CutShort;
+                break None;
             }
             after = rest_begins;
             if after.is_none() {
-                break DeliveryOutcome::Whole(epoch);
+                break Some(epoch);
             }
         };
         if handed_over > 0 {
@@ -173,8 +164,8 @@ impl Delivery {
         }
         let ring = view.ring.as_ref().ok_or(Fault::RingBehind)?;
         let placement = ring.placement(key.hash().partition());
-        let waits = placement.involves(target) && !self.is_there(view, target);
-        let homes: Vec<&NodeId> = if waits && !stays(ring, &view.me) {
+        let waits = placement.involves(target) && !self.is_reachable_member(view, target);
+        let receivers: Vec<&NodeId> = if waits && !stays(ring, &view.me) {
             // A node that leaves cannot wait for the target, so all other owners get the hint.
             let others: Vec<&NodeId> = placement.writers().filter(|id| *id != target).collect();
             if others.is_empty() {
@@ -193,21 +184,18 @@ impl Delivery {
             placement.writers().collect()
         };
         let context = as_owner(ring.epoch, DELIVERY_TIME);
-        let sent = homes.into_iter().map(async |home: &NodeId| {
+        let sent = receivers.into_iter().map(async |receiver: &NodeId| {
             let (key, state) = (key.clone(), state.clone());
             let write = ReplicaWrite {
                 key,
                 state,
                 context,
             };
-            let sent = self.router.replica(home).write.send(write).await;
+            let sent = self.router.replica(receiver).write.send(write).await;
             sent.unwrap_or(Err(Fault::Broken))
         });
-        join_all(sent)
-            .await
-            .into_iter()
-            .collect::<Result<(), _>>()?;
-        Ok(true)
+        let sent: Result<(), Fault> = join_all(sent).await.into_iter().collect();
+        sent.map(|()| true)
     }
 
     /// Removes delivered hints from the store. Returns whether that succeeded.

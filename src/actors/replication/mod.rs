@@ -5,6 +5,7 @@
 //! alone. What may be removed, and when, is decided in `dynamo`.
 
 pub mod anti_entropy;
+mod exchange;
 pub mod expiry;
 pub mod handoff;
 pub mod hint_keeper;

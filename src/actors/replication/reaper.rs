@@ -18,7 +18,6 @@ use tokio::time::Instant;
 pub use answers::{AnswerReap, AnswerSteady};
 
 use crate::actors::ring::node_context::NodeContext;
-use crate::dynamo::node_id::NodeId;
 use crate::dynamo::reaping::{Steadiness, SteadinessCheck};
 use sweep::Sweeps;
 
@@ -60,15 +59,6 @@ pub struct Reaper {
     status: ReapingStatus,
 }
 
-#[derive(Message)]
-#[rtype(result = "()")]
-struct Swept(ReapingStatus);
-
-/// Asks for how long this node has been steady.
-#[derive(Debug, Clone, Copy, Message)]
-#[rtype(result = "Duration")]
-struct GetSteady;
-
 impl Reaper {
     /// A reaper with this grace period.
     #[must_use]
@@ -98,14 +88,25 @@ impl Reaper {
     fn steady(&self) -> Duration {
         self.steadiness.steady(self.started.elapsed())
     }
+
+    /// Sweeps after a pause, and then schedules the next sweep.
+    fn sweep_later(&self, mut sweeps: Sweeps, ctx: &mut Context<Self>) {
+        ctx.run_later(self.pause, |act, ctx| {
+            let steady = act.steady();
+            let sweep = async move { (sweeps.sweep(steady).await, sweeps) };
+            ctx.spawn(sweep.into_actor(act).map(|(status, sweeps), act, ctx| {
+                act.status = status;
+                act.sweep_later(sweeps, ctx);
+            }));
+        });
+    }
 }
 
 fn snapshot(node: &NodeContext) -> SteadinessCheck {
     let view = node.view.load();
-    let reaches = |id: &NodeId| *id == view.me || node.health.of(id).is_reachable();
     let ring = view.ring.as_ref();
     let calm = ring.is_some_and(|ring| {
-        !ring.is_moving() && ring.members.iter().all(|member| reaches(&member.id))
+        !ring.is_moving() && ring.members.iter().all(|member| node.reaches(&member.id))
     });
     SteadinessCheck {
         epoch: view.epoch(),
@@ -120,35 +121,7 @@ impl Actor for Reaper {
     fn started(&mut self, ctx: &mut Self::Context) {
         self.observe();
         ctx.run_interval(OBSERVE_EVERY, |act, _| act.observe());
-        let mut sweeps = Sweeps::new(self.node.clone(), self.grace);
-        let (me, pause) = (ctx.address().downgrade(), self.pause);
-        let sweeping = async move {
-            // Ends with the actor.
-            loop {
-                tokio::time::sleep(pause).await;
-                let Some(me) = me.upgrade() else { return };
-                let steady = me.send(GetSteady).await;
-                let Ok(steady) = steady else { return };
-                me.do_send(Swept(sweeps.sweep(steady).await));
-            }
-        };
-        ctx.spawn(sweeping.into_actor(self).map(|(), _, _| ()));
-    }
-}
-
-impl Handler<GetSteady> for Reaper {
-    type Result = MessageResult<GetSteady>;
-
-    fn handle(&mut self, _: GetSteady, _: &mut Self::Context) -> Self::Result {
-        MessageResult(self.steady())
-    }
-}
-
-impl Handler<Swept> for Reaper {
-    type Result = ();
-
-    fn handle(&mut self, Swept(status): Swept, _: &mut Self::Context) {
-        self.status = status;
+        self.sweep_later(Sweeps::new(self.node.clone(), self.grace), ctx);
     }
 }
 

@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use slog::{debug, info};
 use tokio::time::sleep;
 
+use crate::actors::replication::exchange::send_states;
 use crate::actors::ring::node_context::{NodeContext, as_owner};
 use crate::actors::store::store_keeper::Recover;
 use crate::actors::view::background::WorkKind;
@@ -19,7 +20,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
 use crate::dynamo::version::{State, sync};
-use crate::wire::entropy::{SyncCall, SyncReply};
+use crate::wire::entropy::SyncReply;
 use crate::wire::state::decode_state;
 
 /// What mending one record is taken to cost.
@@ -31,7 +32,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Works through the damaged records, one at a time.
 #[derive(Debug, Clone)]
-pub struct RecordRepair(NodeContext);
+pub struct RecordRepair(pub NodeContext);
 
 /// Why a repair failed.
 #[derive(Debug, thiserror::Error)]
@@ -51,14 +52,6 @@ enum Mended {
     Whole,
     /// This node no longer owns the record.
     NotOurs,
-}
-
-impl RecordRepair {
-    /// The actor for this node.
-    #[must_use]
-    pub fn new(node: NodeContext) -> Self {
-        Self(node)
-    }
 }
 
 impl Actor for RecordRepair {
@@ -117,22 +110,17 @@ impl RecordRepair {
             state,
             context: as_owner(ring.epoch, READ_TIME),
         };
-        let recovered = self
-            .0
-            .store
-            .send(recover)
-            .await
-            .or(Err(MendError::GoingDown))?;
+        let recovered = self.0.store.send(recover).await;
+        let recovered = recovered.or(Err(MendError::GoingDown))?;
         recovered.map_err(MendError::Refused)?;
         Ok(Mended::Whole)
     }
 
     /// Fetches another owner's state, even if that owner has already handed reads over.
     async fn ask(&self, ring: &Ring, owner: &NodeId, key: &Key) -> Option<State> {
-        let call = SyncCall::new(ring.epoch, vec![(key.as_bytes().clone(), None)]);
-        let path = "/peer/v1/merkle/sync";
-        let reply = self.0.ask((ring, owner), path, &call, READ_TIME).await;
-        let reply: SyncReply = reply.ok().filter(SyncReply::is_intact)?;
+        let wanted = vec![(key.as_bytes().clone(), None)];
+        let reply = send_states(&self.0, (ring, owner), wanted, READ_TIME).await;
+        let reply = reply.ok().filter(SyncReply::is_intact)?;
         match reply.states.into_iter().next()? {
             None => Some(State::default()),
             Some(bytes) => decode_state(&bytes).ok(),

@@ -16,8 +16,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use actix::prelude::{Actor, AsyncContext, Context};
-use actix::{ActorFutureExt, WrapFuture};
+use actix::prelude::{Actor, AsyncContext, Context, WrapFuture};
 use futures_util::stream::{self, StreamExt};
 use slog::{debug, info, warn};
 use tokio::time::{Instant, sleep};
@@ -86,14 +85,14 @@ impl Actor for Recovery {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        let (mut recovery, me) = (self.clone(), ctx.address().downgrade());
+        let mut recovery = self.clone();
         let recovering = async move {
-            while me.upgrade().is_some() {
+            loop {
                 recovery.recover_all().await;
                 sleep(PAUSE).await;
             }
         };
-        ctx.spawn(recovering.into_actor(self).map(|(), _, _| ()));
+        ctx.spawn(recovering.into_actor(self));
     }
 }
 
@@ -183,10 +182,8 @@ impl Recovery {
             // None is taken until no partition has old records, so that none of these is newer.
             let hints = store.send(DiscardHints).await;
             let records = store.send(Discard(partition)).await;
-            for discarded in [hints, records] {
-                discarded
-                    .or(Err(TransferError::NotStored))?
-                    .or(Err(TransferError::NotStored))?;
+            if !matches!((hints, records), (Ok(Ok(())), Ok(Ok(())))) {
+                return Err(TransferError::NotStored);
             }
         }
         if fate != Fate::Open {

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use self::owed::give_owed;
 use crate::actors::replication::transfer_receiver::digest_of;
-use crate::actors::ring::node_context::NodeContext;
+use crate::actors::ring::node_context::{NodeContext, load};
 use crate::actors::store::local_reader::RecordPage;
 use crate::actors::store::store_keeper::{Clear, GetCounts, SaveMeta};
 use crate::actors::view::background::WorkKind;
@@ -74,10 +74,6 @@ pub struct QuarantineStatus {
     pub removed: u64,
 }
 
-#[derive(Message)]
-#[rtype(result = "()")]
-struct QuarantineChecked(QuarantineStatus);
-
 #[derive(Debug, Serialize, Deserialize)]
 struct StoredQuarantine {
     partition: u16,
@@ -92,11 +88,7 @@ impl QuarantineHistory {
     /// # Errors
     /// [`EngineError`]; a past that is unreadable is one too.
     pub fn restore(engine: &dyn Engine) -> Result<Self, EngineError> {
-        let Some(bytes) = engine.meta(META_QUARANTINE)? else {
-            return Ok(Self::default());
-        };
-        let notes: Vec<StoredQuarantine> = rmp_serde::from_slice(&bytes)
-            .map_err(|unreadable| EngineError::Broken(Box::new(unreadable)))?;
+        let notes: Vec<StoredQuarantine> = load(engine, META_QUARANTINE)?.unwrap_or_default();
         let kept = notes.into_iter().filter_map(|note| {
             let kept = Kept {
                 epoch: note.epoch,
@@ -124,6 +116,16 @@ impl RetiredPartitions {
             status,
         }
     }
+
+    /// Runs one round, and schedules the next.
+    fn check(&mut self, mut rounds: QuarantineRounds, ctx: &mut Context<Self>) {
+        let round = async move { (rounds.run().await, rounds) };
+        ctx.spawn(round.into_actor(self).map(|(status, rounds), act, ctx| {
+            act.status = status;
+            let pause = (act.time / ROUNDS).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+            ctx.run_later(pause, |act, ctx| act.check(rounds, ctx));
+        }));
+    }
 }
 
 impl Actor for RetiredPartitions {
@@ -131,19 +133,8 @@ impl Actor for RetiredPartitions {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let past = std::mem::take(&mut self.past);
-        let mut rounds = QuarantineRounds::new(self.node.clone(), self.time, past);
-        let pause = (self.time / ROUNDS).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
-        let me = ctx.address().downgrade();
-        let going_through = async move {
-            // Ends with the actor.
-            loop {
-                let found = rounds.run().await;
-                let Some(me) = me.upgrade() else { return };
-                me.do_send(QuarantineChecked(found));
-                sleep(pause).await;
-            }
-        };
-        ctx.spawn(going_through.into_actor(self).map(|(), _, _| ()));
+        let rounds = QuarantineRounds::new(self.node.clone(), self.time, past);
+        self.check(rounds, ctx);
         let node = self.node.clone();
         let giving = async move {
             loop {
@@ -152,14 +143,6 @@ impl Actor for RetiredPartitions {
             }
         };
         ctx.spawn(giving.into_actor(self));
-    }
-}
-
-impl Handler<QuarantineChecked> for RetiredPartitions {
-    type Result = ();
-
-    fn handle(&mut self, QuarantineChecked(status): QuarantineChecked, _: &mut Self::Context) {
-        self.status = status;
     }
 }
 
@@ -241,10 +224,7 @@ impl QuarantineRounds {
         self.save().await;
         let before = self.removed;
         for partition in self.quarantine.due() {
-            match self.clear(ring, partition).await {
-                Ok(()) => {}
-                Err(why) => waiting_for = waiting_for.or(Some(why)),
-            }
+            waiting_for = waiting_for.or(self.clear(ring, partition).await.err());
         }
         if self.removed > before {
             info!(self.node.log, "removed old copies of partitions that others own";
@@ -354,10 +334,8 @@ async fn behind(node: &NodeContext, view: &View, ring: &Ring) -> Vec<NodeId> {
     let others = ring.members.iter().filter(|member| member.id != view.me);
     let asked = others.map(|member| async {
         let to = (ring, &member.id);
-        let said = node.ask(to, "/peer/v1/steady", &call, ASK_TIME).await;
-        said.map(|_: SteadyReply| ())
-            .err()
-            .map(|_| member.id.clone())
+        let said: Result<SteadyReply, _> = node.ask(to, "/peer/v1/steady", &call, ASK_TIME).await;
+        said.is_err().then(|| member.id.clone())
     });
     join_all(asked).await.into_iter().flatten().collect()
 }

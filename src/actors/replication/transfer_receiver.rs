@@ -192,10 +192,7 @@ impl<'a> PartitionTransfer<'a> {
             }
             let is_of_whole = pass.is_of_whole;
             let missing = self.finish(owner, pass).await?;
-            self.node
-                .background
-                .turn(WorkKind::Transfers, CALL_COST)
-                .await;
+            self.turn().await;
             theirs = digest().await?;
             // Another owner, or a write under way, may have given this node more than that one has.
             // The digests then differ although every record of that owner is here.
@@ -204,6 +201,12 @@ impl<'a> PartitionTransfer<'a> {
                 return Ok(is_of_whole);
             }
         }
+    }
+
+    /// Waits until the rate limit allows another call.
+    async fn turn(&self) {
+        let background = &self.node.background;
+        background.turn(WorkKind::Transfers, CALL_COST).await;
     }
 
     /// Whether this node's digest equals an owner's.
@@ -221,10 +224,7 @@ impl<'a> PartitionTransfer<'a> {
         pass: &mut TransferPass,
     ) -> Result<usize, TransferError> {
         loop {
-            self.node
-                .background
-                .turn(WorkKind::Transfers, CALL_COST)
-                .await;
+            self.turn().await;
             let call = PullCall {
                 epoch: self.ring.epoch,
                 partition: self.partition.number(),
@@ -251,14 +251,11 @@ impl<'a> PartitionTransfer<'a> {
             }
             pass.after = after;
         }
-        match std::mem::take(pass) {
-            TransferPass {
-                damaged: 0,
-                missing,
-                ..
-            } => Ok(missing),
-            TransferPass { damaged, .. } => Err(TransferError::NotWhole(damaged)),
+        let pass = std::mem::take(pass);
+        if pass.damaged > 0 {
+            return Err(TransferError::NotWhole(pass.damaged));
         }
+        Ok(pass.missing)
     }
 
     async fn merge(&self, page: PullReply) -> Result<usize, TransferError> {

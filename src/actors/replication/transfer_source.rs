@@ -37,7 +37,7 @@ const OF_OLD_RECORDS: DigestReply = DigestReply {
 
 /// Reads the engine for other nodes.
 #[derive(Debug, Clone)]
-pub struct TransferSource(NodeContext);
+pub struct TransferSource(pub NodeContext);
 
 /// Asks for a page of a partition.
 #[derive(Debug, Clone, Message)]
@@ -55,12 +55,6 @@ pub struct GiveDigest {
 }
 
 impl TransferSource {
-    /// A source of this node's records.
-    #[must_use]
-    pub fn new(node: NodeContext) -> Self {
-        Self(node)
-    }
-
     /// Waits for the rate limiter, and returns `false` on a timeout. The actual cost is charged
     /// later.
     async fn turn(&self) -> bool {
@@ -170,10 +164,8 @@ impl Handler<GivePage> for TransferSource {
                 SMALL_PAGE_BYTES
             };
             let page = source.page(call, most_bytes).await?;
-            source
-                .0
-                .background
-                .charge(WorkKind::Transfers, page.bytes());
+            let background = &source.0.background;
+            background.charge(WorkKind::Transfers, page.bytes());
             Ok(page)
         })
     }

@@ -23,9 +23,9 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::waiting::WaitLog;
-use crate::actors::ring::node_context::NodeContext;
-use crate::actors::ring::proposal::propose;
-use crate::actors::ring::ring_keeper::{Announced, RingChanged, Vouched};
+use crate::actors::ring::node_context::{NodeContext, load};
+use crate::actors::ring::proposal::{Ballots, propose};
+use crate::actors::ring::ring_keeper::{RingChanged, Vouched};
 use crate::actors::ring::rollback_detection::Starts;
 use crate::actors::store::store_keeper::SaveMeta;
 use crate::actors::view::life_view::LifePublisher;
@@ -34,7 +34,7 @@ use crate::dynamo::membership::lifecycle::{
     Copied, Effect, FoundRefusal, Founding, LifecycleEvent, LifecycleMachine, Me, Permission,
     Refusal,
 };
-use crate::dynamo::membership::promise::{Ballot, Loss};
+use crate::dynamo::membership::promise::Loss;
 use crate::dynamo::membership::rollback_detection::Boot;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Change, Member, Ring, plan};
@@ -73,8 +73,7 @@ pub struct Lifecycle {
     ring: Option<Arc<Ring>>,
     me: Member,
     started: Instant,
-    /// The highest ballot seen, to be outbid.
-    ballot: Option<Ballot>,
+    ballots: Ballots,
     founder: Option<oneshot::Sender<FoundReply>>,
     starts: Starts,
     programs: BTreeMap<NodeId, Option<Program>>,
@@ -143,12 +142,8 @@ impl StoredLifecycle {
     /// # Errors
     /// [`EngineError`]; a past that is unreadable is one too.
     pub fn restore(engine: &dyn Engine, own: Boot, log: Logger) -> Result<Self, EngineError> {
-        let founding = engine.meta(META_FOUNDING)?;
-        let founding = founding
-            .map(|bytes| rmp_serde::from_slice(&bytes))
-            .transpose();
         Ok(Self {
-            founding: founding.map_err(|unreadable| EngineError::Broken(Box::new(unreadable)))?,
+            founding: load(engine, META_FOUNDING)?,
             starts: Starts::restore(engine, own, log)?,
         })
     }
@@ -193,7 +188,7 @@ impl Lifecycle {
             ring,
             me: member,
             started: Instant::now(),
-            ballot: None,
+            ballots: Ballots::default(),
             founder: None,
             starts: past.starts,
             programs: BTreeMap::new(),
@@ -217,9 +212,14 @@ impl Lifecycle {
                 continue;
             };
             let rest: Vec<Effect> = effects.collect();
-            let storing = self.store_founding(&founding);
+            let store = self.node.store.clone();
+            let storing = async move {
+                let value = rmp_serde::to_vec_named(&founding).ok()?;
+                let save = SaveMeta(vec![(META_FOUNDING, value.into())]);
+                store.send(save).await.ok()?.ok()
+            };
             ctx.wait(storing.into_actor(self).map(|stored, act, ctx| {
-                if stored {
+                if stored.is_some() {
                     act.perform(rest, ctx);
                 } else {
                     error!(act.node.log, "the founding was not stored; waiting");
@@ -229,20 +229,10 @@ impl Lifecycle {
         }
     }
 
-    fn store_founding(&self, founding: &Founding) -> impl Future<Output = bool> + use<> {
-        let store = self.node.store.clone();
-        let bytes = rmp_serde::to_vec_named(founding);
-        async move {
-            let Ok(value) = bytes else { return false };
-            let save = SaveMeta(vec![(META_FOUNDING, value.into())]);
-            matches!(store.send(save).await, Ok(Ok(())))
-        }
-    }
-
     fn carry_out(&mut self, effect: Effect, ctx: &mut Context<Self>) {
         match effect {
             Effect::SayHello { known } => self.count_on_and_say_hello(known, ctx),
-            Effect::FetchRing { from } => self.fetch_ring(from, ctx),
+            Effect::FetchRing { from } => self.fetch_ring(from),
             // Stored by `perform`, before whatever follows it.
             Effect::KeepFounding(_) => {}
             Effect::AskToFound { founding, of } => {
@@ -252,11 +242,8 @@ impl Lifecycle {
             }
             Effect::AnswerFounder(answer) => {
                 let reply = answer.map_or_else(FoundReply::Refused, |()| FoundReply::Promised);
-                if self
-                    .founder
-                    .take()
-                    .is_some_and(|founder| founder.send(reply).is_err())
-                {
+                let founder = self.founder.take();
+                if founder.is_some_and(|founder| founder.send(reply).is_err()) {
                     debug!(self.node.log, "the founder does not wait for its answer");
                 }
             }
@@ -296,8 +283,7 @@ impl Lifecycle {
         let now = self.started.elapsed();
         if self.starts.is_settled(&self.me.id, ring, now) {
             // The others know where it is now, and so must its own next start.
-            let (id, addresses) = (self.me.id.clone(), self.me.addresses.clone());
-            self.node.ring_keeper.do_send(Announced { id, addresses });
+            self.announce(&self.me);
             self.node.ring_keeper.do_send(Vouched);
         }
     }
@@ -334,12 +320,10 @@ impl Lifecycle {
             let current = self.ring.as_ref().map_or(0, |ring| ring.epoch);
             return me.do_send(ProposalEnded(Err(Loss::WrongEpoch { current })));
         };
-        let ballot = Ballot::above(self.ballot.as_ref(), self.me.id.clone());
-        self.ballot = Some(ballot.clone());
         info!(self.node.log, "proposing a change of the ring"; "quorate.ring.epoch" => epoch);
-        let node = self.node.clone();
+        let (node, ballots) = (self.node.clone(), self.ballots.clone());
         actix::spawn(async move {
-            me.do_send(ProposalEnded(propose(&node, ring, ballot, change).await));
+            me.do_send(ProposalEnded(propose(&node, ring, &ballots, change).await));
         });
     }
 
@@ -347,17 +331,7 @@ impl Lifecycle {
         let recovering = self.node.view.load().recovering().count();
         self.happened(LifecycleEvent::Recovering(recovering), ctx);
     }
-}
 
-impl Actor for Lifecycle {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        self.look_for_the_original(ctx);
-    }
-}
-
-impl Lifecycle {
     fn begin(&mut self, ctx: &mut Context<Self>) {
         let first = std::mem::take(&mut self.first);
         self.perform(first, ctx);
@@ -371,6 +345,14 @@ impl Lifecycle {
                 act.life.greet_soon();
             }
         });
+    }
+}
+
+impl Actor for Lifecycle {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.look_for_the_original(ctx);
     }
 }
 
@@ -388,9 +370,6 @@ impl Handler<ProposalEnded> for Lifecycle {
     fn handle(&mut self, ProposalEnded(end): ProposalEnded, ctx: &mut Self::Context) {
         if let Err(loss) = &end {
             info!(self.node.log, "ring proposal rejected"; "error.message" => %loss);
-        }
-        if let Err(Loss::Outbid(by)) = &end {
-            self.ballot = self.ballot.take().max(Some(by.clone()));
         }
         self.happened(LifecycleEvent::ProposalEnded(end), ctx);
     }

@@ -26,6 +26,7 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::{OwnerSet, Ring};
+use crate::storage::{Engine, EngineError};
 
 /// The parts of a node that every background actor needs. Its connections belong to the thread on
 /// which it was made.
@@ -57,6 +58,11 @@ impl NodeContext {
     /// This node's name.
     pub(crate) fn me(&self) -> NodeId {
         self.view.load().me.clone()
+    }
+
+    /// Whether the node is this one, or is reachable.
+    pub(crate) fn reaches(&self, id: &NodeId) -> bool {
+        *id == self.view.load().me || self.health.of(id).is_reachable()
     }
 
     /// Asks another member of the ring, within this time.
@@ -95,6 +101,19 @@ impl NodeContext {
         let noted = self.ring_keeper.send(changed).await;
         noted.unwrap_or(Err(KeeperError::NotStored))
     }
+}
+
+/// Reads a metadata value. One that cannot be decoded is an error.
+pub(crate) fn load<T: DeserializeOwned>(
+    engine: &dyn Engine,
+    name: &'static str,
+) -> Result<Option<T>, EngineError> {
+    let value = engine
+        .meta(name)?
+        .map(|bytes| rmp_serde::from_slice(&bytes));
+    value
+        .transpose()
+        .map_err(|error| EngineError::Broken(Box::new(error)))
 }
 
 /// A request to an owner, present or to be, from the background.

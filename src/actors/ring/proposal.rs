@@ -1,13 +1,13 @@
 //! Carries one proposal of a ring change to the members and back.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::dev::ToEnvelope;
-use actix::{Actor, Handler, Message};
-use futures_util::future::join;
+use actix::{Actor, Context, Handler, Message};
+use futures_util::future::{join, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use slog::{debug, error};
 
@@ -15,9 +15,7 @@ use crate::actors::peers::client::To;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::ring_keeper::{Accept, Predict, RingKeeper};
 use crate::actors::view::ring_view::{InstallRing, KeeperError};
-use crate::dynamo::membership::promise::{
-    Ballot, Loss, Proposal, Proposer, ProposerStep, Unreachable,
-};
+use crate::dynamo::membership::promise::{Ballot, Loss, Proposer, ProposerStep, Unreachable};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Change, Member, Ring};
 use crate::wire::membership::VoteCall;
@@ -26,23 +24,44 @@ use crate::wire::ring::encode_ring;
 /// How long a member may take to promise or accept, which it stores first.
 const PHASE_TIME: Duration = Duration::from_secs(3);
 
-/// Has the change predicted, accepted, and made known; `Ok` when it is in force here. An earlier
-/// proposal that had to be finished first ends this one with the epoch that it made.
-pub async fn propose(
+/// The highest ballot that this node has used or seen. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Ballots(Rc<RefCell<Option<Ballot>>>);
+
+impl Ballots {
+    /// A ballot that outbids all earlier ones.
+    fn next(&self, me: NodeId) -> Ballot {
+        let ballot = Ballot::above(self.0.take().as_ref(), me);
+        self.0.replace(Some(ballot.clone()));
+        ballot
+    }
+
+    /// Remembers the ballot of a competing proposer.
+    fn note(&self, loss: &Loss) {
+        if let Loss::Outbid(by) = loss {
+            self.0.replace(self.0.take().max(Some(by.clone())));
+        }
+    }
+}
+
+/// Runs both Paxos phases and publishes the new ring. If an earlier proposal had to be finished
+/// instead, the error names the epoch that it made.
+pub(super) async fn propose(
     node: &NodeContext,
     ring: Arc<Ring>,
-    ballot: Ballot,
+    ballots: &Ballots,
     change: Change,
 ) -> Result<(), Loss> {
+    let ballot = ballots.next(node.me());
     let mut proposer = Proposer::new(ring.clone(), ballot, change).map_err(Loss::CannotFollow)?;
-    let accepted = predict(node, &mut proposer).await?;
-    let (next, mine) = accept(node, &mut proposer, accepted).await?;
+    let decided = decide(node, &mut proposer).await;
+    let (next, mine) = decided.inspect_err(|loss| ballots.note(loss))?;
     for (member, theirs) in proposer.dissent() {
         error!(node.log, "a member computes another ring"; "quorate.peer" => %member,
             "quorate.ring.refused_hash" => %theirs);
     }
     let current = next.epoch;
-    make_known(node, &ring, next).await;
+    publish(node, &ring, next).await;
     if mine {
         Ok(())
     } else {
@@ -50,95 +69,81 @@ pub async fn propose(
     }
 }
 
-async fn predict(node: &NodeContext, proposer: &mut Proposer) -> Result<Proposal, Loss> {
-    let call = VoteCall {
+/// Returns the decided ring, and whether it is the proposer's own.
+async fn decide(node: &NodeContext, proposer: &mut Proposer) -> Result<(Ring, bool), Loss> {
+    let mut call = VoteCall {
         epoch: proposer.epoch(),
         ballot: proposer.ballot().clone(),
         proposal: proposer.proposal().clone(),
     };
-    let mut replies = votes(node, proposer, "/peer/v1/predict", &call, Predict);
-    while let Some((member, reply)) = replies.next().await {
-        match proposer.on_predict(&member, reply) {
-            ProposerStep::Accept(proposal) => return Ok(proposal),
-            ProposerStep::Lost(loss) => return Err(loss),
-            ProposerStep::Wait | ProposerStep::Committed { .. } => {}
-        }
-    }
-    Err(Loss::NoMajority)
+    let phase = ("/peer/v1/predict", Predict(call.clone()));
+    let step = poll(node, proposer, &call, phase, Proposer::on_predict).await?;
+    let ProposerStep::Accept(proposal) = step else {
+        return Err(Loss::NoMajority);
+    };
+    call.proposal = proposal;
+    let phase = ("/peer/v1/accept", Accept(call.clone()));
+    let step = poll(node, proposer, &call, phase, Proposer::on_accept).await?;
+    let ProposerStep::Committed { ring, mine } = step else {
+        return Err(Loss::NoMajority);
+    };
+    Ok((*ring, mine))
 }
 
-async fn accept(
+/// Runs one phase: counts the acceptors' votes as they arrive, until they decide it. Other nodes
+/// are called at `path`, and this node's ring keeper gets the message `own`.
+async fn poll<M, R>(
     node: &NodeContext,
     proposer: &mut Proposer,
-    proposal: Proposal,
-) -> Result<(Ring, bool), Loss> {
-    let call = VoteCall {
-        epoch: proposer.epoch(),
-        ballot: proposer.ballot().clone(),
-        proposal,
-    };
-    let mut replies = votes(node, proposer, "/peer/v1/accept", &call, Accept);
-    while let Some((member, reply)) = replies.next().await {
-        match proposer.on_accept(&member, reply) {
-            ProposerStep::Committed { ring, mine } => return Ok((*ring, mine)),
-            ProposerStep::Lost(loss) => return Err(loss),
-            ProposerStep::Wait | ProposerStep::Accept(_) => {}
-        }
-    }
-    Err(Loss::NoMajority)
-}
-
-/// The votes of all acceptors, this node's among them, as they arrive.
-fn votes<'a, M, R>(
-    node: &'a NodeContext,
-    proposer: &Proposer,
-    path: &'static str,
-    call: &'a VoteCall,
-    own: fn(VoteCall) -> M,
-) -> FuturesUnordered<impl Future<Output = (NodeId, Result<R, Unreachable>)> + use<'a, M, R>>
+    call: &VoteCall,
+    (path, own): (&str, M),
+    count: fn(&mut Proposer, &NodeId, Result<R, Unreachable>) -> ProposerStep,
+) -> Result<ProposerStep, Loss>
 where
-    M: Message<Result = Result<R, KeeperError>> + Send + 'static,
+    M: Message<Result = Result<R, KeeperError>> + Clone + Send + 'static,
     R: DeserializeOwned + Send + 'static,
-    RingKeeper: Handler<M>,
-    <RingKeeper as Actor>::Context: ToEnvelope<RingKeeper, M>,
+    RingKeeper: Actor<Context = Context<RingKeeper>> + Handler<M>,
 {
     let acceptors = proposer.acceptors().into_iter();
-    let votes = acceptors.map(move |member| async move {
+    let votes = acceptors.map(async |member| {
         let vote = if member.id == node.me() {
-            let own = node.ring_keeper.send(own(call.clone())).await;
-            own.ok().and_then(Result::ok).ok_or(Unreachable)
+            let vote = node.ring_keeper.send(own.clone()).await;
+            vote.ok().and_then(Result::ok)
         } else {
             ask(node, &member, path, call).await
         };
-        (member.id, vote)
+        (member.id, vote.ok_or(Unreachable))
     });
-    votes.collect()
+    let mut votes: FuturesUnordered<_> = votes.collect();
+    while let Some((member, vote)) = votes.next().await {
+        match count(proposer, &member, vote) {
+            ProposerStep::Wait => {}
+            ProposerStep::Lost(loss) => return Err(loss),
+            step @ (ProposerStep::Accept(_) | ProposerStep::Committed { .. }) => return Ok(step),
+        }
+    }
+    Err(Loss::NoMajority)
 }
 
-async fn ask<T: Serialize, R: DeserializeOwned>(
+async fn ask<R: DeserializeOwned>(
     node: &NodeContext,
     member: &Member,
     path: &str,
-    call: &T,
-) -> Result<R, Unreachable> {
-    let body = rmp_serde::to_vec_named(call).or(Err(Unreachable))?;
-    let peer = &member.addresses.peer;
-    let answer = node
-        .peers
-        .post(peer, path, body, To::node(None, &member.id), PHASE_TIME)
-        .await
-        .map_err(|error| {
-            debug!(node.log, "no vote"; "quorate.peer" => %member.id,
-                    "error.message" => %error);
-            Unreachable
-        })?;
-    rmp_serde::from_slice(&answer).or(Err(Unreachable))
+    call: &VoteCall,
+) -> Option<R> {
+    let body = rmp_serde::to_vec_named(call).ok()?;
+    let (peer, to) = (&member.addresses.peer, To::node(None, &member.id));
+    let answer = node.peers.post(peer, path, body, to, PHASE_TIME).await;
+    let answer = answer.inspect_err(|error| {
+        debug!(node.log, "no vote"; "quorate.peer" => %member.id, "error.message" => %error);
+    });
+    rmp_serde::from_slice(&answer.ok()?).ok()
 }
 
 /// Puts the committed ring in force here and sends it to every member, old and new, at the same
 /// time. Requests between nodes with different rings are tried again. A member that does not get it
 /// learns it from the next batch or hello.
-async fn make_known(node: &NodeContext, before: &Ring, next: Ring) {
+async fn publish(node: &NodeContext, before: &Ring, next: Ring) {
     let body = encode_ring(&next);
     let gone = before
         .members
@@ -146,32 +151,21 @@ async fn make_known(node: &NodeContext, before: &Ring, next: Ring) {
         .filter(|m| next.member(&m.id).is_none());
     let members: Vec<Member> = next.members.iter().chain(gone).cloned().collect();
     let own = node.ring_keeper.send(InstallRing(next));
-    let (own, ()) = join(own, tell(node, before, &members, body.ok())).await;
+    let (own, ()) = join(own, send_ring(node, before, &members, body.ok())).await;
     if let Ok(Err(why)) = own {
         error!(node.log, "the committed ring is not in force here"; "error.message" => %why);
     }
 }
 
-async fn tell(node: &NodeContext, before: &Ring, members: &[Member], body: Option<Vec<u8>>) {
+async fn send_ring(node: &NodeContext, before: &Ring, members: &[Member], body: Option<Vec<u8>>) {
     let Some(body) = body else { return };
     let me = node.me();
-    let told: FuturesUnordered<_> = members
-        .iter()
-        .filter(|member| member.id != me)
-        .map(|member| {
-            let (peer, body) = (&member.addresses.peer, body.clone());
-            node.peers.post(
-                peer,
-                "/peer/v1/ring",
-                body,
-                To::node(Some(before.cluster), &member.id),
-                PHASE_TIME,
-            )
-        })
-        .collect();
-    let heard = told
-        .filter(|answer| std::future::ready(answer.is_ok()))
-        .count()
-        .await;
+    let others = members.iter().filter(|member| member.id != me);
+    let sent = others.map(|member| {
+        let (peer, body) = (&member.addresses.peer, body.clone());
+        let to = To::node(Some(before.cluster), &member.id);
+        node.peers.post(peer, "/peer/v1/ring", body, to, PHASE_TIME)
+    });
+    let heard = join_all(sent).await.iter().flatten().count();
     debug!(node.log, "told the members of a ring"; "quorate.ring.reachable" => heard);
 }

@@ -15,11 +15,9 @@ use crate::actors::ring::lifecycle::Drain;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::ring_keeper::RingChanged;
 use crate::actors::store::store_keeper::{NoteCluster, SaveMeta};
-use crate::actors::view::ring_view::View;
 use crate::dynamo::membership::lifecycle::NodeState;
 use crate::dynamo::ring::Member;
 use crate::security::peers::{ClusterKeys, PeerIdentity};
-use crate::security::watched::Watched;
 use crate::wire::clock::ClockCodec;
 use crate::wire::peer::TLS;
 
@@ -32,33 +30,31 @@ pub const META_SEALED: &str = "sealed";
 /// The actor; see the module.
 pub struct ReadinessKeeper {
     node: NodeContext,
-    parts: ReadinessParts,
+    /// Has the cluster's secrets, and is sealed once every member uses TLS.
+    identity: PeerIdentity,
+    clocks: Arc<ArcSwapOption<ClockCodec>>,
+    readiness: watch::Sender<Readiness>,
     draining: bool,
     /// The keys of the current clock codec.
     keys: Arc<ClusterKeys>,
 }
 
-/// What only the readiness keeper gets.
-pub struct ReadinessParts {
-    /// The cluster's secrets.
-    pub keys: Arc<Watched<ClusterKeys>>,
-    /// Learns that every member speaks TLS.
-    pub identity: PeerIdentity,
-    /// Where the codec goes.
-    pub clocks: Arc<ArcSwapOption<ClockCodec>>,
-    /// Where readiness goes.
-    pub readiness: watch::Sender<Readiness>,
-}
-
 impl ReadinessKeeper {
-    /// A keeper that says NEW until it knows better.
+    /// A keeper that publishes to `clocks` and `readiness`.
     #[must_use]
-    pub fn new(node: NodeContext, parts: ReadinessParts) -> Self {
+    pub fn new(
+        node: NodeContext,
+        identity: PeerIdentity,
+        clocks: Arc<ArcSwapOption<ClockCodec>>,
+        readiness: watch::Sender<Readiness>,
+    ) -> Self {
         Self {
             node,
+            keys: identity.keys(),
+            identity,
+            clocks,
+            readiness,
             draining: false,
-            keys: parts.keys.now(),
-            parts,
         }
     }
 
@@ -66,12 +62,8 @@ impl ReadinessKeeper {
         self.renew_clocks();
         self.seal();
         let now = self.readiness();
-        let changed = self.parts.readiness.send_if_modified(|before| {
-            let changed = *before != now;
-            *before = now;
-            changed
-        });
-        if changed {
+        let replace = |before: &mut Readiness| std::mem::replace(before, now) != now;
+        if self.readiness.send_if_modified(replace) {
             info!(self.node.log, "readiness changed";
                 "event.action" => "readiness-changed", "quorate.readiness" => now.as_str());
         }
@@ -79,13 +71,13 @@ impl ReadinessKeeper {
 
     /// Follows the secrets: their first one signs clocks, and those that all of them signed are valid.
     fn renew_clocks(&mut self) {
-        let keys = self.parts.keys.now();
-        let Some(codec) = self.parts.clocks.load_full() else {
+        let keys = self.identity.keys();
+        let Some(codec) = self.clocks.load_full() else {
             return;
         };
         if !Arc::ptr_eq(&keys, &self.keys) {
             let codec = ClockCodec::new(keys.secrets(), codec.cluster());
-            self.parts.clocks.store(Some(Arc::new(codec)));
+            self.clocks.store(Some(Arc::new(codec)));
             self.keys = keys;
         }
     }
@@ -97,14 +89,10 @@ impl ReadinessKeeper {
             let program = life.programs.get(&member.id).and_then(Option::as_ref);
             member.id == view.me || program.is_some_and(|program| program.can(TLS))
         };
-        let identity = &self.parts.identity;
+        let identity = &self.identity;
         let is_due = identity.client().is_some() && !identity.is_sealed();
-        if !is_due
-            || !view
-                .ring
-                .as_ref()
-                .is_some_and(|ring| ring.members.iter().all(speaks))
-        {
+        let ring = view.ring.as_ref();
+        if !is_due || !ring.is_some_and(|ring| ring.members.iter().all(speaks)) {
             return;
         }
         let note = SaveMeta(vec![(META_SEALED, Bytes::from_static(b"1"))]);
@@ -145,18 +133,10 @@ impl ReadinessKeeper {
         let quorums = self.node.quorums;
         let reached = |owners: &[_]| {
             let needed = quorums.read.max(quorums.write).min(owners.len());
-            owners.iter().filter(|id| self.reaches(&view, id)).count() >= needed
+            owners.iter().filter(|id| self.node.reaches(id)).count() >= needed
         };
-        let within = ring
-            .placements
-            .iter()
-            .filter(|row| reached(&row.owners))
-            .count();
-        within * 2 > ring.placements.len()
-    }
-
-    fn reaches(&self, view: &View, id: &crate::dynamo::node_id::NodeId) -> bool {
-        *id == view.me || self.node.health.of(id).is_reachable()
+        let within = ring.placements.iter().filter(|row| reached(&row.owners));
+        within.count() * 2 > ring.placements.len()
     }
 }
 
@@ -172,12 +152,12 @@ impl Handler<RingChanged> for ReadinessKeeper {
     type Result = ();
 
     fn handle(&mut self, RingChanged(ring): RingChanged, _ctx: &mut Self::Context) {
-        if self.parts.clocks.load().is_some() {
+        if self.clocks.load().is_some() {
             return;
         }
-        self.keys = self.parts.keys.now();
+        self.keys = self.identity.keys();
         let codec = ClockCodec::new(self.keys.secrets(), ring.cluster);
-        self.parts.clocks.store(Some(Arc::new(codec)));
+        self.clocks.store(Some(Arc::new(codec)));
         let noting = self.node.store.send(NoteCluster {
             cluster: ring.cluster,
         });
@@ -206,6 +186,7 @@ mod tests {
     use crate::actors::view::life_view::{Life, LifePublisher};
     use crate::dynamo::replica_state::tests::id;
     use crate::security::secret::Secret;
+    use crate::security::watched::Watched;
     use crate::testing::fake_node::{FakeNode, ring_of};
 
     #[actix::test]
@@ -223,13 +204,8 @@ mod tests {
         let (tell, mut readiness) = watch::channel(Readiness::Draining);
         let clocks = Arc::new(ArcSwapOption::empty());
         let keys = Watched::fixed(ClusterKeys::plain(vec![Secret::development()]));
-        let parts = ReadinessParts {
-            keys: keys.clone(),
-            identity: PeerIdentity::new(keys),
-            clocks: clocks.clone(),
-            readiness: tell,
-        };
-        let keeper = ReadinessKeeper::new(context, parts).start();
+        let identity = PeerIdentity::new(keys);
+        let keeper = ReadinessKeeper::new(context, identity, clocks.clone(), tell).start();
         let enter = |state| {
             life.publish(Life {
                 state,

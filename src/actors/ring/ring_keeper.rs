@@ -11,16 +11,16 @@ pub use reaping::Forgetting;
 pub use replicas::{BeginRecovery, CopyChanged, Flip};
 pub use vote_suspension::EpochHeard;
 
-use std::future::Ready;
 use std::sync::Arc;
 
 use actix::prelude::{
     Actor, ActorFutureExt, Addr, AtomicResponse, Context, Handler, Message, Recipient, WrapFuture,
 };
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use slog::{Logger, error, info, warn};
 
-use crate::actors::store::store_keeper::{SaveMeta, StoreKeeper};
+use crate::actors::store::store_keeper::{DiscardHints, SaveMeta, StoreKeeper};
 use crate::actors::view::ring_view::{InstallRing, KeeperError, RingPublisher, View};
 use crate::dynamo::membership::promise::{AcceptReply, Acceptor, PredictReply, VoteSuspension};
 use crate::dynamo::node_id::NodeId;
@@ -115,15 +115,9 @@ impl RingKeeper {
         }
         let suspension = vote_suspension::restore(engine, &mut view)?;
         replicas::restore(engine, &mut view)?;
-        reaping::restore(engine, &mut view)?;
-        let acceptor = match engine.meta(META_ACCEPTOR)? {
-            Some(bytes) => rmp_serde::from_slice(&bytes)?,
-            None => Acceptor::default(),
-        };
-        let cluster = view
-            .ring
-            .as_ref()
-            .map_or(cluster, |ring| Some(ring.cluster));
+        view.reaped = read(engine, reaping::META_REAPED)?.unwrap_or(view.reaped);
+        let acceptor = read(engine, META_ACCEPTOR)?.unwrap_or_default();
+        let cluster = view.ring.as_ref().map(|ring| ring.cluster).or(cluster);
         publisher.publish(view);
         Ok(Self {
             publisher,
@@ -148,41 +142,38 @@ impl RingKeeper {
         notes: Notes,
         done: impl FnOnce(&mut Self) -> R + 'static,
     ) -> Reply<R> {
-        self.stored_after(None::<Ready<_>>, notes, done)
+        self.stored_after(false, notes, done)
     }
 
-    /// Saves after another operation on the store has finished.
+    /// Like [`Self::stored`]. With `discard_hints`, all hints are discarded before the write.
     fn stored_after<R: 'static>(
         &self,
-        first: Option<impl Future<Output = Result<(), KeeperError>> + 'static>,
+        discard_hints: bool,
         notes: Notes,
         done: impl FnOnce(&mut Self) -> R + 'static,
     ) -> Reply<R> {
         let store = self.store.clone();
         let storing = async move {
-            if let Some(first) = first {
-                first.await?;
+            if discard_hints {
+                store.send(DiscardHints).await.ok()?.ok()?;
             }
-            let encoded = notes
-                .into_iter()
-                .map(|(name, value)| Some((name, value?.into())));
-            let notes = encoded
-                .collect::<Option<_>>()
-                .ok_or(KeeperError::NotStored)?;
-            let stored = store
-                .send(SaveMeta(notes))
-                .await
-                .or(Err(KeeperError::NotStored))?;
-            stored.or(Err(KeeperError::NotStored))
+            let notes = notes.into_iter();
+            let notes = notes.map(|(name, value)| Some((name, value?.into())));
+            let save = SaveMeta(notes.collect::<Option<_>>()?);
+            store.send(save).await.ok()?.ok()
         };
-        let storing = storing.into_actor(self);
-        AtomicResponse::new(Box::pin(
-            storing.map(|stored, act: &mut Self, _| stored.map(|()| done(act))),
-        ))
+        AtomicResponse::new(Box::pin(storing.into_actor(self).map(|stored, act, _| {
+            stored.map(|()| done(act)).ok_or(KeeperError::NotStored)
+        })))
     }
 
-    /// Saves the acceptor if it has changed, and only then replies.
-    fn bound<R: 'static>(&self, acceptor: Acceptor, reply: R) -> Reply<R> {
+    /// Casts a vote. If that changes the acceptor, it is saved before the reply.
+    fn vote<R: 'static>(&self, cast: impl FnOnce(&mut Acceptor, &Ring) -> R) -> Reply<R> {
+        let mut acceptor = self.acceptor.clone();
+        let reply = match self.votes_on() {
+            Ok(ring) => cast(&mut acceptor, &ring),
+            Err(why) => return ready(Err(why)),
+        };
         if acceptor == self.acceptor {
             return ready(Ok(reply));
         }
@@ -208,11 +199,11 @@ impl RingKeeper {
                 "quorate.ring.members" => ring.members.len(),
                 "quorate.ring.replicas" => ring.replicas);
         }
-        self.tell(ring);
+        self.notify(ring);
         ring.epoch
     }
 
-    fn tell(&self, ring: &Arc<Ring>) {
+    fn notify(&self, ring: &Arc<Ring>) {
         for subscriber in &self.subscribers {
             subscriber.do_send(RingChanged(ring.clone()));
         }
@@ -232,6 +223,16 @@ fn ready<R: 'static>(reply: Result<R, KeeperError>) -> Reply<R> {
 
 fn encoded(note: &impl Serialize) -> Option<Vec<u8>> {
     rmp_serde::to_vec_named(note).ok()
+}
+
+fn read<T: DeserializeOwned>(
+    engine: &dyn Engine,
+    name: &'static str,
+) -> Result<Option<T>, RestoreError> {
+    let value = engine
+        .meta(name)?
+        .map(|bytes| rmp_serde::from_slice(&bytes));
+    Ok(value.transpose()?)
 }
 
 impl Actor for RingKeeper {
@@ -271,7 +272,10 @@ impl Handler<InstallRing> for RingKeeper {
             }
         }
         let (before, ring) = (self.view(), Arc::new(ring));
-        let suspension = self.suspension_under(&ring).or(self.suspension.clone());
+        let mut suspension = self.suspension.clone();
+        if let Some(suspension) = &mut suspension {
+            suspension.follow(&before.me, &ring);
+        }
         let mut view = before.under(ring.clone(), self.data_id);
         view.forgetful = vote_suspension::is_forgetful(suspension.as_ref(), Some(&ring));
         let parted = before.ring.iter().flat_map(|old| ring.parted_since(old));
@@ -279,12 +283,12 @@ impl Handler<InstallRing> for RingKeeper {
         if !parted.is_empty() {
             view.parting = parted;
         }
-        let hints = self
-            .parts_with_old_hints(&view)
-            .then(|| self.discard_hints());
+        // Once no partition is rolled back, nothing would mark the store's hints as old.
+        let hints_are_old =
+            before.rolled_back().next().is_some() && view.rolled_back().next().is_none();
         let mut notes = vec![(META_RING, encode_ring(&ring).ok()), replicas::note(&view)];
         notes.extend(suspension.as_ref().map(vote_suspension::note));
-        self.stored_after(hints, notes, move |act| {
+        self.stored_after(hints_are_old, notes, move |act| {
             act.suspension = suspension;
             act.put_in_force(view, &ring)
         })
@@ -295,13 +299,7 @@ impl Handler<Predict> for RingKeeper {
     type Result = Reply<PredictReply>;
 
     fn handle(&mut self, Predict(call): Predict, _ctx: &mut Self::Context) -> Self::Result {
-        let ring = match self.votes_on() {
-            Ok(ring) => ring,
-            Err(why) => return ready(Err(why)),
-        };
-        let mut acceptor = self.acceptor.clone();
-        let reply = acceptor.predict(&ring, call.epoch, &call.ballot, &call.proposal);
-        self.bound(acceptor, reply)
+        self.vote(|acceptor, ring| acceptor.predict(ring, call.epoch, &call.ballot, &call.proposal))
     }
 }
 
@@ -309,13 +307,7 @@ impl Handler<Accept> for RingKeeper {
     type Result = Reply<AcceptReply>;
 
     fn handle(&mut self, Accept(call): Accept, _ctx: &mut Self::Context) -> Self::Result {
-        let ring = match self.votes_on() {
-            Ok(ring) => ring,
-            Err(why) => return ready(Err(why)),
-        };
-        let mut acceptor = self.acceptor.clone();
-        let reply = acceptor.accept(&ring, call.epoch, &call.ballot, &call.proposal);
-        self.bound(acceptor, reply)
+        self.vote(|acceptor, ring| acceptor.accept(ring, call.epoch, &call.ballot, &call.proposal))
     }
 }
 
@@ -352,7 +344,7 @@ impl Handler<Announced> for RingKeeper {
                 "quorate.address.peer" => &announced.addresses.peer);
             act.publisher.publish(view);
             // The proposer of the next ring goes by these addresses, and hands them on.
-            act.tell(&ring);
+            act.notify(&ring);
         })
     }
 }

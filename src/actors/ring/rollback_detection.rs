@@ -7,6 +7,7 @@ use std::time::Duration;
 use actix::Addr;
 use slog::{Logger, warn};
 
+use crate::actors::ring::node_context::load;
 use crate::actors::store::store_keeper::{SaveMeta, StoreKeeper};
 use crate::dynamo::membership::lifecycle::Copied;
 use crate::dynamo::membership::rollback_detection::{Boot, BootOrder, KnownBoots};
@@ -53,11 +54,7 @@ impl Starts {
     /// # Errors
     /// [`EngineError`]; an unreadable memory is one too.
     pub fn restore(engine: &dyn Engine, own: Boot, log: Logger) -> Result<Self, EngineError> {
-        let stored = engine.meta(META_BOOTS)?;
-        let stored = stored.map(|bytes| rmp_serde::from_slice::<Vec<(u64, Boot)>>(&bytes));
-        let stored = stored
-            .transpose()
-            .map_err(|error| EngineError::Broken(Box::new(error)))?;
+        let stored: Option<Vec<(u64, Boot)>> = load(engine, META_BOOTS)?;
         Ok(Self {
             own,
             seen: KnownBoots::from_parts(stored.unwrap_or_default()),

@@ -15,26 +15,23 @@ use crate::dynamo::node_id::NodeId;
 /// # Errors
 /// [`PlanError`]. That a name is taken is told first, even while partitions move.
 pub fn plan(previous: Option<&Ring>, change: &Change) -> Result<Ring, PlanError> {
-    match (previous, change) {
-        (
-            None,
-            Change::Found {
-                cluster,
-                replicas,
-                members,
-            },
-        ) => found(*cluster, *replicas, members),
-        (Some(_), Change::Found { .. }) => Err(PlanError::AlreadyFounded),
-        (None, _) => Err(PlanError::NoRing),
-        (Some(ring), Change::Join(member)) => commit(ring, &[MemberChange::Join(member.clone())]),
-        (Some(ring), Change::Commit(changes)) => commit(ring, changes),
-        (Some(ring), Change::Recover(member)) => recover(ring, member),
-        (Some(ring), Change::Retire) => retire(ring),
-        (Some(ring), Change::Cancel) => cancel(ring),
-        (Some(ring), Change::Stage(change)) => stage(ring, change),
-        (Some(ring), Change::Revert(node)) => revert(ring, node.as_ref()),
-        (Some(ring), Change::Steer { node, down }) => steer(ring, node, *down),
-        (Some(ring), Change::Expiry(rule)) => expire(ring, rule),
+    let ring = || previous.ok_or(PlanError::NoRing);
+    match change {
+        Change::Found { .. } if previous.is_some() => Err(PlanError::AlreadyFounded),
+        Change::Found {
+            cluster,
+            replicas,
+            members,
+        } => found(*cluster, *replicas, members),
+        Change::Join(member) => commit(ring()?, &[MemberChange::Join(member.clone())]),
+        Change::Commit(changes) => commit(ring()?, changes),
+        Change::Recover(member) => recover(ring()?, member),
+        Change::Retire => retire(ring()?),
+        Change::Cancel => cancel(ring()?),
+        Change::Stage(change) => stage(ring()?, change),
+        Change::Revert(node) => revert(ring()?, node.as_ref()),
+        Change::Steer { node, down } => steer(ring()?, node, *down),
+        Change::Expiry(rule) => expire(ring()?, rule),
     }
 }
 
@@ -165,13 +162,8 @@ fn retire(ring: &Ring) -> Result<Ring, PlanError> {
             row.owners = incoming;
         }
     }
-    for (id, how) in next
-        .membership
-        .under_way
-        .take()
-        .into_iter()
-        .flat_map(|c| c.leaving)
-    {
+    let under_way = next.membership.under_way.take();
+    for (id, how) in under_way.into_iter().flat_map(|c| c.leaving) {
         next.members.retain(|m| m.id != id);
         depart(&mut next, ring, &[id], how);
     }

@@ -86,10 +86,9 @@ impl Roster {
             }
             MemberChange::Forget(node) => self.forget(ring, node),
             MemberChange::Spare(node) => {
-                let known = ring
-                    .member(node)
+                ring.member(node)
                     .ok_or(PlanError::NotMember(node.clone()))?;
-                self.spared.push(known.id.clone());
+                self.spared.push(node.clone());
                 Ok(())
             }
             MemberChange::Weight { node, weight } => {
@@ -140,9 +139,8 @@ impl Roster {
         self.member(ring, node)?;
         let place = self.staying.iter().position(|m| m.id == *node);
         let place = place.filter(|_| !self.joined.contains(node));
-        place.map_or(Err(PlanError::Conflict(node.clone())), |place| {
-            Ok(self.staying.remove(place))
-        })
+        let place = place.ok_or_else(|| PlanError::Conflict(node.clone()))?;
+        Ok(self.staying.remove(place))
     }
 
     fn member(&mut self, ring: &Ring, node: &NodeId) -> Result<&mut Member, PlanError> {

@@ -16,9 +16,7 @@ use serde_json::json;
 use self::plan::{Plan, foreseen, holds_its_data, mark, spared};
 use self::wanted::{Name, Wanted};
 use super::api::{Api, Json, names, resource};
-use crate::actors::handles::cluster_query::{
-    AllBurdens, AllTransfers, Answers, LimitAll, StillParting, every_transfer,
-};
+use crate::actors::handles::cluster_query::{Answers, ClusterQuery, every_transfer};
 use crate::actors::requests::request::Applied;
 use crate::dynamo::key::MAX_KEY_BYTES;
 use crate::dynamo::membership::promise::Loss;
@@ -71,7 +69,7 @@ async fn stage(api: Api, Json(wanted): Json<Wanted>) -> Answer {
     let Some(change) = wanted.on(&ring)? else {
         return Plan::of(&ring, false).answer(&api, &ring).await;
     };
-    let burdens = api.node.survey(AllBurdens).await?;
+    let burdens = api.node.survey(ClusterQuery::burdens).await?;
     if !accepts_loss {
         refuse_loss((&ring, api.write_quorum), &change, &burdens)?;
     }
@@ -166,8 +164,8 @@ struct Cancel {
 
 async fn cancel(api: Api, Json(wanted): Json<Cancel>) -> Answer {
     let ring = api.ring()?;
-    let all = api.node.survey(AllTransfers);
-    let (all, burdens) = try_join(all, api.node.survey(AllBurdens)).await?;
+    let all = api.node.survey(ClusterQuery::transfers);
+    let (all, burdens) = try_join(all, api.node.survey(ClusterQuery::burdens)).await?;
     let transfers = all.iter().filter_map(|(_, transfers)| transfers.as_ref());
     let has_flipped = transfers.flatten().any(|t| t.step == TransferStage::Flipped)
         // The new owner may be down, but the previous owners know of the flip too.
@@ -234,9 +232,9 @@ async fn expire(api: Api, Json(wanted): Json<Expire>) -> Answer {
 
 async fn transfers(api: Api) -> Answer {
     let (all, burdens, parting) = try_join3(
-        api.node.survey(AllTransfers),
-        api.node.survey(AllBurdens),
-        api.node.survey(StillParting),
+        api.node.survey(ClusterQuery::transfers),
+        api.node.survey(ClusterQuery::burdens),
+        api.node.survey(ClusterQuery::still_parting),
     )
     .await?;
     let kept = burdens.iter().filter_map(|(node, burden)| {
@@ -282,14 +280,14 @@ async fn limit(api: Api, Json(wanted): Json<Limit>) -> Answer {
     }
     let all: Answers<()> = if dry_run {
         // The members that answer this query would get the setting.
-        let all = api.node.survey(AllBurdens).await?;
+        let all = api.node.survey(ClusterQuery::burdens).await?;
         let all = all
             .into_iter()
             .map(|(node, burden)| (node, burden.map(drop)));
         all.collect()
     } else {
         let limits = LimitCall { at_once, bytes_s };
-        api.node.survey(LimitAll(limits)).await?
+        api.node.survey(move |query| query.limit(limits)).await?
     };
     let mut told = json!({
         "at_once": at_once,

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use super::answers::keys_of;
 use super::{EntropyStatus, PairStatus};
 use crate::actors::peers::call::AskError;
+use crate::actors::replication::exchange::{ExchangeError, exchange_states};
 use crate::actors::ring::node_context::NodeContext;
-use crate::actors::store::merging::MergeError;
 use crate::actors::store::store_keeper::{GetLeaves, GetRoots, RebuildDigests};
 use crate::actors::view::background::WorkKind;
 use crate::dynamo::entropy::Pair;
@@ -26,8 +26,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
 use crate::wire::entropy::{
-    KeysCall, KeysReply, LeavesCall, LeavesReply, RootsCall, RootsReply, SyncCall, SyncReply,
-    decode_leaves,
+    KeysCall, KeysReply, LeavesCall, LeavesReply, RootsCall, RootsReply, decode_leaves,
 };
 
 /// Partitions whose leaves are asked for in one message, 8 KiB each.
@@ -57,17 +56,6 @@ struct Comparison<'a> {
     exchanges: &'a mut u64,
 }
 
-/// Why a comparison ended early. The next round starts it afresh.
-#[derive(Debug, thiserror::Error)]
-enum ComparisonError {
-    #[error(transparent)]
-    Asked(#[from] AskError),
-    #[error(transparent)]
-    Merge(#[from] MergeError),
-    #[error("this node's own store does not answer: {0:?}")]
-    Store(Fault),
-}
-
 impl Rounds {
     pub(super) fn new(node: NodeContext) -> Self {
         Self {
@@ -82,7 +70,7 @@ impl Rounds {
     pub(super) async fn round(&mut self) -> EntropyStatus {
         let view = self.node.view.load();
         if let (Some(ring), Ok(roots)) = (&view.ring, self.node.store.send(GetRoots).await) {
-            self.meet(ring, &view.me);
+            self.update_peers(ring, &view.me);
             self.count += 1;
             let (node, now) = (&self.node, self.started.elapsed());
             let reached = |id: &NodeId| node.health.of(id).is_reachable();
@@ -103,7 +91,7 @@ impl Rounds {
     }
 
     /// Begins with new members and ends with those that have left.
-    fn meet(&mut self, ring: &Ring, me: &NodeId) {
+    fn update_peers(&mut self, ring: &Ring, me: &NodeId) {
         self.pairs.retain(|id, _| ring.member(id).is_some());
         for member in ring.members.iter().filter(|member| member.id != *me) {
             let pair = || (Pair::new(*me > member.id), 0);
@@ -142,7 +130,7 @@ impl Comparison<'_> {
         &mut self,
         now: Duration,
         roots: &[Option<Digest>],
-    ) -> Result<(), ComparisonError> {
+    ) -> Result<(), ExchangeError> {
         let view = self.node.view.load();
         let built = Partition::all().zip(roots);
         let shared = built.filter(|(p, _)| view.shares(*p, self.peer));
@@ -154,7 +142,8 @@ impl Comparison<'_> {
         if call.roots.is_empty() {
             return Ok(());
         }
-        let reply: RootsReply = self.ask("/peer/v1/merkle/roots", &call).await?;
+        let (to, path) = ((self.ring, self.peer), "/peer/v1/merkle/roots");
+        let reply: RootsReply = self.node.ask(to, path, &call, CALL_TIME).await?;
         let set = |numbers: &[u16]| -> BTreeSet<Partition> {
             numbers.iter().filter_map(|n| Partition::new(*n)).collect()
         };
@@ -170,7 +159,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    async fn compare_leaves(&mut self, partitions: &[Partition]) -> Result<(), ComparisonError> {
+    async fn compare_leaves(&mut self, partitions: &[Partition]) -> Result<(), ExchangeError> {
         let bytes = partitions.len() * LEAVES * 8;
         let background = &self.node.background;
         background.turn(WorkKind::AntiEntropy, bytes as u64).await;
@@ -183,7 +172,7 @@ impl Comparison<'_> {
             let partition = Partition::new(number).ok_or(AskError::Damaged)?;
             let theirs = decode_leaves(&theirs).ok_or(AskError::Damaged)?;
             let ours = self.node.store.send(GetLeaves(partition)).await;
-            let Some(ours) = ours.or(Err(ComparisonError::Store(Fault::Broken)))? else {
+            let Some(ours) = ours.or(Err(Fault::Broken))? else {
                 continue;
             };
             let real = self.pair.compare_leaves(partition, &ours, &theirs);
@@ -195,11 +184,7 @@ impl Comparison<'_> {
     }
 
     /// Brings the keys of these leaves into agreement.
-    async fn repair(
-        &mut self,
-        partition: Partition,
-        leaves: &[Leaf],
-    ) -> Result<(), ComparisonError> {
+    async fn repair(&mut self, partition: Partition, leaves: &[Leaf]) -> Result<(), ExchangeError> {
         let call = KeysCall {
             epoch: self.ring.epoch,
             partition: partition.number(),
@@ -211,8 +196,7 @@ impl Comparison<'_> {
             let key = Key::new(key).or(Err(AskError::Damaged))?;
             keys.insert(key, digest);
         }
-        let ours =
-            keys_of(&self.node.records, partition, leaves).map_err(ComparisonError::Store)?;
+        let ours = keys_of(&self.node.records, partition, leaves)?;
         for (key, digest) in ours {
             if keys.get(&key) == Some(&digest) {
                 keys.remove(&key);
@@ -228,7 +212,7 @@ impl Comparison<'_> {
         }
         let mut rest = differing.as_slice();
         while !rest.is_empty() {
-            rest = self.exchange_states(rest).await?;
+            rest = self.repair_keys(rest).await?;
         }
         info!(self.node.log, "anti-entropy repaired keys"; "quorate.peer" => %self.peer,
             "event.action" => "repair", "quorate.partition" => partition.number(),
@@ -237,14 +221,10 @@ impl Comparison<'_> {
     }
 
     /// Exchanges the states of as many keys as fit one message; gives the others.
-    async fn exchange_states<'k>(&mut self, keys: &'k [Key]) -> Result<&'k [Key], ComparisonError> {
+    async fn repair_keys<'k>(&mut self, keys: &'k [Key]) -> Result<&'k [Key], ExchangeError> {
         let (mut records, mut bytes) = (Vec::new(), 0);
         for key in keys.iter().take(SYNC_RECORDS) {
-            let ours = self
-                .node
-                .records
-                .peek(key)
-                .map_err(ComparisonError::Store)?;
+            let ours = self.node.records.peek(key)?;
             bytes += key.as_bytes().len() + ours.as_ref().map_or(0, Bytes::len);
             records.push((key.as_bytes().clone(), ours));
             if bytes >= SYNC_BYTES {
@@ -254,12 +234,10 @@ impl Comparison<'_> {
         let background = &self.node.background;
         background.turn(WorkKind::AntiEntropy, bytes as u64).await;
         let (these, rest) = keys.split_at(records.len());
-        let call = SyncCall::new(self.ring.epoch, records);
-        let reply: SyncReply = self.exchange("/peer/v1/merkle/sync", &call).await?;
-        if !reply.is_intact() || reply.states.len() != these.len() {
-            return Err(AskError::Damaged.into());
-        }
-        let answered = these.iter().cloned().zip(reply.states);
+        *self.exchanges += 1;
+        let to = (self.ring, self.peer);
+        let theirs = exchange_states(self.node, to, records, CALL_TIME).await?;
+        let answered = these.iter().cloned().zip(theirs);
         let given = answered.filter(|(_, state)| state.is_some());
         let (epoch, given) = (self.ring.epoch, given.collect());
         self.node.merge(epoch, given, CALL_TIME).await?;
@@ -274,14 +252,6 @@ impl Comparison<'_> {
         question: &Q,
     ) -> Result<A, AskError> {
         *self.exchanges += 1;
-        self.ask(path, question).await
-    }
-
-    async fn ask<Q: Serialize, A: DeserializeOwned>(
-        &self,
-        path: &str,
-        question: &Q,
-    ) -> Result<A, AskError> {
         let to = (self.ring, self.peer);
         self.node.ask(to, path, question, CALL_TIME).await
     }

@@ -35,7 +35,7 @@ async fn two() -> [FakeNode; 2] {
 fn expiry(node: &FakeNode, other: &str, lead_ms: i64) -> Expiry {
     let context = node.context();
     context.health.of(&id(other)).note_clock(lead_ms);
-    Expiry::new(context)
+    Expiry(context)
 }
 
 #[actix::test]
@@ -77,7 +77,7 @@ async fn one_clock_that_is_wrong_or_unknown_removes_nothing() {
     for behind in [-DAY, -1000] {
         assert_eq!(expiry(&a, "b", behind).sweep().await, 0);
     }
-    assert_eq!(Expiry::new(a.context()).sweep().await, 0);
+    assert_eq!(Expiry(a.context()).sweep().await, 0);
     assert!(a.state(&key("k")).unwrap().is_live());
     assert_eq!(expiry(&a, "b", DAY).sweep().await, 1);
     drop(b);
@@ -131,7 +131,7 @@ async fn only_a_key_that_never_had_other_values_needs_no_grace() {
 async fn alone(node: FakeNode) -> (Expiry, FakeNode) {
     node.install(ring_of(&[("a", "127.0.0.1:1")], &["a"], None))
         .await;
-    (Expiry::new(node.context()), node)
+    (Expiry(node.context()), node)
 }
 
 #[actix::test]

@@ -152,7 +152,7 @@ async fn seed_defect_13_a_pull_gives_exactly_one_partition() {
     {
         a.write(key, &state(&[1])).await;
     }
-    let transfer_source = TransferSource::new(a.context()).start();
+    let transfer_source = TransferSource(a.context()).start();
     let (mut given, mut after) = (Vec::new(), None);
     loop {
         let page = transfer_source
@@ -202,7 +202,7 @@ async fn damaged_records_do_not_hide_the_sound_ones_behind_them() {
     let damaged = |key: &Key| Mutation::Put(moving(), key.clone(), Bytes::from_static(b"rot"));
     let damage = mine.iter().map(damaged).collect();
     engine.commit(damage, Sync::Disk).unwrap();
-    let transfer_source = TransferSource::new(a.context()).start();
+    let transfer_source = TransferSource(a.context()).start();
     let page = transfer_source
         .send(GivePage(pull(5, None)))
         .await

@@ -12,9 +12,8 @@ use tokio::time::Instant;
 
 use super::answers::{consent, leftovers};
 use super::{ReapingStatus, snapshot};
-use crate::actors::peers::call::AskError;
+use crate::actors::replication::exchange::{ExchangeError, exchange_states};
 use crate::actors::ring::node_context::NodeContext;
-use crate::actors::store::merging::MergeError;
 use crate::actors::store::store_keeper::{GetCounts, Reap};
 use crate::actors::view::background::WorkKind;
 use crate::actors::view::ring_view::View;
@@ -27,7 +26,6 @@ use crate::dynamo::reaping::{
 };
 use crate::dynamo::ring::Ring;
 use crate::mutant::Mutant;
-use crate::wire::entropy::{SyncCall, SyncReply};
 use crate::wire::reaping::{ReapCall, ReapReply, SteadyCall, SteadyReply};
 use crate::wire::state::decode_state;
 
@@ -47,20 +45,6 @@ pub(super) struct Sweeps {
     reaped: u64,
 }
 
-/// Why a partition's tombstones stay for now.
-#[derive(Debug, thiserror::Error)]
-enum SweepError {
-    #[error(transparent)]
-    Asked(#[from] AskError),
-    #[error(transparent)]
-    Merge(#[from] MergeError),
-    #[error("{0:?}")]
-    Blocked(Blocked),
-    #[error("this node's own store does not answer: {0:?}")]
-    Store(Fault),
-}
-
-type Statuses = BTreeMap<NodeId, Option<MemberStatus>>;
 type Records = Vec<(Key, Bytes)>;
 
 impl Sweeps {
@@ -93,7 +77,7 @@ impl Sweeps {
                 if let Err(why) = self.sweep_one(&view, &ring, partition, steady).await {
                     debug!(self.node.log, "tombstones stay for now";
                         "quorate.partition" => partition.number(), "error.message" => %why);
-                    *blocked.entry(why.shown()).or_default() += 1;
+                    *blocked.entry(status_text(&why)).or_default() += 1;
                 }
             }
         }
@@ -111,24 +95,27 @@ impl Sweeps {
         ring: &Ring,
         partition: Partition,
         steady: Duration,
-    ) -> Result<(), SweepError> {
-        if let Some(why) = unfit(view, partition) {
+    ) -> Result<(), ExchangeError> {
+        if let Some(why) = blocked_by_view(view, partition) {
             self.candidates.forget(partition);
-            return Err(SweepError::Blocked(why));
+            return Err(ExchangeError::Blocked(why));
         }
-        if let Some(why) = restless(&self.node, ring) {
-            return Err(SweepError::Blocked(why));
+        if let Some(why) = unsteady_reason(&self.node, ring) {
+            return Err(ExchangeError::Blocked(why));
         }
         let before = self.candidates.forget(partition);
         let mut pass = TombstonePass {
+            node: &self.node,
             sweeps: self,
+            view,
             ring,
             partition,
+            steady,
             followed: Followed::default(),
             is_allowed: false,
             reaped: 0,
         };
-        let swept = pass.run(view, steady, &before).await;
+        let swept = pass.run(&before).await;
         let (mut followed, reaped) = (pass.followed, pass.reaped);
         if swept.is_err() {
             // Tombstones that the failed pass did not reach keep their state.
@@ -143,137 +130,29 @@ impl Sweeps {
                 "quorate.partition" => partition.number(), "quorate.keys.count" => reaped);
             return swept;
         }
-        swept.and(Err(SweepError::Blocked(Blocked::Grace)))
-    }
-
-    /// The tombstones that every other owner holds in the same state. Where an owner holds another
-    /// one, both merge what the other has.
-    async fn agree(
-        &self,
-        ring: &Ring,
-        owners: &[NodeId],
-        mut tombstones: Records,
-    ) -> Result<Records, SweepError> {
-        if tombstones.is_empty() {
-            return Ok(tombstones);
-        }
-        let me = &self.node.view.load().me;
-        let asked = if Mutant::ReapAtTwoOfThree.is_chosen() {
-            1
-        } else {
-            owners.len()
-        };
-        for owner in owners.iter().filter(|id| *id != me).take(asked) {
-            let bytes = tombstones.iter().map(|(k, s)| k.as_bytes().len() + s.len());
-            let background = &self.node.background;
-            background
-                .turn(WorkKind::Reaping, bytes.sum::<usize>() as u64)
-                .await;
-            let sent = (tombstones.iter())
-                .map(|(key, state)| (key.as_bytes().clone(), Some(state.clone())));
-            let call = SyncCall::new(ring.epoch, sent.collect());
-            let path = "/peer/v1/merkle/sync";
-            let reply: SyncReply = self.node.ask((ring, owner), path, &call, CALL_TIME).await?;
-            if !reply.is_intact() || reply.states.len() != tombstones.len() {
-                return Err(AskError::Damaged.into());
-            }
-            let (mut same, mut other) = (Records::new(), Vec::new());
-            for ((key, state), theirs) in tombstones.into_iter().zip(reply.states) {
-                match theirs {
-                    None => same.push((key, state)),
-                    theirs => other.push((key, theirs)),
-                }
-            }
-            self.node.merge(ring.epoch, other, CALL_TIME).await?;
-            tombstones = same;
-        }
-        Ok(tombstones)
-    }
-
-    /// Removes them at the other owners first. If that fails, this node still has them, and tries
-    /// again.
-    async fn reap(
-        &self,
-        ring: &Ring,
-        partition: Partition,
-        due: Records,
-    ) -> Result<u64, SweepError> {
-        let me = self.node.me();
-        let sent = due
-            .iter()
-            .map(|(key, state)| (key.as_bytes().clone(), state.clone()));
-        let call = ReapCall {
-            epoch: ring.epoch,
-            partition: partition.number(),
-            records: sent.collect(),
-        };
-        let owners = &ring.placement(partition).owners;
-        for owner in owners.iter().filter(|id| **id != me) {
-            let to = (ring, owner);
-            let reply: ReapReply = self.node.ask(to, "/peer/v1/reap", &call, CALL_TIME).await?;
-            debug!(self.node.log, "an owner forgot deletes"; "quorate.peer" => %owner,
-                "quorate.keys.count" => reply.gone);
-        }
-        let gone = self.node.store.send(Reap(due)).await;
-        let gone = gone.or(Err(SweepError::Store(Fault::Broken)))?;
-        gone.map_err(SweepError::Store)
-    }
-
-    /// The answers of all members, this one included.
-    async fn statuses(
-        &self,
-        view: &View,
-        ring: &Ring,
-        partition: Partition,
-        steady: Duration,
-    ) -> Statuses {
-        let call = SteadyCall {
-            epoch: ring.epoch,
-            partitions: vec![partition.number()],
-        };
-        let asked = ring.members.iter().map(|member| async {
-            let status = if member.id == view.me {
-                self.own_status(view, partition, steady).await.ok()
-            } else {
-                let to = (ring, &member.id);
-                let said = self.node.ask(to, "/peer/v1/steady", &call, CALL_TIME).await;
-                said.ok().map(member_status)
-            };
-            (member.id.clone(), status)
-        });
-        join_all(asked).await.into_iter().collect()
-    }
-
-    async fn own_status(
-        &self,
-        view: &View,
-        partition: Partition,
-        steady: Duration,
-    ) -> Result<MemberStatus, Fault> {
-        let leftovers = leftovers(&self.node, view, &[partition]).await?;
-        if steady >= self.grace {
-            consent(&self.node, view.epoch()).await?;
-        }
-        Ok(MemberStatus { steady, leftovers })
+        swept.and(Err(ExchangeError::Blocked(Blocked::Grace)))
     }
 }
 
 /// What keeps this node from being steady now. Nothing is removed for a grace period after that, so
 /// nothing need be read.
-fn restless(node: &NodeContext, ring: &Ring) -> Option<Blocked> {
-    let (snapshot, me) = (snapshot(node), node.me());
-    let is_silent = |id: &&NodeId| **id != me && !node.health.of(id).is_reachable();
-    let silent = ring.members.iter().map(|member| &member.id).find(is_silent);
+fn unsteady_reason(node: &NodeContext, ring: &Ring) -> Option<Blocked> {
+    let snapshot = snapshot(node);
+    let silent = ring.members.iter().find(|member| !node.reaches(&member.id));
     let is_steady = snapshot.calm && snapshot.clear;
-    let unsteady = (!is_steady).then_some(Blocked::Unsteady(me));
-    silent.cloned().map(Blocked::Silent).or(unsteady)
+    let unsteady = (!is_steady).then_some(Blocked::Unsteady(node.me()));
+    silent.map(|m| Blocked::Silent(m.id.clone())).or(unsteady)
 }
 
 /// The tombstones of one partition, page by page.
 struct TombstonePass<'a> {
+    node: &'a NodeContext,
     sweeps: &'a Sweeps,
+    view: &'a View,
     ring: &'a Ring,
     partition: Partition,
+    /// The time since this node's last disturbance.
+    steady: Duration,
     /// Those that stay for now.
     followed: Followed,
     /// Whether the members have been asked, and allow removals.
@@ -283,16 +162,10 @@ struct TombstonePass<'a> {
 
 impl TombstonePass<'_> {
     /// Scans the partition, and advances each tombstone whose wait is over.
-    async fn run(
-        &mut self,
-        view: &View,
-        steady: Duration,
-        before: &Followed,
-    ) -> Result<(), SweepError> {
-        let (sweeps, ring, partition) = (self.sweeps, self.ring, self.partition);
-        let (node, now) = (&sweeps.node, sweeps.started.elapsed());
-        let owners = &ring.placement(partition).owners;
-        let place = owners.iter().position(|id| *id == view.me).unwrap_or(0);
+    async fn run(&mut self, before: &Followed) -> Result<(), ExchangeError> {
+        let (node, sweeps, partition) = (self.node, self.sweeps, self.partition);
+        let (me, now) = (&self.view.me, sweeps.started.elapsed());
+        let place = self.owners().iter().position(|id| id == me).unwrap_or(0);
         let turn = sweeps.grace * u32::try_from(place).unwrap_or(u32::MAX);
         let is_early = |wait: &TombstoneWait| match *wait {
             TombstoneWait::Turn(since) => now < since + turn,
@@ -300,13 +173,12 @@ impl TombstonePass<'_> {
         };
         if !before.is_empty() && before.values().all(is_early) {
             // An earlier owner is still in charge, so the scan is skipped.
-            return Err(SweepError::Blocked(Blocked::Grace));
+            return Err(ExchangeError::Blocked(Blocked::Grace));
         }
         let (mut new, mut due) = (Records::new(), Records::new());
         let mut after = None;
         loop {
-            let page = node.records.scan(partition, after.as_ref(), PAGE);
-            let page = page.map_err(SweepError::Store)?;
+            let page = node.records.scan(partition, after.as_ref(), PAGE)?;
             let bytes: usize = page.entries.iter().map(|(_, state)| state.len()).sum();
             for (key, state) in page.entries {
                 let Some(grace) = grace_of(&state, sweeps.grace) else {
@@ -335,7 +207,7 @@ impl TombstonePass<'_> {
                 }
             }
             self.follow(take(&mut new)).await?;
-            self.reap(view, steady, take(&mut due)).await?;
+            self.reap(take(&mut due)).await?;
             if after.is_none() {
                 return Ok(());
             }
@@ -343,38 +215,111 @@ impl TombstonePass<'_> {
     }
 
     /// Starts the grace period of the tombstones that all owners hold.
-    async fn follow(&mut self, new: Records) -> Result<(), SweepError> {
-        let (sweeps, ring, partition) = (self.sweeps, self.ring, self.partition);
-        let owners = &ring.placement(partition).owners;
-        let agreed = sweeps.agree(ring, owners, new).await?;
-        let now = sweeps.started.elapsed();
-        let digests = agreed
-            .iter()
-            .map(|(key, state)| record_digest(key.as_bytes(), state));
-        self.followed
-            .extend(digests.map(|digest| (digest, TombstoneWait::Grace(now))));
+    async fn follow(&mut self, new: Records) -> Result<(), ExchangeError> {
+        let agreed = self.agree(new).await?;
+        let wait = TombstoneWait::Grace(self.sweeps.started.elapsed());
+        for (key, state) in agreed {
+            let digest = record_digest(key.as_bytes(), &state);
+            self.followed.insert(digest, wait);
+        }
         Ok(())
     }
 
-    /// Removes the tombstones that all owners hold, if every member allows it.
-    async fn reap(
-        &mut self,
-        view: &View,
-        steady: Duration,
-        due: Records,
-    ) -> Result<(), SweepError> {
-        let (sweeps, ring, partition) = (self.sweeps, self.ring, self.partition);
-        let owners = &ring.placement(partition).owners;
-        let due = sweeps.agree(ring, owners, due).await?;
-        if !due.is_empty() && !self.is_allowed {
-            let statuses = sweeps.statuses(view, ring, partition, steady).await;
-            allowed(sweeps.grace, partition, &statuses).map_err(SweepError::Blocked)?;
+    /// Removes the tombstones that all owners hold, if every member allows it. The other owners
+    /// remove them first. If that fails, this node still has them, and tries again.
+    async fn reap(&mut self, due: Records) -> Result<(), ExchangeError> {
+        let due = self.agree(due).await?;
+        if due.is_empty() {
+            return Ok(());
+        }
+        if !self.is_allowed {
+            let statuses = self.statuses().await;
+            allowed(self.sweeps.grace, self.partition, &statuses)
+                .map_err(ExchangeError::Blocked)?;
             self.is_allowed = true;
         }
-        if !due.is_empty() {
-            self.reaped += sweeps.reap(ring, partition, due).await?;
+        let sent = due
+            .iter()
+            .map(|(key, state)| (key.as_bytes().clone(), state.clone()));
+        let call = ReapCall {
+            epoch: self.ring.epoch,
+            partition: self.partition.number(),
+            records: sent.collect(),
+        };
+        for owner in self.owners().iter().filter(|id| **id != self.view.me) {
+            let to = (self.ring, owner);
+            let reply: ReapReply = self.node.ask(to, "/peer/v1/reap", &call, CALL_TIME).await?;
+            debug!(self.node.log, "an owner forgot deletes"; "quorate.peer" => %owner,
+                "quorate.keys.count" => reply.gone);
         }
+        let gone = self.node.store.send(Reap(due)).await;
+        self.reaped += gone.or(Err(Fault::Broken))??;
         Ok(())
+    }
+
+    /// Returns the tombstones that every other owner holds in the same state. Where the states
+    /// differ, both nodes merge them.
+    async fn agree(&self, mut tombstones: Records) -> Result<Records, ExchangeError> {
+        if tombstones.is_empty() {
+            return Ok(tombstones);
+        }
+        let (node, owners) = (self.node, self.owners());
+        let asked = if Mutant::ReapAtTwoOfThree.is_chosen() {
+            1
+        } else {
+            owners.len()
+        };
+        for owner in owners.iter().filter(|id| **id != self.view.me).take(asked) {
+            let bytes = tombstones.iter().map(|(k, s)| k.as_bytes().len() + s.len());
+            let bytes = bytes.sum::<usize>() as u64;
+            node.background.turn(WorkKind::Reaping, bytes).await;
+            let sent = (tombstones.iter())
+                .map(|(key, state)| (key.as_bytes().clone(), Some(state.clone())));
+            let to = (self.ring, owner);
+            let states = exchange_states(node, to, sent.collect(), CALL_TIME).await?;
+            let (mut same, mut other) = (Records::new(), Vec::new());
+            for ((key, state), theirs) in tombstones.into_iter().zip(states) {
+                match theirs {
+                    None => same.push((key, state)),
+                    theirs => other.push((key, theirs)),
+                }
+            }
+            node.merge(self.ring.epoch, other, CALL_TIME).await?;
+            tombstones = same;
+        }
+        Ok(tombstones)
+    }
+
+    /// The answers of all members, this one included.
+    async fn statuses(&self) -> BTreeMap<NodeId, Option<MemberStatus>> {
+        let call = SteadyCall {
+            epoch: self.ring.epoch,
+            partitions: vec![self.partition.number()],
+        };
+        let asked = self.ring.members.iter().map(|member| async {
+            let status = if member.id == self.view.me {
+                self.own_status().await.ok()
+            } else {
+                let to = (self.ring, &member.id);
+                let said = self.node.ask(to, "/peer/v1/steady", &call, CALL_TIME).await;
+                said.ok().map(member_status)
+            };
+            (member.id.clone(), status)
+        });
+        join_all(asked).await.into_iter().collect()
+    }
+
+    async fn own_status(&self) -> Result<MemberStatus, Fault> {
+        let (node, steady) = (self.node, self.steady);
+        let leftovers = leftovers(node, self.view, &[self.partition]).await?;
+        if steady >= self.sweeps.grace {
+            consent(node, self.view.epoch()).await?;
+        }
+        Ok(MemberStatus { steady, leftovers })
+    }
+
+    fn owners(&self) -> &[NodeId] {
+        &self.ring.placement(self.partition).owners
     }
 }
 
@@ -396,26 +341,24 @@ fn member_status(reply: SteadyReply) -> MemberStatus {
 }
 
 /// What in this node's own view keeps the partition's tombstones.
-fn unfit(view: &View, partition: Partition) -> Option<Blocked> {
+fn blocked_by_view(view: &View, partition: Partition) -> Option<Blocked> {
     if view.is_moving(partition) {
         return Some(Blocked::Moving);
     }
     (!view.holds_at_rest(partition)).then_some(Blocked::Recovering)
 }
 
-impl SweepError {
-    /// As the status shows it.
-    fn shown(&self) -> String {
-        let Self::Blocked(why) = self else {
-            return "an owner did not answer".into();
-        };
-        match why {
-            Blocked::Moving => "partition is moving".into(),
-            Blocked::Recovering => "partition is recovering".into(),
-            Blocked::Silent(id) => format!("{id} does not answer"),
-            Blocked::Unsteady(id) => format!("{id} is not steady for the grace"),
-            Blocked::Leftovers(id) => format!("{id} has records that it does not own"),
-            Blocked::Grace => "waiting for the grace".into(),
-        }
+/// The reason as the status shows it.
+fn status_text(error: &ExchangeError) -> String {
+    let ExchangeError::Blocked(why) = error else {
+        return "an owner did not answer".into();
+    };
+    match why {
+        Blocked::Moving => "partition is moving".into(),
+        Blocked::Recovering => "partition is recovering".into(),
+        Blocked::Silent(id) => format!("{id} does not answer"),
+        Blocked::Unsteady(id) => format!("{id} is not steady for the grace"),
+        Blocked::Leftovers(id) => format!("{id} has records that it does not own"),
+        Blocked::Grace => "waiting for the grace".into(),
     }
 }

@@ -66,7 +66,7 @@ async fn p11_a_damaged_record_is_no_reply_and_is_mended_from_the_other_owners() 
         log: log.log.clone(),
         ..nodes[0].context()
     };
-    let _repair = RecordRepair::new(context).start();
+    let _repair = RecordRepair(context).start();
     until_mended(&nodes[0], 2).await;
     assert_eq!(log.told("mended"), 2);
     assert_eq!(nodes[0].state(&key("k")), Some(state(&[1, 2])));
@@ -89,7 +89,7 @@ async fn p11_too_few_other_owners_mend_nothing() {
     nodes[1].write(&key("k"), &state(&[1])).await;
     rot(&nodes[0], "k");
     assert_eq!(nodes[0].records.peek(&key("k")), Err(Fault::Damaged));
-    let repair = RecordRepair::new(nodes[0].context());
+    let repair = RecordRepair(nodes[0].context());
     let outcome = repair.mend(&key("k")).await;
     assert!(matches!(
         outcome,
@@ -107,7 +107,7 @@ async fn p11_a_damaged_owner_helps_nobody() {
         rot(node, "k");
         assert_eq!(node.records.peek(&key("k")), Err(Fault::Damaged));
     }
-    let outcome = RecordRepair::new(nodes[0].context()).mend(&key("k")).await;
+    let outcome = RecordRepair(nodes[0].context()).mend(&key("k")).await;
     assert!(matches!(
         outcome,
         Err(MendError::TooFew { got: 1, needed: 2 })
@@ -140,7 +140,7 @@ async fn p11_what_is_damaged_in_the_middle_of_a_move_is_mended_from_owners_that_
     }
     rot(&nodes[0], "k");
     assert_eq!(nodes[0].records.peek(&key("k")), Err(Fault::Damaged));
-    let mended = RecordRepair::new(nodes[0].context()).mend(&key("k")).await;
+    let mended = RecordRepair(nodes[0].context()).mend(&key("k")).await;
     assert!(matches!(mended, Ok(Mended::Whole)));
     assert_eq!(nodes[0].state(&key("k")), Some(state(&[1])));
 }

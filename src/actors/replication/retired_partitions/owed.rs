@@ -8,6 +8,7 @@ use bytes::Bytes;
 use slog::{debug, info};
 
 use crate::actors::peers::call::AskError;
+use crate::actors::replication::exchange::{ExchangeError, send_states};
 use crate::actors::replication::hint_keeper::first_bytes;
 use crate::actors::replication::transfer_receiver::CALL_TIME;
 use crate::actors::ring::node_context::NodeContext;
@@ -19,23 +20,10 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::Ring;
-use crate::wire::entropy::{LeavesCall, LeavesReply, SyncCall, SyncReply, decode_leaves};
+use crate::wire::entropy::{LeavesCall, LeavesReply, decode_leaves};
 
 /// Records read at once.
 const PAGE: usize = 128;
-
-/// Why a partition is still owed.
-#[derive(Debug, thiserror::Error)]
-enum GiveError {
-    #[error("the partition is on its way to others")]
-    Moving,
-    #[error("the digests are not there yet")]
-    NoDigests,
-    #[error("this node's own store does not answer: {0:?}")]
-    Store(Fault),
-    #[error(transparent)]
-    Asked(#[from] AskError),
-}
 
 /// Sends all such copies, as far as the owners take them now. A node that is no member any more
 /// sends nothing: the members may have forgotten deletes since.
@@ -58,14 +46,14 @@ pub(super) async fn give_owed(node: &NodeContext) {
 }
 
 /// One owner may be away: it gets it from the others.
-async fn give(node: &NodeContext, ring: &Ring, partition: Partition) -> Result<(), GiveError> {
+async fn give(node: &NodeContext, ring: &Ring, partition: Partition) -> Result<(), ExchangeError> {
     let row = ring.placement(partition);
     if row.incoming.is_some() {
-        return Err(GiveError::Moving);
+        return Err(ExchangeError::Moving);
     }
     let ours = node.store.send(GetLeaves(partition)).await;
-    let ours = ours.or(Err(GiveError::Store(Fault::Broken)))?;
-    let ours = ours.ok_or(GiveError::NoDigests)?;
+    let ours = ours.or(Err(Fault::Broken))?;
+    let ours = ours.ok_or(ExchangeError::NoDigests)?;
     let mut may_miss = usize::from(row.owners.len() > 1);
     for owner in &row.owners {
         match give_to(node, ring, (partition, &ours), owner).await {
@@ -81,20 +69,19 @@ async fn give_to(
     ring: &Ring,
     (partition, ours): (Partition, &LeafDigests),
     owner: &NodeId,
-) -> Result<(), GiveError> {
+) -> Result<(), ExchangeError> {
     let call = LeavesCall {
         epoch: ring.epoch,
         partitions: vec![partition.number()],
     };
     let path = "/peer/v1/merkle/leaves";
     let reply: LeavesReply = node.ask((ring, owner), path, &call, CALL_TIME).await?;
-    let theirs = reply.leaves.first().ok_or(GiveError::NoDigests)?;
+    let theirs = reply.leaves.first().ok_or(ExchangeError::NoDigests)?;
     let theirs = decode_leaves(&theirs.1).ok_or(AskError::Damaged)?;
     let differing: BTreeSet<Leaf> = ours.differing(&theirs).into_iter().collect();
     let (mut after, mut given) = (None, 0);
     while !differing.is_empty() {
-        let page = (node.records).scan(partition, after.as_ref(), PAGE);
-        let page = page.map_err(GiveError::Store)?;
+        let page = node.records.scan(partition, after.as_ref(), PAGE)?;
         let (entries, rest_begins) = first_bytes(page.entries, page.next_after);
         let entries = entries.into_iter();
         let entries = entries.filter(|(key, _)| differing.contains(&Leaf::of(key.hash())));
@@ -102,7 +89,12 @@ async fn give_to(
         let records: Vec<_> = records.collect();
         if !records.is_empty() {
             given += records.len();
-            send(node, ring, owner, records).await?;
+            let sizes = records
+                .iter()
+                .map(|(key, state)| key.len() + state.as_ref().map_or(0, Bytes::len));
+            let bytes = sizes.sum::<usize>() as u64;
+            node.background.turn(WorkKind::Transfers, bytes).await;
+            send_states(node, (ring, owner), records, CALL_TIME).await?;
         }
         after = rest_begins;
         if after.is_none() {
@@ -113,23 +105,5 @@ async fn give_to(
         info!(node.log, "old partition copy sent to an owner"; "quorate.peer" => %owner,
                 "quorate.partition" => partition.number(), "quorate.keys.count" => given);
     }
-    Ok(())
-}
-
-async fn send(
-    node: &NodeContext,
-    ring: &Ring,
-    owner: &NodeId,
-    records: Vec<(Bytes, Option<Bytes>)>,
-) -> Result<(), GiveError> {
-    let weigh =
-        |(key, state): &(Bytes, Option<Bytes>)| key.len() + state.as_ref().map_or(0, Bytes::len);
-    let bytes: usize = records.iter().map(weigh).sum();
-    node.background
-        .turn(WorkKind::Transfers, bytes as u64)
-        .await;
-    let call = SyncCall::new(ring.epoch, records);
-    let path = "/peer/v1/merkle/sync";
-    let _merged: SyncReply = node.ask((ring, owner), path, &call, CALL_TIME).await?;
     Ok(())
 }

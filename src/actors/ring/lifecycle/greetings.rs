@@ -9,7 +9,7 @@ use slog::warn;
 
 use super::{Greet, HELLO_TIME, Lifecycle};
 use crate::actors::peers::call::who_answers;
-use crate::actors::peers::client::To;
+use crate::actors::peers::client::{PeerClientError, To};
 use crate::actors::peers::prober::PING_PATH;
 use crate::actors::ring::ring_keeper::{Announced, BeginRecovery, EpochHeard};
 use crate::actors::store::store_keeper::{DiscardHints, RenewIncarnation};
@@ -19,24 +19,15 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{ClusterId, Member};
 use crate::wire::hello::{HelloCall, HelloReply, Program};
 
-/// A greeting of this node was answered.
+/// A greeting of this node has ended.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(super) struct GreetingAnswered {
-    /// Where.
+pub(super) struct Greeted {
+    /// The address that was greeted.
     pub(super) address: String,
-    /// This node's start, as it was when it greeted.
+    /// This node's boot number at the time of the greeting.
     pub(super) boot: Boot,
-    pub(super) reply: HelloReply,
-}
-
-/// Another node has checked this start for a rollback.
-struct Judgement {
-    by: NodeId,
-    boot: Boot,
-    rolled_back: Option<u64>,
-    /// The ring that the judge has, if it has one.
-    heard: Option<EpochHeard>,
+    pub(super) answer: Result<HelloReply, PeerClientError>,
 }
 
 /// An unknown process has called under a member's name, so a greeting is due.
@@ -58,11 +49,8 @@ impl Lifecycle {
         let (Some(ring), Some(known)) = (&ring, known.filter(is_elsewhere).cloned()) else {
             return self.begin(ctx);
         };
-        let (peers, cluster, life) = (
-            self.node.peers.clone(),
-            ring.cluster,
-            self.starts.own().life,
-        );
+        let (peers, cluster) = (self.node.peers.clone(), ring.cluster);
+        let life = self.starts.own().life;
         let looking = async move {
             let found = match who_answers(&peers, cluster, &known, life).await {
                 Answerer::Untold => {
@@ -103,12 +91,7 @@ impl Lifecycle {
     }
 
     fn greeted(&mut self, call: HelloCall, ctx: &mut Context<Self>) -> HelloReply {
-        let HelloCall {
-            hello,
-            boot,
-            program,
-            copied: _,
-        } = call;
+        let (hello, boot) = (call.hello, call.boot);
         let (data_id, store) = (hello.from.data_id, &self.node.store);
         if let Err(mut refusal) = self.life.admit(&hello) {
             if let Refusal::Departed {
@@ -121,7 +104,7 @@ impl Lifecycle {
             return HelloReply::Refused(refusal);
         }
         let rolled_back = self.starts.note(data_id, boot, store);
-        self.programs.insert(hello.from.id.clone(), program);
+        self.programs.insert(hello.from.id.clone(), call.program);
         self.processes.insert(hello.from.id.clone(), boot.life);
         self.announce(&hello.from);
         self.happened(LifecycleEvent::Heard(Box::new(hello)), ctx);
@@ -139,7 +122,7 @@ impl Lifecycle {
         self.processes.get(name).is_none_or(|known| *known == life)
     }
 
-    fn announce(&self, member: &Member) {
+    pub(super) fn announce(&self, member: &Member) {
         let (id, addresses) = (member.id.clone(), member.addresses.clone());
         self.node.ring_keeper.do_send(Announced { id, addresses });
     }
@@ -164,14 +147,10 @@ impl Lifecycle {
         true
     }
 
-    fn judged(&mut self, judgement: Judgement, ctx: &mut Context<Self>) {
-        let Judgement {
-            by,
-            boot,
-            rolled_back,
-            heard,
-        } = judgement;
-        let Some(boot) = self.starts.judged(by, boot, rolled_back) else {
+    /// Acts on another node's check of this start. `renew` is the boot number to continue with
+    /// after a rollback, and `heard` is that node's epoch.
+    fn judged(&mut self, renew: Option<u64>, heard: Option<EpochHeard>, ctx: &mut Context<Self>) {
+        let Some(boot) = renew else {
             if let Some(heard) = heard.filter(|_| self.node.view.load().forgetful) {
                 self.node.ring_keeper.do_send(heard);
             }
@@ -223,16 +202,13 @@ impl Lifecycle {
 
     /// A member reports that this node was removed. Its hints are still delivered, unless
     /// tombstones may have been reaped since.
-    fn dismissed(&self, outdated: bool, ctx: &mut Context<Self>) {
-        let discarding = outdated.then(|| self.node.store.send(DiscardHints));
-        let discarded = async move {
-            match discarding {
-                Some(discarding) => matches!(discarding.await, Ok(Ok(()))),
-                None => true,
-            }
-        };
-        ctx.spawn(discarded.into_actor(self).map(|discarded, act, _| {
-            if discarded {
+    fn dismissed(&mut self, outdated: bool, ctx: &mut Context<Self>) {
+        if !outdated {
+            return self.starts.dismissed();
+        }
+        let discarding = self.node.store.send(DiscardHints).into_actor(self);
+        ctx.spawn(discarding.map(|discarded, act, _| {
+            if matches!(discarded, Ok(Ok(()))) {
                 act.starts.dismissed();
             }
         }));
@@ -251,72 +227,58 @@ impl Handler<Greet> for Lifecycle {
             let answerer = who_answers(&peers, cluster, &known, life).await;
             (answerer, known)
         };
-        Box::pin(
-            looking
-                .into_actor(self)
-                .map(move |(answerer, known), act, ctx| {
-                    let at = call.hello.from.addresses.peer.as_str();
-                    let claimant = Claimant {
-                        process: life,
-                        at,
-                        copied: call.copied,
-                        is_older: act.starts.is_older(known.data_id, call.boot),
-                    };
-                    let among_copies = act.starts.copied().is_some();
-                    match act
-                        .life
-                        .judge_process(&known, claimant, answerer, among_copies)
-                    {
-                        Ok(()) => act.greeted(call, ctx),
-                        Err(refusal) => {
-                            warn!(act.node.log, "unknown process uses a member's name";
-                        "quorate.peer" => %known.id, "quorate.address.peer" => at,
-                        "error.message" => %refusal);
-                            HelloReply::Refused(refusal)
-                        }
-                    }
-                }),
-        )
+        let looking = looking.into_actor(self);
+        Box::pin(looking.map(move |(answerer, known), act, ctx| {
+            let at = call.hello.from.addresses.peer.as_str();
+            let claimant = Claimant {
+                process: life,
+                at,
+                copied: call.copied,
+                is_older: act.starts.is_older(known.data_id, call.boot),
+            };
+            let is_copy = act.starts.copied().is_some();
+            if let Err(refusal) = act.life.judge_process(&known, claimant, answerer, is_copy) {
+                warn!(act.node.log, "unknown process uses a member's name";
+                    "quorate.peer" => %known.id, "quorate.address.peer" => at,
+                    "error.message" => %refusal);
+                return HelloReply::Refused(refusal);
+            }
+            act.greeted(call, ctx)
+        }))
     }
 }
 
-impl Handler<GreetingAnswered> for Lifecycle {
+impl Handler<Greeted> for Lifecycle {
     type Result = ();
 
-    fn handle(&mut self, answered: GreetingAnswered, ctx: &mut Context<Self>) {
-        let GreetingAnswered {
-            address,
-            boot,
-            reply,
-        } = answered;
-        let (hello, rolled_back, program, theirs, forgetful) = match reply {
-            HelloReply::Refused(why) => return self.turned_down(&address, why, ctx),
-            HelloReply::Hello {
+    fn handle(&mut self, greeted: Greeted, ctx: &mut Context<Self>) {
+        let address = &greeted.address;
+        self.note_outcome(address, &greeted.answer, ctx);
+        match greeted.answer {
+            Ok(HelloReply::Hello {
                 hello,
                 rolled_back,
                 program,
                 boot,
                 forgetful,
-            } => (hello, rolled_back, program, boot, forgetful),
-        };
-        if !self.recognises(&address, &hello.from, theirs) {
-            return;
+            }) => {
+                if !self.recognises(address, &hello.from, boot) {
+                    return;
+                }
+                let by = hello.from.id.clone();
+                self.programs.insert(by.clone(), program);
+                let heard = hello.ring.map(|ring| EpochHeard {
+                    from: by.clone(),
+                    epoch: ring.epoch,
+                    forgetful,
+                });
+                let renew = self.starts.judged(by, greeted.boot, rolled_back);
+                self.judged(renew, heard, ctx);
+                self.happened(LifecycleEvent::Heard(hello), ctx);
+            }
+            Ok(HelloReply::Refused(why)) => self.turned_down(address, why, ctx),
+            Err(_already_logged) => {}
         }
-        let by = hello.from.id.clone();
-        self.programs.insert(by.clone(), program);
-        let heard = hello.ring.map(|ring| EpochHeard {
-            from: by.clone(),
-            epoch: ring.epoch,
-            forgetful,
-        });
-        let judgement = Judgement {
-            by,
-            boot,
-            rolled_back,
-            heard,
-        };
-        self.judged(judgement, ctx);
-        self.happened(LifecycleEvent::Heard(hello), ctx);
     }
 }
 

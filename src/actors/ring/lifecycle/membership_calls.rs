@@ -4,17 +4,15 @@
 use actix::prelude::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use slog::{debug, warn};
 
-use super::greetings::GreetingAnswered;
-use super::waiting::Greeted;
+use super::greetings::Greeted;
 use super::{HELLO_TIME, Happened, Lifecycle};
 use crate::actors::peers::client::{PeerClientError, To};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::CountOn;
 use crate::actors::view::ring_view::InstallRing;
-use crate::dynamo::membership::lifecycle::{FoundRefusal, Founding, LifecycleEvent};
-use crate::dynamo::node_id::NodeId;
+use crate::dynamo::membership::lifecycle::{Founding, LifecycleEvent};
 use crate::dynamo::ring::{Member, Ring};
-use crate::wire::hello::{FoundReply, HelloCall, HelloReply, Program};
+use crate::wire::hello::{FoundReply, HelloCall, Program};
 use crate::wire::ring::decode_ring;
 
 impl Lifecycle {
@@ -49,41 +47,26 @@ impl Lifecycle {
         };
         for address in addresses {
             let (peers, address, body) = (self.node.peers.clone(), address.clone(), body.clone());
-            let (greeter, me) = (self.me.clone(), ctx.address());
+            let me = ctx.address();
             actix::spawn(async move {
-                let answer = peers
-                    .post(&address, "/peer/v1/hello", body, To::default(), HELLO_TIME)
-                    .await;
-                let answer = understood::<HelloReply>(answer);
-                me.do_send(Greeted::new(&address, &answer, &greeter));
-                if let Ok(reply) = answer {
-                    me.do_send(GreetingAnswered {
-                        address,
-                        boot,
-                        reply,
-                    });
-                }
+                let call = peers.post(&address, "/peer/v1/hello", body, To::default(), HELLO_TIME);
+                let answer = decoded(call.await);
+                me.do_send(Greeted {
+                    address,
+                    boot,
+                    answer,
+                });
             });
         }
     }
 
-    pub(super) fn fetch_ring(&self, from: Member, _ctx: &mut Context<Self>) {
-        let (node, peer) = (self.node.clone(), from.addresses.peer.clone());
+    pub(super) fn fetch_ring(&self, from: Member) {
+        let node = self.node.clone();
         actix::spawn(async move {
+            let (peer, to) = (&from.addresses.peer, To::node(None, &from.id));
             let path = "/peer/v1/ring/get";
-            let answer = node
-                .peers
-                .post(
-                    &peer,
-                    path,
-                    Vec::new(),
-                    To::node(None, &from.id),
-                    HELLO_TIME,
-                )
-                .await;
-            let ring =
-                answer.and_then(|bytes| decode_ring(&bytes).or(Err(PeerClientError::Broken)));
-            match ring {
+            let ring = node.peers.post(peer, path, vec![], to, HELLO_TIME).await;
+            match ring.and_then(|bytes| decode_ring(&bytes).or(Err(PeerClientError::Broken))) {
                 Ok(ring) => install(&node, ring).await,
                 Err(error) => debug!(node.log, "no ring came"; "quorate.address.peer" => peer,
                     "error.message" => %error),
@@ -97,25 +80,16 @@ impl Lifecycle {
         };
         let (peers, me, attempt) = (self.node.peers.clone(), ctx.address(), founding.attempt);
         actix::spawn(async move {
-            let peer = &node.addresses.peer;
-            let answer = peers
-                .post(
-                    peer,
-                    "/peer/v1/found",
-                    body,
-                    To::node(None, &node.id),
-                    HELLO_TIME,
-                )
-                .await;
-            let answer: Result<(), FoundRefusal> = match understood(answer) {
+            let (peer, to) = (&node.addresses.peer, To::node(None, &node.id));
+            let call = peers.post(peer, "/peer/v1/found", body, to, HELLO_TIME);
+            let answer = match decoded(call.await) {
                 Ok(FoundReply::Promised) => Ok(()),
                 Ok(FoundReply::Refused(why)) => Err(why),
                 // It is asked again with the next hello.
                 Err(_silent) => return,
             };
-            let from: NodeId = node.id;
             me.do_send(Happened(LifecycleEvent::FoundAnswered {
-                from,
+                from: node.id,
                 attempt,
                 answer,
             }));
@@ -123,7 +97,7 @@ impl Lifecycle {
     }
 }
 
-fn understood<T: serde::de::DeserializeOwned>(
+fn decoded<T: serde::de::DeserializeOwned>(
     answer: Result<bytes::Bytes, PeerClientError>,
 ) -> Result<T, PeerClientError> {
     rmp_serde::from_slice(&answer?).or(Err(PeerClientError::Broken))

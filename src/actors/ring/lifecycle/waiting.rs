@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use actix::prelude::{Context, Handler, Message};
+use actix::prelude::Context;
 use slog::{debug, info, warn};
 
 use super::Lifecycle;
@@ -16,29 +16,6 @@ use crate::wire::hello::HelloReply;
 
 /// A reason is logged once it has lasted this long. It changes quickly while nodes start together.
 const SETTLED: Duration = Duration::from_secs(1);
-
-/// An address was greeted.
-#[derive(Debug, Message)]
-#[rtype(result = "()")]
-pub(super) struct Greeted {
-    address: String,
-    outcome: SeedOutcome,
-    error: Option<PeerClientError>,
-}
-
-impl Greeted {
-    pub(super) fn new(
-        address: &str,
-        answer: &Result<HelloReply, PeerClientError>,
-        greeter: &Member,
-    ) -> Self {
-        Self {
-            address: address.to_owned(),
-            outcome: outcome(answer, greeter),
-            error: answer.as_ref().err().cloned(),
-        }
-    }
-}
 
 fn outcome(answer: &Result<HelloReply, PeerClientError>, greeter: &Member) -> SeedOutcome {
     match answer {
@@ -105,27 +82,26 @@ impl Lifecycle {
         }
         self.publisher.publish(life);
     }
-}
 
-impl Handler<Greeted> for Lifecycle {
-    type Result = ();
-
-    fn handle(&mut self, greeted: Greeted, ctx: &mut Context<Self>) {
-        let Greeted {
-            address,
-            outcome,
-            error,
-        } = greeted;
+    /// Logs the outcome of a greeting, and reports it to the state machine.
+    pub(super) fn note_outcome(
+        &mut self,
+        address: &str,
+        answer: &Result<HelloReply, PeerClientError>,
+        ctx: &mut Context<Self>,
+    ) {
+        let (outcome, error) = (outcome(answer, &self.me), answer.as_ref().err());
         // A repeated error is not logged again.
-        match error.filter(|_| self.life.outcome_at(&address) != Some(outcome)) {
+        match error.filter(|_| self.life.outcome_at(address) != Some(outcome)) {
             Some(PeerClientError::Refused { message, .. }) => {
                 warn!(self.node.log, "greeting refused by another node";
-                    "quorate.address.peer" => &address, "error.message" => message);
+                    "quorate.address.peer" => address, "error.message" => message);
             }
             Some(error) => debug!(self.node.log, "no answer to a hello";
-                "quorate.address.peer" => &address, "error.message" => %error),
+                "quorate.address.peer" => address, "error.message" => %error),
             None => {}
         }
+        let address = address.to_owned();
         self.happened(LifecycleEvent::Greeted { address, outcome }, ctx);
     }
 }

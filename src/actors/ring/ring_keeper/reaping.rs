@@ -3,11 +3,10 @@
 
 use actix::prelude::{Context, Handler, Message};
 
-use super::{Reply, RestoreError, RingKeeper, encoded, ready};
+use super::{Reply, RingKeeper, encoded, ready};
 use crate::actors::view::ring_view::{KeeperError, View};
-use crate::storage::Engine;
 
-const META_REAPED: &str = "reaped";
+pub(super) const META_REAPED: &str = "reaped";
 
 /// This node agrees that deletes be forgotten under the ring of this epoch. Durable when answered.
 #[derive(Debug, Clone, Copy, Message)]
@@ -15,14 +14,6 @@ const META_REAPED: &str = "reaped";
 pub struct Forgetting {
     /// Which.
     pub epoch: u64,
-}
-
-/// Reads the note back.
-pub(super) fn restore(engine: &dyn Engine, view: &mut View) -> Result<(), RestoreError> {
-    if let Some(bytes) = engine.meta(META_REAPED)? {
-        view.reaped = rmp_serde::from_slice(&bytes)?;
-    }
-    Ok(())
 }
 
 impl Handler<Forgetting> for RingKeeper {

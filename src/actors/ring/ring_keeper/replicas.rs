@@ -5,8 +5,7 @@ use actix::prelude::{Context, Handler, Message};
 use serde::{Deserialize, Serialize};
 use slog::{info, warn};
 
-use super::{Notes, Reply, RestoreError, RingKeeper, encoded, ready};
-use crate::actors::store::store_keeper::DiscardHints;
+use super::{Notes, Reply, RestoreError, RingKeeper, encoded, read, ready};
 use crate::actors::view::ring_view::{KeeperError, View};
 use crate::dynamo::key::Partition;
 use crate::dynamo::membership::promise::VoteSuspension;
@@ -169,16 +168,6 @@ impl StoredReplicas {
     }
 }
 
-fn read<T: for<'de> Deserialize<'de>>(
-    engine: &dyn Engine,
-    name: &'static str,
-) -> Result<Option<T>, RestoreError> {
-    let bytes = engine.meta(name)?;
-    Ok(bytes
-        .map(|bytes| rmp_serde::from_slice(&bytes))
-        .transpose()?)
-}
-
 /// Reads the states back into a view that has its ring.
 pub(super) fn restore(engine: &dyn Engine, view: &mut View) -> Result<(), RestoreError> {
     let Some(ring) = view.ring.clone() else {
@@ -222,20 +211,6 @@ impl RingKeeper {
             act.publisher.publish(view);
             reply
         })
-    }
-
-    /// Whether the hints of a rolled-back store must be discarded before the next view applies.
-    /// Without a rolled-back partition, nothing would mark them as old.
-    pub(super) fn parts_with_old_hints(&self, next: &View) -> bool {
-        self.view().rolled_back().next().is_some() && next.rolled_back().next().is_none()
-    }
-
-    pub(super) fn discard_hints(&self) -> impl Future<Output = Result<(), KeeperError>> + use<> {
-        let discarding = self.store.send(DiscardHints);
-        async move {
-            let discarded = discarding.await.or(Err(KeeperError::NotStored))?;
-            discarded.or(Err(KeeperError::NotStored))
-        }
     }
 }
 
@@ -292,10 +267,9 @@ impl Handler<BeginRecovery> for RingKeeper {
             "event.action" => "recovery-begun", "quorate.partitions" => view.recovering().count());
         let suspension = VoteSuspension::default();
         let notes: Notes = vec![super::vote_suspension::note(&suspension), note(&view)];
-        let is_free = view.rolled_back().next().is_none();
-        // No rolled-back partition would mark the hints as old, so they are discarded now.
-        let hints = is_free.then(|| self.discard_hints());
-        self.stored_after(hints, notes, move |act| {
+        // Without a rolled-back partition nothing marks the hints as old, so they are discarded now.
+        let hints_are_old = view.rolled_back().next().is_none();
+        self.stored_after(hints_are_old, notes, move |act| {
             act.suspension = Some(suspension);
             act.publisher.publish(view);
         })

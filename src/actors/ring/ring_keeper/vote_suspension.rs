@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actix::prelude::{Context, Handler, Message};
 use serde::{Deserialize, Serialize};
 
-use super::{Reply, RestoreError, RingKeeper, encoded, ready};
+use super::{Reply, RestoreError, RingKeeper, encoded, read, ready};
 use crate::actors::view::ring_view::{KeeperError, View};
 use crate::dynamo::membership::promise::VoteSuspension;
 use crate::dynamo::node_id::NodeId;
@@ -38,10 +38,9 @@ pub(super) fn restore(
     engine: &dyn Engine,
     view: &mut View,
 ) -> Result<Option<VoteSuspension>, RestoreError> {
-    let Some(bytes) = engine.meta(META_SUSPENSION)? else {
+    let Some(note) = read::<StoredSuspension>(engine, META_SUSPENSION)? else {
         return Ok(None);
     };
-    let note: StoredSuspension = rmp_serde::from_slice(&bytes)?;
     let named = |(name, epoch): (String, u64)| NodeId::new(&name).ok().map(|id| (id, epoch));
     let heard = note.heard.into_iter().filter_map(named);
     let suspension = VoteSuspension::from_parts(heard, note.through);
@@ -76,13 +75,6 @@ impl RingKeeper {
             return Err(KeeperError::NoVote);
         }
         Ok(ring)
-    }
-
-    /// The suspension as it will be under a ring about to be stored, if that changes it.
-    pub(super) fn suspension_under(&self, ring: &Ring) -> Option<VoteSuspension> {
-        let mut suspension = self.suspension.clone()?;
-        suspension.follow(&self.view().me, ring);
-        (Some(&suspension) != self.suspension.as_ref()).then_some(suspension)
     }
 }
 

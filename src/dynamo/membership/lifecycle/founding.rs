@@ -59,23 +59,17 @@ impl Pledge {
         asked: &Founding,
         seen: &Neighbours,
     ) -> Result<(), FoundRefusal> {
-        let Some(kept) = self.kept.as_ref().filter(|k| *k != asked) else {
-            return if asked.names(me) {
-                Ok(())
+        if let Some(kept) = self.kept.as_ref().filter(|k| *k != asked) {
+            let free = if kept.cluster == asked.cluster {
+                kept.attempt < asked.attempt
             } else {
-                Err(FoundRefusal::NotNamed)
+                self.yields_to(me, asked) || given_up(kept, seen)
             };
-        };
-        let free = if kept.cluster == asked.cluster {
-            kept.attempt < asked.attempt
-        } else {
-            self.yields_to(me, asked) || given_up(kept, seen)
-        };
-        match free {
-            false => Err(FoundRefusal::Promised(Box::new(kept.clone()))),
-            true if asked.names(me) => Ok(()),
-            true => Err(FoundRefusal::NotNamed),
+            if !free {
+                return Err(FoundRefusal::Promised(Box::new(kept.clone())));
+            }
         }
+        asked.names(me).then_some(()).ok_or(FoundRefusal::NotNamed)
     }
 
     /// Whether this node founds, is not done, and has learned of a founder before it by name.

@@ -152,56 +152,42 @@ impl Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NameTaken { name, holder } => {
-                write!(
-                    f,
-                    "the name {name} is held by the node at {holder}, which has another data directory"
-                )
-            }
-            Self::NameContested { name, holder } => {
-                write!(
-                    f,
-                    "finding out whether the node at {holder} still answers for {name}"
-                )
-            }
-            Self::Copied { name, original } => {
-                write!(
-                    f,
-                    "the node at {original} answers as {name}, and this data directory is a copy of \
+            Self::NameTaken { name, holder } => write!(
+                f,
+                "the name {name} is held by the node at {holder}, which has another data directory"
+            ),
+            Self::NameContested { name, holder } => write!(
+                f,
+                "finding out whether the node at {holder} still answers for {name}"
+            ),
+            Self::Copied { name, original } => write!(
+                f,
+                "the node at {original} answers as {name}, and this data directory is a copy of \
                     its. To start copies as a cluster of their own: quorate cluster separate"
-                )
-            }
-            Self::Outdated { name, last_at } => {
-                write!(
-                    f,
-                    "{name} was last at {last_at}, and may have gone on there since this copy of its \
+            ),
+            Self::Outdated { name, last_at } => write!(
+                f,
+                "{name} was last at {last_at}, and may have gone on there since this copy of its \
                     data directory was made. To start copies as a cluster of their own: quorate \
                     cluster separate"
-                )
-            }
-            Self::OtherCluster { at, cluster } => {
-                write!(
-                    f,
-                    "the node at {at} belongs to another cluster, {cluster}; to join that as a new \
+            ),
+            Self::OtherCluster { at, cluster } => write!(
+                f,
+                "the node at {at} belongs to another cluster, {cluster}; to join that as a new \
                     member, without the data that is here: quorate cluster rejoin"
-                )
-            }
+            ),
             Self::Departed {
                 name, how, epoch, ..
-            } => {
-                write!(
-                    f,
-                    "{name} {how} the cluster in epoch {epoch}, and {NO_MEMBER}; to bring it back \
+            } => write!(
+                f,
+                "{name} {how} the cluster in epoch {epoch}, and {NO_MEMBER}; to bring it back \
                     as a new member: quorate cluster rejoin"
-                )
-            }
-            Self::NotEmpty { name } => {
-                write!(
-                    f,
-                    "{name} is no member, and its data directory holds records; to have it join \
+            ),
+            Self::NotEmpty { name } => write!(
+                f,
+                "{name} is no member, and its data directory holds records; to have it join \
                     without them: quorate cluster rejoin"
-                )
-            }
+            ),
         }
     }
 }

@@ -202,8 +202,6 @@ pub struct LifecycleMachine {
     deferring_since: Option<Duration>,
     /// A ring exists, so nothing is founded any more.
     ring_heard: bool,
-    /// The epoch whose transfers were started.
-    pulling: Option<u64>,
     /// The last epoch whose transfers are done.
     pulled: Option<u64>,
     refused: Option<Refusal>,
@@ -244,7 +242,6 @@ impl LifecycleMachine {
             proposing: false,
             deferring_since: None,
             ring_heard: false,
-            pulling: None,
             pulled: None,
             refused: None,
             claims: Claims::default(),
@@ -340,24 +337,19 @@ impl LifecycleMachine {
             }));
             return;
         }
-        if self
-            .ring
-            .as_ref()
-            .is_some_and(|own| own.epoch >= ring.epoch)
-        {
+        let own_epoch = self.ring.as_ref().map(|own| own.epoch);
+        if own_epoch >= Some(ring.epoch) {
             // A ring of the same epoch may carry newer addresses.
-            self.ring = self
-                .ring
-                .take()
-                .map(|own| if own.epoch == ring.epoch { ring } else { own });
+            if own_epoch == Some(ring.epoch) {
+                self.ring = Some(ring);
+            }
             return;
         }
         self.deferring_since = None;
         self.retirable_since = None;
         self.next_hello = self.now;
         let was_in = self.is_member() || self.is_staged();
-        if self.pulling != Some(ring.epoch) && ring.gains(&me.id).next().is_some() {
-            self.pulling = Some(ring.epoch);
+        if ring.gains(&me.id).next().is_some() {
             out.push(Effect::StartTransfers { epoch: ring.epoch });
         }
         self.ring = Some(ring);

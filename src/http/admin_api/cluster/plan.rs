@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use actix_web::HttpResponse;
 use serde_json::{Value, json};
 
-use crate::actors::handles::cluster_query::{AllBurdens, Answers};
+use crate::actors::handles::cluster_query::{Answers, ClusterQuery};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{
@@ -55,7 +55,7 @@ impl Plan {
         api: &AdminApi,
         ring: &Ring,
     ) -> Result<HttpResponse, ApiError> {
-        let burdens = api.node.survey(AllBurdens).await?;
+        let burdens = api.node.survey(ClusterQuery::burdens).await?;
         Ok(self.show(api, ring, &burdens))
     }
 
