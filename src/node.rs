@@ -1,4 +1,4 @@
-//! A node: its parts, put together. The only place that knows them all.
+//! Assembles and runs a node. No other module knows all its parts.
 
 mod client_worker;
 mod discovery;
@@ -64,7 +64,7 @@ const LEAVE_DRAIN_TIME: Duration = Duration::from_secs(2);
 /// The time for the last accepted connections to reach the workers.
 const HANDOVER_TIME: Duration = Duration::from_millis(100);
 
-/// Exit code when the store can no longer be trusted, or a part of the program has failed.
+/// The exit code after a fatal store error or a panic.
 const EXIT_FATAL: i32 = 70;
 
 /// Why a node ended.
@@ -73,15 +73,15 @@ pub enum NodeError {
     /// An address cannot be listened on.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// Which.
+        /// The address.
         address: SocketAddr,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
     /// A listener failed.
     #[error("a listener failed: {0}")]
     Serve(#[from] io::Error),
-    /// The data directory is not this node's to use.
+    /// This node may not use the data directory.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
     /// The storage engine does not open.
@@ -178,8 +178,8 @@ impl Sockets {
     }
 }
 
-/// Refuses new connections from now on, and serves those that were made. A server that is stopped
-/// would drop the ones that its workers have yet to get.
+/// Refuses new connections, and lets the accepted ones reach the workers. Stopping the server at
+/// once would drop them.
 async fn close(client_socket: TcpListener) {
     // The standard library can shut down only streams, which are sockets too.
     let client_socket = TcpStream::from(OwnedFd::from(client_socket));
@@ -188,9 +188,9 @@ async fn close(client_socket: TcpListener) {
     }
 }
 
-/// The actors of a node that are not one per worker.
+/// The actors that exist once per node.
 struct Node {
-    /// Holds the lock.
+    /// Holds the lock on the data directory.
     directory: Option<DataDirectory>,
     shared: Shared,
     lifecycle: Addr<Lifecycle>,
@@ -205,7 +205,7 @@ struct Node {
 }
 
 impl Node {
-    /// Takes the node out of rotation, and serves on for this time, in which balancers notice.
+    /// Takes the node out of rotation, and keeps serving until load balancers have noticed.
     async fn retire(&self, log: &Logger, time: Duration) {
         let (retired, ()) = join(self.presence.retire.send(Retire), sleep(time)).await;
         if let Err(closed) = retired {
@@ -330,7 +330,7 @@ fn open_store(config: &Config, log: &Logger) -> Result<Store, NodeError> {
     }
 }
 
-/// Whether the node is to be in a cluster with others.
+/// Whether the node is configured to form a cluster with others.
 fn seeks_others(config: &Config) -> bool {
     let is_alone = config.founding == FoundingRule::Expect(NonZeroUsize::MIN);
     !is_alone && (!config.seeds.is_empty() || config.consul.is_some())
@@ -399,7 +399,7 @@ fn begin(
     Ok(identity)
 }
 
-/// Nodes that have once found that all of them speak TLS speak nothing else again.
+/// Once all members have used TLS, plain calls stay refused after a restart.
 fn peer_identity(
     config: &Config,
     engine: &dyn Engine,

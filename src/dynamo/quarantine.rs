@@ -1,6 +1,6 @@
-//! For how long a node keeps its copy of a partition that it no longer owns: as a precaution, since
-//! the owners have all of it. The time begins once every member has acknowledged an epoch in which
-//! others own the partition. Only time in which the node runs counts, so that no wall clock is
+//! The quarantine of partitions that a node no longer owns. The copies are only a precaution, since
+//! the owners have all records. The quarantine begins once every member has acknowledged an epoch
+//! in which others own the partition. Only the node's running time counts, so no wall clock is
 //! needed.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use super::key::Partition;
 /// One old copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kept {
-    /// The epoch in which it was found to be one.
+    /// The epoch in which the partition was first seen retired.
     pub epoch: u64,
     /// Every member has been at that epoch or a later one.
     pub acknowledged: bool,
@@ -29,7 +29,7 @@ pub struct Quarantine {
 /// The node's situation when it checks its retired partitions.
 #[derive(Debug, Clone, Copy)]
 pub struct Observation {
-    /// Since the last time.
+    /// The time since the last check.
     pub elapsed: Duration,
     /// The epoch of its ring.
     pub epoch: u64,
@@ -38,7 +38,7 @@ pub struct Observation {
 }
 
 impl Quarantine {
-    /// Copies that have been kept so far, each to be kept for this time.
+    /// A quarantine of length `time`, with the copies that were kept so far.
     #[must_use]
     pub fn new(time: Duration, kept: impl IntoIterator<Item = (Partition, Kept)>) -> Self {
         let kept = kept.into_iter().collect();
@@ -64,7 +64,7 @@ impl Quarantine {
         }
     }
 
-    /// The copies that may go now.
+    /// The copies that may be removed now.
     #[must_use]
     pub fn due(&self) -> Vec<Partition> {
         let due = |kept: &Kept| kept.acknowledged && kept.waited >= self.time;
@@ -72,13 +72,13 @@ impl Quarantine {
         due.map(|(partition, _)| *partition).collect()
     }
 
-    /// Whether some member has yet to acknowledge for one of them.
+    /// Whether a copy still waits for a member's acknowledgement.
     #[must_use]
     pub fn waits_for_members(&self) -> bool {
         self.kept.values().any(|kept| !kept.acknowledged)
     }
 
-    /// How long it takes until the last of them may go.
+    /// The time until the last copy may be removed.
     #[must_use]
     pub fn left(&self) -> Duration {
         let left = |kept: &Kept| self.time.saturating_sub(kept.waited);

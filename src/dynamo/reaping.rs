@@ -1,13 +1,13 @@
-//! When a delete may be forgotten. A tombstone is there to cover the values it deleted wherever
-//! they may still turn up; it may go only when they cannot turn up any more.
+//! When a tombstone may be removed. A tombstone covers the deleted values on every node, so it must
+//! stay until none of them can reappear.
 //!
-//! They cannot when all owners hold exactly the same tombstone-only state and nothing older is on
-//! its way: every member answers and has been *steady* for a grace (it ran without a stall or a
-//! restart, reached all others, kept no hints, knew the same ring at rest, and had nothing to
-//! recover), and no other member has records of the partition. A message that was sent before the
-//! grace has then been taken or refused. The owners must have agreed a grace ago and agree again: a
-//! record only ever gains, so it was the same in between. Only a tombstone of nothing but expired values
-//! need not be that old.
+//! That is the case when all owners hold exactly the same tombstone and no older state is in
+//! transit. Every member must answer, and must have been *steady* for a grace period: no stall or
+//! restart, all others reachable, no hints, the same ring with no move, and nothing to recover. No
+//! other member may hold records of the partition. A message sent before the grace period has then
+//! been applied or refused. The owners must agree on the tombstone at the start and at the end of
+//! the grace period. A record only grows, so it was the same in between. A tombstone that covers
+//! only expired values need not wait that long.
 //!
 //! Each owner removes only exactly that state. A partial removal loses nothing: a new value is
 //! minted under a new epoch, which no remaining tombstone covers.
@@ -23,20 +23,20 @@ use crate::mutant::Mutant;
 pub const STALL: Duration = Duration::from_secs(5);
 
 /// The most tombstones tracked per partition: about a million per node.
-pub const FOLLOWED: usize = 4096;
+pub const MOST_TRACKED: usize = 4096;
 
-/// The state of a node at one moment, as far as it matters here.
+/// The facts that decide whether a node is steady.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SteadinessCheck {
     /// The epoch of its ring.
     pub epoch: u64,
-    /// Every other member answered when it was last asked, and the ring is at rest.
+    /// Every other member is reachable, and no partition is moving.
     pub calm: bool,
     /// It keeps no hints and has nothing to recover.
     pub clear: bool,
 }
 
-/// Since when nothing has happened to a node that could delay a message.
+/// Tracks the time since the last event that could delay a message.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Steadiness {
     epoch: u64,
@@ -45,7 +45,7 @@ pub struct Steadiness {
 }
 
 impl Steadiness {
-    /// Takes in the present state; called several times in every [`STALL`].
+    /// Records the current state. Call it several times per [`STALL`].
     pub fn observe(&mut self, now: Duration, snapshot: SteadinessCheck) {
         let stalled = now.saturating_sub(self.observed) > STALL;
         if stalled || !snapshot.calm || !snapshot.clear || snapshot.epoch != self.epoch {
@@ -54,7 +54,7 @@ impl Steadiness {
         (self.observed, self.epoch) = (now, snapshot.epoch);
     }
 
-    /// For how long the node has been steady; nothing if it has stalled by now.
+    /// How long the node has been steady; zero if it is stalled now.
     #[must_use]
     pub fn steady(&self, now: Duration) -> Duration {
         if now.saturating_sub(self.observed) > STALL {
@@ -67,9 +67,9 @@ impl Steadiness {
 /// A member's reply before tombstones are removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// For how long it has been steady.
+    /// How long the member has been steady.
     pub steady: Duration,
-    /// Of the partitions in question those of which it has records without owning them.
+    /// The requested partitions of which it holds records without owning them.
     pub leftovers: Vec<Partition>,
 }
 
@@ -82,11 +82,11 @@ pub enum Blocked {
     Recovering,
     /// A member does not answer.
     Silent(NodeId),
-    /// Something has happened to a member within the grace.
+    /// A member has not been steady for the grace period.
     Unsteady(NodeId),
     /// A member has records of the partition without owning it.
     Leftovers(NodeId),
-    /// The owners have yet to agree for a grace.
+    /// The grace period has not ended.
     Grace,
 }
 
@@ -116,8 +116,8 @@ pub fn allowed(
     Ok(())
 }
 
-/// The tombstones of a partition that wait, by their [digests](super::merkle::record_digest).
-pub type Followed = HashMap<u64, TombstoneWait>;
+/// The waiting tombstones of a partition, by [digest](super::merkle::record_digest).
+pub type Tracked = HashMap<u64, TombstoneWait>;
 
 /// What a tombstone waits for, and since when.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -130,30 +130,30 @@ pub enum TombstoneWait {
 
 /// The tracked tombstones of all partitions.
 #[derive(Debug, Default)]
-pub struct Candidates(BTreeMap<Partition, Followed>);
+pub struct Candidates(BTreeMap<Partition, Tracked>);
 
 impl Candidates {
-    /// Follows these tombstones of a partition, and no others.
-    pub fn follow(&mut self, partition: Partition, followed: Followed) {
-        if followed.is_empty() {
+    /// Replaces the tracked tombstones of a partition.
+    pub fn track(&mut self, partition: Partition, tracked: Tracked) {
+        if tracked.is_empty() {
             self.0.remove(&partition);
         } else {
-            self.0.insert(partition, followed);
+            self.0.insert(partition, tracked);
         }
     }
 
     /// Stops tracking a partition's tombstones, and returns them.
-    pub fn forget(&mut self, partition: Partition) -> Followed {
+    pub fn forget(&mut self, partition: Partition) -> Tracked {
         self.0.remove(&partition).unwrap_or_default()
     }
 
-    /// How many tombstones are followed.
+    /// The number of tracked tombstones.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.values().map(Followed::len).sum()
+        self.0.values().map(Tracked::len).sum()
     }
 
-    /// Whether none is.
+    /// Whether no tombstone is tracked.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

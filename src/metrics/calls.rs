@@ -1,4 +1,4 @@
-//! Calls to one other node, and what became of them.
+//! Counts and durations of the calls to one other node.
 
 use std::time::Duration;
 
@@ -12,17 +12,17 @@ labels! {
         Read "read",
         /// A batch of writes, answered after they are durable.
         Write "write",
-        /// Nothing: it asks whether the node is there.
+        /// A health probe.
         Probe "probe",
     }
 }
 
 labels! {
-    /// What became of a call.
+    /// The outcome of a call.
     CallOutcome {
         /// It was answered.
         Answered "answered",
-        /// No connection came about, or it broke.
+        /// The connection failed or broke.
         Failed "failed",
         /// It timed out or was cancelled.
         GivenUp "given_up",
@@ -57,12 +57,12 @@ impl CallCounts {
         }
     }
 
-    /// How many ended so.
+    /// The number of calls with this outcome.
     pub fn outcomes(&self, kind: CallKind, outcome: CallOutcome) -> u64 {
         self.outcomes.at(place(kind, outcome))
     }
 
-    /// How long the answered ones took.
+    /// The durations of the answered calls.
     pub fn durations(&self, kind: CallKind) -> Shown {
         let histogram = self.durations.get(kind.number());
         histogram.map(Histogram::shown).unwrap_or_default()

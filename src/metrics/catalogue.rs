@@ -1,5 +1,5 @@
-//! Every metric there is: its name, kind, labels and meaning. The table in
-//! docs/operations-metrics.md is this one.
+//! The name, kind, labels and description of every metric. The table in docs/operations-metrics.md
+//! must match.
 
 /// How a metric behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -8,7 +8,7 @@ pub enum MetricKind {
     Counter,
     /// It goes up and down.
     Gauge,
-    /// It counts by step, and sums.
+    /// It counts values in buckets, and sums them.
     Histogram,
 }
 

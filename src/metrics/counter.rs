@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// An enum whose variants are counted apart: numbered from 0, named in a label.
+/// An enum of label values. Each variant has a number from 0, and its own counter.
 pub trait Label: Copy + 'static {
-    /// Every variant, each at the place of its number.
+    /// All variants, in the order of their numbers.
     const ALL: &'static [Self];
 
     /// The variant's number.
@@ -48,14 +48,14 @@ impl Counters {
         Self((0..many).map(|_| AtomicU64::new(0)).collect())
     }
 
-    /// Counts one at this place.
+    /// Increments the counter at this index.
     pub fn count(&self, place: usize) {
         if let Some(counter) = self.0.get(place) {
             counter.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// The count at this place.
+    /// The counter at this index.
     pub fn at(&self, place: usize) -> u64 {
         self.0.get(place).map_or(0, |c| c.load(Ordering::Relaxed))
     }

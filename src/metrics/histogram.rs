@@ -4,17 +4,17 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Upper bounds of the steps of a duration, in microseconds: six a decade, 50 µs to 10 s.
+/// The upper bucket bounds for durations, in microseconds: six per decade, from 50 µs to 10 s.
 pub const MICROS: &[u64] = &[
     50, 70, 100, 150, 200, 300, 500, 700, 1_000, 1_500, 2_000, 3_000, 5_000, 7_000, 10_000, 15_000,
     20_000, 30_000, 50_000, 70_000, 100_000, 150_000, 200_000, 300_000, 500_000, 700_000,
     1_000_000, 1_500_000, 2_000_000, 3_000_000, 5_000_000, 7_000_000, 10_000_000,
 ];
 
-/// Upper bounds of the steps of a number of siblings; 100 is the most that a key may have.
+/// The upper bucket bounds for siblings. A key has at most 100.
 pub const SIBLINGS: &[u64] = &[0, 1, 2, 3, 5, 10, 25, 50, 100];
 
-/// Counts by step; shared by all threads.
+/// A histogram that all threads share.
 #[derive(Debug)]
 pub struct Histogram {
     bounds: &'static [u64],
@@ -25,14 +25,14 @@ pub struct Histogram {
 /// A snapshot of a histogram.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shown {
-    /// How many were met in each step, and last, beyond all of them.
+    /// The count of each bucket. The last one is the overflow bucket.
     pub steps: Vec<u64>,
-    /// The sum of all.
+    /// The sum of all values.
     pub sum: u64,
 }
 
 impl Histogram {
-    /// One with these upper bounds, empty.
+    /// An empty histogram with these upper bounds.
     pub fn new(bounds: &'static [u64]) -> Self {
         Self {
             bounds,
@@ -41,19 +41,19 @@ impl Histogram {
         }
     }
 
-    /// One for durations.
+    /// An empty histogram of durations.
     pub fn of_durations() -> Self {
         Self::new(MICROS)
     }
 
-    /// Notes a duration, in a histogram of durations.
+    /// Records a duration.
     pub fn took(&self, duration: Duration) {
         // Rounded up, so that nothing is counted as shorter than it was.
         let micros = duration.as_nanos().div_ceil(1000);
         self.met(u64::try_from(micros).unwrap_or(u64::MAX));
     }
 
-    /// Notes a size.
+    /// Records a value.
     pub fn met(&self, size: u64) {
         let step = self.bounds.partition_point(|bound| *bound < size);
         if let Some(counter) = self.steps.get(step) {
@@ -73,7 +73,7 @@ impl Histogram {
 }
 
 impl Shown {
-    /// How many were met.
+    /// The number of recorded values.
     pub fn count(&self) -> u64 {
         self.steps.iter().sum()
     }

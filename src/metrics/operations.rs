@@ -1,4 +1,4 @@
-//! What became of clients' operations at the node that coordinated them.
+//! Counts and durations of the client operations that this node coordinated.
 
 use std::time::Duration;
 
@@ -19,14 +19,14 @@ labels! {
 }
 
 labels! {
-    /// How it ended.
+    /// The outcome of an operation.
     Outcome {
         Done "done",
         /// There was nothing to read or to delete.
         NotFound "not_found",
         /// A create found a value.
         AlreadyExists "already_exists",
-        /// There were other values than a write was for.
+        /// The key's values did not match the write's condition.
         ConditionFailed "condition_failed",
         /// One more sibling would have been too many.
         TooManySiblings "too_many_siblings",
@@ -35,13 +35,13 @@ labels! {
         /// Too few replicas agreed.
         QuorumNotMet "quorum_not_met",
         DeadlineExceeded "deadline_exceeded",
-        /// Too many were in flight.
+        /// Too many requests were in flight.
         Overloaded "overloaded",
         /// The node was in no ring.
         NotServing "not_serving",
         /// The disks of too many owners were full.
         StorageFull "storage_full",
-        /// A member runs a version that cannot do its part.
+        /// A member's version does not support the operation.
         MemberTooOld "member_too_old",
     }
 }
@@ -73,29 +73,29 @@ impl OperationCounts {
         self.outcomes.count(place(operation, outcome));
     }
 
-    /// Notes how long an operation took that was let in.
+    /// Records the duration of an admitted operation.
     pub fn took(&self, operation: Operation, duration: Duration) {
         if let Some(histogram) = self.durations.get(operation.number()) {
             histogram.took(duration);
         }
     }
 
-    /// Counts an answer that rests on a fallback's word.
+    /// Counts an answer that relied on a fallback node.
     pub fn hinted(&self, operation: Operation) {
         self.hinted.count(operation.number());
     }
 
-    /// Notes how many values a read showed.
+    /// Records the number of siblings that a read returned.
     pub fn showed(&self, siblings: usize) {
         self.siblings.met(siblings as u64);
     }
 
-    /// How many ended so.
+    /// The number of operations with this outcome.
     pub fn outcomes(&self, operation: Operation, outcome: Outcome) -> u64 {
         self.outcomes.at(place(operation, outcome))
     }
 
-    /// How many ended, however they did.
+    /// The number of operations with any outcome.
     pub fn answered(&self, operation: Operation) -> u64 {
         let outcomes = Outcome::ALL.iter();
         outcomes.map(|o| self.outcomes(operation, *o)).sum()
@@ -107,25 +107,25 @@ impl OperationCounts {
         failures.map(|o| self.outcomes(operation, *o)).sum()
     }
 
-    /// How many answers rested on a fallback's word.
+    /// The number of answers that relied on a fallback node.
     pub fn hinted_answers(&self, operation: Operation) -> u64 {
         self.hinted.at(operation.number())
     }
 
-    /// How long they took.
+    /// The durations of the operations.
     pub fn durations(&self, operation: Operation) -> Shown {
         let histogram = self.durations.get(operation.number());
         histogram.map(Histogram::shown).unwrap_or_default()
     }
 
-    /// How many values reads showed.
+    /// The numbers of siblings that reads returned.
     pub fn siblings(&self) -> Shown {
         self.siblings.shown()
     }
 }
 
 impl Outcome {
-    /// Whether the cluster failed its client.
+    /// Whether the cluster, not the request, caused a failure.
     pub fn is_failure(self) -> bool {
         match self {
             Self::Done

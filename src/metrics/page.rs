@@ -1,4 +1,4 @@
-//! A page of metrics, as Prometheus scrapes it: the catalogue with the numbers of one moment.
+//! The page that Prometheus scrapes: the metrics of the catalogue with their current values.
 
 use std::fmt;
 
@@ -13,11 +13,10 @@ use super::histogram::{MICROS, SIBLINGS, Shown};
 /// The content type of the page.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Of the steps of a duration only 1, 2 and 5 of a decade are shown, or there would be too many
-/// series.
+/// Only duration buckets that begin with these digits are exposed, to limit the number of series.
 const SHOWN_DIGITS: [u64; 3] = [1, 2, 5];
 
-/// The numbers of one moment.
+/// The samples of one scrape.
 #[derive(Debug, Default)]
 pub struct MetricsPage(Vec<Sample>);
 
@@ -40,7 +39,7 @@ enum Value {
 }
 
 impl MetricsPage {
-    /// Adds a whole number; the labels' values in the order of the catalogue.
+    /// Adds an integer. Label values are in the order of the catalogue.
     pub fn count(&mut self, spec: &'static Spec, labels: &[&str], value: u64) {
         self.add(spec, labels, Value::Count(value));
     }
@@ -50,7 +49,7 @@ impl MetricsPage {
         self.add(spec, labels, Value::Real(value));
     }
 
-    /// Adds a yes or no.
+    /// Adds a boolean, as 0 or 1.
     pub fn flag(&mut self, spec: &'static Spec, labels: &[&str], value: bool) {
         self.count(spec, labels, value.into());
     }
@@ -157,7 +156,7 @@ fn histogram(shown: &Shown, bounds: &[u64], per_unit: f64, is_shown: fn(u64) -> 
     }
 }
 
-/// The steps up to each bound that is shown, and last, those beyond all.
+/// Merges the buckets up to each exposed bound. The last one is the overflow bucket.
 fn shown_steps(
     bounds: &[u64],
     steps: &[u64],

@@ -5,9 +5,9 @@ use std::fs;
 /// A snapshot of the process.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Process {
-    /// Time on a processor, in the program and in the kernel for it.
+    /// CPU time, in user and kernel mode.
     pub cpu_seconds: f64,
-    /// Memory that is really there.
+    /// Resident memory.
     pub resident_bytes: u64,
     /// Address space.
     pub virtual_bytes: u64,
@@ -38,7 +38,7 @@ impl Process {
     }
 
     fn parse(stat: &str, system: &str, (ticks, page): (f64, u64)) -> Self {
-        // The name in parentheses may hold anything; what follows it begins with field 3.
+        // The name in parentheses may contain any character. Field 3 follows it.
         let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
         let fields: Vec<&str> = fields.split_whitespace().collect();
         let field = |number: usize| -> u64 {

@@ -42,7 +42,7 @@ labels! {
     }
 }
 
-/// The statuses that are counted apart; the others of their class together, as `4xx`.
+/// The statuses with their own counter. The others are counted by class, such as `4xx`.
 const STATUSES: &[(u16, &str)] = &[
     (200, "200"),
     (201, "201"),
@@ -62,7 +62,7 @@ const STATUSES: &[(u16, &str)] = &[
     (504, "504"),
     (507, "507"),
 ];
-/// The rest, by class.
+/// The labels of the status classes.
 const CLASSES: [&str; 6] = ["other", "1xx", "2xx", "3xx", "4xx", "5xx"];
 
 /// All requests that were answered, since the start.
@@ -84,7 +84,7 @@ impl RequestCounts {
         self.0.count(place(route, method, status_place(status)));
     }
 
-    /// Every count that is not zero, with its labels.
+    /// Calls back with the labels and value of each counter that is not zero.
     pub fn each(&self, mut tell: impl FnMut([&'static str; 3], u64)) {
         for route in Route::ALL {
             for method in Method::ALL {

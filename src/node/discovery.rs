@@ -1,4 +1,4 @@
-//! Which discovery the operator chose, and how it meets the lifecycle.
+//! Starts the configured discovery, and connects it to the lifecycle.
 
 use actix::{Addr, Arbiter};
 

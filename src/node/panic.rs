@@ -1,11 +1,11 @@
-//! What happens when a part of a node panics.
+//! The panic hook of a node.
 
 use slog::{Logger, crit};
 
 use super::EXIT_FATAL;
 
-/// Ends the process at the next panic: the other parts must not go on as if the one were there. The
-/// log says what happened, and how to report it.
+/// Ends the process on any panic, because the other actors must not run on without the failed one.
+/// The log line says how to report it.
 pub(super) fn exit_on_panic(log: Logger) {
     std::panic::set_hook(Box::new(move |panic| {
         crit!(log, "a part of the node has panicked, and the node ends. That is a fault of Quorate: \

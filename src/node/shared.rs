@@ -161,7 +161,7 @@ impl Shared {
         }
     }
 
-    /// The means of the calling thread: its own connections to the other nodes.
+    /// A router for the calling thread, with its own connections to the other nodes.
     pub(super) fn router(&self, logger: &'static str) -> ReplicaRouter {
         let reader = LocalReader::new(self.records.clone(), self.view.clone()).start();
         let local = Replica {
@@ -206,7 +206,7 @@ pub(super) fn named(log: &Logger, logger: &'static str) -> Logger {
     log.new(o!("log.logger" => logger))
 }
 
-/// From the operating system, which has no way to fail here that would leave anything to do.
+/// A random number from the operating system. A node cannot run without one.
 #[expect(
     clippy::expect_used,
     reason = "without randomness no incarnation is unique"

@@ -12,10 +12,10 @@ use crate::config::Config;
 use crate::logging::LogControl;
 use crate::security::watched::Look;
 
-/// How often files of secrets, tokens and certificates are looked at.
+/// How often the files of secrets, tokens and certificates are checked for changes.
 const CHECK_FILES_EVERY: Duration = Duration::from_millis(500);
 
-/// The signals, and the files.
+/// The signal handlers and the watched files.
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
@@ -35,8 +35,8 @@ impl Signals {
         })
     }
 
-    /// Waits for the wish to end. A hang-up means that the log file was moved away; without one, that
-    /// the terminal is gone.
+    /// Waits for a signal to stop. SIGHUP reopens the log file. Without a log file it means that
+    /// the terminal has closed, and stops the node.
     pub(super) async fn end(&mut self, logs: &LogControl, log: &Logger) {
         loop {
             tokio::select! {

@@ -19,10 +19,10 @@ use x509_cert::der::Decode;
 use super::provider;
 use crate::clock::stamp;
 
-/// Reads a certificate, followed by those of the authorities between it and the root, and its key.
+/// Reads a certificate chain and its private key.
 ///
 /// # Errors
-/// What is wrong, with the flag and the file.
+/// A message that names the problem, the flag and the file.
 pub fn read(flags: [&str; 2], [chain, key]: [&Path; 2]) -> Result<ServerConfig, String> {
     let [of_chain, of_key] = flags;
     let refused = |why: &dyn Display| format!("{of_key} {}: {why}", key.display());
@@ -47,7 +47,7 @@ pub fn read(flags: [&str; 2], [chain, key]: [&Path; 2]) -> Result<ServerConfig, 
     Ok(config)
 }
 
-/// How a client checks servers: by the authorities in this file, or else by those of this machine.
+/// A client configuration that trusts the authorities in this file, or else those of the system.
 ///
 /// # Errors
 /// What is wrong with the file.
@@ -66,7 +66,7 @@ pub fn trusting(flag: &str, authorities: Option<&Path>) -> Result<Arc<ClientConf
     ))
 }
 
-/// How a client knows one server: by exactly the certificate in this file, whatever its name.
+/// A client configuration that trusts only the certificate in this file, under any host name.
 ///
 /// # Errors
 /// What is wrong with the file.
@@ -140,10 +140,10 @@ fn certificates(flag: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>,
     Ok(certificates)
 }
 
-/// Refuses a certificate that no client would accept now.
+/// Refuses a certificate that has expired or is not valid yet.
 ///
 /// # Errors
-/// Why not, with the flag and the file.
+/// A message that names the problem, the flag and the file.
 pub fn check_time(flag: &str, file: &Path) -> Result<(), String> {
     let refused = |why: &dyn Display| format!("{flag} {}: {why}", file.display());
     let certificates = certificates(flag, file)?;

@@ -17,16 +17,16 @@ use super::peers::PeerIdentity;
 use super::stream::Stream;
 use super::watched::Watched;
 
-/// The first byte of a connection that begins with TLS; no request begins so.
+/// The first byte of a TLS handshake. No HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// How long a refused caller may take to read why.
+/// How long a refused caller has to read the answer.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// The most refused callers that are remembered. Beyond that, some are logged again.
 const MOST_LOGGED: usize = 1024;
 
-/// The answer to a plain request where TLS is spoken: how its head begins, and its body.
+/// The head and body of the answer to a plain request on a TLS port.
 const WANTS_HTTPS: [&str; 2] = [
     "400 Bad Request\r\ncontent-type: application/json",
     "{\"message\":\"This port speaks HTTPS: use https:// in the URL\",\"code\":\"https_needed\",\
@@ -39,14 +39,14 @@ const WANTS_TLS: [&str; 2] = ["426 Upgrade Required", TLS_ONLY];
 pub const TLS_ONLY: &str = "the nodes of this cluster speak TLS: this one needs the secret of the \
     cluster, and a later version of quorate than 0.1.0";
 
-/// The way in to a listener.
+/// The handshake of a listener.
 #[derive(Clone)]
 pub enum Entrance {
     /// No handshake.
     Plain,
     /// TLS with a certificate.
     Certified(Arc<Watched<ServerConfig>>),
-    /// Other nodes, as they prove themselves.
+    /// Mutual authentication of nodes.
     Peers(PeerIdentity, RefusalLog),
 }
 
@@ -78,11 +78,11 @@ impl RefusalLog {
 }
 
 impl Entrance {
-    /// Lets a connection in.
+    /// Performs the handshake.
     ///
     /// # Errors
-    /// When the caller does not say, or not prove, what is asked here. It has been logged why, if it
-    /// speaks plainly.
+    /// When the handshake fails or is missing. A caller without TLS gets an HTTP answer with the
+    /// reason.
     pub async fn admit(&self, tcp: TcpStream) -> io::Result<Stream> {
         let (config, for_plain) = match self {
             Self::Plain => (None, None),

@@ -2,9 +2,8 @@
 //! use TLS 1.3 with raw public keys (RFC 7250), and accept only the keys of their own secrets.
 //! There are no certificates to manage.
 //!
-//! Version 0.1.0 speaks plainly, and proves itself by a value that follows from the secret. That is
-//! accepted until every member speaks TLS. A cluster without a secret has nothing to prove, and
-//! speaks plainly for ever.
+//! Version 0.1.0 has no TLS, and sends a proof that is derived from the secret. The proof is
+//! accepted until every member supports TLS. A cluster without a secret never uses TLS.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -41,17 +40,17 @@ const PKCS8_ED25519: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
 
-/// What follows from the cluster's secrets.
+/// The keys that are derived from the cluster's secrets.
 pub struct ClusterKeys {
-    /// The first one proves and signs; all are accepted.
+    /// The first secret is used to authenticate and sign. All of them are accepted.
     secrets: Vec<Secret>,
-    /// What plain calls show, by secret.
+    /// The proof of each secret, for calls without TLS.
     proofs: Vec<Arc<str>>,
     /// `None` without a secret.
     tls: Option<(Arc<ServerConfig>, Arc<ClientConfig>)>,
 }
 
-/// What this node shows others, and asks of them; clones share the keys.
+/// This node's credentials, and its checks of other nodes. Clones share the keys.
 #[derive(Clone)]
 pub struct PeerIdentity {
     keys: Arc<Watched<ClusterKeys>>,
@@ -60,7 +59,7 @@ pub struct PeerIdentity {
     life: Option<u64>,
 }
 
-/// How a process is named in a header, by the number that its greetings give.
+/// A process number as it appears in a header.
 #[must_use]
 pub fn life_name(life: u64) -> String {
     format!("{life:016x}")
@@ -70,7 +69,7 @@ impl ClusterKeys {
     /// The keys of nodes that share these secrets.
     ///
     /// # Errors
-    /// If the library refuses them; it has no reason to.
+    /// If the TLS library refuses the keys, which is not expected.
     pub fn new(secrets: Vec<Secret>) -> Result<Self, Error> {
         let tls = Some(tls(&secrets)?);
         Ok(Self {
@@ -79,7 +78,7 @@ impl ClusterKeys {
         })
     }
 
-    /// The keys of nodes that speak plainly.
+    /// The keys of nodes without TLS.
     #[must_use]
     pub fn plain(secrets: Vec<Secret>) -> Self {
         let proofs = secrets.iter().map(|secret| proof(secret.expose()).into());
@@ -90,7 +89,7 @@ impl ClusterKeys {
         }
     }
 
-    /// The secrets themselves, the one in use in front.
+    /// The secrets. The first one is in use.
     #[must_use]
     pub fn secrets(&self) -> &[Secret] {
         &self.secrets
@@ -157,25 +156,25 @@ impl PeerIdentity {
                 .fold(false, |any, proof| any | is_it(proof))
     }
 
-    /// How to serve other nodes; `None` if plainly.
+    /// The TLS configuration of the peer listener; `None` without TLS.
     #[must_use]
     pub fn server(&self) -> Option<Arc<ServerConfig>> {
         Some(self.keys().tls.as_ref()?.0.clone())
     }
 
-    /// How to call other nodes; `None` if plainly.
+    /// The TLS configuration for calls to other nodes; `None` without TLS.
     #[must_use]
     pub fn client(&self) -> Option<Arc<ClientConfig>> {
         Some(self.keys().tls.as_ref()?.1.clone())
     }
 
-    /// Whether plain calls are over.
+    /// Whether calls without TLS are refused.
     #[must_use]
     pub fn is_sealed(&self) -> bool {
         self.is_sealed.load(Relaxed)
     }
 
-    /// Every member speaks TLS: nothing else is spoken from now on.
+    /// Refuses calls without TLS from now on. Call it once every member supports TLS.
     pub fn seal(&self) {
         self.is_sealed.store(self.client().is_some(), Relaxed);
     }

@@ -14,10 +14,10 @@ pub const MIN_SECRET_BYTES: usize = 16;
 /// A shorter secret can be guessed offline from a recorded clock.
 const GOOD_SECRET_BYTES: usize = 32;
 
-/// File systems that lie in memory, by the numbers that Linux has for them: tmpfs and ramfs.
+/// The Linux magic numbers of the in-memory file systems tmpfs and ramfs.
 const IN_MEMORY: [FsWord; 2] = [0x0102_1994, 0x8584_58F6];
 
-/// Bytes that do not show up in a log.
+/// Secret bytes. `Debug` hides them.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Box<[u8]>);
 
@@ -56,7 +56,7 @@ impl fmt::Debug for Secret {
 /// Reads a file that holds one secret.
 ///
 /// # Errors
-/// What is wrong with it, with the flag that names the file.
+/// A message that names the problem, the flag and the file.
 pub fn read_one(flag: &str, path: &Path) -> Result<Secret, String> {
     let mut secrets = read_lines(flag, path)?;
     match (secrets.pop(), secrets.is_empty()) {

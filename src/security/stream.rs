@@ -11,9 +11,9 @@ use tokio_rustls::TlsStream;
 /// A connection.
 #[derive(Debug)]
 pub enum Stream {
-    /// As it is.
+    /// Without TLS.
     Plain(TcpStream),
-    /// Encrypted, and proved as its configuration asks.
+    /// With TLS, authenticated as its configuration requires.
     Tls(Box<TlsStream<TcpStream>>),
 }
 

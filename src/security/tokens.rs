@@ -46,7 +46,7 @@ pub struct Caller {
     pub name: Arc<str>,
     digest: [u8; 32],
     grants: Vec<Grant>,
-    /// The keys that begin so are those that it may read or write.
+    /// The prefixes of the keys that it may read or write.
     prefixes: Vec<Vec<u8>>,
 }
 
@@ -58,7 +58,7 @@ impl Tokens {
     /// Reads the file that a flag names.
     ///
     /// # Errors
-    /// What is wrong, with the flag, the file and the line.
+    /// A message that names the problem, the flag, the file and the line.
     pub fn read(flag: &str, path: &Path) -> Result<Self, String> {
         let refused = |why: &dyn fmt::Display| format!("{flag} {}: {why}", path.display());
         let text = text::read(path).map_err(|why| refused(&why))?;
@@ -92,7 +92,7 @@ impl Tokens {
     /// Reads the lines of a file.
     ///
     /// # Errors
-    /// What is wrong, with the line.
+    /// A message that names the problem and the line.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut callers: Vec<(usize, Caller)> = Vec::new();
         for (line, text) in (1..).zip(text.lines().map(str::trim)) {
@@ -133,7 +133,7 @@ impl Caller {
     /// A caller for a new token.
     ///
     /// # Errors
-    /// What does not go together.
+    /// An invalid name, or grants and prefixes that do not match.
     pub fn new(
         name: &str,
         token: &[u8],
@@ -149,7 +149,7 @@ impl Caller {
         caller.checked()
     }
 
-    /// Whether it may do this with any key at all.
+    /// Whether the caller has this grant, for any prefix.
     #[must_use]
     pub fn has(&self, grant: Grant) -> bool {
         // The status grant includes metrics.
@@ -159,7 +159,7 @@ impl Caller {
             .any(|has| *has == grant || Some(*has) == also)
     }
 
-    /// Whether it may do this with a key.
+    /// Whether the caller has this grant for the key.
     #[must_use]
     pub fn may(&self, grant: Grant, key: &[u8]) -> bool {
         self.has(grant) && self.prefixes.iter().any(|prefix| key.starts_with(prefix))
@@ -224,7 +224,7 @@ impl Caller {
     }
 }
 
-/// The line of a file.
+/// The caller's line in a token file.
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {DIGEST}{}", self.name, hex(&self.digest))?;
@@ -247,7 +247,7 @@ impl fmt::Debug for Caller {
 }
 
 impl Grant {
-    /// The grant as files have it.
+    /// The grant's name in a token file.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

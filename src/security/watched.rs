@@ -24,7 +24,7 @@ type Stamp = Option<(i64, i64, u64, u64)>;
 
 #[derive(Default)]
 struct Stamps {
-    /// When the value was read.
+    /// The stamps at the last read.
     read: Vec<Stamp>,
     /// The stamps at the last check.
     seen: Vec<Stamp>,
@@ -32,11 +32,12 @@ struct Stamps {
 
 /// Any [`Watched`], whatever its value.
 pub trait Look: Send + Sync {
-    /// Reads the files again if they have changed, and no longer do: a file that is being written is
-    /// read when it is whole. Gives the first one's name, or `None` if nothing was read.
+    /// Reloads the files if they have changed and were stable since the last check, so that a
+    /// partly written file is not read. Returns the first file's name, or `None` if nothing was
+    /// read.
     ///
     /// # Errors
-    /// Why the new text is not used.
+    /// Why the new content is invalid.
     fn look(&self) -> Option<Result<String, String>>;
 }
 
@@ -62,7 +63,7 @@ impl<T> Watched<T> {
         }))
     }
 
-    /// A value that no file says, and that never changes.
+    /// A constant value without a file.
     pub fn fixed(value: T) -> Arc<Self> {
         Arc::new(Self {
             files: Vec::new(),
@@ -72,7 +73,7 @@ impl<T> Watched<T> {
         })
     }
 
-    /// The value as it is now.
+    /// The current value.
     pub fn now(&self) -> Arc<T> {
         self.now.load_full()
     }

@@ -33,40 +33,40 @@ use crate::dynamo::version::State;
 use crate::logging::{LevelName, LogControl};
 use crate::wire::state::decode_state;
 
-/// The operators' side of a node; cheap to clone and to send to worker threads.
+/// The actors and snapshots that the admin API uses. Cheap to clone, and `Send`.
 #[derive(Debug, Clone)]
 pub struct AdminHandle {
-    /// The ring in force.
+    /// The current ring.
     pub view: RingView,
-    /// How far the node has come.
+    /// The node's lifecycle state.
     pub life: LifeView,
     /// The health of the other nodes.
     pub health: HealthBoard,
-    /// When it began.
+    /// When the node started.
     pub started: Instant,
-    /// What its reads did beside reading.
+    /// Counters of read repairs, hedged reads and write-backs.
     pub reads: ReadCounts,
-    /// Its client requests.
+    /// The client requests in flight.
     pub in_flight: InFlight,
-    /// Its work in the background.
+    /// Paces background work.
     pub background: Background,
-    /// Its store.
+    /// The store keeper.
     pub store: Addr<StoreKeeper>,
-    /// Its records.
+    /// Reads local records.
     pub records: LocalRecords,
-    /// Its comparisons with the other owners.
+    /// Anti-entropy.
     pub entropy: Addr<AntiEntropy>,
-    /// Its reaping of deletes.
+    /// Removes tombstones.
     pub reaper: Addr<Reaper>,
-    /// Its old copies.
+    /// Keeps partitions that the node no longer owns.
     pub retired_partitions: Addr<RetiredPartitions>,
-    /// Its way to all members.
+    /// Queries all members.
     pub cluster_query: Addr<ClusterQuery>,
-    /// Its part in changes of the ring.
+    /// Proposes ring changes.
     pub lifecycle: Addr<Lifecycle>,
-    /// Its log.
+    /// Controls the log level.
     pub logs: LogControl,
-    /// For what operators change.
+    /// Logs the changes that operators make.
     pub log: Logger,
 }
 
@@ -77,29 +77,29 @@ impl AdminHandle {
         self.view.load()
     }
 
-    /// How far the node has come.
+    /// The node's lifecycle state.
     #[must_use]
     pub fn life(&self) -> std::sync::Arc<Life> {
         self.life.load()
     }
 
-    /// Client requests under way, and how many there may be.
+    /// The number of client requests in flight, and their limit.
     #[must_use]
     pub fn in_flight(&self) -> (usize, usize) {
         (self.in_flight.count(), self.in_flight.capacity())
     }
 
-    /// How the store is.
+    /// The status of the store.
     pub async fn store(&self) -> Result<StoreStatus, GoingDown> {
         self.store.send(GetStoreStatus).await.or(Err(GoingDown))
     }
 
-    /// How far this node and the other owners are apart.
+    /// The status of anti-entropy.
     pub async fn entropy(&self) -> Result<EntropyStatus, GoingDown> {
         self.entropy.send(GetEntropyStatus).await.or(Err(GoingDown))
     }
 
-    /// How the copies are that this node keeps of what others own now.
+    /// The status of the retired partitions.
     pub async fn quarantine(&self) -> Result<QuarantineStatus, GoingDown> {
         let status = self.retired_partitions.send(GetQuarantineStatus).await;
         status.or(Err(GoingDown))
@@ -114,7 +114,7 @@ impl AdminHandle {
         answer.or(Err(GoingDown))
     }
 
-    /// Proposes a change of the ring of this epoch; gives the epoch that it made.
+    /// Proposes a change of the ring of this epoch. Returns the new epoch.
     ///
     /// # Errors
     /// [`Loss`], and [`GoingDown`].
@@ -127,7 +127,7 @@ impl AdminHandle {
         self.lifecycle.send(proposal).await.or(Err(GoingDown))
     }
 
-    /// How far the reaping of deletes is.
+    /// The status of tombstone reaping.
     pub async fn reaping(&self) -> Result<ReapingStatus, GoingDown> {
         self.reaper.send(GetReapingStatus).await.or(Err(GoingDown))
     }
@@ -149,7 +149,7 @@ impl AdminHandle {
         leaves.or(Err(GoingDown))
     }
 
-    /// What reads did beside reading.
+    /// The totals of read repairs, hedged reads and write-backs.
     #[must_use]
     pub fn reads(&self) -> ReadTotals {
         self.reads.totals()
@@ -170,7 +170,7 @@ impl AdminHandle {
         }
     }
 
-    /// How another node does, as this one sees it; none for this node itself.
+    /// The health of another node; `None` for this node.
     #[must_use]
     pub fn health_of(&self, id: &NodeId) -> Option<std::sync::Arc<Health>> {
         (*id != self.view.load().me).then(|| self.health.of(id))
@@ -191,7 +191,7 @@ impl AdminHandle {
     /// This node's own state of a key; `None` if it holds nothing.
     ///
     /// # Errors
-    /// [`Fault::Broken`] when the engine cannot tell.
+    /// [`Fault::Broken`] when the record cannot be read.
     pub fn replica(&self, key: &Key) -> Result<Option<State>, Fault> {
         let held = self.records.peek(key)?;
         held.map(|bytes| decode_state(&bytes).or(Err(Fault::Broken)))

@@ -27,7 +27,7 @@ const ASK_TIME: Duration = Duration::from_secs(2);
 /// The timeout for the ping of a former member.
 const PING_TIME: Duration = Duration::from_secs(1);
 
-/// The actor; see the module.
+/// Answers for this node, and asks the other members. Send it a [`RunQuery`].
 #[derive(Debug, Clone)]
 pub struct ClusterQuery {
     node: NodeContext,
@@ -46,7 +46,7 @@ impl<F: FnOnce(ClusterQuery) -> R, R: Future<Output: 'static>> Message for RunQu
     type Result = R::Output;
 }
 
-/// Every partition on its way to every node, also of those that do not answer.
+/// All transfers of the move, including those to nodes that did not answer.
 #[must_use]
 pub fn every_transfer(ring: &Ring, answers: &Answers<Vec<Transfer>>) -> Vec<Transfer> {
     let known = answers
@@ -119,7 +119,7 @@ impl ClusterQuery {
         }
         let rate = limits.bytes_s.and_then(NonZeroU64::new);
         let limit = vec![(WorkKind::Transfers, rate)];
-        // A controller that is gone limits nothing any more.
+        // This fails only while the node shuts down.
         drop(self.node.background.limit(SetLimits(limit)).await);
     }
 

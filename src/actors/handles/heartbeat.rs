@@ -15,19 +15,19 @@ use crate::dynamo::quorum::Fault;
 use crate::logging::LogControl;
 use crate::wire::state::decode_state;
 
-/// Between two heartbeats.
+/// The interval between two heartbeats.
 pub const BEAT: Duration = Duration::from_secs(5);
 
 /// Heartbeats between two samples of keys.
 const BEATS_A_SAMPLE: u64 = 2;
 
-/// How many keys are named.
+/// The number of keys in a sample.
 const SAMPLE: usize = 20;
 
-/// How many records are looked at for that: deletes lie among them.
+/// The most records scanned for a sample. Some of them are tombstones.
 const MOST_SCANNED: usize = 1024;
 
-/// The actor; see the module.
+/// Logs the heartbeats.
 #[derive(Debug, Clone)]
 pub struct Heartbeat {
     node: NodeContext,
@@ -109,7 +109,8 @@ impl Heartbeat {
             "quorate.keys.sample" => Serde(sample.collect::<Vec<_>>()));
     }
 
-    /// Some keys with a value, by partition; one record at a time, since records may be large.
+    /// Samples live keys across the partitions. It reads one record at a time, since records may be
+    /// large.
     fn sample(&self) -> Result<Vec<Key>, Fault> {
         let mut places: Vec<(Partition, Option<Key>)> = Partition::all()
             .map(|partition| (partition, None))

@@ -15,13 +15,13 @@ use crate::metrics::operations::Operation;
 use crate::metrics::process::Process;
 use crate::wire::figures::{Figures, HintFigures, OperationFigures};
 
-/// Where a node is asked for its figures.
+/// The path at which a node serves its statistics.
 pub const PATH: &str = "/peer/v1/figures";
 /// The timeout for each member. The console polls once a second.
 const ASK_TIME: Duration = Duration::from_millis(800);
 
 impl AdminHandle {
-    /// This node's own figures.
+    /// This node's own statistics.
     pub async fn figures(&self) -> Result<Figures, GoingDown> {
         let (store, entropy) = (self.store().await?, self.entropy().await?);
         let background = self.background.status().await?;
@@ -75,7 +75,7 @@ impl AdminHandle {
         let me = &self.view().me;
         let others = ring.members.iter().filter(|member| member.id != *me);
         let asked = others.map(|member| async move {
-            // A member that does not answer would hold up the whole page each time.
+            // An unreachable member would delay every refresh of the console.
             if !self.health.of(&member.id).is_reachable() {
                 return (member.id.clone(), None);
             }

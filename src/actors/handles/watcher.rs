@@ -21,17 +21,17 @@ use crate::clock;
 const SNAPSHOT_EVERY: Duration = Duration::from_millis(500);
 /// How many past events a new subscriber gets.
 const REMEMBERED: usize = 200;
-/// How far a listener may be behind before it misses some.
+/// How many events a subscriber may lag before it misses some.
 const QUEUED: usize = 256;
-/// How many may listen at once.
+/// The most subscribers at one time.
 pub const LISTENERS: usize = 32;
 
-/// Something that happened, numbered from 1.
+/// An event for the console.
 #[derive(Debug, Clone)]
 pub struct ConsoleEvent {
-    /// Its number.
+    /// The sequence number, from 1.
     pub seq: u64,
-    /// What happened, as a JSON object on one line.
+    /// The event as a JSON object on one line.
     pub text: Arc<str>,
 }
 
@@ -40,7 +40,7 @@ pub struct ConsoleEvent {
 pub struct Subscription {
     /// The events after the subscriber's last one.
     pub recent: Vec<ConsoleEvent>,
-    /// Those to come; it ends when the node stops.
+    /// Future events. The channel closes when the node stops.
     pub coming: broadcast::Receiver<ConsoleEvent>,
 }
 
@@ -48,7 +48,7 @@ pub struct Subscription {
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Option<Subscription>")]
 pub struct SubscribeToEvents {
-    /// The number of the last event that is known already.
+    /// The sequence number of the last event that the subscriber has.
     pub after: u64,
 }
 
@@ -57,7 +57,7 @@ pub struct SubscribeToEvents {
 #[rtype(result = "()")]
 pub struct CloseEvents;
 
-/// The actor; see the module.
+/// Takes the snapshots, and publishes the events.
 #[derive(Debug)]
 pub struct Watcher {
     node: AdminHandle,
@@ -68,7 +68,7 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// Watches from its start on.
+    /// The first snapshot is taken when the actor starts.
     #[must_use]
     pub fn new(node: AdminHandle) -> Self {
         Self {
@@ -118,7 +118,7 @@ impl Watcher {
         };
         self.next += 1;
         if let Some(sender) = &self.sender {
-            // Without a listener it is only remembered.
+            // Sending fails without subscribers. The event is still kept for later ones.
             let _listeners = sender.send(event.clone());
         }
         self.recent.push_back(event);
@@ -147,7 +147,7 @@ impl Handler<SubscribeToEvents> for Watcher {
         let sender = self.sender.as_ref();
         let sender = sender.filter(|sender| sender.receiver_count() < LISTENERS);
         MessageResult(sender.map(|sender| {
-            // A number from the future was given out before a restart.
+            // A number that this run has not issued is from before a restart.
             let after = if after >= self.next { 0 } else { after };
             let recent = self.recent.iter().filter(|event| event.seq > after);
             Subscription {

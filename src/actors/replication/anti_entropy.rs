@@ -1,6 +1,6 @@
-//! Keeps the owners of a partition equal where no client reads or writes: compares digests with
-//! every other owner, round by round, and exchanges the records that differ. While all are equal, a
-//! round sends one small message to each peer.
+//! Anti-entropy: repairs replicas that no client reads or writes. Each round compares digests with
+//! every other owner, and exchanges the records that differ. While all replicas are equal, a round
+//! sends one small message to each peer.
 
 mod answers;
 mod rounds;
@@ -18,49 +18,49 @@ pub use answers::{AnswerKeys, AnswerLeaves, AnswerRoots, AnswerSync};
 use crate::actors::ring::node_context::NodeContext;
 use rounds::Rounds;
 
-/// Between two rounds.
+/// The pause between two rounds.
 const ROUND: Duration = Duration::from_secs(1);
 
-/// Asks how far the owners are apart.
+/// Asks for the [`EntropyStatus`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "EntropyStatus")]
 pub struct GetEntropyStatus;
 
-/// How far the owners are apart, as this node sees it.
+/// The differences between this node and the other owners.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct EntropyStatus {
     /// Comparisons with the other owners since the start.
     pub rounds: u64,
-    /// Messages beyond the roots: leaves, keys and states. Rests while nothing differs.
+    /// Messages with leaves, keys or states. Constant while nothing differs.
     pub exchanges: u64,
     /// One for each other member.
     pub pairs: Vec<PairStatus>,
 }
 
-/// How far one other owner is away.
+/// The differences between this node and one other owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PairStatus {
-    /// Which.
+    /// The other owner.
     pub peer: String,
     /// Partitions that differed in the last round.
     pub partitions_differing: usize,
-    /// Keys brought into agreement since the start.
+    /// Keys repaired since the start.
     pub keys_repaired: u64,
     /// Seconds since everything compared was equal; null if it never was.
     pub seconds_since_agreement: Option<u64>,
 }
 
-/// The actor; see the module.
+/// Runs the rounds, and answers those of other nodes.
 #[derive(Debug)]
 pub struct AntiEntropy {
     node: NodeContext,
-    /// Between two rounds.
+    /// The pause between two rounds.
     pause: Duration,
     status: EntropyStatus,
 }
 
 impl AntiEntropy {
-    /// Compares from its start on.
+    /// The first round begins when the actor starts.
     #[must_use]
     pub fn new(node: NodeContext) -> Self {
         Self {

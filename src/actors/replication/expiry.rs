@@ -1,8 +1,9 @@
-//! Removes values that have expired, once most of their owners agree that the time is over. Readers are
-//! not shown them from that moment on, wherever they still are.
+//! Removes expired values, once most of their owners agree on the time. Reads hide an expired value
+//! even before it is removed.
 //!
-//! A partition is scanned once its first value has expired. The first reachable owner in ring order does
-//! that, and tells the others. Each of those waits a while longer, and removes what is still there.
+//! A partition is scanned once its first value has expired. The first reachable owner in ring order
+//! removes the values, and sends the result to the others. Each later owner waits longer, and
+//! removes what is left.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,9 +25,9 @@ use crate::dynamo::ring::Ring;
 use crate::dynamo::version::most_say_over;
 use crate::wire::state::decode_state;
 
-/// Between two sweeps.
+/// The pause between two sweeps.
 const PAUSE: Duration = Duration::from_secs(2);
-/// How much later than the owner before it an owner removes a value, in milliseconds.
+/// The delay of each owner after the previous one, in milliseconds.
 const TURN_MS: u64 = 300_000;
 /// Records read together.
 const PAGE: usize = 256;
@@ -34,12 +35,12 @@ const PAGE: usize = 256;
 const BATCH: usize = 64;
 /// The pause for each scanned record that has not expired: over a hundred times the cost of reading it.
 const REST: Duration = Duration::from_micros(300);
-/// What removing one record is taken to cost.
+/// The assumed cost of removing one record, in bytes.
 const COST: u64 = 512;
 /// How long one call may take.
 const CALL_TIME: Duration = Duration::from_secs(5);
 
-/// The actor; see the module.
+/// Sweeps the partitions periodically.
 #[derive(Debug, Clone)]
 pub struct Expiry(pub NodeContext);
 
@@ -66,7 +67,7 @@ impl Expiry {
         removed
     }
 
-    /// Scans a partition, and notes when the values expire that are left.
+    /// Scans a partition, and records when its remaining values expire.
     async fn sweep_one(
         &self,
         ring: &Ring,
@@ -105,7 +106,7 @@ impl Expiry {
         }
     }
 
-    /// Gives how many of the records it has changed.
+    /// Returns the number of changed records.
     async fn remove(&self, ring: &Ring, due: Vec<(u64, Key)>) -> Result<usize, Fault> {
         if due.is_empty() {
             return Ok(0);
@@ -119,7 +120,7 @@ impl Expiry {
         Ok(done.len())
     }
 
-    /// Whether it is this node's turn, and most owners agree that it is time.
+    /// Whether it is this node's turn, and most owners agree that the value has expired.
     fn is_due(&self, ring: &Ring, partition: Partition, expires: u64) -> bool {
         let now = stamp().0;
         if now < expires {
@@ -141,7 +142,7 @@ impl Expiry {
         now - expires >= TURN_MS * before && most_say_over(expires, now, &leads)
     }
 
-    /// An owner that does not hear of it finds out when it compares its records.
+    /// An owner that misses the change gets it through anti-entropy.
     async fn send_to_owners(&self, ring: &Ring, changed: &[(Key, Bytes)]) {
         let (me, mut by_owner) = (self.0.me(), BTreeMap::<&NodeId, Vec<_>>::new());
         for (key, state) in changed {

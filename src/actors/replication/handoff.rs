@@ -1,6 +1,6 @@
-//! The receiving side of a move: copies the partitions that this node gains, and then has their
-//! owners before the move refuse reads. Every step may be repeated, so a node that was killed in
-//! the middle starts again and finds most of the work done.
+//! The receiving side of a move. It copies the partitions that this node gains, and then asks their
+//! previous owners to refuse reads. Every step can be repeated, so a restarted node resumes the
+//! work.
 
 mod progress;
 mod slots;
@@ -38,7 +38,7 @@ use crate::wire::transfer::{FlipCall, FlipReply};
 const AT_ONCE: usize = 4;
 /// The upper limit of that setting.
 const MOST_AT_ONCE: usize = 64;
-/// Pause before something that did not work is tried again.
+/// The pause before a retry.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The receiving side of a move.
@@ -116,7 +116,7 @@ impl Handler<SetAtOnce> for Handoff {
     }
 }
 
-/// Copies all these partitions to this node. `false` if the ring changes before that is done.
+/// Copies these partitions to this node. Returns `false` if the ring changes first.
 async fn gain_all(
     node: &NodeContext,
     ring: &Ring,
@@ -156,8 +156,8 @@ async fn gain_all(
     is_complete
 }
 
-/// Tries until this node has the partition and its owners before refuse reads. `false` if the ring
-/// changes before that. A partition that waits leaves its slot to others.
+/// Retries until this node has the partition and its previous owners refuse reads. Returns `false`
+/// if the ring changes first. The slot is released between attempts.
 async fn gain(transfer: &PartitionTransfer<'_>, slots: &Slots) -> bool {
     let mut passes = Passes::new();
     while transfer.node.view.load().epoch() == transfer.ring.epoch {
@@ -184,7 +184,7 @@ async fn gain(transfer: &PartitionTransfer<'_>, slots: &Slots) -> bool {
     false
 }
 
-/// `false` while too few owners answer.
+/// One attempt. Returns `false` if too few owners answer.
 async fn gain_once(
     transfer: &PartitionTransfer<'_>,
     passes: &mut Passes,
@@ -221,8 +221,8 @@ async fn discard_old_copy(node: &NodeContext, partition: Partition) -> Result<bo
     Ok(true)
 }
 
-/// Has the owners before the move refuse reads. Once N − R + 1 of them do, the others are too few
-/// to answer one. Gives whether it is so.
+/// Asks the previous owners to refuse reads. Returns whether N − R + 1 of them do, so that the rest
+/// cannot form a read quorum.
 async fn end_reads(transfer: &PartitionTransfer<'_>, passes: &Passes) -> bool {
     let (row, read) = (transfer.row(), transfer.node.quorums.read);
     let (mut refusing, mut silent) = (0, Vec::new());

@@ -1,5 +1,5 @@
-//! Hands hints over: writes that this node keeps for another one are sent there once it is
-//! reachable, in small batches as background work. A hint is dropped when it has been acknowledged.
+//! Hinted handoff. Writes that this node holds for another node are sent in small batches once that
+//! node is reachable. A hint is dropped when it is acknowledged.
 
 #[cfg(test)]
 mod tests;
@@ -26,7 +26,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
 use crate::storage::hint_bytes;
 
-/// How often hints are looked for.
+/// The interval between checks for hints.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Hints handed over together, at most.
 const PAGE_HINTS: usize = 256;
@@ -35,17 +35,18 @@ const PAGE_BYTES: usize = 1 << 20;
 /// How long a target may take to acknowledge.
 const DELIVERY_TIME: Duration = Duration::from_secs(4);
 
-/// The actor; see the module.
+/// Starts one delivery at a time for each target.
 #[derive(Debug)]
 pub struct HintKeeper {
     delivery: Delivery,
     /// Targets whose hints are being handed over.
     busy: BTreeSet<NodeId>,
-    /// Up to which epoch a target that is away has no hints that belong to others by now.
+    /// The epoch of the last complete pass for each target. While a target is unreachable, its
+    /// hints need another pass only after the ring changes.
     settled: BTreeMap<NodeId, u64>,
 }
 
-/// Brings hints to where they belong.
+/// Delivers hints to their owners.
 #[derive(Debug, Clone)]
 struct Delivery {
     node: NodeContext,
@@ -94,7 +95,7 @@ impl HintKeeper {
 }
 
 impl Delivery {
-    /// Whether hints for the node can go to it.
+    /// Whether the target is a member and is reachable.
     fn is_reachable_member(&self, view: &View, target: &NodeId) -> bool {
         let ring = view.ring.as_ref();
         let is_member = ring.is_some_and(|ring| ring.member(target).is_some());
@@ -155,7 +156,7 @@ impl Delivery {
         (taken, failed)
     }
 
-    /// Whether all that should hold the hint do; `false` if its target has to be waited for.
+    /// Delivers a hint to all its receivers. Returns `false` if it must wait for its target.
     async fn deliver_one(&self, view: &View, target: &NodeId, hint: &Hint) -> Result<bool, Fault> {
         let (key, state) = hint;
         if state.is_empty() {
@@ -217,7 +218,7 @@ fn stays(ring: &Ring, id: &NodeId) -> bool {
     ring.member(id).is_some() && !ring.is_leaving(id)
 }
 
-/// As many of the hints as make up a page by their bytes, and after which key the rest begins.
+/// Cuts a page to [`PAGE_BYTES`]. Also returns the key after which the next page begins.
 pub(crate) fn first_bytes(
     mut hints: Vec<Hint>,
     next_after: Option<Key>,

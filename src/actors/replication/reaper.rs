@@ -1,6 +1,6 @@
-//! Removes tombstones that are no longer needed, by the rule of [`crate::dynamo::reaping`]. Every
-//! owner sweeps the tombstones that it holds. The first owner in ring order does so after one grace
-//! period, the second after two, and so on: the later ones only do what the first could not.
+//! Removes tombstones by the rule of [`crate::dynamo::reaping`]. Every owner sweeps its own
+//! tombstones. The first owner in ring order removes them after one grace period, the second after
+//! two, and so on. A later owner therefore removes only what the earlier ones could not.
 
 mod answers;
 mod sweep;
@@ -21,38 +21,38 @@ use crate::actors::ring::node_context::NodeContext;
 use crate::dynamo::reaping::{Steadiness, SteadinessCheck};
 use sweep::Sweeps;
 
-/// Between two checks whether this node is steady.
+/// The interval between two checks of this node's steadiness.
 const OBSERVE_EVERY: Duration = Duration::from_millis(500);
-/// Sweeps in a grace.
+/// Sweeps per grace period.
 const SWEEPS: u32 = 4;
 
-/// Asks how far reaping is.
+/// Asks for the [`ReapingStatus`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "ReapingStatus")]
 pub struct GetReapingStatus;
 
-/// How far reaping is.
+/// The progress of reaping.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct ReapingStatus {
     /// The grace period, in seconds.
     pub grace_seconds: u64,
-    /// For how long nothing has happened to this node, in seconds.
+    /// How long this node has been steady, in seconds.
     pub steady_seconds: u64,
     /// Tombstones that wait for the grace period or for an earlier owner.
     pub candidates: usize,
-    /// Tombstones removed under this node's lead since its start.
+    /// Tombstones that this node's sweeps have removed since its start.
     pub reaped: u64,
-    /// Partitions with tombstones that could not be reaped in the last sweep, by what kept them.
+    /// The number of partitions that the last sweep could not reap, by reason.
     pub blocked: BTreeMap<String, u64>,
 }
 
-/// The actor; see the module.
+/// Tracks this node's steadiness, and runs the sweeps.
 #[derive(Debug)]
 pub struct Reaper {
     node: NodeContext,
     /// How long all members must have been steady.
     grace: Duration,
-    /// Between two sweeps.
+    /// The pause between two sweeps.
     pause: Duration,
     started: Instant,
     steadiness: Steadiness,
@@ -79,7 +79,7 @@ impl Reaper {
         Self { pause, ..self }
     }
 
-    /// An event between two calls is seen by the later one, or has delayed it.
+    /// A disturbance between two calls either shows in the later call, or delays it.
     fn observe(&mut self) {
         let now = self.started.elapsed();
         self.steadiness.observe(now, snapshot(&self.node));

@@ -23,20 +23,20 @@ use crate::dynamo::version::{State, sync};
 use crate::wire::entropy::SyncReply;
 use crate::wire::state::decode_state;
 
-/// What mending one record is taken to cost.
-const MEND_COST: u64 = 16 << 10;
+/// The assumed cost of one repair, in bytes.
+const REPAIR_COST: u64 = 16 << 10;
 /// How long the other owners may take to answer.
 const READ_TIME: Duration = Duration::from_secs(2);
 /// The pause before a failed repair is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Works through the damaged records, one at a time.
+/// Repairs the damaged records, one at a time.
 #[derive(Debug, Clone)]
 pub struct RecordRepair(pub NodeContext);
 
 /// Why a repair failed.
 #[derive(Debug, thiserror::Error)]
-enum MendError {
+enum RepairError {
     #[error("there is no ring")]
     NoRing,
     #[error("{got} of {needed} other owners told what they hold")]
@@ -48,10 +48,10 @@ enum MendError {
 }
 
 /// The outcome of a repair.
-enum Mended {
-    Whole,
+enum RepairOutcome {
+    Repaired,
     /// This node no longer owns the record.
-    NotOurs,
+    NotOwned,
 }
 
 impl Actor for RecordRepair {
@@ -59,24 +59,24 @@ impl Actor for RecordRepair {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let repair = self.clone();
-        ctx.spawn(async move { repair.mend_all().await }.into_actor(self));
+        ctx.spawn(async move { repair.repair_all().await }.into_actor(self));
     }
 }
 
 impl RecordRepair {
-    async fn mend_all(&self) {
+    async fn repair_all(&self) {
         let board = self.0.records.damage();
         loop {
             let key = board.next().await;
-            self.0.background.turn(WorkKind::Repair, MEND_COST).await;
+            self.0.background.turn(WorkKind::Repair, REPAIR_COST).await;
             let hash = format!("{:016x}", key.hash().as_u64());
-            match self.mend(&key).await {
-                Ok(Mended::Whole) => {
+            match self.repair(&key).await {
+                Ok(RepairOutcome::Repaired) => {
                     board.done(&key, true);
                     info!(self.0.log, "damaged record repaired"; "event.action" => "mended",
                         "quorate.key.hash" => hash);
                 }
-                Ok(Mended::NotOurs) => board.done(&key, false),
+                Ok(RepairOutcome::NotOwned) => board.done(&key, false),
                 Err(why) => {
                     debug!(self.0.log, "a damaged record waits"; "quorate.key.hash" => hash,
                         "error.message" => %why);
@@ -87,12 +87,12 @@ impl RecordRepair {
         }
     }
 
-    async fn mend(&self, key: &Key) -> Result<Mended, MendError> {
+    async fn repair(&self, key: &Key) -> Result<RepairOutcome, RepairError> {
         let view = self.0.view.load();
-        let ring = view.ring.as_deref().ok_or(MendError::NoRing)?;
+        let ring = view.ring.as_deref().ok_or(RepairError::NoRing)?;
         let placement = ring.placement(key.hash().partition());
         if !placement.involves(&view.me) {
-            return Ok(Mended::NotOurs);
+            return Ok(RepairOutcome::NotOwned);
         }
         let others = placement.owners.iter().filter(|id| **id != view.me);
         let others: Vec<&NodeId> = others.collect();
@@ -102,7 +102,7 @@ impl RecordRepair {
         let states: Vec<State> = replies.into_iter().flatten().collect();
         let got = states.len();
         if got < needed {
-            return Err(MendError::TooFew { got, needed });
+            return Err(RepairError::TooFew { got, needed });
         }
         let state = states.iter().fold(State::default(), |a, b| sync(&a, b));
         let recover = Recover {
@@ -111,9 +111,9 @@ impl RecordRepair {
             context: as_owner(ring.epoch, READ_TIME),
         };
         let recovered = self.0.store.send(recover).await;
-        let recovered = recovered.or(Err(MendError::GoingDown))?;
-        recovered.map_err(MendError::Refused)?;
-        Ok(Mended::Whole)
+        let recovered = recovered.or(Err(RepairError::GoingDown))?;
+        recovered.map_err(RepairError::Refused)?;
+        Ok(RepairOutcome::Repaired)
     }
 
     /// Fetches another owner's state, even if that owner has already handed reads over.

@@ -37,18 +37,18 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Partitions pulled at the same time.
 const PARTITIONS_AT_ONCE: usize = 4;
 
-/// What becomes of the old records of a partition.
+/// The decision about the records of a rolled-back partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum Disposition {
     /// The other owners' records replace them.
     Discarded,
     /// The other owners may lack some of them.
     Kept,
-    /// Too little is known of the others yet.
-    Open,
+    /// Too few of the other owners have answered.
+    Undecided,
 }
 
-impl Fate {
+impl Disposition {
     /// Decides from the number of other owners that are `whole` or have `lost` records; the rest
     /// are unknown. Any `needed` whole owners hold every acknowledged write.
     fn of(others: usize, (whole, lost): (usize, usize), needed: usize) -> Self {
@@ -57,16 +57,16 @@ impl Fate {
         } else if whole + lost == others {
             Self::Discarded
         } else {
-            Self::Open
+            Self::Undecided
         }
     }
 }
 
-/// The actor; see the module.
+/// Retries recovery until no partition needs it.
 #[derive(Debug, Clone)]
 pub struct Recovery {
     node: NodeContext,
-    /// How far the partitions have been pulled that are to be recovered.
+    /// The position of the pulls for each recovering partition.
     passes: BTreeMap<Partition, Passes>,
 }
 
@@ -97,7 +97,7 @@ impl Actor for Recovery {
 }
 
 impl Recovery {
-    /// One attempt at everything that is to be recovered.
+    /// One attempt at all recovering partitions.
     async fn recover_all(&mut self) {
         let view = self.node.view.load();
         let is_old = |partition: &Partition| view.is_rolled_back(*partition);
@@ -144,15 +144,21 @@ impl Recovery {
     /// Discards or keeps the records of a rolled-back store, for each partition that can be
     /// decided.
     async fn settle_old_records(&self, ring: &Ring, old: Vec<Partition>) {
-        let fates = stream::iter(old).map(|partition| async move {
+        let dispositions = stream::iter(old).map(|partition| async move {
             self.settle(ring, partition).await.unwrap_or_else(|error| {
                 debug!(self.node.log, "old records of a partition stay for now";
                     "quorate.partition" => partition.number(), "error.message" => %error);
-                Fate::Open
+                Disposition::Undecided
             })
         });
-        let fates: Vec<Fate> = fates.buffer_unordered(PARTITIONS_AT_ONCE).collect().await;
-        let kept = fates.iter().filter(|fate| **fate == Fate::Kept).count();
+        let dispositions: Vec<Disposition> = dispositions
+            .buffer_unordered(PARTITIONS_AT_ONCE)
+            .collect()
+            .await;
+        let kept = dispositions
+            .iter()
+            .filter(|disposition| **disposition == Disposition::Kept)
+            .count();
         if kept > 0 {
             warn!(self.node.log, "several owners have gone back in time or lost records: this node keeps \
                 its old records, and the owners share what they hold";
@@ -160,7 +166,11 @@ impl Recovery {
         }
     }
 
-    async fn settle(&self, ring: &Ring, partition: Partition) -> Result<Fate, TransferError> {
+    async fn settle(
+        &self,
+        ring: &Ring,
+        partition: Partition,
+    ) -> Result<Disposition, TransferError> {
         let view = self.node.view.load();
         let row = ring.placement(partition);
         let others: Vec<&NodeId> = row.owners.iter().filter(|id| **id != view.me).collect();
@@ -176,21 +186,21 @@ impl Recovery {
             }
         }
         let needed = row.whole_from(ring.replicas, self.node.quorums.write);
-        let fate = Fate::of(others.len(), (whole, lost), needed);
-        if fate == Fate::Discarded {
+        let disposition = Disposition::of(others.len(), (whole, lost), needed);
+        if disposition == Disposition::Discarded {
             let store = &self.node.store;
-            // None is taken until no partition has old records, so that none of these is newer.
+            // The node takes no hints while a partition is rolled back, so all of these are old.
             let hints = store.send(DiscardHints).await;
             let records = store.send(Discard(partition)).await;
             if !matches!((hints, records), (Ok(Ok(())), Ok(Ok(())))) {
                 return Err(TransferError::NotStored);
             }
         }
-        if fate != Fate::Open {
+        if disposition != Disposition::Undecided {
             self.node
                 .note(ring.epoch, partition, ReplicaEvent::Settled)
                 .await?;
         }
-        Ok(fate)
+        Ok(disposition)
     }
 }

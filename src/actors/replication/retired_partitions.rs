@@ -1,6 +1,6 @@
-//! Keeps the copies of partitions that this node no longer owns for a quarantine, and then removes
-//! them: page by page, as background work, and only while all owners answer and have lost nothing.
-//! Nothing is read from such a copy meanwhile, except writes that the owners may lack ([`owed`]).
+//! Keeps partitions that this node no longer owns for a quarantine, and then removes them page by
+//! page. Removal waits until all owners answer and are intact. Meanwhile a copy is read only for
+//! writes that the owners may lack ([`owed`]).
 
 mod owed;
 #[cfg(test)]
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use slog::{info, warn};
 use tokio::time::{Instant, sleep};
 
-use self::owed::give_owed;
+use self::owed::send_unsent;
 use crate::actors::replication::transfer_receiver::digest_of;
 use crate::actors::ring::node_context::{NodeContext, load};
 use crate::actors::store::local_reader::RecordPage;
@@ -31,14 +31,14 @@ use crate::storage::{Counts, Engine, EngineError};
 use crate::wire::reaping::{SteadyCall, SteadyReply};
 
 const META_QUARANTINE: &str = "quarantine";
-/// Rounds in a quarantine, unless they would come too often or too rarely.
+/// Rounds per quarantine, within the limits of the pause.
 const ROUNDS: u32 = 24;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-/// How long a member may take to say at which epoch it is.
+/// The timeout for asking a member about its epoch.
 const ASK_TIME: Duration = Duration::from_secs(2);
 
-/// The actor; see the module.
+/// Runs the quarantine rounds, and sends unsent copies to their owners.
 #[derive(Debug)]
 pub struct RetiredPartitions {
     node: NodeContext,
@@ -48,11 +48,11 @@ pub struct RetiredPartitions {
     status: QuarantineStatus,
 }
 
-/// What had been kept before this start, and for how long.
+/// The retired partitions and their ages, as saved before this start.
 #[derive(Debug, Clone, Default)]
 pub struct QuarantineHistory(Vec<(Partition, Kept)>);
 
-/// Asks how the quarantine is.
+/// Asks for the [`QuarantineStatus`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "QuarantineStatus")]
 pub struct GetQuarantineStatus;
@@ -64,11 +64,11 @@ pub struct QuarantineStatus {
     pub seconds: u64,
     /// Partitions of which there are old copies.
     pub partitions: usize,
-    /// Keys with a value in them, as far as they are counted.
+    /// Live keys in those partitions that are counted yet.
     pub keys: u64,
-    /// Until the last of them may go, in seconds.
+    /// Seconds until the last copy may be removed.
     pub seconds_left: u64,
-    /// What holds that up.
+    /// The reason that blocks the removal.
     pub waiting_for: Option<String>,
     /// Records removed since the start.
     pub removed: u64,
@@ -86,7 +86,7 @@ impl QuarantineHistory {
     /// Loads the stored state.
     ///
     /// # Errors
-    /// [`EngineError`]; a past that is unreadable is one too.
+    /// [`EngineError`], also if the stored state cannot be decoded.
     pub fn restore(engine: &dyn Engine) -> Result<Self, EngineError> {
         let notes: Vec<StoredQuarantine> = load(engine, META_QUARANTINE)?.unwrap_or_default();
         let kept = notes.into_iter().filter_map(|note| {
@@ -138,7 +138,7 @@ impl Actor for RetiredPartitions {
         let node = self.node.clone();
         let giving = async move {
             loop {
-                give_owed(&node).await;
+                send_unsent(&node).await;
                 sleep(SHORTEST_PAUSE).await;
             }
         };
@@ -155,7 +155,7 @@ impl Handler<GetQuarantineStatus> for RetiredPartitions {
     }
 }
 
-/// Goes through the old copies of one node, again and again.
+/// The state of the quarantine between rounds.
 struct QuarantineRounds {
     node: NodeContext,
     time: Duration,
@@ -179,7 +179,7 @@ impl QuarantineRounds {
         }
     }
 
-    /// One round, in which copies whose time is over are removed.
+    /// One round. It removes the copies whose quarantine has ended.
     async fn run(&mut self) -> QuarantineStatus {
         let view = self.node.view.load();
         let elapsed = self.last_round.elapsed();
@@ -306,7 +306,7 @@ async fn full(node: &NodeContext, view: &View) -> Vec<Partition> {
     let mut full = Vec::new();
     for (partition, _) in view.retired() {
         let counted = counts.get(partition.index()).copied().flatten();
-        // Damaged records are not counted, and not to be left behind.
+        // Damaged records are not counted, but must be removed too.
         let is_empty = || {
             let page = node.records.scan(partition, None, 1);
             page.is_ok_and(|page| page == RecordPage::default())
@@ -340,7 +340,7 @@ async fn behind(node: &NodeContext, view: &View, ring: &Ring) -> Vec<NodeId> {
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Whether all present owners answer and have lost nothing; an old copy may be of use else.
+/// Checks that all owners answer and are intact. Otherwise the old copy may still be needed.
 async fn check_owners(node: &NodeContext, ring: &Ring, partition: Partition) -> Result<(), String> {
     let row = ring.placement(partition);
     if row.incoming.is_some() {

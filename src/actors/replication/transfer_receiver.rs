@@ -1,5 +1,5 @@
-//! Copies one partition from its owners to this node, in checksummed pages: for a move, and for a
-//! store that has lost records.
+//! Copies one partition from its owners to this node, in checksummed pages. Moves and recovery both
+//! use it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,14 +25,14 @@ pub const PAGE_RECORDS: usize = 256;
 /// How long one call may take.
 pub(crate) const CALL_TIME: Duration = Duration::from_secs(10);
 
-/// A partition on its way to this node.
+/// The transfer of one partition to this node.
 #[derive(Clone, Copy)]
 pub(crate) struct PartitionTransfer<'a> {
     pub(crate) node: &'a NodeContext,
     /// The ring that names the owners.
     pub(crate) ring: &'a Ring,
     pub(crate) partition: Partition,
-    /// Gets every progress.
+    /// Receives the progress reports.
     pub(crate) report: &'a dyn Fn(TransferProgress),
 }
 
@@ -45,7 +45,7 @@ pub(crate) enum TransferProgress {
         total: u64,
         done: u64,
     },
-    /// A page has come.
+    /// A page has arrived.
     Page { records: u64, bytes: u64 },
     /// A stage is reached.
     At(TransferStage),
@@ -63,18 +63,18 @@ pub(crate) struct TransferPass {
     after: Option<Bytes>,
     /// Records pulled.
     seen: u64,
-    /// Those of them that were not here yet.
+    /// Pulled records that this node lacked.
     missing: usize,
     /// Records that the owner cannot read.
     damaged: usize,
     /// Whether the owner was intact when the pass began. The pass may miss records that it recovers
     /// later.
     is_of_whole: bool,
-    /// Whether everything that the owner had was here at some time.
+    /// Whether this node has at some point held all of the owner's records.
     pub(crate) is_through: bool,
 }
 
-/// Why a partition was not copied, or not all of it.
+/// Why a partition was not copied completely.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TransferError {
     #[error(transparent)]
@@ -110,8 +110,8 @@ impl<'a> PartitionTransfer<'a> {
         self.ring.placement(self.partition)
     }
 
-    /// The owners, and whether each is reachable. Those that are not come last: a call to them
-    /// takes long, so they are asked only if the others are not enough.
+    /// The owners, and whether each is reachable. Unreachable ones come last: calls to them are
+    /// slow, so they are asked only if the others are not enough.
     pub(crate) fn owners(&self) -> Vec<(&'a NodeId, bool)> {
         let is_there = |id: &NodeId| self.node.health.of(id).is_reachable();
         let owners = self.row().owners.iter().map(|id| (id, is_there(id)));
@@ -168,8 +168,8 @@ impl<'a> PartitionTransfer<'a> {
         Ok(true)
     }
 
-    /// Pulls from one owner until it holds nothing that is not here. Gives whether that owner
-    /// itself has lost nothing.
+    /// Pulls from one owner until this node has all its records. Returns whether that owner is
+    /// intact.
     async fn pull_from(
         &self,
         owner: &NodeId,
@@ -194,8 +194,8 @@ impl<'a> PartitionTransfer<'a> {
             let missing = self.finish(owner, pass).await?;
             self.turn().await;
             theirs = digest().await?;
-            // Another owner, or a write under way, may have given this node more than that one has.
-            // The digests then differ although every record of that owner is here.
+            // This node may have more than the owner, from another owner or from a write. The
+            // digests then differ although nothing is missing here.
             if missing == 0 {
                 pass.is_through = true;
                 return Ok(is_of_whole);
@@ -217,7 +217,7 @@ impl<'a> PartitionTransfer<'a> {
         Ok(ours.agrees(theirs))
     }
 
-    /// Pulls page by page to the end of a pass. Gives how many records were missing here.
+    /// Pulls pages to the end of a pass. Returns the number of records that were missing here.
     async fn finish(
         &self,
         owner: &NodeId,

@@ -1,5 +1,5 @@
-//! The giving side of a move: answers pulls and digests straight from the engine, on a thread that
-//! serves no client.
+//! The sending side of a transfer. It serves pages and digests from the engine, on a background
+//! thread.
 
 use std::time::Duration;
 
@@ -18,9 +18,9 @@ use crate::wire::transfer::{DigestReply, PullCall, PullReply};
 pub(crate) const CALL_COST: u64 = 16 << 10;
 /// The size limit of a page.
 const PAGE_BYTES: usize = 1 << 20;
-/// A page whose turn did not come in time is cut here: slow, and not stuck.
+/// The size limit after a timeout of the rate limiter. Small pages keep the transfer going.
 const SMALL_PAGE_BYTES: usize = 32 << 10;
-/// How long a call waits for its turn, well within what its caller waits.
+/// How long a call waits for the rate limiter. It is well below the caller's timeout.
 const TURN_TIME: Duration = Duration::from_secs(4);
 /// Reading a byte is this many times cheaper than sending it.
 const READING: u64 = 8;
@@ -35,7 +35,7 @@ const OF_OLD_RECORDS: DigestReply = DigestReply {
     unsure: true,
 };
 
-/// Reads the engine for other nodes.
+/// Serves this node's records to other nodes.
 #[derive(Debug, Clone)]
 pub struct TransferSource(pub NodeContext);
 
@@ -50,7 +50,7 @@ pub struct GivePage(pub PullCall);
 pub struct GiveDigest {
     /// The epoch that the caller knows.
     pub epoch: u64,
-    /// Which partition.
+    /// The partition.
     pub partition: Partition,
 }
 
@@ -76,7 +76,7 @@ impl TransferSource {
         Ok(())
     }
 
-    /// Whether another owner has yet to judge this node's start: it may know of a later one.
+    /// Whether another owner has yet to check this node's start for a rollback.
     fn is_unsure(&self, partition: Partition) -> bool {
         let (view, life) = (self.0.view.load(), self.0.life.load());
         let (Some(ring), Some(vouched_by)) = (&view.ring, &life.vouched_by) else {
@@ -95,7 +95,7 @@ impl TransferSource {
         let limit = call.limit.clamp(1, 4096);
         let mut page = self.0.records.scan(partition, after.as_ref(), limit)?;
         let mut damaged = page.damaged;
-        // Damaged records are left out; a page without any other would read as the end.
+        // Damaged records are skipped. An empty page would look like the end of the partition.
         while page.entries.is_empty() && page.next_after.is_some() {
             page = (self.0.records).scan(partition, page.next_after.as_ref(), limit)?;
             damaged += page.damaged;

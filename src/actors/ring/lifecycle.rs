@@ -1,5 +1,5 @@
-//! Takes this node into a cluster and out of it: carries out what `dynamo::membership::lifecycle`
-//! decides, and reports the outcome to it.
+//! Joins this node to a cluster and takes it out again. The actor carries out the effects of
+//! `dynamo::membership::lifecycle`, and reports their outcomes as events.
 
 mod changes;
 mod greetings;
@@ -26,7 +26,7 @@ use self::waiting::WaitLog;
 use crate::actors::ring::node_context::{NodeContext, load};
 use crate::actors::ring::proposal::{Ballots, propose};
 use crate::actors::ring::ring_keeper::{RingChanged, Vouched};
-use crate::actors::ring::rollback_detection::Starts;
+use crate::actors::ring::rollback_detection::RollbackDetector;
 use crate::actors::store::store_keeper::SaveMeta;
 use crate::actors::view::life_view::LifePublisher;
 use crate::discovery::{PeersFound, Permitted};
@@ -46,7 +46,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// How long a node may take to answer a greeting.
 const HELLO_TIME: Duration = Duration::from_secs(1);
 
-/// What only the lifecycle gets of its surroundings.
+/// The dependencies of the lifecycle besides the [`NodeContext`].
 #[derive(Debug, Clone)]
 pub struct LifecycleParts {
     /// Peer addresses to start from.
@@ -59,7 +59,7 @@ pub struct LifecycleParts {
     pub exit: mpsc::Sender<Refusal>,
 }
 
-/// The actor; see the module.
+/// Drives the [`LifecycleMachine`].
 #[derive(Debug)]
 pub struct Lifecycle {
     life: LifecycleMachine,
@@ -68,22 +68,22 @@ pub struct Lifecycle {
     publisher: LifePublisher,
     wait_log: WaitLog,
     handoff: Option<Recipient<StartTransfers>>,
-    /// The last transfers asked for, in case the handoff is introduced after that.
+    /// The last request for transfers. It is repeated when the handoff actor registers.
     transfers: Option<StartTransfers>,
     ring: Option<Arc<Ring>>,
     me: Member,
     started: Instant,
     ballots: Ballots,
     founder: Option<oneshot::Sender<FoundReply>>,
-    starts: Starts,
+    rollback: RollbackDetector,
     programs: BTreeMap<NodeId, Option<Program>>,
-    /// Which process is known as each other node.
+    /// The known process number of each other node.
     processes: BTreeMap<NodeId, u64>,
-    /// What to do as soon as the actor runs.
+    /// The effects to carry out when the actor starts.
     first: Vec<Effect>,
 }
 
-/// Another node greets.
+/// A greeting from another node.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "HelloReply")]
 pub struct Greet(pub HelloCall);
@@ -93,7 +93,7 @@ pub struct Greet(pub HelloCall);
 #[rtype(result = "FoundReply")]
 pub struct FoundCluster(pub Founding);
 
-/// Starts to bring what this node gains in the move of this epoch; already under way is fine.
+/// Starts to pull the partitions that this node gains. A repeated request is ignored.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct StartTransfers {
@@ -101,7 +101,7 @@ pub struct StartTransfers {
     pub epoch: u64,
 }
 
-/// Every partition gained in the move is verified here and flipped at the old owners.
+/// This node has pulled every partition that it gains, and the previous owners refuse reads.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct TransfersDone {
@@ -109,7 +109,7 @@ pub struct TransfersDone {
     pub epoch: u64,
 }
 
-/// Introduces the handoff, which is made after the lifecycle.
+/// Registers the handoff actor, which starts after the lifecycle.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct MeetHandoff(pub Recipient<StartTransfers>);
@@ -119,10 +119,10 @@ pub struct MeetHandoff(pub Recipient<StartTransfers>);
 #[rtype(result = "()")]
 pub struct Drain;
 
-/// Something came of an effect.
+/// The outcome of an effect.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-struct Happened(LifecycleEvent);
+struct EffectOutcome(LifecycleEvent);
 
 /// A proposal has ended.
 #[derive(Debug, Message)]
@@ -133,25 +133,25 @@ struct ProposalEnded(Result<(), Loss>);
 #[derive(Debug)]
 pub struct StoredLifecycle {
     founding: Option<Founding>,
-    starts: Starts,
+    rollback: RollbackDetector,
 }
 
 impl StoredLifecycle {
     /// Loads the stored state. `own` identifies the current start.
     ///
     /// # Errors
-    /// [`EngineError`]; a past that is unreadable is one too.
+    /// [`EngineError`], also if the stored state cannot be decoded.
     pub fn restore(engine: &dyn Engine, own: Boot, log: Logger) -> Result<Self, EngineError> {
         Ok(Self {
             founding: load(engine, META_FOUNDING)?,
-            starts: Starts::restore(engine, own, log)?,
+            rollback: RollbackDetector::restore(engine, own, log)?,
         })
     }
 
-    /// Whether the others have yet to judge this start.
+    /// Whether the other nodes have yet to check this start for a rollback.
     #[must_use]
     pub fn is_doubtful(&self) -> bool {
-        self.starts.is_doubtful()
+        self.rollback.is_doubtful()
     }
 }
 
@@ -169,7 +169,7 @@ impl Lifecycle {
         let member = me.member.clone();
         let members = ring.iter().flat_map(|ring| &ring.members);
         let processes = members.filter_map(|member| {
-            let last = past.starts.last_of(member.data_id)?;
+            let last = past.rollback.last_of(member.data_id)?;
             Some((member.id.clone(), last.life))
         });
         let processes = processes.collect();
@@ -190,20 +190,20 @@ impl Lifecycle {
             started: Instant::now(),
             ballots: Ballots::default(),
             founder: None,
-            starts: past.starts,
+            rollback: past.rollback,
             programs: BTreeMap::new(),
             processes,
             first,
         }
     }
 
-    fn happened(&mut self, event: LifecycleEvent, ctx: &mut Context<Self>) {
+    fn handle_event(&mut self, event: LifecycleEvent, ctx: &mut Context<Self>) {
         let effects = self.life.handle(event);
         self.perform(effects, ctx);
-        self.show();
+        self.publish_state();
     }
 
-    /// Carries out the effects in order; what follows a founding waits until that is stored.
+    /// Carries out the effects in order. Effects after a founding wait until it is stored.
     fn perform(&mut self, effects: Vec<Effect>, ctx: &mut Context<Self>) {
         let mut effects = effects.into_iter();
         while let Some(effect) = effects.next() {
@@ -231,9 +231,9 @@ impl Lifecycle {
 
     fn carry_out(&mut self, effect: Effect, ctx: &mut Context<Self>) {
         match effect {
-            Effect::SayHello { known } => self.count_on_and_say_hello(known, ctx),
+            Effect::SayHello { known } => self.raise_boot_and_greet(known, ctx),
             Effect::FetchRing { from } => self.fetch_ring(from),
-            // Stored by `perform`, before whatever follows it.
+            // `perform` stores it before the effects that follow.
             Effect::KeepFounding(_) => {}
             Effect::AskToFound { founding, of } => {
                 for node in of {
@@ -258,13 +258,13 @@ impl Lifecycle {
             Effect::Exit(refusal) => {
                 if refusal.is_of_copy() {
                     let refused = Some(Copied::Refused);
-                    self.starts.note_copied(refused, &self.node.store);
+                    self.rollback.note_copied(refused, &self.node.store);
                 }
                 let why = refusal.to_string();
                 match self.parts.exit.try_send(refusal) {
                     Ok(()) => error!(self.node.log, "this node cannot take part";
                         "error.message" => why),
-                    // Full means that an earlier reason is on its way.
+                    // The channel already holds an earlier reason.
                     Err(TrySendError::Full(_)) => {}
                     Err(TrySendError::Closed(_)) => {
                         debug!(self.node.log, "the node is ending already");
@@ -274,28 +274,28 @@ impl Lifecycle {
         }
     }
 
-    /// Ends the doubt of a node that has started again, once its start has been judged.
-    fn may_mint_now(&mut self) {
+    /// Lets a restarted node write again, once the rollback check of its start has ended.
+    fn finish_rollback_check(&mut self) {
         let Some(ring) = &self.ring else { return };
-        if self.starts.copied().is_some() && self.starts.is_known_to_all(&self.me.id, ring) {
-            self.starts.note_copied(None, &self.node.store);
+        if self.rollback.copied().is_some() && self.rollback.is_known_to_all(&self.me.id, ring) {
+            self.rollback.note_copied(None, &self.node.store);
         }
         let now = self.started.elapsed();
-        if self.starts.is_settled(&self.me.id, ring, now) {
-            // The others know where it is now, and so must its own next start.
+        if self.rollback.is_settled(&self.me.id, ring, now) {
+            // The other nodes know the new addresses. They are saved for the next start too.
             self.announce(&self.me);
             self.node.ring_keeper.do_send(Vouched);
         }
     }
 
-    /// A node that is no member any more ends once its hints are handed over.
-    fn look_after_hints(&mut self, ctx: &mut Context<Self>) {
+    /// A former member exits once its hints are handed over.
+    fn report_hints(&mut self, ctx: &mut Context<Self>) {
         let is_member = |ring: &Arc<Ring>| ring.member(&self.me.id).is_some();
         if self.ring.as_ref().is_some_and(is_member) {
             return;
         }
         let keeps = self.node.records.holds_hints();
-        self.happened(LifecycleEvent::KeepsForOthers(keeps), ctx);
+        self.handle_event(LifecycleEvent::KeepsForOthers(keeps), ctx);
     }
 
     fn start_transfers(&self) {
@@ -329,7 +329,7 @@ impl Lifecycle {
 
     fn report_recovery(&mut self, ctx: &mut Context<Self>) {
         let recovering = self.node.view.load().recovering().count();
-        self.happened(LifecycleEvent::Recovering(recovering), ctx);
+        self.handle_event(LifecycleEvent::Recovering(recovering), ctx);
     }
 
     fn begin(&mut self, ctx: &mut Context<Self>) {
@@ -338,10 +338,10 @@ impl Lifecycle {
         ctx.run_interval(TICK, |act, ctx| {
             let (now, dice) = (act.started.elapsed(), (act.parts.dice)());
             act.report_recovery(ctx);
-            act.look_after_hints(ctx);
-            act.happened(LifecycleEvent::Tick { now, dice }, ctx);
-            act.may_mint_now();
-            if act.starts.is_doubtful() {
+            act.report_hints(ctx);
+            act.handle_event(LifecycleEvent::Tick { now, dice }, ctx);
+            act.finish_rollback_check();
+            if act.rollback.is_doubtful() {
                 act.life.greet_soon();
             }
         });
@@ -352,15 +352,15 @@ impl Actor for Lifecycle {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.look_for_the_original(ctx);
+        self.check_for_original(ctx);
     }
 }
 
-impl Handler<Happened> for Lifecycle {
+impl Handler<EffectOutcome> for Lifecycle {
     type Result = ();
 
-    fn handle(&mut self, Happened(event): Happened, ctx: &mut Self::Context) {
-        self.happened(event, ctx);
+    fn handle(&mut self, EffectOutcome(event): EffectOutcome, ctx: &mut Self::Context) {
+        self.handle_event(event, ctx);
     }
 }
 
@@ -371,7 +371,7 @@ impl Handler<ProposalEnded> for Lifecycle {
         if let Err(loss) = &end {
             info!(self.node.log, "ring proposal rejected"; "error.message" => %loss);
         }
-        self.happened(LifecycleEvent::ProposalEnded(end), ctx);
+        self.handle_event(LifecycleEvent::ProposalEnded(end), ctx);
     }
 }
 
@@ -385,9 +385,9 @@ impl Handler<FoundCluster> for Lifecycle {
     ) -> Self::Result {
         let (founder, answer) = oneshot::channel();
         self.founder = Some(founder);
-        self.happened(LifecycleEvent::FoundAsked(founding), ctx);
+        self.handle_event(LifecycleEvent::FoundAsked(founding), ctx);
         Box::pin(async move {
-            // Not stored means not promised; the founder asks again.
+            // An unsaved promise counts as a refusal. The founder asks again.
             answer
                 .await
                 .unwrap_or(FoundReply::Refused(FoundRefusal::NotNamed))
@@ -400,9 +400,9 @@ impl Handler<RingChanged> for Lifecycle {
 
     fn handle(&mut self, RingChanged(ring): RingChanged, ctx: &mut Self::Context) {
         self.ring = Some(ring.clone());
-        // First of all: a ring that makes this node a member may find it without its records.
+        // Reported first: the ring may make this node a member whose records are lost.
         self.report_recovery(ctx);
-        self.happened(LifecycleEvent::RingChanged(ring), ctx);
+        self.handle_event(LifecycleEvent::RingChanged(ring), ctx);
     }
 }
 
@@ -410,7 +410,7 @@ impl Handler<TransfersDone> for Lifecycle {
     type Result = ();
 
     fn handle(&mut self, TransfersDone { epoch }: TransfersDone, ctx: &mut Self::Context) {
-        self.happened(LifecycleEvent::TransfersDone { epoch }, ctx);
+        self.handle_event(LifecycleEvent::TransfersDone { epoch }, ctx);
     }
 }
 
@@ -429,7 +429,7 @@ impl Handler<PeersFound> for Lifecycle {
 
     fn handle(&mut self, found: PeersFound, ctx: &mut Self::Context) {
         self.parts.seeds = found.addresses();
-        self.happened(LifecycleEvent::SeedsFound(found.0), ctx);
+        self.handle_event(LifecycleEvent::SeedsFound(found.0), ctx);
     }
 }
 
@@ -437,7 +437,7 @@ impl Handler<Permitted> for Lifecycle {
     type Result = ();
 
     fn handle(&mut self, Permitted(permission): Permitted, ctx: &mut Self::Context) {
-        self.happened(LifecycleEvent::Permitted(permission), ctx);
+        self.handle_event(LifecycleEvent::Permitted(permission), ctx);
     }
 }
 
@@ -445,6 +445,6 @@ impl Handler<Drain> for Lifecycle {
     type Result = ();
 
     fn handle(&mut self, _: Drain, ctx: &mut Self::Context) {
-        self.happened(LifecycleEvent::Drain, ctx);
+        self.handle_event(LifecycleEvent::Drain, ctx);
     }
 }

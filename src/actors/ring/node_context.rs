@@ -32,17 +32,17 @@ use crate::storage::{Engine, EngineError};
 /// which it was made.
 #[derive(Debug, Clone)]
 pub struct NodeContext {
-    /// The ring in force, and what this node holds of each partition.
+    /// The current ring, and this node's state of each partition.
     pub view: RingView,
     /// Calls other nodes.
     pub peers: PeerClient,
-    /// How far this node has come.
+    /// This node's lifecycle state.
     pub life: LifeView,
-    /// Which other nodes answer.
+    /// The health of the other nodes.
     pub health: HealthBoard,
     /// Reads this node's records.
     pub records: LocalRecords,
-    /// Writes them.
+    /// Writes this node's records.
     pub store: Addr<StoreKeeper>,
     /// Replaces the view.
     pub ring_keeper: Addr<RingKeeper>,
@@ -65,7 +65,7 @@ impl NodeContext {
         *id == self.view.load().me || self.health.of(id).is_reachable()
     }
 
-    /// Asks another member of the ring, within this time.
+    /// Calls another member of the ring, with a timeout.
     pub(crate) async fn ask<Q: Serialize, A: DeserializeOwned>(
         &self,
         to: (&Ring, &NodeId),
@@ -76,7 +76,7 @@ impl NodeContext {
         ask(&self.peers, to, path, question, time).await
     }
 
-    /// Merges what another owner has of each key into this node's records.
+    /// Merges another owner's states into this node's records.
     pub(crate) async fn merge(
         &self,
         epoch: u64,
@@ -116,7 +116,7 @@ pub(crate) fn load<T: DeserializeOwned>(
         .map_err(|error| EngineError::Broken(Box::new(error)))
 }
 
-/// A request to an owner, present or to be, from the background.
+/// The context of a background request to a current or incoming owner.
 pub(crate) fn as_owner(epoch: u64, time: Duration) -> ReplicaContext {
     ReplicaContext {
         epoch,

@@ -1,4 +1,4 @@
-//! Carries one proposal of a ring change to the members and back.
+//! Runs the Paxos round for one change of the ring.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -21,7 +21,7 @@ use crate::dynamo::ring::{Change, Member, Ring};
 use crate::wire::membership::VoteCall;
 use crate::wire::ring::encode_ring;
 
-/// How long a member may take to promise or accept, which it stores first.
+/// The timeout of a vote, including the time to store it.
 const PHASE_TIME: Duration = Duration::from_secs(3);
 
 /// The highest ballot that this node has used or seen. Clones share it.
@@ -140,9 +140,9 @@ async fn ask<R: DeserializeOwned>(
     rmp_serde::from_slice(&answer.ok()?).ok()
 }
 
-/// Puts the committed ring in force here and sends it to every member, old and new, at the same
-/// time. Requests between nodes with different rings are tried again. A member that does not get it
-/// learns it from the next batch or hello.
+/// Installs the committed ring, and sends it to all old and new members at the same time. Requests
+/// between nodes with different rings are retried. A member that misses the ring gets it with the
+/// next batch or greeting.
 async fn publish(node: &NodeContext, before: &Ring, next: Ring) {
     let body = encode_ring(&next);
     let gone = before

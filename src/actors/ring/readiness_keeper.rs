@@ -21,13 +21,13 @@ use crate::security::peers::{ClusterKeys, PeerIdentity};
 use crate::wire::clock::ClockCodec;
 use crate::wire::peer::TLS;
 
-/// How often readiness is worked out; health checks come once a second.
+/// How often readiness is computed. Health checks come once a second.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// Name of the note that every member speaks TLS.
+/// The metadata key that records that all members use TLS.
 pub const META_SEALED: &str = "sealed";
 
-/// The actor; see the module.
+/// Publishes readiness and the clock codec.
 pub struct ReadinessKeeper {
     node: NodeContext,
     /// Has the cluster's secrets, and is sealed once every member uses TLS.
@@ -69,7 +69,8 @@ impl ReadinessKeeper {
         }
     }
 
-    /// Follows the secrets: their first one signs clocks, and those that all of them signed are valid.
+    /// Rebuilds the clock codec when the secrets change. The first secret signs clocks, and all of
+    /// them verify clocks.
     fn renew_clocks(&mut self) {
         let keys = self.identity.keys();
         let Some(codec) = self.clocks.load_full() else {
@@ -82,7 +83,7 @@ impl ReadinessKeeper {
         }
     }
 
-    /// Once every member has said that it speaks TLS, nothing else is spoken: also after a restart.
+    /// Refuses plain calls once every member supports TLS. This survives a restart.
     fn seal(&self) {
         let (view, life) = (self.node.view.load(), self.node.life.load());
         let speaks = |member: &Member| {
@@ -119,7 +120,7 @@ impl ReadinessKeeper {
         }
     }
 
-    /// Whether the others have judged this start, and nothing is to be recovered.
+    /// Whether the rollback check has ended, and no partition needs recovery.
     fn is_whole(&self) -> bool {
         let view = self.node.view.load();
         !view.doubtful && view.recovering().next().is_none()

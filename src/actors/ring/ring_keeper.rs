@@ -1,5 +1,5 @@
-//! Owns the ring: alone replaces it, keeps the promises about its next epoch, and what this node
-//! holds of each partition. Everything is on the disk before it is answered or seen.
+//! The only actor that replaces the ring. It also keeps the Paxos promises for the next epoch, and
+//! this node's state of each partition. Every change is durable before it is answered or published.
 
 mod reaping;
 mod replicas;
@@ -34,18 +34,18 @@ use crate::wire::ring::{RingError, decode_ring, encode_ring};
 pub struct RingKeeper {
     publisher: RingPublisher,
     acceptor: Acceptor,
-    /// Once the store has been found to have gone back in time.
+    /// Set after a rollback of the store.
     suspension: Option<VoteSuspension>,
     /// Names this node's data directory.
     data_id: u64,
-    /// The cluster that the store has been of, which may be known without a ring.
+    /// The store's cluster, which may be known without a ring.
     cluster: Option<ClusterId>,
     store: Addr<StoreKeeper>,
     subscribers: Vec<Recipient<RingChanged>>,
     log: Logger,
 }
 
-/// A newer ring is in force on this node, or a member of it is reached elsewhere.
+/// This node has a newer ring, or a member's addresses have changed.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct RingChanged(pub Arc<Ring>);
@@ -60,17 +60,17 @@ pub struct Subscribe(pub Recipient<RingChanged>);
 #[rtype(result = "Result<PredictReply, KeeperError>")]
 pub struct Predict(pub VoteCall);
 
-/// Asks for an acceptance.
+/// Asks to accept a proposal.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<AcceptReply, KeeperError>")]
 pub struct Accept(pub VoteCall);
 
-/// The others vouch for this node's store: it may mint.
+/// The rollback check of this start has ended, so the node may write.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Vouched;
 
-/// A member has said where it is reached now. Durable when answered.
+/// A member has announced its addresses. They are durable when this is answered.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<(), KeeperError>")]
 pub struct Announced {
@@ -80,7 +80,7 @@ pub struct Announced {
     pub addresses: Addresses,
 }
 
-/// Why the ring could not be read back.
+/// Why the stored ring could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The engine failed.
@@ -100,7 +100,7 @@ impl RingKeeper {
     /// without a ring.
     ///
     /// # Errors
-    /// [`RestoreError`] when the store cannot be read or understood.
+    /// [`RestoreError`] when the store cannot be read or decoded.
     pub fn restore(
         engine: &dyn Engine,
         cluster: Option<ClusterId>,
@@ -135,8 +135,7 @@ impl RingKeeper {
         self.publisher.view().load()
     }
 
-    /// Stores the notes in one write, and only then does the rest: a promise that would not survive a
-    /// restart is none.
+    /// Saves the metadata in one write, and calls `done` once it is durable.
     fn stored<R: 'static>(
         &self,
         notes: Notes,
@@ -183,7 +182,7 @@ impl RingKeeper {
         })
     }
 
-    fn put_in_force(&mut self, view: View, ring: &Arc<Ring>) -> u64 {
+    fn publish_ring(&mut self, view: View, ring: &Arc<Ring>) -> u64 {
         self.cluster = Some(ring.cluster);
         if self.view().stranger && !view.stranger {
             warn!(self.log, "this node is the member with a lost disk; recovering its partitions";
@@ -210,11 +209,11 @@ impl RingKeeper {
     }
 }
 
-/// An answer that no other message overtakes: the mailbox waits for it. Changes of the ring are
-/// rare, and never on the way of a client's request.
+/// A reply that blocks the mailbox until it is ready. Ring changes are rare, and no client request
+/// waits for them.
 type Reply<R> = AtomicResponse<RingKeeper, Result<R, KeeperError>>;
 
-/// Names and encoded values; `None` for what cannot be encoded.
+/// Metadata keys and encoded values; `None` if encoding failed.
 type Notes = Vec<(&'static str, Option<Vec<u8>>)>;
 
 fn ready<R: 'static>(reply: Result<R, KeeperError>) -> Reply<R> {
@@ -290,7 +289,7 @@ impl Handler<InstallRing> for RingKeeper {
         notes.extend(suspension.as_ref().map(vote_suspension::note));
         self.stored_after(hints_are_old, notes, move |act| {
             act.suspension = suspension;
-            act.put_in_force(view, &ring)
+            act.publish_ring(view, &ring)
         })
     }
 }
@@ -343,7 +342,7 @@ impl Handler<Announced> for RingKeeper {
             info!(act.log, "member address changed"; "quorate.peer" => %announced.id,
                 "quorate.address.peer" => &announced.addresses.peer);
             act.publisher.publish(view);
-            // The proposer of the next ring goes by these addresses, and hands them on.
+            // The next proposal uses these addresses, and passes them on.
             act.notify(&ring);
         })
     }

@@ -1,5 +1,5 @@
-//! Finds out whether the store of a node has gone back in time: the other members judge this node's
-//! start, and this node judges theirs.
+//! Detects rollbacks of a store. The other members check this node's boot number, and this node
+//! checks theirs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,43 +16,43 @@ use crate::dynamo::ring::Ring;
 use crate::storage::identity::{self, META_COPIED};
 use crate::storage::{Engine, EngineError};
 
-/// Name of the stored memory.
+/// The metadata key of the other nodes' boot numbers.
 const META_BOOTS: &str = "boots";
 /// How long a restarted node waits for silent nodes to check it for a rollback. A later verdict
 /// still counts, but writes minted and old records replicated meanwhile are at risk
 /// (docs/consistency.md, Deletes).
-const PATIENCE: Duration = Duration::from_secs(2);
+const VERDICT_TIME: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// The state of this node's rollback check, and the boot numbers of the other nodes.
 #[derive(Debug)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "each is a fact of its own, and they come about in any order"
 )]
-pub struct Starts {
+pub struct RollbackDetector {
     own: Boot,
     seen: KnownBoots,
     vouched_by: BTreeSet<NodeId>,
-    /// Whether there is a past to doubt.
+    /// Whether this is the first start, which needs no check.
     is_first: bool,
-    /// Whether the store has been found to have gone back in time since this start.
-    has_gone_back: bool,
+    /// Whether a rollback was detected since this start.
+    is_rolled_back: bool,
     /// A member has confirmed that this node was removed, and decided about its data.
     dismissed: bool,
     renewing: bool,
-    /// When another node last did not know whether this process is the member that it says it is.
+    /// When another node last doubted this process's identity.
     contested: Duration,
     settled: bool,
-    /// How the data directory was copied, until all members have vouched for it.
+    /// How the data directory was copied. Cleared once all members have checked this start.
     copied: Option<Copied>,
     log: Logger,
 }
 
-impl Starts {
+impl RollbackDetector {
     /// Loads the known starts of other nodes. A first start needs no check.
     ///
     /// # Errors
-    /// [`EngineError`]; an unreadable memory is one too.
+    /// [`EngineError`], also if the stored state cannot be decoded.
     pub fn restore(engine: &dyn Engine, own: Boot, log: Logger) -> Result<Self, EngineError> {
         let stored: Option<Vec<(u64, Boot)>> = load(engine, META_BOOTS)?;
         Ok(Self {
@@ -60,7 +60,7 @@ impl Starts {
             seen: KnownBoots::from_parts(stored.unwrap_or_default()),
             vouched_by: BTreeSet::new(),
             is_first: own.number <= 1,
-            has_gone_back: false,
+            is_rolled_back: false,
             dismissed: false,
             renewing: false,
             contested: Duration::ZERO,
@@ -71,18 +71,18 @@ impl Starts {
         })
     }
 
-    /// Whether the others have yet to judge this start.
+    /// Whether the other nodes have yet to check this start.
     #[must_use]
     pub fn is_doubtful(&self) -> bool {
         !self.settled
     }
 
-    /// This node's own start, as far as its run has come.
+    /// This node's current boot number.
     pub(crate) fn own(&self) -> Boot {
         self.own
     }
 
-    /// The last start of a data directory that this node has judged.
+    /// The last known start of a data directory.
     pub(crate) fn last_of(&self, data_id: u64) -> Option<Boot> {
         self.seen.of(data_id)
     }
@@ -92,7 +92,7 @@ impl Starts {
         self.copied
     }
 
-    /// Whether a later start of a data directory than this one was seen.
+    /// Whether a later start of this data directory is known.
     pub(crate) fn is_older(&self, data_id: u64, boot: Boot) -> bool {
         matches!(self.seen.order(data_id, boot), BootOrder::RolledBack(_))
     }
@@ -105,7 +105,7 @@ impl Starts {
         }
     }
 
-    /// Whether all other members have found nothing later than this start.
+    /// Whether all other members have checked this start and found no rollback.
     pub(crate) fn is_known_to_all(&self, me: &NodeId, ring: &Ring) -> bool {
         let mut others = ring.members.iter().filter(|member| member.id != *me);
         others.all(|member| self.vouched_by.contains(&member.id))
@@ -116,7 +116,7 @@ impl Starts {
         self.contested = since_start;
     }
 
-    /// Takes note of another node's start; gives the number that it has fallen behind, if it has.
+    /// Records another node's start. After a rollback, returns the higher boot number seen before.
     pub(crate) fn note(
         &mut self,
         data_id: u64,
@@ -136,8 +136,8 @@ impl Starts {
         }
     }
 
-    /// Takes a judgement of this node's start; gives the boot number to renew under, if it must.
-    pub(crate) fn judged(
+    /// Records a verdict on this start. After a rollback, returns the boot number to continue with.
+    pub(crate) fn on_verdict(
         &mut self,
         by: NodeId,
         boot: Boot,
@@ -156,21 +156,20 @@ impl Starts {
         Some(seen + 1)
     }
 
-    /// The store had no space to go on under a new incarnation. The next judgement tries again.
+    /// The new incarnation could not be saved. The next verdict tries again.
     pub(crate) fn not_renewed(&mut self) {
-        (self.renewing, self.has_gone_back) = (false, false);
+        (self.renewing, self.is_rolled_back) = (false, false);
     }
 
-    /// The nodes that have found nothing later than this start; `None` where there is no past to
-    /// doubt.
+    /// The nodes that found no rollback; `None` on a first start.
     pub(crate) fn vouched_by(&self) -> Option<BTreeSet<NodeId>> {
         (!self.is_first).then(|| self.vouched_by.clone())
     }
 
-    /// Takes note that the store has gone back in time; whether that is news. Of several nodes that
-    /// find it out one after the other each knows of a later start, but the records are old once.
-    pub(crate) fn goes_back(&mut self) -> bool {
-        !std::mem::replace(&mut self.has_gone_back, true)
+    /// Records a rollback, and returns whether it is the first report. Several nodes may report the
+    /// same rollback, but recovery must begin only once.
+    pub(crate) fn note_rollback(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_rolled_back, true)
     }
 
     /// Records that the store has a new incarnation, with this boot number.
@@ -179,13 +178,13 @@ impl Starts {
         self.renewing = false;
     }
 
-    /// This node is no member any more, and does not keep anything that is too old.
+    /// Records that this node was removed, and holds no outdated hints.
     pub(crate) fn dismissed(&mut self) {
         self.dismissed = true;
     }
 
-    /// The number has risen while the node runs.
-    pub(crate) fn counted_on(&mut self, number: u64) {
+    /// Records a boot number that was raised while the node runs.
+    pub(crate) fn boot_raised(&mut self, number: u64) {
         self.own.number = self.own.number.max(number);
     }
 
@@ -196,7 +195,8 @@ impl Starts {
             return false;
         }
         self.settled = if ring.member(me).is_some() {
-            self.is_known_to_all(me, ring) || since_start.saturating_sub(self.contested) >= PATIENCE
+            self.is_known_to_all(me, ring)
+                || since_start.saturating_sub(self.contested) >= VERDICT_TIME
         } else {
             self.dismissed
         };
@@ -214,73 +214,76 @@ mod tests {
 
     const NOW: Duration = Duration::ZERO;
 
-    fn starts(number: u64) -> Starts {
+    fn rollback(number: u64) -> RollbackDetector {
         let log = Logger::root(Discard, o!());
-        Starts::restore(&MemoryEngine::default(), Boot { number, life: 7 }, log).unwrap()
+        RollbackDetector::restore(&MemoryEngine::default(), Boot { number, life: 7 }, log).unwrap()
     }
 
     #[test]
     fn a_first_start_is_not_doubted() {
-        assert!(!starts(1).is_doubtful());
-        assert!(starts(2).is_doubtful());
+        assert!(!rollback(1).is_doubtful());
+        assert!(rollback(2).is_doubtful());
     }
 
     #[test]
     fn the_doubt_ends_once_with_the_last_judgement_or_with_patience() {
         let (a, ring) = (id("a"), ring(&["a", "b", "c"]));
-        let mut node = starts(2);
+        let mut node = rollback(2);
         let own = node.own();
-        assert_eq!(node.judged(id("b"), own, None), None);
+        assert_eq!(node.on_verdict(id("b"), own, None), None);
         assert!(!node.is_settled(&a, &ring, NOW));
-        assert_eq!(node.judged(id("c"), own, None), None);
+        assert_eq!(node.on_verdict(id("c"), own, None), None);
         assert!(node.is_settled(&a, &ring, NOW));
         assert!(!node.is_settled(&a, &ring, NOW), "only once");
-        assert!(starts(2).is_settled(&a, &ring, PATIENCE));
-        let mut contested = starts(2);
-        contested.contested(PATIENCE);
-        assert!(!contested.is_settled(&a, &ring, PATIENCE));
-        assert!(contested.is_settled(&a, &ring, 2 * PATIENCE));
+        assert!(rollback(2).is_settled(&a, &ring, VERDICT_TIME));
+        let mut contested = rollback(2);
+        contested.contested(VERDICT_TIME);
+        assert!(!contested.is_settled(&a, &ring, VERDICT_TIME));
+        assert!(contested.is_settled(&a, &ring, 2 * VERDICT_TIME));
     }
 
     /// Until it knows whether what it keeps for others is too old, it must not give it to them.
     #[test]
     fn who_is_no_member_waits_for_a_word_however_long_that_takes() {
         let (gone, ring) = (id("x"), ring(&["a", "b", "c"]));
-        let mut node = starts(2);
-        assert!(!node.is_settled(&gone, &ring, PATIENCE * 100));
+        let mut node = rollback(2);
+        assert!(!node.is_settled(&gone, &ring, VERDICT_TIME * 100));
         node.dismissed();
         assert!(node.is_settled(&gone, &ring, NOW));
     }
 
     #[test]
     fn only_a_start_with_a_past_needs_somebody_to_vouch_for_it() {
-        assert_eq!(starts(1).vouched_by(), None);
-        let mut node = starts(2);
+        assert_eq!(rollback(1).vouched_by(), None);
+        let mut node = rollback(2);
         assert_eq!(node.vouched_by(), Some(BTreeSet::new()));
-        node.judged(id("b"), node.own(), None);
+        node.on_verdict(id("b"), node.own(), None);
         assert_eq!(node.vouched_by(), Some([id("b")].into()));
     }
 
     #[test]
     fn a_rolled_back_node_renews_before_anybody_vouches_for_it() {
         let (a, ring) = (id("a"), ring(&["a", "b"]));
-        let mut node = starts(2);
+        let mut node = rollback(2);
         let old = node.own();
-        assert_eq!(node.judged(id("b"), old, Some(5)), Some(6));
+        assert_eq!(node.on_verdict(id("b"), old, Some(5)), Some(6));
         assert_eq!(
-            node.judged(id("b"), old, Some(5)),
+            node.on_verdict(id("b"), old, Some(5)),
             None,
             "it is renewing already"
         );
-        assert!(!node.is_settled(&a, &ring, PATIENCE), "not while it renews");
+        assert!(
+            !node.is_settled(&a, &ring, VERDICT_TIME),
+            "not while it renews"
+        );
         node.renewed(6);
-        assert_eq!(node.judged(id("b"), old, None), None);
+        assert_eq!(node.on_verdict(id("b"), old, None), None);
         assert!(
             !node.is_settled(&a, &ring, NOW),
             "that was about the old start"
         );
         let own = node.own();
-        assert_eq!((own.number, node.judged(id("b"), own, None)), (6, None));
+        assert_eq!((own.number, node.on_verdict(id("b"), own, None)), (6, None));
         assert!(node.is_settled(&a, &ring, NOW));
     }
 }

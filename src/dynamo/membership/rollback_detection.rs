@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// One start of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Boot {
-    /// Counts the starts of a data directory, and the stretches of its runs.
+    /// Rises with each start of a data directory, and periodically while the node writes.
     pub number: u64,
     /// A random number that distinguishes two starts with the same boot number.
     pub life: u64,
@@ -24,22 +24,22 @@ pub struct KnownBoots(BTreeMap<u64, Boot>);
 /// A start, compared with the last one that was seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BootOrder {
-    /// It is the one remembered.
+    /// It is the known start.
     Before,
-    /// It is later than the one remembered.
+    /// It is later than the known start.
     Later,
-    /// The data directory has been further: it was started under this number, and not this time.
+    /// The store was rolled back: another run has already reached this boot number.
     RolledBack(u64),
 }
 
 impl KnownBoots {
-    /// As it was stored.
+    /// Restores the stored starts.
     #[must_use]
     pub fn from_parts(starts: impl IntoIterator<Item = (u64, Boot)>) -> Self {
         Self(starts.into_iter().collect())
     }
 
-    /// What to store.
+    /// The starts to store.
     pub fn parts(&self) -> impl Iterator<Item = (u64, Boot)> + '_ {
         self.0.iter().map(|(data_id, boot)| (*data_id, *boot))
     }
@@ -63,7 +63,7 @@ impl KnownBoots {
         }
     }
 
-    /// Takes note of a start.
+    /// Records a start.
     pub fn note(&mut self, data_id: u64, boot: Boot) -> BootOrder {
         let order = self.order(data_id, boot);
         if order == BootOrder::Later {

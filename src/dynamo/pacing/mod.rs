@@ -28,11 +28,11 @@ pub const FIRST: u64 = 512 << 10;
 pub const FIRST_TO_MEND: u64 = 8 << 20;
 /// The increase per latency sample, in bytes per second.
 pub const RISE: u64 = 128 << 10;
-/// Between two samples of the clients' latency.
+/// The interval between two samples of client latency.
 pub const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 /// How far work may run ahead of its rate, so that small units do not wait for the next tick.
 pub const AHEAD: Duration = Duration::from_millis(200);
-/// Longest time without any unit of a kind for which one waits.
+/// The longest time that a kind of work waits without any progress.
 pub const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// The minimum cost of a unit, for its fixed overhead.
 const LEAST_COST: u64 = 256;
@@ -40,11 +40,11 @@ const LEAST_COST: u64 = 256;
 /// The kinds of background work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum WorkKind {
-    /// Giving hints to the owners they were kept for.
+    /// Delivering hints to their owners.
     Hints,
     /// Repair of single records: stale ones that a read found, and damaged ones.
     Repair,
-    /// Comparing partitions with other owners, and what follows from it.
+    /// Comparing partitions with other owners, and repairing the differences.
     AntiEntropy,
     /// Removing old tombstones.
     Reaping,
@@ -53,7 +53,7 @@ pub enum WorkKind {
 }
 
 impl WorkKind {
-    /// Every kind there is.
+    /// All kinds.
     pub const ALL: [Self; 5] = [
         Self::Hints,
         Self::Repair,
@@ -63,14 +63,14 @@ impl WorkKind {
     ];
 
     /// Whether it repairs single records after a fault.
-    const fn mends(self) -> bool {
+    const fn is_repair(self) -> bool {
         match self {
             Self::Hints | Self::Repair => true,
             Self::AntiEntropy | Self::Reaping | Self::Transfers => false,
         }
     }
 
-    /// The name that operators see and give.
+    /// The name in the admin API.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -89,8 +89,7 @@ impl WorkKind {
     }
 }
 
-/// How long all but the slowest clients waited lately; `None` where none was answered since the
-/// last sample.
+/// The recent tail latency of clients; `None` if nothing was answered since the last sample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Foreground {
     /// For reads.
@@ -99,24 +98,24 @@ pub struct Foreground {
     pub writes: Option<Duration>,
 }
 
-/// One kind's part, as operators see it.
+/// The status of one kind of work, for operators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KindStatus {
-    /// The rate it may have now, in bytes per second.
+    /// The current rate, in bytes per second.
     pub rate: u64,
     /// The operator's limit, in bytes per second.
     pub limit: Option<NonZeroU64>,
     /// Units that wait for their turn.
     pub waiting: usize,
-    /// Bytes let through since the start.
+    /// Bytes granted since the start.
     pub done: u64,
 }
 
-/// Decides whose turn it is; `T` stands for a waiting task. Times are since any fixed moment.
+/// Schedules background work. `T` is a waiting task. Times count from any fixed moment.
 #[derive(Debug)]
 pub struct Pacing<T> {
-    mending: Budget,
-    sweeping: Budget,
+    repairs: Budget,
+    scans: Budget,
     lanes: [WorkQueue<T>; WorkKind::ALL.len()],
     reads: Trend,
     writes: Trend,
@@ -126,24 +125,24 @@ pub struct Pacing<T> {
 #[derive(Debug)]
 struct Budget {
     kinds: Vec<WorkKind>,
-    /// Whose turn is next.
+    /// The index of the next kind to serve.
     next: usize,
     first: u64,
     rate: u64,
     /// Whether work has waited for the rate since the last sample.
     waited: bool,
-    /// Bytes let through since then.
+    /// Bytes granted since the last sample.
     used: u64,
-    /// When everything let through is paid for.
+    /// The time at which all granted work is paid for.
     paid: Duration,
 }
 
 impl Budget {
-    fn new(mends: bool) -> Self {
+    fn new(is_repair: bool) -> Self {
         let kinds = WorkKind::ALL
             .into_iter()
-            .filter(|kind| kind.mends() == mends);
-        let first = if mends { FIRST_TO_MEND } else { FIRST };
+            .filter(|kind| kind.is_repair() == is_repair);
+        let first = if is_repair { FIRST_TO_MEND } else { FIRST };
         Self {
             kinds: kinds.collect(),
             next: 0,
@@ -155,7 +154,7 @@ impl Budget {
         }
     }
 
-    /// The next task of the kind whose turn it is, if it may go on.
+    /// Takes the next task of the next kind, if the rates allow it.
     fn grant_one<T>(
         &mut self,
         now: Duration,
@@ -165,7 +164,11 @@ impl Budget {
         let kind = *self.kinds.get(self.next)?;
         self.next = (self.next + 1) % self.kinds.len();
         let lane = lanes.get_mut(kind as usize)?;
-        while lane.waiting.pop_front_if(|(who, _)| is_gone(who)).is_some() {}
+        while lane
+            .waiting
+            .pop_front_if(|(task, _)| is_gone(task))
+            .is_some()
+        {}
         let affordable = self.paid <= now + AHEAD;
         self.waited |= !affordable && !lane.waiting.is_empty();
         let paid = affordable && lane.paid <= now + AHEAD;
@@ -173,11 +176,11 @@ impl Budget {
         if !paid && !starved {
             return None;
         }
-        let (who, bytes) = lane.waiting.pop_front()?;
+        let (task, bytes) = lane.waiting.pop_front()?;
         lane.served = now;
         lane.charge(now, bytes);
         self.pay(now, bytes);
-        Some(who)
+        Some(task)
     }
 
     fn pay(&mut self, now: Duration, bytes: u64) {
@@ -185,12 +188,12 @@ impl Budget {
         self.used = self.used.saturating_add(bytes);
     }
 
-    fn adjust(&mut self, suffering: bool, alone: bool) {
+    fn adjust(&mut self, clients_are_slow: bool, no_clients: bool) {
         let (waited, used) = (take(&mut self.waited), take(&mut self.used));
-        self.rate = if suffering {
+        self.rate = if clients_are_slow {
             (self.rate / 2).max(SLOWEST)
         } else if waited {
-            (self.rate + if alone { self.rate } else { RISE }).min(FASTEST)
+            (self.rate + if no_clients { self.rate } else { RISE }).min(FASTEST)
         } else {
             (self.rate + RISE).min(twice_the_rate(used).clamp(self.first, FASTEST))
         };
@@ -202,7 +205,7 @@ struct WorkQueue<T> {
     limit: Option<NonZeroU64>,
     paid: Duration,
     waiting: VecDeque<(T, u64)>,
-    /// The last time that a unit was let through, or that one began to wait with none before it.
+    /// When a unit was last granted, or joined the empty queue.
     served: Duration,
     done: u64,
 }
@@ -231,8 +234,8 @@ impl<T> WorkQueue<T> {
 impl<T> Default for Pacing<T> {
     fn default() -> Self {
         Self {
-            mending: Budget::new(true),
-            sweeping: Budget::new(false),
+            repairs: Budget::new(true),
+            scans: Budget::new(false),
             lanes: Default::default(),
             reads: Trend::default(),
             writes: Trend::default(),
@@ -241,23 +244,23 @@ impl<T> Default for Pacing<T> {
 }
 
 impl<T> Pacing<T> {
-    /// A unit of work begins to wait.
-    pub fn ask(&mut self, now: Duration, kind: WorkKind, bytes: u64, who: T) {
+    /// Queues a unit of work.
+    pub fn ask(&mut self, now: Duration, kind: WorkKind, bytes: u64, task: T) {
         let lane = self.lane_mut(kind);
         if lane.waiting.is_empty() {
             lane.served = lane.served.max(now);
         }
-        lane.waiting.push_back((who, bytes.max(LEAST_COST)));
+        lane.waiting.push_back((task, bytes.max(LEAST_COST)));
     }
 
-    /// The tasks that may go on now. The kinds take turns. Tasks that wait no longer are dropped.
+    /// The tasks that may proceed now. The kinds take turns. Cancelled tasks are dropped.
     pub fn grant(&mut self, now: Duration, is_gone: impl Fn(&T) -> bool) -> Vec<T> {
         let mut granted = Vec::new();
-        for budget in [&mut self.mending, &mut self.sweeping] {
+        for budget in [&mut self.repairs, &mut self.scans] {
             let mut refusals = 0;
             while refusals < budget.kinds.len() {
-                if let Some(who) = budget.grant_one(now, &mut self.lanes, &is_gone) {
-                    granted.push(who);
+                if let Some(task) = budget.grant_one(now, &mut self.lanes, &is_gone) {
+                    granted.push(task);
                     refusals = 0;
                 } else {
                     refusals += 1;
@@ -270,10 +273,10 @@ impl<T> Pacing<T> {
     /// Charges the extra cost of a finished unit. Later units wait for it.
     pub fn charge(&mut self, now: Duration, kind: WorkKind, bytes: u64) {
         self.lane_mut(kind).charge(now, bytes);
-        let budget = if kind.mends() {
-            &mut self.mending
+        let budget = if kind.is_repair() {
+            &mut self.repairs
         } else {
-            &mut self.sweeping
+            &mut self.scans
         };
         budget.pay(now, bytes);
     }
@@ -285,9 +288,9 @@ impl<T> Pacing<T> {
     pub fn adjust(&mut self, clients: Foreground) {
         let reads = clients.reads.is_some_and(|now| self.reads.suffers(now));
         let writes = clients.writes.is_some_and(|now| self.writes.suffers(now));
-        let alone = clients == Foreground::default();
-        self.mending.adjust(reads || writes, alone);
-        self.sweeping.adjust(reads || writes, alone);
+        let no_clients = clients == Foreground::default();
+        self.repairs.adjust(reads || writes, no_clients);
+        self.scans.adjust(reads || writes, no_clients);
     }
 
     /// Sets or removes a kind's limit. Its debt is cleared, so that a higher limit applies at once.
@@ -297,7 +300,7 @@ impl<T> Pacing<T> {
         lane.paid = Duration::ZERO;
     }
 
-    /// How a kind is.
+    /// The status of a kind.
     #[must_use]
     pub fn status(&self, kind: WorkKind) -> KindStatus {
         let lane = self.lane(kind);
@@ -311,10 +314,10 @@ impl<T> Pacing<T> {
     }
 
     const fn budget(&self, kind: WorkKind) -> &Budget {
-        if kind.mends() {
-            &self.mending
+        if kind.is_repair() {
+            &self.repairs
         } else {
-            &self.sweeping
+            &self.scans
         }
     }
 

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-/// The part of all answers that is at least as fast.
+/// The percentile, as a fraction.
 const PART: (u64, u64) = (95, 100);
 
 /// The 95th percentile of recent latency, from a cumulative histogram. Each sample halves the
 /// weight of earlier ones.
 #[derive(Debug)]
 pub struct Tail {
-    /// Upper bounds of the histogram's steps, in microseconds.
+    /// The upper bucket bounds, in microseconds.
     bounds: &'static [u64],
     counted: Vec<u64>,
-    /// In eighths, so that halves are not lost.
+    /// The weighted counts, times eight so that halving keeps precision.
     recent: Vec<u64>,
 }
 
@@ -40,7 +40,7 @@ impl Tail {
         (answered > 0).then(|| Duration::from_micros(self.percentile()))
     }
 
-    /// Within a step all durations are taken for equally likely.
+    /// Interpolates linearly within a bucket.
     fn percentile(&self) -> u64 {
         let all: u64 = self.recent.iter().sum();
         let mut left = all * PART.0 / PART.1;

@@ -91,7 +91,7 @@ fn kinds_of_one_rate_that_wait_share_it_and_leave_the_other_alone() {
         let kinds = || {
             WorkKind::ALL
                 .into_iter()
-                .filter(|kind| kind.mends() == mends)
+                .filter(|kind| kind.is_repair() == mends)
         };
         let share = |kind| pacing.status(kind).done;
         let rate = if mends { FIRST_TO_MEND } else { FIRST };

@@ -1,11 +1,11 @@
-//! Whether latency is as good as it lately was.
+//! Detects a rise in latency.
 
 use std::time::Duration;
 
 /// This much extra latency is always tolerated.
 const ALLOWANCE: Duration = Duration::from_millis(2);
-/// Of the best, this part is forgotten at each sample: twice the latency is the new best after some
-/// 90 seconds of it.
+/// Each sample raises the best latency by one part in this many. A doubled latency becomes the new
+/// best after about 90 seconds.
 const FORGET: u32 = 256;
 
 /// Compares latency with the recent best.
@@ -15,7 +15,7 @@ pub struct Trend {
 }
 
 impl Trend {
-    /// Takes in the latency of now; whether it is more than twice the recent best.
+    /// Records a sample. Returns whether it is more than twice the recent best.
     pub fn suffers(&mut self, latency: Duration) -> bool {
         let best = self
             .best

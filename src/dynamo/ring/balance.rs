@@ -1,12 +1,12 @@
 //! Assigns partitions after a change of members: quotas are met exactly, with as few replicas moved
 //! as possible.
 //!
-//! The table is a flow from partitions to members, and a change makes it whole again by shortest
-//! augmenting paths: a replica handed from a member above its quota, perhaps through others, to
-//! one below. A hand-over costs 1 if its receiver did not own the partition before the change and
-//! gives 1 back if its donor did not either. The table before the change costs nothing, and
-//! shortest paths keep a cheapest table cheapest (Busacker and Gowen 1960), so the table after it
-//! moves as little as the quotas and zones allow.
+//! The table is a flow from partitions to members. After a change, shortest augmenting paths
+//! restore it: each path moves a replica from a member above its quota, perhaps through others, to
+//! one below. A hand-over costs 1 if its receiver did not own the partition before the change, and
+//! refunds 1 if its donor did not either. The old table costs nothing, and shortest paths keep the
+//! cost minimal (Busacker and Gowen 1960). The new table therefore moves as little as the quotas
+//! and zones allow.
 #![expect(
     clippy::indexing_slicing,
     reason = "members, zones and rows are numbered once, and every table has a place for each"
@@ -66,26 +66,26 @@ struct Table {
     load: Vec<usize>,
     /// How often each member has each place in a row.
     places: Vec<Vec<usize>>,
-    /// What rows allow to be handed over, by donor and receiver, and then by the donor's place and the
-    /// cost, which alone decide between rows with one donor and receiver; ties and rows.
+    /// The possible hand-overs, by donor and receiver, and then by the donor's position and the
+    /// cost. Each set holds tie-breakers and rows.
     offers: Vec<Vec<Offers>>,
 }
 
 type Offers = BTreeMap<(usize, i32), BTreeSet<(u64, usize)>>;
 
-/// A replica of `row` goes from one member to another; the least is the best.
+/// The move of a replica of `row` between two members. The smallest value is the best.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct HandOver {
     cost: i32,
-    /// How much it skews the places of the two.
+    /// How much it unbalances the positions that the two members have in rows.
     skew: isize,
     tie: u64,
     row: usize,
 }
 
-/// The way found so far to a member; the least is the best.
+/// The best known path to a member. The smallest value is the best.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Way {
+struct AugmentingPath {
     cost: i32,
     hops: usize,
     from: Option<usize>,
@@ -109,7 +109,7 @@ impl Table {
         };
         for row in 0..table.rows.len() {
             table.drop_surplus(row);
-            table.count_in(row);
+            table.index_row(row);
         }
         table
     }
@@ -126,7 +126,7 @@ impl Table {
         }
     }
 
-    /// Drops owners that zones no longer allow beside the others; the fullest go first.
+    /// Drops owners that violate the zone rule, beginning with those furthest above their quota.
     fn drop_surplus(&mut self, row: usize) {
         while self.doubled(row) > self.quotas.doubles {
             let owners = &self.rows[row];
@@ -141,12 +141,12 @@ impl Table {
         }
     }
 
-    /// Gives the row one more owner, and whatever that owner cannot keep to others.
+    /// Adds an owner to the row. If that owner exceeds its quota, it hands another replica on.
     fn fill(&mut self, row: usize) -> bool {
         let room = self.room(row);
         let starts = (0..self.load.len()).map(|m| {
             let fits = self.may_own(row, m) && self.fits(row, room, None, m);
-            fits.then(|| Way {
+            fits.then(|| AugmentingPath {
                 cost: i32::from(!self.before[row].contains(&m)),
                 hops: 0,
                 from: None,
@@ -156,10 +156,10 @@ impl Table {
         let Some(start) = self.augment(starts, row) else {
             return false;
         };
-        self.count_out(row);
+        self.unindex_row(row);
         let place = self.place_for(row, start);
         self.rows[row].insert(place, start);
-        self.count_in(row);
+        self.index_row(row);
         self.load[start] += 1;
         true
     }
@@ -168,7 +168,7 @@ impl Table {
     fn level(&mut self) -> bool {
         let starts = (0..self.load.len()).map(|m| {
             let above = self.load[m] > self.quotas.of[m];
-            above.then_some(Way {
+            above.then_some(AugmentingPath {
                 cost: 0,
                 hops: 0,
                 from: None,
@@ -180,22 +180,22 @@ impl Table {
 
     /// Moves replicas along the cheapest path from a start to a member below its quota. Returns
     /// that start.
-    fn augment(&mut self, starts: Vec<Option<Way>>, salt: usize) -> Option<usize> {
+    fn augment(&mut self, starts: Vec<Option<AugmentingPath>>, salt: usize) -> Option<usize> {
         let hand_overs = self.hand_overs();
-        let ways = cheapest(starts, &hand_overs);
+        let paths = cheapest(starts, &hand_overs);
         let open = |m: &usize| self.load[*m] < self.quotas.of[*m];
         let rank = |m: usize| {
             let room = Reverse(self.quotas.of[m] - self.load[m]);
-            ways[m].map(|w| (w.cost, w.hops, room, tie(salt, m, 1), m))
+            paths[m].map(|w| (w.cost, w.hops, room, tie(salt, m, 1), m))
         };
-        let (.., end) = (0..ways.len()).filter(open).filter_map(rank).min()?;
+        let (.., end) = (0..paths.len()).filter(open).filter_map(rank).min()?;
         let mut receiver = end;
-        while let Some(donor) = ways[receiver].and_then(|w| w.from) {
+        while let Some(donor) = paths[receiver].and_then(|w| w.from) {
             let row = hand_overs[donor][receiver]?.row;
-            self.count_out(row);
+            self.unindex_row(row);
             let change = |m: &mut usize| *m = if *m == donor { receiver } else { *m };
             self.rows[row].iter_mut().for_each(change);
-            self.count_in(row);
+            self.index_row(row);
             self.load[donor] -= 1;
             self.load[receiver] += 1;
             receiver = donor;
@@ -226,7 +226,7 @@ impl Table {
         all.clone().map(of).collect()
     }
 
-    /// What could be handed over in the row as it is: donor, receiver, place and cost, tie.
+    /// The possible hand-overs in a row: donor, receiver, position and cost, tie-breaker.
     fn offers_in(&self, row: usize) -> Vec<(usize, usize, (usize, i32), u64)> {
         let is_new = |m| i32::from(!self.before[row].contains(&m));
         let room = self.room(row);
@@ -243,7 +243,7 @@ impl Table {
         offers
     }
 
-    /// Whether the member is not an owner already, nor one to be spared.
+    /// Whether the member can become an owner: it is not one yet, and is not spared.
     fn may_own(&self, row: usize, member: usize) -> bool {
         let spared = self.quotas.spared[member] && !self.before[row].contains(&member);
         !spared && !self.rows[row].contains(&member)
@@ -254,7 +254,7 @@ impl Table {
         self.quotas.doubles.cast_signed() - self.doubled(row).cast_signed()
     }
 
-    /// Whether the zones allow the member, in the place of `instead` or beside all.
+    /// Whether the zones allow the member, either replacing `instead` or as an additional owner.
     fn fits(&self, row: usize, room: isize, instead: Option<usize>, member: usize) -> bool {
         let zones = &self.quotas.zone_of;
         let without = instead.map(|m| zones[m]);
@@ -291,8 +291,8 @@ impl Table {
             .unwrap_or(owners.len())
     }
 
-    /// A row is as it should be, for now.
-    fn count_in(&mut self, row: usize) {
+    /// Adds a row to the position counts and the offers.
+    fn index_row(&mut self, row: usize) {
         for (place, &m) in self.rows[row].iter().enumerate() {
             self.places[m][place] += 1;
         }
@@ -302,8 +302,8 @@ impl Table {
         }
     }
 
-    /// It is about to change.
-    fn count_out(&mut self, row: usize) {
+    /// Removes a row from the position counts and the offers, before it changes.
+    fn unindex_row(&mut self, row: usize) {
         for (place, &m) in self.rows[row].iter().enumerate() {
             self.places[m][place] -= 1;
         }
@@ -315,14 +315,17 @@ impl Table {
     }
 }
 
-/// The cheapest way to each member, and of those the shortest (Bellman and Ford: a hand-over that
-/// undoes another has a negative cost).
-fn cheapest(starts: Vec<Option<Way>>, hand_overs: &HandOvers) -> Vec<Option<Way>> {
-    let mut ways = starts;
-    for _round in 0..ways.len() {
+/// The cheapest path to each member, and the shortest among equals. It uses Bellman-Ford, because a
+/// hand-over that undoes another has a negative cost.
+fn cheapest(
+    starts: Vec<Option<AugmentingPath>>,
+    hand_overs: &HandOvers,
+) -> Vec<Option<AugmentingPath>> {
+    let mut paths = starts;
+    for _round in 0..paths.len() {
         let mut changed = false;
         for (donor, receivers) in hand_overs.iter().enumerate() {
-            let Some(to_donor) = ways[donor] else {
+            let Some(to_donor) = paths[donor] else {
                 continue;
             };
             for (receiver, hand_over) in receivers.iter().enumerate() {
@@ -330,9 +333,9 @@ fn cheapest(starts: Vec<Option<Way>>, hand_overs: &HandOvers) -> Vec<Option<Way>
                     continue;
                 };
                 let (cost, hops) = (to_donor.cost + hand_over.cost, to_donor.hops + 1);
-                if ways[receiver].is_none_or(|w| (cost, hops) < (w.cost, w.hops)) {
+                if paths[receiver].is_none_or(|w| (cost, hops) < (w.cost, w.hops)) {
                     let from = Some(donor);
-                    ways[receiver] = Some(Way { cost, hops, from });
+                    paths[receiver] = Some(AugmentingPath { cost, hops, from });
                     changed = true;
                 }
             }
@@ -341,10 +344,10 @@ fn cheapest(starts: Vec<Option<Way>>, hand_overs: &HandOvers) -> Vec<Option<Way>
             break;
         }
     }
-    ways
+    paths
 }
 
-/// Puts the owners that stay back into their order: one may have left and come again on the way.
+/// Restores the order of the remaining owners. One may have been removed and added again.
 fn keep_order(row: &mut [usize], before: &[usize]) {
     let stays = |m: &&usize| row.contains(m);
     let staying: Vec<usize> = before.iter().filter(stays).copied().collect();

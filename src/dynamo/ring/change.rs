@@ -1,4 +1,4 @@
-//! What can change in a ring, and why it cannot.
+//! The changes of a ring, and the reasons for refusing one.
 
 use serde::{Deserialize, Serialize};
 
@@ -29,15 +29,15 @@ pub enum Change {
     Stage(MemberChange),
     /// Drops all staged changes, or those about one node. Nothing moves.
     Revert(Option<NodeId>),
-    /// Makes these changes as one; the partitions that change hands start to move.
+    /// Commits these changes together. The affected partitions start to move.
     Commit(Vec<MemberChange>),
-    /// Ends the move under way: the owners before it are the owners again.
+    /// Cancels the current move. The previous owners keep their partitions.
     Cancel,
-    /// Has requests steered round a member, or to it again. Nothing moves.
+    /// Marks a member as down, so that requests avoid it, or as up again. Nothing moves.
     Steer {
         /// The member.
         node: NodeId,
-        /// Whether round it.
+        /// Whether requests avoid it.
         down: bool,
     },
     /// Sets the rule for the keys with a prefix, or removes it if it is empty. Nothing moves.
@@ -65,7 +65,7 @@ pub enum MemberChange {
     Weight {
         /// The member.
         node: NodeId,
-        /// The new one, at least 1.
+        /// The new weight, at least 1.
         #[serde(deserialize_with = "at_least_one")]
         weight: u32,
     },
@@ -73,7 +73,7 @@ pub enum MemberChange {
     Zone {
         /// The member.
         node: NodeId,
-        /// The new one.
+        /// The new zone.
         zone: String,
     },
     /// A member that may be down gains no partitions from the other changes, if that can be
@@ -101,7 +101,7 @@ impl MemberChange {
         self.node() == node || matches!(self, Self::Replace { old, .. } if old == node)
     }
 
-    /// Whether the node is no member any more once it is made.
+    /// Whether the change removes this node.
     #[must_use]
     pub fn takes_out(&self, node: &NodeId) -> bool {
         match self {
@@ -112,15 +112,15 @@ impl MemberChange {
         }
     }
 
-    /// Whether it may be committed while partitions move, because what moves may be waiting for the
-    /// very member that it takes out.
+    /// Whether it may be committed during a move. The move may be waiting for the member that it
+    /// removes.
     #[must_use]
     pub fn interrupts(&self) -> bool {
         matches!(self, Self::Forget(_) | Self::Replace { .. })
     }
 
-    /// Whether the two cannot both be staged: the later one stands for the earlier one. A weight
-    /// and a zone go together, and so do they with a join.
+    /// Whether this change replaces an earlier staged one. A weight, a zone and a join can be
+    /// staged together.
     pub(super) fn supersedes(&self, earlier: &Self) -> bool {
         let kind = |change: &Self| match change {
             Self::Join(_) | Self::Leave(_) | Self::Replace { .. } | Self::Forget(_) => 0,
@@ -156,7 +156,7 @@ pub enum Departure {
     Left,
     /// Another node took over its partitions.
     Replaced,
-    /// It was gone for good.
+    /// It was lost, and an operator removed it.
     Forgotten,
 }
 
@@ -190,22 +190,21 @@ pub enum PlanError {
     StillMoving,
     /// Nothing is moving.
     NotMoving,
-    /// This data directory was a member's that is none any more.
+    /// This data directory belongs to a former member.
     Departed(NodeId),
     /// No member would be left.
     NobodyLeft,
     /// Two changes about the same node conflict.
     Conflict(NodeId),
-    /// It is so already.
+    /// The change would have no effect.
     NothingToChange,
-    /// A member was forgotten in this change, or it began under an older version of the program:
-    /// it can only go forward.
+    /// The move cannot be cancelled: it forgets a member, or began under an older version.
     CannotCancel,
     /// The limit of staged changes is reached.
     TooMuchStaged,
-    /// There are as many rules of expiry as a ring may hold.
+    /// The limit of expiry rules is reached.
     TooManyRules,
-    /// Some partitions have new owners already, so that going back has to be meant.
+    /// New owners already serve some partitions, so the cancellation must be forced.
     Flipped,
 }
 

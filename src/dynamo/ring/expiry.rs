@@ -1,22 +1,22 @@
-//! How long the values of keys last that begin with a prefix: part of the ring, so that all nodes agree.
+//! Expiry rules by key prefix. They are part of the ring, so that all nodes agree.
 
 use serde::{Deserialize, Serialize};
 
 use super::Ring;
 
-/// Rules that a ring may hold.
+/// The most rules that a ring may hold.
 pub const MAX_EXPIRY_RULES: usize = 64;
 
-/// The rule for keys that begin so. Times are in seconds.
+/// The rule for one key prefix. Times are in seconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExpiryRule {
     /// The key prefix.
     pub prefix: String,
-    /// How long a value lasts whose writer did not say.
+    /// The lifetime of a value that is written without one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default: Option<u64>,
-    /// How long a value lasts at most, whatever its writer said.
+    /// The maximum lifetime of a value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max: Option<u64>,
 }
@@ -30,8 +30,8 @@ impl ExpiryRule {
 }
 
 impl Ring {
-    /// Until when a value lasts that is written now, in milliseconds since 1970. Of several rules that
-    /// fit the key, the one with the longest prefix counts.
+    /// The expiry time of a value that is written now, in milliseconds since 1970. The rule with
+    /// the longest matching prefix applies.
     #[must_use]
     pub fn expiry_of(&self, key: &[u8], now: u64, wanted: Option<u64>) -> Option<u64> {
         let rules = self.membership.expiry.iter();

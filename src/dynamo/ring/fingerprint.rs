@@ -1,5 +1,5 @@
-//! The ring's hash: every field that decides ownership, each with its length before it, so that
-//! two different rings never feed the same bytes.
+//! The ring's hash covers every field that decides ownership. Each field is prefixed with its
+//! length, so two different rings never produce the same input.
 
 use std::hash::Hasher;
 
@@ -50,7 +50,7 @@ impl Feed {
     /// Adds nothing for states that the first version can express too: a join, a move, a ring at
     /// rest.
     fn membership(&mut self, state: &MembershipState) {
-        // Nothing where there is none, as those see it that do not know of it.
+        // Without rules nothing is hashed, which matches versions that lack them.
         if !state.expiry.is_empty() {
             self.count(state.expiry.len());
         }

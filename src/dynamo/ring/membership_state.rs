@@ -1,5 +1,5 @@
-//! What a ring holds besides the owners: staged changes, the move under way, nodes that requests
-//! avoid, how long values last, and former members.
+//! The ring's state besides the owners: staged changes, the current move, avoided nodes, expiry
+//! rules and former members.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::dynamo::node_id::NodeId;
 
 /// Changes that may be staged at the same time.
 pub const MAX_STAGED: usize = 64;
-/// Members of the past that a ring remembers; the oldest are forgotten first.
+/// The most former members that a ring remembers. The oldest are dropped first.
 pub const MAX_DEPARTED: usize = 256;
 
 /// Nodes that join, leave, are avoided or are gone. None of it decides which node owns a partition
@@ -24,7 +24,7 @@ pub struct MembershipState {
     /// The change whose partitions are moving; none at rest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub under_way: Option<UnderWay>,
-    /// Members that requests are steered round, by name.
+    /// The members that requests avoid, sorted by name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub down: Vec<NodeId>,
     /// How long values last, by prefix.
@@ -46,10 +46,10 @@ pub struct UnderWay {
     pub since: u64,
     /// The members before it, without those that were forgotten.
     pub before: Vec<Member>,
-    /// Members that are none any more when it ends, and how.
+    /// The members that depart when the move ends, and how.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leaving: Vec<(NodeId, Departure)>,
-    /// Whether it has forgotten a member, and so cannot go back.
+    /// Whether it forgets a member, and so cannot be cancelled.
     #[serde(default)]
     pub forgot: bool,
 }
@@ -76,7 +76,7 @@ impl Ring {
         under_way.map_or(self.epoch, |change| change.since)
     }
 
-    /// Whether the member is on its way out.
+    /// Whether the member is leaving.
     #[must_use]
     pub fn is_leaving(&self, id: &NodeId) -> bool {
         let under_way = self.membership.under_way.iter();
@@ -103,8 +103,8 @@ impl Ring {
         last.is_some_and(|gone| gone.how == how) && !self.membership.staged.iter().any(comes)
     }
 
-    /// The members of an earlier ring that have gone in good order since, and may still have
-    /// something to hand over.
+    /// The members of an earlier ring that have since left or been replaced. They may still hold
+    /// hints.
     #[must_use]
     pub fn parted_since(&self, before: &Self) -> Vec<Member> {
         let parted = |member: &&Member| {
@@ -115,15 +115,15 @@ impl Ring {
         before.members.iter().filter(parted).cloned().collect()
     }
 
-    /// The members that decide about the next epoch: all but those on their way out, which may be
-    /// gone already.
+    /// The members that vote on the next epoch. Leaving members do not, since they may have
+    /// stopped.
     pub fn voters(&self) -> impl Iterator<Item = &Member> {
         self.members
             .iter()
             .filter(|member| !self.is_leaving(&member.id))
     }
 
-    /// The member that this data directory belonged to and that is none any more.
+    /// The former member with this name and data directory.
     #[must_use]
     pub fn departed(&self, id: &NodeId, data_id: u64) -> Option<&Departed> {
         let departed = self.membership.departed.iter();
@@ -152,7 +152,7 @@ impl Ring {
         names.filter(|id| self.gains(id).next().is_some()).collect()
     }
 
-    /// Whether requests are steered round the member by an operator's will.
+    /// Whether an operator has marked the member as down.
     #[must_use]
     pub fn is_down(&self, id: &NodeId) -> bool {
         self.membership.down.contains(id)

@@ -1,5 +1,5 @@
-//! The ring: who the members are and which of them own each partition. An immutable value;
-//! [`plan`] makes the next one.
+//! The ring: the members, and the owners of each partition. It is immutable, and [`plan`] computes
+//! the next one.
 
 mod balance;
 mod change;
@@ -69,7 +69,7 @@ impl Addresses {
         }
     }
 
-    /// Whether the member has yet to say where it is.
+    /// Whether the member has yet to announce its addresses.
     #[must_use]
     pub fn are_unknown(&self) -> bool {
         *self == Self::unknown()
@@ -94,7 +94,7 @@ pub struct Member {
     pub addresses: Addresses,
 }
 
-/// A weight of nothing would leave a member without a share.
+/// A weight of zero would leave a member without a share.
 fn at_least_one<'de, D: Deserializer<'de>>(weight: D) -> Result<u32, D::Error> {
     u32::deserialize(weight).map(|weight| weight.max(1))
 }
@@ -104,7 +104,7 @@ fn at_least_one<'de, D: Deserializer<'de>>(weight: D) -> Result<u32, D::Error> {
 pub struct Placement {
     /// The owners that serve: N distinct members, or all of them while there are fewer than N.
     pub owners: Vec<NodeId>,
-    /// While the partition moves: the owners to be. Writes need a quorum of these too.
+    /// The future owners, while the partition moves. Writes need a quorum of these too.
     pub incoming: Option<Vec<NodeId>>,
 }
 
@@ -158,14 +158,14 @@ impl Ring {
         self.members.iter().find(|m| m.id == *id)
     }
 
-    /// The member's place in the list; `None` if it is not in it.
+    /// The member's index; `None` if it is not a member.
     #[must_use]
     pub fn number_of(&self, id: &NodeId) -> Option<MemberNumber> {
         let place = self.members.iter().position(|m| m.id == *id)?;
         u16::try_from(place).ok().map(MemberNumber)
     }
 
-    /// The member in this place of the list.
+    /// The member at this index.
     #[must_use]
     pub fn numbered(&self, number: MemberNumber) -> Option<&Member> {
         self.members.get(usize::from(number.0))
@@ -260,15 +260,15 @@ impl Placement {
         })
     }
 
-    /// Of how many owners a node must have pulled to hold all that was acknowledged with `write`
-    /// replicas out of `replicas`. Owners that were forgotten may have been among those.
+    /// The number of owners to pull from to get every write that `write` of `replicas` nodes
+    /// acknowledged. Forgotten owners may have been among those nodes.
     #[must_use]
     pub fn whole_from(&self, replicas: usize, write: usize) -> usize {
         let replicas = replicas.max(1);
         (replicas + 1 - write.clamp(1, replicas)).min(self.owners.len())
     }
 
-    /// Every node that a write goes to: the owners, then those that come in.
+    /// Every node that a write goes to: the owners, then the incoming owners.
     pub fn writers(&self) -> impl Iterator<Item = &NodeId> {
         let incoming = self
             .incoming

@@ -1,21 +1,20 @@
-//! When a node that gains a partition holds all of it, when its old owners are out of the way, and
-//! for how long what nodes note of a move holds.
+//! The conditions of a move: when a new owner has the whole partition, when the previous owners no
+//! longer serve it, and how long recorded progress stays valid.
 
 use super::{Placement, Ring};
 
-/// Of how many old owners a node has everything that they hold; it has its own, if it is one.
+/// Counts the previous owners whose records a node has pulled. A previous owner counts itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Pulls {
-    /// The number of owners to pull from.
+    /// The number of owners pulled from.
     pub from: usize,
-    /// How many of them must be intact.
+    /// How many of them are intact.
     pub whole: usize,
 }
 
 impl Placement {
-    /// Whether a node that has pulled from so many old owners holds all that was acknowledged with
-    /// `write` replicas out of `replicas`: every such write is on one of as many. When nobody is
-    /// left to ask, nobody knows more.
+    /// Whether these pulls cover every write that `write` of `replicas` nodes acknowledged. Pulling
+    /// from all owners is always enough, since no other node can have more.
     #[must_use]
     pub fn is_whole_with(&self, replicas: usize, write: usize, pulls: Pulls) -> bool {
         pulls.whole >= self.whole_from(replicas, write) || pulls.from == self.owners.len()

@@ -17,21 +17,21 @@ pub struct Outline {
     pub short: Vec<Partition>,
 }
 
-/// What one member owns.
+/// The partitions of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Load {
-    /// Which member.
+    /// The member.
     pub node: NodeId,
     /// Partitions that it owns before.
     pub before: usize,
     /// Partitions that it is to own.
     pub after: usize,
-    /// Partitions that it has to pull, and from how many owners each might come.
+    /// The partitions that it must pull, each with its possible sources.
     pub gains: Vec<(Partition, Vec<NodeId>)>,
 }
 
 impl Outline {
-    /// Of the step from `before` to `next`, which may have begun to move.
+    /// Summarises the step from `before` to `next`, which may be moving.
     #[must_use]
     pub fn of(before: &Ring, next: &Ring) -> Self {
         let members = before.members.iter().chain(&next.members);
@@ -40,7 +40,9 @@ impl Outline {
         let load = |node: &NodeId| Load {
             node: node.clone(),
             before: rows().filter(|(row, _)| row.owners.contains(node)).count(),
-            after: rows().filter(|(_, row)| row.heirs().contains(node)).count(),
+            after: rows()
+                .filter(|(_, row)| row.future_owners().contains(node))
+                .count(),
             gains: next
                 .gains(node)
                 .map(|p| (p, next.placement(p).owners.clone()))
@@ -56,19 +58,18 @@ impl Outline {
 }
 
 impl Placement {
-    /// The owners once what moves has moved.
-    fn heirs(&self) -> &[NodeId] {
+    /// The owners after the move.
+    fn future_owners(&self) -> &[NodeId] {
         self.incoming.as_deref().unwrap_or(&self.owners)
     }
 }
 
 impl Ring {
-    /// Partitions that have fewer distinct zones among their owners than there could be, once what
-    /// moves has moved.
+    /// The partitions whose owners, after the move, span fewer zones than they could.
     pub fn crowded(&self) -> impl Iterator<Item = Partition> {
         let zones: BTreeSet<&str> = self.voters().map(|m| m.zone.as_str()).collect();
         Partition::all().filter(move |p| {
-            let owners = self.placement(*p).heirs();
+            let owners = self.placement(*p).future_owners();
             let members = owners.iter().filter_map(|id| self.member(id));
             let used: BTreeSet<&str> = members.map(|m| m.zone.as_str()).collect();
             used.len() < zones.len().min(owners.len())

@@ -13,7 +13,7 @@ use crate::dynamo::node_id::NodeId;
 /// does not matter.
 ///
 /// # Errors
-/// [`PlanError`]. That a name is taken is told first, even while partitions move.
+/// [`PlanError`]. A taken name is reported first, even while partitions move.
 pub fn plan(previous: Option<&Ring>, change: &Change) -> Result<Ring, PlanError> {
     let ring = || previous.ok_or(PlanError::NoRing);
     match change {
@@ -68,10 +68,13 @@ fn commit(ring: &Ring, changes: &[MemberChange]) -> Result<Ring, PlanError> {
     }
     let n = owners_each(ring.replicas, &roster.staying);
     let before: Vec<Vec<NodeId>> = (ring.placements.iter())
-        .map(|row| roster.left_of(&row.owners))
+        .map(|row| roster.without_forgotten(&row.owners))
         .collect();
-    let aims = ring.placements.iter().map(|row| aim(row, &roster, n));
-    let handed_on: Vec<Vec<NodeId>> = aims.map(|row| roster.hand_on(&row)).collect();
+    let targets = ring
+        .placements
+        .iter()
+        .map(|row| target_owners(row, &roster, n));
+    let handed_on: Vec<Vec<NodeId>> = targets.map(|row| roster.with_successors(&row)).collect();
     let after = if roster.only_replaces {
         handed_on
     } else {
@@ -89,24 +92,27 @@ fn commit(ring: &Ring, changes: &[MemberChange]) -> Result<Ring, PlanError> {
     Ok(next)
 }
 
-/// The owners that a row has, or is on its way to. A present owner takes the place of one that is
-/// forgotten, or is spared and has yet to pull it.
-fn aim(row: &Placement, roster: &Roster, n: usize) -> Vec<NodeId> {
+/// The owners that a row has or is moving to. A current owner replaces an incoming one that is
+/// forgotten, or that is spared and has yet to pull the partition.
+fn target_owners(row: &Placement, roster: &Roster, n: usize) -> Vec<NodeId> {
     let Some(incoming) = &row.incoming else {
-        return roster.left_of(&row.owners);
+        return roster.without_forgotten(&row.owners);
     };
-    let mut aim = roster.left_of(incoming);
-    aim.retain(|id| row.owners.contains(id) || !roster.spared.contains(id));
+    let mut target_owners = roster.without_forgotten(incoming);
+    target_owners.retain(|id| row.owners.contains(id) || !roster.spared.contains(id));
     let stays = |id: &&NodeId| roster.staying.iter().any(|m| m.id == **id);
     for holder in row.owners.iter().filter(stays) {
-        if aim.len() < n && aim.len() < incoming.len() && !aim.contains(holder) {
-            aim.push(holder.clone());
+        if target_owners.len() < n
+            && target_owners.len() < incoming.len()
+            && !target_owners.contains(holder)
+        {
+            target_owners.push(holder.clone());
         }
     }
-    aim
+    target_owners
 }
 
-/// Makes the members those of the move that begins, or of the rest if nothing moves.
+/// Sets the members of the next ring, and records the move if there is one.
 fn begin(next: &mut Ring, ring: &Ring, roster: Roster) {
     let earlier = next.membership.under_way.take();
     if !next.is_moving() {
@@ -139,7 +145,7 @@ fn placed((owners, after): (Vec<NodeId>, Vec<NodeId>)) -> Placement {
     Placement { owners, incoming }
 }
 
-/// Nothing moves by it, so it may come while partitions do.
+/// Recovery moves no partition, so it is allowed during a move.
 fn recover(ring: &Ring, member: &Member) -> Result<Ring, PlanError> {
     let mut next = next(ring);
     let known = next.members.iter_mut().find(|m| m.id == member.id);
@@ -171,9 +177,9 @@ fn retire(ring: &Ring) -> Result<Ring, PlanError> {
     Ok(next)
 }
 
-/// Every acknowledged write is on a quorum of the old owners until the move ends, so going back
-/// loses nothing however far it has come. A node that has not heard of it yet may read from new
-/// owners that lack later writes; so a read asks the old owners too (`quorum::read`,
+/// Until the move ends, every acknowledged write is on a quorum of the previous owners, so
+/// cancelling loses nothing. A node that has not heard of the cancellation may read from new owners
+/// that lack later writes. A read therefore asks the previous owners too (`quorum::read`,
 /// `tests/model`).
 fn cancel(ring: &Ring) -> Result<Ring, PlanError> {
     if !ring.is_moving() {
@@ -278,7 +284,7 @@ fn depart(next: &mut Ring, ring: &Ring, ids: &[NodeId], how: Departure) {
     next.membership.departed.drain(..surplus);
 }
 
-/// Drops what makes no sense any more with the members as they are now.
+/// Drops staged changes and down marks that no longer fit the members.
 fn settle(next: &mut Ring) {
     let staged = std::mem::take(&mut next.membership.staged);
     let fits = |change: &MemberChange| Roster::after(next, std::slice::from_ref(change)).is_ok();

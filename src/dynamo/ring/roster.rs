@@ -16,7 +16,7 @@ pub(super) struct Roster {
     pub(super) spared: Vec<NodeId>,
     /// Whether all changes are replacements, which leave every other share as it is.
     pub(super) only_replaces: bool,
-    /// The members before that leave, as they are.
+    /// The leaving members, unchanged.
     leavers: Vec<Member>,
     handed_on: Vec<(NodeId, NodeId)>,
     /// The nodes that become members.
@@ -57,18 +57,18 @@ impl Roster {
     }
 
     /// The owners of a row without forgotten members.
-    pub(super) fn left_of(&self, row: &[NodeId]) -> Vec<NodeId> {
+    pub(super) fn without_forgotten(&self, row: &[NodeId]) -> Vec<NodeId> {
         let stays = |id: &&NodeId| !self.forgotten.contains(id);
         row.iter().filter(stays).cloned().collect()
     }
 
     /// The owners of a row, each replaced member by its successor.
-    pub(super) fn hand_on(&self, row: &[NodeId]) -> Vec<NodeId> {
-        let heir = |id: &NodeId| {
-            let heir = self.handed_on.iter().find(|(old, _)| old == id);
-            heir.map_or(id, |(_, new)| new).clone()
+    pub(super) fn with_successors(&self, row: &[NodeId]) -> Vec<NodeId> {
+        let successor = |id: &NodeId| {
+            let successor = self.handed_on.iter().find(|(old, _)| old == id);
+            successor.map_or(id, |(_, new)| new).clone()
         };
-        row.iter().map(heir).collect()
+        row.iter().map(successor).collect()
     }
 
     fn make(&mut self, ring: &Ring, change: &MemberChange) -> Result<(), PlanError> {

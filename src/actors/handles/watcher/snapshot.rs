@@ -19,17 +19,17 @@ pub(super) struct Snapshot {
     state: Option<NodeState>,
     epoch: u64,
     moving: usize,
-    /// Every member, this node too, and how far it has come.
+    /// The state of every member, including this node.
     members: BTreeMap<NodeId, NodeState>,
-    /// How the others do.
+    /// The reachability of the other members.
     conditions: BTreeMap<NodeId, Reachability>,
     /// The number of hints for each node.
     hints: BTreeMap<String, u64>,
-    /// Counters since the start, each by what its rise is called.
+    /// Counters since the start, by the name of the event that reports an increase.
     counters: BTreeMap<&'static str, u64>,
 }
 
-/// What happened, and the facts about it.
+/// An event's name and fields.
 pub(super) type News = (&'static str, Value);
 
 impl Snapshot {

@@ -1,4 +1,4 @@
-//! The side that is asked.
+//! Answers the anti-entropy calls of other nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

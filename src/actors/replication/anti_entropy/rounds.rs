@@ -1,6 +1,6 @@
-//! The side that asks: compares the roots of all partitions shared with a peer, then the leaves of
-//! partitions that differ, then the keys of those leaves, and exchanges the records of keys that
-//! differ.
+//! The rounds of anti-entropy. A round compares the roots of all partitions shared with a peer,
+//! then the leaves of partitions that differ, then the keys of those leaves. It exchanges the
+//! records that differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -52,7 +52,7 @@ struct Comparison<'a> {
     ring: &'a Ring,
     peer: &'a NodeId,
     pair: &'a mut Pair,
-    /// Counts the messages beyond the roots.
+    /// Counts the calls after the comparison of roots.
     exchanges: &'a mut u64,
 }
 
@@ -90,7 +90,7 @@ impl Rounds {
         self.status()
     }
 
-    /// Begins with new members and ends with those that have left.
+    /// Adds new members, and drops those that have left.
     fn update_peers(&mut self, ring: &Ring, me: &NodeId) {
         self.pairs.retain(|id, _| ring.member(id).is_some());
         for member in ring.members.iter().filter(|member| member.id != *me) {
@@ -183,7 +183,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Brings the keys of these leaves into agreement.
+    /// Repairs the keys of these leaves.
     async fn repair(&mut self, partition: Partition, leaves: &[Leaf]) -> Result<(), ExchangeError> {
         let call = KeysCall {
             epoch: self.ring.epoch,
@@ -220,7 +220,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Exchanges the states of as many keys as fit one message; gives the others.
+    /// Exchanges the states of as many keys as fit into one message. Returns the remaining keys.
     async fn repair_keys<'k>(&mut self, keys: &'k [Key]) -> Result<&'k [Key], ExchangeError> {
         let (mut records, mut bytes) = (Vec::new(), 0);
         for key in keys.iter().take(SYNC_RECORDS) {

@@ -1,4 +1,4 @@
-//! How far each partition of a move is, as operators are shown.
+//! The progress of each partition of a move, for operators.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 pub use crate::wire::transfers::{Transfer, TransferStage};
 
-/// The partitions that this node gains, of the last move that it took part in.
+/// The partitions that this node gains in its latest move.
 #[derive(Debug, Default)]
 pub(super) struct TransferBoard {
     epoch: u64,
-    /// Each with the time at which its current owner was asked first.
+    /// Each transfer, and when the pull from its current source began.
     transfers: BTreeMap<u16, (Transfer, Instant)>,
 }
 
@@ -27,13 +27,13 @@ pub(super) struct Reported {
     pub(super) progress: TransferProgress,
 }
 
-/// Asks how far the partitions are that this node gains.
+/// Asks for the progress of the partitions that this node gains.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Vec<Transfer>")]
 pub struct GetTransfers;
 
 impl TransferBoard {
-    /// The transfers of a move begin, or go on after another change of the ring.
+    /// Begins the transfers of a move, or resumes them after another ring change.
     pub(super) fn begin(&mut self, epoch: u64, me: &NodeId, partitions: &[Partition]) {
         if self.epoch != epoch {
             (self.epoch, self.transfers) = (epoch, BTreeMap::new());

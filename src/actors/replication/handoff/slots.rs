@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Slots, of which there may be more or fewer at any time.
+/// A semaphore whose size can change at any time.
 #[derive(Debug)]
 pub(super) struct Slots {
     free: Semaphore,
-    /// Slots in use that are not to be used again.
+    /// Slots in use that are dropped when they are returned.
     surplus: AtomicUsize,
 }
 
@@ -21,7 +21,7 @@ impl Slots {
         }
     }
 
-    /// A slot, once it is this one's turn.
+    /// Waits for a free slot.
     pub(super) async fn take(&self) -> Option<SemaphorePermit<'_>> {
         self.free.acquire().await.ok()
     }

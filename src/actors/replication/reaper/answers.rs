@@ -12,7 +12,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::ReplicaState;
 use crate::wire::reaping::{ReapCall, ReapReply, SteadyCall, SteadyReply};
 
-/// A member asks whether tombstones may go.
+/// A member asks whether tombstones may be removed.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<SteadyReply, Fault>")]
 pub struct AnswerSteady(pub SteadyCall);
@@ -48,7 +48,7 @@ impl Handler<AnswerSteady> for Reaper {
 impl Handler<AnswerReap> for Reaper {
     type Result = ResponseFuture<Result<ReapReply, Fault>>;
 
-    /// Only at the epoch and in the steadiness in which all agreed.
+    /// Refuses if the epoch has changed or this node is no longer steady.
     fn handle(&mut self, AnswerReap(call): AnswerReap, _: &mut Self::Context) -> Self::Result {
         let (node, is_steady) = (self.node.clone(), self.steady() >= self.grace);
         Box::pin(async move {
@@ -69,7 +69,7 @@ impl Handler<AnswerReap> for Reaper {
     }
 }
 
-/// Notes that deletes may be forgotten in this epoch, before this node says what allows it.
+/// Saves this node's consent to reap in this epoch. It must be durable before the node replies.
 pub(super) async fn consent(node: &NodeContext, epoch: u64) -> Result<(), Fault> {
     let noted = node.ring_keeper.send(Forgetting { epoch }).await;
     noted.or(Err(Fault::Broken))?.or(Err(Fault::Broken))

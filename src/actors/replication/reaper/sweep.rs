@@ -22,7 +22,7 @@ use crate::dynamo::merkle::record_digest;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::reaping::{
-    Blocked, Candidates, FOLLOWED, Followed, MemberStatus, TombstoneWait, allowed,
+    Blocked, Candidates, MOST_TRACKED, MemberStatus, TombstoneWait, Tracked, allowed,
 };
 use crate::dynamo::ring::Ring;
 use crate::mutant::Mutant;
@@ -111,19 +111,19 @@ impl Sweeps {
             ring,
             partition,
             steady,
-            followed: Followed::default(),
+            tracked: Tracked::default(),
             is_allowed: false,
             reaped: 0,
         };
         let swept = pass.run(&before).await;
-        let (mut followed, reaped) = (pass.followed, pass.reaped);
+        let (mut tracked, reaped) = (pass.tracked, pass.reaped);
         if swept.is_err() {
             // Tombstones that the failed pass did not reach keep their state.
             for (digest, wait) in before {
-                followed.entry(digest).or_insert(wait);
+                tracked.entry(digest).or_insert(wait);
             }
         }
-        self.candidates.follow(partition, followed);
+        self.candidates.track(partition, tracked);
         self.reaped += reaped;
         if reaped > 0 {
             info!(self.node.log, "tombstones removed"; "event.action" => "reaped",
@@ -134,8 +134,8 @@ impl Sweeps {
     }
 }
 
-/// What keeps this node from being steady now. Nothing is removed for a grace period after that, so
-/// nothing need be read.
+/// Why this node is not steady now. Nothing can be removed for a grace period after that, so the
+/// scan is skipped.
 fn unsteady_reason(node: &NodeContext, ring: &Ring) -> Option<Blocked> {
     let snapshot = snapshot(node);
     let silent = ring.members.iter().find(|member| !node.reaches(&member.id));
@@ -153,8 +153,8 @@ struct TombstonePass<'a> {
     partition: Partition,
     /// The time since this node's last disturbance.
     steady: Duration,
-    /// Those that stay for now.
-    followed: Followed,
+    /// The tombstones that are still waiting.
+    tracked: Tracked,
     /// Whether the members have been asked, and allow removals.
     is_allowed: bool,
     reaped: u64,
@@ -162,7 +162,7 @@ struct TombstonePass<'a> {
 
 impl TombstonePass<'_> {
     /// Scans the partition, and advances each tombstone whose wait is over.
-    async fn run(&mut self, before: &Followed) -> Result<(), ExchangeError> {
+    async fn run(&mut self, before: &Tracked) -> Result<(), ExchangeError> {
         let (node, sweeps, partition) = (self.node, self.sweeps, self.partition);
         let (me, now) = (&self.view.me, sweeps.started.elapsed());
         let place = self.owners().iter().position(|id| id == me).unwrap_or(0);
@@ -193,20 +193,20 @@ impl TombstonePass<'_> {
                     }
                     TombstoneWait::Grace(since) if now >= since + grace => due.push((key, state)),
                     wait @ (TombstoneWait::Turn(_) | TombstoneWait::Grace(_)) => {
-                        self.followed.insert(digest, wait);
+                        self.tracked.insert(digest, wait);
                     }
                 }
             }
             after = page
                 .next_after
-                .filter(|_| self.followed.len() + new.len() < FOLLOWED);
+                .filter(|_| self.tracked.len() + new.len() < MOST_TRACKED);
             if after.is_some() {
                 node.background.turn(WorkKind::Reaping, bytes as u64).await;
                 if new.len() + due.len() < BATCH {
                     continue;
                 }
             }
-            self.follow(take(&mut new)).await?;
+            self.track(take(&mut new)).await?;
             self.reap(take(&mut due)).await?;
             if after.is_none() {
                 return Ok(());
@@ -215,12 +215,12 @@ impl TombstonePass<'_> {
     }
 
     /// Starts the grace period of the tombstones that all owners hold.
-    async fn follow(&mut self, new: Records) -> Result<(), ExchangeError> {
+    async fn track(&mut self, new: Records) -> Result<(), ExchangeError> {
         let agreed = self.agree(new).await?;
         let wait = TombstoneWait::Grace(self.sweeps.started.elapsed());
         for (key, state) in agreed {
             let digest = record_digest(key.as_bytes(), &state);
-            self.followed.insert(digest, wait);
+            self.tracked.insert(digest, wait);
         }
         Ok(())
     }
@@ -323,7 +323,7 @@ impl TombstonePass<'_> {
     }
 }
 
-/// For how long all owners must have agreed on a record before it goes; `None` if it is no tombstone.
+/// How long all owners must have held a tombstone before it is removed; `None` for other records.
 fn grace_of(state: &Bytes, grace: Duration) -> Option<Duration> {
     let state = decode_state(state).ok()?;
     if state.has_only_expired() {
@@ -340,7 +340,7 @@ fn member_status(reply: SteadyReply) -> MemberStatus {
     }
 }
 
-/// What in this node's own view keeps the partition's tombstones.
+/// The state of this node's replica that blocks reaping.
 fn blocked_by_view(view: &View, partition: Partition) -> Option<Blocked> {
     if view.is_moving(partition) {
         return Some(Blocked::Moving);

@@ -90,10 +90,10 @@ async fn p11_too_few_other_owners_mend_nothing() {
     rot(&nodes[0], "k");
     assert_eq!(nodes[0].records.peek(&key("k")), Err(Fault::Damaged));
     let repair = RecordRepair(nodes[0].context());
-    let outcome = repair.mend(&key("k")).await;
+    let outcome = repair.repair(&key("k")).await;
     assert!(matches!(
         outcome,
-        Err(MendError::TooFew { got: 1, needed: 2 })
+        Err(RepairError::TooFew { got: 1, needed: 2 })
     ));
     assert_eq!(nodes[0].records.peek(&key("k")), Err(Fault::Damaged));
 }
@@ -107,10 +107,10 @@ async fn p11_a_damaged_owner_helps_nobody() {
         rot(node, "k");
         assert_eq!(node.records.peek(&key("k")), Err(Fault::Damaged));
     }
-    let outcome = RecordRepair(nodes[0].context()).mend(&key("k")).await;
+    let outcome = RecordRepair(nodes[0].context()).repair(&key("k")).await;
     assert!(matches!(
         outcome,
-        Err(MendError::TooFew { got: 1, needed: 2 })
+        Err(RepairError::TooFew { got: 1, needed: 2 })
     ));
 }
 
@@ -140,7 +140,7 @@ async fn p11_what_is_damaged_in_the_middle_of_a_move_is_mended_from_owners_that_
     }
     rot(&nodes[0], "k");
     assert_eq!(nodes[0].records.peek(&key("k")), Err(Fault::Damaged));
-    let mended = RecordRepair(nodes[0].context()).mend(&key("k")).await;
-    assert!(matches!(mended, Ok(Mended::Whole)));
+    let mended = RecordRepair(nodes[0].context()).repair(&key("k")).await;
+    assert!(matches!(mended, Ok(RepairOutcome::Repaired)));
     assert_eq!(nodes[0].state(&key("k")), Some(state(&[1])));
 }

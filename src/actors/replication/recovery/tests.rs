@@ -238,24 +238,24 @@ async fn p2_owners_that_have_gone_back_in_time_together_keep_and_share_what_they
 fn old_records_go_only_where_enough_others_have_lost_nothing() {
     // Others, of which whole and lost, and how many have every write.
     let rows = [
-        (2, (2, 0), 2, Fate::Discarded),
-        (2, (1, 0), 2, Fate::Open),
-        (2, (1, 1), 2, Fate::Kept),
+        (2, (2, 0), 2, Disposition::Discarded),
+        (2, (1, 0), 2, Disposition::Undecided),
+        (2, (1, 1), 2, Disposition::Kept),
         // Whatever the silent one has, it is not enough.
-        (2, (0, 1), 2, Fate::Kept),
-        (4, (3, 1), 3, Fate::Discarded),
-        (4, (2, 1), 3, Fate::Open),
-        (4, (2, 2), 3, Fate::Kept),
+        (2, (0, 1), 2, Disposition::Kept),
+        (4, (3, 1), 3, Disposition::Discarded),
+        (4, (2, 1), 3, Disposition::Undecided),
+        (4, (2, 2), 3, Disposition::Kept),
         // With W = N any other owner has them all, and with W = 1 all are needed.
-        (2, (1, 1), 1, Fate::Discarded),
-        (2, (2, 0), 3, Fate::Discarded),
-        (1, (1, 0), 2, Fate::Discarded),
-        (0, (0, 0), 1, Fate::Kept),
+        (2, (1, 1), 1, Disposition::Discarded),
+        (2, (2, 0), 3, Disposition::Discarded),
+        (1, (1, 0), 2, Disposition::Discarded),
+        (0, (0, 0), 1, Disposition::Kept),
     ];
-    for (others, told, needed, fate) in rows {
+    for (others, told, needed, disposition) in rows {
         assert_eq!(
-            Fate::of(others, told, needed),
-            fate,
+            Disposition::of(others, told, needed),
+            disposition,
             "{others} others, {told:?}, {needed} needed"
         );
     }

@@ -25,17 +25,17 @@ use crate::wire::entropy::{LeavesCall, LeavesReply, decode_leaves};
 /// Records read at once.
 const PAGE: usize = 128;
 
-/// Sends all such copies, as far as the owners take them now. A node that is no member any more
-/// sends nothing: the members may have forgotten deletes since.
-pub(super) async fn give_owed(node: &NodeContext) {
+/// Tries to send all unsent copies. A former member sends nothing, because the members may have
+/// reaped tombstones since it left.
+pub(super) async fn send_unsent(node: &NodeContext) {
     let view = node.view.load();
-    let may_give = |ring: &&Arc<Ring>| ring.member(&view.me).is_some() && view.trusts_its_hints();
-    let Some(ring) = view.ring.as_ref().filter(may_give) else {
+    let may_send = |ring: &&Arc<Ring>| ring.member(&view.me).is_some() && view.trusts_its_hints();
+    let Some(ring) = view.ring.as_ref().filter(may_send) else {
         return;
     };
     for (partition, _) in view.retired().filter(|(_, unsent)| *unsent) {
-        match give(node, ring, partition).await {
-            // If the ring keeper cannot store it, the partition is given again.
+        match send_partition(node, ring, partition).await {
+            // If this is not saved, the partition is sent again.
             Ok(()) => drop(node.note(ring.epoch, partition, ReplicaEvent::Sent).await),
             Err(why) => {
                 debug!(node.log, "a partition is still to be given to its owners";
@@ -45,8 +45,12 @@ pub(super) async fn give_owed(node: &NodeContext) {
     }
 }
 
-/// One owner may be away: it gets it from the others.
-async fn give(node: &NodeContext, ring: &Ring, partition: Partition) -> Result<(), ExchangeError> {
+/// One owner may fail. It gets the records from the others.
+async fn send_partition(
+    node: &NodeContext,
+    ring: &Ring,
+    partition: Partition,
+) -> Result<(), ExchangeError> {
     let row = ring.placement(partition);
     if row.incoming.is_some() {
         return Err(ExchangeError::Moving);
@@ -56,7 +60,7 @@ async fn give(node: &NodeContext, ring: &Ring, partition: Partition) -> Result<(
     let ours = ours.ok_or(ExchangeError::NoDigests)?;
     let mut may_miss = usize::from(row.owners.len() > 1);
     for owner in &row.owners {
-        match give_to(node, ring, (partition, &ours), owner).await {
+        match send_to_owner(node, ring, (partition, &ours), owner).await {
             Err(_) if may_miss > 0 => may_miss -= 1,
             given => given?,
         }
@@ -64,7 +68,7 @@ async fn give(node: &NodeContext, ring: &Ring, partition: Partition) -> Result<(
     Ok(())
 }
 
-async fn give_to(
+async fn send_to_owner(
     node: &NodeContext,
     ring: &Ring,
     (partition, ours): (Partition, &LeafDigests),

@@ -263,7 +263,7 @@ async fn p1_what_nobody_has_pulled_is_given_to_the_owners_once() {
             .any(|it| it == (partition, true))
     );
     while unsent(a) > 0 {
-        give_owed(&a.context()).await;
+        send_unsent(&a.context()).await;
     }
     for node in [b, c] {
         assert_eq!(node.state(&key("k0")), Some(state(&[1])));
@@ -284,7 +284,7 @@ async fn what_is_owed_is_given_when_all_owners_but_one_take_it() {
             node.install(gone.clone()).await;
         }
         built(&nodes).await;
-        give_owed(&nodes[0].context()).await;
+        send_unsent(&nodes[0].context()).await;
         assert_eq!(unsent(&nodes[0]), left, "{silent:?}");
     }
 }
@@ -328,7 +328,7 @@ async fn p7_who_is_no_member_any_more_gives_nothing() {
         node.install(gone.clone()).await;
     }
     built(&nodes).await;
-    give_owed(&nodes[0].context()).await;
+    send_unsent(&nodes[0].context()).await;
     assert_eq!(unsent(&nodes[0]), 256);
     assert_eq!(nodes[1].state(&key("k0")), None);
 }

@@ -15,11 +15,11 @@ use crate::dynamo::ring::{Change, Ring};
 /// Attempts at a contested epoch before the request fails.
 const ATTEMPTS: u32 = 5;
 
-/// Asks for a change of the ring of this epoch; gives the epoch that it made.
+/// Proposes a change of the ring. Returns the new epoch.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<u64, Loss>")]
 pub struct ProposeChange {
-    /// The epoch of the ring that is to change; another one is not changed.
+    /// The epoch to change. The proposal fails if the ring has another one.
     pub epoch: u64,
     /// The requested change.
     pub change: Change,

@@ -1,5 +1,5 @@
-//! Nodes that greet each other check each other: whether the other one is the process that it says
-//! it is, and whether its store has gone back in time.
+//! The checks in a greeting: whether the other node is the process that it claims to be, and
+//! whether its store was rolled back.
 
 use actix::fut;
 use actix::prelude::{
@@ -38,7 +38,7 @@ pub struct Unrecognised;
 impl Lifecycle {
     /// After a change of address, checks whether the original process still answers at the old one.
     /// If so, this data directory is a copy, and the node sends no greeting.
-    pub(super) fn look_for_the_original(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn check_for_original(&mut self, ctx: &mut Context<Self>) {
         let ring = self.ring.clone();
         let known = ring.as_ref().and_then(|ring| ring.member(&self.me.id));
         let is_elsewhere = |known: &&Member| {
@@ -50,7 +50,7 @@ impl Lifecycle {
             return self.begin(ctx);
         };
         let (peers, cluster) = (self.node.peers.clone(), ring.cluster);
-        let life = self.starts.own().life;
+        let life = self.rollback.own().life;
         let looking = async move {
             let found = match who_answers(&peers, cluster, &known, life).await {
                 Answerer::Untold => {
@@ -74,7 +74,7 @@ impl Lifecycle {
     }
 
     /// The member that a greeting claims to be, if its process or its address is new.
-    fn doubted(&self, call: &HelloCall) -> Option<(ClusterId, Member)> {
+    fn claimed_member(&self, call: &HelloCall) -> Option<(ClusterId, Member)> {
         let (from, ring) = (&call.hello.from, self.ring.as_ref()?);
         let known = ring.member(&from.id)?;
         let is_of_ring = call
@@ -98,21 +98,21 @@ impl Lifecycle {
                 epoch, outdated, ..
             } = &mut refusal
             {
-                let is_old = self.starts.note(data_id, boot, store).is_some();
+                let is_old = self.rollback.note(data_id, boot, store).is_some();
                 *outdated = is_old || *epoch <= self.node.view.load().reaped;
             }
             return HelloReply::Refused(refusal);
         }
-        let rolled_back = self.starts.note(data_id, boot, store);
+        let rolled_back = self.rollback.note(data_id, boot, store);
         self.programs.insert(hello.from.id.clone(), call.program);
         self.processes.insert(hello.from.id.clone(), boot.life);
         self.announce(&hello.from);
-        self.happened(LifecycleEvent::Heard(Box::new(hello)), ctx);
+        self.handle_event(LifecycleEvent::Heard(Box::new(hello)), ctx);
         HelloReply::Hello {
             hello: Box::new(self.life.hello()),
             rolled_back,
             program: Some(Program::own()),
-            boot: Some(self.starts.own()),
+            boot: Some(self.rollback.own()),
             forgetful: self.node.view.load().forgetful,
         }
     }
@@ -127,8 +127,8 @@ impl Lifecycle {
         self.node.ring_keeper.do_send(Announced { id, addresses });
     }
 
-    /// Whether a node that answers as a member is that member: it answers at the member's address,
-    /// or is the process that has greeted as it.
+    /// Whether the replying node is the member that it claims to be. It must reply at the member's
+    /// address, or be the process that last greeted under that name.
     fn recognises(&mut self, address: &str, from: &Member, boot: Option<Boot>) -> bool {
         let ring = self.ring.clone();
         let known = ring.as_ref().and_then(|ring| ring.member(&from.id));
@@ -143,13 +143,18 @@ impl Lifecycle {
         }
         self.processes.insert(from.id.clone(), boot.life);
         // A rolled-back node learns of its rollback when it sends a greeting.
-        self.starts.note(from.data_id, boot, &self.node.store);
+        self.rollback.note(from.data_id, boot, &self.node.store);
         true
     }
 
     /// Acts on another node's check of this start. `renew` is the boot number to continue with
     /// after a rollback, and `heard` is that node's epoch.
-    fn judged(&mut self, renew: Option<u64>, heard: Option<EpochHeard>, ctx: &mut Context<Self>) {
+    fn on_verdict(
+        &mut self,
+        renew: Option<u64>,
+        heard: Option<EpochHeard>,
+        ctx: &mut Context<Self>,
+    ) {
         let Some(boot) = renew else {
             if let Some(heard) = heard.filter(|_| self.node.view.load().forgetful) {
                 self.node.ring_keeper.do_send(heard);
@@ -157,7 +162,7 @@ impl Lifecycle {
             return;
         };
         let (store, keeper) = (self.node.store.clone(), self.node.ring_keeper.clone());
-        let is_news = self.starts.goes_back();
+        let is_news = self.rollback.note_rollback();
         let renewing = async move {
             // The rollback is stored first, so that a crash cannot lose it.
             let noted = !is_news || matches!(keeper.send(BeginRecovery).await, Ok(Ok(())));
@@ -169,19 +174,19 @@ impl Lifecycle {
         };
         ctx.spawn(renewing.into_actor(self).map(move |renewed, act, _| {
             if renewed {
-                act.starts.renewed(boot);
+                act.rollback.renewed(boot);
             } else {
-                act.starts.not_renewed();
+                act.rollback.not_renewed();
             }
         }));
     }
 
-    fn turned_down(&mut self, address: &str, why: Refusal, ctx: &mut Context<Self>) {
+    fn refused_by(&mut self, address: &str, why: Refusal, ctx: &mut Context<Self>) {
         match &why {
             Refusal::Departed { outdated, .. } => self.dismissed(*outdated, ctx),
-            Refusal::NameContested { .. } => self.starts.contested(self.started.elapsed()),
-            // Only a member is believed, lest a copy that others run turns the original away.
-            why if why.is_of_copy() && !self.is_members(address) => {
+            Refusal::NameContested { .. } => self.rollback.contested(self.started.elapsed()),
+            // Only a member is trusted here. Otherwise a copy could make the original exit.
+            why if why.is_of_copy() && !self.is_member_address(address) => {
                 warn!(self.node.log, "a node that is no member takes this one for a copy";
                     "quorate.address.peer" => address, "error.message" => %why);
                 return;
@@ -192,10 +197,10 @@ impl Lifecycle {
             | Refusal::OtherCluster { .. }
             | Refusal::NotEmpty { .. } => {}
         }
-        self.happened(LifecycleEvent::Refused(why), ctx);
+        self.handle_event(LifecycleEvent::Refused(why), ctx);
     }
 
-    fn is_members(&self, address: &str) -> bool {
+    fn is_member_address(&self, address: &str) -> bool {
         let mut members = self.ring.iter().flat_map(|ring| &ring.members);
         members.any(|member| member.addresses.peer == address)
     }
@@ -204,12 +209,12 @@ impl Lifecycle {
     /// tombstones may have been reaped since.
     fn dismissed(&mut self, outdated: bool, ctx: &mut Context<Self>) {
         if !outdated {
-            return self.starts.dismissed();
+            return self.rollback.dismissed();
         }
         let discarding = self.node.store.send(DiscardHints).into_actor(self);
         ctx.spawn(discarding.map(|discarded, act, _| {
             if matches!(discarded, Ok(Ok(()))) {
-                act.starts.dismissed();
+                act.rollback.dismissed();
             }
         }));
     }
@@ -219,7 +224,7 @@ impl Handler<Greet> for Lifecycle {
     type Result = ResponseActFuture<Self, HelloReply>;
 
     fn handle(&mut self, Greet(call): Greet, ctx: &mut Context<Self>) -> Self::Result {
-        let Some((cluster, known)) = self.doubted(&call) else {
+        let Some((cluster, known)) = self.claimed_member(&call) else {
             return Box::pin(fut::ready(self.greeted(call, ctx)));
         };
         let (peers, life) = (self.node.peers.clone(), call.boot.life);
@@ -234,9 +239,9 @@ impl Handler<Greet> for Lifecycle {
                 process: life,
                 at,
                 copied: call.copied,
-                is_older: act.starts.is_older(known.data_id, call.boot),
+                is_older: act.rollback.is_older(known.data_id, call.boot),
             };
-            let is_copy = act.starts.copied().is_some();
+            let is_copy = act.rollback.copied().is_some();
             if let Err(refusal) = act.life.judge_process(&known, claimant, answerer, is_copy) {
                 warn!(act.node.log, "unknown process uses a member's name";
                     "quorate.peer" => %known.id, "quorate.address.peer" => at,
@@ -272,11 +277,11 @@ impl Handler<Greeted> for Lifecycle {
                     epoch: ring.epoch,
                     forgetful,
                 });
-                let renew = self.starts.judged(by, greeted.boot, rolled_back);
-                self.judged(renew, heard, ctx);
-                self.happened(LifecycleEvent::Heard(hello), ctx);
+                let renew = self.rollback.on_verdict(by, greeted.boot, rolled_back);
+                self.on_verdict(renew, heard, ctx);
+                self.handle_event(LifecycleEvent::Heard(hello), ctx);
             }
-            Ok(HelloReply::Refused(why)) => self.turned_down(address, why, ctx),
+            Ok(HelloReply::Refused(why)) => self.refused_by(address, why, ctx),
             Err(_already_logged) => {}
         }
     }

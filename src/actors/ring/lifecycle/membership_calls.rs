@@ -5,7 +5,7 @@ use actix::prelude::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use slog::{debug, warn};
 
 use super::greetings::Greeted;
-use super::{HELLO_TIME, Happened, Lifecycle};
+use super::{EffectOutcome, HELLO_TIME, Lifecycle};
 use crate::actors::peers::client::{PeerClientError, To};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::CountOn;
@@ -16,32 +16,32 @@ use crate::wire::hello::{FoundReply, HelloCall, Program};
 use crate::wire::ring::decode_ring;
 
 impl Lifecycle {
-    /// A start that is in doubt is judged as it is.
-    pub(super) fn count_on_and_say_hello(&self, known: Vec<Member>, ctx: &mut Context<Self>) {
-        if self.starts.is_doubtful() {
-            return self.say_hello(&known, ctx);
+    /// Raises the boot number and greets. The number stays until the rollback check has ended.
+    pub(super) fn raise_boot_and_greet(&self, known: Vec<Member>, ctx: &mut Context<Self>) {
+        if self.rollback.is_doubtful() {
+            return self.greet(&known, ctx);
         }
         let counted = self.node.store.send(CountOn).into_actor(self);
         ctx.spawn(counted.map(move |counted, act, ctx| {
             if let Ok(Ok(number)) = counted {
-                act.starts.counted_on(number);
+                act.rollback.boot_raised(number);
             }
-            act.say_hello(&known, ctx);
+            act.greet(&known, ctx);
         }));
     }
 
-    fn say_hello(&self, known: &[Member], ctx: &mut Context<Self>) {
+    fn greet(&self, known: &[Member], ctx: &mut Context<Self>) {
         let mut addresses: Vec<&String> = known.iter().map(|m| &m.addresses.peer).collect();
         addresses.extend(&self.parts.seeds);
         addresses.sort_unstable();
         addresses.dedup();
         addresses.retain(|address| **address != self.me.addresses.peer);
-        let (hello, boot) = (self.life.hello(), self.starts.own());
+        let (hello, boot) = (self.life.hello(), self.rollback.own());
         let Ok(body) = rmp_serde::to_vec_named(&HelloCall {
             hello,
             boot,
             program: Some(Program::own()),
-            copied: self.starts.copied(),
+            copied: self.rollback.copied(),
         }) else {
             return;
         };
@@ -85,10 +85,10 @@ impl Lifecycle {
             let answer = match decoded(call.await) {
                 Ok(FoundReply::Promised) => Ok(()),
                 Ok(FoundReply::Refused(why)) => Err(why),
-                // It is asked again with the next hello.
+                // The next round of greetings asks again.
                 Err(_silent) => return,
             };
-            me.do_send(Happened(LifecycleEvent::FoundAnswered {
+            me.do_send(EffectOutcome(LifecycleEvent::FoundAnswered {
                 from: node.id,
                 attempt,
                 answer,

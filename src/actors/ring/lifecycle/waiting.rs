@@ -29,7 +29,7 @@ fn outcome(answer: &Result<HelloReply, PeerClientError>, greeter: &Member) -> Se
         }
         Err(PeerClientError::Refused { status: 426, .. }) => SeedOutcome::OtherProtocol,
         Err(PeerClientError::Refused { status: ..500, .. }) => SeedOutcome::Stranger,
-        // A node that goes down refuses too.
+        // A node that is shutting down refuses too.
         Err(
             PeerClientError::Refused { .. }
             | PeerClientError::Unreachable
@@ -42,14 +42,14 @@ fn outcome(answer: &Result<HelloReply, PeerClientError>, greeter: &Member) -> Se
 /// The last logged reason, and the next candidate.
 #[derive(Debug, Default)]
 pub(super) struct WaitLog {
-    told: Option<String>,
+    logged: Option<String>,
     waiting: Option<String>,
     since: Duration,
 }
 
 impl WaitLog {
     /// Returns each lasting reason for waiting once.
-    fn news(&mut self, life: &Life, now: Duration) -> Option<&str> {
+    fn reason_to_log(&mut self, life: &Life, now: Duration) -> Option<&str> {
         let waiting = life
             .waiting
             .as_ref()
@@ -58,25 +58,25 @@ impl WaitLog {
             (self.waiting, self.since) = (waiting.cloned(), now);
         }
         let has_settled = now.saturating_sub(self.since) >= SETTLED;
-        if waiting.is_none() || !has_settled || self.waiting == self.told {
+        if waiting.is_none() || !has_settled || self.waiting == self.logged {
             return None;
         }
-        self.told.clone_from(&self.waiting);
-        self.told.as_deref()
+        self.logged.clone_from(&self.waiting);
+        self.logged.as_deref()
     }
 }
 
 impl Lifecycle {
     /// Publishes the current state.
-    pub(super) fn show(&mut self) {
+    pub(super) fn publish_state(&mut self) {
         let life = Life {
             state: self.life.state(),
             waiting: self.life.waiting_for(),
             programs: self.programs.clone(),
-            vouched_by: self.starts.vouched_by(),
+            vouched_by: self.rollback.vouched_by(),
             processes: self.processes.clone(),
         };
-        if let Some(waiting) = self.wait_log.news(&life, self.started.elapsed()) {
+        if let Some(waiting) = self.wait_log.reason_to_log(&life, self.started.elapsed()) {
             info!(self.node.log, "waiting to found or join a cluster";
                 "event.action" => "waiting", "quorate.waiting_for" => waiting);
         }
@@ -102,7 +102,7 @@ impl Lifecycle {
             None => {}
         }
         let address = address.to_owned();
-        self.happened(LifecycleEvent::Greeted { address, outcome }, ctx);
+        self.handle_event(LifecycleEvent::Greeted { address, outcome }, ctx);
     }
 }
 
@@ -128,7 +128,7 @@ mod tests {
             (21_000, NodeState::Pending, "7 partitions", None),
             (29_000, NodeState::Pending, "7 partitions", None),
         ];
-        for (at, state, waiting, news) in rows {
+        for (at, state, waiting, reason_to_log) in rows {
             let life = Life {
                 state,
                 waiting: Some(waiting.to_owned()),
@@ -136,8 +136,8 @@ mod tests {
                 vouched_by: None,
                 processes: BTreeMap::new(),
             };
-            let told = log.news(&life, Duration::from_millis(at));
-            assert_eq!(told, news, "after {at} ms");
+            let logged = log.reason_to_log(&life, Duration::from_millis(at));
+            assert_eq!(logged, reason_to_log, "after {at} ms");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Stores the last epoch in which this node agreed that deletes be forgotten. A node that has left
-//! before that epoch may still keep deleted values for others, and has to discard them.
+//! Stores the last epoch in which this node agreed to reap tombstones. A node that left before that
+//! epoch may hold hints with deleted values, and must discard them.
 
 use actix::prelude::{Context, Handler, Message};
 
@@ -8,11 +8,11 @@ use crate::actors::view::ring_view::{KeeperError, View};
 
 pub(super) const META_REAPED: &str = "reaped";
 
-/// This node agrees that deletes be forgotten under the ring of this epoch. Durable when answered.
+/// This node agrees to reap tombstones in an epoch. Durable when answered.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Result<(), KeeperError>")]
 pub struct Forgetting {
-    /// Which.
+    /// The epoch.
     pub epoch: u64,
 }
 

@@ -15,38 +15,38 @@ use crate::storage::{Engine, EngineError};
 use crate::wire::transfer::FlipReply;
 
 pub(super) const META_REPLICAS: &str = "replicas";
-/// The notes of version 0.1.0, which are read once.
+/// The metadata keys of version 0.1.0, which are read once.
 pub(super) const META_MOVES: &str = "moves";
 const META_RECOVERY: &str = "recovery";
 const META_COPIES: &str = "returning";
 
-/// Something has happened to this node's copy of a partition. Durable when answered.
+/// An event of this node's replica of a partition. Durable when answered.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Result<(), KeeperError>")]
 pub struct CopyChanged {
     /// The epoch under which it happened.
     pub epoch: u64,
-    /// Which partition.
+    /// The partition.
     pub partition: Partition,
-    /// What.
+    /// The event.
     pub event: ReplicaEvent<'static>,
 }
 
-/// Asks this node, as an old owner, to serve no more reads of a partition.
+/// Asks this node, as a previous owner, to refuse reads of a partition.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Result<FlipReply, KeeperError>")]
 pub struct Flip {
     /// The epoch of the move.
     pub epoch: u64,
-    /// Which partition.
+    /// The partition.
     pub partition: Partition,
     /// Whether the new owner has pulled it from this node.
     pub pulled: bool,
 }
 
-/// The store has gone back in time: every partition of this node is to be discarded and pulled
-/// from its other owners, it serves none that is moving, and gives no vote for as long as it may
-/// have forgotten one. Durable when answered.
+/// The store was rolled back. The node must discard its partitions and pull them from the other
+/// owners. It serves no moving partition, and does not vote while it may have lost a vote. Durable
+/// when answered.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Result<(), KeeperError>")]
 pub struct BeginRecovery;
@@ -115,7 +115,7 @@ impl StoredReplicas {
         ReplicaState::Held(records, reads)
     }
 
-    /// From what version 0.1.0 has stored in three notes.
+    /// Converts the three metadata records of version 0.1.0.
     fn of_old_notes(engine: &dyn Engine, ring: &Ring, view: &View) -> Result<Self, RestoreError> {
         #[derive(Default, Deserialize)]
         struct Moves {
@@ -168,7 +168,7 @@ impl StoredReplicas {
     }
 }
 
-/// Reads the states back into a view that has its ring.
+/// Loads the states into a view that already has its ring.
 pub(super) fn restore(engine: &dyn Engine, view: &mut View) -> Result<(), RestoreError> {
     let Some(ring) = view.ring.clone() else {
         return Ok(());
@@ -201,7 +201,7 @@ pub(super) fn note(view: &View) -> (&'static str, Option<Vec<u8>>) {
 }
 
 impl RingKeeper {
-    /// Stores the states of a view, and only then shows it.
+    /// Saves the states of a view, and then publishes it.
     fn publish_stored<R: 'static>(&self, view: View, reply: R) -> Reply<R> {
         self.stored(vec![note(&view)], move |act| {
             let was_recovering = act.view().recovering().next().is_some();

@@ -1,5 +1,5 @@
-//! Whether this node may vote on the next ring. A store that has gone back in time may have
-//! forgotten votes, so the node is suspended. That is stored before anything else is done about it.
+//! Whether this node may vote on the next ring. A rolled-back store may have lost votes, so voting
+//! is suspended. The suspension is saved before recovery begins.
 
 use std::sync::Arc;
 
@@ -21,9 +21,9 @@ const META_SUSPENSION: &str = "silence";
 pub struct EpochHeard {
     /// The reporting node.
     pub from: NodeId,
-    /// Which.
+    /// Its epoch.
     pub epoch: u64,
-    /// Whether it has forgotten promises itself.
+    /// Whether it has lost promises too.
     pub forgetful: bool,
 }
 

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::LifecycleMachine;
 use super::hello::{Hello, Refusal, same_node};
-use super::limits::CLAIM;
+use super::limits::CLAIM_TIME;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Member;
 
@@ -34,7 +34,7 @@ pub enum Answerer {
     Nobody,
 }
 
-/// How the data directory of a node was copied, until all members have met it again.
+/// How a node's data directory was copied. It matters until all members have checked the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Copied {
@@ -44,7 +44,7 @@ pub enum Copied {
     InUse,
     /// A member has refused it.
     Refused,
-    /// After that, an operator has said that it takes the place of the original.
+    /// An operator has confirmed that the refused copy replaces the original.
     Accepted,
 }
 
@@ -65,7 +65,7 @@ impl Copied {
 /// A process that greets as a member.
 #[derive(Debug, Clone, Copy)]
 pub struct Claimant<'a> {
-    /// Which.
+    /// The process number.
     pub process: u64,
     /// Its peer address.
     pub at: &'a str,
@@ -78,16 +78,17 @@ pub struct Claimant<'a> {
 /// Other data directories and processes that use a member's name.
 #[derive(Debug, Default)]
 pub(super) struct Claims {
-    /// The last data directory that wanted each name, and since when.
+    /// The last data directory that claimed each name, and the time of its first claim.
     heard: BTreeMap<NodeId, (u64, Duration)>,
-    /// The last process that greeted as each member from elsewhere, and since when that was silent.
+    /// The last process that greeted as each member from a new address, and the time of its first
+    /// claim.
     moved: BTreeMap<NodeId, (u64, Duration)>,
-    /// Whether the members are finding out about this node's own claim.
+    /// Whether the members are checking this node's own claim.
     pub(super) own: bool,
 }
 
 /// The time of this claimant's first claim to the name.
-fn since_when(
+fn first_claim(
     claims: &mut BTreeMap<NodeId, (u64, Duration)>,
     name: &NodeId,
     claimant: u64,
@@ -127,15 +128,15 @@ impl LifecycleMachine {
         if is_silent && may_be_outdated && !is_accepted {
             return Err(Refusal::Outdated { name, last_at: at });
         }
-        let since = since_when(&mut self.claims.moved, &name, claimant.process, self.now);
-        if is_silent && self.now.saturating_sub(since) < CLAIM {
+        let since = first_claim(&mut self.claims.moved, &name, claimant.process, self.now);
+        if is_silent && self.now.saturating_sub(since) < CLAIM_TIME {
             return Err(Refusal::NameContested { name, holder: at });
         }
         self.claims.moved.remove(&name);
         Ok(())
     }
 
-    /// Judges a greeting under the name of a member with another data directory.
+    /// Checks a greeting that uses a member's name with another data directory.
     pub(super) fn judge_claim(&mut self, hello: &Hello, holder: &Member) -> Result<(), Refusal> {
         // A seed may be this node itself.
         if same_node(&hello.from, &self.me.member) {
@@ -147,12 +148,12 @@ impl LifecycleMachine {
             return Err(Refusal::NameTaken { name, holder: at });
         }
         let claimant = hello.from.data_id;
-        let since = since_when(&mut self.claims.heard, &name, claimant, self.now);
-        if self.seen.has_spoken(holder, since) {
+        let since = first_claim(&mut self.claims.heard, &name, claimant, self.now);
+        if self.seen.has_greeted(holder, since) {
             return Err(Refusal::NameTaken { name, holder: at });
         }
-        if self.now.saturating_sub(since) < CLAIM {
-            // The holder is greeted with the next tick, and answers if it is there.
+        if self.now.saturating_sub(since) < CLAIM_TIME {
+            // The next tick greets the holder, which answers if it is running.
             self.next_hello = self.now;
             return Err(Refusal::NameContested { name, holder: at });
         }
@@ -165,7 +166,7 @@ impl LifecycleMachine {
         let since = claim.filter(|c| c.0 == from.data_id).map(|c| c.1);
         let holder = self.member_of_name(&from.id);
         holder.zip(since).is_some_and(|(holder, since)| {
-            self.now.saturating_sub(since) >= CLAIM && !self.seen.has_spoken(holder, since)
+            self.now.saturating_sub(since) >= CLAIM_TIME && !self.seen.has_greeted(holder, since)
         })
     }
 

@@ -1,5 +1,5 @@
-//! How a cluster begins: the first by name of the NEW nodes that see each other founds it, with
-//! the promise of all of them, so that one set of nodes never founds two clusters.
+//! Founds a cluster. Among the NEW nodes that see each other, the first by name is the founder. It
+//! needs a promise from all of them, so one set of nodes never founds two clusters.
 //!
 //! This is safe because only the founder completes a founding, and only its latest attempt. A node
 //! stores one founding. It replaces it only when that one can never complete: the same founder
@@ -11,22 +11,22 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::hello::{FoundRefusal, Founding, Hello, same_node};
-use super::limits::{FOUNDER_PATIENCE, LOOK_AROUND};
+use super::limits::{DISCOVERY_TIME, PROMISE_TIMEOUT};
 use super::neighbours::Neighbours;
 use super::{Effect, LifecycleMachine};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{ClusterId, Member};
 
-/// The founding that a node has kept, and how far it is if it is its own.
+/// The founding that this node has promised, and its progress if this node is the founder.
 #[derive(Debug, Default)]
-pub(super) struct Pledge {
+pub(super) struct FoundingPromise {
     kept: Option<Founding>,
     promised: BTreeSet<NodeId>,
     asking_since: Option<Duration>,
     completed: bool,
 }
 
-impl Pledge {
+impl FoundingPromise {
     pub(super) fn from_disk(kept: Option<Founding>) -> Self {
         Self {
             kept,
@@ -38,7 +38,7 @@ impl Pledge {
         self.kept.as_ref()
     }
 
-    /// Its own founding, if it has one.
+    /// The founding, if this node is its founder.
     pub(super) fn own(&self, me: &Member) -> Option<&Founding> {
         self.kept.as_ref().filter(|f| f.is_by(me))
     }
@@ -72,14 +72,14 @@ impl Pledge {
         asked.names(me).then_some(()).ok_or(FoundRefusal::NotNamed)
     }
 
-    /// Whether this node founds, is not done, and has learned of a founder before it by name.
+    /// Whether this node gives up its unfinished founding for a founder with a smaller name.
     pub(super) fn yields_to(&self, me: &Member, other: &Founding) -> bool {
         self.own(me).is_some() && !self.completed && other.founder < me.id
     }
 
     /// Whether this node may adopt the ring of that cluster. After a promise it adopts no other
     /// ring while the founder may still rely on it.
-    pub(super) fn lets_take(&self, me: &Member, cluster: ClusterId, from: &Member) -> bool {
+    pub(super) fn may_adopt(&self, me: &Member, cluster: ClusterId, from: &Member) -> bool {
         match &self.kept {
             None => true,
             Some(kept) if kept.is_by(me) => !self.completed,
@@ -94,14 +94,14 @@ impl Pledge {
         own.filter(open).cloned().collect()
     }
 
-    /// Notes a promise.
+    /// Records a promise.
     pub(super) fn promised_by(&mut self, from: &NodeId, attempt: u64) {
         if self.kept.as_ref().is_some_and(|f| f.attempt == attempt) {
             self.promised.insert(from.clone());
         }
     }
 
-    /// The node's own founding when all have promised, once.
+    /// Returns this node's own founding once, when all have promised.
     pub(super) fn complete(&mut self, me: &Member) -> Option<Founding> {
         let done = self.own(me)?.clone();
         if self.completed || !self.missing(me).is_empty() {
@@ -111,8 +111,7 @@ impl Pledge {
         Some(done)
     }
 
-    /// The next attempt without a node that has been silent for too long, if enough others are
-    /// there.
+    /// The next attempt without the silent nodes, after a timeout and if enough nodes remain.
     pub(super) fn revised(
         &mut self,
         now: Duration,
@@ -124,7 +123,7 @@ impl Pledge {
         let own = self.own(me).filter(|_| !self.completed)?;
         let is_gone = |m: &Member| visible.iter().all(|v| !same_node(v, m));
         let waits_for_the_gone = self.missing(me).iter().any(is_gone);
-        let patient = now.saturating_sub(since) < FOUNDER_PATIENCE;
+        let patient = now.saturating_sub(since) < PROMISE_TIMEOUT;
         if patient || !waits_for_the_gone || visible.len() < expect {
             return None;
         }
@@ -148,19 +147,19 @@ fn given_up(kept: &Founding, seen: &Neighbours) -> bool {
 impl LifecycleMachine {
     pub(super) fn found(&mut self, asks: bool, out: &mut Vec<Effect>) {
         let me = &self.me.member;
-        let mut visible = self.seen.new_ones(self.now);
+        let mut visible = self.seen.new_nodes(self.now);
         visible.push(me.clone());
         visible.sort_by(|a, b| a.id.cmp(&b.id));
         // Without an expected size, no new founding begins.
         let expect = self.expect().unwrap_or(usize::MAX);
         if visible.len() >= expect && self.may_found(&visible) {
             self.keep(self.first_founding(visible), out);
-        } else if let Some(next) = self.pledge.revised(self.now, me, visible, expect) {
+        } else if let Some(next) = self.promise.revised(self.now, me, visible, expect) {
             self.keep(next, out);
         }
         self.complete(out);
-        let of = self.pledge.missing(&self.me.member);
-        if let Some(founding) = self.pledge.own(&self.me.member).cloned()
+        let of = self.promise.missing(&self.me.member);
+        if let Some(founding) = self.promise.own(&self.me.member).cloned()
             && asks
             && !of.is_empty()
         {
@@ -169,13 +168,13 @@ impl LifecycleMachine {
     }
 
     fn may_found(&self, visible: &[Member]) -> bool {
-        let looked_around = self.me.seeds == 0 || self.now >= LOOK_AROUND;
+        let looked_around = self.me.seeds == 0 || self.now >= DISCOVERY_TIME;
         let begun = |h: &Hello| h.ring.is_some() || h.founding.is_some();
         let first = visible.first().map(|m| &m.id);
         looked_around
             && self.permitted.found
             && !self.ring_heard
-            && self.pledge.kept().is_none()
+            && self.promise.kept().is_none()
             && first == Some(&self.me.member.id)
             && !self.seen.fresh(self.now).any(begun)
     }
@@ -191,18 +190,18 @@ impl LifecycleMachine {
     }
 
     fn keep(&mut self, founding: Founding, out: &mut Vec<Effect>) {
-        self.pledge.keep(founding.clone());
+        self.promise.keep(founding.clone());
         out.push(Effect::KeepFounding(founding));
     }
 
     pub(super) fn yield_to(&mut self, other: Founding, out: &mut Vec<Effect>) {
-        if self.ring.is_none() && self.pledge.yields_to(&self.me.member, &other) {
+        if self.ring.is_none() && self.promise.yields_to(&self.me.member, &other) {
             self.keep(other, out);
         }
     }
 
     fn complete(&mut self, out: &mut Vec<Effect>) {
-        if let Some(done) = self.pledge.complete(&self.me.member) {
+        if let Some(done) = self.promise.complete(&self.me.member) {
             out.push(Effect::InstallFirstRing(done.change()));
         }
     }
@@ -211,9 +210,9 @@ impl LifecycleMachine {
         let answer = if self.ring.is_some() || self.ring_heard {
             Err(FoundRefusal::RingExists)
         } else {
-            self.pledge.judge(&self.me.member, &asked, &self.seen)
+            self.promise.judge(&self.me.member, &asked, &self.seen)
         };
-        if answer.is_ok() && self.pledge.kept() != Some(&asked) {
+        if answer.is_ok() && self.promise.kept() != Some(&asked) {
             self.keep(asked, out);
         }
         out.push(Effect::AnswerFounder(answer));
@@ -230,7 +229,7 @@ impl LifecycleMachine {
             return;
         }
         match answer {
-            Ok(()) => self.pledge.promised_by(from, attempt),
+            Ok(()) => self.promise.promised_by(from, attempt),
             Err(FoundRefusal::Promised(other)) => self.yield_to(*other, out),
             Err(FoundRefusal::RingExists | FoundRefusal::NotNamed) => {}
         }
@@ -290,12 +289,12 @@ mod tests {
         ];
         for (kept, heard, asked, promised) in cases {
             let row = format!("{kept:?}, {heard:?}, {asked:?}");
-            let pledge = Pledge::from_disk(kept.cloned());
+            let promise = FoundingPromise::from_disk(kept.cloned());
             let mut seen = Neighbours::default();
             if let Some(keeps) = heard {
                 seen.note(Duration::ZERO, hello("n2", keeps));
             }
-            let answer = pledge.judge(&member("n3"), &asked, &seen);
+            let answer = promise.judge(&member("n3"), &asked, &seen);
             let kept = kept.map(|k| FoundRefusal::Promised(Box::new(k.clone())));
             assert_eq!(answer.err(), kept.filter(|_| !promised), "{row}");
         }
@@ -303,24 +302,24 @@ mod tests {
 
     #[test]
     fn a_founding_that_does_not_name_this_data_directory_is_not_promised() {
-        let pledge = Pledge::default();
+        let promise = FoundingPromise::default();
         let mut asked = by(&["n1", "n3"], 1);
         asked.members[1].data_id = 99;
         for asked in [asked, by(&["n1", "n2"], 1)] {
-            let answer = pledge.judge(&member("n3"), &asked, &Neighbours::default());
+            let answer = promise.judge(&member("n3"), &asked, &Neighbours::default());
             assert_eq!(answer, Err(FoundRefusal::NotNamed));
         }
     }
 
     #[test]
     fn a_completed_founding_yields_to_nobody() {
-        let mut pledge = Pledge::from_disk(Some(by(&["n3"], 1)));
+        let mut promise = FoundingPromise::from_disk(Some(by(&["n3"], 1)));
         let (me, n1) = (member("n3"), by(&["n1", "n3"], 1));
-        assert!(pledge.yields_to(&me, &n1));
-        assert_eq!(pledge.complete(&me), Some(by(&["n3"], 1)));
-        assert!(!pledge.yields_to(&me, &n1));
-        assert!(!pledge.lets_take(&me, n1.cluster, &member("n1")));
-        assert_eq!(pledge.complete(&me), None);
+        assert!(promise.yields_to(&me, &n1));
+        assert_eq!(promise.complete(&me), Some(by(&["n3"], 1)));
+        assert!(!promise.yields_to(&me, &n1));
+        assert!(!promise.may_adopt(&me, n1.cluster, &member("n1")));
+        assert_eq!(promise.complete(&me), None);
     }
 
     #[test]
@@ -337,10 +336,10 @@ mod tests {
             (Some(&founding), other, namesake, false),
         ];
         for (kept, cluster, from, takes) in cases {
-            let pledge = Pledge::from_disk(kept.cloned());
+            let promise = FoundingPromise::from_disk(kept.cloned());
             let row = format!("{kept:?} {cluster} {}", from.id);
             assert_eq!(
-                pledge.lets_take(&member("n3"), cluster, &from),
+                promise.may_adopt(&member("n3"), cluster, &from),
                 takes,
                 "{row}"
             );
@@ -350,12 +349,12 @@ mod tests {
     #[test]
     fn only_promises_of_the_latest_attempt_count_and_all_are_needed() {
         let me = member("n1");
-        let mut pledge = Pledge::from_disk(Some(by(&["n1", "n2", "n3"], 2)));
-        pledge.promised_by(&id("n2"), 2);
-        pledge.promised_by(&id("n3"), 1);
-        assert_eq!(pledge.complete(&me), None);
-        assert_eq!(pledge.missing(&me), [member("n3")]);
-        pledge.promised_by(&id("n3"), 2);
-        assert!(pledge.complete(&me).is_some());
+        let mut promise = FoundingPromise::from_disk(Some(by(&["n1", "n2", "n3"], 2)));
+        promise.promised_by(&id("n2"), 2);
+        promise.promised_by(&id("n3"), 1);
+        assert_eq!(promise.complete(&me), None);
+        assert_eq!(promise.missing(&me), [member("n3")]);
+        promise.promised_by(&id("n3"), 2);
+        assert!(promise.complete(&me).is_some());
     }
 }

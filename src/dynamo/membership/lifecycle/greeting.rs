@@ -1,12 +1,12 @@
 //! Greetings: which nodes are admitted, their effect, and which refusals are fatal.
 
 use super::hello::{Hello, Refusal, RingStamp};
-use super::limits::{STARTING, YOUNG};
+use super::limits::{SETTLING_TIME, STARTING};
 use super::{Effect, LifecycleMachine};
 use crate::dynamo::ring::{Departed, Member};
 
 impl LifecycleMachine {
-    /// What this node says of itself.
+    /// This node's greeting.
     #[must_use]
     pub fn hello(&self) -> Hello {
         Hello {
@@ -16,9 +16,9 @@ impl LifecycleMachine {
                 cluster: r.cluster,
                 epoch: r.epoch,
             }),
-            founding: self.pledge.kept().cloned(),
+            founding: self.promise.kept().cloned(),
             pulled: self.pulled,
-            news: self.seen.new_ones(self.now),
+            news: self.seen.new_nodes(self.now),
             fresh: self.me.fresh,
         }
     }
@@ -26,7 +26,7 @@ impl LifecycleMachine {
     /// Accepts or refuses a greeting.
     ///
     /// # Errors
-    /// [`Refusal`], which ends a node that starts under a name or in a cluster that is not its own.
+    /// [`Refusal`] if the node uses another node's name, belongs to another cluster, or has left.
     pub fn admit(&mut self, hello: &Hello) -> Result<(), Refusal> {
         let from = &hello.from;
         let cluster = self.ring.as_ref().map(|r| r.cluster);
@@ -45,17 +45,17 @@ impl LifecycleMachine {
         }
     }
 
-    /// Whether the data directory was a member's that is none any more.
+    /// The former member with this data directory.
     fn gone(&self, from: &Member) -> Option<&Departed> {
         let ring = self.ring.as_ref()?;
         ring.departed(&from.id, from.data_id)
     }
 
-    /// The node that has this one's name and another data directory. A young node leaves it to the
-    /// other one to insist, which may have been there first.
+    /// The node with the same name and another data directory. A node that has just started does
+    /// not defend its own name, because the other node may have been first.
     fn holder_of_name(&self, from: &Member) -> Option<&Member> {
         let in_ring = self.member_of_name(&from.id);
-        let me = Some(&self.me.member).filter(|_| self.now >= YOUNG);
+        let me = Some(&self.me.member).filter(|_| self.now >= SETTLING_TIME);
         let heard = self.seen.fresh(self.now).map(|h| &h.from);
         let heard = heard.filter(|m| m.addresses.peer != from.addresses.peer);
         let others = me.into_iter().chain(heard).find(|m| m.id == from.id);
@@ -90,7 +90,7 @@ impl LifecycleMachine {
         if let Some(theirs) = hello.ring {
             let newer = match &self.ring {
                 Some(own) => own.epoch < theirs.epoch,
-                None => self.pledge.lets_take(me, theirs.cluster, &hello.from),
+                None => self.promise.may_adopt(me, theirs.cluster, &hello.from),
             };
             if newer {
                 self.ring_heard = true;
@@ -105,13 +105,13 @@ impl LifecycleMachine {
         }
     }
 
-    /// A name that is taken ends a node that is not in a ring; the wrong cluster is only noted
-    /// while the node starts, since its own may yet answer.
+    /// A taken name is fatal for a node that is not a member. A refusal by another cluster counts
+    /// only during startup, and is deferred, because this node's own cluster may still answer.
     pub(super) fn refused(&mut self, refusal: Refusal, out: &mut Vec<Effect>) {
         match refusal {
             Refusal::NameTaken { .. } | Refusal::NameContested { .. } if self.is_member() => {}
             Refusal::NameContested { .. } => {
-                // Only a node that has a ring answers so.
+                // Only a node with a ring sends this refusal.
                 self.ring_heard = true;
                 self.claims.own = true;
             }
@@ -131,7 +131,7 @@ impl LifecycleMachine {
     }
 
     pub(super) fn final_refusal(&mut self) -> Option<Refusal> {
-        if self.now < YOUNG {
+        if self.now < SETTLING_TIME {
             return None;
         }
         let refusal = self.refused.take()?;

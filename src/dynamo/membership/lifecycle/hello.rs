@@ -10,7 +10,7 @@ use crate::dynamo::ring::{Change, ClusterId, Departed, Departure, Member};
 /// The refusal for a removed node.
 pub const NO_MEMBER: &str = "its data directory is no member's any more";
 
-/// How far a node has come.
+/// The lifecycle state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum NodeState {
@@ -35,12 +35,12 @@ impl fmt::Display for NodeState {
     }
 }
 
-/// Which ring a node has.
+/// Identifies a node's ring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingStamp {
-    /// Whose.
+    /// The cluster.
     pub cluster: ClusterId,
-    /// Which.
+    /// The epoch.
     pub epoch: u64,
 }
 
@@ -64,7 +64,7 @@ pub struct Hello {
     pub fresh: bool,
 }
 
-/// Why a greeting is not answered.
+/// Why a greeting is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
@@ -75,8 +75,8 @@ pub enum Refusal {
         /// The peer address of the node that has it.
         holder: String,
     },
-    /// A member has this name and another data directory, which this one may have lost. Whether
-    /// another process still answers for the name is being found out; ask again.
+    /// A member has this name and another data directory, which the caller may have lost. The check
+    /// whether that member still runs has not ended, so the caller must ask again.
     NameContested {
         /// The name.
         name: NodeId,
@@ -95,7 +95,7 @@ pub enum Refusal {
     Outdated {
         /// The member.
         name: NodeId,
-        /// The peer address at which it was last.
+        /// Its last known peer address.
         last_at: String,
     },
     /// The two belong to different clusters, which never merge.
@@ -105,11 +105,11 @@ pub enum Refusal {
         /// Its cluster.
         cluster: ClusterId,
     },
-    /// This data directory was a member's that is none any more.
+    /// This data directory belongs to a former member.
     Departed {
         /// Its name.
         name: NodeId,
-        /// How it went.
+        /// How it left.
         how: Departure,
         /// The epoch since which it is no member.
         epoch: u64,
@@ -117,8 +117,8 @@ pub enum Refusal {
         #[serde(default)]
         outdated: bool,
     },
-    /// It is no member, and its data directory holds records, which may be older than deletes that
-    /// the members have forgotten.
+    /// The node is not a member, and its data directory holds records. They may be older than
+    /// tombstones that were reaped.
     NotEmpty {
         /// Its name.
         name: NodeId,
@@ -126,7 +126,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Whether the node has done all that it was asked to do and ends in good order.
+    /// Whether the node has left or was replaced as planned, and exits normally.
     #[must_use]
     pub fn is_farewell(&self) -> bool {
         let good = [Departure::Left, Departure::Replaced];
@@ -199,7 +199,7 @@ pub struct Founding {
     pub founder: NodeId,
     /// Rises when the founder gives up on a node that does not answer.
     pub attempt: u64,
-    /// The new cluster; the same in all attempts of one founder, and in no other's.
+    /// The new cluster's id. It is unique to the founder, and the same in all its attempts.
     pub cluster: ClusterId,
     /// N.
     pub replicas: usize,
@@ -240,7 +240,7 @@ impl Founding {
     }
 }
 
-/// Whether the two are one node, wherever it listens.
+/// Whether both have the same name and data directory. Addresses may differ.
 pub(super) fn same_node(a: &Member, b: &Member) -> bool {
     a.id == b.id && a.data_id == b.data_id
 }

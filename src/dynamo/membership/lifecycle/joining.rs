@@ -1,7 +1,7 @@
 //! A node's steps in an existing ring: join, pull its new partitions, and finish the move.
 
 use super::hello::{NodeState, Refusal, same_node};
-use super::limits::{COURTESY, GAINERS_FIRST, LOOK_AROUND, pause};
+use super::limits::{DISCOVERY_TIME, GAINERS_FIRST, JOIN_ORDER_WAIT, pause};
 use super::{Effect, LifecycleMachine};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Change, Departed, Member, MemberChange, Ring};
@@ -41,7 +41,7 @@ impl LifecycleMachine {
         let change = if self.is_member() {
             self.may_retire(ring).then_some(Change::Retire)
         } else {
-            self.way_in(ring, out)
+            self.joining_change(ring, out)
         };
         if let Some(change) = change {
             self.proposing = true;
@@ -50,13 +50,13 @@ impl LifecycleMachine {
         }
     }
 
-    /// How a node that is no member becomes one: as the member that it was, at once, or once an
-    /// operator commits it.
-    fn way_in(&mut self, ring: &Ring, out: &mut Vec<Effect>) -> Option<Change> {
+    /// The change that makes this node a member: recovery of its old membership, a join, or a
+    /// staged join that an operator commits.
+    fn joining_change(&mut self, ring: &Ring, out: &mut Vec<Effect>) -> Option<Change> {
         let me = self.me.member.clone();
         let recovers = ring.member(&me.id).is_some();
         let waits = ring.is_moving() && !recovers;
-        if self.turned_away || self.is_staged() && !self.me.auto_commit {
+        if self.join_cancelled || self.is_staged() && !self.me.auto_commit {
             return None;
         }
         if waits || !self.is_my_turn(ring) {
@@ -84,19 +84,19 @@ impl LifecycleMachine {
 
     /// Whether the ring's staged changes make this node a member.
     pub(super) fn is_staged(&self) -> bool {
-        let mut staged = self.ring.iter().flat_map(|ring| to_come(ring));
+        let mut staged = self.ring.iter().flat_map(|ring| staged_joiners(ring));
         staged.any(|new| same_node(new, &self.me.member))
     }
 
-    /// How this node ceased to be a member, if it was one.
+    /// The record of this node's departure, if it is a former member.
     pub(super) fn departure(&self) -> Option<&Departed> {
         let me = &self.me.member;
         let ring = self.ring.as_ref()?;
         ring.departed(&me.id, me.data_id)
     }
 
-    /// Whether the move can end and this node is to propose it: at once if it gained something
-    /// itself, and else when those that did have had the time.
+    /// Whether this node should propose the end of the move. A node that gained partitions does so
+    /// at once, and the others after [`GAINERS_FIRST`].
     fn may_retire(&mut self, ring: &Ring) -> bool {
         let me = &self.me.member.id;
         let gainers = ring.gainers();
@@ -126,22 +126,23 @@ impl LifecycleMachine {
     /// Whether this node has the smallest name among the joining nodes, or has waited long enough
     /// for them. It first takes time to discover them.
     fn is_my_turn(&mut self, ring: &Ring) -> bool {
-        let line = self.seen.in_line(self.now);
+        let line = self.seen.joiners(self.now);
         let mut before = line.range(..self.me.member.id.clone());
-        if self.now < LOOK_AROUND {
+        if self.now < DISCOVERY_TIME {
             return false;
         }
-        let has_been = |id| ring.member(id).is_some() || to_come(ring).any(|new| new.id == *id);
+        let has_been =
+            |id| ring.member(id).is_some() || staged_joiners(ring).any(|new| new.id == *id);
         if before.all(has_been) {
             return true;
         }
         let since = *self.deferring_since.get_or_insert(self.now);
-        self.now.saturating_sub(since) >= COURTESY
+        self.now.saturating_sub(since) >= JOIN_ORDER_WAIT
     }
 }
 
 /// The nodes that become members by the staged changes.
-fn to_come(ring: &Ring) -> impl Iterator<Item = &Member> {
+fn staged_joiners(ring: &Ring) -> impl Iterator<Item = &Member> {
     ring.membership
         .staged
         .iter()

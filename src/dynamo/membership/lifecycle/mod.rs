@@ -32,29 +32,28 @@ use super::promise::Loss;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Change, ClusterId, Departure, Member, PlanError, Ring};
 use claims::Claims;
-use founding::Pledge;
+use founding::FoundingPromise;
 use hello::same_node;
-use limits::{CALM_HELLO, HELLO, pause};
+use limits::{HELLO_EVERY, IDLE_HELLO_EVERY, pause};
 use neighbours::Neighbours;
 use seeds::SeedOutcomes;
 
 /// A node's own identity and settings.
 #[derive(Debug, Clone)]
 pub struct Me {
-    /// Itself.
+    /// This node as a member.
     pub member: Member,
     /// How many addresses other than its own it was given to start from.
     pub seeds: usize,
-    /// With how many others it founds a cluster.
+    /// How many nodes it needs to found a cluster.
     pub expect: Expect,
     /// N of a cluster that it founds.
     pub replicas: usize,
-    /// Random: names the cluster if it founds one.
+    /// A random id for the cluster that it may found.
     pub cluster: ClusterId,
-    /// Whether its store holds no record: only then may it take a member's name, as that member
-    /// with a lost disk.
+    /// Whether its store is empty. Only then may it claim a member's name after a lost disk.
     pub fresh: bool,
-    /// Whether it becomes a member at once; else it is staged, and an operator commits it.
+    /// Whether it joins at once. Otherwise its join is staged, and an operator commits it.
     pub auto_commit: bool,
 }
 
@@ -76,7 +75,7 @@ pub enum LifecycleEvent {
     SeedsFound(BTreeMap<String, BTreeSet<String>>),
     /// An address was greeted.
     Greeted {
-        /// Which.
+        /// The address.
         address: String,
         /// The result.
         outcome: SeedOutcome,
@@ -101,7 +100,7 @@ pub enum LifecycleEvent {
         /// The epoch in which the move began.
         epoch: u64,
     },
-    /// Whether this node keeps anything for others that they have yet to get.
+    /// Whether this node holds undelivered hints.
     KeepsForOthers(bool),
     /// The number of owned partitions that must be recovered after the loss of the store.
     Recovering(usize),
@@ -127,7 +126,7 @@ impl Permission {
         found: true,
         join: true,
     };
-    /// Neither yet.
+    /// Neither is allowed yet.
     pub const NONE: Self = Self {
         found: false,
         join: false,
@@ -137,21 +136,21 @@ impl Permission {
 /// The actions for the caller, in order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
-    /// Send [`LifecycleMachine::hello`] to every seed and to these; feed each answer back.
+    /// Send [`LifecycleMachine::hello`] to every seed and to these nodes, and report each answer.
     SayHello {
         /// The members, and recently seen NEW nodes.
         known: Vec<Member>,
     },
-    /// Get this node's ring. A ring keeper that has a ring takes only newer ones of its cluster.
+    /// Fetch another node's ring. The ring keeper takes only newer rings of its own cluster.
     FetchRing {
         /// A node that has it.
         from: Member,
     },
-    /// Store the founding before anything that follows here.
+    /// Store the founding before carrying out the following effects.
     KeepFounding(Founding),
     /// Ask these nodes to promise the founding.
     AskToFound {
-        /// Which.
+        /// The founding.
         founding: Founding,
         /// The nodes that have not promised yet.
         of: Vec<Member>,
@@ -187,7 +186,7 @@ pub enum Effect {
 pub struct LifecycleMachine {
     me: Me,
     ring: Option<Arc<Ring>>,
-    pledge: Pledge,
+    promise: FoundingPromise,
     seen: Neighbours,
     seeds: SeedOutcomes,
     state: NodeState,
@@ -195,10 +194,10 @@ pub struct LifecycleMachine {
     now: Duration,
     dice: u64,
     next_hello: Duration,
-    /// No proposal before this.
+    /// The earliest time for the next proposal.
     not_before: Duration,
     proposing: bool,
-    /// Since when others in line have been let go first.
+    /// Since when this node has waited for joining nodes with smaller names.
     deferring_since: Option<Duration>,
     /// A ring exists, so nothing is founded any more.
     ring_heard: bool,
@@ -211,10 +210,10 @@ pub struct LifecycleMachine {
     permitted: Permission,
     /// It has asked to join since this start.
     asked: bool,
-    /// It has asked, and was sent away: it asks no more.
-    turned_away: bool,
-    /// It keeps something for others that they have yet to get.
-    keeps_for_others: bool,
+    /// Its join was reverted or cancelled, so it does not ask again.
+    join_cancelled: bool,
+    /// It holds undelivered hints.
+    holds_hints: bool,
     /// Since when the move under way could end.
     retirable_since: Option<Duration>,
 }
@@ -230,7 +229,7 @@ impl LifecycleMachine {
         let mut life = Self {
             me,
             ring: None,
-            pledge: Pledge::from_disk(founding),
+            promise: FoundingPromise::from_disk(founding),
             seen: Neighbours::default(),
             seeds: SeedOutcomes::default(),
             state: NodeState::New,
@@ -248,21 +247,21 @@ impl LifecycleMachine {
             recovering: 0,
             permitted: Permission::ALL,
             asked: false,
-            turned_away: false,
-            keeps_for_others: true,
+            join_cancelled: false,
+            holds_hints: true,
             retirable_since: None,
         };
         let effects = ring.map_or_else(Vec::new, |r| life.handle(LifecycleEvent::RingChanged(r)));
         (life, effects)
     }
 
-    /// How far this node has come.
+    /// This node's lifecycle state.
     #[must_use]
     pub fn state(&self) -> NodeState {
         self.state
     }
 
-    /// Takes an event and says what to do about it.
+    /// Handles an event, and returns the effects to carry out.
     pub fn handle(&mut self, event: LifecycleEvent) -> Vec<Effect> {
         let mut out = Vec::new();
         match event {
@@ -284,7 +283,7 @@ impl LifecycleMachine {
             LifecycleEvent::TransfersDone { epoch } => self.pulled = self.pulled.max(Some(epoch)),
             LifecycleEvent::Recovering(partitions) => self.recovering = partitions,
             LifecycleEvent::Permitted(permission) => self.permitted = permission,
-            LifecycleEvent::KeepsForOthers(keeps) => self.keeps_for_others = keeps,
+            LifecycleEvent::KeepsForOthers(keeps) => self.holds_hints = keeps,
             LifecycleEvent::Drain => self.draining = true,
         }
         self.show_state(&mut out);
@@ -293,7 +292,7 @@ impl LifecycleMachine {
 
     /// Schedules an early round of greetings, because two nodes do not know each other yet.
     pub fn greet_soon(&mut self) {
-        self.next_hello = self.next_hello.min(self.now + HELLO);
+        self.next_hello = self.next_hello.min(self.now + HELLO_EVERY);
     }
 
     fn show_state(&mut self, out: &mut Vec<Effect>) {
@@ -310,7 +309,7 @@ impl LifecycleMachine {
         if self.draining {
             return;
         }
-        if let Some(refusal) = self.final_refusal().or_else(|| self.farewell()) {
+        if let Some(refusal) = self.final_refusal().or_else(|| self.exit_reason()) {
             out.push(Effect::Exit(refusal));
             return;
         }
@@ -320,7 +319,7 @@ impl LifecycleMachine {
         }
         if now >= self.next_hello {
             let calm = self.state == NodeState::Ready && !self.is_moving();
-            self.next_hello = now + if calm { CALM_HELLO } else { HELLO };
+            self.next_hello = now + if calm { IDLE_HELLO_EVERY } else { HELLO_EVERY };
             let known = self.known();
             self.seeds.keep(&self.me.member, &known);
             out.push(Effect::SayHello { known });
@@ -354,14 +353,14 @@ impl LifecycleMachine {
         }
         self.ring = Some(ring);
         let is_out = !self.is_member() && !self.is_staged() && self.departure().is_none();
-        self.turned_away |= self.asked && was_in && is_out;
+        self.join_cancelled |= self.asked && was_in && is_out;
     }
 
     /// The reason for a former member to exit: at once if it was forgotten, otherwise after its
     /// hints are delivered.
-    fn farewell(&self) -> Option<Refusal> {
+    fn exit_reason(&self) -> Option<Refusal> {
         let gone = self.departure()?;
-        let waits = self.keeps_for_others && gone.how != Departure::Forgotten;
+        let waits = self.holds_hints && gone.how != Departure::Forgotten;
         (!waits).then(|| Refusal::departed(gone))
     }
 

@@ -9,7 +9,7 @@ use super::LifecycleMachine;
 use crate::dynamo::ring::Member;
 
 /// Seeds listed individually. The rest are counted.
-const MOST_TOLD: usize = 8;
+const MOST_LISTED: usize = 8;
 
 /// With how many NEW nodes, itself included, a node founds a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub enum SeedOutcome {
     OtherSecret,
     /// A node that speaks another version of the peer protocol.
     OtherProtocol,
-    /// A server, but no node that listens for other nodes.
+    /// A server that is not the peer listener of a node.
     Stranger,
     /// This node.
     Itself,
@@ -75,7 +75,7 @@ pub(super) struct SeedOutcomes {
 }
 
 impl SeedOutcomes {
-    /// Takes the seeds as they are now. The node does not greet its own address.
+    /// Replaces the seeds. The node does not greet its own address.
     pub(super) fn found(&mut self, seeds: BTreeMap<String, BTreeSet<String>>, own: &str) {
         self.addresses = seeds;
         self.outcomes.insert(own.to_owned(), SeedOutcome::Itself);
@@ -85,7 +85,7 @@ impl SeedOutcomes {
         self.outcomes.insert(address, outcome);
     }
 
-    /// Forgets the addresses that are greeted no more.
+    /// Drops the outcomes of addresses that are no longer greeted.
     pub(super) fn keep(&mut self, me: &Member, known: &[Member]) {
         let seeds = &self.addresses;
         let is_seed = |address: &String| seeds.values().any(|all| all.contains(address));
@@ -95,9 +95,8 @@ impl SeedOutcomes {
         });
     }
 
-    /// Whether one of the seeds is this node. A name that all nodes have in common may lead to this
-    /// one alone for a moment; so a seed that is the only one must be an address that no other
-    /// machine has.
+    /// Whether one of the seeds is this node. A host name that all nodes share may briefly resolve
+    /// to this node alone. A single seed therefore counts only if it is a loopback address.
     fn include_this_node(&self) -> bool {
         let many = self.addresses.len() > 1;
         self.addresses.values().any(|all| {
@@ -106,7 +105,7 @@ impl SeedOutcomes {
         })
     }
 
-    /// Nothing if it was not greeted yet.
+    /// The outcome of a seed; `None` if it was not greeted yet.
     fn outcome(&self, addresses: &BTreeSet<String>) -> Option<SeedOutcome> {
         if addresses.is_empty() {
             return Some(SeedOutcome::Nowhere);
@@ -116,7 +115,7 @@ impl SeedOutcomes {
     }
 }
 
-/// Of an address that a name was looked up to.
+/// Whether a resolved address is a loopback address.
 fn is_loopback(address: &str) -> bool {
     address.starts_with("127.") || address.starts_with("[::1]:")
 }
@@ -135,11 +134,11 @@ impl fmt::Display for SeedOutcomes {
             })
             .collect();
         told.sort_by_key(|(outcome, _)| Reverse(*outcome));
-        for (n, (outcome, place)) in told.iter().take(MOST_TOLD).enumerate() {
+        for (n, (outcome, place)) in told.iter().take(MOST_LISTED).enumerate() {
             let before = if n == 0 { ": " } else { "; " };
             write!(f, "{before}{place} {outcome}")?;
         }
-        match told.len().saturating_sub(MOST_TOLD) {
+        match told.len().saturating_sub(MOST_LISTED) {
             0 => Ok(()),
             more => write!(f, "; and {more} more seeds"),
         }

@@ -17,7 +17,7 @@ impl LifecycleMachine {
                 let left = self.recovering;
                 return Some(format!("recovering {left} partitions from other owners"));
             }
-            NodeState::New if self.turned_away => {
+            NodeState::New if self.join_cancelled => {
                 "its join was reverted or cancelled: to have it join after all, start it again"
             }
             NodeState::New if self.is_staged() => {
@@ -59,14 +59,14 @@ impl LifecycleMachine {
 
     fn waiting_to_found(&self) -> String {
         let me = &self.me.member;
-        let new = self.seen.new_ones(self.now);
+        let new = self.seen.new_nodes(self.now);
         let (visible, expect, seeds) = (new.len() + 1, self.expect(), &self.seeds);
         let enough = expect.is_some_and(|expect| visible >= expect);
-        match (self.pledge.kept(), new.into_iter().map(|m| m.id).min()) {
+        match (self.promise.kept(), new.into_iter().map(|m| m.id).min()) {
             _ if self.claims.own => {
                 format!("the members are finding out who answers for {}", me.id)
             }
-            _ if self.ring_heard || self.pledge.is_completed() => {
+            _ if self.ring_heard || self.promise.is_completed() => {
                 "heard of a ring: getting it".to_owned()
             }
             (Some(kept), _) if !kept.is_by(me) => {
@@ -77,7 +77,7 @@ impl LifecycleMachine {
                 format!("promised to found a cluster with {id}: waiting for it{silent}")
             }
             (Some(_), _) => {
-                let missing = self.pledge.missing(me).into_iter().map(|m| m.id);
+                let missing = self.promise.missing(me).into_iter().map(|m| m.id);
                 let missing: Vec<NodeId> = missing.collect();
                 let (all, silent) = (list(&missing), self.silent(&missing));
                 format!("founding a cluster: waiting for {all} to promise{silent}")

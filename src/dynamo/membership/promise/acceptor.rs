@@ -9,7 +9,7 @@ use crate::dynamo::ring::{PlanError, Ring, RingHash, plan};
 /// newer ring. The caller must store a change before it replies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Acceptor {
-    /// The epoch that it decides about.
+    /// The epoch that is being decided.
     pub epoch: u64,
     /// The highest ballot promised.
     pub promised: Option<Ballot>,
@@ -23,7 +23,7 @@ pub struct Acceptor {
 pub enum PredictReply {
     /// No lower ballot will be accepted here for this epoch.
     Promised {
-        /// Of the ring as this member computed it; the proposer compares.
+        /// The hash of the ring that this member computed. The proposer compares it.
         hash: RingHash,
         /// An earlier accepted proposal, which may have been chosen.
         accepted: Option<Accepted>,
@@ -44,7 +44,7 @@ pub enum PredictReply {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AcceptReply {
-    /// Done, durably.
+    /// The proposal is accepted and stored.
     Accepted,
     /// A higher ballot was promised since.
     Outbid(Ballot),
@@ -55,7 +55,7 @@ pub enum AcceptReply {
     },
     /// The change makes another ring here; nothing is accepted.
     HashDiffers {
-        /// Of the ring as this member computed it.
+        /// The hash of the ring that this member computed.
         hash: RingHash,
     },
     /// The change cannot be made to this member's ring; nothing is accepted.

@@ -1,5 +1,5 @@
-//! The side of the promise that wants a change: it predicts, compares, and only then has the
-//! change accepted.
+//! The Paxos proposer. It collects predictions, compares their hashes, and then asks the acceptors
+//! to accept the change.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub enum ProposerStep {
     /// A majority has promised: ask every acceptor to accept this under the same ballot. It is
     /// another node's proposal if that may have been chosen already.
     Accept(Proposal),
-    /// The epoch is decided, for good.
+    /// The epoch is decided.
     Committed {
         /// The new ring.
         ring: Box<Ring>,
@@ -31,7 +31,7 @@ pub enum ProposerStep {
     Lost(Loss),
 }
 
-/// Why a proposal did not get its majority; the most telling reason of those that were given.
+/// Why a proposal got no majority: the most informative of the acceptors' reasons.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Loss {
     /// Too few acceptors answered, or they have an older ring.
@@ -44,9 +44,9 @@ pub enum Loss {
     HashesDiffer {
         /// That acceptor.
         node: NodeId,
-        /// The proposer's ring.
+        /// The hash of the proposer's ring.
         own: RingHash,
-        /// That acceptor's.
+        /// The hash of that acceptor's ring.
         theirs: RingHash,
     },
     /// The epoch was decided without this proposal: take the newer ring first.
@@ -91,10 +91,10 @@ enum Phase {
 }
 
 impl Proposer {
-    /// Wants this change to follow this ring.
+    /// A proposer of this change to this ring.
     ///
     /// # Errors
-    /// [`PlanError`] when it cannot.
+    /// [`PlanError`] when the change does not fit the ring.
     pub fn new(ring: Arc<Ring>, ballot: Ballot, change: Change) -> Result<Self, PlanError> {
         let next = plan(Some(&ring), &change)?;
         let hash = next.hash();
@@ -109,13 +109,13 @@ impl Proposer {
         })
     }
 
-    /// The epoch it is about.
+    /// The epoch that is being decided.
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.ring.epoch + 1
     }
 
-    /// Its rank.
+    /// The ballot.
     #[must_use]
     pub fn ballot(&self) -> &Ballot {
         &self.ballot
@@ -133,7 +133,7 @@ impl Proposer {
         self.ring.voters().cloned().collect()
     }
 
-    /// Acceptors that computed another ring, which is worth an alarm even if a majority agreed.
+    /// The acceptors that computed another ring. This is an error even if a majority agreed.
     #[must_use]
     pub fn dissent(&self) -> &[(NodeId, RingHash)] {
         &self.dissent
@@ -270,7 +270,7 @@ impl Poll {
         }
     }
 
-    /// Whether this is an acceptor's first word.
+    /// Whether this is an acceptor's first reply.
     fn admits(&mut self, from: &NodeId) -> bool {
         let known = self.silent.iter().position(|id| id == from);
         known.map(|i| self.silent.swap_remove(i)).is_some()
@@ -285,7 +285,7 @@ impl Poll {
             }
             Err(Loss::WrongEpoch { .. }) => {}
             Err(loss) if rank(&loss) > rank(&self.loss) => self.loss = loss,
-            Err(_less_telling) => {}
+            Err(_less_informative) => {}
         }
         if self.votes >= self.majority {
             Some(Ok(()))
@@ -297,7 +297,7 @@ impl Poll {
     }
 }
 
-/// How telling a reason is; of two that outbid, the higher ballot.
+/// Ranks reasons by how informative they are. The higher of two ballots ranks higher.
 fn rank(loss: &Loss) -> (u8, Option<&Ballot>) {
     match loss {
         Loss::NoMajority => (0, None),

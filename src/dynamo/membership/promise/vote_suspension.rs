@@ -1,4 +1,4 @@
-//! What keeps a member from voting that has gone back in time, and so has forgotten promises.
+//! Suspends the vote of a member whose store was rolled back, and which may have lost promises.
 //!
 //! A member votes on epoch E + 1 only under ring E. So its lost promises concern epochs up to X +
 //! 1, if no ring after X was decided by then. It knows such an X once enough voters of ring X have
@@ -14,18 +14,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
 
-/// Keeps one member from voting. Store it whenever it has changed, and begin it before anything else
-/// is done about the store that is older.
+/// The suspension of one member. It must be stored before recovery begins, and after every change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct VoteSuspension {
     heard: BTreeMap<NodeId, u64>,
     through: Option<u64>,
-    /// The other nodes that have forgotten promises; not stored, for they say so in every greeting.
+    /// The other nodes that have lost promises. It is not stored, since every greeting repeats it.
     forgetful: BTreeSet<NodeId>,
 }
 
 impl VoteSuspension {
-    /// As it was stored.
+    /// Restores a stored suspension.
     #[must_use]
     pub fn from_parts(
         heard: impl IntoIterator<Item = (NodeId, u64)>,
@@ -43,18 +42,18 @@ impl VoteSuspension {
         self.heard.iter().map(|(node, epoch)| (node, *epoch))
     }
 
-    /// The last epoch about which there may be a forgotten vote, once that is known.
+    /// The last epoch for which a vote may be lost, once that is known.
     #[must_use]
     pub fn through(&self) -> Option<u64> {
         self.through
     }
 
-    /// Takes a node's word on which epoch is in force there.
+    /// Records the epoch that a node reports.
     pub fn hear(&mut self, from: NodeId, epoch: u64) {
         self.heard.entry(from).or_insert(epoch);
     }
 
-    /// Takes a node's word on whether it has forgotten promises too.
+    /// Records whether a node has lost promises too.
     pub fn note_forgetful(&mut self, node: NodeId, is_forgetful: bool) {
         if is_forgetful {
             self.forgetful.insert(node);
@@ -63,7 +62,7 @@ impl VoteSuspension {
         }
     }
 
-    /// Takes note of a ring that is in force here, at the member `me`.
+    /// Records the current ring of the member `me`.
     pub fn follow(&mut self, me: &NodeId, ring: &Ring) {
         let voters = ring.voters().count();
         let was_behind = |id: &NodeId| self.heard.get(id).is_some_and(|epoch| *epoch < ring.epoch);
@@ -75,21 +74,21 @@ impl VoteSuspension {
         }
     }
 
-    /// Whether nothing that was forgotten can matter any more.
+    /// Whether the lost promises no longer matter.
     #[must_use]
     pub fn is_over(&self, ring: &Ring) -> bool {
         self.through.is_some_and(|through| ring.epoch >= through)
     }
 
-    /// Whether the member may not vote about the ring after this one. Of two voters both decide
-    /// everything, so what one has forgotten is remembered by the other one; and without the member
-    /// nothing would ever be decided there.
+    /// Whether the member must not vote on the next ring. With two voters it may vote: every
+    /// decision needs both, so the other one remembers each vote, and nothing could be decided
+    /// otherwise.
     #[must_use]
     pub fn binds(&self, ring: &Ring) -> bool {
         !self.is_over(ring) && ring.voters().count() > 2 && !self.is_shared_by_most(ring)
     }
 
-    /// Whether those that remember are too few to decide anything, and no voter has a later ring.
+    /// Whether the intact voters are no majority, and no voter has a later ring.
     fn is_shared_by_most(&self, ring: &Ring) -> bool {
         let voters: Vec<&NodeId> = ring.voters().map(|member| &member.id).collect();
         let has_told = |id: &&&NodeId| self.heard.get(**id).is_some_and(|at| *at <= ring.epoch);
