@@ -1,4 +1,4 @@
-//! A node: its parts, put together. The only place that knows them all.
+//! Assembles and runs a node. No other module knows all its parts.
 
 mod client_worker;
 mod discovery;
@@ -59,12 +59,12 @@ use crate::storage::{
 };
 
 /// The minimum drain time of a node that has left, since balancers do not expect it to exit.
-const PARTING_TIME: Duration = Duration::from_secs(2);
+const LEAVE_DRAIN_TIME: Duration = Duration::from_secs(2);
 
 /// The time for the last accepted connections to reach the workers.
 const HANDOVER_TIME: Duration = Duration::from_millis(100);
 
-/// Exit code when the store can no longer be trusted, or a part of the program has failed.
+/// The exit code after a fatal store error or a panic.
 const EXIT_FATAL: i32 = 70;
 
 /// Why a node ended.
@@ -73,15 +73,15 @@ pub enum NodeError {
     /// An address cannot be listened on.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// Which.
+        /// The address.
         address: SocketAddr,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
     /// A listener failed.
     #[error("a listener failed: {0}")]
     Serve(#[from] io::Error),
-    /// The data directory is not this node's to use.
+    /// This node may not use the data directory.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
     /// The storage engine does not open.
@@ -100,10 +100,10 @@ pub enum NodeError {
 
 /// Serves until SIGTERM or Ctrl-C, then drains; must run in an actix `System`.
 pub async fn run(config: Config, log: Logger, logs: LogControl) -> Result<(), NodeError> {
-    panic::ends_the_node(log.clone());
+    panic::exit_on_panic(log.clone());
     let mut signals = Signals::listen(&config)?;
     let sockets = Sockets::bind(config.listen)?;
-    let entrance = sockets.client.try_clone()?;
+    let client_socket = sockets.client.try_clone()?;
     let mut node = Node::assemble(&config, &log, &logs)?;
     let (server, watcher) = node.serve(&config, sockets)?;
     let handle = server.handle();
@@ -119,17 +119,16 @@ pub async fn run(config: Config, log: Logger, logs: LogControl) -> Result<(), No
     let has_left = matches!(&end, Err(NodeError::Refused(why)) if why.is_farewell());
     info!(log, "draining"; "event.action" => "draining");
     node.readiness.do_send(lifecycle::Drain);
-    let least = if has_left {
-        PARTING_TIME
-    } else {
-        Duration::ZERO
-    };
+    let mut drain_time = config.drain_delay;
+    if has_left {
+        drain_time = drain_time.max(LEAVE_DRAIN_TIME);
+    }
     tokio::select! {
-        () = node.retire(&log, config.drain_delay.max(least)) => {}
+        () = node.retire(&log, drain_time) => {}
         // A second signal skips the drain.
         () = signals.end(&logs, &log) => {}
     }
-    close(entrance).await;
+    close(client_socket).await;
     node.lifecycle.do_send(lifecycle::Drain);
     watcher.do_send(watcher::CloseEvents);
     handle.stop(end.is_ok()).await;
@@ -179,19 +178,19 @@ impl Sockets {
     }
 }
 
-/// Refuses new connections from now on, and serves those that were made. A server that is stopped
-/// would drop the ones that its workers have yet to get.
-async fn close(entrance: TcpListener) {
+/// Refuses new connections, and lets the accepted ones reach the workers. Stopping the server at
+/// once would drop them.
+async fn close(client_socket: TcpListener) {
     // The standard library can shut down only streams, which are sockets too.
-    let entrance = TcpStream::from(OwnedFd::from(entrance));
-    if entrance.shutdown(Shutdown::Read).is_ok() {
+    let client_socket = TcpStream::from(OwnedFd::from(client_socket));
+    if client_socket.shutdown(Shutdown::Read).is_ok() {
         sleep(HANDOVER_TIME).await;
     }
 }
 
-/// The actors of a node that are not one per worker.
+/// The actors that exist once per node.
 struct Node {
-    /// Holds the lock.
+    /// Holds the lock on the data directory.
     directory: Option<DataDirectory>,
     shared: Shared,
     lifecycle: Addr<Lifecycle>,
@@ -206,7 +205,7 @@ struct Node {
 }
 
 impl Node {
-    /// Takes the node out of rotation, and serves on for this time, in which balancers notice.
+    /// Takes the node out of rotation, and keeps serving until load balancers have noticed.
     async fn retire(&self, log: &Logger, time: Duration) {
         let (retired, ()) = join(self.presence.retire.send(Retire), sleep(time)).await;
         if let Err(closed) = retired {
@@ -227,7 +226,7 @@ impl Node {
         let health = HealthBoard::default();
         let parts = (view.clone(), health.clone(), identity, config.hint_bytes);
         let store = start_store(&engine, &records, parts, log)?;
-        let (control, background) = (Arbiter::new(), yielding());
+        let (control, background) = (Arbiter::new(), low_priority_thread());
         let ring_keeper = start_ring_keeper(&control, &*engine, &identity, publisher, &store, log)?;
         let (exit, refused) = mpsc::channel(1);
         let life = LifePublisher::default();
@@ -252,12 +251,12 @@ impl Node {
             control: control.handle(),
         };
         let lifecycle = shared.start_lifecycle(&control, config, (me, past, life, exit));
-        let readiness = shared.start_readiness(&control, config, ready);
-        shared.start_unasked(&control, &background);
+        let readiness = shared.start_readiness(&control, ready);
+        shared.start_periodic(&control, &background);
         let to = lifecycle.clone().recipient();
         let handoff = shared.start(&background, "handoff", |node| Handoff::new(node, to));
         lifecycle.do_send(MeetHandoff(handoff.clone().recipient()));
-        let transfer_source = shared.start(&background, "transfer_source", TransferSource::new);
+        let transfer_source = shared.start(&background, "transfer_source", TransferSource);
         let entropy = shared.start(&background, "anti_entropy", AntiEntropy::new);
         let (grace, quarantine) = (config.tombstone_grace, config.quarantine);
         let reaper = shared.start(&background, "reaper", move |node| Reaper::new(node, grace));
@@ -289,7 +288,7 @@ impl Node {
 }
 
 /// A low-priority thread, for work that no client waits for.
-fn yielding() -> Arbiter {
+fn low_priority_thread() -> Arbiter {
     const NICE: i32 = 10;
     let arbiter = Arbiter::new();
     // `None` means the calling thread. A refusal is ignored.
@@ -331,7 +330,7 @@ fn open_store(config: &Config, log: &Logger) -> Result<Store, NodeError> {
     }
 }
 
-/// Whether the node is to be in a cluster with others.
+/// Whether the node is configured to form a cluster with others.
 fn seeks_others(config: &Config) -> bool {
     let is_alone = config.founding == FoundingRule::Expect(NonZeroUsize::MIN);
     !is_alone && (!config.seeds.is_empty() || config.consul.is_some())
@@ -400,7 +399,7 @@ fn begin(
     Ok(identity)
 }
 
-/// Nodes that have once found that all of them speak TLS speak nothing else again.
+/// Once all members have used TLS, plain calls stay refused after a restart.
 fn peer_identity(
     config: &Config,
     engine: &dyn Engine,

@@ -1,4 +1,4 @@
-//! A page of metrics, as Prometheus scrapes it: the catalogue with the numbers of one moment.
+//! The page that Prometheus scrapes: the metrics of the catalogue with their current values.
 
 use std::fmt;
 
@@ -13,11 +13,10 @@ use super::histogram::{MICROS, SIBLINGS, Shown};
 /// The content type of the page.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Of the steps of a duration only 1, 2 and 5 of a decade are shown, or there would be too many
-/// series.
+/// Only duration buckets that begin with these digits are exposed, to limit the number of series.
 const SHOWN_DIGITS: [u64; 3] = [1, 2, 5];
 
-/// The numbers of one moment.
+/// The samples of one scrape.
 #[derive(Debug, Default)]
 pub struct MetricsPage(Vec<Sample>);
 
@@ -40,7 +39,7 @@ enum Value {
 }
 
 impl MetricsPage {
-    /// Adds a whole number; the labels' values in the order of the catalogue.
+    /// Adds an integer. Label values are in the order of the catalogue.
     pub fn count(&mut self, spec: &'static Spec, labels: &[&str], value: u64) {
         self.add(spec, labels, Value::Count(value));
     }
@@ -50,38 +49,19 @@ impl MetricsPage {
         self.add(spec, labels, Value::Real(value));
     }
 
-    /// Adds a yes or no.
+    /// Adds a boolean, as 0 or 1.
     pub fn flag(&mut self, spec: &'static Spec, labels: &[&str], value: bool) {
         self.count(spec, labels, value.into());
     }
 
     /// Adds a histogram of durations.
     pub fn durations(&mut self, spec: &'static Spec, labels: &[&str], shown: &Shown) {
-        let seconds = |micros: u64| real(micros) / 1e6;
-        let steps = shown_steps(MICROS, &shown.steps, is_shown);
-        let steps = steps
-            .into_iter()
-            .map(|(bound, count)| (bound.map_or(f64::INFINITY, seconds), count));
-        let value = Value::Steps {
-            sum: seconds(shown.sum),
-            count: shown.count(),
-            steps: steps.collect(),
-        };
-        self.add(spec, labels, value);
+        self.add(spec, labels, histogram(shown, MICROS, 1e6, is_shown));
     }
 
     /// Adds a histogram of siblings.
     pub fn siblings(&mut self, spec: &'static Spec, shown: &Shown) {
-        let steps = shown_steps(SIBLINGS, &shown.steps, |_| true);
-        let steps = steps
-            .into_iter()
-            .map(|(bound, count)| (bound.map_or(f64::INFINITY, real), count));
-        let value = Value::Steps {
-            sum: real(shown.sum),
-            count: shown.count(),
-            steps: steps.collect(),
-        };
-        self.add(spec, &[], value);
+        self.add(spec, &[], histogram(shown, SIBLINGS, 1.0, |_| true));
     }
 
     fn add(&mut self, spec: &'static Spec, labels: &[&str], value: Value) {
@@ -164,7 +144,19 @@ fn metric_type(kind: MetricKind) -> MetricType {
     }
 }
 
-/// The steps up to each bound that is shown, and last, those beyond all.
+/// A histogram as it is exposed. Its bounds and its sum are divided by `per_unit`.
+fn histogram(shown: &Shown, bounds: &[u64], per_unit: f64, is_shown: fn(u64) -> bool) -> Value {
+    let scaled = |number| real(number) / per_unit;
+    let steps = shown_steps(bounds, &shown.steps, is_shown).into_iter();
+    let steps = steps.map(|(bound, count)| (bound.map_or(f64::INFINITY, scaled), count));
+    Value::Steps {
+        sum: scaled(shown.sum),
+        count: shown.count(),
+        steps: steps.collect(),
+    }
+}
+
+/// Merges the buckets up to each exposed bound. The last one is the overflow bucket.
 fn shown_steps(
     bounds: &[u64],
     steps: &[u64],

@@ -12,16 +12,16 @@ use crate::config::Config;
 use crate::logging::LogControl;
 use crate::security::watched::Look;
 
-/// How often files of secrets, tokens and certificates are looked at.
-const LOOK_AT_FILES: Duration = Duration::from_millis(500);
+/// How often the files of secrets, tokens and certificates are checked for changes.
+const CHECK_FILES_EVERY: Duration = Duration::from_millis(500);
 
-/// The signals, and the files.
+/// The signal handlers and the watched files.
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
     hang_up: Signal,
     files: Vec<Arc<dyn Look>>,
-    looks: Interval,
+    file_checks: Interval,
 }
 
 impl Signals {
@@ -31,20 +31,20 @@ impl Signals {
             interrupt: signal(SignalKind::interrupt())?,
             hang_up: signal(SignalKind::hangup())?,
             files: config.trust.files(),
-            looks: interval(LOOK_AT_FILES),
+            file_checks: interval(CHECK_FILES_EVERY),
         })
     }
 
-    /// Waits for the wish to end. A hang-up means that the log file was moved away; without one, that
-    /// the terminal is gone.
+    /// Waits for a signal to stop. SIGHUP reopens the log file. Without a log file it means that
+    /// the terminal has closed, and stops the node.
     pub(super) async fn end(&mut self, logs: &LogControl, log: &Logger) {
         loop {
             tokio::select! {
                 _ = self.terminate.recv() => return,
                 _ = self.interrupt.recv() => return,
                 _ = self.hang_up.recv() => {}
-                _ = self.looks.tick() => {
-                    self.look(log);
+                _ = self.file_checks.tick() => {
+                    self.reload_files(log);
                     continue;
                 }
             }
@@ -60,7 +60,7 @@ impl Signals {
         }
     }
 
-    fn look(&self, log: &Logger) {
+    fn reload_files(&self, log: &Logger) {
         for read in self.files.iter().filter_map(|file| file.look()) {
             match read {
                 Ok(file) => info!(log, "file reloaded"; "event.action" => "reloaded",

@@ -2,13 +2,15 @@
 
 use std::time::Instant;
 
-use actix::{Addr, Handler, Message};
+use actix::Addr;
 use slog::{Logger, info};
 
-use crate::actors::handles::cluster_query::ClusterQuery;
-use crate::actors::replication::anti_entropy::{self, AntiEntropy, EntropyStatus};
-use crate::actors::replication::reaper::{self, Reaper, ReapingStatus};
-use crate::actors::replication::retired_partitions::{self, QuarantineStatus, RetiredPartitions};
+use crate::actors::handles::cluster_query::{ClusterQuery, RunQuery};
+use crate::actors::replication::anti_entropy::{AntiEntropy, EntropyStatus, GetEntropyStatus};
+use crate::actors::replication::reaper::{GetReapingStatus, Reaper, ReapingStatus};
+use crate::actors::replication::retired_partitions::{
+    GetQuarantineStatus, QuarantineStatus, RetiredPartitions,
+};
 use crate::actors::requests::admission::InFlight;
 use crate::actors::requests::read_counts::{ReadCounts, ReadTotals};
 use crate::actors::ring::lifecycle::{Lifecycle, ProposeChange};
@@ -31,40 +33,40 @@ use crate::dynamo::version::State;
 use crate::logging::{LevelName, LogControl};
 use crate::wire::state::decode_state;
 
-/// The operators' side of a node; cheap to clone and to send to worker threads.
+/// The actors and snapshots that the admin API uses. Cheap to clone, and `Send`.
 #[derive(Debug, Clone)]
 pub struct AdminHandle {
-    /// The ring in force.
+    /// The current ring.
     pub view: RingView,
-    /// How far the node has come.
+    /// The node's lifecycle state.
     pub life: LifeView,
     /// The health of the other nodes.
     pub health: HealthBoard,
-    /// When it began.
+    /// When the node started.
     pub started: Instant,
-    /// What its reads did beside reading.
+    /// Counters of read repairs, hedged reads and write-backs.
     pub reads: ReadCounts,
-    /// Its client requests.
+    /// The client requests in flight.
     pub in_flight: InFlight,
-    /// Its work in the background.
+    /// Paces background work.
     pub background: Background,
-    /// Its store.
+    /// The store keeper.
     pub store: Addr<StoreKeeper>,
-    /// Its records.
+    /// Reads local records.
     pub records: LocalRecords,
-    /// Its comparisons with the other owners.
+    /// Anti-entropy.
     pub entropy: Addr<AntiEntropy>,
-    /// Its reaping of deletes.
+    /// Removes tombstones.
     pub reaper: Addr<Reaper>,
-    /// Its old copies.
+    /// Keeps partitions that the node no longer owns.
     pub retired_partitions: Addr<RetiredPartitions>,
-    /// Its way to all members.
+    /// Queries all members.
     pub cluster_query: Addr<ClusterQuery>,
-    /// Its part in changes of the ring.
+    /// Proposes ring changes.
     pub lifecycle: Addr<Lifecycle>,
-    /// Its log.
+    /// Controls the log level.
     pub logs: LogControl,
-    /// For what operators change.
+    /// Logs the changes that operators make.
     pub log: Logger,
 }
 
@@ -75,50 +77,44 @@ impl AdminHandle {
         self.view.load()
     }
 
-    /// How far the node has come.
+    /// The node's lifecycle state.
     #[must_use]
     pub fn life(&self) -> std::sync::Arc<Life> {
         self.life.load()
     }
 
-    /// Client requests under way, and how many there may be.
+    /// The number of client requests in flight, and their limit.
     #[must_use]
     pub fn in_flight(&self) -> (usize, usize) {
         (self.in_flight.count(), self.in_flight.capacity())
     }
 
-    /// How the store is.
+    /// The status of the store.
     pub async fn store(&self) -> Result<StoreStatus, GoingDown> {
         self.store.send(GetStoreStatus).await.or(Err(GoingDown))
     }
 
-    /// How far this node and the other owners are apart.
+    /// The status of anti-entropy.
     pub async fn entropy(&self) -> Result<EntropyStatus, GoingDown> {
-        let status = self.entropy.send(anti_entropy::GetEntropyStatus).await;
-        status.or(Err(GoingDown))
+        self.entropy.send(GetEntropyStatus).await.or(Err(GoingDown))
     }
 
-    /// How the copies are that this node keeps of what others own now.
+    /// The status of the retired partitions.
     pub async fn quarantine(&self) -> Result<QuarantineStatus, GoingDown> {
-        let status = self
-            .retired_partitions
-            .send(retired_partitions::GetQuarantineStatus)
-            .await;
+        let status = self.retired_partitions.send(GetQuarantineStatus).await;
         status.or(Err(GoingDown))
     }
 
-    /// What all members say.
-    pub async fn survey<M>(&self, question: M) -> Result<M::Result, GoingDown>
-    where
-        M: Message + Send + 'static,
-        M::Result: Send,
-        ClusterQuery: Handler<M>,
-        <ClusterQuery as actix::Actor>::Context: actix::dev::ToEnvelope<ClusterQuery, M>,
-    {
-        self.cluster_query.send(question).await.or(Err(GoingDown))
+    /// Runs a query of all members, such as [`ClusterQuery::burdens`].
+    pub async fn survey<R: Future<Output: Send> + 'static>(
+        &self,
+        query: impl FnOnce(ClusterQuery) -> R + Send + 'static,
+    ) -> Result<R::Output, GoingDown> {
+        let answer = self.cluster_query.send(RunQuery(query)).await;
+        answer.or(Err(GoingDown))
     }
 
-    /// Proposes a change of the ring of this epoch; gives the epoch that it made.
+    /// Proposes a change of the ring of this epoch. Returns the new epoch.
     ///
     /// # Errors
     /// [`Loss`], and [`GoingDown`].
@@ -131,10 +127,9 @@ impl AdminHandle {
         self.lifecycle.send(proposal).await.or(Err(GoingDown))
     }
 
-    /// How far the reaping of deletes is.
+    /// The status of tombstone reaping.
     pub async fn reaping(&self) -> Result<ReapingStatus, GoingDown> {
-        let status = self.reaper.send(reaper::GetReapingStatus).await;
-        status.or(Err(GoingDown))
+        self.reaper.send(GetReapingStatus).await.or(Err(GoingDown))
     }
 
     /// The digests of the partitions that this node owns; `None` for one not built yet.
@@ -154,7 +149,7 @@ impl AdminHandle {
         leaves.or(Err(GoingDown))
     }
 
-    /// What reads did beside reading.
+    /// The totals of read repairs, hedged reads and write-backs.
     #[must_use]
     pub fn reads(&self) -> ReadTotals {
         self.reads.totals()
@@ -162,20 +157,20 @@ impl AdminHandle {
 
     /// Sets the log level. The change is logged under the more verbose of the two levels.
     pub fn set_log_level(&self, level: LevelName) {
-        let tell = || {
+        let log_change = || {
             info!(self.log, "log level changed"; "event.action" => "log-level-set",
                 "quorate.log.level" => level.as_str());
         };
         if level.0 < self.logs.level() {
-            tell();
+            log_change();
             self.logs.set_level(level.0);
         } else {
             self.logs.set_level(level.0);
-            tell();
+            log_change();
         }
     }
 
-    /// How another node does, as this one sees it; none for this node itself.
+    /// The health of another node; `None` for this node.
     #[must_use]
     pub fn health_of(&self, id: &NodeId) -> Option<std::sync::Arc<Health>> {
         (*id != self.view.load().me).then(|| self.health.of(id))
@@ -196,7 +191,7 @@ impl AdminHandle {
     /// This node's own state of a key; `None` if it holds nothing.
     ///
     /// # Errors
-    /// [`Fault::Broken`] when the engine cannot tell.
+    /// [`Fault::Broken`] when the record cannot be read.
     pub fn replica(&self, key: &Key) -> Result<Option<State>, Fault> {
         let held = self.records.peek(key)?;
         held.map(|bytes| decode_state(&bytes).or(Err(Fault::Broken)))

@@ -18,20 +18,20 @@ use crate::actors::handles::admin_handle::AdminHandle;
 use crate::clock;
 
 /// The interval between two snapshots.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const SNAPSHOT_EVERY: Duration = Duration::from_millis(500);
 /// How many past events a new subscriber gets.
 const REMEMBERED: usize = 200;
-/// How far a listener may be behind before it misses some.
+/// How many events a subscriber may lag before it misses some.
 const QUEUED: usize = 256;
-/// How many may listen at once.
+/// The most subscribers at one time.
 pub const LISTENERS: usize = 32;
 
-/// Something that happened, numbered from 1.
+/// An event for the console.
 #[derive(Debug, Clone)]
 pub struct ConsoleEvent {
-    /// Its number.
+    /// The sequence number, from 1.
     pub seq: u64,
-    /// What happened, as a JSON object on one line.
+    /// The event as a JSON object on one line.
     pub text: Arc<str>,
 }
 
@@ -40,7 +40,7 @@ pub struct ConsoleEvent {
 pub struct Subscription {
     /// The events after the subscriber's last one.
     pub recent: Vec<ConsoleEvent>,
-    /// Those to come; it ends when the node stops.
+    /// Future events. The channel closes when the node stops.
     pub coming: broadcast::Receiver<ConsoleEvent>,
 }
 
@@ -48,7 +48,7 @@ pub struct Subscription {
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Option<Subscription>")]
 pub struct SubscribeToEvents {
-    /// The number of the last event that is known already.
+    /// The sequence number of the last event that the subscriber has.
     pub after: u64,
 }
 
@@ -57,41 +57,41 @@ pub struct SubscribeToEvents {
 #[rtype(result = "()")]
 pub struct CloseEvents;
 
-/// The actor; see the module.
+/// Takes the snapshots, and publishes the events.
 #[derive(Debug)]
 pub struct Watcher {
     node: AdminHandle,
     before: Option<Snapshot>,
-    told: VecDeque<ConsoleEvent>,
+    recent: VecDeque<ConsoleEvent>,
     next: u64,
-    tell: Option<broadcast::Sender<ConsoleEvent>>,
+    sender: Option<broadcast::Sender<ConsoleEvent>>,
 }
 
 impl Watcher {
-    /// Watches from its start on.
+    /// The first snapshot is taken when the actor starts.
     #[must_use]
     pub fn new(node: AdminHandle) -> Self {
         Self {
             node,
             before: None,
-            told: VecDeque::new(),
+            recent: VecDeque::new(),
             next: 1,
-            tell: Some(broadcast::Sender::new(QUEUED)),
+            sender: Some(broadcast::Sender::new(QUEUED)),
         }
     }
 
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn take_snapshot(&mut self, ctx: &mut Context<Self>) {
         let node = self.node.clone();
-        let looked = async move { Snapshot::of(&node).await };
-        ctx.spawn(looked.into_actor(self).map(|snapshot, act, ctx| {
+        let snapshot = async move { Snapshot::of(&node).await };
+        ctx.spawn(snapshot.into_actor(self).map(|snapshot, act, ctx| {
             if let Ok(now) = snapshot {
-                act.saw(now);
+                act.publish_changes(now);
             }
-            ctx.run_later(LOOK_EVERY, Self::look);
+            ctx.run_later(SNAPSHOT_EVERY, Self::take_snapshot);
         }));
     }
 
-    fn saw(&mut self, now: Snapshot) {
+    fn publish_changes(&mut self, now: Snapshot) {
         let news = match &self.before {
             None => vec![("started", json!({}))],
             Some(before) => before.changes(&now),
@@ -117,13 +117,13 @@ impl Watcher {
             text: event.to_string().into(),
         };
         self.next += 1;
-        if let Some(tell) = &self.tell {
-            // Without a listener it is only remembered.
-            let _listeners = tell.send(event.clone());
+        if let Some(sender) = &self.sender {
+            // Sending fails without subscribers. The event is still kept for later ones.
+            let _listeners = sender.send(event.clone());
         }
-        self.told.push_back(event);
-        if self.told.len() > REMEMBERED {
-            self.told.pop_front();
+        self.recent.push_back(event);
+        if self.recent.len() > REMEMBERED {
+            self.recent.pop_front();
         }
     }
 }
@@ -132,7 +132,7 @@ impl Actor for Watcher {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.look(ctx);
+        self.take_snapshot(ctx);
     }
 }
 
@@ -144,15 +144,15 @@ impl Handler<SubscribeToEvents> for Watcher {
         SubscribeToEvents { after }: SubscribeToEvents,
         _: &mut Self::Context,
     ) -> Self::Result {
-        let tell = self.tell.as_ref();
-        let tell = tell.filter(|tell| tell.receiver_count() < LISTENERS);
-        MessageResult(tell.map(|tell| {
-            // A number from the future was given out before a restart.
+        let sender = self.sender.as_ref();
+        let sender = sender.filter(|sender| sender.receiver_count() < LISTENERS);
+        MessageResult(sender.map(|sender| {
+            // A number that this run has not issued is from before a restart.
             let after = if after >= self.next { 0 } else { after };
-            let recent = self.told.iter().filter(|event| event.seq > after);
+            let recent = self.recent.iter().filter(|event| event.seq > after);
             Subscription {
                 recent: recent.cloned().collect(),
-                coming: tell.subscribe(),
+                coming: sender.subscribe(),
             }
         }))
     }
@@ -163,6 +163,6 @@ impl Handler<CloseEvents> for Watcher {
 
     fn handle(&mut self, _: CloseEvents, _: &mut Self::Context) {
         self.publish("draining", json!({}));
-        self.tell = None;
+        self.sender = None;
     }
 }

@@ -1,5 +1,5 @@
-//! Hands hints over: writes that this node keeps for another one are sent there once it is
-//! reachable, in small batches as background work. A hint is dropped when it has been acknowledged.
+//! Hinted handoff. Writes that this node holds for another node are sent in small batches once that
+//! node is reachable. A hint is dropped when it is acknowledged.
 
 #[cfg(test)]
 mod tests;
@@ -26,7 +26,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
 use crate::storage::hint_bytes;
 
-/// How often hints are looked for.
+/// The interval between checks for hints.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Hints handed over together, at most.
 const PAGE_HINTS: usize = 256;
@@ -35,30 +35,22 @@ const PAGE_BYTES: usize = 1 << 20;
 /// How long a target may take to acknowledge.
 const DELIVERY_TIME: Duration = Duration::from_secs(4);
 
-/// The actor; see the module.
+/// Starts one delivery at a time for each target.
 #[derive(Debug)]
 pub struct HintKeeper {
     delivery: Delivery,
     /// Targets whose hints are being handed over.
     busy: BTreeSet<NodeId>,
-    /// Up to which epoch a target that is away has no hints that belong to others by now.
+    /// The epoch of the last complete pass for each target. While a target is unreachable, its
+    /// hints need another pass only after the ring changes.
     settled: BTreeMap<NodeId, u64>,
 }
 
-/// Brings hints to where they belong.
+/// Delivers hints to their owners.
 #[derive(Debug, Clone)]
 struct Delivery {
     node: NodeContext,
     router: ReplicaRouter,
-}
-
-/// What became of one pass over the hints for a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum DeliveryOutcome {
-    /// Every hint has been looked at, under the ring of this epoch.
-    Whole(u64),
-    /// It ended early.
-    CutShort,
 }
 
 /// A key and an encoded state.
@@ -84,7 +76,7 @@ impl HintKeeper {
         self.settled.retain(|target, _| targets.contains(target));
         for target in targets.iter() {
             let is_settled = self.settled.get(target) == Some(&view.epoch());
-            let is_away = !self.delivery.is_there(&view, target);
+            let is_away = !self.delivery.is_reachable_member(&view, target);
             if self.busy.contains(target) || (is_away && is_settled) {
                 continue;
             }
@@ -94,8 +86,8 @@ impl HintKeeper {
             ctx.spawn(pass.into_actor(self).map(|(pass, target), act, _| {
                 act.busy.remove(&target);
                 match pass {
-                    DeliveryOutcome::Whole(epoch) => drop(act.settled.insert(target, epoch)),
-                    DeliveryOutcome::CutShort => drop(act.settled.remove(&target)),
+                    Some(epoch) => drop(act.settled.insert(target, epoch)),
+                    None => drop(act.settled.remove(&target)),
                 }
             }));
         }
@@ -103,20 +95,20 @@ impl HintKeeper {
 }
 
 impl Delivery {
-    /// Whether hints for the node can go to it.
-    fn is_there(&self, view: &View, target: &NodeId) -> bool {
+    /// Whether the target is a member and is reachable.
+    fn is_reachable_member(&self, view: &View, target: &NodeId) -> bool {
         let ring = view.ring.as_ref();
         let is_member = ring.is_some_and(|ring| ring.member(target).is_some());
         is_member && self.router.reaches(target)
     }
 
-    /// One pass over the hints for a node.
-    async fn hand_over(&self, target: &NodeId) -> DeliveryOutcome {
+    /// One pass over the hints for a node. Returns the ring's epoch, or `None` if it ended early.
+    async fn hand_over(&self, target: &NodeId) -> Option<u64> {
         let (mut after, mut handed_over, began) = (None, 0_usize, Instant::now());
         let epoch = self.router.view().epoch();
         let pass = loop {
             let Ok(page) = self.node.records.hints(target, after.as_ref(), PAGE_HINTS) else {
-                break DeliveryOutcome::CutShort;
+                break None;
             };
             let (hints, rest_begins) = first_bytes(page.entries, page.next_after);
             let bytes = hints
@@ -127,11 +119,11 @@ impl Delivery {
             let (taken, failed) = self.deliver(target, hints).await;
             handed_over += taken.len();
             if !self.forget(target, taken).await || failed {
-                break DeliveryOutcome::CutShort;
+                break None;
             }
             after = rest_begins;
             if after.is_none() {
-                break DeliveryOutcome::Whole(epoch);
+                break Some(epoch);
             }
         };
         if handed_over > 0 {
@@ -164,7 +156,7 @@ impl Delivery {
         (taken, failed)
     }
 
-    /// Whether all that should hold the hint do; `false` if its target has to be waited for.
+    /// Delivers a hint to all its receivers. Returns `false` if it must wait for its target.
     async fn deliver_one(&self, view: &View, target: &NodeId, hint: &Hint) -> Result<bool, Fault> {
         let (key, state) = hint;
         if state.is_empty() {
@@ -173,8 +165,8 @@ impl Delivery {
         }
         let ring = view.ring.as_ref().ok_or(Fault::RingBehind)?;
         let placement = ring.placement(key.hash().partition());
-        let waits = placement.involves(target) && !self.is_there(view, target);
-        let homes: Vec<&NodeId> = if waits && !stays(ring, &view.me) {
+        let waits = placement.involves(target) && !self.is_reachable_member(view, target);
+        let receivers: Vec<&NodeId> = if waits && !stays(ring, &view.me) {
             // A node that leaves cannot wait for the target, so all other owners get the hint.
             let others: Vec<&NodeId> = placement.writers().filter(|id| *id != target).collect();
             if others.is_empty() {
@@ -193,21 +185,18 @@ impl Delivery {
             placement.writers().collect()
         };
         let context = as_owner(ring.epoch, DELIVERY_TIME);
-        let sent = homes.into_iter().map(async |home: &NodeId| {
+        let sent = receivers.into_iter().map(async |receiver: &NodeId| {
             let (key, state) = (key.clone(), state.clone());
             let write = ReplicaWrite {
                 key,
                 state,
                 context,
             };
-            let sent = self.router.replica(home).write.send(write).await;
+            let sent = self.router.replica(receiver).write.send(write).await;
             sent.unwrap_or(Err(Fault::Broken))
         });
-        join_all(sent)
-            .await
-            .into_iter()
-            .collect::<Result<(), _>>()?;
-        Ok(true)
+        let sent: Result<(), Fault> = join_all(sent).await.into_iter().collect();
+        sent.map(|()| true)
     }
 
     /// Removes delivered hints from the store. Returns whether that succeeded.
@@ -229,7 +218,7 @@ fn stays(ring: &Ring, id: &NodeId) -> bool {
     ring.member(id).is_some() && !ring.is_leaving(id)
 }
 
-/// As many of the hints as make up a page by their bytes, and after which key the rest begins.
+/// Cuts a page to [`PAGE_BYTES`]. Also returns the key after which the next page begins.
 pub(crate) fn first_bytes(
     mut hints: Vec<Hint>,
     next_after: Option<Key>,

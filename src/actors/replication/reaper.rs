@@ -1,6 +1,6 @@
-//! Removes tombstones that are no longer needed, by the rule of [`crate::dynamo::reaping`]. Every
-//! owner sweeps the tombstones that it holds. The first owner in ring order does so after one grace
-//! period, the second after two, and so on: the later ones only do what the first could not.
+//! Removes tombstones by the rule of [`crate::dynamo::reaping`]. Every owner sweeps its own
+//! tombstones. The first owner in ring order removes them after one grace period, the second after
+//! two, and so on. A later owner therefore removes only what the earlier ones could not.
 
 mod answers;
 mod sweep;
@@ -18,56 +18,46 @@ use tokio::time::Instant;
 pub use answers::{AnswerReap, AnswerSteady};
 
 use crate::actors::ring::node_context::NodeContext;
-use crate::dynamo::node_id::NodeId;
 use crate::dynamo::reaping::{Steadiness, SteadinessCheck};
 use sweep::Sweeps;
 
-/// Between two checks whether this node is steady.
+/// The interval between two checks of this node's steadiness.
 const OBSERVE_EVERY: Duration = Duration::from_millis(500);
-/// Sweeps in a grace.
+/// Sweeps per grace period.
 const SWEEPS: u32 = 4;
 
-/// Asks how far reaping is.
+/// Asks for the [`ReapingStatus`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "ReapingStatus")]
 pub struct GetReapingStatus;
 
-/// How far reaping is.
+/// The progress of reaping.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct ReapingStatus {
     /// The grace period, in seconds.
     pub grace_seconds: u64,
-    /// For how long nothing has happened to this node, in seconds.
+    /// How long this node has been steady, in seconds.
     pub steady_seconds: u64,
     /// Tombstones that wait for the grace period or for an earlier owner.
     pub candidates: usize,
-    /// Tombstones removed under this node's lead since its start.
+    /// Tombstones that this node's sweeps have removed since its start.
     pub reaped: u64,
-    /// Partitions with tombstones that could not be reaped in the last sweep, by what kept them.
+    /// The number of partitions that the last sweep could not reap, by reason.
     pub blocked: BTreeMap<String, u64>,
 }
 
-/// The actor; see the module.
+/// Tracks this node's steadiness, and runs the sweeps.
 #[derive(Debug)]
 pub struct Reaper {
     node: NodeContext,
     /// How long all members must have been steady.
     grace: Duration,
-    /// Between two sweeps.
+    /// The pause between two sweeps.
     pause: Duration,
     started: Instant,
     steadiness: Steadiness,
     status: ReapingStatus,
 }
-
-#[derive(Message)]
-#[rtype(result = "()")]
-struct Swept(ReapingStatus);
-
-/// Asks for how long this node has been steady.
-#[derive(Debug, Clone, Copy, Message)]
-#[rtype(result = "Duration")]
-struct GetSteady;
 
 impl Reaper {
     /// A reaper with this grace period.
@@ -89,7 +79,7 @@ impl Reaper {
         Self { pause, ..self }
     }
 
-    /// An event between two calls is seen by the later one, or has delayed it.
+    /// A disturbance between two calls either shows in the later call, or delays it.
     fn observe(&mut self) {
         let now = self.started.elapsed();
         self.steadiness.observe(now, snapshot(&self.node));
@@ -98,14 +88,25 @@ impl Reaper {
     fn steady(&self) -> Duration {
         self.steadiness.steady(self.started.elapsed())
     }
+
+    /// Sweeps after a pause, and then schedules the next sweep.
+    fn sweep_later(&self, mut sweeps: Sweeps, ctx: &mut Context<Self>) {
+        ctx.run_later(self.pause, |act, ctx| {
+            let steady = act.steady();
+            let sweep = async move { (sweeps.sweep(steady).await, sweeps) };
+            ctx.spawn(sweep.into_actor(act).map(|(status, sweeps), act, ctx| {
+                act.status = status;
+                act.sweep_later(sweeps, ctx);
+            }));
+        });
+    }
 }
 
 fn snapshot(node: &NodeContext) -> SteadinessCheck {
     let view = node.view.load();
-    let reaches = |id: &NodeId| *id == view.me || node.health.of(id).is_reachable();
     let ring = view.ring.as_ref();
     let calm = ring.is_some_and(|ring| {
-        !ring.is_moving() && ring.members.iter().all(|member| reaches(&member.id))
+        !ring.is_moving() && ring.members.iter().all(|member| node.reaches(&member.id))
     });
     SteadinessCheck {
         epoch: view.epoch(),
@@ -120,35 +121,7 @@ impl Actor for Reaper {
     fn started(&mut self, ctx: &mut Self::Context) {
         self.observe();
         ctx.run_interval(OBSERVE_EVERY, |act, _| act.observe());
-        let mut sweeps = Sweeps::new(self.node.clone(), self.grace);
-        let (me, pause) = (ctx.address().downgrade(), self.pause);
-        let sweeping = async move {
-            // Ends with the actor.
-            loop {
-                tokio::time::sleep(pause).await;
-                let Some(me) = me.upgrade() else { return };
-                let steady = me.send(GetSteady).await;
-                let Ok(steady) = steady else { return };
-                me.do_send(Swept(sweeps.sweep(steady).await));
-            }
-        };
-        ctx.spawn(sweeping.into_actor(self).map(|(), _, _| ()));
-    }
-}
-
-impl Handler<GetSteady> for Reaper {
-    type Result = MessageResult<GetSteady>;
-
-    fn handle(&mut self, _: GetSteady, _: &mut Self::Context) -> Self::Result {
-        MessageResult(self.steady())
-    }
-}
-
-impl Handler<Swept> for Reaper {
-    type Result = ();
-
-    fn handle(&mut self, Swept(status): Swept, _: &mut Self::Context) {
-        self.status = status;
+        self.sweep_later(Sweeps::new(self.node.clone(), self.grace), ctx);
     }
 }
 

@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use slog::{debug, info};
 use tokio::time::sleep;
 
+use crate::actors::replication::exchange::send_states;
 use crate::actors::ring::node_context::{NodeContext, as_owner};
 use crate::actors::store::store_keeper::Recover;
 use crate::actors::view::background::WorkKind;
@@ -19,23 +20,23 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
 use crate::dynamo::version::{State, sync};
-use crate::wire::entropy::{SyncCall, SyncReply};
+use crate::wire::entropy::SyncReply;
 use crate::wire::state::decode_state;
 
-/// What mending one record is taken to cost.
-const MEND_COST: u64 = 16 << 10;
+/// The assumed cost of one repair, in bytes.
+const REPAIR_COST: u64 = 16 << 10;
 /// How long the other owners may take to answer.
 const READ_TIME: Duration = Duration::from_secs(2);
 /// The pause before a failed repair is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Works through the damaged records, one at a time.
+/// Repairs the damaged records, one at a time.
 #[derive(Debug, Clone)]
-pub struct RecordRepair(NodeContext);
+pub struct RecordRepair(pub NodeContext);
 
 /// Why a repair failed.
 #[derive(Debug, thiserror::Error)]
-enum MendError {
+enum RepairError {
     #[error("there is no ring")]
     NoRing,
     #[error("{got} of {needed} other owners told what they hold")]
@@ -47,18 +48,10 @@ enum MendError {
 }
 
 /// The outcome of a repair.
-enum Mended {
-    Whole,
+enum RepairOutcome {
+    Repaired,
     /// This node no longer owns the record.
-    NotOurs,
-}
-
-impl RecordRepair {
-    /// The actor for this node.
-    #[must_use]
-    pub fn new(node: NodeContext) -> Self {
-        Self(node)
-    }
+    NotOwned,
 }
 
 impl Actor for RecordRepair {
@@ -66,24 +59,24 @@ impl Actor for RecordRepair {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let repair = self.clone();
-        ctx.spawn(async move { repair.mend_all().await }.into_actor(self));
+        ctx.spawn(async move { repair.repair_all().await }.into_actor(self));
     }
 }
 
 impl RecordRepair {
-    async fn mend_all(&self) {
+    async fn repair_all(&self) {
         let board = self.0.records.damage();
         loop {
             let key = board.next().await;
-            self.0.background.turn(WorkKind::Repair, MEND_COST).await;
+            self.0.background.turn(WorkKind::Repair, REPAIR_COST).await;
             let hash = format!("{:016x}", key.hash().as_u64());
-            match self.mend(&key).await {
-                Ok(Mended::Whole) => {
+            match self.repair(&key).await {
+                Ok(RepairOutcome::Repaired) => {
                     board.done(&key, true);
                     info!(self.0.log, "damaged record repaired"; "event.action" => "mended",
                         "quorate.key.hash" => hash);
                 }
-                Ok(Mended::NotOurs) => board.done(&key, false),
+                Ok(RepairOutcome::NotOwned) => board.done(&key, false),
                 Err(why) => {
                     debug!(self.0.log, "a damaged record waits"; "quorate.key.hash" => hash,
                         "error.message" => %why);
@@ -94,12 +87,12 @@ impl RecordRepair {
         }
     }
 
-    async fn mend(&self, key: &Key) -> Result<Mended, MendError> {
+    async fn repair(&self, key: &Key) -> Result<RepairOutcome, RepairError> {
         let view = self.0.view.load();
-        let ring = view.ring.as_deref().ok_or(MendError::NoRing)?;
+        let ring = view.ring.as_deref().ok_or(RepairError::NoRing)?;
         let placement = ring.placement(key.hash().partition());
         if !placement.involves(&view.me) {
-            return Ok(Mended::NotOurs);
+            return Ok(RepairOutcome::NotOwned);
         }
         let others = placement.owners.iter().filter(|id| **id != view.me);
         let others: Vec<&NodeId> = others.collect();
@@ -109,7 +102,7 @@ impl RecordRepair {
         let states: Vec<State> = replies.into_iter().flatten().collect();
         let got = states.len();
         if got < needed {
-            return Err(MendError::TooFew { got, needed });
+            return Err(RepairError::TooFew { got, needed });
         }
         let state = states.iter().fold(State::default(), |a, b| sync(&a, b));
         let recover = Recover {
@@ -117,22 +110,17 @@ impl RecordRepair {
             state,
             context: as_owner(ring.epoch, READ_TIME),
         };
-        let recovered = self
-            .0
-            .store
-            .send(recover)
-            .await
-            .or(Err(MendError::GoingDown))?;
-        recovered.map_err(MendError::Refused)?;
-        Ok(Mended::Whole)
+        let recovered = self.0.store.send(recover).await;
+        let recovered = recovered.or(Err(RepairError::GoingDown))?;
+        recovered.map_err(RepairError::Refused)?;
+        Ok(RepairOutcome::Repaired)
     }
 
     /// Fetches another owner's state, even if that owner has already handed reads over.
     async fn ask(&self, ring: &Ring, owner: &NodeId, key: &Key) -> Option<State> {
-        let call = SyncCall::new(ring.epoch, vec![(key.as_bytes().clone(), None)]);
-        let path = "/peer/v1/merkle/sync";
-        let reply = self.0.ask((ring, owner), path, &call, READ_TIME).await;
-        let reply: SyncReply = reply.ok().filter(SyncReply::is_intact)?;
+        let wanted = vec![(key.as_bytes().clone(), None)];
+        let reply = send_states(&self.0, (ring, owner), wanted, READ_TIME).await;
+        let reply = reply.ok().filter(SyncReply::is_intact)?;
         match reply.states.into_iter().next()? {
             None => Some(State::default()),
             Some(bytes) => decode_state(&bytes).ok(),

@@ -1,5 +1,5 @@
-//! Takes this node into a cluster and out of it: carries out what `dynamo::membership::lifecycle`
-//! decides, and reports the outcome to it.
+//! Joins this node to a cluster and takes it out again. The actor carries out the effects of
+//! `dynamo::membership::lifecycle`, and reports their outcomes as events.
 
 mod changes;
 mod greetings;
@@ -23,10 +23,10 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::waiting::WaitLog;
-use crate::actors::ring::node_context::NodeContext;
-use crate::actors::ring::proposal::propose;
-use crate::actors::ring::ring_keeper::{Announced, RingChanged, Vouched};
-use crate::actors::ring::rollback_detection::Starts;
+use crate::actors::ring::node_context::{NodeContext, load};
+use crate::actors::ring::proposal::{Ballots, propose};
+use crate::actors::ring::ring_keeper::{RingChanged, Vouched};
+use crate::actors::ring::rollback_detection::RollbackDetector;
 use crate::actors::store::store_keeper::SaveMeta;
 use crate::actors::view::life_view::LifePublisher;
 use crate::discovery::{PeersFound, Permitted};
@@ -34,7 +34,7 @@ use crate::dynamo::membership::lifecycle::{
     Copied, Effect, FoundRefusal, Founding, LifecycleEvent, LifecycleMachine, Me, Permission,
     Refusal,
 };
-use crate::dynamo::membership::promise::{Ballot, Loss};
+use crate::dynamo::membership::promise::Loss;
 use crate::dynamo::membership::rollback_detection::Boot;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Change, Member, Ring, plan};
@@ -46,7 +46,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// How long a node may take to answer a greeting.
 const HELLO_TIME: Duration = Duration::from_secs(1);
 
-/// What only the lifecycle gets of its surroundings.
+/// The dependencies of the lifecycle besides the [`NodeContext`].
 #[derive(Debug, Clone)]
 pub struct LifecycleParts {
     /// Peer addresses to start from.
@@ -59,7 +59,7 @@ pub struct LifecycleParts {
     pub exit: mpsc::Sender<Refusal>,
 }
 
-/// The actor; see the module.
+/// Drives the [`LifecycleMachine`].
 #[derive(Debug)]
 pub struct Lifecycle {
     life: LifecycleMachine,
@@ -68,23 +68,22 @@ pub struct Lifecycle {
     publisher: LifePublisher,
     wait_log: WaitLog,
     handoff: Option<Recipient<StartTransfers>>,
-    /// The last transfers asked for, in case the handoff is introduced after that.
+    /// The last request for transfers. It is repeated when the handoff actor registers.
     transfers: Option<StartTransfers>,
     ring: Option<Arc<Ring>>,
     me: Member,
     started: Instant,
-    /// The highest ballot seen, to be outbid.
-    ballot: Option<Ballot>,
+    ballots: Ballots,
     founder: Option<oneshot::Sender<FoundReply>>,
-    starts: Starts,
+    rollback: RollbackDetector,
     programs: BTreeMap<NodeId, Option<Program>>,
-    /// Which process is known as each other node.
+    /// The known process number of each other node.
     processes: BTreeMap<NodeId, u64>,
-    /// What to do as soon as the actor runs.
+    /// The effects to carry out when the actor starts.
     first: Vec<Effect>,
 }
 
-/// Another node greets.
+/// A greeting from another node.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "HelloReply")]
 pub struct Greet(pub HelloCall);
@@ -94,7 +93,7 @@ pub struct Greet(pub HelloCall);
 #[rtype(result = "FoundReply")]
 pub struct FoundCluster(pub Founding);
 
-/// Starts to bring what this node gains in the move of this epoch; already under way is fine.
+/// Starts to pull the partitions that this node gains. A repeated request is ignored.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct StartTransfers {
@@ -102,7 +101,7 @@ pub struct StartTransfers {
     pub epoch: u64,
 }
 
-/// Every partition gained in the move is verified here and flipped at the old owners.
+/// This node has pulled every partition that it gains, and the previous owners refuse reads.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct TransfersDone {
@@ -110,7 +109,7 @@ pub struct TransfersDone {
     pub epoch: u64,
 }
 
-/// Introduces the handoff, which is made after the lifecycle.
+/// Registers the handoff actor, which starts after the lifecycle.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct MeetHandoff(pub Recipient<StartTransfers>);
@@ -120,10 +119,10 @@ pub struct MeetHandoff(pub Recipient<StartTransfers>);
 #[rtype(result = "()")]
 pub struct Drain;
 
-/// Something came of an effect.
+/// The outcome of an effect.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-struct Happened(LifecycleEvent);
+struct EffectOutcome(LifecycleEvent);
 
 /// A proposal has ended.
 #[derive(Debug, Message)]
@@ -134,29 +133,25 @@ struct ProposalEnded(Result<(), Loss>);
 #[derive(Debug)]
 pub struct StoredLifecycle {
     founding: Option<Founding>,
-    starts: Starts,
+    rollback: RollbackDetector,
 }
 
 impl StoredLifecycle {
     /// Loads the stored state. `own` identifies the current start.
     ///
     /// # Errors
-    /// [`EngineError`]; a past that is unreadable is one too.
+    /// [`EngineError`], also if the stored state cannot be decoded.
     pub fn restore(engine: &dyn Engine, own: Boot, log: Logger) -> Result<Self, EngineError> {
-        let founding = engine.meta(META_FOUNDING)?;
-        let founding = founding
-            .map(|bytes| rmp_serde::from_slice(&bytes))
-            .transpose();
         Ok(Self {
-            founding: founding.map_err(|unreadable| EngineError::Broken(Box::new(unreadable)))?,
-            starts: Starts::restore(engine, own, log)?,
+            founding: load(engine, META_FOUNDING)?,
+            rollback: RollbackDetector::restore(engine, own, log)?,
         })
     }
 
-    /// Whether the others have yet to judge this start.
+    /// Whether the other nodes have yet to check this start for a rollback.
     #[must_use]
     pub fn is_doubtful(&self) -> bool {
-        self.starts.is_doubtful()
+        self.rollback.is_doubtful()
     }
 }
 
@@ -174,7 +169,7 @@ impl Lifecycle {
         let member = me.member.clone();
         let members = ring.iter().flat_map(|ring| &ring.members);
         let processes = members.filter_map(|member| {
-            let last = past.starts.last_of(member.data_id)?;
+            let last = past.rollback.last_of(member.data_id)?;
             Some((member.id.clone(), last.life))
         });
         let processes = processes.collect();
@@ -193,22 +188,22 @@ impl Lifecycle {
             ring,
             me: member,
             started: Instant::now(),
-            ballot: None,
+            ballots: Ballots::default(),
             founder: None,
-            starts: past.starts,
+            rollback: past.rollback,
             programs: BTreeMap::new(),
             processes,
             first,
         }
     }
 
-    fn happened(&mut self, event: LifecycleEvent, ctx: &mut Context<Self>) {
+    fn handle_event(&mut self, event: LifecycleEvent, ctx: &mut Context<Self>) {
         let effects = self.life.handle(event);
         self.perform(effects, ctx);
-        self.show();
+        self.publish_state();
     }
 
-    /// Carries out the effects in order; what follows a founding waits until that is stored.
+    /// Carries out the effects in order. Effects after a founding wait until it is stored.
     fn perform(&mut self, effects: Vec<Effect>, ctx: &mut Context<Self>) {
         let mut effects = effects.into_iter();
         while let Some(effect) = effects.next() {
@@ -217,9 +212,14 @@ impl Lifecycle {
                 continue;
             };
             let rest: Vec<Effect> = effects.collect();
-            let storing = self.store_founding(&founding);
+            let store = self.node.store.clone();
+            let storing = async move {
+                let value = rmp_serde::to_vec_named(&founding).ok()?;
+                let save = SaveMeta(vec![(META_FOUNDING, value.into())]);
+                store.send(save).await.ok()?.ok()
+            };
             ctx.wait(storing.into_actor(self).map(|stored, act, ctx| {
-                if stored {
+                if stored.is_some() {
                     act.perform(rest, ctx);
                 } else {
                     error!(act.node.log, "the founding was not stored; waiting");
@@ -229,21 +229,11 @@ impl Lifecycle {
         }
     }
 
-    fn store_founding(&self, founding: &Founding) -> impl Future<Output = bool> + use<> {
-        let store = self.node.store.clone();
-        let bytes = rmp_serde::to_vec_named(founding);
-        async move {
-            let Ok(value) = bytes else { return false };
-            let save = SaveMeta(vec![(META_FOUNDING, value.into())]);
-            matches!(store.send(save).await, Ok(Ok(())))
-        }
-    }
-
     fn carry_out(&mut self, effect: Effect, ctx: &mut Context<Self>) {
         match effect {
-            Effect::SayHello { known } => self.count_on_and_say_hello(known, ctx),
-            Effect::FetchRing { from } => self.fetch_ring(from, ctx),
-            // Stored by `perform`, before whatever follows it.
+            Effect::SayHello { known } => self.raise_boot_and_greet(known, ctx),
+            Effect::FetchRing { from } => self.fetch_ring(from),
+            // `perform` stores it before the effects that follow.
             Effect::KeepFounding(_) => {}
             Effect::AskToFound { founding, of } => {
                 for node in of {
@@ -252,11 +242,8 @@ impl Lifecycle {
             }
             Effect::AnswerFounder(answer) => {
                 let reply = answer.map_or_else(FoundReply::Refused, |()| FoundReply::Promised);
-                if self
-                    .founder
-                    .take()
-                    .is_some_and(|founder| founder.send(reply).is_err())
-                {
+                let founder = self.founder.take();
+                if founder.is_some_and(|founder| founder.send(reply).is_err()) {
                     debug!(self.node.log, "the founder does not wait for its answer");
                 }
             }
@@ -271,13 +258,13 @@ impl Lifecycle {
             Effect::Exit(refusal) => {
                 if refusal.is_of_copy() {
                     let refused = Some(Copied::Refused);
-                    self.starts.note_copied(refused, &self.node.store);
+                    self.rollback.note_copied(refused, &self.node.store);
                 }
                 let why = refusal.to_string();
                 match self.parts.exit.try_send(refusal) {
                     Ok(()) => error!(self.node.log, "this node cannot take part";
                         "error.message" => why),
-                    // Full means that an earlier reason is on its way.
+                    // The channel already holds an earlier reason.
                     Err(TrySendError::Full(_)) => {}
                     Err(TrySendError::Closed(_)) => {
                         debug!(self.node.log, "the node is ending already");
@@ -287,29 +274,28 @@ impl Lifecycle {
         }
     }
 
-    /// Ends the doubt of a node that has started again, once its start has been judged.
-    fn may_mint_now(&mut self) {
+    /// Lets a restarted node write again, once the rollback check of its start has ended.
+    fn finish_rollback_check(&mut self) {
         let Some(ring) = &self.ring else { return };
-        if self.starts.copied().is_some() && self.starts.is_known_to_all(&self.me.id, ring) {
-            self.starts.note_copied(None, &self.node.store);
+        if self.rollback.copied().is_some() && self.rollback.is_known_to_all(&self.me.id, ring) {
+            self.rollback.note_copied(None, &self.node.store);
         }
         let now = self.started.elapsed();
-        if self.starts.is_settled(&self.me.id, ring, now) {
-            // The others know where it is now, and so must its own next start.
-            let (id, addresses) = (self.me.id.clone(), self.me.addresses.clone());
-            self.node.ring_keeper.do_send(Announced { id, addresses });
+        if self.rollback.is_settled(&self.me.id, ring, now) {
+            // The other nodes know the new addresses. They are saved for the next start too.
+            self.announce(&self.me);
             self.node.ring_keeper.do_send(Vouched);
         }
     }
 
-    /// A node that is no member any more ends once its hints are handed over.
-    fn look_after_hints(&mut self, ctx: &mut Context<Self>) {
+    /// A former member exits once its hints are handed over.
+    fn report_hints(&mut self, ctx: &mut Context<Self>) {
         let is_member = |ring: &Arc<Ring>| ring.member(&self.me.id).is_some();
         if self.ring.as_ref().is_some_and(is_member) {
             return;
         }
         let keeps = self.node.records.holds_hints();
-        self.happened(LifecycleEvent::KeepsForOthers(keeps), ctx);
+        self.handle_event(LifecycleEvent::KeepsForOthers(keeps), ctx);
     }
 
     fn start_transfers(&self) {
@@ -334,18 +320,31 @@ impl Lifecycle {
             let current = self.ring.as_ref().map_or(0, |ring| ring.epoch);
             return me.do_send(ProposalEnded(Err(Loss::WrongEpoch { current })));
         };
-        let ballot = Ballot::above(self.ballot.as_ref(), self.me.id.clone());
-        self.ballot = Some(ballot.clone());
         info!(self.node.log, "proposing a change of the ring"; "quorate.ring.epoch" => epoch);
-        let node = self.node.clone();
+        let (node, ballots) = (self.node.clone(), self.ballots.clone());
         actix::spawn(async move {
-            me.do_send(ProposalEnded(propose(&node, ring, ballot, change).await));
+            me.do_send(ProposalEnded(propose(&node, ring, &ballots, change).await));
         });
     }
 
     fn report_recovery(&mut self, ctx: &mut Context<Self>) {
         let recovering = self.node.view.load().recovering().count();
-        self.happened(LifecycleEvent::Recovering(recovering), ctx);
+        self.handle_event(LifecycleEvent::Recovering(recovering), ctx);
+    }
+
+    fn begin(&mut self, ctx: &mut Context<Self>) {
+        let first = std::mem::take(&mut self.first);
+        self.perform(first, ctx);
+        ctx.run_interval(TICK, |act, ctx| {
+            let (now, dice) = (act.started.elapsed(), (act.parts.dice)());
+            act.report_recovery(ctx);
+            act.report_hints(ctx);
+            act.handle_event(LifecycleEvent::Tick { now, dice }, ctx);
+            act.finish_rollback_check();
+            if act.rollback.is_doubtful() {
+                act.life.greet_soon();
+            }
+        });
     }
 }
 
@@ -353,32 +352,15 @@ impl Actor for Lifecycle {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.look_for_the_original(ctx);
+        self.check_for_original(ctx);
     }
 }
 
-impl Lifecycle {
-    fn begin(&mut self, ctx: &mut Context<Self>) {
-        let first = std::mem::take(&mut self.first);
-        self.perform(first, ctx);
-        ctx.run_interval(TICK, |act, ctx| {
-            let (now, dice) = (act.started.elapsed(), (act.parts.dice)());
-            act.report_recovery(ctx);
-            act.look_after_hints(ctx);
-            act.happened(LifecycleEvent::Tick { now, dice }, ctx);
-            act.may_mint_now();
-            if act.starts.is_doubtful() {
-                act.life.greet_soon();
-            }
-        });
-    }
-}
-
-impl Handler<Happened> for Lifecycle {
+impl Handler<EffectOutcome> for Lifecycle {
     type Result = ();
 
-    fn handle(&mut self, Happened(event): Happened, ctx: &mut Self::Context) {
-        self.happened(event, ctx);
+    fn handle(&mut self, EffectOutcome(event): EffectOutcome, ctx: &mut Self::Context) {
+        self.handle_event(event, ctx);
     }
 }
 
@@ -389,10 +371,7 @@ impl Handler<ProposalEnded> for Lifecycle {
         if let Err(loss) = &end {
             info!(self.node.log, "ring proposal rejected"; "error.message" => %loss);
         }
-        if let Err(Loss::Outbid(by)) = &end {
-            self.ballot = self.ballot.take().max(Some(by.clone()));
-        }
-        self.happened(LifecycleEvent::ProposalEnded(end), ctx);
+        self.handle_event(LifecycleEvent::ProposalEnded(end), ctx);
     }
 }
 
@@ -406,9 +385,9 @@ impl Handler<FoundCluster> for Lifecycle {
     ) -> Self::Result {
         let (founder, answer) = oneshot::channel();
         self.founder = Some(founder);
-        self.happened(LifecycleEvent::FoundAsked(founding), ctx);
+        self.handle_event(LifecycleEvent::FoundAsked(founding), ctx);
         Box::pin(async move {
-            // Not stored means not promised; the founder asks again.
+            // An unsaved promise counts as a refusal. The founder asks again.
             answer
                 .await
                 .unwrap_or(FoundReply::Refused(FoundRefusal::NotNamed))
@@ -421,9 +400,9 @@ impl Handler<RingChanged> for Lifecycle {
 
     fn handle(&mut self, RingChanged(ring): RingChanged, ctx: &mut Self::Context) {
         self.ring = Some(ring.clone());
-        // First of all: a ring that makes this node a member may find it without its records.
+        // Reported first: the ring may make this node a member whose records are lost.
         self.report_recovery(ctx);
-        self.happened(LifecycleEvent::RingChanged(ring), ctx);
+        self.handle_event(LifecycleEvent::RingChanged(ring), ctx);
     }
 }
 
@@ -431,7 +410,7 @@ impl Handler<TransfersDone> for Lifecycle {
     type Result = ();
 
     fn handle(&mut self, TransfersDone { epoch }: TransfersDone, ctx: &mut Self::Context) {
-        self.happened(LifecycleEvent::TransfersDone { epoch }, ctx);
+        self.handle_event(LifecycleEvent::TransfersDone { epoch }, ctx);
     }
 }
 
@@ -450,7 +429,7 @@ impl Handler<PeersFound> for Lifecycle {
 
     fn handle(&mut self, found: PeersFound, ctx: &mut Self::Context) {
         self.parts.seeds = found.addresses();
-        self.happened(LifecycleEvent::SeedsFound(found.0), ctx);
+        self.handle_event(LifecycleEvent::SeedsFound(found.0), ctx);
     }
 }
 
@@ -458,7 +437,7 @@ impl Handler<Permitted> for Lifecycle {
     type Result = ();
 
     fn handle(&mut self, Permitted(permission): Permitted, ctx: &mut Self::Context) {
-        self.happened(LifecycleEvent::Permitted(permission), ctx);
+        self.handle_event(LifecycleEvent::Permitted(permission), ctx);
     }
 }
 
@@ -466,6 +445,6 @@ impl Handler<Drain> for Lifecycle {
     type Result = ();
 
     fn handle(&mut self, _: Drain, ctx: &mut Self::Context) {
-        self.happened(LifecycleEvent::Drain, ctx);
+        self.handle_event(LifecycleEvent::Drain, ctx);
     }
 }

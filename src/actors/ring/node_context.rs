@@ -26,22 +26,23 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::{OwnerSet, Ring};
+use crate::storage::{Engine, EngineError};
 
 /// The parts of a node that every background actor needs. Its connections belong to the thread on
 /// which it was made.
 #[derive(Debug, Clone)]
 pub struct NodeContext {
-    /// The ring in force, and what this node holds of each partition.
+    /// The current ring, and this node's state of each partition.
     pub view: RingView,
     /// Calls other nodes.
     pub peers: PeerClient,
-    /// How far this node has come.
+    /// This node's lifecycle state.
     pub life: LifeView,
-    /// Which other nodes answer.
+    /// The health of the other nodes.
     pub health: HealthBoard,
     /// Reads this node's records.
     pub records: LocalRecords,
-    /// Writes them.
+    /// Writes this node's records.
     pub store: Addr<StoreKeeper>,
     /// Replaces the view.
     pub ring_keeper: Addr<RingKeeper>,
@@ -59,7 +60,12 @@ impl NodeContext {
         self.view.load().me.clone()
     }
 
-    /// Asks another member of the ring, within this time.
+    /// Whether the node is this one, or is reachable.
+    pub(crate) fn reaches(&self, id: &NodeId) -> bool {
+        *id == self.view.load().me || self.health.of(id).is_reachable()
+    }
+
+    /// Calls another member of the ring, with a timeout.
     pub(crate) async fn ask<Q: Serialize, A: DeserializeOwned>(
         &self,
         to: (&Ring, &NodeId),
@@ -70,7 +76,7 @@ impl NodeContext {
         ask(&self.peers, to, path, question, time).await
     }
 
-    /// Merges what another owner has of each key into this node's records.
+    /// Merges another owner's states into this node's records.
     pub(crate) async fn merge(
         &self,
         epoch: u64,
@@ -97,7 +103,20 @@ impl NodeContext {
     }
 }
 
-/// A request to an owner, present or to be, from the background.
+/// Reads a metadata value. One that cannot be decoded is an error.
+pub(crate) fn load<T: DeserializeOwned>(
+    engine: &dyn Engine,
+    name: &'static str,
+) -> Result<Option<T>, EngineError> {
+    let value = engine
+        .meta(name)?
+        .map(|bytes| rmp_serde::from_slice(&bytes));
+    value
+        .transpose()
+        .map_err(|error| EngineError::Broken(Box::new(error)))
+}
+
+/// The context of a background request to a current or incoming owner.
 pub(crate) fn as_owner(epoch: u64, time: Duration) -> ReplicaContext {
     ReplicaContext {
         epoch,

@@ -1,5 +1,5 @@
-//! Owns the ring: alone replaces it, keeps the promises about its next epoch, and what this node
-//! holds of each partition. Everything is on the disk before it is answered or seen.
+//! The only actor that replaces the ring. It also keeps the Paxos promises for the next epoch, and
+//! this node's state of each partition. Every change is durable before it is answered or published.
 
 mod reaping;
 mod replicas;
@@ -11,16 +11,16 @@ pub use reaping::Forgetting;
 pub use replicas::{BeginRecovery, CopyChanged, Flip};
 pub use vote_suspension::EpochHeard;
 
-use std::future::Ready;
 use std::sync::Arc;
 
 use actix::prelude::{
     Actor, ActorFutureExt, Addr, AtomicResponse, Context, Handler, Message, Recipient, WrapFuture,
 };
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use slog::{Logger, error, info, warn};
 
-use crate::actors::store::store_keeper::{SaveMeta, StoreKeeper};
+use crate::actors::store::store_keeper::{DiscardHints, SaveMeta, StoreKeeper};
 use crate::actors::view::ring_view::{InstallRing, KeeperError, RingPublisher, View};
 use crate::dynamo::membership::promise::{AcceptReply, Acceptor, PredictReply, VoteSuspension};
 use crate::dynamo::node_id::NodeId;
@@ -34,18 +34,18 @@ use crate::wire::ring::{RingError, decode_ring, encode_ring};
 pub struct RingKeeper {
     publisher: RingPublisher,
     acceptor: Acceptor,
-    /// Once the store has been found to have gone back in time.
+    /// Set after a rollback of the store.
     suspension: Option<VoteSuspension>,
     /// Names this node's data directory.
     data_id: u64,
-    /// The cluster that the store has been of, which may be known without a ring.
+    /// The store's cluster, which may be known without a ring.
     cluster: Option<ClusterId>,
     store: Addr<StoreKeeper>,
     subscribers: Vec<Recipient<RingChanged>>,
     log: Logger,
 }
 
-/// A newer ring is in force on this node, or a member of it is reached elsewhere.
+/// This node has a newer ring, or a member's addresses have changed.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct RingChanged(pub Arc<Ring>);
@@ -60,17 +60,17 @@ pub struct Subscribe(pub Recipient<RingChanged>);
 #[rtype(result = "Result<PredictReply, KeeperError>")]
 pub struct Predict(pub VoteCall);
 
-/// Asks for an acceptance.
+/// Asks to accept a proposal.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<AcceptReply, KeeperError>")]
 pub struct Accept(pub VoteCall);
 
-/// The others vouch for this node's store: it may mint.
+/// The rollback check of this start has ended, so the node may write.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Vouched;
 
-/// A member has said where it is reached now. Durable when answered.
+/// A member has announced its addresses. They are durable when this is answered.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<(), KeeperError>")]
 pub struct Announced {
@@ -80,7 +80,7 @@ pub struct Announced {
     pub addresses: Addresses,
 }
 
-/// Why the ring could not be read back.
+/// Why the stored ring could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The engine failed.
@@ -100,7 +100,7 @@ impl RingKeeper {
     /// without a ring.
     ///
     /// # Errors
-    /// [`RestoreError`] when the store cannot be read or understood.
+    /// [`RestoreError`] when the store cannot be read or decoded.
     pub fn restore(
         engine: &dyn Engine,
         cluster: Option<ClusterId>,
@@ -115,15 +115,9 @@ impl RingKeeper {
         }
         let suspension = vote_suspension::restore(engine, &mut view)?;
         replicas::restore(engine, &mut view)?;
-        reaping::restore(engine, &mut view)?;
-        let acceptor = match engine.meta(META_ACCEPTOR)? {
-            Some(bytes) => rmp_serde::from_slice(&bytes)?,
-            None => Acceptor::default(),
-        };
-        let cluster = view
-            .ring
-            .as_ref()
-            .map_or(cluster, |ring| Some(ring.cluster));
+        view.reaped = read(engine, reaping::META_REAPED)?.unwrap_or(view.reaped);
+        let acceptor = read(engine, META_ACCEPTOR)?.unwrap_or_default();
+        let cluster = view.ring.as_ref().map(|ring| ring.cluster).or(cluster);
         publisher.publish(view);
         Ok(Self {
             publisher,
@@ -141,48 +135,44 @@ impl RingKeeper {
         self.publisher.view().load()
     }
 
-    /// Stores the notes in one write, and only then does the rest: a promise that would not survive a
-    /// restart is none.
+    /// Saves the metadata in one write, and calls `done` once it is durable.
     fn stored<R: 'static>(
         &self,
         notes: Notes,
         done: impl FnOnce(&mut Self) -> R + 'static,
     ) -> Reply<R> {
-        self.stored_after(None::<Ready<_>>, notes, done)
+        self.stored_after(false, notes, done)
     }
 
-    /// Saves after another operation on the store has finished.
+    /// Like [`Self::stored`]. With `discard_hints`, all hints are discarded before the write.
     fn stored_after<R: 'static>(
         &self,
-        first: Option<impl Future<Output = Result<(), KeeperError>> + 'static>,
+        discard_hints: bool,
         notes: Notes,
         done: impl FnOnce(&mut Self) -> R + 'static,
     ) -> Reply<R> {
         let store = self.store.clone();
         let storing = async move {
-            if let Some(first) = first {
-                first.await?;
+            if discard_hints {
+                store.send(DiscardHints).await.ok()?.ok()?;
             }
-            let encoded = notes
-                .into_iter()
-                .map(|(name, value)| Some((name, value?.into())));
-            let notes = encoded
-                .collect::<Option<_>>()
-                .ok_or(KeeperError::NotStored)?;
-            let stored = store
-                .send(SaveMeta(notes))
-                .await
-                .or(Err(KeeperError::NotStored))?;
-            stored.or(Err(KeeperError::NotStored))
+            let notes = notes.into_iter();
+            let notes = notes.map(|(name, value)| Some((name, value?.into())));
+            let save = SaveMeta(notes.collect::<Option<_>>()?);
+            store.send(save).await.ok()?.ok()
         };
-        let storing = storing.into_actor(self);
-        AtomicResponse::new(Box::pin(
-            storing.map(|stored, act: &mut Self, _| stored.map(|()| done(act))),
-        ))
+        AtomicResponse::new(Box::pin(storing.into_actor(self).map(|stored, act, _| {
+            stored.map(|()| done(act)).ok_or(KeeperError::NotStored)
+        })))
     }
 
-    /// Saves the acceptor if it has changed, and only then replies.
-    fn bound<R: 'static>(&self, acceptor: Acceptor, reply: R) -> Reply<R> {
+    /// Casts a vote. If that changes the acceptor, it is saved before the reply.
+    fn vote<R: 'static>(&self, cast: impl FnOnce(&mut Acceptor, &Ring) -> R) -> Reply<R> {
+        let mut acceptor = self.acceptor.clone();
+        let reply = match self.votes_on() {
+            Ok(ring) => cast(&mut acceptor, &ring),
+            Err(why) => return ready(Err(why)),
+        };
         if acceptor == self.acceptor {
             return ready(Ok(reply));
         }
@@ -192,7 +182,7 @@ impl RingKeeper {
         })
     }
 
-    fn put_in_force(&mut self, view: View, ring: &Arc<Ring>) -> u64 {
+    fn publish_ring(&mut self, view: View, ring: &Arc<Ring>) -> u64 {
         self.cluster = Some(ring.cluster);
         if self.view().stranger && !view.stranger {
             warn!(self.log, "this node is the member with a lost disk; recovering its partitions";
@@ -208,22 +198,22 @@ impl RingKeeper {
                 "quorate.ring.members" => ring.members.len(),
                 "quorate.ring.replicas" => ring.replicas);
         }
-        self.tell(ring);
+        self.notify(ring);
         ring.epoch
     }
 
-    fn tell(&self, ring: &Arc<Ring>) {
+    fn notify(&self, ring: &Arc<Ring>) {
         for subscriber in &self.subscribers {
             subscriber.do_send(RingChanged(ring.clone()));
         }
     }
 }
 
-/// An answer that no other message overtakes: the mailbox waits for it. Changes of the ring are
-/// rare, and never on the way of a client's request.
+/// A reply that blocks the mailbox until it is ready. Ring changes are rare, and no client request
+/// waits for them.
 type Reply<R> = AtomicResponse<RingKeeper, Result<R, KeeperError>>;
 
-/// Names and encoded values; `None` for what cannot be encoded.
+/// Metadata keys and encoded values; `None` if encoding failed.
 type Notes = Vec<(&'static str, Option<Vec<u8>>)>;
 
 fn ready<R: 'static>(reply: Result<R, KeeperError>) -> Reply<R> {
@@ -232,6 +222,16 @@ fn ready<R: 'static>(reply: Result<R, KeeperError>) -> Reply<R> {
 
 fn encoded(note: &impl Serialize) -> Option<Vec<u8>> {
     rmp_serde::to_vec_named(note).ok()
+}
+
+fn read<T: DeserializeOwned>(
+    engine: &dyn Engine,
+    name: &'static str,
+) -> Result<Option<T>, RestoreError> {
+    let value = engine
+        .meta(name)?
+        .map(|bytes| rmp_serde::from_slice(&bytes));
+    Ok(value.transpose()?)
 }
 
 impl Actor for RingKeeper {
@@ -271,7 +271,10 @@ impl Handler<InstallRing> for RingKeeper {
             }
         }
         let (before, ring) = (self.view(), Arc::new(ring));
-        let suspension = self.suspension_under(&ring).or(self.suspension.clone());
+        let mut suspension = self.suspension.clone();
+        if let Some(suspension) = &mut suspension {
+            suspension.follow(&before.me, &ring);
+        }
         let mut view = before.under(ring.clone(), self.data_id);
         view.forgetful = vote_suspension::is_forgetful(suspension.as_ref(), Some(&ring));
         let parted = before.ring.iter().flat_map(|old| ring.parted_since(old));
@@ -279,14 +282,14 @@ impl Handler<InstallRing> for RingKeeper {
         if !parted.is_empty() {
             view.parting = parted;
         }
-        let hints = self
-            .parts_with_old_hints(&view)
-            .then(|| self.discard_hints());
+        // Once no partition is rolled back, nothing would mark the store's hints as old.
+        let hints_are_old =
+            before.rolled_back().next().is_some() && view.rolled_back().next().is_none();
         let mut notes = vec![(META_RING, encode_ring(&ring).ok()), replicas::note(&view)];
         notes.extend(suspension.as_ref().map(vote_suspension::note));
-        self.stored_after(hints, notes, move |act| {
+        self.stored_after(hints_are_old, notes, move |act| {
             act.suspension = suspension;
-            act.put_in_force(view, &ring)
+            act.publish_ring(view, &ring)
         })
     }
 }
@@ -295,13 +298,7 @@ impl Handler<Predict> for RingKeeper {
     type Result = Reply<PredictReply>;
 
     fn handle(&mut self, Predict(call): Predict, _ctx: &mut Self::Context) -> Self::Result {
-        let ring = match self.votes_on() {
-            Ok(ring) => ring,
-            Err(why) => return ready(Err(why)),
-        };
-        let mut acceptor = self.acceptor.clone();
-        let reply = acceptor.predict(&ring, call.epoch, &call.ballot, &call.proposal);
-        self.bound(acceptor, reply)
+        self.vote(|acceptor, ring| acceptor.predict(ring, call.epoch, &call.ballot, &call.proposal))
     }
 }
 
@@ -309,13 +306,7 @@ impl Handler<Accept> for RingKeeper {
     type Result = Reply<AcceptReply>;
 
     fn handle(&mut self, Accept(call): Accept, _ctx: &mut Self::Context) -> Self::Result {
-        let ring = match self.votes_on() {
-            Ok(ring) => ring,
-            Err(why) => return ready(Err(why)),
-        };
-        let mut acceptor = self.acceptor.clone();
-        let reply = acceptor.accept(&ring, call.epoch, &call.ballot, &call.proposal);
-        self.bound(acceptor, reply)
+        self.vote(|acceptor, ring| acceptor.accept(ring, call.epoch, &call.ballot, &call.proposal))
     }
 }
 
@@ -351,8 +342,8 @@ impl Handler<Announced> for RingKeeper {
             info!(act.log, "member address changed"; "quorate.peer" => %announced.id,
                 "quorate.address.peer" => &announced.addresses.peer);
             act.publisher.publish(view);
-            // The proposer of the next ring goes by these addresses, and hands them on.
-            act.tell(&ring);
+            // The next proposal uses these addresses, and passes them on.
+            act.notify(&ring);
         })
     }
 }

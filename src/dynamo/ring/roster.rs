@@ -16,7 +16,7 @@ pub(super) struct Roster {
     pub(super) spared: Vec<NodeId>,
     /// Whether all changes are replacements, which leave every other share as it is.
     pub(super) only_replaces: bool,
-    /// The members before that leave, as they are.
+    /// The leaving members, unchanged.
     leavers: Vec<Member>,
     handed_on: Vec<(NodeId, NodeId)>,
     /// The nodes that become members.
@@ -57,18 +57,18 @@ impl Roster {
     }
 
     /// The owners of a row without forgotten members.
-    pub(super) fn left_of(&self, row: &[NodeId]) -> Vec<NodeId> {
+    pub(super) fn without_forgotten(&self, row: &[NodeId]) -> Vec<NodeId> {
         let stays = |id: &&NodeId| !self.forgotten.contains(id);
         row.iter().filter(stays).cloned().collect()
     }
 
     /// The owners of a row, each replaced member by its successor.
-    pub(super) fn hand_on(&self, row: &[NodeId]) -> Vec<NodeId> {
-        let heir = |id: &NodeId| {
-            let heir = self.handed_on.iter().find(|(old, _)| old == id);
-            heir.map_or(id, |(_, new)| new).clone()
+    pub(super) fn with_successors(&self, row: &[NodeId]) -> Vec<NodeId> {
+        let successor = |id: &NodeId| {
+            let successor = self.handed_on.iter().find(|(old, _)| old == id);
+            successor.map_or(id, |(_, new)| new).clone()
         };
-        row.iter().map(heir).collect()
+        row.iter().map(successor).collect()
     }
 
     fn make(&mut self, ring: &Ring, change: &MemberChange) -> Result<(), PlanError> {
@@ -86,10 +86,9 @@ impl Roster {
             }
             MemberChange::Forget(node) => self.forget(ring, node),
             MemberChange::Spare(node) => {
-                let known = ring
-                    .member(node)
+                ring.member(node)
                     .ok_or(PlanError::NotMember(node.clone()))?;
-                self.spared.push(known.id.clone());
+                self.spared.push(node.clone());
                 Ok(())
             }
             MemberChange::Weight { node, weight } => {
@@ -140,9 +139,8 @@ impl Roster {
         self.member(ring, node)?;
         let place = self.staying.iter().position(|m| m.id == *node);
         let place = place.filter(|_| !self.joined.contains(node));
-        place.map_or(Err(PlanError::Conflict(node.clone())), |place| {
-            Ok(self.staying.remove(place))
-        })
+        let place = place.ok_or_else(|| PlanError::Conflict(node.clone()))?;
+        Ok(self.staying.remove(place))
     }
 
     fn member(&mut self, ring: &Ring, node: &NodeId) -> Result<&mut Member, PlanError> {

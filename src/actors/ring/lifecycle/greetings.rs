@@ -1,5 +1,5 @@
-//! Nodes that greet each other check each other: whether the other one is the process that it says
-//! it is, and whether its store has gone back in time.
+//! The checks in a greeting: whether the other node is the process that it claims to be, and
+//! whether its store was rolled back.
 
 use actix::fut;
 use actix::prelude::{
@@ -9,7 +9,7 @@ use slog::warn;
 
 use super::{Greet, HELLO_TIME, Lifecycle};
 use crate::actors::peers::call::who_answers;
-use crate::actors::peers::client::To;
+use crate::actors::peers::client::{PeerClientError, To};
 use crate::actors::peers::prober::PING_PATH;
 use crate::actors::ring::ring_keeper::{Announced, BeginRecovery, EpochHeard};
 use crate::actors::store::store_keeper::{DiscardHints, RenewIncarnation};
@@ -19,24 +19,15 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{ClusterId, Member};
 use crate::wire::hello::{HelloCall, HelloReply, Program};
 
-/// A greeting of this node was answered.
+/// A greeting of this node has ended.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(super) struct GreetingAnswered {
-    /// Where.
+pub(super) struct Greeted {
+    /// The address that was greeted.
     pub(super) address: String,
-    /// This node's start, as it was when it greeted.
+    /// This node's boot number at the time of the greeting.
     pub(super) boot: Boot,
-    pub(super) reply: HelloReply,
-}
-
-/// Another node has checked this start for a rollback.
-struct Judgement {
-    by: NodeId,
-    boot: Boot,
-    rolled_back: Option<u64>,
-    /// The ring that the judge has, if it has one.
-    heard: Option<EpochHeard>,
+    pub(super) answer: Result<HelloReply, PeerClientError>,
 }
 
 /// An unknown process has called under a member's name, so a greeting is due.
@@ -47,7 +38,7 @@ pub struct Unrecognised;
 impl Lifecycle {
     /// After a change of address, checks whether the original process still answers at the old one.
     /// If so, this data directory is a copy, and the node sends no greeting.
-    pub(super) fn look_for_the_original(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn check_for_original(&mut self, ctx: &mut Context<Self>) {
         let ring = self.ring.clone();
         let known = ring.as_ref().and_then(|ring| ring.member(&self.me.id));
         let is_elsewhere = |known: &&Member| {
@@ -58,11 +49,8 @@ impl Lifecycle {
         let (Some(ring), Some(known)) = (&ring, known.filter(is_elsewhere).cloned()) else {
             return self.begin(ctx);
         };
-        let (peers, cluster, life) = (
-            self.node.peers.clone(),
-            ring.cluster,
-            self.starts.own().life,
-        );
+        let (peers, cluster) = (self.node.peers.clone(), ring.cluster);
+        let life = self.rollback.own().life;
         let looking = async move {
             let found = match who_answers(&peers, cluster, &known, life).await {
                 Answerer::Untold => {
@@ -86,7 +74,7 @@ impl Lifecycle {
     }
 
     /// The member that a greeting claims to be, if its process or its address is new.
-    fn doubted(&self, call: &HelloCall) -> Option<(ClusterId, Member)> {
+    fn claimed_member(&self, call: &HelloCall) -> Option<(ClusterId, Member)> {
         let (from, ring) = (&call.hello.from, self.ring.as_ref()?);
         let known = ring.member(&from.id)?;
         let is_of_ring = call
@@ -103,33 +91,28 @@ impl Lifecycle {
     }
 
     fn greeted(&mut self, call: HelloCall, ctx: &mut Context<Self>) -> HelloReply {
-        let HelloCall {
-            hello,
-            boot,
-            program,
-            copied: _,
-        } = call;
+        let (hello, boot) = (call.hello, call.boot);
         let (data_id, store) = (hello.from.data_id, &self.node.store);
         if let Err(mut refusal) = self.life.admit(&hello) {
             if let Refusal::Departed {
                 epoch, outdated, ..
             } = &mut refusal
             {
-                let is_old = self.starts.note(data_id, boot, store).is_some();
+                let is_old = self.rollback.note(data_id, boot, store).is_some();
                 *outdated = is_old || *epoch <= self.node.view.load().reaped;
             }
             return HelloReply::Refused(refusal);
         }
-        let rolled_back = self.starts.note(data_id, boot, store);
-        self.programs.insert(hello.from.id.clone(), program);
+        let rolled_back = self.rollback.note(data_id, boot, store);
+        self.programs.insert(hello.from.id.clone(), call.program);
         self.processes.insert(hello.from.id.clone(), boot.life);
         self.announce(&hello.from);
-        self.happened(LifecycleEvent::Heard(Box::new(hello)), ctx);
+        self.handle_event(LifecycleEvent::Heard(Box::new(hello)), ctx);
         HelloReply::Hello {
             hello: Box::new(self.life.hello()),
             rolled_back,
             program: Some(Program::own()),
-            boot: Some(self.starts.own()),
+            boot: Some(self.rollback.own()),
             forgetful: self.node.view.load().forgetful,
         }
     }
@@ -139,13 +122,13 @@ impl Lifecycle {
         self.processes.get(name).is_none_or(|known| *known == life)
     }
 
-    fn announce(&self, member: &Member) {
+    pub(super) fn announce(&self, member: &Member) {
         let (id, addresses) = (member.id.clone(), member.addresses.clone());
         self.node.ring_keeper.do_send(Announced { id, addresses });
     }
 
-    /// Whether a node that answers as a member is that member: it answers at the member's address,
-    /// or is the process that has greeted as it.
+    /// Whether the replying node is the member that it claims to be. It must reply at the member's
+    /// address, or be the process that last greeted under that name.
     fn recognises(&mut self, address: &str, from: &Member, boot: Option<Boot>) -> bool {
         let ring = self.ring.clone();
         let known = ring.as_ref().and_then(|ring| ring.member(&from.id));
@@ -160,25 +143,26 @@ impl Lifecycle {
         }
         self.processes.insert(from.id.clone(), boot.life);
         // A rolled-back node learns of its rollback when it sends a greeting.
-        self.starts.note(from.data_id, boot, &self.node.store);
+        self.rollback.note(from.data_id, boot, &self.node.store);
         true
     }
 
-    fn judged(&mut self, judgement: Judgement, ctx: &mut Context<Self>) {
-        let Judgement {
-            by,
-            boot,
-            rolled_back,
-            heard,
-        } = judgement;
-        let Some(boot) = self.starts.judged(by, boot, rolled_back) else {
+    /// Acts on another node's check of this start. `renew` is the boot number to continue with
+    /// after a rollback, and `heard` is that node's epoch.
+    fn on_verdict(
+        &mut self,
+        renew: Option<u64>,
+        heard: Option<EpochHeard>,
+        ctx: &mut Context<Self>,
+    ) {
+        let Some(boot) = renew else {
             if let Some(heard) = heard.filter(|_| self.node.view.load().forgetful) {
                 self.node.ring_keeper.do_send(heard);
             }
             return;
         };
         let (store, keeper) = (self.node.store.clone(), self.node.ring_keeper.clone());
-        let is_news = self.starts.goes_back();
+        let is_news = self.rollback.note_rollback();
         let renewing = async move {
             // The rollback is stored first, so that a crash cannot lose it.
             let noted = !is_news || matches!(keeper.send(BeginRecovery).await, Ok(Ok(())));
@@ -190,19 +174,19 @@ impl Lifecycle {
         };
         ctx.spawn(renewing.into_actor(self).map(move |renewed, act, _| {
             if renewed {
-                act.starts.renewed(boot);
+                act.rollback.renewed(boot);
             } else {
-                act.starts.not_renewed();
+                act.rollback.not_renewed();
             }
         }));
     }
 
-    fn turned_down(&mut self, address: &str, why: Refusal, ctx: &mut Context<Self>) {
+    fn refused_by(&mut self, address: &str, why: Refusal, ctx: &mut Context<Self>) {
         match &why {
             Refusal::Departed { outdated, .. } => self.dismissed(*outdated, ctx),
-            Refusal::NameContested { .. } => self.starts.contested(self.started.elapsed()),
-            // Only a member is believed, lest a copy that others run turns the original away.
-            why if why.is_of_copy() && !self.is_members(address) => {
+            Refusal::NameContested { .. } => self.rollback.contested(self.started.elapsed()),
+            // Only a member is trusted here. Otherwise a copy could make the original exit.
+            why if why.is_of_copy() && !self.is_member_address(address) => {
                 warn!(self.node.log, "a node that is no member takes this one for a copy";
                     "quorate.address.peer" => address, "error.message" => %why);
                 return;
@@ -213,27 +197,24 @@ impl Lifecycle {
             | Refusal::OtherCluster { .. }
             | Refusal::NotEmpty { .. } => {}
         }
-        self.happened(LifecycleEvent::Refused(why), ctx);
+        self.handle_event(LifecycleEvent::Refused(why), ctx);
     }
 
-    fn is_members(&self, address: &str) -> bool {
+    fn is_member_address(&self, address: &str) -> bool {
         let mut members = self.ring.iter().flat_map(|ring| &ring.members);
         members.any(|member| member.addresses.peer == address)
     }
 
     /// A member reports that this node was removed. Its hints are still delivered, unless
     /// tombstones may have been reaped since.
-    fn dismissed(&self, outdated: bool, ctx: &mut Context<Self>) {
-        let discarding = outdated.then(|| self.node.store.send(DiscardHints));
-        let discarded = async move {
-            match discarding {
-                Some(discarding) => matches!(discarding.await, Ok(Ok(()))),
-                None => true,
-            }
-        };
-        ctx.spawn(discarded.into_actor(self).map(|discarded, act, _| {
-            if discarded {
-                act.starts.dismissed();
+    fn dismissed(&mut self, outdated: bool, ctx: &mut Context<Self>) {
+        if !outdated {
+            return self.rollback.dismissed();
+        }
+        let discarding = self.node.store.send(DiscardHints).into_actor(self);
+        ctx.spawn(discarding.map(|discarded, act, _| {
+            if matches!(discarded, Ok(Ok(()))) {
+                act.rollback.dismissed();
             }
         }));
     }
@@ -243,7 +224,7 @@ impl Handler<Greet> for Lifecycle {
     type Result = ResponseActFuture<Self, HelloReply>;
 
     fn handle(&mut self, Greet(call): Greet, ctx: &mut Context<Self>) -> Self::Result {
-        let Some((cluster, known)) = self.doubted(&call) else {
+        let Some((cluster, known)) = self.claimed_member(&call) else {
             return Box::pin(fut::ready(self.greeted(call, ctx)));
         };
         let (peers, life) = (self.node.peers.clone(), call.boot.life);
@@ -251,72 +232,58 @@ impl Handler<Greet> for Lifecycle {
             let answerer = who_answers(&peers, cluster, &known, life).await;
             (answerer, known)
         };
-        Box::pin(
-            looking
-                .into_actor(self)
-                .map(move |(answerer, known), act, ctx| {
-                    let at = call.hello.from.addresses.peer.as_str();
-                    let claimant = Claimant {
-                        process: life,
-                        at,
-                        copied: call.copied,
-                        is_older: act.starts.is_older(known.data_id, call.boot),
-                    };
-                    let among_copies = act.starts.copied().is_some();
-                    match act
-                        .life
-                        .judge_process(&known, claimant, answerer, among_copies)
-                    {
-                        Ok(()) => act.greeted(call, ctx),
-                        Err(refusal) => {
-                            warn!(act.node.log, "unknown process uses a member's name";
-                        "quorate.peer" => %known.id, "quorate.address.peer" => at,
-                        "error.message" => %refusal);
-                            HelloReply::Refused(refusal)
-                        }
-                    }
-                }),
-        )
+        let looking = looking.into_actor(self);
+        Box::pin(looking.map(move |(answerer, known), act, ctx| {
+            let at = call.hello.from.addresses.peer.as_str();
+            let claimant = Claimant {
+                process: life,
+                at,
+                copied: call.copied,
+                is_older: act.rollback.is_older(known.data_id, call.boot),
+            };
+            let is_copy = act.rollback.copied().is_some();
+            if let Err(refusal) = act.life.judge_process(&known, claimant, answerer, is_copy) {
+                warn!(act.node.log, "unknown process uses a member's name";
+                    "quorate.peer" => %known.id, "quorate.address.peer" => at,
+                    "error.message" => %refusal);
+                return HelloReply::Refused(refusal);
+            }
+            act.greeted(call, ctx)
+        }))
     }
 }
 
-impl Handler<GreetingAnswered> for Lifecycle {
+impl Handler<Greeted> for Lifecycle {
     type Result = ();
 
-    fn handle(&mut self, answered: GreetingAnswered, ctx: &mut Context<Self>) {
-        let GreetingAnswered {
-            address,
-            boot,
-            reply,
-        } = answered;
-        let (hello, rolled_back, program, theirs, forgetful) = match reply {
-            HelloReply::Refused(why) => return self.turned_down(&address, why, ctx),
-            HelloReply::Hello {
+    fn handle(&mut self, greeted: Greeted, ctx: &mut Context<Self>) {
+        let address = &greeted.address;
+        self.note_outcome(address, &greeted.answer, ctx);
+        match greeted.answer {
+            Ok(HelloReply::Hello {
                 hello,
                 rolled_back,
                 program,
                 boot,
                 forgetful,
-            } => (hello, rolled_back, program, boot, forgetful),
-        };
-        if !self.recognises(&address, &hello.from, theirs) {
-            return;
+            }) => {
+                if !self.recognises(address, &hello.from, boot) {
+                    return;
+                }
+                let by = hello.from.id.clone();
+                self.programs.insert(by.clone(), program);
+                let heard = hello.ring.map(|ring| EpochHeard {
+                    from: by.clone(),
+                    epoch: ring.epoch,
+                    forgetful,
+                });
+                let renew = self.rollback.on_verdict(by, greeted.boot, rolled_back);
+                self.on_verdict(renew, heard, ctx);
+                self.handle_event(LifecycleEvent::Heard(hello), ctx);
+            }
+            Ok(HelloReply::Refused(why)) => self.refused_by(address, why, ctx),
+            Err(_already_logged) => {}
         }
-        let by = hello.from.id.clone();
-        self.programs.insert(by.clone(), program);
-        let heard = hello.ring.map(|ring| EpochHeard {
-            from: by.clone(),
-            epoch: ring.epoch,
-            forgetful,
-        });
-        let judgement = Judgement {
-            by,
-            boot,
-            rolled_back,
-            heard,
-        };
-        self.judged(judgement, ctx);
-        self.happened(LifecycleEvent::Heard(hello), ctx);
     }
 }
 

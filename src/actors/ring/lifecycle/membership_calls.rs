@@ -4,86 +4,69 @@
 use actix::prelude::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use slog::{debug, warn};
 
-use super::greetings::GreetingAnswered;
-use super::waiting::Greeted;
-use super::{HELLO_TIME, Happened, Lifecycle};
+use super::greetings::Greeted;
+use super::{EffectOutcome, HELLO_TIME, Lifecycle};
 use crate::actors::peers::client::{PeerClientError, To};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::CountOn;
 use crate::actors::view::ring_view::InstallRing;
-use crate::dynamo::membership::lifecycle::{FoundRefusal, Founding, LifecycleEvent};
-use crate::dynamo::node_id::NodeId;
+use crate::dynamo::membership::lifecycle::{Founding, LifecycleEvent};
 use crate::dynamo::ring::{Member, Ring};
-use crate::wire::hello::{FoundReply, HelloCall, HelloReply, Program};
+use crate::wire::hello::{FoundReply, HelloCall, Program};
 use crate::wire::ring::decode_ring;
 
 impl Lifecycle {
-    /// A start that is in doubt is judged as it is.
-    pub(super) fn count_on_and_say_hello(&self, known: Vec<Member>, ctx: &mut Context<Self>) {
-        if self.starts.is_doubtful() {
-            return self.say_hello(&known, ctx);
+    /// Raises the boot number and greets. The number stays until the rollback check has ended.
+    pub(super) fn raise_boot_and_greet(&self, known: Vec<Member>, ctx: &mut Context<Self>) {
+        if self.rollback.is_doubtful() {
+            return self.greet(&known, ctx);
         }
         let counted = self.node.store.send(CountOn).into_actor(self);
         ctx.spawn(counted.map(move |counted, act, ctx| {
             if let Ok(Ok(number)) = counted {
-                act.starts.counted_on(number);
+                act.rollback.boot_raised(number);
             }
-            act.say_hello(&known, ctx);
+            act.greet(&known, ctx);
         }));
     }
 
-    fn say_hello(&self, known: &[Member], ctx: &mut Context<Self>) {
+    fn greet(&self, known: &[Member], ctx: &mut Context<Self>) {
         let mut addresses: Vec<&String> = known.iter().map(|m| &m.addresses.peer).collect();
         addresses.extend(&self.parts.seeds);
         addresses.sort_unstable();
         addresses.dedup();
         addresses.retain(|address| **address != self.me.addresses.peer);
-        let (hello, boot) = (self.life.hello(), self.starts.own());
+        let (hello, boot) = (self.life.hello(), self.rollback.own());
         let Ok(body) = rmp_serde::to_vec_named(&HelloCall {
             hello,
             boot,
             program: Some(Program::own()),
-            copied: self.starts.copied(),
+            copied: self.rollback.copied(),
         }) else {
             return;
         };
         for address in addresses {
             let (peers, address, body) = (self.node.peers.clone(), address.clone(), body.clone());
-            let (greeter, me) = (self.me.clone(), ctx.address());
+            let me = ctx.address();
             actix::spawn(async move {
-                let answer = peers
-                    .post(&address, "/peer/v1/hello", body, To::default(), HELLO_TIME)
-                    .await;
-                let answer = understood::<HelloReply>(answer);
-                me.do_send(Greeted::new(&address, &answer, &greeter));
-                if let Ok(reply) = answer {
-                    me.do_send(GreetingAnswered {
-                        address,
-                        boot,
-                        reply,
-                    });
-                }
+                let call = peers.post(&address, "/peer/v1/hello", body, To::default(), HELLO_TIME);
+                let answer = decoded(call.await);
+                me.do_send(Greeted {
+                    address,
+                    boot,
+                    answer,
+                });
             });
         }
     }
 
-    pub(super) fn fetch_ring(&self, from: Member, _ctx: &mut Context<Self>) {
-        let (node, peer) = (self.node.clone(), from.addresses.peer.clone());
+    pub(super) fn fetch_ring(&self, from: Member) {
+        let node = self.node.clone();
         actix::spawn(async move {
+            let (peer, to) = (&from.addresses.peer, To::node(None, &from.id));
             let path = "/peer/v1/ring/get";
-            let answer = node
-                .peers
-                .post(
-                    &peer,
-                    path,
-                    Vec::new(),
-                    To::node(None, &from.id),
-                    HELLO_TIME,
-                )
-                .await;
-            let ring =
-                answer.and_then(|bytes| decode_ring(&bytes).or(Err(PeerClientError::Broken)));
-            match ring {
+            let ring = node.peers.post(peer, path, vec![], to, HELLO_TIME).await;
+            match ring.and_then(|bytes| decode_ring(&bytes).or(Err(PeerClientError::Broken))) {
                 Ok(ring) => install(&node, ring).await,
                 Err(error) => debug!(node.log, "no ring came"; "quorate.address.peer" => peer,
                     "error.message" => %error),
@@ -97,25 +80,16 @@ impl Lifecycle {
         };
         let (peers, me, attempt) = (self.node.peers.clone(), ctx.address(), founding.attempt);
         actix::spawn(async move {
-            let peer = &node.addresses.peer;
-            let answer = peers
-                .post(
-                    peer,
-                    "/peer/v1/found",
-                    body,
-                    To::node(None, &node.id),
-                    HELLO_TIME,
-                )
-                .await;
-            let answer: Result<(), FoundRefusal> = match understood(answer) {
+            let (peer, to) = (&node.addresses.peer, To::node(None, &node.id));
+            let call = peers.post(peer, "/peer/v1/found", body, to, HELLO_TIME);
+            let answer = match decoded(call.await) {
                 Ok(FoundReply::Promised) => Ok(()),
                 Ok(FoundReply::Refused(why)) => Err(why),
-                // It is asked again with the next hello.
+                // The next round of greetings asks again.
                 Err(_silent) => return,
             };
-            let from: NodeId = node.id;
-            me.do_send(Happened(LifecycleEvent::FoundAnswered {
-                from,
+            me.do_send(EffectOutcome(LifecycleEvent::FoundAnswered {
+                from: node.id,
                 attempt,
                 answer,
             }));
@@ -123,7 +97,7 @@ impl Lifecycle {
     }
 }
 
-fn understood<T: serde::de::DeserializeOwned>(
+fn decoded<T: serde::de::DeserializeOwned>(
     answer: Result<bytes::Bytes, PeerClientError>,
 ) -> Result<T, PeerClientError> {
     rmp_serde::from_slice(&answer?).or(Err(PeerClientError::Broken))

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use actix::prelude::{Context, Handler, Message};
+use actix::prelude::Context;
 use slog::{debug, info, warn};
 
 use super::Lifecycle;
@@ -17,29 +17,6 @@ use crate::wire::hello::HelloReply;
 /// A reason is logged once it has lasted this long. It changes quickly while nodes start together.
 const SETTLED: Duration = Duration::from_secs(1);
 
-/// An address was greeted.
-#[derive(Debug, Message)]
-#[rtype(result = "()")]
-pub(super) struct Greeted {
-    address: String,
-    outcome: SeedOutcome,
-    error: Option<PeerClientError>,
-}
-
-impl Greeted {
-    pub(super) fn new(
-        address: &str,
-        answer: &Result<HelloReply, PeerClientError>,
-        greeter: &Member,
-    ) -> Self {
-        Self {
-            address: address.to_owned(),
-            outcome: outcome(answer, greeter),
-            error: answer.as_ref().err().cloned(),
-        }
-    }
-}
-
 fn outcome(answer: &Result<HelloReply, PeerClientError>, greeter: &Member) -> SeedOutcome {
     match answer {
         Ok(HelloReply::Hello { hello, .. }) if hello.from == *greeter => SeedOutcome::Itself,
@@ -52,7 +29,7 @@ fn outcome(answer: &Result<HelloReply, PeerClientError>, greeter: &Member) -> Se
         }
         Err(PeerClientError::Refused { status: 426, .. }) => SeedOutcome::OtherProtocol,
         Err(PeerClientError::Refused { status: ..500, .. }) => SeedOutcome::Stranger,
-        // A node that goes down refuses too.
+        // A node that is shutting down refuses too.
         Err(
             PeerClientError::Refused { .. }
             | PeerClientError::Unreachable
@@ -65,14 +42,14 @@ fn outcome(answer: &Result<HelloReply, PeerClientError>, greeter: &Member) -> Se
 /// The last logged reason, and the next candidate.
 #[derive(Debug, Default)]
 pub(super) struct WaitLog {
-    told: Option<String>,
+    logged: Option<String>,
     waiting: Option<String>,
     since: Duration,
 }
 
 impl WaitLog {
     /// Returns each lasting reason for waiting once.
-    fn news(&mut self, life: &Life, now: Duration) -> Option<&str> {
+    fn reason_to_log(&mut self, life: &Life, now: Duration) -> Option<&str> {
         let waiting = life
             .waiting
             .as_ref()
@@ -81,52 +58,51 @@ impl WaitLog {
             (self.waiting, self.since) = (waiting.cloned(), now);
         }
         let has_settled = now.saturating_sub(self.since) >= SETTLED;
-        if waiting.is_none() || !has_settled || self.waiting == self.told {
+        if waiting.is_none() || !has_settled || self.waiting == self.logged {
             return None;
         }
-        self.told.clone_from(&self.waiting);
-        self.told.as_deref()
+        self.logged.clone_from(&self.waiting);
+        self.logged.as_deref()
     }
 }
 
 impl Lifecycle {
     /// Publishes the current state.
-    pub(super) fn show(&mut self) {
+    pub(super) fn publish_state(&mut self) {
         let life = Life {
             state: self.life.state(),
             waiting: self.life.waiting_for(),
             programs: self.programs.clone(),
-            vouched_by: self.starts.vouched_by(),
+            vouched_by: self.rollback.vouched_by(),
             processes: self.processes.clone(),
         };
-        if let Some(waiting) = self.wait_log.news(&life, self.started.elapsed()) {
+        if let Some(waiting) = self.wait_log.reason_to_log(&life, self.started.elapsed()) {
             info!(self.node.log, "waiting to found or join a cluster";
                 "event.action" => "waiting", "quorate.waiting_for" => waiting);
         }
         self.publisher.publish(life);
     }
-}
 
-impl Handler<Greeted> for Lifecycle {
-    type Result = ();
-
-    fn handle(&mut self, greeted: Greeted, ctx: &mut Context<Self>) {
-        let Greeted {
-            address,
-            outcome,
-            error,
-        } = greeted;
+    /// Logs the outcome of a greeting, and reports it to the state machine.
+    pub(super) fn note_outcome(
+        &mut self,
+        address: &str,
+        answer: &Result<HelloReply, PeerClientError>,
+        ctx: &mut Context<Self>,
+    ) {
+        let (outcome, error) = (outcome(answer, &self.me), answer.as_ref().err());
         // A repeated error is not logged again.
-        match error.filter(|_| self.life.outcome_at(&address) != Some(outcome)) {
+        match error.filter(|_| self.life.outcome_at(address) != Some(outcome)) {
             Some(PeerClientError::Refused { message, .. }) => {
                 warn!(self.node.log, "greeting refused by another node";
-                    "quorate.address.peer" => &address, "error.message" => message);
+                    "quorate.address.peer" => address, "error.message" => message);
             }
             Some(error) => debug!(self.node.log, "no answer to a hello";
-                "quorate.address.peer" => &address, "error.message" => %error),
+                "quorate.address.peer" => address, "error.message" => %error),
             None => {}
         }
-        self.happened(LifecycleEvent::Greeted { address, outcome }, ctx);
+        let address = address.to_owned();
+        self.handle_event(LifecycleEvent::Greeted { address, outcome }, ctx);
     }
 }
 
@@ -152,7 +128,7 @@ mod tests {
             (21_000, NodeState::Pending, "7 partitions", None),
             (29_000, NodeState::Pending, "7 partitions", None),
         ];
-        for (at, state, waiting, news) in rows {
+        for (at, state, waiting, reason_to_log) in rows {
             let life = Life {
                 state,
                 waiting: Some(waiting.to_owned()),
@@ -160,8 +136,8 @@ mod tests {
                 vouched_by: None,
                 processes: BTreeMap::new(),
             };
-            let told = log.news(&life, Duration::from_millis(at));
-            assert_eq!(told, news, "after {at} ms");
+            let logged = log.reason_to_log(&life, Duration::from_millis(at));
+            assert_eq!(logged, reason_to_log, "after {at} ms");
         }
     }
 }

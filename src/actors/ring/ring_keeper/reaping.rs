@@ -1,28 +1,19 @@
-//! Stores the last epoch in which this node agreed that deletes be forgotten. A node that has left
-//! before that epoch may still keep deleted values for others, and has to discard them.
+//! Stores the last epoch in which this node agreed to reap tombstones. A node that left before that
+//! epoch may hold hints with deleted values, and must discard them.
 
 use actix::prelude::{Context, Handler, Message};
 
-use super::{Reply, RestoreError, RingKeeper, encoded, ready};
+use super::{Reply, RingKeeper, encoded, ready};
 use crate::actors::view::ring_view::{KeeperError, View};
-use crate::storage::Engine;
 
-const META_REAPED: &str = "reaped";
+pub(super) const META_REAPED: &str = "reaped";
 
-/// This node agrees that deletes be forgotten under the ring of this epoch. Durable when answered.
+/// This node agrees to reap tombstones in an epoch. Durable when answered.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Result<(), KeeperError>")]
 pub struct Forgetting {
-    /// Which.
+    /// The epoch.
     pub epoch: u64,
-}
-
-/// Reads the note back.
-pub(super) fn restore(engine: &dyn Engine, view: &mut View) -> Result<(), RestoreError> {
-    if let Some(bytes) = engine.meta(META_REAPED)? {
-        view.reaped = rmp_serde::from_slice(&bytes)?;
-    }
-    Ok(())
 }
 
 impl Handler<Forgetting> for RingKeeper {

@@ -1,12 +1,12 @@
-//! Whether this node may vote on the next ring. A store that has gone back in time may have
-//! forgotten votes, so the node is suspended. That is stored before anything else is done about it.
+//! Whether this node may vote on the next ring. A rolled-back store may have lost votes, so voting
+//! is suspended. The suspension is saved before recovery begins.
 
 use std::sync::Arc;
 
 use actix::prelude::{Context, Handler, Message};
 use serde::{Deserialize, Serialize};
 
-use super::{Reply, RestoreError, RingKeeper, encoded, ready};
+use super::{Reply, RestoreError, RingKeeper, encoded, read, ready};
 use crate::actors::view::ring_view::{KeeperError, View};
 use crate::dynamo::membership::promise::VoteSuspension;
 use crate::dynamo::node_id::NodeId;
@@ -21,9 +21,9 @@ const META_SUSPENSION: &str = "silence";
 pub struct EpochHeard {
     /// The reporting node.
     pub from: NodeId,
-    /// Which.
+    /// Its epoch.
     pub epoch: u64,
-    /// Whether it has forgotten promises itself.
+    /// Whether it has lost promises too.
     pub forgetful: bool,
 }
 
@@ -38,10 +38,9 @@ pub(super) fn restore(
     engine: &dyn Engine,
     view: &mut View,
 ) -> Result<Option<VoteSuspension>, RestoreError> {
-    let Some(bytes) = engine.meta(META_SUSPENSION)? else {
+    let Some(note) = read::<StoredSuspension>(engine, META_SUSPENSION)? else {
         return Ok(None);
     };
-    let note: StoredSuspension = rmp_serde::from_slice(&bytes)?;
     let named = |(name, epoch): (String, u64)| NodeId::new(&name).ok().map(|id| (id, epoch));
     let heard = note.heard.into_iter().filter_map(named);
     let suspension = VoteSuspension::from_parts(heard, note.through);
@@ -76,13 +75,6 @@ impl RingKeeper {
             return Err(KeeperError::NoVote);
         }
         Ok(ring)
-    }
-
-    /// The suspension as it will be under a ring about to be stored, if that changes it.
-    pub(super) fn suspension_under(&self, ring: &Ring) -> Option<VoteSuspension> {
-        let mut suspension = self.suspension.clone()?;
-        suspension.follow(&self.view().me, ring);
-        (Some(&suspension) != self.suspension.as_ref()).then_some(suspension)
     }
 }
 
