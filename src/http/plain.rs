@@ -79,7 +79,7 @@ pub(super) fn stored(
 
 /// Answers with the only value, or with all of them and the clock that covers them.
 pub(super) fn answer(mut found: HttpResponseBuilder, state: &State, clock: &str) -> HttpResponse {
-    found.insert_header((CLOCK, &*clock));
+    found.insert_header((CLOCK, clock));
     let [(sibling, value)] = state.live()[..] else {
         let body = Object::default().with_values(state).with_clock(clock);
         return found
