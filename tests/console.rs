@@ -1,5 +1,5 @@
-//! The console in a real Chromium: what an operator sees, clicks and types, and what a hostile key
-//! does not do.
+//! The console in a real Chromium: what an operator sees, clicks and types, and that a malicious
+//! key has no effect.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 #![expect(
@@ -34,7 +34,7 @@ fn row(name: &str) -> String {
     format!("document.querySelector('[data-member=\"{name}\"]')")
 }
 
-/// A figure about the data, by its name.
+/// A JavaScript expression for the health figure with this name.
 fn figure(name: &str) -> String {
     format!(
         "[...document.querySelectorAll('#strip .health div')]\
@@ -42,7 +42,7 @@ fn figure(name: &str) -> String {
     )
 }
 
-/// What is shown of the whole cluster's GETs, PUTs and so on.
+/// A JavaScript expression for the cluster-wide tile of an operation such as GET or PUT.
 fn tile(operation: &str) -> String {
     format!(
         "[...document.querySelectorAll('#strip .tile')]\
@@ -58,7 +58,7 @@ fn told(text: &str) -> String {
     )
 }
 
-/// `quorate bench` at all nodes, until it is dropped.
+/// Runs `quorate bench` against all nodes until it is dropped.
 struct Bench(Child);
 
 impl Bench {
@@ -84,7 +84,7 @@ impl Drop for Bench {
     }
 }
 
-/// Each node in the zone beside it.
+/// Puts each node in the zone with the same index.
 fn in_zones(cluster: &mut Cluster, zones: &[&str]) {
     for (node, zone) in cluster.nodes.iter_mut().zip(zones) {
         node.extra.extend(["--zone", zone].map(str::to_owned));
@@ -158,7 +158,7 @@ fn a_member_goes_and_returns(browser: &Browser, cluster: &mut Cluster) {
     browser.wait(&format!("{} === '0'", figure("Hints kept")));
 }
 
-/// What `quorate cluster` says to an operator who asks this node.
+/// The output of a `quorate cluster` command against this node.
 fn operator(cluster: &Cluster, node: usize, args: &[&str]) -> Value {
     let args = [&["cluster"], args, &["-o", "json"]].concat();
     let (code, out, err) = cluster.nodes[node].command_line(&args);
@@ -192,7 +192,8 @@ fn a_change_is_shown_staged_and_under_way(browser: &Browser, cluster: &mut Clust
     browser.wait("document.getElementById('changes').hidden");
 }
 
-/// Whether what is shown has exactly these, in order, as this datum.
+/// A JavaScript condition: the sorted, distinct values of the data attribute `datum` on the
+/// elements `shown` equal `values`.
 fn distinct(shown: &str, datum: &str, values: &str) -> String {
     format!(
         "[...new Set([...document.querySelectorAll('{shown}')].map(e => e.dataset.{datum}))].sort().join(' ') === '{values}'"
@@ -211,7 +212,7 @@ fn the_ring_shows_the_zones_and_who_is_on_the_way_out() {
         browser.wait(&distinct(shown, "zone", "east south west"));
     }
     browser.wait("document.getElementById('zones').innerText.includes('2 members')");
-    // Every partition has an owner in each.
+    // Every partition has an owner in each zone.
     browser.eval("document.getElementById('ring').focus()");
     for _ in 0..3 {
         browser.press("ArrowRight");
@@ -243,7 +244,7 @@ fn the_ring_shows_the_zones_and_who_is_on_the_way_out() {
     assert_eq!(browser.complaints(), Vec::<String>::new());
 }
 
-/// Nothing lies beyond the edge, in light nor in dark.
+/// Nothing overflows the screen, in light or dark mode.
 fn on_a_phone(browser: &Browser) {
     let paper = "getComputedStyle(document.body).backgroundColor";
     for (scheme, colour) in [("light", "rgb(246, 245, 241)"), ("dark", "rgb(18, 21, 24)")] {

@@ -38,9 +38,10 @@ const SERVED: Duration = Duration::from_mins(1);
 /// For one host.
 const ONE_HOST: &str = "compose.yaml";
 const UP: [&str; 4] = ["up", "--detach", "--wait", "--no-build"];
-/// Who use the balancer at once.
+/// The number of concurrent users of the balancer.
 const USERS: usize = 4;
-/// Whoever counts what fails wants the machine alone; the others wait most of the time.
+/// A test that counts failures takes the write lock, to have the machine to itself. The other tests
+/// mostly wait, so they share the read lock.
 static TURN: RwLock<()> = RwLock::new(());
 
 /// A host with our images and a copy of the folder `docker`.
@@ -150,14 +151,14 @@ fn p1_three_nodes_behind_the_balancer_are_killed_and_upgraded_and_lose_no_acknow
     host.compose(ONE_HOST, &["down", "--timeout", "0"]);
 }
 
-/// Once it is told to; Docker does not have to kill it.
+/// The service exits cleanly when it is stopped, so Docker does not have to kill it.
 fn ends_in_good_order(host: &Host, service: &str) {
     host.compose(ONE_HOST, &["stop", service]);
     let state = host.inspect(&format!("quorate-{service}-1"))["State"].clone();
     assert_eq!(state["ExitCode"], 0, "{service}: {state}");
 }
 
-/// Else it would name three, and those that do not pass as well.
+/// Without these settings, Consul's DNS returns only three nodes and includes unhealthy ones.
 fn names_all_nodes_in_its_dns(host: &Host, consul: &str) {
     let own = format!("http://{consul}/v1/agent/self");
     let own = host.engine.on_host("curl", &["-sSf", &own]);
@@ -167,13 +168,13 @@ fn names_all_nodes_in_its_dns(host: &Host, consul: &str) {
     }
 }
 
-/// Waits until the users have made so many more requests.
+/// Waits until the users have made this many more requests.
 fn after_requests(load: &Load, more: usize) {
     let enough = load.done() + more;
     eventually(SERVED, "the users go on", || load.done() >= enough);
 }
 
-/// The ids, those that were made last first.
+/// The ids of all containers, newest first.
 fn containers(host: &Host) -> String {
     host.engine
         .docker(&["ps", "--all", "--quiet", "--no-trunc"])
@@ -183,7 +184,7 @@ fn up_alone(node: &str) -> [&str; 5] {
     ["up", "--detach", "--wait", "--no-build", node]
 }
 
-/// What the node was working on, another one does: fewer than one request in a thousand fails.
+/// Kills a node. Other nodes take over its requests, so fewer than one in a thousand fails.
 fn is_killed(host: &Host, node: &str, load: &Load) {
     host.compose(ONE_HOST, &["kill", node]);
     after_requests(load, 4000);
@@ -196,7 +197,7 @@ fn is_killed(host: &Host, node: &str, load: &Load) {
     );
 }
 
-/// Our node's image, made afresh under its name.
+/// Rebuilds the node image under the same name.
 fn has_a_newer_image(host: &Host) {
     let image = format!("quorate:{}", env!("CARGO_PKG_VERSION"));
     let context = host.engine.scratch("newer");
@@ -214,7 +215,7 @@ fn runs_the_newer_image(host: &Host, container: &str) {
     assert_eq!(revision, "newer", "{container}");
 }
 
-/// One by one, to an image that is newer, as docker/README.md says.
+/// Upgrades the nodes one by one to a newer image, as docker/README.md describes.
 fn are_upgraded(host: &Host, load: &Load) {
     has_a_newer_image(host);
     for node in ["n1", "n2", "n3"] {
@@ -246,7 +247,8 @@ fn answers_what_the_readme_says(host: &Host) {
     assert_eq!(said[1]["value"], json!(["world"]), "{said:?}");
 }
 
-/// As the image says, whatever the Compose file adds.
+/// The container has a read-only file system and runs with the image's user, stop signal and health
+/// check, whatever else the Compose file adds.
 fn is_locked_down(host: &Host) {
     let user = host.compose(ONE_HOST, &["exec", "-T", "n1", "id", "-u"]);
     assert_eq!(user, "10001");
@@ -268,7 +270,7 @@ fn is_locked_down(host: &Host) {
     assert_eq!(version, env!("CARGO_PKG_VERSION"));
 }
 
-/// Which was made at the first start, and which the operator reads from a node.
+/// The token is generated at the first start, and the operator reads it from a node.
 fn the_admin_page_wants_the_token(host: &Host) {
     let refused = Client::new().get(&format!("{}/status", host.base(8081)));
     assert_eq!(refused.status, 401, "{refused:?}");

@@ -1,5 +1,5 @@
-//! Do the tests notice? For each fault of logic that the feature `mutants` can make, the tests that
-//! are named for it here pass without it and fail with it. `make mutants` runs this.
+//! Mutation tests. The feature `mutants` injects logic faults. The tests listed here for each fault
+//! must pass without it and fail with it. `make mutants` runs this.
 
 #![expect(
     clippy::expect_used,
@@ -23,9 +23,9 @@ use serde_json::Value;
 use support::process::pause;
 use tempfile::TempDir;
 
-/// What this was built with, and what it looks at therefore has to be built with.
+/// The features of this build. The tested programs must be built with the same features.
 const FEATURES: &str = "components,mutants";
-/// Looks at a test that runs, of which there are fifty in a second.
+/// The most polls of a running test, at fifty per second.
 const LOOKS: usize = 50 * 120;
 /// The program with the library's own tests.
 const LIB: &str = "lib";
@@ -33,16 +33,16 @@ const LIB: &str = "lib";
 /// A test: the program that it is in, and its name there.
 type Test = (&'static str, &'static str);
 
-/// What became of one test.
+/// The result of one test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Ended {
     Passed,
     Failed,
-    /// It is not there, or it was killed in the end.
+    /// The test does not exist, or it was killed after the timeout.
     Otherwise,
 }
 
-/// Each mutant, the rule that it breaks, and the tests that are there to notice.
+/// Each mutant, the rule that it breaks, and the tests that must detect it.
 const RULES: [(Mutant, &str, &[Test]); 21] = [
     (
         Mutant::NoSyncBeforeAck,
@@ -248,15 +248,15 @@ const fn lib(name: &'static str) -> Test {
     (LIB, name)
 }
 
-/// The programs with the tests, as they have been built.
+/// The built test programs.
 struct Bench {
     programs: BTreeMap<String, PathBuf>,
-    /// Where they write what they have to say.
+    /// The directory for their output.
     dir: TempDir,
 }
 
 impl Bench {
-    /// Asks cargo, which has built them by now.
+    /// Gets the programs' paths from cargo, which has already built them.
     fn new() -> Self {
         let mut cargo = Command::new(env!("CARGO"));
         cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
@@ -302,7 +302,7 @@ impl Bench {
     }
 }
 
-/// A program with tests, from a line of what cargo says.
+/// Parses a test program's name and path from a line of cargo's output.
 fn program(line: &str) -> Option<(String, PathBuf)> {
     let message: Value = serde_json::from_str(line).ok()?;
     let path = message["executable"].as_str()?;
@@ -315,7 +315,7 @@ fn program(line: &str) -> Option<(String, PathBuf)> {
     (is_test == true).then(|| (name.to_owned(), path.into()))
 }
 
-/// What a program that was asked for one test says of it.
+/// Parses the result from the output of a program that ran one test.
 fn ended(told: &str) -> Ended {
     if told.contains("1 passed; 0 failed") {
         Ended::Passed
@@ -326,7 +326,7 @@ fn ended(told: &str) -> Ended {
     }
 }
 
-/// A line of the table, at once.
+/// Prints and flushes one line of the table.
 fn tell(mutant: &str, rule: &str, test: &str) {
     let mut out = stdout().lock();
     writeln!(out, "{mutant:<28}  {rule:<38}  {test}").unwrap();

@@ -1,4 +1,4 @@
-//! The house rules, enforced. Each rule is also tried on a planted violation, beside it.
+//! Enforces the house rules. Next to each rule, a test checks that it finds a deliberate violation.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 

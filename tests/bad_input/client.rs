@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-/// Nothing here waits longer.
+/// The limit for every wait.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 /// One connection.
@@ -83,7 +83,7 @@ impl Client {
         Self(BufReader::new(stream))
     }
 
-    /// One end to send with and one to receive with.
+    /// Splits the connection into a sending half and a receiving half.
     pub(crate) fn split(self) -> (Self, Self) {
         let sender = self.0.get_ref().try_clone().unwrap();
         (Self(BufReader::new(sender)), self)

@@ -1,4 +1,4 @@
-//! Rows on how long a connection lasts, and for whom it makes room.
+//! Table tests of how long a connection stays open, and when it is closed to make room for another.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ fn live() -> Call {
     Call::new("GET", "/livez")
 }
 
-/// A node that waits only briefly for a client to go after its last answer; not less than this,
-/// since the framework's clock may be half a second behind.
+/// A node that waits only briefly for a client to disconnect after the last answer. The wait cannot
+/// be shorter, because the framework's clock may lag by half a second.
 fn brisk(body: Duration) -> Node {
     Node::within(Limits {
         body_timeout: body,
@@ -25,7 +25,7 @@ fn brisk(body: Duration) -> Node {
     })
 }
 
-/// A create whose body comes in chunks, with these bytes of it.
+/// A create with a chunked body, of which only these bytes are sent.
 fn chunked(target: &str, sent: &str) -> Call {
     Call::new("POST", target)
         .header("transfer-encoding: chunked")

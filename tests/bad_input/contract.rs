@@ -1,5 +1,5 @@
-//! The committed contract against the answers: every answer of these tests must be in it, and every
-//! answer that is in it must be given.
+//! Checks answers against the committed API contract. The contract must list every answer in these
+//! tests, and every answer that it lists must occur.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -84,7 +84,7 @@ pub(crate) fn check(call: &Call, answer: &Answer) {
     }
 }
 
-/// As much of JSON Schema as the contract uses.
+/// Checks a value against a schema. Supports only the part of JSON Schema that the contract uses.
 fn check_schema(schema: &'static Value, json: &Value) {
     let schema = resolved(schema);
     for part in schema["allOf"].as_array().into_iter().flatten() {
@@ -117,7 +117,7 @@ fn check_schema(schema: &'static Value, json: &Value) {
     assert!(matches, "{json} is no {}", schema["type"]);
 }
 
-/// All answers in the contract whose body shows them: not those to HEAD.
+/// All answers in the contract, except those to HEAD, which have no body to identify them.
 fn documented() -> BTreeSet<Row> {
     let mut rows = BTreeSet::new();
     for (path, resource) in CONTRACT["paths"].as_object().unwrap() {
@@ -187,7 +187,7 @@ fn head_is_documented_as_get_is() {
     }
 }
 
-/// Calls that are refused for what every method has in common.
+/// Calls that are refused by the checks common to all methods.
 fn common_refusals(method: &str) -> Vec<Call> {
     let on = |target: &str| Call::new(method, target);
     vec![
@@ -204,7 +204,7 @@ fn common_refusals(method: &str) -> Vec<Call> {
     ]
 }
 
-/// Calls whose body is refused whatever the method makes of it.
+/// Calls whose body is refused regardless of the method.
 fn body_refusals(method: &str) -> Vec<Call> {
     let on = || Call::new(method, "/v1/k");
     let deep = format!("{{\"clock\":{}{}}}", "[".repeat(200), "]".repeat(200));
@@ -229,7 +229,7 @@ fn in_trouble(method: &str, trouble: &str, node: &Node) -> Call {
     }
 }
 
-/// Calls for lists, with every answer that there is.
+/// List calls that produce every possible answer.
 fn lists() -> Vec<Call> {
     let on = |query: &str| Call::new("GET", &format!("/v1/?{query}"));
     let troubles = [
@@ -288,7 +288,7 @@ fn refused_writes(method: &str, node: &Node) -> Vec<Call> {
     calls
 }
 
-/// Calls on `/kv/`, with every answer that there is but those that are given to all calls on keys.
+/// Calls on `/kv/` that produce every possible answer, except those common to all calls on keys.
 fn plain(node: &Node) -> Vec<Call> {
     let on = |method: &str, target: &str| Call::new(method, target).body("1");
     let clock = empty_clock(&node.clocks.load_full().unwrap(), "many");

@@ -1,4 +1,4 @@
-//! Rows on framing, size and time.
+//! Table tests of framing, size limits and timeouts.
 
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ fn chunks_are_refused_at_the_limit() {
         .json("");
     client.send(&head.bytes());
     let chunk = format!("10000\r\n{}\r\n", "x".repeat(0x10000));
-    // 1 MiB and 20 KiB of a body without end: the answer comes although nothing ends it.
+    // Send 1 MiB and 20 KiB of an unterminated body. The node answers without waiting for the end.
     for _ in 0..17 {
         client.send(chunk.as_bytes());
     }
@@ -196,7 +196,8 @@ fn a_client_that_leaves_in_the_middle_leaves_no_half_write() {
     let mut client = Client::connect(node.address);
     client.send(&whole);
     drop(client);
-    // Finished or never started: a create afterwards either finds it whole or makes it.
+    // The write either completed or never began, so a later create finds the whole value or
+    // succeeds.
     let after = post(&node, "/v1/whole", "2");
     assert!(matches!(after.status, 201 | 409), "{after:?}");
     assert_eq!(post(&node, "/v1/part", "2").status, 201);

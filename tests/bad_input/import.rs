@@ -1,4 +1,4 @@
-//! Lines of an export, as the API takes them.
+//! Importing the lines of an export through the API.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ fn call(mode: &str) -> Call {
     Call::new("POST", &format!("/v1/?import={mode}"))
 }
 
-/// Calls with every answer of a node that is ready.
+/// Calls that produce every answer that a ready node can give.
 pub(crate) fn calls() -> Vec<Call> {
     let on = || call("merge");
     vec![
@@ -92,7 +92,7 @@ fn a_repeated_request_leaves_what_one_would() {
         if let Some(value) = before {
             post(&node, "/v1/k", value);
         }
-        // The first attempt ends after one value, the last one is another import.
+        // The first attempt ends after one value. The last row is a separate import.
         for (id, values) in [
             ("a", "[1]"),
             ("a", "[1,1,2]"),

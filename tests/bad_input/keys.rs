@@ -1,4 +1,4 @@
-//! Rows on keys and query parameters.
+//! Table tests of keys and query parameters.
 
 use serde_json::Value;
 

@@ -1,5 +1,5 @@
-//! What comes in on the client listener, and what goes out: a real listener, raw sockets, and in
-//! the place of the cluster one replica.
+//! Requests to the client listener and its answers. The tests use a real listener, raw sockets, and
+//! one replica in place of the cluster.
 
 #[cfg(test)]
 mod client;

@@ -1,5 +1,5 @@
-//! A real client listener in front of a node of one replica, which keeps its records in a map and
-//! decides as every replica does.
+//! A real client listener in front of a single replica. The replica keeps its records in a map and
+//! uses the product's decision logic.
 
 use std::collections::HashMap;
 use std::net::{SocketAddr, TcpListener};
@@ -51,7 +51,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// With the product's limits, except that slow phases end after these.
+    /// Starts a node with these timeouts and otherwise the default limits.
     pub(crate) fn start(head: Duration, body: Duration, exchange: Duration) -> Self {
         Self::within(Limits {
             head_timeout: head,
@@ -61,7 +61,7 @@ impl Node {
         })
     }
 
-    /// With limits of its own.
+    /// Starts a node with these limits.
     pub(crate) fn within(limits: Limits) -> Self {
         let clocks = Arc::new(ArcSwapOption::from_pointee(codec(b"secret", 1)));
         let (readiness, watched) = watch::channel(Readiness::Ready);
@@ -93,7 +93,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // The command is on its way once the call returns; the future only waits for its end.
+        // The call sends the stop command. The future only waits for it to complete.
         drop(self.server.stop(false));
         self.thread.take().unwrap().join().unwrap();
     }
@@ -257,7 +257,7 @@ impl Handler<List> for OneReplica {
     }
 }
 
-/// Keys of this form stand for a cluster in trouble.
+/// Keys that begin with `fail:` simulate cluster failures.
 #[expect(
     clippy::result_large_err,
     reason = "a refusal is moved once, to whoever waits for it"
@@ -276,7 +276,7 @@ fn fail_if_told_to(key: &Key) -> Result<(), Failure> {
     }
 }
 
-/// The clock of somebody who has seen nothing of this key.
+/// The clock of a client that has seen no version of this key.
 pub(crate) fn empty_clock(codec: &ClockCodec, key: &str) -> String {
     let key = Key::new(key.to_owned().into()).unwrap();
     codec.encode(&key, &Clock::default())

@@ -50,7 +50,7 @@ fn a_body_comes_back_as_it_was_sent_and_is_the_same_record_in_v1() {
         (Some("text/plain"), &b"hi"[..])
     );
 
-    // Written with what the first reader saw, beside what came since.
+    // A write with the first reader's clock becomes a sibling of the later write.
     let old = format!("x-quorate-clock: {clock}");
     let json_type = "content-type: application/json";
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Rows on bodies, values and clocks.
+//! Table tests of bodies, values and clocks.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -29,7 +29,7 @@ fn every_json_value_comes_back_byte_for_byte() {
     .iter()
     .enumerate()
     {
-        // Not every value here is one that this test's own parser takes, so no contract check.
+        // Skip the contract check, because the test's own parser rejects some of these values.
         let target = format!("/v1/value{i}");
         let post = Call::new("POST", &target).json(format!("{{\"value\":{value}}}"));
         let mut client = Client::connect(node.address);

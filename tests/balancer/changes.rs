@@ -1,4 +1,5 @@
-//! What nginx is told of when Consul has other nodes all the time, or one that is none.
+//! How nginx's configuration changes when Consul's node list changes constantly or has an invalid
+//! entry.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -11,9 +12,9 @@ use crate::support::consul::Consul;
 use crate::support::{Client, Cluster, eventually};
 
 const SOON: Duration = Duration::from_secs(20);
-/// For how long a node comes and goes.
+/// How long a node is repeatedly registered and deregistered.
 const STORM: Duration = Duration::from_secs(2);
-/// One for each half second, the one before, and one after.
+/// The most renderings allowed: one per half second, one before the storm and one after it.
 const RENDERED: usize = 6;
 
 fn deregister(consul: &Consul, id: &str) {
@@ -52,7 +53,7 @@ pub(crate) fn a_storm_is_few_reloads(consul: &Consul, balancer: &Balancer) {
     eventually(SOON, "it is gone", || balancer.rotation().len() == 1);
 }
 
-/// What anybody may register must not take the others out of rotation.
+/// An invalid entry, which any Consul client can register, must not take the nodes out of rotation.
 pub(crate) fn what_nginx_refuses_is_not_taken_over(consul: &Consul, balancer: &Balancer) {
     let (client, url) = (Client::new(), balancer.url("/v1/key"));
     let before = balancer.rotation();
@@ -83,7 +84,7 @@ fn nginx_starts_and_serves_from_its_last_nodes_while_consul_is_away() {
     consul.kill();
     balancer.restart();
     assert!(is_served(), "{:?}", client.get(&url));
-    // It hears of changes once Consul is back.
+    // The balancer receives changes again once Consul is back.
     consul.spawn();
     cluster.add_in_consul().spawn();
     cluster.wait_ready();

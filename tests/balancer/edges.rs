@@ -1,4 +1,5 @@
-//! What the balancer lets through, what it says itself, and what it makes of what Consul knows.
+//! The requests that the balancer forwards, the answers that it generates itself, and how it uses
+//! Consul's data.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -35,7 +36,7 @@ pub(crate) fn register(consul: &Consul, id: &str, address: &str) {
     consul.put("/v1/agent/service/register", &service);
 }
 
-/// What `quorate lb render` and the template make of what Consul knows: the same.
+/// Asserts that `quorate lb render` and the template render Consul's data identically.
 fn rendered(consul: &Consul) -> String {
     let ours = Command::new(env!("CARGO_BIN_EXE_quorate"))
         .args(["lb", "render", "--consul", &consul.address])
@@ -61,7 +62,7 @@ fn rendered(consul: &Consul) -> String {
     ours
 }
 
-/// What nginx thinks of the balancer's configuration with these upstream lines.
+/// Has nginx check the balancer's configuration with these upstream lines.
 fn nginx_test(nginx: &str, upstream: &str) -> Output {
     let dir = tempfile::tempdir().unwrap();
     let conf = std::fs::read_to_string(lb("nginx.conf")).unwrap();
@@ -230,7 +231,7 @@ fn only_keys_and_probes_are_served(client: &Client, balancer: &Balancer) {
     }
 }
 
-/// Behind the longest key there is, every byte of it escaped.
+/// Sends the longest clock after the longest key, with every byte of the key escaped.
 fn a_long_clock_is_for_the_node(client: &Client, balancer: &Balancer, node: &Node) {
     let limits = Limits::default();
     let key = escaped(&"/".repeat(limits.key_bytes));
@@ -241,7 +242,7 @@ fn a_long_clock_is_for_the_node(client: &Client, balancer: &Balancer, node: &Nod
     assert_eq!(through.json(), direct.json());
 }
 
-/// What follows each of the directives of this name.
+/// The arguments of each directive with this name.
 fn directives<'a>(conf: &'a str, name: &str) -> Vec<&'a str> {
     let lines = conf
         .lines()
@@ -273,7 +274,8 @@ fn nginx_has_the_limits_of_the_nodes() {
             values.map(|value| value.trim_start_matches("4 ").trim_end_matches(['s', 'k']));
         values.map(|value| value.parse().unwrap()).collect()
     };
-    // To clients as nodes do; to nodes, nginx is the first to let go of an idle connection.
+    // Clients get the same idle timeout as at a node. Towards nodes, nginx closes an idle
+    // connection first.
     let idle = limits.keep_alive.as_secs();
     let [to_clients, from_nodes] = numbers("keepalive_timeout")[..] else {
         panic!("{conf}")
@@ -284,7 +286,7 @@ fn nginx_has_the_limits_of_the_nodes() {
     for name in ["proxy_read_timeout", "proxy_send_timeout"] {
         assert!(numbers(name)[0] > slowest, "{name}");
     }
-    // The first line of a delete, whose key is escaped.
+    // The longest request line: a delete with an escaped key and a clock.
     let line = limits.clock_bytes + 3 * limits.key_bytes + 100;
     let buffer = usize::try_from(numbers("large_client_header_buffers")[0]).unwrap() * 1024;
     assert!(buffer >= line, "{buffer} < {line}");
@@ -298,7 +300,8 @@ fn a_body_may_be_too_large(client: &Client, balancer: &Balancer) {
     );
 }
 
-/// What nginx repeats under one name is answered as the first time, not by what it did itself.
+/// A write that is repeated with the same idempotency key gets the original answer. It does not
+/// conflict with its own first attempt.
 fn writes_are_recognised(balancer: &Balancer) {
     let mut connection = Connection::to(&balancer.address);
     let json = "content-type: application/json\r\n";
@@ -312,7 +315,8 @@ fn writes_are_recognised(balancer: &Balancer) {
     }
 }
 
-/// The request's id in nginx is the node's correlation id, and in both logs; so is the client's own.
+/// nginx's request id becomes the node's correlation id and appears in both logs. The same holds
+/// for an id that the client sends.
 fn requests_have_ids(client: &Client, balancer: &Balancer, node: &Node) {
     let url = balancer.url("/v1/data");
     let read = client.get(&url);
@@ -348,7 +352,7 @@ fn requests_have_ids(client: &Client, balancer: &Balancer, node: &Node) {
     }
 }
 
-/// A node that takes one request, tells of it, and breaks off.
+/// A fake node that reports each request it receives and then closes the connection.
 fn breaking_node(socket: TcpListener, requests: usize) -> Receiver<String> {
     let (tell, told) = channel();
     std::thread::spawn(move || {
@@ -371,8 +375,8 @@ fn header(request: &str, name: &str) -> Option<String> {
     found.next().map(|(_, value)| value.to_owned())
 }
 
-/// What two nodes are called that both break off, and the name that each sees; nginx then avoids
-/// both for a while, so they are good for two requests.
+/// A balancer with two fake nodes that report each request and close the connection. nginx then
+/// avoids both for a while, so they can be used for only two requests.
 struct Breaking {
     balancer: Balancer,
     told: [Receiver<String>; 2],
@@ -394,7 +398,8 @@ impl Breaking {
         }
     }
 
-    /// The name under which a write that was answered so went to both nodes.
+    /// Asserts that the write's outcome is unknown and that both nodes received the same
+    /// idempotency key. Returns that key.
     fn name(&self, method: &str, answer: &Answer) -> String {
         let outcome = answer.json()["outcome"].clone();
         assert_eq!(
@@ -413,7 +418,8 @@ impl Breaking {
     }
 }
 
-/// Nobody can know what became of a write whose node breaks off: it goes to another one as the same.
+/// If a node closes the connection, the write's outcome is unknown. nginx sends the write to
+/// another node with the same idempotency key.
 #[test]
 fn a_write_that_breaks_off_is_repeated_at_another_node_under_one_name() {
     let client = Client::new();

@@ -1,4 +1,4 @@
-//! Requests that take so long that the balancer changes meanwhile, or is to end.
+//! Long requests that are in flight while the balancer reloads or stops.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -16,7 +16,7 @@ use crate::support::{Client, eventually};
 const SOON: Duration = Duration::from_secs(20);
 const REST: &str = "\":1}";
 
-/// A create whose body is half sent, on a connection that has served before: so a worker has it.
+/// A create whose body is half sent. It reuses a connection, so a worker has already accepted it.
 pub(crate) struct Half(Connection);
 
 impl Half {
@@ -35,14 +35,15 @@ impl Half {
     }
 }
 
-/// The worker that has it goes on with it.
+/// The old worker finishes the request after a reload.
 pub(crate) fn outlives_a_reload(balancer: &Balancer) {
     let half = Half::of_a_create(balancer, "reloaded");
     balancer.reload_meanwhile();
     half.succeeds();
 }
 
-/// A node that answers reads of `held` when it is told to, once, and everything else at once.
+/// A fake node that delays one read of `held` until it is signalled, and answers everything else at
+/// once.
 fn slow_node(socket: TcpListener) -> (Receiver<()>, Sender<()>) {
     let ((tell, told), (go, may_go)) = (channel(), channel());
     std::thread::spawn(move || {
@@ -82,7 +83,7 @@ pub(crate) fn slow_answer_outlives_a_reload(consul: &Consul, balancer: &Balancer
     consul.put("/v1/agent/service/deregister/slow", &Value::Null);
 }
 
-/// As on `docker stop`.
+/// Requests in flight complete when the balancer is stopped, as by `docker stop`.
 pub(crate) fn outlives_the_end(balancer: &Balancer) {
     let half = Half::of_a_create(balancer, "at-the-end");
     balancer.terminate();

@@ -1,5 +1,5 @@
 //! The balancer of `docker/lb` in front of real nodes, with the real Consul, consul-template and
-//! nginx, under users that never pause.
+//! nginx, under continuous load.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 #![allow(clippy::indexing_slicing, reason = "a failure here fails the test")]
@@ -44,8 +44,8 @@ fn await_rotation(balancer: &Balancer, cluster: &Cluster) {
         balancer.rotation() == running(cluster)
     });
     let ready = balancer.url("/readyz");
-    // For a tenth of a second after a reload the workers of before take connections too, and one that
-    // knows no node refuses whatever comes on them.
+    // The old workers still accept connections for a tenth of a second after a reload. An old
+    // worker without nodes refuses every request on them.
     let mut in_a_row = 0;
     eventually(SOON, "nginx has loaded that", || {
         let is_ready = Client::new().get(&ready).status == 200;
@@ -54,13 +54,13 @@ fn await_rotation(balancer: &Balancer, cluster: &Cluster) {
     });
 }
 
-/// Waits until the users have made so many more requests.
+/// Waits until the users have made this many more requests.
 fn after_requests(load: &Load, more: usize) {
     let enough = load.done() + more;
     eventually(SOON, "the users go on", || load.done() >= enough);
 }
 
-/// Nothing may go wrong for anybody.
+/// Asserts that no request failed.
 fn assert_unnoticed(load: &Load, what: &str) {
     let (done, wrong) = load.tally();
     eprintln!("{what}: {done} requests, {} failed", wrong.len());
@@ -75,7 +75,7 @@ fn assert_unnoticed(load: &Load, what: &str) {
     );
 }
 
-/// A node that is killed takes with it what it was working on: less than one request in a thousand.
+/// A killed node loses its requests in flight. Asserts that fewer than one in a thousand failed.
 fn assert_nearly_unnoticed(load: &Load, what: &str) {
     after_requests(load, 2000);
     let (done, wrong) = load.tally();
@@ -112,8 +112,8 @@ fn a_cluster_behind_a_balancer_changes_under_load_and_no_acknowledged_write_is_l
     load.check(&cluster.nodes[0].client);
 }
 
-/// Before 1.27.4 nginx closes idle connections at a reload, and a client may be about to use one.
-/// If it repeats what it sent on it, as HTTP allows, it notices nothing.
+/// Before 1.27.4 nginx closes idle connections at a reload, possibly just as a client uses one. A
+/// client that retries the request, as HTTP allows, sees no failure.
 #[test]
 fn with_an_older_nginx_nothing_fails_for_those_who_repeat_what_a_closed_connection_swallowed() {
     let consul = Consul::start();
@@ -149,7 +149,7 @@ fn lose_and_regain_a_node(cluster: &mut Cluster, balancer: &Balancer, load: &Loa
     assert_unnoticed(load, "it comes back");
 }
 
-/// It asks for a replica that is dead: the nodes that say so are no worse for others.
+/// Requests a quorum that needs a dead replica. The nodes that refuse must stay in rotation.
 fn answers_503_and_keeps_all_nodes(balancer: &Balancer) {
     let url = balancer.url("/v1/key?mode=strict&quorum=3");
     for _ in 0..10 {
@@ -159,7 +159,7 @@ fn answers_503_and_keeps_all_nodes(balancer: &Balancer) {
     }
 }
 
-/// By SIGTERM each, the next one once the last is in rotation again.
+/// Restarts each node with SIGTERM, once the previous one is back in rotation.
 fn restart_one_by_one(cluster: &mut Cluster, balancer: &Balancer, load: &Load) {
     for n in 0..cluster.nodes.len() {
         assert!(cluster.nodes[n].stop().success());

@@ -1,5 +1,5 @@
-//! Balancers that are not ours: nginx as it is anywhere, with nothing of Quorate in it. Nodes are
-//! restarted one by one behind one that asks `/readyz`, and behind one that asks nothing.
+//! Third-party balancers: a stock nginx with no Quorate configuration. Nodes are restarted one by
+//! one behind a balancer that polls `/readyz`, and behind one without health checks.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ use crate::support::process::pause;
 use crate::support::{Client, Cluster, eventually, free_address};
 use crate::{SOON, assert_unnoticed, running};
 
-/// Longer than two looks and a reload, on a busy machine too.
+/// Longer than two readiness checks and a reload, even on a busy machine.
 const DRAIN_DELAY: [&str; 2] = ["--drain-delay", "4"];
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -45,7 +45,7 @@ http {
 
 struct Plain {
     address: String,
-    // Before the directory that it works in.
+    // Dropped before its working directory.
     nginx: Nginx,
     dir: TempDir,
 }
@@ -72,7 +72,7 @@ impl Plain {
         Some(answer.header("x-node").to_owned())
     }
 
-    /// Has nginx use those nodes that are ready, until this is over.
+    /// Keeps nginx configured with the ready nodes until `is_over` is set.
     fn look(&self, nodes: &[String], is_over: &AtomicBool) {
         let mut used = nodes.to_vec();
         while !is_over.load(Ordering::Relaxed) {
@@ -93,7 +93,7 @@ impl Plain {
         }
     }
 
-    /// The next one once nginx uses the last again.
+    /// Restarts each node once nginx uses the previous one again.
     fn outlives_restarts(&self, cluster: &mut Cluster, what: &str) {
         let load = Load::at(&self.address);
         load.during(2, || {
@@ -120,7 +120,7 @@ fn name_nodes(dir: &Path, nodes: &[String]) {
 fn a_rolling_restart_is_not_noticed_behind_a_balancer_that_only_asks_whether_nodes_are_ready() {
     let mut cluster = Cluster::start_with(3, &DRAIN_DELAY);
     let nodes = running(&cluster);
-    // What a node does not answer is not sent to another one.
+    // nginx does not retry a failed request on another node.
     let plain = Plain::start(&nodes, "proxy_next_upstream off;");
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -130,7 +130,7 @@ fn a_rolling_restart_is_not_noticed_behind_a_balancer_that_only_asks_whether_nod
     });
 }
 
-/// It finds out by connections that are refused, and tries another node then.
+/// The balancer detects a stopped node by its refused connections, and then tries another node.
 #[test]
 fn a_rolling_restart_is_not_noticed_behind_a_balancer_that_asks_nothing() {
     let mut cluster = Cluster::start_with(3, &DRAIN_DELAY);

@@ -1,4 +1,4 @@
-//! Nodes that refuse requests: for which ones the balancer goes on to use them, and what it tells clients.
+//! Nodes that refuse requests: when the balancer keeps using them, and what it tells clients.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -14,10 +14,11 @@ use crate::support::consul::Consul;
 use crate::support::{Client, eventually};
 
 const SOON: Duration = Duration::from_secs(20);
-/// More than it takes for nginx to leave out a node that fails.
+/// More requests than nginx needs to exclude a failing node.
 const REQUESTS: usize = 10;
 
-/// A node that gives a status and a body for the head of a request, or breaks off.
+/// A fake node. `answer` maps a request's head to a status and a body, or to `None` to close the
+/// connection.
 fn node(
     consul: &Consul,
     name: &str,
@@ -41,7 +42,8 @@ fn node(
     });
 }
 
-/// Two nodes that answer with their names. These refuse requests with this text in their head.
+/// Two nodes that answer with their names. Those in `refusing` refuse requests whose head contains
+/// `text`.
 fn two_nodes(consul: &Consul, refusing: &[&str], text: &'static str, code: &'static str) {
     for name in ["n1", "n2"] {
         let refuses = refusing.contains(&name);
@@ -70,7 +72,7 @@ fn names<const N: usize>(names: [&str; N]) -> BTreeSet<String> {
     names.map(str::to_owned).into()
 }
 
-/// The node reaches too few replicas for them, and is well.
+/// The node is healthy, but reaches too few replicas for these requests.
 #[test]
 fn a_node_that_refuses_requests_for_more_replicas_still_gets_the_others() {
     let consul = Consul::start();
@@ -87,7 +89,8 @@ fn a_node_that_refuses_requests_for_more_replicas_still_gets_the_others() {
     }
 }
 
-/// As when the owners of one key are gone: the nodes that say so are well, and still get the rest.
+/// Simulates a key whose owners are down. The nodes that report this are healthy and still get all
+/// other requests.
 #[test]
 fn a_key_without_a_quorum_takes_no_node_from_the_others() {
     let consul = Consul::start();
@@ -128,7 +131,7 @@ fn what_an_overloaded_node_refuses_is_sent_to_another_one() {
 fn a_refusal_after_an_attempt_that_may_be_stored_has_an_unknown_outcome() {
     let said = |outcome: &str| json!({"outcome": outcome, "value": [{"outcome": "not_applied"}]});
     let consul = Consul::start();
-    // The status for each attempt, the last one first; with 0 the node breaks off.
+    // The status for each attempt, in reverse order. 0 makes the node close the connection.
     let script = Arc::new(Mutex::new(Vec::new()));
     for name in ["n1", "n2"] {
         let script = script.clone();

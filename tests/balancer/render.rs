@@ -1,4 +1,4 @@
-//! `quorate lb render --watch --exec`: for those who run nginx with nothing beside it.
+//! `quorate lb render --watch --exec`, for operators who run nginx without consul-template.
 
 use std::fs::{File, read_to_string};
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::support::{Client, Cluster, eventually, free_address};
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// nginx with the balancer's configuration, and the program that tells it of nodes.
+/// nginx with the balancer's configuration, and the program that renders its node list.
 struct Rendered {
     address: String,
     dir: TempDir,
@@ -47,7 +47,7 @@ impl Rendered {
         rendered
     }
 
-    /// Starts the program. Its command notes how many nodes the file names at each run.
+    /// Starts the program. At each run, its command records how many nodes the file lists.
     fn watch(&mut self, consul: &Consul) {
         let nginx = tool("nginx-1.22").display().to_string();
         let command = format!(
@@ -72,7 +72,7 @@ impl Rendered {
         self.read("upstream.conf")
     }
 
-    /// How many nodes there were whenever the command ran.
+    /// The number of nodes at each run of the command.
     fn runs(&self) -> Vec<usize> {
         let runs = self.read("runs");
         runs.lines().map(|line| line.parse().unwrap()).collect()
@@ -82,7 +82,7 @@ impl Rendered {
         read_to_string(self.dir.path().join(file)).unwrap_or_default()
     }
 
-    /// Of an answer to a read of a key that is not there.
+    /// The status of a read of a missing key.
     fn status(&self) -> Option<u16> {
         let url = format!("http://{}/v1/key", self.address);
         Client::new().try_get(&url).map(|answer| answer.status)
@@ -136,7 +136,7 @@ fn lb_render_runs_its_command_once_a_change_and_keeps_the_last_nodes_without_con
     });
     assert_eq!(rendered.upstream(), last);
     assert_eq!(rendered.status(), Some(404), "the node is still used");
-    // Empty at first, which is no news; then the node registers again, and the other is gone.
+    // Consul restarts empty, which is ignored. Then only the real node registers again.
     consul.spawn();
     rendered.await_runs(&[0, 1, 2, 1, 2, 1]);
     assert!(rendered.upstream().contains(&cluster.nodes[0].client));

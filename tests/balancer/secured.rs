@@ -38,8 +38,8 @@ fn clients_with_tokens_reach_nodes_behind_a_balancer_with_tls_all_the_way() {
         }
     }
     cluster.spawn_all();
-    // nginx then starts with all of them. It may go on with the nodes of before for a moment after it
-    // was told of others.
+    // Wait so that nginx starts with all nodes. After a reload it may briefly keep using the
+    // previous node list.
     eventually(PATIENCE, "Consul finds the nodes healthy", || {
         consul.passing().len() == 3
     });
@@ -58,7 +58,7 @@ fn clients_with_tokens_reach_nodes_behind_a_balancer_with_tls_all_the_way() {
     assert_eq!(without.status.code(), Some(5), "{without:?}");
     let other = ask(&["get", "other"]);
     assert_eq!(other.status.code(), Some(5), "{other:?}");
-    // The health check of the container, and somebody who has forgotten the s.
+    // Plain HTTP: the container's health check, and a client that uses `http` by mistake.
     let plain = |path: &str| Client::new().get(&format!("http://{}{path}", balancer.address));
     assert_eq!(plain("/readyz").status, 200);
     let refused = plain("/v1/cart%2F1");

@@ -1,4 +1,4 @@
-//! nginx that looks the nodes up in Consul's DNS, with nothing beside it.
+//! A standalone nginx that looks up the nodes in Consul's DNS.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -10,13 +10,13 @@ use crate::support::consul::Consul;
 use crate::support::{Client, Cluster, Node, eventually};
 use crate::{SOON, long, running};
 
-/// Longer than nginx believes an answer of the DNS.
+/// Longer than nginx caches a DNS answer.
 const STALE: Duration = Duration::from_secs(3);
 /// Three rounds of four nodes.
 const ROUNDS: usize = 12;
 
-/// Seed defect 21: a hung process answered its health check for ever, or so it seemed, and never
-/// left the rotation.
+/// Seed defect 21: a hung process appeared to pass its health check indefinitely and never left the
+/// rotation.
 #[test]
 fn seed_defect_21_a_hung_node_leaves_the_rotation_and_comes_back_by_itself() {
     let mut consul = Consul::start();
@@ -44,7 +44,7 @@ fn seed_defect_21_a_hung_node_leaves_the_rotation_and_comes_back_by_itself() {
     long::outlives_the_end(&balancer);
 }
 
-/// An answer of Consul's DNS by UDP has room for three.
+/// Checks that all nodes are used, although Consul's DNS answers over UDP hold only three.
 fn all_nodes_serve(balancer: &Balancer, cluster: &Cluster, client: &Client, url: &str) {
     let nodes: BTreeSet<String> = running(cluster).into_iter().collect();
     let of_the_last = |requests| -> BTreeSet<String> {

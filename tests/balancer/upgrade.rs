@@ -1,4 +1,4 @@
-//! From the first release to this program, one node after the other.
+//! A rolling upgrade from the first release to this build.
 
 use std::path::PathBuf;
 
@@ -51,7 +51,7 @@ fn what_the_first_release_cannot_keep_is_refused_until_its_last_node_is_upgraded
     });
 }
 
-/// Beside the new ones one node goes back for a while: whoever is in doubt about an upgrade does so.
+/// Upgrades a cluster. One node is temporarily rolled back, as a cautious operator might do.
 fn upgraded(secret: Option<&str>) -> Cluster {
     let (old, new) = (released(), PathBuf::from(env!("CARGO_BIN_EXE_quorate")));
     let consul = Consul::start();

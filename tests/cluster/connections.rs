@@ -1,4 +1,4 @@
-//! P13: connections that nobody uses, or that never end, take nothing from others.
+//! P13: idle or never-ending connections do not affect other clients.
 
 #![allow(
     clippy::indexing_slicing,
@@ -16,14 +16,14 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 use serde_json::json;
 
 const IDLE_CLIENTS: usize = 3000;
-/// On each of the other two listeners.
+/// Idle connections on each of the other two listeners.
 const IDLE_OTHERS: usize = 300;
-/// The usual limit, of which nearly half is for clients.
+/// The usual limit on open files. Nearly half of it is for clients.
 const FILES: usize = 1024;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// Lets this process keep so many connections.
+/// Raises this process's limit on open files to allow this many connections.
 fn have_files(needed: u64) {
     let limit = Rlimit {
         current: Some(needed),
@@ -33,7 +33,7 @@ fn have_files(needed: u64) {
     assert!(enough, "this test needs {needed} open files: ulimit -n");
 }
 
-/// What comes back until the connection ends.
+/// Sends a request and returns everything received until the connection closes.
 fn exchange(address: &str, request: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
@@ -44,7 +44,7 @@ fn exchange(address: &str, request: &str) -> String {
     answer
 }
 
-/// Connections that have had one answer, and stay.
+/// Opens connections that receive one answer and then stay open.
 fn idle(address: &str, path: &str, count: usize) -> Vec<TcpStream> {
     let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n");
     let connect = |_| {

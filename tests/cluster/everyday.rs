@@ -1,4 +1,4 @@
-//! What people do with a store every day: list, copy, write on a condition, keep a picture.
+//! Everyday uses of a store: listing, copying, conditional writes, storing a picture.
 
 #![allow(
     clippy::indexing_slicing,
@@ -22,7 +22,7 @@ use crate::support::http::escaped;
 use crate::support::load::Load;
 use crate::support::{Client, Cluster, Node, eventually};
 
-/// Runs a command against one node, which must do what it is asked.
+/// Runs a command against one node and asserts that it succeeds.
 fn quorate(node: &Node, words: &[&str]) -> (String, String) {
     let at = ["--endpoints", &node.client];
     let (code, out, err) = node.command_line(&[words, &at].concat());
@@ -92,7 +92,7 @@ fn an_export_is_the_same_in_another_cluster_however_often_it_is_imported() {
     let (from, to, client) = (&from.nodes[0], &to.nodes[0], Client::new());
     let path = |name: &str| to.data.with_extension(name).to_str().unwrap().to_owned();
     let (made, file, again) = (path("made"), path("file"), path("again"));
-    // As an editor on Windows saves it, with a conflict, a key that is no text, and a line that is none.
+    // A file as a Windows editor saves it, with a conflict, a binary key and an invalid line.
     let special =
         "{\"key\":{\"encoded\":\"%FF\"},\"value\":[1,{ \"a\" : 1e400 }]}\r\n\r\nno record\r\n";
     write(&made, format!("\u{feff}{}{special}", lines("k", 0..300))).unwrap();
@@ -115,7 +115,7 @@ fn an_export_is_the_same_in_another_cluster_however_often_it_is_imported() {
     }
     assert_eq!(quorate(to, &["export"]).0, whole);
 
-    // What is newer there stays, is joined, or is replaced.
+    // A newer value in the target is kept, merged or replaced.
     let newer = |value: &str| {
         let changed = client.put(&to.url("k0007?clock=latest"), &json!(value), "");
         assert_eq!(changed.status, 200, "{changed:?}");
@@ -143,7 +143,7 @@ fn an_export_is_the_same_in_another_cluster_however_often_it_is_imported() {
     assert!(said.contains("100 created, 100 unchanged"), "{said}");
 }
 
-/// Ten at a time read a number and write the next one, if nobody else has done so meanwhile.
+/// Ten concurrent clients read a number and write the next one, on condition that it is unchanged.
 #[test]
 fn a_counter_under_a_condition_loses_no_step_and_has_no_conflict() {
     let cluster = Cluster::start(3);
@@ -194,8 +194,9 @@ fn a_plain_value_is_written_and_read_at_any_node() {
     }
 }
 
-/// On every node at once, and later from the disks too; what was renewed stays, and so does what a node
-/// had not heard of when the others removed the rest.
+/// An expired value disappears on every node at once, and later from the disks too. A renewed value
+/// stays. A node that was down when the others removed the expired value catches up, and keeps the
+/// renewed values.
 #[test]
 fn a_session_ends_when_its_time_is_over_unless_it_was_renewed() {
     let mut cluster = Cluster::start(3);
@@ -294,7 +295,7 @@ fn a_rule_for_a_prefix_says_how_long_its_values_last_at_every_node() {
 
 #[test]
 fn an_import_outlasts_a_killed_node_and_goes_on_where_it_was_interrupted() {
-    // Fewer than the second import wants at once.
+    // The limit is below the concurrency of the second import.
     let mut cluster = Cluster::start_with(3, &["--max-in-flight", "100"]);
     let endpoints: Vec<&str> = cluster.nodes.iter().map(|n| &*n.client).collect();
     let mut import = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -368,7 +369,7 @@ fn an_interrupted_count_goes_on_where_it_says() {
     let (node, file) = (&cluster.nodes[0], cluster.dir.path().join("keys"));
     write(&file, lines("a b&", 0..10)).unwrap();
     quorate(node, &["import", file.to_str().unwrap()]);
-    // Stands in for the node: gives its first four keys, and then no answer.
+    // Stands in for the node: returns its first four keys, then stops answering.
     let relay = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = relay.local_addr().unwrap().to_string();
     let mut count = Command::new(env!("CARGO_BIN_EXE_quorate"));

@@ -1,4 +1,4 @@
-//! How a cluster comes about and grows: founding, joining, refusals; nothing lost meanwhile.
+//! Founding a cluster, joining it, and refused joins. No data is lost meanwhile.
 
 #![allow(
     clippy::indexing_slicing,
@@ -65,7 +65,7 @@ fn bootstrap_expect_founds_one_cluster_from_one_seed() {
     );
 }
 
-/// As after the installation of a package on each machine. One of them has been used.
+/// Simulates installing a package on each machine. One of the nodes already holds data.
 #[test]
 fn nodes_that_were_started_alone_become_one_cluster_once_they_know_each_other() {
     let mut cluster = Cluster::prepare(3, &[]);
@@ -109,7 +109,7 @@ fn nodes_whose_seeds_are_names_of_their_addresses_found_a_cluster() {
     cluster.wait_ready();
 }
 
-/// They listen everywhere, and the seeds are other addresses than those that they tell.
+/// The nodes listen on all interfaces, and their seeds differ from their advertised addresses.
 #[test]
 fn nodes_that_meet_themselves_at_their_seeds_found_a_cluster() {
     let mut cluster = Cluster::prepare(3, &[]);
@@ -159,7 +159,7 @@ fn a_node_that_waits_to_found_or_join_says_why_wherever_it_is_asked() {
     let seeds: Vec<String> = seeds.into_iter().cloned().collect();
     cluster.nodes[0].seeds.clone_from(&seeds);
     cluster.nodes[1].seeds = seeds;
-    // No seed itself, so it only joins.
+    // This node is not a seed, so it can only join.
     cluster.nodes[2].seeds = vec![other.clone()];
     cluster.spawn_all();
     let founds = [
@@ -202,7 +202,7 @@ fn a_node_that_waits_to_found_or_join_says_why_wherever_it_is_asked() {
     tells_it_once(&cluster.nodes[0]);
 }
 
-/// Each trouble is one line of the log, however often the others are greeted.
+/// Each problem is logged once, however often the node greets the others.
 fn tells_it_once(node: &Node) {
     let lines = |what: &str| {
         let log = node.log_text();
@@ -212,14 +212,14 @@ fn tells_it_once(node: &Node) {
     eventually(Duration::from_secs(20), "two heartbeats, 5 s apart", || {
         lines("heartbeat") >= beats + 2
     });
-    // A late answer may be some more.
+    // A late answer may cause a few more lines.
     for what in ["greeting refused by another node", "\"waiting\""] {
         let told = lines(what);
         assert!((1..10).contains(&told), "{told} times {what}");
     }
 }
 
-/// Reads and updates stored keys until told to stop; gives every answer that should not be.
+/// Reads and updates stored keys until told to stop. Returns every unexpected answer.
 fn use_keys(stop: &AtomicBool, urls: &[String], told: &Told, user: usize) -> (usize, Vec<String>) {
     let client = Client::new();
     let (mut done, mut wrong) = (0, Vec::new());
@@ -280,7 +280,7 @@ fn seed_defect_15_a_fourth_node_joins_under_load_and_no_stored_key_reads_404() {
     assert!(held > 0, "the new node holds nothing");
 }
 
-/// A fourth node has begun to join, and gets on so slowly that it cannot end.
+/// Starts the join of a fourth node, with transfers too slow to finish.
 fn begin_to_join(cluster: &mut Cluster) {
     cluster.add_staged();
     cluster.nodes[3].limit_transfers("1", "1");

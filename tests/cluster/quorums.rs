@@ -213,7 +213,7 @@ fn sigterm_ends_a_node_with_exit_code_0_and_its_data_stays() {
     );
 }
 
-/// Seed defect 21, the part that belongs here: the health check said 200 in every state.
+/// Seed defect 21, the readiness part: the health check returned 200 in every state.
 #[test]
 fn readyz_falls_when_no_quorum_can_be_reached_and_livez_stays() {
     let mut cluster = Cluster::start(3);

@@ -1,4 +1,4 @@
-//! Who may speak to whom: nodes that share a secret, and clients with tokens over HTTPS.
+//! Authentication and authorization: nodes that share a secret, and clients with tokens over HTTPS.
 
 #![allow(
     clippy::indexing_slicing,
@@ -26,7 +26,7 @@ const OLD: &str = "the-old-secret-of-this-cluster";
 const NEW: &str = "the-new-secret-of-this-cluster";
 const SOON: Duration = Duration::from_secs(20);
 
-/// Nodes that have a file of secrets each.
+/// Prepares nodes that each have their own secrets file.
 fn prepared(nodes: usize, secret: &str) -> Cluster {
     let mut cluster = Cluster::prepare(nodes, &[]);
     for node in &mut cluster.nodes {
@@ -94,15 +94,15 @@ fn a_secret_is_changed_in_three_steps_under_load_and_nobody_notices() {
     load.check(&cluster.nodes[0].client);
 }
 
-/// What one caller sends.
+/// The bytes that one caller has sent.
 type Heard = Arc<Mutex<Vec<u8>>>;
 
-/// What all callers of one node send.
+/// The bytes that all callers of one node have sent.
 #[derive(Clone, Default)]
 struct Recording(Arc<Mutex<Vec<Heard>>>);
 
 impl Recording {
-    /// Listens here, and passes everything on to a node.
+    /// Listens on `here` and forwards all traffic to a node.
     fn between(&self, here: &str, node: String) {
         let (listener, recording) = (TcpListener::bind(here).unwrap(), self.clone());
         spawn(move || {
@@ -240,7 +240,7 @@ fn a_caller_without_the_secret_is_refused_before_it_says_anything_and_both_sides
     assert_eq!(logged(node, refusal), 1, "once");
 }
 
-/// A node behind HTTPS and tokens, and the files that it follows.
+/// A node that requires HTTPS and tokens, and the files that it watches.
 struct Secured {
     dir: TempDir,
     authority: Authority,
@@ -286,7 +286,7 @@ impl Secured {
         self.authority.certify(self.dir.path(), until);
     }
 
-    /// Keeps the token in a file of its name.
+    /// Adds a token and saves it in a file with the token's name.
     fn add_token(&self, name: &str, prefix: &str) {
         let words = ["token", "new", name, "--read", "--write", prefix, "--file"];
         let made = quorate(&[&words[..], &[&self.file("tokens")]].concat());
@@ -294,7 +294,7 @@ impl Secured {
         write(self.file(name), made.stdout).unwrap();
     }
 
-    /// A command of a client that shows this token.
+    /// Runs a client command with this token.
     fn at(&self, verb: &[&str], token: &str) -> Output {
         let endpoint = format!("https://{}", self.node().client);
         let (authority, token) = (self.file("ca.pem"), self.file(token));
@@ -302,7 +302,7 @@ impl Secured {
         quorate(&[verb, &["--endpoints", &endpoint], &how].concat())
     }
 
-    /// Changes files, and waits until the node's log has one line more with this text.
+    /// Changes files, and waits until the node logs another line with this text.
     fn is_told(&self, what: &str, change: impl FnOnce()) {
         let before = logged(self.node(), what);
         change();
@@ -336,7 +336,7 @@ fn certificates_and_tokens_change_under_load_and_what_is_wrong_changes_nothing()
         let report: Value = serde_json::from_slice(&bench.stdout).unwrap();
         assert_eq!(report["errors"], json!({}), "{report}");
     });
-    // Both tokens are good, each for its keys; the certificate is the last good one.
+    // Each token is valid for its own keys. The node still uses the last valid certificate.
     let rows = [
         ("bench", "bench-00000001", 0),
         ("later", "bench-00000001", 0),

@@ -78,7 +78,7 @@ fn exit_codes_tell_usage_from_failure() {
     }
 }
 
-/// A node's listener that answers every request with this JSON; gives its address.
+/// A fake node that answers every request with this JSON. Returns its address.
 fn answering(body: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -152,7 +152,7 @@ fn an_unknown_variable_is_told_with_the_nearest_one() {
     let node = answering(r#"{"value":[1],"clock":"c"}"#);
     let rows: [(&[&str], i32); 3] = [
         (&["get", "k", "--endpoints", &node], 0),
-        // Before there is a log, and in it.
+        // One failure before logging is set up, and one after.
         (&["server", "--client", "nowhere"], 2),
         (
             &[
@@ -277,8 +277,8 @@ fn dev(dir: &Path, nodes: u16, base: u16) -> Command {
     command
 }
 
-/// A base whose ports were all free a moment ago, below those the system hands out by itself, and
-/// never the same one twice in this process.
+/// A base port whose ports were all free a moment ago. They are below the ephemeral range, and this
+/// process never gets the same base twice.
 fn free_ports(nodes: u16) -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let candidate = || {
@@ -304,7 +304,7 @@ fn a_development_cluster_ends_in_good_order_on_both_signals() {
     }
 }
 
-/// What it prints to try is tried.
+/// Runs the example commands that the cluster prints.
 #[test]
 fn a_secure_development_cluster_serves_those_whom_it_tells_how() {
     let dir = tempfile::tempdir().unwrap();
@@ -329,7 +329,7 @@ fn a_secure_development_cluster_serves_those_whom_it_tells_how() {
     for part in ["Created", "\"world\"", "All well"] {
         assert!(said.contains(part), "{part}: {said}");
     }
-    // As Python looks at certificates.
+    // Verify the certificate as strictly as Python does.
     let strictly = "cd \"$0\"/secure && openssl verify -x509_strict -CAfile ca.pem cert.pem";
     let verified = Command::new("sh")
         .args(["-c", strictly])
@@ -342,7 +342,7 @@ fn a_secure_development_cluster_serves_those_whom_it_tells_how() {
     assert!(process.wait().unwrap().success());
 }
 
-/// With the flags that were printed for the first of each kind.
+/// Uses the flags that were printed for the first client command and the first operator command.
 fn every_other_command_works_there_too(printed: &str) {
     let flags = |verb: &str| -> Vec<&str> {
         let line = printed.lines().find(|line| line.contains(verb)).unwrap();

@@ -1,5 +1,5 @@
-//! What somebody meets who has not used Quorate before: the look at their machine, the command's own
-//! manual, and answers to the usual mistakes.
+//! What a new user sees first: `quorate doctor`, the built-in manual, and the answers to common
+//! mistakes.
 
 #![expect(
     clippy::indexing_slicing,
@@ -85,12 +85,12 @@ fn the_command_brings_its_manual_and_completions() {
         .stdout;
     let path = dir.path().join("quorate.bash");
     std::fs::write(&path, script).unwrap();
-    // As the shell asks when somebody has typed `quorate clu` and the tabulator key.
+    // Request completions as the shell does when a user types `quorate clu` and presses Tab.
     let asked = "source \"$0\"; COMP_WORDS=(quorate clu); COMP_CWORD=1; \
         _quorate quorate clu quorate; echo \"${COMPREPLY[@]}\"";
     let answer = Command::new("bash").args(["-c", asked]).arg(&path).output();
     assert_eq!(answer.unwrap().stdout, b"cluster\n");
-    // A reader that has had enough is no failure.
+    // A reader that closes the pipe early does not cause a failure.
     let mut unread = quorate();
     unread.args(["completions", "zsh"]).stdout(Stdio::piped());
     let mut unread = unread.spawn().unwrap();

@@ -49,7 +49,7 @@ fn actions<'a>(lines: &'a [Line], action: &str) -> Vec<&'a Line> {
         .collect()
 }
 
-/// A secret as a node is given it.
+/// Writes a secret to a file for a node to read.
 fn secret_file(dir: &TempDir, secret: &str) -> String {
     let name = secret.len().to_string();
     let path = dir.path().join(name);
@@ -57,7 +57,7 @@ fn secret_file(dir: &TempDir, secret: &str) -> String {
     path.display().to_string()
 }
 
-/// Asks for one of everything that the client API knows, and gives the clocks it was told.
+/// Sends one request of every kind in the client API. Returns the clocks from the answers.
 fn one_of_everything(cluster: &Cluster) -> Vec<String> {
     let (client, url) = (Client::new(), cluster.nodes[0].url(KEY));
     let elsewhere = cluster.nodes[1].url(KEY);
@@ -78,8 +78,8 @@ fn one_of_everything(cluster: &Cluster) -> Vec<String> {
     vec![made, one, other, read.clock()]
 }
 
-/// A log store refuses what these assertions refuse: a field that is there twice, a number where a
-/// text was. Seed defect 24: values and all keys were dumped to the log.
+/// These assertions reject what a log store rejects: a duplicate field, or a number in a text
+/// field. Seed defect 24: values and all keys were dumped to the log.
 #[test]
 fn seed_defect_24_every_line_of_three_nodes_is_strict_and_tells_no_secret() {
     let dir = tempfile::tempdir().unwrap();
@@ -137,7 +137,7 @@ fn is_strict_and_silent(node: &Node, file: &Path, secrets: &[&str]) {
         assert_eq!(line.text("service.node.name"), node.name);
     }
     let text = std::fs::read_to_string(file).unwrap();
-    // A node that was killed may have had a line on its way to one of the two.
+    // A killed node may have written its last line to only one of the file and the console.
     let was_killed = node.name == "n3";
     assert!(
         was_killed || node.log_text() == text,
@@ -146,7 +146,7 @@ fn is_strict_and_silent(node: &Node, file: &Path, secrets: &[&str]) {
     for secret in secrets {
         assert!(!text.contains(secret), "{secret}");
     }
-    // Another part may have had a word after it.
+    // Another component may have logged after the `stopped` line.
     let mut end = lines.iter().rev().take(5);
     assert!(
         end.any(|line| line.is("event.action", "stopped")),
@@ -168,7 +168,7 @@ fn is_strict_and_silent(node: &Node, file: &Path, secrets: &[&str]) {
     }
 }
 
-/// Also while Consul does not answer, which is told.
+/// This also holds when the node logs that Consul is unavailable.
 #[test]
 fn the_token_for_consul_is_in_no_line() {
     let dir = tempfile::tempdir().unwrap();
@@ -185,7 +185,8 @@ fn the_token_for_consul_is_in_no_line() {
     assert!(!node.log_text().contains(TOKEN), "{}", node.log_text());
 }
 
-/// What [`one_of_everything`] asked for, and the write after it, each once where it was asked.
+/// Asserts that the requests of [`one_of_everything`] and the write after them are each logged
+/// once, by the node that received them.
 fn has_the_operations(first: &[Line], second: &[Line]) {
     let hash = format!("{:016x}", KeyHash::of(KEY.as_bytes()).as_u64());
     let rows = |lines: &[Line]| -> Vec<[String; 3]> {
@@ -231,7 +232,7 @@ fn has_the_operations(first: &[Line], second: &[Line]) {
     assert_eq!(shown, ("PUT", Some(400)));
 }
 
-/// Without room for hints only a comparison of the owners finds what one of them missed.
+/// With no space for hints, only anti-entropy finds the writes that an owner missed.
 #[test]
 fn what_owners_find_to_differ_is_told_when_it_is_repaired() {
     let (mut cluster, files) = cluster(&["--hint-bytes", "1"]);
@@ -252,8 +253,8 @@ fn what_owners_find_to_differ_is_told_when_it_is_repaired() {
     }
 }
 
-/// The id that a client gives its request, or that its answer shows, is in the lines of every node
-/// that had to do with it.
+/// A request's id, sent by the client or returned in the answer, appears in the log of every node
+/// that handled the request.
 #[test]
 fn a_correlation_id_follows_its_request_through_all_nodes() {
     let (cluster, files) = cluster(&["--log-level", "debug", "--log-format", "off"]);
@@ -286,7 +287,7 @@ fn a_correlation_id_follows_its_request_through_all_nodes() {
     }
 }
 
-/// Whoever rotates logs moves the file and sends SIGHUP: no line is lost between the two.
+/// Log rotation moves the file and sends SIGHUP. No line is lost between the two steps.
 #[test]
 fn a_hang_up_goes_on_in_a_new_file_and_without_a_file_ends_the_node() {
     let mut cluster = Cluster::prepare(1, &["--log-keys", "yes"]);
@@ -327,7 +328,7 @@ fn a_hang_up_goes_on_in_a_new_file_and_without_a_file_ends_the_node() {
 
 #[test]
 fn operations_are_lines_unless_that_is_turned_off_and_the_level_changes_at_run_time() {
-    // A full disk takes no line.
+    // Every write to `/dev/full` fails as on a full disk.
     let full = ["--log-file", "/dev/full"];
     let cluster = Cluster::start_with(
         1,
@@ -361,7 +362,7 @@ fn operations_are_lines_unless_that_is_turned_off_and_the_level_changes_at_run_t
     lost_lines_are_counted(node);
 }
 
-/// By the node's status, its metrics, and the lines that are still written elsewhere.
+/// Lost lines are counted in the node's status, in its metrics, and in its remaining log output.
 fn lost_lines_are_counted(node: &Node) {
     eventually(SOON, "a sign of life tells of lost lines", || {
         let text = node.log_text();
@@ -379,7 +380,7 @@ fn lost_lines_are_counted(node: &Node) {
     assert!(lost > 0.0, "{lost}");
 }
 
-/// A node that cannot start says the same in either form.
+/// A node that cannot start reports the same error in both formats.
 #[test]
 fn lines_are_text_on_a_terminal_and_json_elsewhere() {
     let node = format!(

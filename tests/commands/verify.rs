@@ -188,8 +188,8 @@ fn a_file_that_is_no_history_is_refused() {
     assert!(said.contains("line 1 is not of a history"), "{said}");
 }
 
-/// Runs five nodes under these faults, keeps the history in this directory, and gives what was
-/// found.
+/// Runs five nodes under these faults, saves the history in this directory, and returns the
+/// findings.
 fn run(words: &str, dir: &Path) -> Value {
     let mut command = quorate();
     command.arg("verify").args(words.split_whitespace());
@@ -226,9 +226,9 @@ fn plant_a_loss(history: &Path) -> String {
     lost
 }
 
-/// Under kill and pause: writes survive (P1), none is overwritten silently (P2), siblings are
-/// exact (P3), strict reads are fresh (P4), errors honest (P6), deletes final (P7). That it could
-/// have been found otherwise shows a loss that is planted in the record afterwards.
+/// Under kill and pause: writes survive (P1), none is overwritten silently (P2), siblings are exact
+/// (P3), strict reads are fresh (P4), errors are accurate (P6), and deletes are final (P7). A loss
+/// is then planted in the history, to show that the checker can detect one.
 #[test]
 fn p1_p2_p3_p4_p6_p7_hold_while_nodes_are_killed_and_paused() {
     let dir = tempfile::tempdir().unwrap();
@@ -257,8 +257,8 @@ fn p1_p2_p3_p4_p6_p7_hold_while_nodes_are_killed_and_paused() {
     assert_eq!(said["violations"][0]["key"], *key, "{said}");
 }
 
-/// Replicas must be equal within a minute of the last fault, what is left of deletes included, and
-/// the final reads 20 s apart.
+/// Replicas must be equal within a minute of the last fault, tombstones included. The final reads,
+/// taken 20 s apart, must be equal too.
 #[test]
 fn p1_p2_p3_p4_p6_p7_p8_hold_while_the_network_splits_and_disks_are_lost() {
     let dir = tempfile::tempdir().unwrap();
@@ -271,7 +271,7 @@ fn p1_p2_p3_p4_p6_p7_p8_hold_while_the_network_splits_and_disks_are_lost() {
     }
 }
 
-/// Of the faults of this kind that bit, what the history says in this field.
+/// The values of this history field for the faults of this kind that took effect.
 fn bitten(history: &Path, kind: &str, field: &str) -> BTreeSet<String> {
     let text = std::fs::read_to_string(history).unwrap();
     let lines = text.lines().map(|l| serde_json::from_str(l).unwrap());
@@ -296,7 +296,7 @@ fn p1_p2_p3_p4_p6_p7_p8_hold_while_nodes_die_at_every_step_of_a_write() {
     }
 }
 
-/// Changes of members under load end, and break no promise (P9).
+/// Membership changes under load complete and violate no guarantee (P9).
 #[test]
 fn p9_p1_p2_p3_p4_p6_p7_p8_hold_while_nodes_join_leave_are_replaced_and_forgotten() {
     let dir = tempfile::tempdir().unwrap();
@@ -309,8 +309,9 @@ fn p9_p1_p2_p3_p4_p6_p7_p8_hold_while_nodes_join_leave_are_replaced_and_forgotte
     }
 }
 
-/// The mix that lost writes elsewhere: membership, crashes and partitions. Whoever gives, receives
-/// or proposed is killed in the middle of a change, and links are cut in the middle of others.
+/// The combination that has lost writes in other systems: membership changes, crashes and
+/// partitions. The sending, receiving or proposing node is killed during a change, and links are
+/// cut during other changes.
 #[test]
 fn p9_p1_p2_p3_p4_p6_p7_p8_hold_while_changes_of_members_are_struck_in_their_middle() {
     let dir = tempfile::tempdir().unwrap();
@@ -323,7 +324,7 @@ fn p9_p1_p2_p3_p4_p6_p7_p8_hold_while_changes_of_members_are_struck_in_their_mid
         roles.iter().eq(["giver", "proposer", "receiver"]),
         "{roles:?}"
     );
-    // All of them, of every role, over a long run: see the tests of the schedule.
+    // Only a long run covers every moment for every role; see the tests of the schedule.
     let moments = bitten(&history, "kill-during-move", "moment");
     assert!(moments.len() > 1 && !moments.contains(""), "{moments:?}");
     // A change, a partition and a crash at once.
@@ -341,8 +342,8 @@ fn shared_by_faketime() -> BTreeSet<std::ffi::OsString> {
         .collect()
 }
 
-/// A day more or less on a node's wall clock changes nothing but its log (P12), and links that are
-/// slow or lose their connections no more than that. Needs libfaketime.
+/// Shifting a node's wall clock by a day affects only its log (P12). Slow links and dropped
+/// connections have no greater effect. Needs libfaketime.
 #[cfg(feature = "components")]
 #[test]
 fn p12_p1_p2_p3_p4_p6_p7_hold_while_clocks_jump_and_links_are_slow_or_lossy() {
@@ -360,7 +361,7 @@ fn p12_p1_p2_p3_p4_p6_p7_hold_while_clocks_jump_and_links_are_slow_or_lossy() {
     assert_eq!(shared_by_faketime(), before, "nothing is left of it");
 }
 
-/// From the lock of the node's directory, which says who holds it.
+/// The process id in the lock file of the node's directory.
 fn pid_of(dir: &Path) -> u32 {
     let holder = std::fs::read_to_string(dir.join("LOCK")).unwrap();
     holder.split_whitespace().nth(1).unwrap().parse().unwrap()

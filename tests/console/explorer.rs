@@ -1,4 +1,4 @@
-//! One key, its replicas and its conflicts; and names and pages that mean harm.
+//! The key explorer: one key's replicas and conflicts, and malicious names and pages.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -10,7 +10,7 @@ use crate::support::http::escaped;
 use crate::support::{Client, Cluster, eventually};
 use crate::{PATIENCE, figure, open};
 
-/// Two values that nobody has merged, on a key.
+/// Creates two unmerged siblings of a key.
 pub(crate) fn conflict(cluster: &Cluster, key: &str, values: [&Value; 2]) {
     let (client, nodes) = (Client::new(), &cluster.nodes);
     let clock = client.post(&nodes[0].url(key), &json!("first")).clock();
@@ -82,7 +82,8 @@ fn a_conflict_is_resolved_by_clicking_and_hostile_names_are_only_names() {
     a_foreign_page_gets_nothing(&cluster);
 }
 
-/// Each owner by its name, with both values; one may get the second a moment later.
+/// Each owner is listed by name with both values. One owner may get the second value slightly
+/// later.
 fn every_replica_shows_both(browser: &Browser) {
     let rows = "[...document.querySelectorAll('.replicas tbody tr')]";
     let names = format!("{rows}.map(r => r.querySelector('th').textContent).sort().join(' ')");
@@ -98,7 +99,7 @@ fn every_replica_shows_both(browser: &Browser) {
     });
 }
 
-/// Presses Tab until the focus is where this is true.
+/// Presses Tab until the expression `place` is true.
 fn tab_to(browser: &Browser, place: &str) {
     for _ in 0..80 {
         browser.press("Tab");
@@ -109,7 +110,7 @@ fn tab_to(browser: &Browser, place: &str) {
     panic!("Tab does not lead to {place}");
 }
 
-/// From the beginning of the page to one value, without a click.
+/// Resolves the conflict to one value with the keyboard only, starting at the top of the page.
 fn resolved_by_keyboard(browser: &Browser, cluster: &Cluster) {
     open(browser, cluster, "");
     browser.wait("!document.getElementById('main').hidden");
@@ -128,7 +129,7 @@ fn resolved_by_keyboard(browser: &Browser, cluster: &Cluster) {
     assert_eq!(left, [kept]);
 }
 
-/// A merged value of the operator's own, with a number that no browser could hold.
+/// The operator types a merged value, with a number too large for JavaScript to represent exactly.
 fn by_hand(browser: &Browser, cluster: &Cluster) {
     browser.eval("document.getElementById('merged').value = ''");
     browser.click("#merged");
@@ -146,7 +147,7 @@ fn by_hand(browser: &Browser, cluster: &Cluster) {
     assert!(body.contains("[[1, 2, 18446744073709551617]]"), "{body}");
 }
 
-/// Everything can be reached with Tab, and the ring can be walked.
+/// Tab reaches every control, and the arrow keys move through the ring.
 fn by_keyboard(browser: &Browser) {
     browser.eval("document.querySelector('.skip').focus()");
     let mut left = vec!["ring", "TR", "events", "key", "encoded", "merged"];
@@ -253,7 +254,7 @@ fn a_foreign_page_gets_nothing(cluster: &Cluster) {
     }
 }
 
-/// A picture of one red point.
+/// An image of one red pixel.
 const POINT: &str =
     "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAIAAACQd1PeAAAADElEQVR4nGP4z8AAAAMBAQDJ/pLvAAAAAElFTkSuQmCC";
 

@@ -1,4 +1,4 @@
-//! The pictures of docs/console.md, taken anew: `make pictures`.
+//! Regenerates the screenshots of docs/console.md: `make pictures`.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ fn save(browser: &Browser, name: &str) {
     std::fs::write(folder.join(name), browser.picture()).unwrap();
 }
 
-/// Rates and lines fill by the second; there is something to see after so many.
+/// Waits until the rates and charts, which update every second, have enough data to show.
 fn after_a_while(browser: &Browser) {
     browser.wait("document.querySelector('#strip .spark polyline')?.points.length > 25");
 }

@@ -1,5 +1,6 @@
-//! What `docker/Dockerfile` does where there is no program yet, without network: base images by
-//! `docker/base.sh`, the crates' sources by `cargo vendor`. It takes minutes: `make image` runs it.
+//! Tests how `docker/Dockerfile` compiles the program, without network access. `docker/base.sh`
+//! provides the base images and `cargo vendor` the crates' sources. It takes minutes, so
+//! `make image` runs it.
 
 use std::path::Path;
 use std::process::Command;
@@ -40,7 +41,7 @@ const ONE: [&str; 16] = [
 fn the_image_is_compiled_without_network_and_its_program_serves() {
     let _turn = TURN.write();
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    // From before this thread moves into a network that reaches nobody.
+    // Spawn this helper thread before the current thread moves into an isolated network.
     let (tell, told) = channel::<Command>();
     let outside = spawn(move || told.recv().expect("a command").output());
     let network = Network::enter(1);

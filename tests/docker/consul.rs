@@ -73,7 +73,7 @@ impl Agent {
         command.args(args).output().expect("consul")
     }
 
-    /// How many servers have a vote, if there is a leader who knows.
+    /// The number of voting servers, if there is a leader to report it.
     fn votes(&self) -> Option<usize> {
         let said = self.consul(&["operator", "raft", "list-peers"]);
         let text = String::from_utf8_lossy(&said.stdout);
@@ -81,7 +81,8 @@ impl Agent {
         said.status.success().then(|| votes.count())
     }
 
-    /// By the commands of docker/README.md. It takes them a while to type the last one.
+    /// Removes the host with the commands in docker/README.md. The agent restarts before the last
+    /// command, as it would while an operator types it.
     fn leaves_for_good(mut self, dir: &Path, other: &Self) {
         let votes = other.votes().expect("a leader");
         configure(dir, self.host, &["leave"]);

@@ -1,5 +1,5 @@
-//! A Docker Engine of one's own: a daemon in a network namespace, which stands for a host, with its
-//! own directories. It is asked by the clients that belong to it, and ends with the test.
+//! A private Docker Engine: a daemon with its own directories, in a network namespace that
+//! represents a host. Only its own clients use it, and it stops with the test.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -16,7 +16,7 @@ use crate::support::process::pause;
 use crate::support::tools::tool;
 
 const STARTED: Duration = Duration::from_secs(30);
-/// How often to look whether the daemon has ended: for half a minute.
+/// How many times to poll for the daemon's exit: half a minute in total.
 const LOOKS: u32 = 1_500;
 
 /// A host with Docker.
@@ -44,8 +44,7 @@ impl Engine {
         engine
     }
 
-    /// Ends the daemon and starts it again, as a reboot of the host does, which comes up with another
-    /// address.
+    /// Restarts the daemon, like a host that reboots and gets another address.
     pub(crate) fn reboot_at(&mut self, address: &str) {
         self.end();
         let ip = |args: &str| {
@@ -64,7 +63,7 @@ impl Engine {
         eventually(STARTED, "the Docker Engine answers", answers);
     }
 
-    /// Has the daemon end in good order, and kills it if it does not.
+    /// Stops the daemon gracefully, and kills it if it does not exit.
     fn end(&mut self) {
         let asked = kill_process(Pid::from_child(&self.daemon), Signal::TERM);
         let mut looks = 0;
@@ -83,7 +82,7 @@ impl Engine {
         succeeded("docker", args, &self.ask(args))
     }
 
-    /// What a `docker` command says.
+    /// The output of a `docker` command that may fail.
     pub(crate) fn ask(&self, args: &[&str]) -> Output {
         let mut command = self.client("docker");
         command.args(args).output().expect("the docker client")
@@ -96,11 +95,11 @@ impl Engine {
         command
     }
 
-    /// Has a program ask this engine, if it asks any.
+    /// Sets a command's environment so that any Docker call uses this engine.
     pub(crate) fn told_to(&self, command: &mut Command) {
         command.env("DOCKER_HOST", self.host());
         command.env("DOCKER_CONFIG", self.dir.path().join("config"));
-        // What also those have who have not installed BuildKit.
+        // Use the classic builder, which also works where BuildKit is not installed.
         command.env("DOCKER_BUILDKIT", "0");
         command.stdin(Stdio::null());
     }
@@ -115,7 +114,7 @@ impl Engine {
         succeeded(program, args, &output)
     }
 
-    /// A directory that goes with the engine.
+    /// A directory that is removed with the engine.
     pub(crate) fn scratch(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
@@ -137,7 +136,8 @@ pub(crate) fn succeeded(program: &str, args: &[impl AsRef<OsStr>], output: &Outp
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// Not `ip netns exec`, which hides the control groups; and told to end when this thread does.
+/// Starts the daemon, which gets SIGTERM when this thread ends. Avoids `ip netns exec`, which hides
+/// the control groups.
 fn daemon(dir: &Path, namespace: &str) -> Child {
     let at = |name: &str| dir.join(name);
     let log = File::create(at("log")).expect("a log file");

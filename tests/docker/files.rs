@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::engine::succeeded;
 use crate::support::tools::tool;
 
-/// Files that are started by themselves, and what their `.env` must say.
+/// The top-level Compose files, and the variables that their `.env` must set.
 const FILES: [(&str, &[(&str, &str)]); 2] = [
     ("compose.yaml", &[]),
     ("host.yaml", &[("CONSUL_SERVERS", "192.0.2.1")]),
@@ -52,7 +52,7 @@ fn every_compose_file_is_valid_alone_and_with_each_of_its_profiles() {
     }
 }
 
-/// Those too that others include.
+/// This also covers files that other files include.
 #[test]
 fn every_compose_file_there_is_can_be_read_by_itself() {
     let mut files = Vec::new();
@@ -125,7 +125,7 @@ fn every_image_has_an_exact_tag_and_ours_has_the_programs_version() {
     }
 }
 
-/// Whether a tag names one version, by three numbers or by its day: `1.30` moves on.
+/// Whether a tag pins one version, by three numbers or by a date. `1.30` is a moving tag.
 fn is_exact(tag: &str) -> bool {
     let is_number = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
     let is_version = |part: &str| part.split('.').count() == 3 && part.split('.').all(is_number);
@@ -133,7 +133,7 @@ fn is_exact(tag: &str) -> bool {
     parts.any(|part| is_version(part) || (part.len() == 8 && is_number(part)))
 }
 
-/// On loopback, unless the operator says otherwise.
+/// They are published on loopback, unless the operator configures otherwise.
 #[test]
 fn only_the_balancer_and_the_admin_page_are_published() {
     let config = config("compose.yaml", &[], &[]);
@@ -181,8 +181,8 @@ fn what_nodes_and_balancers_log_is_bounded() {
     }
 }
 
-/// The seed's way: registrator reads them, and a node finds itself and the others by what it makes
-/// of them.
+/// As in the seed project, registrator reads the labels. A node finds itself and the others in the
+/// entries that registrator creates from them.
 #[test]
 fn what_registrator_is_told_is_what_the_nodes_say_of_themselves() {
     let config = config(

@@ -15,7 +15,7 @@ use crate::{
 
 const FILE: &str = "host.yaml";
 
-/// What the operator writes into `.env`; the name only because these hosts are one machine.
+/// Writes the operator's `.env`. The name is needed only because these hosts share one machine.
 fn is_told(host: &Host, name: &str, first: &[usize]) {
     let first: Vec<_> = first.iter().map(|node| Network::address(*node)).collect();
     let env = format!("CONSUL_SERVERS={}\nQUORATE_NAME={name}\n", first.join(","));
@@ -69,7 +69,7 @@ fn p9_hosts_join_the_first_one_with_the_same_file_and_nothing_edited() {
         names_all_nodes_in_its_dns(host, "127.0.0.1:8500");
         keeps_its_admin_port_to_itself(host);
     }
-    // A kept connection would hold up the end of its balancer.
+    // An open keep-alive connection would delay the balancer's shutdown.
     let made = Client::new().post(
         &format!("{}/v1/shared", hosts[1].base(8000)),
         &json!("seen"),
@@ -98,7 +98,7 @@ fn is_away_for_a_while_and_comes_back_newer(host: &Host) {
     assert_eq!(members(host), 3);
 }
 
-/// By the commands of docker/README.md, the first two of them on another host.
+/// Removes the host with the commands in docker/README.md. The first two run on another host.
 fn leaves_for_good(host: &Host, name: &str, other: &Host) {
     let quorate = ["exec", "-T", "node", "quorate", "cluster"];
     for said in [["leave", name], ["commit", "--wait"]] {
@@ -112,7 +112,7 @@ fn leaves_for_good(host: &Host, name: &str, other: &Host) {
     serves(&other.base(8000), "without-it");
 }
 
-/// Of three first hosts any may go: Consul still has a leader, and a host that joins is admitted.
+/// Any of the three founding hosts may leave. Consul still has a leader, and a new host can join.
 #[test]
 fn p9_three_first_hosts_found_together_and_without_one_of_them_another_joins() {
     let _turn = TURN.read();
@@ -155,7 +155,7 @@ fn p9_three_first_hosts_found_together_and_without_one_of_them_another_joins() {
     }
 }
 
-/// What the first host's Consul says of a node that passes: the address of its agent, and its own.
+/// The agent address and service address of a healthy node, according to the first host's Consul.
 fn registered(first: &Host, name: &str) -> Vec<[String; 2]> {
     let url = "http://127.0.0.1:8500/v1/health/service/quorate?passing";
     let entries = first.engine.on_host("curl", &["-sSf", url]);
@@ -169,7 +169,7 @@ fn registered(first: &Host, name: &str) -> Vec<[String; 2]> {
     addresses.collect()
 }
 
-/// As after a reboot in a network that leases addresses. Nobody edits a file or types a command.
+/// Simulates a reboot in a network that leases addresses. No file is edited and no command is run.
 #[test]
 fn a_host_that_comes_up_with_another_address_is_registered_there_and_serves() {
     let _turn = TURN.read();
@@ -190,7 +190,8 @@ fn a_host_that_comes_up_with_another_address_is_registered_there_and_serves() {
     eventually(2 * SERVED, "it passes at its new address alone", || {
         registered(&first, "beta") == [[moved, moved]]
     });
-    // With two members every request needs both, and Consul does not tell when they reach each other.
+    // With two members every request needs both, and Consul does not show when they reach each
+    // other.
     let url = format!("{}/v1/moved", other.base(8000));
     eventually(SERVED, "the members reach each other", || {
         let answer = crate::support::Client::new().try_get(&url);
@@ -203,7 +204,7 @@ fn a_host_that_comes_up_with_another_address_is_registered_there_and_serves() {
     }
 }
 
-/// With what the operator has put into the folder of secrets, and two lines in `.env`.
+/// Needs only the operator's files in the secrets folder and two lines in `.env`.
 #[test]
 fn clients_with_tokens_are_served_over_https() {
     let _turn = TURN.read();

@@ -1,5 +1,5 @@
-//! The images, made without a registry: stand-ins for the published ones that ours are built from,
-//! under their exact names, then ours, by the project's own Dockerfiles and Compose files.
+//! Builds the images without a registry. First come stand-ins for the published base images, under
+//! their exact names. The project's own Dockerfiles and Compose files then build our images.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,7 @@ use crate::support::copy_tree;
 use crate::support::netns::Network;
 use crate::support::tools::tool;
 
-/// What the published Consul image starts with, as far as our Compose files use it.
+/// The entry point of the published Consul image, as far as our Compose files use it.
 const CONSUL_ENTRY: &str = "#!/bin/sh
 if [ \"$1\" = agent ]; then
     shift
@@ -23,17 +23,17 @@ fi
 exec \"$@\"
 ";
 
-/// Every image that the Compose files name, in one file; made once a process.
+/// One archive of every image that the Compose files name, built once per process.
 pub(crate) fn archive() -> &'static Path {
     static ARCHIVE: OnceLock<PathBuf> = OnceLock::new();
     ARCHIVE.get_or_init(|| {
-        // In a thread of its own, since it moves into a network of its own.
+        // Use a separate thread, because the build moves its thread into another network.
         let built = std::thread::spawn(build).join();
         built.expect("the images are built")
     })
 }
 
-/// A copy of what somebody has who has the project's folder `docker`.
+/// Copies the project's `docker` folder, as a user would have it.
 pub(crate) fn docker_folder(into: &Path) {
     copy_tree(
         &Path::new(env!("CARGO_MANIFEST_DIR")).join("docker"),
@@ -51,7 +51,7 @@ fn build() -> PathBuf {
     let compose = project.join("docker/compose.yaml");
     let mut command = engine.client("docker-compose");
     command.arg("--file").arg(&compose);
-    // The program is there already, so what would compile it needs no compiler.
+    // The program is already built, so the build stage needs no compiler.
     let runtime = format!("RUST={}", argument("docker/Dockerfile", "RUNTIME"));
     let args = ["build", "--build-arg", &runtime, "n1", "lb"];
     succeeded(
@@ -70,7 +70,7 @@ fn build() -> PathBuf {
     archive
 }
 
-/// What a Compose file's services run from, without those of profiles.
+/// The images of a Compose file's services, except services in profiles.
 fn named_in(engine: &Engine, compose: &Path) -> BTreeSet<String> {
     let mut command = engine.client("docker-compose");
     command
@@ -82,7 +82,7 @@ fn named_in(engine: &Engine, compose: &Path) -> BTreeSet<String> {
     said.lines().map(str::to_owned).collect()
 }
 
-/// What a Dockerfile says an argument is unless told otherwise.
+/// The default value of a Dockerfile's argument.
 pub(crate) fn argument(dockerfile: &str, name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(dockerfile);
     let text = fs::read_to_string(path).expect("a Dockerfile");
@@ -93,7 +93,7 @@ pub(crate) fn argument(dockerfile: &str, name: &str) -> String {
         .to_owned()
 }
 
-/// The project as far as a build may see it.
+/// Copies the files of the project that belong to the build context.
 pub(crate) fn context(to: &Path) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     fs::create_dir_all(to.join("docs")).expect("a directory");
@@ -111,7 +111,7 @@ pub(crate) fn context(to: &Path) {
     docker_folder(to);
 }
 
-/// The program that is tested here, which then need not be compiled.
+/// Copies the program under test, so that the build need not compile it.
 fn program(to: &Path) {
     fs::create_dir_all(to.join("dist")).expect("a directory");
     let mut strip = Command::new("strip");
@@ -154,7 +154,7 @@ fn base_images(engine: &Engine) {
     nginx.import(engine, &argument("docker/lb/Dockerfile", "NGINX"), "");
 }
 
-/// As both Compose files name it.
+/// The Consul image that both Compose files name.
 fn consul_image() -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docker/compose.yaml");
     let text = fs::read_to_string(path).expect("a Compose file");
@@ -164,7 +164,7 @@ fn consul_image() -> String {
     format!("hashicorp/consul:{}", line.expect("Consul's image"))
 }
 
-/// A small file system: busybox, and what is put beside it.
+/// A small root file system: busybox and any added files.
 struct Root(tempfile::TempDir);
 
 impl Root {
@@ -219,7 +219,7 @@ impl Root {
         self.libraries_of(from);
     }
 
-    /// None for a program that is linked with all it needs.
+    /// Copies a program's shared libraries. A statically linked program has none.
     fn libraries_of(&mut self, program: &Path) {
         let output = Command::new("ldd")
             .arg(program)

@@ -1,12 +1,12 @@
-//! The profile `registrator` without its image, which no package registry has: what registrator 7.4
-//! was seen to register by a container's labels is told to Consul in its stead.
+//! The profile `registrator` without its image, which no package registry has. The test registers
+//! in Consul what registrator 7.4 was observed to register from a container's labels.
 
 use serde_json::{Map, Value, json};
 
 use crate::support::netns::Network;
 use crate::{Host, ONE_HOST, TURN, UP, serves};
 
-/// What the real one makes of a container that it is run beside with `-internal`.
+/// The entry that the real registrator creates for a container when it runs with `-internal`.
 fn entry(container: &Value) -> Value {
     let name = container["Name"].as_str().expect("a name");
     let address = &container["NetworkSettings"]["Networks"]["quorate_default"]["IPAddress"];

@@ -1,4 +1,4 @@
-//! A real Elasticsearch and a real log shipper, on loopback, gone when dropped.
+//! A real Elasticsearch and a real log shipper on loopback, stopped when dropped.
 
 use std::fs;
 use std::os::unix::fs::chown;
@@ -15,7 +15,7 @@ use crate::support::{Client, eventually, free_address};
 /// The version that the Makefile installs.
 const VERSION: &str = "8.19.21";
 
-/// Whoever Elasticsearch runs as: it refuses to be root.
+/// The user id for Elasticsearch, which refuses to run as root.
 const NOBODY: u32 = 65534;
 
 const START_TIME: Duration = Duration::from_mins(2);
@@ -55,10 +55,10 @@ impl Elasticsearch {
         );
         fs::write(config.join("elasticsearch.yml"), settings).expect("a file");
         give_away(dir.path());
-        // In a process namespace of its own, whose end is the end of everything in it. Its first
-        // process is a shell that stays root: whoever changes its user is no longer told to end
-        // with its parent. With root's eyes, since the target directory may lie where nobody else
-        // may look.
+        // Run in a separate PID namespace, so that all its processes end with it. The first process
+        // is a shell that stays root, because a process that changes its user loses its
+        // parent-death signal. Elasticsearch keeps root's file access, because other users may not
+        // be able to read the target directory.
         let script = "setpriv --reuid=65534 --regid=65534 --clear-groups \
             --inh-caps=+dac_override,+dac_read_search \
             --ambient-caps=+dac_override,+dac_read_search \"$0\"; exit $?";
@@ -125,7 +125,7 @@ impl Elasticsearch {
 
 impl Drop for Elasticsearch {
     fn drop(&mut self) {
-        // The test is over either way; there is nobody left to tell.
+        // The test is over, so an error here cannot be reported.
         drop(self.process.kill());
         drop(self.process.wait());
         if std::thread::panicking() {
@@ -141,7 +141,7 @@ fn port(address: &str) -> &str {
     address.rsplit(':').next().expect("a port")
 }
 
-/// Where the `java` on the path lives.
+/// The home directory of the `java` on the path.
 fn java_home() -> PathBuf {
     let found = Command::new("sh")
         .args(["-c", "readlink -f \"$(command -v java)\""])
@@ -153,7 +153,7 @@ fn java_home() -> PathBuf {
         .to_owned()
 }
 
-/// Makes a tree somebody else's.
+/// Changes the owner of a directory tree to `NOBODY`.
 fn give_away(dir: &Path) {
     chown(dir, Some(NOBODY), Some(NOBODY)).expect("only root can run this test");
     for entry in fs::read_dir(dir).expect("a directory") {
@@ -166,8 +166,8 @@ fn give_away(dir: &Path) {
     }
 }
 
-/// rsyslog, which follows the log files of a directory and puts every line into Elasticsearch: it
-/// stands where Filebeat and Logstash stand.
+/// rsyslog, in place of Filebeat and Logstash. It follows the log files in a directory and sends
+/// every line to Elasticsearch.
 pub(crate) struct Shipper {
     process: Child,
     dir: TempDir,

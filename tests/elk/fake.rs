@@ -1,4 +1,4 @@
-//! A server that answers what a test wants it to, in the place of one that cannot be had here.
+//! A server with scripted answers, in place of a real one that is not available here.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -33,7 +33,7 @@ pub(crate) struct Fake {
 }
 
 impl Fake {
-    /// A status and a body for each request.
+    /// Starts the server. `answer` returns the status and the body for each request.
     pub(crate) fn start(answer: impl Fn(&Asked) -> (u16, String) + Send + 'static) -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = socket.local_addr().expect("an address").to_string();
@@ -58,7 +58,7 @@ impl Fake {
         format!("http://{}", self.address)
     }
 
-    /// What it was asked so far.
+    /// The requests received so far.
     pub(crate) fn asked(&self) -> Vec<Asked> {
         self.asked.lock().expect("no test failed in here").clone()
     }

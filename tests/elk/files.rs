@@ -1,4 +1,4 @@
-//! The files of the profile `elk`, against grammars, known keys, and each other.
+//! Checks the files of the profile `elk` against grammars, known keys, and each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -40,14 +40,14 @@ fn yaml(text: &str) -> Value {
     python(program, text).expect("YAML")
 }
 
-/// The configuration as the grammar of Logstash's language takes it apart.
+/// Parses the configuration with the grammar of Logstash's language.
 fn pipeline(text: &str) -> Option<Value> {
     let program = "import json,sys; from logstash_pipeline_parser import Pipeline; \
         print(json.dumps(Pipeline(open(sys.argv[1]).read()).parse()))";
     python(program, text)
 }
 
-/// Every key of a tree, with dots, lists passed through.
+/// Collects the dotted path of every leaf in a tree. Lists add no path segment.
 fn keys(value: &Value, before: &str, out: &mut BTreeSet<String>) {
     if let Some(fields) = value.as_object() {
         for (name, value) in fields {
@@ -70,8 +70,8 @@ fn joined(before: &str, name: &str) -> String {
     }
 }
 
-/// Keys of Filebeat's that are documented for 8.19 and 9: a misspelt one would change nothing, and
-/// nobody would be told.
+/// The Filebeat keys that are documented for 8.19 and 9. Filebeat would silently ignore a misspelt
+/// key.
 const FILEBEAT: [&str; 21] = [
     "filebeat.inputs.type",
     "filebeat.inputs.id",
@@ -126,8 +126,8 @@ fn filebeat_knows_every_key_and_reads_what_compose_mounts() {
     assert_eq!(mounts["/usr/share/filebeat/data"], "filebeat");
 }
 
-/// A node that cannot start says so in words, before there is a log or beside it. Other containers'
-/// lines are dropped.
+/// A node that cannot start reports this in plain text, before or outside its log. Other
+/// containers' lines are dropped.
 #[test]
 fn filebeat_takes_what_a_node_that_cannot_start_says() {
     let filebeat = yaml(&read("filebeat.yml"));
@@ -160,7 +160,7 @@ fn filebeat_takes_what_a_node_that_cannot_start_says() {
     }
 }
 
-/// What a service mounts: where, and from where.
+/// A service's mounts: each target and its source.
 fn mounts(service: &Value) -> BTreeMap<String, String> {
     let volumes = service["volumes"].as_array().into_iter().flatten();
     let pair = |volume: &Value| {
@@ -263,8 +263,8 @@ fn security_is_on_unless_it_is_turned_off() {
     assert!(read("init.sh").contains(&format!("security={switch}")));
 }
 
-/// Compose waits for the success of a job only if something depends on it; without, `up --wait` may
-/// fail because the job has ended, or go on before it has.
+/// Compose waits for a job to succeed only if a service depends on it. Otherwise `up --wait` may
+/// fail because the job has exited, or return before the job is done.
 #[test]
 fn something_waits_for_the_success_of_every_job() {
     let file = yaml(&read("compose.yaml"));

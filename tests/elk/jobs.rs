@@ -1,4 +1,4 @@
-//! `docker/elk/init.sh`, whose steps the profile's jobs are.
+//! `docker/elk/init.sh`. Each job of the profile runs one of its steps.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -108,13 +108,13 @@ fn with_security_every_request_has_the_password_and_two_users_get_theirs() {
     assert_eq!(bodies[0]["password"], made["kibana_system"].as_str());
     assert_eq!(bodies[2]["password"], made["quorate_logstash"].as_str());
     assert_eq!(bodies[2]["roles"][0], "quorate_logstash");
-    // It may add lines, and neither read nor change any.
+    // This role may add log lines, but may not read or change them.
     let rights = &bodies[1]["indices"][0]["privileges"];
     let wanted = ["create_doc", "auto_configure", "view_index_metadata"];
     assert_eq!(*rights, serde_json::json!(wanted));
 }
 
-/// Kibana says 200 to an import that took nothing: the job must look at what it says.
+/// Kibana answers 200 even if it imported nothing, so the job must check the body.
 #[test]
 fn the_initialisation_fails_when_the_dashboard_is_not_imported() {
     let objects = panels::objects().len();

@@ -1,4 +1,4 @@
-//! Operations, counted where they are asked for.
+//! Sends operations and counts them on the client side.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Answer, Client, Node};
 
-/// What was done.
+/// The counts of the operations sent.
 #[derive(Default)]
 pub(crate) struct Ledger {
     client: Option<Client>,
@@ -54,7 +54,7 @@ impl Ledger {
         *self.refused.entry(code).or_default() += 1;
     }
 
-    /// Creates a key, and gives the clock.
+    /// Creates a key and returns the clock.
     pub(crate) fn set(&mut self, node: &Node, key: &str) -> String {
         let answer = self.client().post(&node.url(key), &json!("x"));
         assert_eq!(answer.status, 201, "{answer:?}");
@@ -101,7 +101,7 @@ impl Ledger {
         self.refuse(&client.put(&node.url("k"), &json!(1), "no-clock"));
     }
 
-    /// An update that the node has on its own disk, and nobody else.
+    /// An update that only this node stores.
     pub(crate) fn update_alone(&mut self, node: &Node, key: &str, clock: &str) {
         let answer = self.client().put(&node.url(key), &json!("alone"), clock);
         let told = answer.json();
@@ -111,7 +111,7 @@ impl Ledger {
         self.note_outcome(node, "update", "quorum_not_met", "unknown");
     }
 
-    /// What a run of `docker/smoke.sh` asks of a node.
+    /// Records the operations that a run of `docker/smoke.sh` sends to a node.
     pub(crate) fn smoke(&mut self, node: &Node) {
         for _ in 0..25 {
             self.note(node, "set", "ok", Some(1));
@@ -123,7 +123,7 @@ impl Ledger {
         *self.refused.entry(code).or_default() += 1;
     }
 
-    /// Some of everything, a different number of times on each node.
+    /// Sends operations of every kind, a different number to each node.
     pub(crate) fn fill(&mut self, nodes: &[Node]) {
         for (number, node) in nodes.iter().enumerate() {
             let key = |n: usize| format!("{}-{n}", node.name);
@@ -145,7 +145,7 @@ impl Ledger {
         }
     }
 
-    /// The sum over the second half of the keys.
+    /// The count of each action, summed over all nodes.
     pub(crate) fn by_action(&self) -> BTreeMap<String, u64> {
         let mut sums = BTreeMap::new();
         for ((_, action), count) in &self.actions {
@@ -154,7 +154,7 @@ impl Ledger {
         sums
     }
 
-    /// The sum over all actions.
+    /// The count for each node, summed over all actions.
     pub(crate) fn by_node(&self) -> BTreeMap<String, u64> {
         let mut sums = BTreeMap::new();
         for ((node, _), count) in &self.actions {

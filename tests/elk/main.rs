@@ -1,7 +1,7 @@
-//! The way from a node's log to Kibana, with real engines on either side of the containers that
-//! cannot be had here: real nodes, a real shipper, a real Elasticsearch with the templates that the
-//! profile `elk` installs, and every panel's question as the dashboard file has it. The files of
-//! Filebeat, Logstash and Kibana are held against grammars, known keys and each other.
+//! Tests the path from a node's log to Kibana. Its containers are not available here, so the tests
+//! use real nodes, a real shipper, and a real Elasticsearch with the templates that the profile
+//! `elk` installs. They run every panel's query from the dashboard file. The files of Filebeat,
+//! Logstash and Kibana are checked against grammars, known keys and each other.
 //!
 //! Needs root, and what `make tools` installs.
 

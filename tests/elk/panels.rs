@@ -1,5 +1,5 @@
-//! The dashboard file as Kibana reads it: what every panel asks of Elasticsearch, and its answer as
-//! rows.
+//! Interprets the dashboard file as Kibana does: each panel's Elasticsearch query, and its answer
+//! as rows.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +76,7 @@ impl Panel {
         self.order.iter().filter(is).map(String::as_str).collect()
     }
 
-    /// What Kibana would ask, with a time grid of one second.
+    /// The request that Kibana would send, with a time grid of one second.
     pub(crate) fn request(&self) -> Value {
         let mut aggs = self.metrics_aggs();
         for id in self.buckets().into_iter().rev() {
@@ -118,7 +118,7 @@ impl Panel {
         };
         let found = &at[*id]["buckets"];
         let keyed: Vec<(Value, &Value)> = if let Some(all) = found.as_array() {
-            // A time as the lines have it.
+            // Times use the same format as in the log lines.
             let key = |b: &Value| b.get("key_as_string").unwrap_or(&b["key"]).clone();
             all.iter().map(|b| (key(b), b)).collect()
         } else {
@@ -215,8 +215,8 @@ impl Panel {
     }
 }
 
-/// What a query of Kibana's language asks of Elasticsearch: as much of it as the dashboard uses.
-/// `a: x`, `a: *`, `a: (x or y)`, `a >= 1`, `a < 1`, joined by `and`.
+/// Translates a KQL query to an Elasticsearch query. Supports only what the dashboard uses: `a: x`,
+/// `a: *`, `a: (x or y)`, `a >= 1`, `a < 1`, joined by `and`.
 pub(crate) fn kql(query: &str) -> Value {
     let clauses: Vec<Value> = query.split(" and ").map(clause).collect();
     json!({"bool": {"filter": clauses}})

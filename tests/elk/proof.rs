@@ -1,4 +1,4 @@
-//! From operations to panels.
+//! Checks that operations on a cluster appear in the dashboard's panels.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,7 +106,7 @@ fn seed_defect_25_every_panel_shows_the_operations_that_were_made() {
     assert_eq!(*shown.titles.borrow(), all, "no panel goes without a look");
 }
 
-/// What panels show, and which were looked at.
+/// Queries panels and records which ones were checked.
 struct Shown<'a> {
     elastic: &'a Elasticsearch,
     titles: RefCell<BTreeSet<String>>,
@@ -235,7 +235,7 @@ fn has_the_nodes(shown: &Shown<'_>, lines: &[Line], keys: u64) {
     }
 }
 
-/// The second of a line, as a panel's grid has it.
+/// A line's timestamp, truncated to the second as in a panel's time grid.
 fn second(line: &Line) -> String {
     let stamp = line.text("@timestamp");
     format!("{}.000Z", stamp.split('.').next().expect("a time"))
@@ -260,7 +260,7 @@ fn has_the_states(shown: &Shown<'_>, lines: &[Line]) {
     let states = pairs(&shown.rows("State timeline"), ["state", "time"], "nodes");
     assert_eq!(states, said);
     assert!(said.keys().any(|(state, _)| state == "READY"), "{said:?}");
-    // A maximum is a broken number.
+    // A maximum is returned as a floating-point number.
     let rows = shown.rows("Hints pending").into_iter().map(|row| {
         let most = row["hints"].as_f64().expect("a number");
         ((text(&row["node"]), text(&row["time"])), most)
@@ -298,7 +298,7 @@ fn has_the_troubles(shown: &Shown<'_>, lines: &[Line]) {
     assert!(troubles.contains_key(&silent), "{troubles:?}");
 }
 
-/// The mappings are in force: a text in the place of a number is not taken.
+/// The mappings apply: Elasticsearch rejects text in a numeric field.
 fn refuses_another_type(elastic: &Elasticsearch) {
     let wrong = json!({"@timestamp": "2026-01-01T00:00:00.000Z", "event.duration": "long"});
     let url = elastic.url("/logs-quorate.node-default/_create/wrong");
@@ -307,8 +307,8 @@ fn refuses_another_type(elastic: &Elasticsearch) {
     assert!(answer.body.contains("event.duration"), "{answer:?}");
 }
 
-/// The template's retention is that of the data stream, as the cluster's state has it: this server
-/// comes without the requests that would show it.
+/// The data stream has the template's retention. The test reads it from the cluster state, because
+/// this server lacks the API that would show it.
 fn keeps_a_week(elastic: &Elasticsearch) {
     let state = Client::new().get(&elastic.url("/_cluster/state/metadata"));
     let streams = &state.json()["metadata"]["data_stream"]["data_stream"];

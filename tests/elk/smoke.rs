@@ -1,5 +1,5 @@
-//! `docker/smoke.sh` as it is. What it asks the containers of reaches, through a stand-in for Docker,
-//! the Elasticsearch of the test and a server in the place of Kibana.
+//! Runs the unmodified `docker/smoke.sh`. A stand-in for Docker routes its container commands to
+//! the test's Elasticsearch and to a fake Kibana.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -12,8 +12,8 @@ use crate::ledger::Ledger;
 use crate::panels::{self, Panel};
 use crate::support::Node;
 
-/// Takes all of its standard input, as `docker compose exec` does. What a container would run it
-/// runs here; the job's state is that of the job, run now.
+/// A stand-in for `docker`. It consumes its standard input, as `docker compose exec` does, and runs
+/// container commands locally. To report the job's state, it runs the job.
 const DOCKER: &str = r#"#!/bin/sh
 cat >/dev/null
 until [ "$1" = exec ] || [ "$1" = ps ] || [ "$1" = logs ]; do
@@ -35,13 +35,13 @@ case $1 in
 esac
 "#;
 
-/// A run, and what it must come to.
+/// One run of the script and its expected result.
 struct Run {
     imports: bool,
     finds: bool,
-    /// What a panel asks that has nothing to show.
+    /// The query of a panel that has no data.
     empty: &'static str,
-    /// Whether it comes as far as to make its operations.
+    /// Whether the script gets far enough to send its operations.
     asks: bool,
     says: &'static str,
 }

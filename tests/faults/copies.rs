@@ -1,5 +1,5 @@
-//! Copies of data directories that are started again: together, or beside the nodes they were taken
-//! of.
+//! Nodes started from copies of data directories, either all together or next to the original
+//! nodes.
 
 #![allow(
     clippy::indexing_slicing,
@@ -34,7 +34,7 @@ fn copy_at_rest(cluster: &mut Cluster, at: usize) -> PathBuf {
     copy
 }
 
-/// Every node's directory is replaced by the copy of it, and all are started.
+/// Replaces every node's directory with its copy and starts all nodes.
 fn restore_all(cluster: &mut Cluster) {
     cluster.kill_all();
     for at in 0..cluster.nodes.len() {
@@ -46,20 +46,20 @@ fn restore_all(cluster: &mut Cluster) {
     cluster.wait_ready();
 }
 
-/// Whether the node itself holds something of the key.
+/// Whether the node has a local replica of the key.
 fn holds(node: &Node, key: &str) -> bool {
     let held = Client::new().get(&format!("http://{}/replica/{key}", node.admin));
     held.json()["siblings"] != json!([])
 }
 
-/// A client's last write is lost with the time between the copies, and the client still has its
-/// clock. That clock must not cover what another client writes now.
+/// A restore loses a client's last write, but the client still has that write's clock. This clock
+/// must not cover what another client writes after the restore.
 struct Lost {
     clocks: Vec<(String, String, String)>,
 }
 
 impl Lost {
-    /// Writes one key for each node, through it.
+    /// Writes one key through each node.
     fn prepare(cluster: &Cluster) -> Self {
         let client = Client::new();
         let clocks = cluster.nodes.iter().map(|node| {
@@ -106,7 +106,7 @@ fn p13_copies_taken_one_after_the_other_are_restored_together_and_serve_what_the
         told.push(store_these(&cluster, at * KEYS..(at + 1) * KEYS));
         copy_at_rest(&mut cluster, at);
     }
-    // What was stored before a copy is in the copies of its owners from that one on.
+    // A key survives only in the copies that were taken of its owners after it was stored.
     let mut held = Told::new();
     for (before, told) in told.into_iter().enumerate() {
         let owned = |key: &str| cluster.nodes[before..].iter().any(|node| holds(node, key));
@@ -117,20 +117,20 @@ fn p13_copies_taken_one_after_the_other_are_restored_together_and_serve_what_the
     restore_all(&mut cluster);
     are_there(&cluster, &held);
     lost.no_name_is_used_twice(&cluster);
-    // The members agree on what follows, though four of them have forgotten what they agreed on.
+    // The members agree on the next ring, although four of them have lost their earlier votes.
     cluster.add().spawn();
     cluster.wait_ready();
     are_there(&cluster, &held);
 }
 
-/// As a snapshot of a file system is: of one moment, with the node in the middle of its work.
+/// Copies a running node's directory at a single instant, like a file system snapshot.
 fn snapshot(cluster: &Cluster, node: &Node) {
     node.signal(Signal::STOP);
     copy_tree(&node.data, &copy_of(cluster, node));
     node.signal(Signal::CONT);
 }
 
-/// Puts the key again and again until told to stop, each time with the clock of the time before.
+/// Puts the key repeatedly until told to stop, each time with the clock of the previous write.
 fn keep_writing(stop: &AtomicBool, node: &Node, key: &str) {
     let client = Client::new();
     let mut clock = client.post(&node.url(key), &json!(0)).clock();
@@ -173,7 +173,7 @@ fn p13_snapshots_of_running_nodes_are_restored_together() {
     lost.no_name_is_used_twice(&cluster);
 }
 
-/// Where the other nodes reach each member, as this node knows.
+/// Each member's peer address, according to this node.
 fn places(node: &Node) -> Vec<Value> {
     let members = node.status()["members"].as_array().cloned().unwrap();
     members
@@ -182,9 +182,9 @@ fn places(node: &Node) -> Vec<Value> {
         .collect()
 }
 
-/// Copies of all nodes, with addresses of their own and each other as seeds, which can reach the
-/// original: they end, and neither their clients nor the original's notice anything of the other. As a
-/// cluster of their own they serve what they hold.
+/// Copies of all nodes get their own addresses and each other as seeds, and can reach the original
+/// cluster. They exit, and the clients of neither cluster notice the other one. Once separated into
+/// their own cluster, the copies serve their data.
 #[test]
 fn p13_copies_beside_the_original_leave_it_alone_and_become_a_cluster_of_their_own() {
     let production = Cluster::start(3);
@@ -244,8 +244,8 @@ fn move_elsewhere(node: &mut Node) {
         (new.client.clone(), new.admin.clone(), new.peer.clone());
 }
 
-/// The copy is started while its node is away, after that has gone on: by a supervisor at first, then
-/// by somebody who wants it in the node's place.
+/// The copy is started while the original node, which has newer data, is down. First a supervisor
+/// starts it. Then an operator deliberately puts it in the node's place.
 #[test]
 fn p13_an_older_copy_does_not_take_its_nodes_place_until_somebody_says_so() {
     let mut cluster = Cluster::start(3);
@@ -276,7 +276,7 @@ fn p13_an_older_copy_does_not_take_its_nodes_place_until_somebody_says_so() {
     are_there(&cluster, &told);
 }
 
-/// As after the loss of a data centre. The first node is started twice before the others are there.
+/// Simulates the loss of a data centre. The first node is started twice before the others run.
 #[test]
 fn p13_older_copies_of_all_nodes_find_each_other_at_new_addresses() {
     let mut cluster = Cluster::start(3);

@@ -1,5 +1,6 @@
 //! P11: a flipped bit or a truncation in any file of a stopped node is detected, never returned and
-//! never replicated: the replica is mended, or the node refuses to start and says what to do.
+//! never replicated. Either the replica is repaired, or the node refuses to start and says what to
+//! do.
 
 #![allow(
     clippy::indexing_slicing,
@@ -24,18 +25,18 @@ const MEND_TIME: Duration = Duration::from_secs(30);
 /// What is done to a file.
 #[derive(Debug, Clone, Copy)]
 enum Damage {
-    /// One bit, at this many thousandths of what is in the file.
+    /// Flips one bit, this many thousandths into the file's content.
     Flip(u64),
-    /// Everything from there on is gone.
+    /// Truncates the file at this many thousandths of its content.
     Cut(u64),
-    /// The file is gone.
+    /// Removes the file.
     Remove,
 }
 
-/// What must come of it.
+/// The expected result of the damage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Expect {
-    /// The node refuses, and says so in these words.
+    /// The node refuses to start, with this message.
     Refuses(&'static str),
     /// The node serves, and every answer is right.
     Serves,
@@ -43,7 +44,7 @@ enum Expect {
     RefusesOrServes,
 }
 
-/// Up to the last byte that is not zero: a journal is mostly room for what is to come.
+/// The length up to the last non-zero byte. Most of a journal is preallocated space.
 fn used(path: &Path) -> u64 {
     let bytes = std::fs::read(path).unwrap();
     bytes
@@ -109,15 +110,15 @@ fn fill(cluster: &Cluster) {
     }
 }
 
-/// Every record from every node, with as many replicas as agree by default.
+/// Reads and checks every record through every node, with the default quorum.
 fn assert_right(cluster: &Cluster, row: &str) {
     let client = Client::new();
     for n in 0..RECORDS {
         for node in &cluster.nodes {
             let mut read = client.get(&node.url(&key(n)));
             if read.status == 503 {
-                // One owner answers nothing until the record is mended, and another is one too few
-                // while a third starts.
+                // One owner cannot answer until the record is repaired. While a second owner is
+                // starting, the third is not enough for a quorum.
                 eventually(MEND_TIME, row, || {
                     read = client.get(&node.url(&key(n)));
                     read.status != 503
@@ -134,7 +135,7 @@ fn assert_right(cluster: &Cluster, row: &str) {
     }
 }
 
-/// What the spoiled node itself holds is right, or is nothing.
+/// Asserts that each local record of the damaged node is either correct or absent.
 fn assert_replica(cluster: &Cluster, row: &str) -> BTreeMap<&'static str, usize> {
     let (client, mut seen) = (Client::new(), BTreeMap::new());
     for n in 0..RECORDS {
@@ -175,7 +176,7 @@ fn p11_damage_in_any_file_is_detected_and_never_returned() {
         ("/node", Remove, Refuses("is damaged")),
         ("/LOCK", Flip(0), Serves),
         (".jnl", Flip(0), Refuses("keep its data directory")),
-        // Some bits of what is compressed may be either way without a difference.
+        // Some bits of compressed data can flip without changing the content.
         (".jnl", Flip(300), RefusesOrServes),
         (".jnl", Flip(700), RefusesOrServes),
         (".jnl", Flip(999), Refuses("keep its data directory")),
@@ -215,8 +216,8 @@ fn p11_damage_in_any_file_is_detected_and_never_returned() {
     come_back_as_told(&mut cluster, &whole);
 }
 
-/// A node that refused comes back, if that is done which its message asks for, as the member with a
-/// lost disk, and gets everything from the others before it serves.
+/// Follows the instructions in the node's refusal. The node then returns as a member that has lost
+/// its disk, and recovers all data from the others before it serves.
 fn come_back_as_told(cluster: &mut Cluster, whole: &Path) {
     std::fs::remove_dir_all(&cluster.nodes[0].data).unwrap();
     copy_tree(whole, &cluster.nodes[0].data);

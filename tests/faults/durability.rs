@@ -1,4 +1,4 @@
-//! P1: what was acknowledged survives the death of every process.
+//! P1: acknowledged writes survive when every process is killed.
 
 #![allow(clippy::indexing_slicing, reason = "a failure here fails the test")]
 
@@ -12,7 +12,7 @@ use serde_json::json;
 
 const SOON: Duration = Duration::from_secs(20);
 
-/// Writes to all nodes until told to stop; gives what was acknowledged, by key.
+/// Writes to all nodes until told to stop. Returns the acknowledged keys.
 fn write_until(stop: &AtomicBool, urls: &[String], writer: usize, round: usize) -> Vec<String> {
     let client = Client::new();
     let mut acked = Vec::new();
@@ -78,8 +78,8 @@ fn p1_sigkill_of_all_nodes_under_load_loses_no_acknowledged_write() {
     }
 }
 
-/// A backup of one node comes back under the running cluster: its next dots would be the ones that
-/// it has minted before, and the writes under them would vanish without a word.
+/// One node is restored from a backup in a running cluster. If it reused dots that it has already
+/// minted, the writes under those dots would be lost silently.
 #[test]
 fn p2_a_node_whose_store_went_back_in_time_loses_no_later_write() {
     let mut cluster = Cluster::start(3);
@@ -103,8 +103,8 @@ fn p2_a_node_whose_store_went_back_in_time_loses_no_later_write() {
     cluster.wait_ready();
     assert_ne!(cluster.nodes[0].status()["incarnation"], before);
 
-    // With the first clock: the restored node knows no more itself, so nothing tells it but the
-    // others' memory of its starts.
+    // Use the first clock, which holds nothing new for the restored node. The node can then detect
+    // the restore only from the other nodes' record of its starts.
     let put = client.put(&url, &json!("after"), &first);
     assert_eq!(put.status, 200, "{put:?}");
     for node in &cluster.nodes {
@@ -120,7 +120,7 @@ fn the_very_first_request_after_a_restart_is_served() {
     for round in 0..2 {
         assert!(cluster.nodes[0].stop().success());
         let url = cluster.nodes[0].url(&format!("k{round}"));
-        // The others hear of the start late.
+        // Pause the other nodes, so that they learn of the start late.
         cluster.nodes[1..]
             .iter()
             .for_each(|node| node.signal(Signal::STOP));

@@ -1,4 +1,5 @@
-//! Nodes that die, with real processes: what is written meanwhile is kept by others, and comes home.
+//! Hinted handoff with real processes: other nodes keep the writes for a dead node and deliver them
+//! when it returns.
 
 #![allow(
     clippy::expect_used,
@@ -16,12 +17,12 @@ use crate::support::load::Load;
 use crate::support::{Answer, Client, Cluster, Node, eventually};
 use serde_json::{Value, json};
 
-/// P8: from the return of a node until it has what was written while it was away.
+/// P8: the time in which a returning node must receive the writes that it missed.
 const CONVERGENCE: Duration = Duration::from_secs(10);
-/// Until the others know that a node has died.
+/// The time in which the other nodes must notice that a node has died.
 const NOTICE: Duration = Duration::from_secs(5);
 
-/// Who holds a key, as places in the cluster: its owners in order, and the other nodes.
+/// The indexes in the cluster of a key's owners, in order, and of the other nodes.
 fn homes(cluster: &Cluster, key: &str) -> (Vec<usize>, Vec<usize>) {
     let row = admin(&cluster.nodes[0], &format!("ring/{key}")).json();
     let place = |name: &Value| cluster.nodes.iter().position(|n| *name == json!(n.name));
@@ -39,7 +40,7 @@ fn admin(node: &Node, path: &str) -> Answer {
     Client::new().get(&format!("http://{}/{path}", node.admin))
 }
 
-/// The values that a node itself holds of a key; none while it does not listen yet.
+/// The node's local values for a key; empty if the node is not listening yet.
 fn held(node: &Node, key: &str) -> Vec<Value> {
     let url = format!("http://{}/replica/{key}", node.admin);
     let Some(answer) = Client::new().try_get(&url) else {
@@ -54,7 +55,7 @@ fn hints(node: &Node) -> Value {
     node.status()["hints"].clone()
 }
 
-/// Keys for other nodes that the running nodes keep.
+/// The number of hints that the running nodes hold.
 fn hints_kept(cluster: &Cluster) -> u64 {
     let count = |node: &Node| -> u64 {
         let hints = hints(node);
@@ -69,7 +70,7 @@ fn acks(answer: &Answer) -> &str {
     answer.header("x-quorate-acks")
 }
 
-/// Waits until the node knows that the others with these names are away.
+/// Waits until the node considers the named nodes down.
 fn wait_noticed(node: &Node, dead: &[&str]) {
     eventually(NOTICE, "the dead are noticed", || {
         let status = node.status();
@@ -105,7 +106,7 @@ fn p5_with_two_of_three_owners_dead_a_fallback_counts_and_what_it_took_comes_hom
     for i in [1, 2] {
         cluster.nodes[owners[i]].kill();
     }
-    // Before anybody has noticed, and after.
+    // Write before the failure is detected, and again afterwards.
     let first = client.put(&url, &json!("first"), &old.clock());
     assert_eq!(
         (first.status, acks(&first)),
@@ -289,7 +290,8 @@ fn seed_defect_03_a_replica_that_missed_a_write_hides_it_from_no_reader() {
     }
 }
 
-/// It is read again before it has got its hints, and before all others know that it is back.
+/// Reads from the node before it has received its hints, and before all others know that it is
+/// back.
 #[test]
 fn p5_a_node_that_comes_back_hides_nothing_that_was_just_written() {
     let mut cluster = Cluster::start(5);

@@ -1,4 +1,4 @@
-//! P6 and P10: one node hangs or dies under a stream of requests, and its fellows serve on.
+//! P6 and P10: one node hangs or dies under a stream of requests, and the others keep serving.
 
 #![allow(clippy::indexing_slicing, reason = "a failure here fails the test")]
 #![allow(
@@ -14,12 +14,12 @@ use crate::support::{Client, Cluster, Node, eventually};
 use rustix::process::Signal;
 use serde_json::json;
 
-/// The deadlines of reads and writes, and what may pass beyond them.
+/// The deadlines of reads and writes, plus a margin.
 const READ_TIME: Duration = Duration::from_millis(2500);
 const WRITE_TIME: Duration = Duration::from_millis(4500);
-/// After so long the others have found a node out.
+/// The time in which the other nodes detect a failed node.
 const FOUND_OUT: Duration = Duration::from_secs(2);
-/// How many requests after that are enough to count a success of 99.9 %.
+/// The number of requests after detection that suffices to measure a success rate of 99.9 %.
 const ENOUGH: usize = 3000;
 const CLIENTS: usize = 4;
 
@@ -43,8 +43,8 @@ impl Seen {
     }
 }
 
-/// Creates, reads and puts one key after the other, at one node after the other, until told to
-/// stop or until enough was seen since the moment.
+/// Creates, reads and puts keys, using the nodes in turn. Runs until told to stop or until it has
+/// seen enough requests after `since`.
 fn stream(client: usize, nodes: &[&Node], since: Instant, stop: &AtomicBool) -> Vec<Seen> {
     let (http, mut seen) = (Client::new(), Vec::new());
     let mut late = 0;
@@ -76,7 +76,7 @@ fn stream(client: usize, nodes: &[&Node], since: Instant, stop: &AtomicBool) -> 
     seen
 }
 
-/// What a running node says of another one.
+/// One member's entry in a running node's status.
 fn member(of: &Node, name: &str) -> serde_json::Value {
     let status = of.status();
     let members = status["members"].as_array().cloned().unwrap_or_default();
@@ -90,8 +90,8 @@ fn is_preferred_by_all(nodes: &[&Node], name: &str, preferred: bool) -> bool {
         .all(|node| member(node, name)["preferred"] == preferred)
 }
 
-/// Every request ended in time, and of those from two seconds after the trouble on, all but one in
-/// a thousand succeeded.
+/// Asserts that every request ended in time, and that 99.9 % of the requests succeeded from two
+/// seconds after the fault onwards.
 fn assert_served(seen: &[Seen], since: Instant) {
     let overdue: Vec<_> = seen.iter().filter(|seen| !seen.is_in_time()).collect();
     assert!(overdue.is_empty(), "{overdue:?}");
@@ -112,7 +112,7 @@ fn assert_served(seen: &[Seen], since: Instant) {
         failed.len(),
         late.len()
     );
-    // Whoever waits for the node that is gone waits far longer than for any of the others.
+    // A request that waits for the failed node takes far longer than any other.
     let waited = late
         .iter()
         .filter(|seen| seen.took > Duration::from_millis(1300));
@@ -122,7 +122,7 @@ fn assert_served(seen: &[Seen], since: Instant) {
     );
 }
 
-/// Streams requests past a node that gets into trouble, and gives them when there are enough.
+/// Streams requests while `trouble` makes a node fail. Returns them once there are enough.
 fn serve_past(nodes: &[&Node], trouble: impl FnOnce()) -> (Vec<Seen>, Instant) {
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -185,8 +185,8 @@ fn p10_seed_defect_01_one_killed_node_of_five_is_passed_by_and_comes_back() {
     eventually(Duration::from_mins(1), "n5 is preferred again", back);
 }
 
-/// Before: the first create through each other node was answered 504, because its look waited for
-/// the paused one until its deadline.
+/// The read that precedes a create must not wait for the paused node until the deadline. Otherwise
+/// the first create through each other node is answered with 504.
 #[test]
 fn p10_the_first_requests_after_a_node_has_been_paused_succeed() {
     let cluster = Cluster::start(3);
@@ -204,7 +204,7 @@ fn p10_the_first_requests_after_a_node_has_been_paused_succeed() {
     cluster.nodes[2].signal(Signal::CONT);
 }
 
-/// P6: whatever the other nodes do, every request ends, and says what it knows.
+/// P6: whatever the other nodes do, every request ends and reports what is known of its outcome.
 #[test]
 fn p6_with_no_quorum_left_every_request_ends_within_its_deadline() {
     let cluster = Cluster::start(3);
@@ -216,7 +216,7 @@ fn p6_with_no_quorum_left_every_request_ends_within_its_deadline() {
     }
     let paused = Instant::now();
     let mut rounds = 0;
-    // Every put leaves a sibling on this node's own disk, and there may be a hundred.
+    // Every put leaves a sibling on this node's own disk, and the limit is a hundred siblings.
     while rounds < 3 || paused.elapsed() < Duration::from_secs(6) && rounds < 50 {
         rounds += 1;
         let timed = |ask: &dyn Fn() -> crate::support::Answer| {

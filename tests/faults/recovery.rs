@@ -1,5 +1,5 @@
-//! Nodes that miss writes, lose their disks, or come back with an older one: what they get back, and
-//! what must not come back.
+//! Nodes that miss writes, lose their disks, or return with an older disk. They recover the missing
+//! data, and deleted data stays deleted.
 
 #![allow(
     clippy::indexing_slicing,
@@ -51,19 +51,19 @@ fn converge(cluster: &Cluster, time: Duration) {
     });
 }
 
-/// What the node itself holds of a key.
+/// The node's local replica of a key.
 fn replica(node: &Node, key: &str) -> Value {
     let url = format!("http://{}/replica/{key}", node.admin);
     Client::new().get(&url).json()["siblings"].clone()
 }
 
-/// Messages of anti-entropy beyond the roots, of all nodes.
+/// The number of anti-entropy messages other than root comparisons, summed over all nodes.
 fn exchanges(cluster: &Cluster) -> u64 {
     let of = |node: &Node| node.status()["anti_entropy"]["exchanges"].as_u64().unwrap();
     cluster.running().map(of).sum()
 }
 
-/// While nothing differs, nothing is sent but the roots.
+/// Asserts that nodes exchange only root digests while their replicas are equal.
 fn assert_silent(cluster: &Cluster) {
     let rounds = |node: &Node| node.status()["anti_entropy"]["rounds"].as_u64().unwrap();
     let (silent, looks) = (exchanges(cluster), rounds(&cluster.nodes[0]));
@@ -81,7 +81,7 @@ fn p8_what_a_node_missed_while_it_was_down_it_gets_by_anti_entropy_alone() {
     let all: Vec<&Node> = cluster.nodes.iter().collect();
     create(&all, 0..BEFORE, &json!(1));
     cluster.nodes[2].kill();
-    // With every other node an owner, there is nobody who could keep hints.
+    // Every other node is an owner, so there is no fallback node to keep hints.
     let two: Vec<&Node> = cluster.nodes[..2].iter().collect();
     create(&two, BEFORE..AFTER, &json!(2));
     cluster.nodes[2].spawn();
@@ -94,7 +94,7 @@ fn p8_what_a_node_missed_while_it_was_down_it_gets_by_anti_entropy_alone() {
     assert_silent(&cluster);
 }
 
-/// Writes keys of its own through the nodes until told to stop; gives how many were acknowledged.
+/// Writes its own keys through the nodes until told to stop. Returns how many were acknowledged.
 fn keep_writing(stop: &AtomicBool, urls: &[String], user: usize) -> usize {
     let (client, mut written) = (Client::new(), 0);
     while !stop.load(Ordering::Relaxed) {
@@ -171,8 +171,8 @@ fn a_wiped_directory_elsewhere_is_refused_while_the_node_answers() {
     assert_eq!(cluster.nodes[0].status()["ring"]["epoch"], 1);
 }
 
-/// Deletes that every owner has are forgotten; a copy of one node's directory from before must not
-/// bring the values back, though nobody remembers that they were deleted.
+/// Tombstones are reaped once every owner has them. An older copy of one node's directory must not
+/// restore the values, although no node remembers the deletes.
 #[test]
 fn p7_a_restored_backup_does_not_bring_back_what_was_deleted_and_reaped() {
     restored_backup_brings_nothing_back("2", |cluster, backup| {
@@ -183,8 +183,8 @@ fn p7_a_restored_backup_does_not_bring_back_what_was_deleted_and_reaped() {
     });
 }
 
-/// The node has not been started again since the copy was made, so the number of its starts does not
-/// tell. Nothing is written while it is copied: else the engine may take the copy for damaged.
+/// The node has not restarted since the copy was made, so its start count does not reveal the
+/// restore. Nothing is written during the copy, or the engine might consider the copy damaged.
 #[test]
 fn p7_nor_does_a_copy_of_a_running_nodes_directory() {
     restored_backup_brings_nothing_back("6", |cluster, backup| {
@@ -233,8 +233,8 @@ fn restored_backup_brings_nothing_back(grace: &str, take_copy: impl Fn(&mut Clus
     }
 }
 
-/// A value that a node still has, because it was down while the key was deleted, must meet the
-/// delete: nothing is forgotten before.
+/// A node that was down during a delete still has the value. The tombstone must not be reaped
+/// before that node has received it.
 #[test]
 fn p7_deletes_are_not_forgotten_while_a_node_is_down() {
     let mut cluster = Cluster::start_with(3, &["--tombstone-grace", "1"]);
@@ -266,7 +266,7 @@ fn p7_deletes_are_not_forgotten_while_a_node_is_down() {
             assert_eq!(replica(node, &format!("key{i}")), json!([]), "key{i}");
         }
     }
-    // What was forgotten makes no difference, and no owner brings it back to another.
+    // Reaped tombstones cause no differences, and no owner sends them back to another.
     assert_silent(&cluster);
     assert!(cluster.running().all(|n| n.status()["tombstones"] == 0));
 }

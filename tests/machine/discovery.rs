@@ -1,5 +1,5 @@
-//! Nodes in a real Consul: how they find each other, one goes ahead at a time, and nothing happens
-//! to a cluster whose Consul is empty, forbidding, or gone.
+//! Nodes with a real Consul. They find each other and join one at a time. A cluster is unaffected
+//! when Consul is empty, denies access or is down.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 #![allow(clippy::indexing_slicing, reason = "a failure here fails the test")]
@@ -70,7 +70,7 @@ fn nodes_find_each_other_in_consul_and_a_new_one_waits_for_the_lock() {
     consul.put(&lock.replace("acquire", "release"), &Value::Null);
     eventually(SOON, "it passes", || {
         let passes = consul.passing().contains(&fourth.client);
-        // Looked at afterwards: once READY it stays so.
+        // Read the state after the health check: a node that is READY stays READY.
         let state = fourth.status()["state"].clone();
         assert!(!passes || state == "READY", "it passes as {state}");
         passes
@@ -104,7 +104,7 @@ fn leaves_rotation_serves_on_and_deregisters(node: &mut Node, consul: &Consul) {
     assert_eq!(registered(consul), all - 1);
 }
 
-/// A node whose Consul has no cluster has the lock, and can do nothing with it.
+/// The node finds no cluster in Consul, so it holds the lock but cannot join.
 #[test]
 fn a_lost_lock_is_noticed_and_taken_again() {
     let consul = Consul::start();
@@ -162,7 +162,7 @@ fn a_wrong_token_is_told_and_keeps_a_new_node_waiting_and_a_revoked_one_goes_unn
     load.check(&node.client);
 }
 
-/// All that docs/operations-discovery.md asks for.
+/// The ACL rules that docs/operations-discovery.md requires.
 fn rights(consul: &Consul) -> String {
     let agent = &consul.get("/v1/agent/self")["Config"]["NodeName"];
     let rows = [
@@ -187,14 +187,14 @@ fn a_token_is_revoked_unnoticed(
     let refusals = || node.log_text().matches("Consul answers 403").count();
     let before = refusals();
     consul.revoke(name);
-    // An instance that is no node, so that whoever waits for news asks again.
+    // Register an instance that is not a node, so that blocking queries return and are sent again.
     let news = json!({"ID": "news", "Name": "quorate", "Port": 1});
     consul.put("/v1/agent/service/register", &news);
     eventually(SOON, "the node is refused", || refusals() > before);
     eventually(SOON, "consul-template is refused", || {
         balancer.log_text().contains("response code: 403")
     });
-    // Every key takes some twenty.
+    // Each key takes some twenty requests.
     let enough = load.done() + 600;
     eventually(SOON, "users go on", || load.done() >= enough);
     let (_, wrong) = load.tally();
@@ -203,8 +203,8 @@ fn a_token_is_revoked_unnoticed(
     assert_eq!(balancer.rotation(), rotation);
 }
 
-/// What registrator 7.4 registers for a container with `SERVICE_8080_PEER` and the rest, as it was
-/// recorded: addresses apart, nothing is ours to choose.
+/// The recorded entry that registrator 7.4 registers for a container with `SERVICE_8080_PEER` and
+/// the related labels. Only the addresses are adapted.
 fn as_registrator_does(node: &Node) -> Value {
     let id = format!("a-host:{}:8080", node.name);
     let (address, port) = node.client.rsplit_once(':').unwrap();

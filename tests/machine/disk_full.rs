@@ -1,5 +1,5 @@
-//! Disks that are full: writes are refused with what became of them, reads go on, and all is well
-//! again as soon as there is space.
+//! Full disks: writes are refused and report their outcome, reads continue, and the node recovers
+//! as soon as there is space.
 
 #![allow(
     clippy::disallowed_methods,
@@ -25,10 +25,10 @@ use tempfile::TempDir;
 const BALLAST_BYTES: usize = 60 << 20;
 const WRITERS: usize = 4;
 const VALUE_BYTES: usize = 64 << 10;
-/// Answers in a row.
+/// The number of consecutive refusals after which a writer stops.
 const REFUSED_MOST: usize = 30;
 
-/// A small disk, gone when dropped.
+/// A small disk, removed when dropped.
 struct Disk(TempDir);
 
 impl Disk {
@@ -53,7 +53,7 @@ impl Disk {
         );
     }
 
-    /// Takes all space at once, and whatever becomes free, until it is ended.
+    /// Fills the disk at once, and keeps taking any freed space until it is stopped.
     fn keep_full(&self) -> Filling {
         let (path, stop) = (self.ballast(), Arc::new(AtomicBool::new(false)));
         let stopped = stop.clone();
@@ -96,11 +96,11 @@ impl Drop for Disk {
     }
 }
 
-/// Somebody who takes all space of a disk.
+/// A thread that keeps a disk full.
 struct Filling(Arc<AtomicBool>, JoinHandle<()>);
 
 impl Filling {
-    /// Gives it all back.
+    /// Stops the thread and frees the space.
     fn end(self) {
         self.0.store(true, Ordering::Relaxed);
         self.1.join().unwrap();
@@ -174,7 +174,7 @@ fn p6_a_full_disk_refuses_writes_honestly_and_is_well_again_with_space() {
     }
 }
 
-/// So many bytes that no compression makes fewer of.
+/// This many bytes of incompressible data.
 fn noise(seed: usize, bytes: usize) -> String {
     let mut state = seed as u64 + 1;
     let letter = |_: usize| {
@@ -195,7 +195,7 @@ struct Writers {
 }
 
 impl Writers {
-    /// Each stops by itself when it has been told often enough in a row that disks are full.
+    /// Starts the writers. Each stops after `REFUSED_MOST` consecutive refusals for a full disk.
     fn start(cluster: &Cluster, first: usize) -> Self {
         let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::default());
         let urls: Vec<String> = cluster.nodes.iter().map(|node| node.url("w")).collect();
@@ -246,7 +246,7 @@ impl Writers {
     }
 }
 
-/// Has all keys read through some node from all of their owners.
+/// Reads every key through some node, from all of the key's owners.
 fn assert_all_there(cluster: &Cluster, keys: &[usize]) {
     let client = Client::new();
     for n in keys {
@@ -295,7 +295,7 @@ fn cluster_on(disks: &[Disk; 3]) -> Cluster {
     cluster
 }
 
-/// Bytes of tables and of what waits to become one.
+/// The bytes in tables and in unflushed data, on the node that has the fewest.
 fn stored(cluster: &Cluster) -> u64 {
     let bytes = cluster
         .nodes
@@ -304,8 +304,8 @@ fn stored(cluster: &Cluster) -> u64 {
     bytes.min().unwrap()
 }
 
-/// Somebody else takes all space at once, in the middle of writes, flushes and merges, and again
-/// whatever becomes free.
+/// Another program fills the disk at once during writes, flushes and merges, and keeps taking any
+/// freed space.
 #[test]
 fn p13_a_disk_that_somebody_fills_in_an_instant_ends_no_node_and_loses_nothing() {
     let disks = [(); 3].map(|()| Disk::new("700m"));
@@ -346,7 +346,7 @@ fn p13_a_disk_that_somebody_fills_in_an_instant_ends_no_node_and_loses_nothing()
         "{code} {told}{why}"
     );
     let url = cluster.nodes[0].url(&format!("w{}", acknowledged[0]));
-    // A node whose merge has met the full disk reads nothing while it opens its store again.
+    // A node whose merge failed on the full disk serves no reads while it reopens its store.
     eventually(Duration::from_secs(5), "reads go on", || {
         client.get(&url).status == 200
     });
@@ -357,7 +357,7 @@ fn p13_a_disk_that_somebody_fills_in_an_instant_ends_no_node_and_loses_nothing()
     assert_all_there(&cluster, &acknowledged);
 }
 
-/// Clients fill the disks by themselves: what is kept free is enough for what the nodes have to do.
+/// Client writes fill the disks. The reserved space is enough for the nodes' own work.
 #[test]
 fn p13_clients_that_fill_all_disks_end_no_node_and_are_warned() {
     let disks = [(); 3].map(|()| Disk::new("62m"));
@@ -376,7 +376,7 @@ fn p13_clients_that_fill_all_disks_end_no_node_and_are_warned() {
     let mut acknowledged = writers.end();
     assert!(stored(&cluster) > 20 << 20, "{}", stored(&cluster));
     assert_running(&mut cluster);
-    // Where two disks are full no write has its quorum, and the third fills up no more.
+    // Once two disks are full, no write reaches its quorum and the third disk stops filling.
     let is_told = |node: &&Node| node.log_text().contains("disk-full");
     eventually(Duration::from_secs(10), "the full disks are told", || {
         cluster.nodes.iter().filter(is_told).count() >= 2
@@ -403,7 +403,7 @@ fn p13_clients_that_fill_all_disks_end_no_node_and_are_warned() {
     assert_all_there(&cluster, &acknowledged);
 }
 
-/// Some file systems find out only when they sync that there is no space.
+/// Some file systems report a lack of space only at the sync.
 #[test]
 fn p13_a_sync_that_finds_no_space_interrupts_its_node_and_loses_nothing() {
     const ERROR: &str = "inject=fdatasync:error=ENOSPC:when=60+50";

@@ -1,5 +1,5 @@
-//! What needs root, or programs beside Quorate: networks that split, disks that are full, traced system
-//! calls, Consul and Prometheus.
+//! Tests that need root or external programs: network partitions, full disks, traced system calls,
+//! Consul and Prometheus.
 
 mod discovery;
 mod disk_full;

@@ -22,7 +22,8 @@ use crate::support::{Client, Cluster, eventually, free_address};
 
 const FOLDER: &str = "docker/monitoring";
 const PATIENCE: Duration = Duration::from_secs(30);
-/// What is there only while something is kept, held up or ever was equal.
+/// Metrics that are not always exposed, for example only while hints are held or reaping is
+/// blocked.
 const SOMETIMES: [&str; 5] = [
     "quorate_hints_pending",
     "quorate_hints_bytes",
@@ -40,7 +41,7 @@ fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-/// Runs a program to its end and gives what it said.
+/// Runs `promtool` to completion and returns its output.
 fn promtool(arguments: &[&str], files: &[PathBuf]) -> String {
     let mut command = Command::new("promtool");
     let output = command.args(arguments).args(files).output();
@@ -74,19 +75,20 @@ fn every_alert_has_a_test_in_which_it_fires() {
     assert_eq!(silent, Vec::<&str>::new());
 }
 
-/// Prometheus, gone when dropped.
+/// A Prometheus process, stopped when dropped.
 struct Prometheus {
     child: Child,
     address: String,
 }
 
 impl Prometheus {
-    /// With the shipped configuration, whose paths are those of its container, made to fit here.
+    /// Starts Prometheus with the shipped configuration. Its container paths are replaced by local
+    /// ones.
     fn start(dir: &Path, nodes: &[&str], token: &Path) -> Self {
         Self::start_with(dir, nodes, token, "")
     }
 
-    /// The same with more lines for the job.
+    /// Like `start`, with extra configuration lines for the job.
     fn start_with(dir: &Path, nodes: &[&str], token: &Path, more: &str) -> Self {
         let path = "    metrics_path: /metrics\n";
         let config = read(&shipped("prometheus.yml"))
@@ -120,7 +122,7 @@ impl Prometheus {
         Self { child, address }
     }
 
-    /// Whether it can work an expression out, or what it says of it.
+    /// Checks that Prometheus can evaluate an expression, or returns its error.
     fn takes(&self, query: &str) -> Result<(), String> {
         let url = format!(
             "http://{}/api/v1/query?query={}",
@@ -135,18 +137,18 @@ impl Prometheus {
     fn ask(&self, path: &str) -> Value {
         let url = format!("http://{}/api/v1/{path}", self.address);
         let answer = Client::new().try_get(&url);
-        // It has no JSON to say before it is ready.
+        // Prometheus does not answer with JSON until it is ready.
         let answer = answer.filter(|answer| answer.status == 200);
         answer.map_or(Value::Null, |answer| answer.json()["data"].clone())
     }
 
-    /// The one number that an expression comes to.
+    /// The single number that an expression evaluates to.
     fn number(&self, query: &str) -> Option<f64> {
         let answer = self.ask(&format!("query?query={}", escaped(query)));
         answer["result"][0]["value"][1].as_str()?.parse().ok()
     }
 
-    /// Something is counted, however much.
+    /// Waits until the query's value is above zero.
     fn is_counted(&self, query: &str) {
         eventually(PATIENCE, &format!("{query} is more than nothing"), || {
             self.number(query).is_some_and(|is| is > 0.0)
@@ -168,7 +170,7 @@ impl Drop for Prometheus {
     }
 }
 
-/// As docs/security.md has it.
+/// Uses the setup from docs/security.md.
 #[test]
 fn prometheus_scrapes_over_tls_with_a_token_that_allows_nothing_else() {
     let dir = tempfile::tempdir().unwrap();
@@ -253,7 +255,7 @@ fn a_real_prometheus_scrapes_a_cluster_with_the_shipped_configuration() {
     faults_are_counted(&prometheus, &mut cluster);
 }
 
-/// What it costs that members are away: one, then two; then both are back.
+/// Checks the metrics with one member down, then with two down, then with both back.
 fn faults_are_counted(prometheus: &Prometheus, cluster: &mut Cluster) {
     let client = Client::new();
     for i in 0..5 {
@@ -340,7 +342,7 @@ fn rules_work(prometheus: &Prometheus) {
     );
 }
 
-/// Every name that Prometheus knows a metric of ours by.
+/// Every name under which Prometheus sees a Quorate metric.
 fn exposed() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for spec in catalogue::ALL {
@@ -355,7 +357,7 @@ fn exposed() -> BTreeSet<String> {
     names
 }
 
-/// The words of a text that could be metrics of ours.
+/// The words of a text that look like Quorate metric names.
 fn metrics_in(text: &str) -> BTreeSet<&str> {
     let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_' || c == ':'));
     let ours = words.filter(|w| w.starts_with("quorate_") || w.starts_with("process_"));
@@ -378,7 +380,7 @@ fn questions() -> Vec<String> {
 #[test]
 fn the_dashboard_and_the_rules_name_only_metrics_that_exist() {
     let mut known = exposed();
-    // As texts for people name them.
+    // Add the names as the documentation writes them.
     known.extend(catalogue::ALL.iter().map(|spec| spec.exposed()));
     let mut expressions = questions();
     assert!(expressions.len() > 25, "{}", expressions.len());

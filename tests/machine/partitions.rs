@@ -16,12 +16,12 @@ use crate::support::netns::Network;
 use crate::support::{Answer, Client, Cluster, Node, eventually};
 
 const NODES: usize = 5;
-/// Until all replicas agree once the network is whole again.
+/// The time in which all replicas must agree after the network is healed.
 const CONVERGED: Duration = Duration::from_mins(1);
 
 /// Nodes by number, a client beside them, and the network between them.
 struct World {
-    // Before the network, which can only be taken down once nobody uses it.
+    // Dropped before the network, which can only be removed once no process uses it.
     cluster: Cluster,
     client: Client,
     network: Network,
@@ -76,7 +76,7 @@ impl World {
         self.client.get(&self.url(node, key))
     }
 
-    /// Does what an operator does on a node.
+    /// Runs an operator command on a node.
     fn operate(&self, node: usize, verb: &[&str]) {
         let before = self.network.inside(node);
         let mut command = Command::new(&before[0]);
@@ -167,12 +167,11 @@ fn p4_strict_mode_never_serves_both_sides_of_a_partition() {
     );
 }
 
-/// Nodes 0 and 1 are cut off, and killed as soon as they have taken some writes. The others give away
-/// what these two own, and 1 loses its disk: what it kept for others is gone, and 0 is no owner any
-/// more.
+/// Nodes 0 and 1 are cut off, accept some writes and are killed. The other nodes reassign their
+/// partitions. Node 1 loses its disk and with it its hints, and node 0 is no longer an owner.
 #[test]
 fn p1_p9_what_only_a_former_owner_has_gets_to_the_owners() {
-    // Of every partition one owner is cut off at most, so that the others can give it away.
+    // At most one owner of each partition is cut off, so the others can reassign it.
     let mut world = World::start_in(["a", "a", "b", "b", "c"]);
     world.network.drop_packets(&between(&[0, 1], &[2, 3, 4]));
     let keys: Vec<String> = (0..100).map(|i| format!("k{i}")).collect();
@@ -201,7 +200,7 @@ fn p1_p9_what_only_a_former_owner_has_gets_to_the_owners() {
     }
 }
 
-/// The others hear node 0 no more, while it hears them.
+/// Packets from node 0 are dropped, but packets to it still arrive.
 #[test]
 fn p5_p8_a_node_that_is_not_heard_serves_nobody_wrongly_and_catches_up() {
     let world = World::start();
@@ -218,8 +217,9 @@ fn p5_p8_a_node_that_is_not_heard_serves_nobody_wrongly_and_catches_up() {
     world.wait_for("k", &[json!(19)]);
 }
 
-/// Nodes 0 and 1 do some writes while they are cut off, and the clients repeat them elsewhere and go on:
-/// at first nobody misses the two yet. Long after that the first attempts come to light.
+/// Nodes 0 and 1 accept some writes while they are cut off. The clients retry these on other nodes
+/// and keep writing, at first before the partition is detected. The first attempts reach the other
+/// nodes much later.
 #[test]
 fn p3_what_lost_nodes_did_is_no_sibling_of_what_followed_the_retry() {
     const SOON: usize = 50;
@@ -240,7 +240,7 @@ fn p3_what_lost_nodes_did_is_no_sibling_of_what_followed_the_retry() {
     });
     let mut clocks: Vec<String> = made.collect();
     world.network.drop_packets(&between(&[0, 1], &[2, 3, 4]));
-    // Some keys are written at one node only, which then decides all of it.
+    // Some keys are always written through the same node, which then coordinates all their writes.
     let node = |i: usize, value: usize| 2 + i * value % 3;
     for (i, (key, clock)) in keys.iter().zip(&mut clocks).enumerate() {
         put(0, key, 0, clock);
@@ -281,7 +281,7 @@ fn records_are_imported_listed_and_expire_while_a_node_is_cut_off() {
         quorate(0, &["put", &format!("s{n}"), "0", "--ttl", "8"]);
     }
     world.network.drop_packets(&between(&[0], &[1, 2, 3, 4]));
-    // The node that is cut off does not hear that these are renewed.
+    // The node that is cut off does not learn that these keys are renewed.
     for n in 0..5 {
         quorate(1, &["put", &format!("s{n}"), "1", "--timeout", "10"]);
     }

@@ -1,6 +1,5 @@
-//! P1, as the kernel sees it: what a client is told is done has been synced before, which no death
-//! of a process could show, since the system's own cache outlives it; and a sync that fails is the
-//! end of its node.
+//! P1 at the level of system calls: a write is synced before it is acknowledged. Killing a process
+//! cannot show this, because the page cache survives. A failed sync stops the node.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,14 +9,14 @@ use serde_json::json;
 
 const WRITES: usize = 20;
 
-/// The syncs that have returned by now, by the logs of the tracers.
+/// The number of completed syncs in the tracers' logs.
 fn syncs(logs: &[PathBuf]) -> usize {
     let text = |log| std::fs::read_to_string(log).unwrap_or_default();
     let done = |log| text(log).lines().filter(|l| l.ends_with("= 0")).count();
     logs.iter().map(done).sum()
 }
 
-/// What has a node's syncs noted in a file, and perhaps tampered with.
+/// The command prefix that logs a node's syncs to a file and optionally injects faults.
 fn traced(log: &Path, more: &[&str]) -> Vec<String> {
     let trace = "strace -D -f --seccomp-bpf -e trace=fsync,fdatasync";
     let words = trace.split(' ').chain(more.iter().copied()).chain(["-o"]);
@@ -47,7 +46,7 @@ fn p1_two_nodes_have_synced_a_write_before_it_is_acknowledged() {
     }
 }
 
-/// After an error nobody knows what the system's cache still holds, so a sync is never tried again.
+/// After a failed sync the contents of the page cache are unknown, so a sync is never retried.
 #[test]
 fn p1_a_sync_that_fails_ends_its_node_with_a_clear_message_and_loses_nothing() {
     const ERROR: &str = "inject=fdatasync:error=EIO:when=40+";

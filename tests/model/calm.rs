@@ -1,5 +1,5 @@
-//! What becomes of a state once nothing fails any more, or nothing but that one node stays away, the
-//! new one or one of the old: everything arrives, and nobody is interrupted.
+//! Checks how a state ends once failures stop: every message arrives and no node is interrupted. At
+//! most one node stays down, either the new node or an old one.
 
 use quorate::dynamo::ring::Change;
 
@@ -10,45 +10,47 @@ use super::world::{ALL, Action, Node, State, World, numbered};
 /// More steps than any change takes.
 const STEPS: usize = 400;
 
-/// The node that comes.
+/// The joining node.
 const NEW: u8 = 3;
 
 /// A node that others pull from. It is not the one that leaves or is replaced.
 const GIVER: u8 = 0;
 
-/// Everybody is there: the lifecycles bring the move to its end.
+/// With all nodes running, the lifecycles complete the move.
 pub(crate) fn ends(world: &World, state: &State) -> bool {
     comes_to_rest(world, state, ALL, false)
 }
 
-/// An old owner has died for good: the move ends, as long as it has nothing to pull itself, and a
-/// majority and enough of the old owners are left.
+/// An old owner has died permanently. The move must still end, provided that the dead node has
+/// nothing to pull, and that a majority and enough old owners remain.
 pub(crate) fn needs_no_giver(world: &World, state: &State) -> bool {
     has_silent(world, state) || comes_to_rest(world, state, ALL & !(1 << GIVER), false)
 }
 
-/// Who has forgotten its votes is missing too, and two may be too many.
+/// Whether a node has forgotten its votes. It counts as missing too, and two missing nodes may be
+/// too many.
 fn has_silent(world: &World, state: &State) -> bool {
     let talks = world.tables().no_silence();
     state.nodes.iter().any(|it| it.silence != talks)
 }
 
-/// The new node has died for good: an operator cancels until it is done. What can only go forward,
-/// because somebody was forgotten, does so without it.
+/// The new node has died permanently, and an operator cancels until the move is undone. A move that
+/// cannot be undone, because a member was forgotten, completes without the new node.
 pub(crate) fn can_go_back(world: &World, state: &State) -> bool {
     has_silent(world, state) || comes_to_rest(world, state, ALL & !(1 << NEW), true)
 }
 
-/// Whether those who live come to one ring at rest, or wait for somebody, as an operator is shown.
+/// Whether the living nodes agree on one ring with no move in progress, or wait for a dead node in
+/// a way that is shown to the operator.
 ///
-/// Many states become the same ones: what was found of one is remembered.
+/// Many states lead to the same states, so results are cached.
 fn comes_to_rest(world: &World, state: &State, living: Bits, cancels: bool) -> bool {
     if state.broken.is_some() {
         return true;
     }
     let mut nodes = four(state);
     for dead in each(ALL & !living) {
-        // Only what others know of it matters from now on.
+        // From now on, only what other nodes know about the dead node matters.
         let place = usize::from(dead);
         let it = nodes[place];
         nodes[place] = Node {
@@ -61,7 +63,7 @@ fn comes_to_rest(world: &World, state: &State, living: Bits, cancels: bool) -> b
     if let Some(known) = world.calmed().get(&(nodes, living)) {
         return *known;
     }
-    // Without what does not matter here, and without what is on its way, which may never arrive.
+    // Drop irrelevant state, and messages in flight, which may never arrive.
     let mut state = State {
         nodes: nodes.to_vec(),
         crashes: 0,
@@ -99,8 +101,8 @@ fn four(state: &State) -> [Node; 4] {
     std::array::from_fn(|node| state.nodes[node])
 }
 
-/// For more than a living node can give: a vote, a pull of an old owner, or what W of the old owners
-/// may hold alone.
+/// Whether the move needs something that the living nodes cannot provide: a vote, a pull by an old
+/// owner, or a write that may exist on just W of the old owners.
 fn waits(facts: &Facts, living: Bits) -> bool {
     let few = |row: &Row| !row.is_whole_with(living);
     let few = facts.rows.iter().any(|row| row.gained_by != 0 && few(row));
@@ -111,7 +113,7 @@ fn can_decide(facts: &Facts, living: Bits) -> bool {
     (facts.voters & living).count_ones() * 2 > facts.voters.count_ones()
 }
 
-/// The next thing that happens, whatever is first in this order.
+/// The next action: the first one that is possible, in the order below.
 fn next(world: &World, state: &State, living: Bits, cancels: bool) -> Option<Action> {
     let is_there = |node: u8| living & 1 << node != 0;
     for (place, it) in state.attempts.iter().enumerate() {

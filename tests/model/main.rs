@@ -1,18 +1,20 @@
-//! Changes of members, model-checked: every order of everything that can happen to a cluster of
-//! three and a fourth node, to the bounds below. The model drives the product's own functions:
-//! `plan`, `Acceptor`, `Proposer`, `Lifecycle`, the thresholds of `Placement`, whom a `View` admits,
-//! and when a `ReadQuorum` is met; only what is a message, and when it arrives, is the model's.
+//! Model-checks membership changes. Explores every order of events in a cluster of three nodes and
+//! a fourth node, within the bounds below. The model drives the product's own functions: `plan`,
+//! `Acceptor`, `Proposer`, `Lifecycle`, the thresholds of `Placement`, the admission checks of
+//! `View`, and `ReadQuorum`. The model itself defines only the messages and when they arrive.
 //!
-//! Four nodes, N = 3, W = R = 2. Two proposers: an operator at one node, and another operator or the
-//! joining node's own lifecycle, beside the lifecycles that end a move. A question may arrive at any
-//! time, also after its proposer has crashed or given up, or never. Its answer arrives at once or is
-//! lost: that it comes later adds nothing, since whatever happens in between can happen before the
-//! question arrives, or before the next one does. A crash takes a node's memory and leaves its disk;
-//! that a node is down for a while is that nothing reaches it for a while. Of a move, a node pulls
-//! from one old owner, or flips at one, in one step for all partitions at once.
+//! There are four nodes, with N = 3 and W = R = 2. Two proposers compete: an operator at one node,
+//! and either another operator or the joining node's lifecycle. Lifecycles also propose the end of
+//! a move. A request may arrive at any time or never, even after its proposer has crashed or given
+//! up. Its answer arrives at once or is lost. Late answers would add no behaviour: any event in
+//! between can also happen before this request or the next one arrives. A crash erases a node's
+//! memory and keeps its disk. Downtime is modelled as a period in which no message reaches the
+//! node. During a move, one step covers all partitions: a node pulls from one old owner, or makes
+//! one old owner flip (stop serving reads).
 //!
-//! Bounds, exhaustive within: so many attempts to change the ring in all, so many crashes, so many
-//! lost answers, as each scenario says; one write of one key in a partition that moves.
+//! The search is exhaustive within these bounds: each scenario limits the total number of attempts
+//! to change the ring, of crashes and of lost answers. There is one write of one key in a moving
+//! partition.
 
 #![allow(
     clippy::indexing_slicing,
@@ -45,15 +47,15 @@ pub(crate) const NO_WAY_BACK: &str = "without its new node a change can be cance
 pub(crate) const NEEDS_GIVER: &str = "a dead giver blocks nothing";
 pub(crate) const MOVE_ENDS: &str = "a move ends";
 
-/// What an operator wants.
+/// An operator's goal.
 #[derive(Clone, Copy)]
 pub(crate) enum Wish {
-    /// That this is staged, and then committed.
+    /// Stage this change, then commit it.
     Change(fn() -> MemberChange),
-    /// That whatever moves goes back; without force only while nobody has flipped, as far as the
-    /// operator sees when that is proposed.
+    /// Cancel the move in progress. Without force, the operator proposes this only while no node is
+    /// seen to have flipped.
     Cancel { force: bool },
-    /// That nothing is staged.
+    /// Revert all staged changes.
     Revert,
 }
 
@@ -63,42 +65,42 @@ const CANCEL: Wish = Wish::Cancel { force: true };
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
-    /// Accepts whatever it is asked to, whatever it has promised.
+    /// An acceptor accepts every proposal, regardless of its promises.
     AcceptsWithoutPromise,
-    /// Starts again without what it had promised and accepted.
+    /// A node restarts without its promises and accepted proposals.
     ForgetsPromises,
-    /// No fault: the same, and it gives no vote for as long as the product gives none.
+    /// Not a fault: the node forgets its promises, but suspends voting as the product does.
     ForgetsAndFallsSilent,
-    /// Ends a move although nobody has said that it has pulled.
+    /// A node ends a move although no receiver has reported that it has pulled.
     RetiresUnverified,
-    /// Says that it has flipped, and serves reads all the same.
+    /// An old owner reports that it has flipped, but still serves reads.
     GoesOnServing,
-    /// Reads what has flipped from the owners to be, whatever those before say.
+    /// A read of a flipped partition uses the incoming owners and ignores the old owners.
     AsksNobodyBefore,
-    /// Says that it holds all after it has pulled from one owner.
+    /// A receiver reports that it has all data after pulling from one owner.
     PullsFromTooFew,
-    /// Never says that its transfers are done.
+    /// A receiver never reports that its transfers are done.
     KeepsItsEndToItself,
-    /// Answers nobody who wants to take back what it has flipped for.
+    /// An old owner that has flipped does not answer proposals to cancel the move.
     HoldsToItsFlips,
-    /// Wants to have pulled from every old owner.
+    /// A receiver insists on pulling from every old owner.
     PullsFromAll,
 }
 
 #[derive(Clone)]
 pub(crate) struct Scenario {
     pub(crate) first: fn() -> Ring,
-    /// The key is in the first partition that moves by this.
+    /// The key is in the first partition that this change moves.
     pub(crate) key_moves_by: fn() -> MemberChange,
-    /// Who wants what; a joining node wants to join by itself.
+    /// Each operator's node and goal. A joining node proposes its own join.
     pub(crate) operators: Vec<(u8, Wish)>,
     pub(crate) tries: u8,
     pub(crate) crashes: u8,
     pub(crate) losses: u8,
     pub(crate) writes: bool,
-    /// Whether a node pulls from all owners in one step, and has all flip in one.
+    /// Whether a node pulls from all owners in one step, and makes them all flip in one step.
     pub(crate) coarse: bool,
-    /// Whether a move can end within so many tries.
+    /// Whether a move can end within `tries` attempts.
     pub(crate) ends: bool,
     pub(crate) fault: Fault,
 }
@@ -132,7 +134,7 @@ fn a_leave_and_a_join() -> Scenario {
     }
 }
 
-/// An operator commits that the fourth node takes the third one's place, and another one cancels.
+/// An operator commits that the fourth node replaces the third, and another operator cancels.
 fn a_replacement_and_a_cancel() -> Scenario {
     Scenario {
         first: || ring_after(&[Change::Stage(join()), Change::Stage(replace())]),
@@ -156,7 +158,7 @@ fn a_replacement_under_way() -> Scenario {
     }
 }
 
-/// A replacement that nobody cancels, message by message, and a write.
+/// A replacement without a cancel, modelled message by message, and one write.
 fn a_replacement_and_a_write() -> Scenario {
     Scenario {
         operators: Vec::new(),
@@ -168,8 +170,8 @@ fn a_replacement_and_a_write() -> Scenario {
     }
 }
 
-/// An operator has yet to stage that the fourth node takes the third one's place; another one
-/// reverts whatever is staged, and the fourth node itself commits that it joins.
+/// An operator is about to stage that the fourth node replaces the third. Another operator reverts
+/// all staged changes, and the fourth node commits its own join.
 fn a_stage_and_a_revert() -> Scenario {
     Scenario {
         first: || ring_after(&[Change::Stage(join())]),
@@ -180,7 +182,8 @@ fn a_stage_and_a_revert() -> Scenario {
     }
 }
 
-/// The fourth node has begun to pull what the third one owns, and an operator forgets it.
+/// The fourth node has begun to pull the third node's partitions, and an operator forgets the
+/// fourth node.
 fn a_forgotten_receiver() -> Scenario {
     fn forget() -> MemberChange {
         MemberChange::Forget(id(3))
@@ -197,8 +200,8 @@ fn a_forgotten_receiver() -> Scenario {
     }
 }
 
-/// The third node has begun to leave, and an operator commits that the fourth one takes the place of
-/// the second, who is to keep what the third one owned.
+/// The third node has begun to leave. An operator commits that the fourth node replaces the second,
+/// which is due to receive the third node's partitions.
 fn a_replaced_receiver() -> Scenario {
     fn instead() -> MemberChange {
         let new = member(3);
@@ -215,7 +218,7 @@ fn a_replaced_receiver() -> Scenario {
     }
 }
 
-/// The broken rules, if there are any. Looks at all there is, and stops at the first.
+/// Returns the violated properties, if any. Explores all states and stops at the first violation.
 fn broken(scenario: Scenario) -> Vec<&'static str> {
     let ends = scenario.ends;
     let told = format!(
@@ -235,7 +238,7 @@ fn broken(scenario: Scenario) -> Vec<&'static str> {
     found.retain(|found| *found != MOVE_ENDS);
     found.sort_unstable();
     if found.is_empty() {
-        // So that what holds of an end was seen to hold of one.
+        // Ensures that the properties about the end of a move did not hold vacuously.
         assert_eq!(has_ended, ends, "{told}: whether a move has ended");
     }
     found
@@ -327,7 +330,7 @@ fn no_read_misses_a_write_while_a_replacement_goes_its_way() {
     }
 }
 
-/// The fourth node may have flipped all, as an operator cancels; and then there is a write.
+/// An operator cancels when all partitions of the fourth node may have flipped. A write follows.
 fn a_cancel_of_what_has_flipped(force: bool) -> Scenario {
     Scenario {
         operators: vec![(0, Wish::Cancel { force })],
@@ -336,7 +339,8 @@ fn a_cancel_of_what_has_flipped(force: bool) -> Scenario {
     }
 }
 
-/// Without force too, for a partition may flip between the operator's look and the new ring.
+/// Also runs without force, because a partition may flip between the operator's check and the new
+/// ring.
 #[test]
 fn no_read_misses_a_write_after_a_cancel_of_what_has_flipped() {
     for (force, losses) in [(true, 1), (false, 0)] {
@@ -348,8 +352,8 @@ fn no_read_misses_a_write_after_a_cancel_of_what_has_flipped() {
     }
 }
 
-/// As a node does whose backup was restored; see `ForgetsPromises` for what becomes of it otherwise.
-/// Looks at so many states that it runs with `make soak`.
+/// A node restored from a backup behaves like this. `ForgetsPromises` shows what happens if it
+/// keeps voting. The test explores so many states that it runs only with `make soak`.
 #[test]
 #[cfg_attr(not(feature = "extra"), ignore = "a minute and a half: make soak")]
 fn a_node_that_forgets_its_promises_and_falls_silent_makes_no_second_ring() {
@@ -410,7 +414,7 @@ fn a_rule_that_is_broken_is_caught() {
         (uncancelled, &[NO_WAY_BACK]),
         (coarse(moving(), 1, 0, Fault::PullsFromAll), &[NEEDS_GIVER]),
         (fine(Fault::GoesOnServing), &[UNVERIFIED]),
-        // What was acknowledged before may be on the other owners alone.
+        // A write acknowledged before the move may exist only on the other owners.
         (before_the_move(Fault::PullsFromTooFew), &[STALE_READ]),
         (cancelled(true), &[STALE_READ]),
         (cancelled(false), &[STALE_READ]),

@@ -1,9 +1,9 @@
-//! Small numbers for what is large and few.
+//! Interns a few large values as small numbers.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// Things by their numbers, and the other way round.
+/// Maps numbers to values and values to numbers.
 pub(crate) struct Numbered<T> {
     pub(crate) all: Vec<T>,
     numbers: HashMap<T, u16>,

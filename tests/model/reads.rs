@@ -1,5 +1,5 @@
-//! Reads and writes of the key: whom the product's views admit, and when its quorum is met; each is
-//! asked once, and remembered.
+//! Reads and writes of the key: which requests the product's views admit, and when its read quorum
+//! is met. Each result is computed once and cached.
 
 use quorate::dynamo::key::Partition;
 use quorate::dynamo::quorum::{Decision, Fault, ReadQuorum};
@@ -10,14 +10,14 @@ use quorate::dynamo::version::State;
 use super::Fault as Planted;
 use super::tables::{Bits, READ, Tables, each, id};
 
-/// What a node says to a read.
+/// A node's answer to a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Says {
-    /// It refuses, or cannot be asked, or is not heard.
+    /// The node refuses, is unreachable, or its answer is lost.
     Nothing,
-    /// Its state, which lacks the write.
+    /// The node returns its state, which lacks the write.
     Blind,
-    /// That it has flipped.
+    /// The node reports that it has flipped.
     Flipped,
 }
 
@@ -37,7 +37,8 @@ pub(crate) enum Refusal {
 
 impl Tables {
     /// Whether a node admits reads and writes of the key under its own ring, as an owner before and
-    /// after the move: what it gains is verified or not, and it has flipped for these.
+    /// after the move. `verified` says whether the partitions it gains are verified. `flips` holds
+    /// the receivers it has flipped for.
     pub(crate) fn admits(&mut self, node: u8, ring: u8, verified: bool, flips: Bits) -> Admitted {
         let place = (node, ring, verified, flips);
         if let Some(known) = self.admitted.get(&place) {
@@ -71,8 +72,8 @@ impl Tables {
         admitted
     }
 
-    /// Whether a read of the key under this ring, of its owners before or after the move, is
-    /// answered once the nodes have said this.
+    /// Whether these answers complete a read of the key under this ring. `incoming` selects the
+    /// owners after the move instead of those before it.
     pub(crate) fn is_answered(&mut self, ring: u8, incoming: bool, said: [Says; 4]) -> bool {
         let place = (ring, incoming, said);
         if let Some(known) = self.answers.get(&place) {

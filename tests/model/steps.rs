@@ -1,4 +1,4 @@
-//! What follows from each thing that happens.
+//! The model's state transitions.
 
 use quorate::dynamo::key::Partition;
 use quorate::dynamo::ring::Ring;
@@ -9,7 +9,7 @@ use super::tables::{Bits, Next, READ, each, id};
 use super::world::{Action, Attempt, Broken, NONE, State, World, numbered, rings};
 
 impl World {
-    /// What follows from an action.
+    /// The state after an action.
     pub(crate) fn step(&self, before: &State, action: Action) -> State {
         let mut state = before.clone();
         match action {
@@ -91,7 +91,7 @@ impl World {
         });
     }
 
-    /// A question of an attempt reaches an acceptor.
+    /// A request of an attempt reaches an acceptor.
     fn ask(&self, state: &mut State, (place, accept): (usize, bool), at: u8, answered: bool) {
         let mut attempt = state.attempts[place];
         let question = if accept {
@@ -146,7 +146,8 @@ impl World {
         }
     }
 
-    /// One ring an epoch, and none that ends a move before it is safe.
+    /// Records a committed ring. Checks that each epoch has one ring, and that no ring ends a move
+    /// before that is safe.
     fn commit(&self, state: &mut State, ring: u8) {
         let tables = self.tables();
         let facts = tables.facts(ring);
@@ -187,7 +188,7 @@ impl World {
         }
     }
 
-    /// The ring keeper: takes a newer ring, and forgets what it noted of another move.
+    /// Models the ring keeper: installs a newer ring and discards the progress of any other move.
     fn install(&self, state: &mut State, node: u8, ring: u8) {
         let it = &mut state.nodes[usize::from(node)];
         let tables = self.tables();
@@ -271,11 +272,12 @@ impl World {
             .all(|row| row.is_handed_over_with(got));
     }
 
-    /// Forgets what cannot matter any more: questions about epochs that everybody is past.
+    /// Drops requests that can no longer matter, such as those for epochs that all nodes have
+    /// reached.
     fn prune(&self, state: &mut State) {
         let mut tables = self.tables();
         for attempt in &mut state.attempts {
-            // An acceptor that is bound to something higher stays so.
+            // An acceptor that is bound to a higher ballot stays bound to it.
             let mut idle = |accept: bool, left: Bits, question: u16| -> Bits {
                 let is_idle = |at: &u8| {
                     let it = state.nodes[usize::from(*at)];
@@ -302,8 +304,8 @@ impl World {
         state.attempts.sort_unstable();
     }
 
-    /// Whether a read would be answered by nodes none of which has what was acknowledged. The owners
-    /// to be are asked only by somebody whom an owner has told that it has flipped.
+    /// Whether a read could be answered only by nodes that lack the acknowledged write. A
+    /// coordinator asks the incoming owners only after an owner has reported that it has flipped.
     fn is_stale(&self, state: &State) -> bool {
         let mut tables = self.tables();
         rings(state).into_iter().any(|ring| {
@@ -331,7 +333,7 @@ impl World {
     }
 }
 
-/// Whatever the node was proposing, it does so no more.
+/// Abandons all proposals of the node.
 fn give_up(state: &mut State, node: u8) {
     for attempt in state.attempts.iter_mut().filter(|it| it.node == node) {
         attempt.proposer = None;

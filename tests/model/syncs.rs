@@ -1,9 +1,10 @@
 //! The order of syncs in a write, with a crash between any two steps. The model drives the product's
 //! `decide`, `sync`, `may_go_ahead` and `actor_after_crash`.
 //!
-//! Two owners mint three writes of one key, each with or without the clock of a read. A state that was sent
-//! arrives at any time, repeatedly, or never, and a third owner may hold it for good. So every state that has
-//! left its minter counts as acknowledged. Two crashes; the record begins near the bound on actors.
+//! Two owners mint three writes of one key, each with or without the clock of a read. A sent state
+//! arrives at any time, repeatedly, or never, and a third owner may keep it permanently. So every
+//! state that has left the node that minted it counts as acknowledged. There are two crashes. The
+//! record starts near the limit on actors.
 
 use std::collections::BTreeSet;
 
@@ -21,9 +22,9 @@ const CRASHES: u8 = 2;
 #[derive(Clone, Copy, PartialEq)]
 enum Rule {
     Product,
-    /// Keeps its actor after a crash.
+    /// Faulty rule: a node keeps its actor after a crash.
     KeepsActor,
-    /// Sends every state ahead.
+    /// Faulty rule: a node sends every state before it is synced.
     AlwaysAhead,
 }
 
@@ -44,9 +45,9 @@ struct Owner {
 #[derive(Debug, Clone, PartialEq, Hash)]
 struct Replicas {
     owners: [Owner; 2],
-    /// The states that went ahead.
+    /// The states that were sent before they were synced.
     sent: Vec<State>,
-    /// For each write, those that its client had read, and what these had replaced.
+    /// For each write: the writes that its client had read, and the writes that those had replaced.
     seen: Vec<BTreeSet<u128>>,
     crashes: u8,
 }
@@ -92,7 +93,7 @@ impl Replicas {
 }
 
 impl Syncs {
-    /// As the store does it.
+    /// Loads the record as the store does.
     fn load(&self, owner: &Owner) -> Record {
         owner.batch.clone().unwrap_or_else(|| {
             let (state, minted) = owner.disk.clone();
@@ -151,7 +152,7 @@ impl Model for Syncs {
     type State = Replicas;
     type Action = (usize, Step);
 
-    /// The first owner has written the key before, and so have nodes that are gone.
+    /// The first owner and some former nodes have already written the key.
     fn init_states(&self) -> Vec<Replicas> {
         let with = |actors| {
             let mut owners = <[Owner; 2]>::default();

@@ -1,5 +1,5 @@
-//! The product's pure functions, each asked once for the same arguments and remembered: so a state
-//! of the model is a few small numbers, and a step of it looks a few things up.
+//! Memoizes the product's pure functions. A state of the model is therefore a few small numbers,
+//! and a step is a few lookups.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
@@ -32,7 +32,7 @@ pub(crate) const READ: usize = 2;
 
 pub(crate) const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
-/// A question of a proposer to the acceptors.
+/// A proposer's request to the acceptors.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Ask {
     epoch: u64,
@@ -46,14 +46,14 @@ enum Reply {
     Accept(AcceptReply),
 }
 
-/// A proposer is what it was made with and what it was answered.
+/// A proposer's state, identified by its initial arguments and the answers it has received.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Past {
     ring: u8,
     node: u8,
     rank: Rank,
     change: u16,
-    /// Whether it has heard enough promises: later ones are nothing to it.
+    /// Whether the proposer has enough promises and ignores later ones.
     asked: bool,
     answers: [BTreeMap<u8, u16>; 2],
 }
@@ -62,7 +62,7 @@ struct Past {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Next {
     Wait,
-    /// Asks everybody to accept this.
+    /// Asks all acceptors to accept this proposal.
     Ask(u16),
     Committed(u8),
     Lost(Rank),
@@ -72,12 +72,12 @@ pub(crate) enum Next {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Row {
     pub(crate) owners: Bits,
-    /// 0 at rest.
+    /// The incoming owners; 0 if the partitions are not moving.
     pub(crate) incoming: Bits,
     pub(crate) gained_by: Bits,
-    /// The sets of owners from which all that was acknowledged comes, a bit for each set.
+    /// The sets of owners that together hold every acknowledged write, one bit per set.
     whole_with: u16,
-    /// The sets that are enough to have flipped.
+    /// The sets of owners whose flips complete the handover.
     handed_over_with: u16,
 }
 
@@ -91,24 +91,24 @@ impl Row {
     }
 }
 
-/// The sets of nodes of which this is true, a bit for each.
+/// The sets of nodes that satisfy the predicate, one bit per set.
 fn sets(is_true: impl Fn(Bits) -> bool) -> u16 {
     let sets = (0..16).filter(|set| is_true(*set));
     sets.map(|set| 1 << set).sum()
 }
 
-/// What the model asks of a ring.
+/// The properties of a ring that the model uses.
 pub(crate) struct Facts {
     pub(crate) epoch: u64,
     pub(crate) is_moving: bool,
     pub(crate) voters: Bits,
     pub(crate) gainers: Bits,
     pub(crate) rows: Vec<Row>,
-    /// That of the key that is written.
+    /// The row of the key that is written.
     pub(crate) key: Row,
 }
 
-/// Whoever proposes: its ring, itself, the highest ballot it has seen, and the change.
+/// A proposer's inputs: its ring, its node, the highest ballot it has seen, and the change.
 type Making = (u8, u8, Rank, u16);
 
 pub(crate) struct Tables {
@@ -213,12 +213,13 @@ impl Tables {
         self.acceptors.number(Acceptor::default())
     }
 
-    /// Of a node that has forgotten nothing.
+    /// The vote suspension of a node that has forgotten nothing: none.
     pub(crate) fn no_silence(&mut self) -> u16 {
         self.silences.number(None)
     }
 
-    /// Of a node that has just forgotten its promises, and hears at once which rings the others have.
+    /// The vote suspension of a node that has just forgotten its promises and immediately learns
+    /// the other nodes' rings.
     pub(crate) fn silence(&mut self, others: impl Iterator<Item = (u8, u8)>) -> u16 {
         let mut silence = VoteSuspension::default();
         for (node, ring) in others {
@@ -227,7 +228,7 @@ impl Tables {
         self.silences.number(Some(silence))
     }
 
-    /// What becomes of it as a ring comes into force.
+    /// The vote suspension after the node installs this ring.
     pub(crate) fn silence_under(&mut self, silence: u16, node: u8, ring: u8) -> u16 {
         let mut silence = self.silences.all[usize::from(silence)].clone();
         if let Some(silence) = &mut silence {
@@ -245,12 +246,12 @@ impl Tables {
         self.changes.number(change)
     }
 
-    /// Whether a question is about going back.
+    /// Whether a request proposes to cancel the move.
     pub(crate) fn cancels(&self, ask: u16) -> bool {
         self.asks.all[usize::from(ask)].proposal.change == Change::Cancel
     }
 
-    /// A new proposer and what it asks for; nothing if the change does not fit the ring.
+    /// A new proposer and its request; `None` if the change does not apply to the ring.
     pub(crate) fn propose(
         &mut self,
         ring: u8,
@@ -298,7 +299,7 @@ impl Tables {
             })
     }
 
-    /// An acceptor's answer to a prediction, or to a request to accept; and what it is then.
+    /// Handles a prediction or an accept request. Returns the acceptor's new state and its answer.
     pub(crate) fn vote(&mut self, accept: bool, acceptor: u16, ring: u8, ask: u16) -> (u16, u16) {
         let place = (accept, acceptor, ring, ask);
         if let Some(known) = self.voted.get(&place) {
@@ -328,7 +329,7 @@ impl Tables {
         both
     }
 
-    /// A proposer hears an answer.
+    /// Delivers an answer to a proposer.
     pub(crate) fn answer(&mut self, proposer: u16, from: u8, reply: u16) -> (u16, Next) {
         if let Some(known) = self.answered.get(&(proposer, from, reply)) {
             return *known;
@@ -363,8 +364,8 @@ impl Tables {
         answered
     }
 
-    /// What a node's lifecycle wants to propose by itself: it has this ring, is done with its own
-    /// transfers or not, and has heard these say that they are.
+    /// The change that a node's lifecycle proposes by itself. `done` says whether its own transfers
+    /// are done, and `heard` holds the nodes that have reported theirs as done.
     pub(crate) fn wants(&mut self, node: u8, ring: u8, done: bool, heard: Bits) -> Option<u16> {
         let (done, heard) = if self.fault == Planted::RetiresUnverified {
             (true, 0b1111)
@@ -424,7 +425,8 @@ fn facts(ring: &Ring, key: Partition) -> Facts {
     }
 }
 
-/// A life that begins with this ring and hears all this, over some seconds.
+/// Runs a lifecycle from this ring for a few simulated seconds with these reports, and returns the
+/// change it proposes.
 fn wanted(node: u8, ring: &Arc<Ring>, done: bool, heard: Bits) -> Option<Change> {
     let me = Me {
         member: member(node),
@@ -469,7 +471,7 @@ fn wanted(node: u8, ring: &Arc<Ring>, done: bool, heard: Bits) -> Option<Change>
     })
 }
 
-/// The first ring of a, b and c, and what these changes make of it.
+/// The initial ring of a, b and c, with these changes applied.
 pub(crate) fn ring_after(changes: &[Change]) -> Ring {
     let first = Change::Found {
         cluster: ClusterId(1),

@@ -1,5 +1,5 @@
-//! What the nodes have on their disks and in their memory, what is on its way between them, and all
-//! that can happen next.
+//! The model's state and its possible actions. The state consists of each node's disk and memory,
+//! and the messages in flight.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,7 +15,7 @@ use super::{
     UNVERIFIED, Wish,
 };
 
-/// Epochs that are remembered.
+/// The number of epochs that the model records.
 const EPOCHS: usize = 10;
 /// No ring.
 pub(crate) const NONE: u8 = u8::MAX;
@@ -28,37 +28,37 @@ pub(crate) struct Node {
     pub(crate) ring: u8,
     pub(crate) acceptor: u16,
     pub(crate) silence: u16,
-    /// What it gains in the move of its ring is verified.
+    /// Whether the partitions that this node gains in the current move are verified.
     pub(crate) verified: bool,
-    /// For whom it has flipped what it owns.
+    /// The receivers for which this node has flipped its partitions.
     pub(crate) flips: Bits,
     // In its memory.
     pub(crate) seen: Rank,
-    /// Whom it has pulled from.
+    /// The nodes that this node has pulled from.
     pub(crate) pulled: Bits,
-    /// Who has said that it has flipped for this node.
+    /// The owners that have reported a flip for this node.
     pub(crate) got: Bits,
-    /// Whether its transfers are done, as its lifecycle knows.
+    /// Whether this node's lifecycle knows that its transfers are done.
     pub(crate) done: bool,
-    /// Who has said that its transfers are done.
+    /// The nodes that have reported that their transfers are done.
     pub(crate) heard: Bits,
 }
 
-/// An attempt to change the ring; its questions may arrive after the proposer has died.
+/// An attempt to change the ring. Its requests may arrive after the proposer has died.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Attempt {
     pub(crate) node: u8,
     pub(crate) epoch: u8,
-    /// Gone if the node has crashed, or given up.
+    /// `None` if the node has crashed or given up.
     pub(crate) proposer: Option<u16>,
     pub(crate) predict: u16,
-    /// Whom the question has not reached.
+    /// The nodes that the request has not reached yet.
     pub(crate) predict_left: Bits,
     pub(crate) accept: Option<u16>,
     pub(crate) accept_left: Bits,
 }
 
-/// What must never happen.
+/// A violated safety property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Broken {
     TwoRings,
@@ -71,7 +71,7 @@ pub(crate) struct State {
     pub(crate) nodes: Vec<Node>,
     pub(crate) attempts: Vec<Attempt>,
     pub(crate) committed: [u8; EPOCHS],
-    /// Who holds the write.
+    /// The nodes that hold the write.
     pub(crate) has: Bits,
     pub(crate) acked: bool,
     pub(crate) crashes: u8,
@@ -82,12 +82,12 @@ pub(crate) struct State {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Gives up what it was at, and proposes this.
+    /// The node abandons its current attempt and proposes this change.
     Propose {
         node: u8,
         change: u16,
     },
-    /// A question arrives; its answer does too, or is lost.
+    /// A request arrives. Its answer either arrives too or is lost.
     Predict {
         attempt: usize,
         at: u8,
@@ -112,7 +112,7 @@ pub(crate) enum Action {
         at: u8,
         answered: bool,
     },
-    /// The same of all owners at once: pulls, or, when that is done, has them flip.
+    /// The node pulls from all owners at once or, if it has pulled, makes them all flip.
     Bring {
         node: u8,
     },
@@ -124,20 +124,20 @@ pub(crate) enum Action {
     Crash {
         node: u8,
     },
-    /// A write is acknowledged by these.
+    /// These nodes acknowledge a write.
     Write {
         holders: Bits,
     },
 }
 
-/// Whether nodes come to rest of which these live.
+/// For the nodes' states and the set of living nodes: whether the cluster settles.
 type Calmed = HashMap<([Node; 4], Bits), bool>;
 
 pub(crate) struct World {
     pub(crate) scenario: Scenario,
     tables: Mutex<Tables>,
     pub(crate) first: State,
-    /// What calm makes of states that were met.
+    /// Cached results of the checks in `calm`.
     calmed: Mutex<Calmed>,
 }
 
@@ -217,7 +217,7 @@ impl World {
         wanted.into_iter().collect()
     }
 
-    /// The steps of a move between these nodes, which need no luck.
+    /// The failure-free steps of a move between the living nodes.
     pub(crate) fn transfers(&self, state: &State, living: Bits, out: &mut Vec<Action>) {
         let there = || numbered(&state.nodes).filter(|(node, _)| living & 1 << node != 0);
         for (node, it) in there() {
@@ -254,7 +254,7 @@ impl World {
         }
     }
 
-    /// Whether a crash takes anything.
+    /// Whether a crash would erase any of the node's state.
     fn has_something_to_lose(&self, state: &State, node: u8) -> bool {
         let mine = |it: &Attempt| it.node == node && it.proposer.is_some();
         let it = state.nodes[usize::from(node)];
@@ -268,7 +268,7 @@ impl World {
             )
     }
 
-    /// The write of the key, by every quorum that could acknowledge it now.
+    /// Adds a write of the key for every quorum that could acknowledge it now.
     fn writes(&self, state: &State, out: &mut Vec<Action>) {
         let mut tables = self.tables();
         for ring in rings(state) {
@@ -304,7 +304,7 @@ impl World {
     }
 }
 
-/// The partition of the key: the first that moves, now or by this change.
+/// The key's partition: the first that is moving, or else the first that this change moves.
 fn key(first: &Ring, change: fn() -> MemberChange) -> Partition {
     let moves_in = |ring: &Ring| {
         let moves = |p: &Partition| ring.placement(*p).incoming.is_some();
@@ -320,7 +320,7 @@ fn key(first: &Ring, change: fn() -> MemberChange) -> Partition {
         .expect("a partition that moves")
 }
 
-/// What an operator asks for next, so that the ring becomes as is wished.
+/// The next change that an operator requests to reach the goal.
 fn wished(ring: &Ring, wish: Wish) -> Option<Change> {
     match wish {
         Wish::Cancel { .. } => ring.is_moving().then_some(Change::Cancel),

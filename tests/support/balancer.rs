@@ -1,4 +1,4 @@
-//! The load balancer of `docker/lb`, as its container starts it.
+//! The load balancer of `docker/lb`, started the same way as in its container.
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
@@ -23,7 +23,7 @@ use super::{eventually, free_address};
 const START_TIME: Duration = Duration::from_secs(20);
 const RELOAD_TIME: Duration = Duration::from_secs(20);
 
-/// nginx alone, with the `nginx.conf` of a directory.
+/// A standalone nginx that uses the `nginx.conf` in a given directory.
 pub struct Nginx(Child);
 
 impl Nginx {
@@ -43,7 +43,7 @@ impl Nginx {
     }
 }
 
-/// It ends its workers itself, who would go on if it were killed.
+/// Lets nginx stop its own workers. They would keep running if nginx were killed.
 impl Drop for Nginx {
     fn drop(&mut self) {
         if kill_process(Pid::from_child(&self.0), Signal::TERM).is_ok() {
@@ -54,7 +54,7 @@ impl Drop for Nginx {
     }
 }
 
-/// nginx, and consul-template over it unless nginx asks Consul's DNS.
+/// nginx, run by consul-template unless nginx uses Consul's DNS.
 pub struct Balancer {
     pub address: String,
     pub dir: PathBuf,
@@ -64,12 +64,12 @@ pub struct Balancer {
 }
 
 impl Balancer {
-    /// nginx in this version under consul-template.
+    /// Starts this version of nginx under consul-template.
     pub fn start(nginx: &str, consul: &Consul) -> Self {
         Self::start_as(nginx, "consul-template", consul, "")
     }
 
-    /// With TLS to clients and to nodes, by the certificates of a directory.
+    /// Starts the balancer with TLS to clients and nodes, using the certificates in a directory.
     pub fn start_secured(nginx: &str, consul: &Consul, certificates: &Path) -> Self {
         let files = [
             ("LB_TLS_CERT", "cert.pem"),
@@ -84,12 +84,12 @@ impl Balancer {
         })
     }
 
-    /// The same; consul-template shows this token.
+    /// Starts the balancer with a Consul token for consul-template.
     pub fn start_with_token(nginx: &str, consul: &Consul, token: &str) -> Self {
         Self::start_as(nginx, "consul-template", consul, token)
     }
 
-    /// nginx that looks up the nodes by itself.
+    /// Starts an nginx that looks up the nodes in Consul's DNS.
     pub fn start_srv(nginx: &str, consul: &Consul) -> Self {
         Self::start_as(nginx, "srv", consul, "")
     }
@@ -154,7 +154,7 @@ impl Balancer {
         });
     }
 
-    /// Ends it in good order, and starts it again in its directory.
+    /// Stops the balancer gracefully and starts it again in the same directory.
     pub fn restart(&mut self) {
         self.terminate();
         self.child.wait().expect("its end");
@@ -181,14 +181,14 @@ impl Balancer {
         std::fs::read_to_string(log).unwrap_or_default()
     }
 
-    /// Has nginx read its configuration again.
+    /// Makes nginx reload its configuration.
     pub fn reload(&self) {
         let master = self.master().expect("nginx runs");
         kill_process(master, Signal::HUP).expect("a signal");
     }
 
-    /// Has it read its configuration again, and returns once new workers serve while an old one
-    /// still has something to finish.
+    /// Reloads the configuration. Returns once new workers serve while an old worker is still
+    /// finishing a request.
     pub fn reload_meanwhile(&self) {
         let before = self.workers();
         self.reload();
@@ -201,26 +201,27 @@ impl Balancer {
         });
     }
 
-    /// nginx's workers, and what each calls itself.
+    /// The process ids and titles of nginx's workers.
     fn workers(&self) -> BTreeMap<u32, String> {
         let master = self.master().expect("nginx runs");
         let workers = children(master.as_raw_nonzero().get().unsigned_abs());
         workers.expect("processes")
     }
 
-    /// When the nodes were rendered that nginx has been told of last.
+    /// The time at which the node list for nginx was last rendered.
     pub fn rendered(&self) -> Option<SystemTime> {
         let rendered = std::fs::metadata(self.dir.join("rendered.conf")).ok()?;
         rendered.modified().ok()
     }
 
-    /// Has the whole of it end in good order, as Docker does: what `start` has become is told.
+    /// Stops the balancer gracefully, as Docker does: sends SIGTERM to the process that `start`
+    /// runs as.
     pub fn terminate(&self) {
         let own = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         kill_process(own.expect("a process id"), Signal::TERM).expect("a signal");
     }
 
-    /// The nodes that answered the last requests in nginx's log, one each, the last one last.
+    /// The node that answered each of the last requests in nginx's log, oldest first.
     pub fn answered(&self, last: usize) -> Vec<String> {
         let text = self.log_text();
         let lines = text.lines().rev().filter_map(|line| {
@@ -238,7 +239,7 @@ impl Balancer {
     }
 }
 
-/// nginx first, then consul-template if there is one; whatever does not end by itself is killed.
+/// Stops nginx, then consul-template if it runs. Kills any process that does not exit.
 impl Drop for Balancer {
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -250,7 +251,8 @@ impl Drop for Balancer {
         let own = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         for pid in self.master().into_iter().chain(own) {
             match kill_process(pid, Signal::TERM) {
-                // It ends its workers itself, who would go on if it were killed before.
+                // Wait for nginx to stop its workers. They would keep running if it were killed
+                // first.
                 Ok(()) => wait_until_gone(pid.as_raw_nonzero().get().unsigned_abs(), 10),
                 Err(gone) => eprintln!("the balancer's process {pid:?}: {gone}"),
             }

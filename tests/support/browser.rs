@@ -1,5 +1,5 @@
-//! A real Chromium, driven by the `DevTools` protocol over a pipe: no port, no driver beside it,
-//! and it ends by itself when the pipe does, so that even a test that is killed leaves none behind.
+//! A real Chromium, driven by the `DevTools` protocol over a pipe. It needs no port and no separate
+//! driver. It exits when the pipe closes, so even a killed test leaves no browser behind.
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 #![allow(unreachable_pub, reason = "a module of several test binaries")]
@@ -25,7 +25,7 @@ use super::eventually;
 /// How long one command, or one change of the page, may take on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Everything that would reach beyond this machine, or wait for somebody to click, is off.
+/// Flags that disable everything that would contact another machine or wait for a click.
 const FLAGS: [&str; 14] = [
     "--remote-debugging-pipe",
     "--headless",
@@ -55,11 +55,11 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts one, with an empty page.
+    /// Starts a browser with an empty page.
     pub fn start() -> Self {
         let profile = tempfile::tempdir().expect("a temporary directory");
         let mut command = Command::new("sh");
-        // The protocol's pipe is at the numbers 3 and 4.
+        // The protocol's pipe uses file descriptors 3 and 4.
         command.args([
             "-c",
             "exec \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>&1",
@@ -112,7 +112,7 @@ impl Browser {
         }
     }
 
-    /// One command, and its answer. What the page complains of meanwhile is noted.
+    /// Sends a command and returns its answer. Records errors that the page reports meanwhile.
     pub fn command(&self, method: &str, parameters: Value) -> Value {
         let id = self.next.replace(self.next.get() + 1);
         let mut message = json!({ "id": id, "method": method });
@@ -154,7 +154,7 @@ impl Browser {
         }
     }
 
-    /// What the page has complained of since the last time: exceptions, breaches of its policy,
+    /// The errors that the page has reported since the last call: exceptions, policy violations and
     /// failed loads.
     pub fn complaints(&self) -> Vec<String> {
         self.eval("1");
@@ -168,7 +168,7 @@ impl Browser {
         self.wait("document.readyState === 'complete'");
     }
 
-    /// What an expression comes to on the page.
+    /// Evaluates an expression on the page.
     pub fn eval(&self, expression: &str) -> Value {
         let parameters = json!({
             "expression": expression, "awaitPromise": true, "returnByValue": true,
@@ -218,7 +218,7 @@ impl Browser {
         }
     }
 
-    /// Types a text into what has the focus.
+    /// Types text into the focused element.
     pub fn write(&self, text: &str) {
         self.command("Input.insertText", json!({ "text": text }));
     }
@@ -243,7 +243,7 @@ impl Browser {
         }
     }
 
-    /// Shows the page at this size, in light or in dark.
+    /// Sets the size of the page and its colour scheme, light or dark.
     pub fn screen(&self, width: u32, height: u32, scheme: &str) {
         let metrics = json!({
             "width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 500,
@@ -264,7 +264,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // Without its pipe it ends in good order, and so do the processes that it started.
+        // Closing the pipe makes Chromium and its child processes exit cleanly.
         drop(self.to.take());
         for _ in 0..100 {
             if matches!(self.child.try_wait(), Ok(Some(_))) {

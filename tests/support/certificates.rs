@@ -1,4 +1,4 @@
-//! Certificates for nodes and balancers, by an authority of the test.
+//! Certificates for nodes and balancers, signed by a test authority.
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 #![allow(clippy::unwrap_used, reason = "a failure here fails the test")]
@@ -8,7 +8,7 @@ use std::path::Path;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
-/// A name that every certificate has beside the address.
+/// A name that every certificate has in addition to the address.
 pub const NAME: &str = "quorate.test";
 
 pub struct Authority {
@@ -28,12 +28,12 @@ impl Authority {
         Self { issuer, pem }
     }
 
-    /// Writes a certificate for this machine and its key, valid until this year, and the authority's
-    /// own.
+    /// Writes a certificate for this machine, its key, and the authority's certificate. The
+    /// certificate expires at the start of the year `until`.
     pub fn certify(&self, dir: &Path, until: i32) {
         let names = ["127.0.0.1", NAME].map(str::to_owned);
         let mut params = CertificateParams::new(names).unwrap();
-        // With its issuer's name it would pass for one that signed itself.
+        // With the same name as its issuer, the certificate would look self-signed.
         params.distinguished_name.push(DnType::CommonName, NAME);
         params.not_before = rcgen::date_time_ymd(2020, 1, 1);
         params.not_after = rcgen::date_time_ymd(until, 1, 1);

@@ -1,5 +1,5 @@
-//! A connection that is kept for the next request, by a client that knows what became of the last
-//! one: ureq does not tell whether a connection was new, nor how much of an answer had arrived.
+//! A keep-alive connection that reports how a request failed. ureq does not report whether a
+//! connection was new, or how much of an answer had arrived.
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use super::http::Answer;
 
-/// Nothing waits longer.
+/// The limit for every wait.
 const DEADLINE: Duration = Duration::from_secs(15);
 
-/// To one address; opened when it is needed.
+/// A connection to one address, opened on demand.
 pub struct Connection {
     address: String,
     stream: Option<BufReader<TcpStream>>,
@@ -21,8 +21,8 @@ pub struct Connection {
 /// Why there is no answer.
 #[derive(Debug)]
 pub enum NoAnswer {
-    /// The connection had served before, and ended before the first byte of this answer: what a
-    /// server does that closes an idle connection just then. RFC 9112 section 9.3.1 lets a client
+    /// A reused connection closed before the first byte of the answer. This happens when the server
+    /// closes an idle connection just as the request is sent. RFC 9112 section 9.3.1 lets a client
     /// repeat an idempotent request.
     ClosedWhileKept,
     /// Anything else.
@@ -37,7 +37,7 @@ impl Connection {
         }
     }
 
-    /// Sends a request with these lines after the host's, and waits for its answer.
+    /// Sends a request with the extra header `lines`, and waits for its answer.
     pub fn call(&mut self, head: &str, lines: &str, body: &str) -> Result<Answer, NoAnswer> {
         let is_kept = self.stream.is_some();
         let mut stream = match self.stream.take() {
@@ -64,7 +64,7 @@ impl Connection {
         Ok(answer)
     }
 
-    /// Sends a request but for the rest of its body, which [`Connection::end`] sends.
+    /// Sends a request except for the rest of its body, which [`Connection::end`] sends.
     pub fn begin(&mut self, head: &str, lines: &str, body: &str, rest: &str) -> io::Result<()> {
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
@@ -80,7 +80,7 @@ impl Connection {
         Ok(())
     }
 
-    /// The answer to a request that was begun.
+    /// Sends the rest of the body and returns the answer.
     pub fn end(&mut self, rest: &str) -> io::Result<Answer> {
         let mut stream = self.stream.take().ok_or(io::ErrorKind::NotConnected)?;
         stream.get_mut().write_all(rest.as_bytes())?;
@@ -101,7 +101,7 @@ fn is_end(error: &io::Error) -> bool {
     matches!(error.kind(), BrokenPipe | ConnectionReset)
 }
 
-/// Every answer here has a length.
+/// Reads one answer. Every answer in these tests has a content length.
 fn receive(stream: &mut BufReader<TcpStream>) -> io::Result<Answer> {
     let mut lines = Vec::new();
     loop {

@@ -1,5 +1,5 @@
-//! A real Consul, alone on free ports of 127.0.0.1, with nothing on the disk: stopped and started
-//! again it has forgotten everything.
+//! A real single-server Consul on free ports of 127.0.0.1. It stores nothing on disk, so a restart
+//! loses all its state.
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
@@ -15,10 +15,10 @@ use super::{eventually, free_address};
 
 /// How long Consul may take to elect itself on a busy machine.
 const LEADER_TIME: Duration = Duration::from_mins(1);
-/// May do everything where tokens are asked for.
+/// The token that has all permissions when ACLs are enabled.
 pub const TOKEN: &str = "5ba9d4c8-3d3c-4f7e-9d39-2d8ab1a6f0b1";
 
-/// The agent, and the server in it.
+/// A Consul agent in server mode.
 pub struct Consul {
     pub address: String,
     pub dns: String,
@@ -34,7 +34,7 @@ impl Consul {
         Self::start_with(None)
     }
 
-    /// One that answers to nobody without [`TOKEN`].
+    /// Starts a Consul that refuses requests without a token such as [`TOKEN`].
     pub fn start_guarded() -> Self {
         Self::start_with(Some(TOKEN))
     }
@@ -54,7 +54,7 @@ impl Consul {
         consul
     }
 
-    /// Starts it, without memory, and waits until it has a leader.
+    /// Starts Consul with empty state and waits until it has a leader.
     pub fn spawn(&mut self) {
         assert!(self.child.is_none(), "Consul runs already");
         let port = |address: &str| address.rsplit_once(':').map(|(_, p)| p.to_owned());
@@ -91,7 +91,7 @@ impl Consul {
         );
     }
 
-    /// Ends it at once; with it goes all that it knew.
+    /// Kills Consul, which loses all its state.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().expect("SIGKILL");
@@ -99,7 +99,7 @@ impl Consul {
         }
     }
 
-    /// Where other agents join it.
+    /// The address at which other agents join.
     pub fn gossip(&self) -> &str {
         &self.ports[1]
     }
@@ -107,7 +107,7 @@ impl Consul {
     fn has_leader(&self) -> bool {
         let leader = self.try_get("/v1/status/leader");
         let leads = leader.is_some_and(|leader| leader.as_str().is_some_and(|at| !at.is_empty()));
-        // It can be asked things only a while later.
+        // Consul answers queries only some time after the election.
         leads && self.try_get("/v1/catalog/services").is_some()
     }
 
@@ -124,7 +124,7 @@ impl Consul {
         serde_json::from_str(&text).ok()
     }
 
-    /// What it answers to a PUT.
+    /// Sends a PUT and returns the answer.
     pub fn put(&self, path: &str, body: &Value) -> String {
         let answer = self.try_put(path, body);
         answer.unwrap_or_else(|error| panic!("PUT {path}: {error}"))
@@ -136,7 +136,8 @@ impl Consul {
         request.send(body.to_string())?.body_mut().read_to_string()
     }
 
-    /// A token with these rights, once Consul makes any: what it is called, and what is shown.
+    /// Creates a token with these rules, once Consul accepts policies. Returns the token's accessor
+    /// id and secret id.
     pub fn token(&self, rules: &str) -> (String, String) {
         let policy = serde_json::json!({"Name": "tested", "Rules": rules});
         eventually(LEADER_TIME, "Consul takes a policy", || {
@@ -155,7 +156,7 @@ impl Consul {
         request.call().expect("a token that goes");
     }
 
-    /// The client addresses of the nodes that pass.
+    /// The client addresses of the nodes that pass their health checks.
     pub fn passing(&self) -> Vec<String> {
         let entries = self.try_get("/v1/health/service/quorate?passing");
         let entries = entries
@@ -178,7 +179,7 @@ impl Consul {
 impl Drop for Consul {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // The test is over either way; there is nobody left to tell.
+            // The test is over, so an error here cannot be reported.
             drop(child.kill());
             drop(child.wait());
         }

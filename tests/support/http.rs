@@ -6,11 +6,11 @@ use serde_json::{Value, json};
 use ureq::Agent;
 use ureq::http::Response;
 
-/// Keeps its connections; clone it per thread.
+/// A client that reuses its connections. Clone it for each thread.
 #[derive(Clone)]
 pub struct Client(Agent);
 
-/// What came back.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Answer {
     pub status: u16,

@@ -1,4 +1,4 @@
-//! Keys that a test has stored, and whether all of their values are there.
+//! Stores test keys and checks that all their values can be read.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -8,18 +8,18 @@ use serde_json::json;
 
 use super::{Client, Cluster, Node};
 
-/// A key and the values that a client was told are in it.
+/// Keys, each with its acknowledged values.
 pub type Told = Vec<(String, BTreeSet<String>)>;
 
-/// Clients at once.
+/// The number of concurrent clients.
 const CLIENTS: usize = 4;
 
-/// Keys with one value and, every tenth, with two siblings.
+/// Stores keys with one value each. Every tenth key gets two siblings.
 pub fn store(cluster: &Cluster, keys: usize) -> Told {
     store_these(cluster, 0..keys)
 }
 
-/// The same of keys of these numbers, through whoever runs.
+/// Like `store`, for the keys with these numbers. Writes through the running nodes.
 pub fn store_these(cluster: &Cluster, keys: Range<usize>) -> Told {
     let keys: Vec<usize> = keys.collect();
     let share = keys.len().div_ceil(CLIENTS).max(1);
@@ -60,8 +60,8 @@ fn store_some(cluster: &Cluster, keys: &[usize]) -> Told {
     told
 }
 
-/// Every value that was acknowledged, and no other, is read through some node, and strictly through
-/// another one.
+/// Asserts that each key has exactly its acknowledged values. Reads it through one node, and in
+/// strict mode through another.
 pub fn are_there(cluster: &Cluster, told: &[(String, BTreeSet<String>)]) {
     let running: Vec<&Node> = cluster.running().collect();
     let share = told.len().div_ceil(CLIENTS).max(1);
@@ -81,7 +81,7 @@ pub fn are_there(cluster: &Cluster, told: &[(String, BTreeSet<String>)]) {
     });
 }
 
-/// The same through one node.
+/// Like `are_there`, but reads through one node only.
 pub fn are_there_at(node: &Node, told: &[(String, BTreeSet<String>)]) {
     let client = Client::new();
     for (key, values) in told {

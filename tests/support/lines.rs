@@ -7,17 +7,17 @@ use quorate::logging::{FIELDS, FieldKind};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 use serde_json::Value;
 
-/// One line: its fields in their order, each there once.
+/// One log line: its fields in order, without duplicates.
 #[derive(Debug, Clone)]
 pub struct Line(pub Vec<(String, Value)>);
 
 impl Line {
-    /// The line, if it is one object without a field that is there twice.
+    /// Parses a line, which must be one JSON object without duplicate fields.
     pub fn parse(text: &str) -> Result<Self, String> {
         serde_json::from_str(text).map_err(|why| format!("{why} in {text}"))
     }
 
-    /// All lines of a file; the last one must be whole as well.
+    /// All lines of a file. The last line must be complete too.
     pub fn all(path: &Path) -> Vec<Self> {
         let text = std::fs::read_to_string(path).expect("a log file");
         assert!(
@@ -28,7 +28,7 @@ impl Line {
         Self::in_text(path, &text)
     }
 
-    /// The lines of a file that is being written to.
+    /// The complete lines of a file that is still being written.
     pub fn so_far(path: &Path) -> Vec<Self> {
         let text = std::fs::read_to_string(path).unwrap_or_default();
         let whole = text.rfind('\n').map_or(0, |end| end + 1);
@@ -45,7 +45,7 @@ impl Line {
         self.0.iter().find(|(n, _)| n == name).map(|(_, v)| v)
     }
 
-    /// A field that holds a text; empty if it is not there.
+    /// The value of a text field; empty if the field is missing.
     pub fn text(&self, name: &str) -> &str {
         self.get(name).and_then(Value::as_str).unwrap_or_default()
     }
@@ -59,7 +59,7 @@ impl Line {
         self.get(name).is_some_and(|v| v == value)
     }
 
-    /// What is wrong with the line by the table of fields.
+    /// The ways in which the line violates the table of log fields.
     pub fn faults(&self) -> Vec<String> {
         let mut faults = Vec::new();
         let names = self.0.iter().map(|(name, _)| name.as_str());

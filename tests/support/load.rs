@@ -1,5 +1,5 @@
-//! Users that never pause, of a balancer or of some nodes: what they were told is remembered, and
-//! looked for again at the end.
+//! Continuous load on a balancer or on some nodes. Acknowledged writes are recorded and checked at
+//! the end.
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
@@ -11,28 +11,28 @@ use serde_json::{Value, json};
 use super::connection::{Connection, NoAnswer};
 use super::http::{Answer, Client};
 
-/// Users, and what has become of their requests so far.
+/// Simulated users and the results of their requests so far.
 pub struct Load {
-    /// Each user calls them in turn.
+    /// Each user calls these addresses in turn.
     addresses: Vec<String>,
-    /// Whether they repeat what they may; see [`Load::that_repeats`].
+    /// Whether users retry when HTTP allows it; see [`Load::that_repeats`].
     repeats: bool,
     repeated: AtomicUsize,
     stop: AtomicBool,
     done: AtomicUsize,
-    /// What went wrong since the last look.
+    /// The failures since the last tally.
     wrong: Mutex<Vec<String>>,
-    /// Each key's last acknowledged value, and the values whose fate is unknown since then.
+    /// Each key's last acknowledged value, and later values whose writes have an unknown outcome.
     acknowledged: Mutex<Vec<(String, Vec<Value>)>>,
 }
 
 impl Load {
-    /// Of users that call this address.
+    /// A load whose users call this address.
     pub fn at(address: &str) -> Self {
         Self::across(vec![address.to_owned()])
     }
 
-    /// Of users that send each request to the next of these addresses.
+    /// A load whose users send each request to the next of these addresses.
     pub fn across(addresses: Vec<String>) -> Self {
         Self {
             addresses,
@@ -45,8 +45,8 @@ impl Load {
         }
     }
 
-    /// Users who repeat a request whose kept connection was closed before the first byte of the
-    /// answer, under the same `Idempotency-Key` if it writes.
+    /// A load whose users retry a request if its reused connection closed before the first byte of
+    /// the answer. A retried write keeps its `Idempotency-Key`.
     pub fn that_repeats(address: &str) -> Self {
         Self {
             repeats: true,
@@ -54,12 +54,12 @@ impl Load {
         }
     }
 
-    /// How many requests were so repeated; each counts once among those that were made.
+    /// The number of retried requests. Each counts once in the total of requests.
     pub fn repeated(&self) -> usize {
         self.repeated.load(Ordering::Relaxed)
     }
 
-    /// Lets them work while this is done, and gives what it gives.
+    /// Runs the users while `act` runs, and returns its result.
     pub fn during<T>(&self, users: usize, act: impl FnOnce() -> T) -> T {
         let stopping = Stop(&self.stop);
         std::thread::scope(|scope| {
@@ -72,7 +72,7 @@ impl Load {
         })
     }
 
-    /// How many requests were made since the last call, and what went wrong with which.
+    /// The number of requests since the last call, and a description of each failure.
     pub fn tally(&self) -> (usize, Vec<String>) {
         let wrong = std::mem::take(&mut *self.wrong.lock().expect("no user failed"));
         (self.done.swap(0, Ordering::Relaxed), wrong)
@@ -95,7 +95,7 @@ impl Load {
         }
     }
 
-    /// One key's life: created, then read and written a few times.
+    /// Creates one key, then reads and writes it several times.
     fn use_key(&self, connections: &mut [Connection], key: &str) {
         if self
             .ask(connections, "POST", key, &json!({"value": 0}))
@@ -119,7 +119,7 @@ impl Load {
         all.push((key.to_owned(), may_hold));
     }
 
-    /// The answer, if it is the one that is due.
+    /// Sends a request. Returns the answer if it is the expected one.
     fn ask(
         &self,
         connections: &mut [Connection],
@@ -161,8 +161,8 @@ impl Load {
         !self.stop.load(Ordering::Relaxed)
     }
 
-    /// Reads every key strictly through a node: what was acknowledged is there, or what was written
-    /// after it with an unknown fate.
+    /// Reads every key through a node in strict mode. Each key must hold its last acknowledged
+    /// value, or a later value whose write had an unknown outcome.
     pub fn check(&self, node: &str) {
         let client = Client::new();
         let all = self.acknowledged.lock().expect("no user failed");
@@ -183,7 +183,7 @@ impl Load {
     }
 }
 
-/// What goes on beside a test stops on every way out.
+/// Sets a stop flag when dropped, so background work stops however the test ends.
 pub struct Stop<'a>(pub &'a AtomicBool);
 
 impl Drop for Stop<'_> {

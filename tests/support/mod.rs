@@ -1,5 +1,5 @@
-//! The only place that starts nodes: real processes on free ports of 127.0.0.1, stopped on every
-//! way out.
+//! The only place that starts nodes. They are real processes on free ports of 127.0.0.1, and are
+//! stopped however the test ends.
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 #![allow(unreachable_pub, reason = "a module of several test binaries")]
 #![allow(
@@ -45,15 +45,15 @@ use process::pause;
 /// How long a cluster may take to become READY on a busy machine.
 const READY_TIME: Duration = Duration::from_mins(1);
 
-/// Some nodes with their data, gone when dropped.
+/// Nodes and their data. Dropping the cluster stops the nodes and removes the data.
 pub struct Cluster {
-    // Before the directory, so that a failed test can still show their logs.
+    // Dropped before the directory, so that a failed test can still show the nodes' logs.
     pub nodes: Vec<Node>,
     pub dir: TempDir,
     extra: Vec<String>,
 }
 
-/// One node: what it was started with, and its process while it runs.
+/// One node: its start options, and its process while it runs.
 pub struct Node {
     pub name: String,
     pub client: String,
@@ -62,21 +62,21 @@ pub struct Node {
     pub data: PathBuf,
     pub seeds: Vec<String>,
     pub extra: Vec<String>,
-    /// What it runs; this build if nobody says otherwise.
+    /// The program to run; this build by default.
     pub program: PathBuf,
-    /// What stands before the program on its command line.
+    /// The words that precede the program on its command line.
     pub before: Vec<String>,
     log: PathBuf,
     child: Option<Child>,
 }
 
 impl Cluster {
-    /// Starts so many nodes together and waits until all are READY.
+    /// Starts this many nodes together and waits until all are READY.
     pub fn start(nodes: usize) -> Self {
         Self::start_with(nodes, &[])
     }
 
-    /// The same with more arguments for every node.
+    /// Like `start`, with extra arguments for every node.
     pub fn start_with(nodes: usize, extra: &[&str]) -> Self {
         let mut cluster = Self::prepare(nodes, extra);
         for node in &mut cluster.nodes {
@@ -106,7 +106,7 @@ impl Cluster {
         cluster
     }
 
-    /// So many nodes that find each other in this Consul; starts nothing.
+    /// Prepares this many nodes that find each other in this Consul. Starts nothing.
     pub fn prepare_in(consul: &consul::Consul, nodes: usize) -> Self {
         let extra = ["--discovery", "consul", "--consul", &consul.address];
         let mut cluster = Self::prepare(nodes, &extra);
@@ -118,7 +118,7 @@ impl Cluster {
         cluster
     }
 
-    /// The same, started and READY.
+    /// Like `prepare_in`, but starts the nodes and waits until they are READY.
     pub fn start_in(consul: &consul::Consul, nodes: usize) -> Self {
         let mut cluster = Self::prepare_in(consul, nodes);
         cluster.spawn_all();
@@ -126,7 +126,7 @@ impl Cluster {
         cluster
     }
 
-    /// One more node that looks for the others in Consul; starts nothing.
+    /// Prepares one more node that finds the others in Consul. Starts nothing.
     pub fn add_in_consul(&mut self) -> &mut Node {
         let node = self.add();
         node.seeds.clear();
@@ -142,7 +142,7 @@ impl Cluster {
         self.nodes.last_mut().expect("just pushed")
     }
 
-    /// One more node, which runs and waits for an operator to take it in; its name.
+    /// Starts one more node, which waits for an operator to commit its join. Returns its name.
     pub fn add_staged(&mut self) -> String {
         let node = self.add();
         node.extra
@@ -150,7 +150,7 @@ impl Cluster {
         node.spawn();
         let name = node.name.clone();
         eventually(READY_TIME, "the new node is staged", || {
-            // Not through the new node, which has no ring yet.
+            // Do not ask the new node, which has no ring yet.
             let old = self.running().find(|n| n.name != name);
             let plan = old.map(|n| n.command_line(&["cluster", "plan", "-o", "json"]));
             plan.is_some_and(|(_, out, _)| out.contains(&format!("join {name}")))
@@ -158,7 +158,7 @@ impl Cluster {
         name
     }
 
-    /// Waits until every running node is READY and they all have the same ring, at rest.
+    /// Waits until all running nodes are READY and have the same ring, with no partition moving.
     pub fn wait_ready(&self) {
         for node in self.nodes.iter().filter(|n| n.child.is_some()) {
             node.wait_ready(READY_TIME);
@@ -189,7 +189,7 @@ impl Cluster {
     }
 }
 
-/// Every test is one of the log as well: each line of each node, as a log store would take it.
+/// Makes every test check the logs too: each line of each node must be valid for a log store.
 impl Drop for Cluster {
     fn drop(&mut self) {
         if thread::panicking() {
@@ -197,7 +197,7 @@ impl Drop for Cluster {
         }
         for node in &self.nodes {
             let text = node.log_text();
-            // What the system, or a node that cannot start, says is no line of the log.
+            // Skip plain text, which comes from the system or from a node that cannot start.
             for line in text.lines().filter(|line| line.starts_with('{')) {
                 let faults = lines::Line::parse(line).map(|line| line.faults());
                 assert_eq!(faults, Ok(Vec::new()), "{}: {line}", node.name);
@@ -266,7 +266,7 @@ impl Node {
         self.child = Some(command.spawn().expect("the node's process"));
     }
 
-    /// SIGKILL, and waits for the end of the process.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().expect("SIGKILL");
@@ -301,7 +301,7 @@ impl Node {
         )
     }
 
-    /// SIGTERM, and waits for the end of the process.
+    /// Sends SIGTERM and waits for the process to exit.
     pub fn stop(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
         self.wait_exit(Duration::from_secs(30))
@@ -327,7 +327,7 @@ impl Node {
         }
     }
 
-    /// Whether the process is there; one that has ended by itself is put away.
+    /// Whether the process is running. Reaps it if it has exited.
     pub fn is_running(&mut self) -> bool {
         let ended = self.child.as_mut().is_some_and(|child| {
             child
@@ -341,12 +341,12 @@ impl Node {
         self.child.is_some()
     }
 
-    /// Whether it was started and not yet seen to end.
+    /// Whether the process was started and no exit has been observed yet.
     pub fn runs(&self) -> bool {
         self.child.is_some()
     }
 
-    /// Runs the program as an operator of this node; gives its exit code and what it printed.
+    /// Runs an operator command against this node. Returns its exit code, stdout and stderr.
     pub fn command_line(&self, args: &[&str]) -> (i32, String, String) {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         command
@@ -358,15 +358,15 @@ impl Node {
         (code, text(&output.stdout), text(&output.stderr))
     }
 
-    /// Has every node that this one knows move so many partitions at once, and so many bytes a
-    /// second, or `none`: with 1 and 1, a move has a middle that lasts.
+    /// Limits transfers on every node that this node knows: partitions at once, and bytes per
+    /// second or `none`. With 1 and 1, a move stays in progress for a long time.
     pub fn limit_transfers(&self, at_once: &str, bytes_s: &str) {
         let limit = ["cluster", "limit", "transfers", at_once, bytes_s];
         let (code, out, err) = self.command_line(&limit);
         assert_eq!(code, 0, "{out}{err}");
     }
 
-    /// How many partitions are moving, as it knows.
+    /// The number of moving partitions, according to this node.
     pub fn moving(&self) -> u64 {
         self.status()["ring"]["moving"].as_u64().expect("a ring")
     }
@@ -400,7 +400,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // The test is over either way; there is nobody left to tell.
+            // The test is over, so an error here cannot be reported.
             drop(child.kill());
             drop(child.wait());
         }
@@ -432,8 +432,8 @@ pub fn copy_tree(from: &Path, to: &Path) {
 /// Ports given to the tests of this process.
 static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
 
-/// An address of this machine that nobody listens on and that nobody else is given: from below the
-/// ports that the system takes for the near ends of connections.
+/// An unused local address that no other test of this process gets. Its port is below the system's
+/// ephemeral range.
 pub fn free_address() -> String {
     let mut given = GIVEN.lock().expect("no test failed in here");
     loop {
@@ -446,7 +446,7 @@ pub fn free_address() -> String {
     }
 }
 
-/// Waits for something to become true; fails loudly when the time is over.
+/// Waits for a condition to become true. Panics on timeout.
 pub fn eventually(time: Duration, what: &str, mut is_true: impl FnMut() -> bool) {
     let deadline = Instant::now() + time;
     while !is_true() {

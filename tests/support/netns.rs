@@ -1,5 +1,5 @@
-//! A cluster whose nodes have network namespaces of their own, joined by a bridge in one more, so
-//! that packets between them can be dropped as a broken switch would: silently. Needs root.
+//! A cluster with one network namespace per node, joined by a bridge in another namespace. Packets
+//! between nodes can be dropped silently, as by a broken switch. Needs root.
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
@@ -11,18 +11,18 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// Networks made by this process, whose tests run side by side.
+/// Counts the networks created by this process, whose tests run in parallel.
 static MADE: AtomicU32 = AtomicU32::new(0);
 
-/// The namespaces of one test, gone when dropped.
+/// The namespaces of one test, removed when dropped.
 pub struct Network {
     name: String,
     nodes: usize,
 }
 
 impl Network {
-    /// Makes a namespace for the clients and one for each node, and moves this thread, and with it
-    /// every process that it starts, into that of the clients.
+    /// Creates a namespace for the clients and one for each node. Moves this thread, and so every
+    /// process that it starts, into the clients' namespace.
     pub fn enter(nodes: usize) -> Self {
         for tool in ["ip", "nft"] {
             let found = Command::new(tool).arg("-V").output().is_ok();
@@ -51,24 +51,24 @@ impl Network {
         network
     }
 
-    /// The command line before a program that runs as this node; nodes count from 0.
+    /// The command prefix that runs a program in this node's namespace. Nodes count from 0.
     pub fn inside(&self, node: usize) -> Vec<String> {
         ["ip", "netns", "exec", &self.of(node)]
             .map(str::to_owned)
             .into()
     }
 
-    /// The namespace itself, for programs that must go on seeing the file systems of this one.
+    /// The path of the node's namespace, for programs that must keep seeing this process's mounts.
     pub fn file(&self, node: usize) -> String {
         format!("/run/netns/{}", self.of(node))
     }
 
-    /// Where the node is reached.
+    /// The node's IP address.
     pub fn address(node: usize) -> String {
         format!("10.213.0.{}", node + 1)
     }
 
-    /// Drops, from now on, what the first of each pair sends to the second, and nothing else.
+    /// From now on, drops exactly the packets from the first node of each pair to the second.
     pub fn drop_packets(&self, pairs: &[(usize, usize)]) {
         for to in 0..self.nodes {
             let from: Vec<String> = (pairs.iter().filter(|(_, t)| *t == to))
@@ -83,7 +83,7 @@ impl Network {
         }
     }
 
-    /// Drops nothing any more.
+    /// Stops dropping packets.
     pub fn heal(&self) {
         self.drop_packets(&[]);
     }
@@ -151,7 +151,7 @@ fn remove_left_over() {
     }
 }
 
-/// Whatever is left after an error here is removed by the next test.
+/// Removes a test's namespaces. If this fails, the next test removes what is left.
 fn remove(test: &str) {
     let names = std::fs::read_dir("/run/netns").into_iter().flatten();
     for name in names.filter_map(|entry| entry.ok()?.file_name().into_string().ok()) {

@@ -1,5 +1,5 @@
-//! Waiting for processes that nobody here is the parent of. This is the one file of the tests that
-//! may sleep: it looks again and again, up to a deadline.
+//! Waits for processes that are not children of the test. This is the only test file that may
+//! sleep, because it polls until a deadline.
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
@@ -27,13 +27,13 @@ pub(crate) fn wait_until_gone(pid: u32, seconds: u32) {
     panic!("process {pid} is still there after {seconds} s");
 }
 
-/// The processes that this one has started, and what each calls itself.
+/// The ids and titles of a process's children.
 pub(crate) fn children(of: u32) -> io::Result<BTreeMap<u32, String>> {
     let all = std::fs::read_dir("/proc")?;
     let pids = all.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
     let named = pids.filter_map(|pid: u32| {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        // After the name, which may hold anything: the state, and who started it.
+        // The name may contain any character. The state and the parent's id follow it.
         let (_, rest) = stat.rsplit_once(") ")?;
         let parent: u32 = rest.split(' ').nth(1)?.parse().ok()?;
         let title = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
@@ -42,7 +42,7 @@ pub(crate) fn children(of: u32) -> io::Result<BTreeMap<u32, String>> {
     Ok(named.collect())
 }
 
-/// Between two looks at another process, which cannot be awaited.
+/// Sleeps between two polls of a process that cannot be awaited.
 pub(crate) fn pause() {
     sleep(LOOK_EVERY);
 }

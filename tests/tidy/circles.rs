@@ -1,5 +1,5 @@
-//! No module imports a sibling that imports it in turn, directly or through others. A module counts
-//! together with all that is below it; it and its own parts may know each other.
+//! Forbids import cycles between sibling modules, direct or indirect. A module includes all its
+//! submodules. A module and its own submodules may import each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ fn module(source: &Source) -> Option<Module<'_>> {
     Some(path.split('/').filter(|part| *part != "mod").collect())
 }
 
-/// The paths that begin with `crate` or `super`, from the crate's root; each of `{a, b}` too.
+/// The paths that begin with `crate` or `super`, resolved from the crate root. Expands `{a, b}`.
 fn paths<'a>(own: &Module<'a>, code: &'a str) -> Vec<Module<'a>> {
     let in_path = |c: char| c.is_alphanumeric() || matches!(c, '_' | ':');
     let starts = code
@@ -41,7 +41,7 @@ fn paths<'a>(own: &Module<'a>, code: &'a str) -> Vec<Module<'a>> {
     out
 }
 
-/// The imports that are part of a circle, or lie between two.
+/// The imports that are part of a cycle or connect two cycles.
 pub(crate) fn circles(sources: &[Source]) -> Vec<String> {
     let mut imports = BTreeMap::new();
     for source in sources {

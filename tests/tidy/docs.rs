@@ -1,5 +1,5 @@
-//! The documents tell the truth: links lead somewhere, flags and codes exist, the example
-//! configuration loads.
+//! Checks the documentation: links resolve, flags and codes exist, and the example configuration
+//! loads.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -38,13 +38,13 @@ fn documents() -> Vec<String> {
     all
 }
 
-/// Where the document's links lead.
+/// The targets of the document's links.
 fn links(text: &str) -> Vec<&str> {
     let ends = text.match_indices("](").map(|(at, _)| &text[at + 2..]);
     ends.filter_map(|rest| rest.split(')').next()).collect()
 }
 
-/// The fragments that a document's headings make, as forges make them.
+/// The URL fragments of a document's headings, as code hosting sites generate them.
 fn anchors(text: &str) -> BTreeSet<String> {
     let headings = text.lines().filter(|line| line.starts_with('#'));
     let anchor = |line: &str| {
@@ -59,7 +59,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
     headings.map(anchor).collect()
 }
 
-/// Links of one document that lead nowhere.
+/// The broken links of one document.
 fn broken_links(path: &str, text: &str) -> Vec<String> {
     let folder = root().join(path).parent().unwrap().to_owned();
     let is_broken = |link: &&str| {
@@ -117,7 +117,7 @@ fn a_link_that_leads_nowhere_is_found() {
     }
 }
 
-/// The long flags that a text names, in any number of words.
+/// The long flags that a text mentions.
 fn flags(text: &str) -> BTreeSet<&str> {
     let is_flag = |c: char| c.is_ascii_lowercase() || c == '-';
     let words = text.split(|c: char| !is_flag(c));
@@ -125,7 +125,7 @@ fn flags(text: &str) -> BTreeSet<&str> {
     flags.collect()
 }
 
-/// What the command says of one of its verbs.
+/// The help text of a subcommand.
 fn help(verb: &[&str]) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     let output = command.args(verb).arg("--help").output().unwrap();
@@ -133,7 +133,7 @@ fn help(verb: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// What the command says of one of its verbs, and of the verbs below that.
+/// The help text of a subcommand and of its own subcommands.
 fn whole_help(verb: String) -> (String, String) {
     let mut text = help(&[&verb]);
     if text.contains("\nCommands:\n") {
@@ -143,7 +143,7 @@ fn whole_help(verb: String) -> (String, String) {
     (verb, text)
 }
 
-/// The verbs, from the command's own help, which lists them by task.
+/// The subcommands, taken from the main help text, which lists them by task.
 fn verbs() -> Vec<String> {
     let help = help(&[]);
     let (tasks, _) = help.split_once("\nOptions:\n").unwrap();
@@ -216,7 +216,7 @@ fn every_metric_is_explained_and_no_other() {
     assert_eq!(rows.collect::<Vec<_>>(), wanted);
 }
 
-/// The example with every line that is commented-out TOML switched on.
+/// The example with all commented-out TOML lines uncommented.
 fn everything(text: &str) -> String {
     let is_key = |line: &str| {
         let rest = line.strip_prefix('#')?;
@@ -327,7 +327,7 @@ fn the_table_of_log_fields_is_that_of_the_code() {
     assert_eq!(table.lines().collect::<Vec<_>>(), rows);
 }
 
-/// The text between the parentheses of every call of these in the sources.
+/// The argument text of every call to one of these names in the source.
 fn calls(source: &str, names: &[&str]) -> Vec<String> {
     let mut calls = Vec::new();
     for name in names {
@@ -353,7 +353,7 @@ fn calls(source: &str, names: &[&str]) -> Vec<String> {
     calls
 }
 
-/// The quoted texts of a call, and what follows each.
+/// The string literals of a call, each with the text that follows it.
 fn quoted(call: &str) -> Vec<(&str, &str)> {
     let mut out = Vec::new();
     let mut rest = call;

@@ -1,9 +1,10 @@
-//! Which room may know which: the table of the design, and its invariants.
+//! Checks imports between rooms (top-level modules) against the architecture's table and
+//! invariants.
 
 use super::source::Source;
 
-/// Every room may know the [`mutant`](quorate::mutant) to be caught: without its feature it is a
-/// constant `false`, so it gives the pure core nothing to read.
+/// Every room may import [`mutant`](quorate::mutant). Without its feature the check for a mutant is
+/// a constant `false`, so the pure core reads no state through it.
 const EVERYWHERE: &str = "mutant";
 
 /// A room, the rooms it may import, and the crates it may not.
@@ -161,7 +162,7 @@ const ACTOR_ROOMS: [&str; 7] = [
 /// The only crates that the pure core may use.
 const DYNAMO_CRATES: [&str; 3] = ["bytes", "fnv", "serde"];
 
-/// What would give the pure core a clock, files, threads or chance.
+/// Names that would give the pure core access to a clock, files, threads or randomness.
 const IMPURE: [&str; 8] = [
     "std::fs",
     "std::net",
@@ -173,7 +174,7 @@ const IMPURE: [&str; 8] = [
     "SystemTime",
 ];
 
-/// Actors of which `http` may not know the structs: it sends messages to recipients.
+/// Actors whose structs `http` may not name. It sends messages to recipients instead.
 const KEEPERS: [&str; 4] = [
     "StoreKeeper",
     "RingKeeper",
@@ -181,7 +182,7 @@ const KEEPERS: [&str; 4] = [
     "WriteCoordinator",
 ];
 
-/// Imports against the table.
+/// The imports that violate the table.
 pub(crate) fn imports(source: &Source, dependencies: &[String]) -> Vec<String> {
     let Some(room) = ROOMS.iter().find(|r| source.room() == Some(r.name)) else {
         return Vec::new();
@@ -218,7 +219,7 @@ pub(crate) fn imports(source: &Source, dependencies: &[String]) -> Vec<String> {
     out
 }
 
-/// Imports of a room of `actors` from one that stands below it in the table.
+/// The imports by a room of `actors` from a later room in the table.
 fn actor_rooms(source: &Source) -> Vec<String> {
     let place = |name: &str| ACTOR_ROOMS.iter().position(|room| *room == name);
     let below = source.path.strip_prefix("src/actors/").unwrap_or("mod.rs");
@@ -238,7 +239,7 @@ fn actor_rooms(source: &Source) -> Vec<String> {
         .collect()
 }
 
-/// Who may write to disk, replace the ring, and know an actor's struct.
+/// Checks which modules write to disk, replace the ring or name an actor's struct.
 pub(crate) fn owners(source: &Source) -> Vec<String> {
     let (path, code) = (source.path.as_str(), source.shipped());
     let mut out = Vec::new();
@@ -259,7 +260,7 @@ pub(crate) fn owners(source: &Source) -> Vec<String> {
     out
 }
 
-/// The word behind each occurrence of a prefix; each of `{a, b}` too.
+/// The word after each occurrence of a prefix. Expands `{a, b}`.
 fn after<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
     let mut out = Vec::new();
     for (at, _) in code.match_indices(prefix) {
@@ -281,7 +282,7 @@ fn word(text: &str) -> &str {
     &text[..end.unwrap_or(text.len())]
 }
 
-/// Whether the code has the path, not as the end of a longer name or path.
+/// Whether the code contains the path, other than as the end of a longer name or path.
 fn uses(code: &str, path: &str) -> bool {
     let mut found = code.match_indices(path);
     found.any(|(at, _)| {
@@ -290,7 +291,7 @@ fn uses(code: &str, path: &str) -> bool {
     })
 }
 
-/// The dependencies' names as code writes them.
+/// The names of the dependencies, as spelled in code.
 pub(crate) fn dependencies(manifest: &str) -> Vec<String> {
     let section = manifest.split("\n[dependencies]\n").nth(1).unwrap_or("");
     let section = section.split("\n[").next().unwrap_or("");

@@ -1,4 +1,5 @@
-//! How large a file and a function may be, what a file is called, and that it says why it exists.
+//! Checks the sizes of files and functions, the names of files, and that each file states its
+//! purpose.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +34,7 @@ pub(crate) fn shape(source: &Source) -> Vec<String> {
     out
 }
 
-/// Types that have the name of another one. Each command has its own `Args` and `Verb`.
+/// Types that share a name. `Args` and `Verb` are exempt, because each command has its own.
 pub(crate) fn namesakes(sources: &[Source]) -> Vec<String> {
     let mut files = BTreeMap::<&str, Vec<&str>>::new();
     for source in sources.iter().filter(|source| source.room().is_some()) {
@@ -66,7 +67,7 @@ fn a_second_type_of_one_name_is_found() {
     );
 }
 
-/// Each function's name, and its lines of code between its outer braces.
+/// Each function's name and the number of code lines in its body.
 fn functions(code: &str) -> Vec<(&str, usize)> {
     let mut out = Vec::new();
     for (at, _) in code.match_indices("fn ") {
@@ -86,7 +87,8 @@ fn functions(code: &str) -> Vec<(&str, usize)> {
     out
 }
 
-/// Between the first brace and its partner; `None` for a declaration without a body.
+/// The text between the first brace and its matching brace; `None` for a declaration without a
+/// body.
 fn body(rest: &str) -> Option<&str> {
     let mut nested = 0_i32;
     let open = rest.char_indices().find(|(_, c)| {

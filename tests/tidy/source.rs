@@ -1,14 +1,14 @@
-//! Source files as the rules see them: with and without comments and strings, and told apart into
-//! what ships and what tests it.
+//! Source files prepared for the rules: with and without comments and strings, and split into
+//! production code and test code.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// One file.
 pub(crate) struct Source {
-    /// From the project's root, with `/`.
+    /// The path from the project's root, separated by `/`.
     pub(crate) path: String,
-    /// As it is.
+    /// The unchanged content.
     pub(crate) text: String,
     /// The same lines, with comments and the insides of strings blanked out.
     pub(crate) code: String,
@@ -17,7 +17,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// A file of this content.
+    /// Creates a source file with this content.
     pub(crate) fn new(path: &str, text: &str) -> Self {
         let code = blank(text);
         let whole = ["tests/", "src/testing/"]
@@ -34,17 +34,17 @@ impl Source {
         }
     }
 
-    /// The code that ships.
+    /// The production code.
     pub(crate) fn shipped(&self) -> &str {
         &self.code[..self.tests]
     }
 
-    /// The code that tests it.
+    /// The test code.
     pub(crate) fn tests(&self) -> &str {
         &self.code[self.tests..]
     }
 
-    /// The directory or file below `src` that it belongs to.
+    /// The directory or file directly below `src` that this file belongs to.
     pub(crate) fn room(&self) -> Option<&str> {
         let below = self.path.strip_prefix("src/")?;
         let first = below.split('/').next()?;
@@ -62,18 +62,19 @@ fn declared(item: &str) -> Option<&str> {
     Some(name.split_once(';').map_or(name, |(name, _)| name))
 }
 
-/// Where the first `#[cfg(test)] mod` with its content begins.
+/// The offset of the first inline `#[cfg(test)] mod`.
 fn test_module(code: &str) -> usize {
     let marks = code.match_indices("#[cfg(test)]");
     let mut starts = marks.filter(|(at, mark)| {
         let rest = code[at + mark.len()..].trim_start();
-        // A declaration at the top of a file does not make tests of what follows it.
+        // A module declaration without a body does not turn the code after it into test code.
         declared(rest).is_some_and(|name| name.contains('{'))
     });
     starts.next().map_or(code.len(), |(at, _)| at)
 }
 
-/// Every Rust file of the project. A module that its parent declares under `#[cfg(test)]` is tests.
+/// Every Rust file of the project. A module that its parent declares under `#[cfg(test)]` counts as
+/// test code.
 pub(crate) fn all() -> Vec<Source> {
     let mut sources = Vec::new();
     for dir in ["src", "tests", "benches"] {
@@ -93,7 +94,7 @@ pub(crate) fn all() -> Vec<Source> {
     sources
 }
 
-/// The files that a source's test modules may be.
+/// The possible file paths of a source's test modules.
 fn test_files(source: &Source) -> Vec<String> {
     let dir = match source.path.strip_suffix("/mod.rs") {
         Some(dir) => dir,
@@ -117,7 +118,7 @@ pub(crate) fn read(path: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// All files below a directory of the root, by their paths from there, sorted.
+/// All files below a directory, as sorted paths relative to the root.
 pub(crate) fn files(root: &Path, dir: &str) -> Vec<String> {
     let mut out = Vec::new();
     let mut open = vec![PathBuf::from(dir)];
@@ -166,7 +167,7 @@ fn blank(text: &str) -> String {
     out
 }
 
-/// How long the inside of a string is.
+/// The length of a string literal's content.
 fn quoted(inside: &str) -> usize {
     let mut escaped = false;
     for (at, c) in inside.char_indices() {
@@ -179,7 +180,7 @@ fn quoted(inside: &str) -> usize {
     inside.len()
 }
 
-/// How much of a raw string is kept, and how much hidden.
+/// How many bytes of a raw string to keep, and how many to blank out.
 fn raw(rest: &str) -> (usize, usize) {
     let hashes = rest[1..].len() - rest[1..].trim_start_matches('#').len();
     let keep = 1 + hashes + 1;
@@ -190,7 +191,7 @@ fn raw(rest: &str) -> (usize, usize) {
     (keep, hide)
 }
 
-/// How long the inside of a character literal is; 0 for a lifetime.
+/// The length of a character literal's content; 0 for a lifetime.
 fn character(inside: &str) -> usize {
     let mut chars = inside.char_indices();
     match chars.next() {

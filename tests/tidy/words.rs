@@ -1,12 +1,12 @@
-//! What is not written: swallowed errors, promises for later, sleeps in tests, and traces of the
-//! machine somebody wrote it on.
+//! Forbids swallowed errors, reminders of unfinished work, sleeps in tests, and paths or hosts
+//! specific to a developer's machine.
 
 use super::source::Source;
 
-/// May wait for a process outside, under a deadline.
+/// Files that may sleep while they wait for an external process, up to a deadline.
 const MAY_SLEEP: [&str; 1] = ["tests/support/process.rs"];
 
-/// In any file of the project, comments included.
+/// Words forbidden in every file of the project, comments included.
 const LATER: [&str; 2] = ["TODO", "FIXME"];
 
 /// Paths of one machine, and hosts that only some networks have.
@@ -20,7 +20,7 @@ const MACHINE: [&str; 7] = [
     "index.crates.io",
 ];
 
-/// In code.
+/// The forbidden constructs in a file's code.
 pub(crate) fn code(source: &Source) -> Vec<String> {
     let mut out = Vec::new();
     let mut ban = |found: bool, what: &str| {
@@ -43,7 +43,7 @@ pub(crate) fn code(source: &Source) -> Vec<String> {
     out
 }
 
-/// Whether a statement ends in `.ok();` and keeps nothing of it.
+/// Whether a statement ends in `.ok();` and discards the result.
 fn drops_a_result(code: &str) -> bool {
     code.match_indices(".ok();").any(|(at, _)| {
         let begin = code[..at].rfind([';', '{', '}']).map_or(0, |n| n + 1);
@@ -52,12 +52,12 @@ fn drops_a_result(code: &str) -> bool {
     })
 }
 
-/// Whether time stands still in these tests, so that a sleep passes at once.
+/// Whether these tests pause the clock, so that a sleep returns at once.
 fn is_paused(tests: &str) -> bool {
     tests.contains("start_paused = true") || tests.contains("time::pause()")
 }
 
-/// In any text.
+/// The forbidden words in any text.
 pub(crate) fn text(path: &str, text: &str) -> Vec<String> {
     let later = LATER.iter().filter(|word| text.contains(**word));
     let later = later.map(|word| format!("{path}: {word}"));

@@ -1,4 +1,5 @@
-//! Members that die while somebody joins or leaves: the change goes on, or says what it waits for.
+//! Members that die while another node joins or leaves. The change continues, or reports what it is
+//! waiting for.
 
 use serde_json::{Value, json};
 
@@ -6,7 +7,7 @@ use super::{TIME, change, commit, members, operator, try_operator};
 use crate::support::keys::{are_there, store, store_these};
 use crate::support::{Cluster, eventually};
 
-/// One dies as it is to pull partitions, in the middle of somebody else's leave.
+/// A receiver dies before it pulls its partitions, while another member is leaving.
 #[test]
 fn a_receiver_that_died_is_shown_counted_and_forgotten_and_the_change_goes_on() {
     let mut cluster = Cluster::start(5);
@@ -57,7 +58,7 @@ fn a_change_gives_nothing_to_a_member_that_does_not_answer() {
     eventually(TIME, "it is known that n3 is away", || {
         operator(&cluster, &["plan"])["spared"] == json!(["n3"])
     });
-    // That is another plan than the one that was shown, though the epoch is the same.
+    // The plan now differs from the one that was shown, although the epoch is the same.
     let epoch = plan["epoch"].to_string();
     for more in [&[][..], &["--dry-run"]] {
         let commit = [&["commit", "--epoch", &epoch], more].concat();
@@ -86,7 +87,8 @@ fn a_change_gives_nothing_to_a_member_that_does_not_answer() {
     are_there(&cluster, &told);
 }
 
-/// Some partitions have one replica left, which a strict read does not trust until others have it, too.
+/// Some partitions have one replica left. A strict read does not trust it until other nodes have a
+/// copy too.
 #[test]
 fn p9_two_members_that_are_gone_at_once_are_forgotten_in_one_change_and_nothing_is_lost() {
     let mut cluster = Cluster::start(5);
@@ -114,8 +116,7 @@ fn p9_two_members_that_are_gone_at_once_are_forgotten_in_one_change_and_nothing_
     are_there(&cluster, &told);
 }
 
-/// The one that leaves keeps something for a member that is dead, and everybody is killed in the
-/// middle.
+/// The leaving node holds hints for a dead member, and all nodes are killed during the move.
 #[test]
 fn a_leave_outlives_a_restart_of_all_and_leaves_its_hints_to_the_other_owners() {
     let mut cluster = Cluster::start(5);
@@ -134,11 +135,11 @@ fn a_leave_outlives_a_restart_of_all_and_leaves_its_hints_to_the_other_owners() 
         cluster.nodes[node].spawn();
     }
     cluster.nodes[0].wait_ready(TIME);
-    // What was limited is so no more.
+    // The restart has reset the transfer limit.
     eventually(TIME, "the move ends without n3", || {
         members(&cluster) == ["n1", "n3", "n4", "n5"]
     });
-    // Who goes waits for nobody: the other owners take what it keeps for n3.
+    // The leaving node does not wait for n3. The other owners take over its hints for n3.
     let status = cluster.nodes[1].wait_exit(TIME);
     let said = cluster.nodes[1].log_text();
     assert!(

@@ -1,5 +1,4 @@
-//! Members that are dead are forgotten or replaced, and come back in vain: they serve nothing and
-//! delete nothing.
+//! Dead members are forgotten or replaced. If they return, they serve nothing and delete nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -13,8 +12,8 @@ use super::{REFUSAL_TIME, change, members, operator, owned_by, under_load};
 use crate::support::keys::{are_there, store};
 use crate::support::{Client, Cluster, Node, copy_tree, eventually};
 
-/// What stands in a data directory, and every record of the store that is in it under this name, byte
-/// for byte. The engine's own files may differ: it tidies up as it opens.
+/// The names in a data directory, and the bytes of every record in the named store. The engine's
+/// own files are not compared, because it cleans them up when it opens.
 fn held(data: &Path, store: &str) -> (BTreeSet<String>, BTreeMap<Vec<u8>, Vec<u8>>) {
     let entries = std::fs::read_dir(data).unwrap();
     let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -28,7 +27,7 @@ fn held(data: &Path, store: &str) -> (BTreeSet<String>, BTreeMap<Vec<u8>, Vec<u8
     (names, records.collect())
 }
 
-/// A node that is no member any more is started, and asked for a key until it ends by itself.
+/// Starts a former member and requests a key from it until it exits.
 fn comes_back_in_vain(node: &mut Node, code: i32, why: &str) {
     node.spawn();
     let (url, has_ended) = (node.url("key0"), AtomicBool::new(false));
@@ -71,7 +70,7 @@ fn a_dead_node_is_forgotten_another_one_replaced_and_both_come_back_in_vain() {
         "a dry run stages nothing"
     );
     under_load(&mut cluster, |cluster, _| {
-        // All others have all that was acknowledged, so there is no loss to accept.
+        // The other nodes have every acknowledged write, so there is no data loss to accept.
         change(cluster, &["forget", "n3"]);
     });
     assert_eq!(members(&cluster), ["n1", "n2", "n4"]);
@@ -88,7 +87,7 @@ fn a_dead_node_is_forgotten_another_one_replaced_and_both_come_back_in_vain() {
     are_there(&cluster, &told);
 }
 
-/// Its partitions come from the others that hold them.
+/// The new node gets its partitions from the other replicas.
 fn a_dead_node_is_replaced(cluster: &mut Cluster) {
     let owned = owned_by(cluster, "n4");
     cluster.nodes[3].kill();

@@ -1,5 +1,5 @@
-//! Members leave, are replaced and forgotten, while clients go on: nothing is lost, and who comes
-//! back is told.
+//! Members leave, are replaced and are forgotten under client load. No data is lost, and a removed
+//! node that returns is told why it is refused.
 
 #![allow(
     clippy::indexing_slicing,
@@ -28,16 +28,16 @@ use serde_json::{Value, json};
 const TIME: Duration = Duration::from_mins(1);
 const REFUSAL_TIME: Duration = Duration::from_secs(10);
 
-/// Clients behind a load balancer that sees only what each node says of itself.
+/// Clients behind a load balancer that sees only the readiness each node reports.
 struct Load {
     /// Every node that the balancer has been told of.
     known: Mutex<Vec<String>>,
-    /// Those that were ready when it looked.
+    /// The nodes that were ready at the last check.
     ready: Mutex<Vec<String>>,
     stop: AtomicBool,
 }
 
-/// How often the balancer looks.
+/// The interval between the balancer's readiness checks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 impl Load {
@@ -72,8 +72,8 @@ impl Load {
         });
     }
 
-    /// As a load balancer does: a node that is not ready leaves it to the next. One that is not there
-    /// is a failure, for whoever leaves says so first.
+    /// Like a load balancer, tries the next node if one is not ready. An unreachable node is a
+    /// failure, because a leaving node first reports that it is not ready.
     fn ask(&self, turn: usize, mut one: impl FnMut(&str) -> Option<Answer>) -> Option<Answer> {
         let urls = self.ready.lock().unwrap().clone();
         let mut last = None;
@@ -88,8 +88,8 @@ impl Load {
         last
     }
 
-    /// Creates and reads until told to stop. Gives what was acknowledged, and how many requests
-    /// there were and failed.
+    /// Creates and reads keys until told to stop. Returns the acknowledged writes, the number of
+    /// requests, and the failures.
     fn run(&self, user: usize) -> (Told, usize, Vec<String>) {
         let client = Client::new();
         let (mut told, mut asked, mut failed): (Told, _, _) = (Vec::new(), 0, Vec::new());
@@ -102,7 +102,7 @@ impl Load {
                 client.try_post(&format!("{url}/v1/{key}"), &body)
             });
             match created {
-                // An attempt before it may have come through.
+                // An earlier attempt may have succeeded.
                 Some(answer)
                     if answer.status == 201 || answer.body.contains(&value.to_string()) =>
                 {
@@ -114,7 +114,7 @@ impl Load {
                 continue;
             };
             asked += 1;
-            // Every other one is answered by owners only, and misses nothing.
+            // Every second read is strict: only owners answer it, and it misses no write.
             let strict = ["", "?mode=strict"][asked / 2 % 2];
             let read = self.ask(asked, |url| {
                 client.try_get(&format!("{url}/v1/{key}{strict}"))
@@ -128,8 +128,8 @@ impl Load {
     }
 }
 
-/// Runs the clients beside something, and checks afterwards that they noticed nothing and that all
-/// they were told is there.
+/// Runs the clients during `act`. Then checks that no request failed and that every acknowledged
+/// write can be read.
 fn under_load(cluster: &mut Cluster, act: impl FnOnce(&mut Cluster, &Load)) {
     let load = Load::on(cluster);
     let results = std::thread::scope(|scope| {
@@ -161,7 +161,7 @@ fn under_load(cluster: &mut Cluster, act: impl FnOnce(&mut Cluster, &Load)) {
     }
 }
 
-/// Asks the first running node's operators' side; gives the JSON.
+/// Runs a `quorate cluster` command against a running node and returns its JSON.
 fn operator(cluster: &Cluster, args: &[&str]) -> Value {
     let (code, out, err) = try_operator(cluster, args);
     assert_eq!(code, 0, "{args:?}: {out}{err}");
@@ -169,13 +169,13 @@ fn operator(cluster: &Cluster, args: &[&str]) -> Value {
 }
 
 fn try_operator(cluster: &Cluster, args: &[&str]) -> (i32, String, String) {
-    // Not the newest, which may be no member yet, nor the oldest, which go first.
+    // Avoid the newest node, which may not be a member yet, and the oldest ones, which leave first.
     let running: Vec<_> = cluster.running().collect();
     let node = running[running.len() - 2];
     node.command_line(&[&["cluster"], args, &["-o", "json", "--timeout", "20"]].concat())
 }
 
-/// Stages what was asked for, commits it as it was shown, and waits until nothing moves.
+/// Stages a change, commits the plan as shown, and waits until no partition moves.
 fn change(cluster: &Cluster, args: &[&str]) {
     let plan = operator(cluster, args);
     assert_eq!(plan["error"], Value::Null, "{plan}");
@@ -243,7 +243,7 @@ fn seed_defect_16_a_node_leaves_under_load_and_every_key_and_sibling_stays() {
     });
     assert_eq!(members(&cluster), ["n1", "n3", "n4"]);
     are_there(&cluster, &told);
-    // Its data is kept, and it is not used again until somebody says so.
+    // The node keeps its data, and refuses to start until an operator lets it rejoin.
     let node = &mut cluster.nodes[1];
     assert!(node.data.join("records-kept-1").exists());
     node.spawn();
@@ -274,7 +274,7 @@ fn seed_defect_16_a_node_leaves_under_load_and_every_key_and_sibling_stays() {
     are_there(&cluster, &told);
 }
 
-/// Through the leaver itself, keys are read, and others created and written again.
+/// Reads, creates and updates keys through the leaving node itself.
 fn serves_while_it_leaves(node: &Node, told: &mut Told) {
     let client = Client::new();
     let leaves = || {
@@ -296,7 +296,7 @@ fn serves_while_it_leaves(node: &Node, told: &mut Told) {
     leaves();
 }
 
-/// Of all five, one after the other.
+/// Replaces all five nodes, one after the other.
 #[test]
 fn five_nodes_are_replaced_one_by_one_under_load_and_nothing_is_lost() {
     let mut cluster = Cluster::start(5);
@@ -387,7 +387,7 @@ fn a_change_whose_new_node_has_died_goes_back() {
     let mut cluster = Cluster::start(3);
     let told = store(&cluster, 300);
     let new = cluster.add_staged();
-    // It is dead before it begins, so nothing can have new owners when it goes back.
+    // The node dies before the move begins, so no partition has new owners at the cancel.
     cluster.nodes[3].kill();
     let plan = operator(&cluster, &["plan"]);
     assert!(commit(&cluster, &plan, &[])["moving"].as_u64() > Some(0));
@@ -398,7 +398,7 @@ fn a_change_whose_new_node_has_died_goes_back() {
     eventually(TIME, "the new node is staged again", || {
         operator(&cluster, &["plan"])["staged"] == json!([format!("join {new}")])
     });
-    // So that it dies in the middle, however small the move is.
+    // Slow the move down, so that the node dies during it however small it is.
     cluster.nodes[3].limit_transfers("1", "1");
     let plan = operator(&cluster, &["plan"]);
     assert_eq!(plan["staged"], json!([format!("join {new}")]));
@@ -412,7 +412,7 @@ fn a_change_whose_new_node_has_died_goes_back() {
     are_there(&cluster, &told);
 }
 
-/// A node of version 0.1.0, with ten keys, made before rings knew of staging and leaving.
+/// A version 0.1.0 node with ten keys. Its ring format has no staged changes or leaving members.
 #[test]
 fn a_data_directory_of_version_0_1_0_goes_on_and_its_node_grows_a_cluster() {
     let mut cluster = Cluster::prepare(1, &[]);

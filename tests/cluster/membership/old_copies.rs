@@ -1,4 +1,5 @@
-//! What a node keeps of partitions that others own now: for how long, and what never comes of it.
+//! Old copies of partitions that other nodes now own: how long a node keeps them, and that they
+//! never restore deleted values.
 
 use std::path::Path;
 
@@ -8,7 +9,7 @@ use super::{REFUSAL_TIME, TIME, change, operator};
 use crate::support::keys::{are_there, store};
 use crate::support::{Client, Cluster, Node, copy_tree, eventually};
 
-/// Of each node, a number of its status.
+/// One number from each node's status.
 fn counts(cluster: &Cluster, pointer: &str) -> Vec<u64> {
     let of = |node: &Node| node.status().pointer(pointer).and_then(Value::as_u64);
     cluster
@@ -53,16 +54,17 @@ fn old_copies_are_kept_for_their_quarantine_and_then_removed() {
     are_there(&cluster, &told);
 }
 
-/// A backup takes the place of a node's data directory.
+/// Replaces a node's data directory with a backup.
 fn restore(node: &mut Node, backup: &Path) {
     std::fs::remove_dir_all(&node.data).unwrap_or_default();
     copy_tree(backup, &node.data);
     node.spawn();
 }
 
-/// Owners forget the deletes while an old owner still has the values; it must not bring them back.
-/// Nor must the backup of a member from before another one joined, which knows neither the deletes
-/// nor the ring, or that of one that has left since, which is refused.
+/// The owners reap the tombstones while an old owner still has the values. The old owner must not
+/// restore them. Two backups must not restore them either. One is a member's backup from before
+/// another node joined, which knows neither the deletes nor the ring. The other belongs to a member
+/// that has since left, and is refused.
 #[test]
 fn p7_what_was_deleted_stays_so_when_an_old_owner_owns_it_again() {
     let mut cluster = Cluster::start_with(4, &["--tombstone-grace", "1"]);
@@ -127,15 +129,15 @@ fn p7_what_was_deleted_stays_so_when_an_old_owner_owns_it_again() {
         let read = client.get(&cluster.nodes[i % 4].url(key));
         assert_eq!(read.values(), [json!(i)], "{key}: {read:?}");
     }
-    // Three owners have each of the later ones.
+    // Each key that was written later has three owners.
     eventually(TIME, "no deleted value is left but in old copies", || {
         let kept = kept(&cluster);
         counts(&cluster, "/keys").iter().sum::<u64>() == kept + 3 * written.len() as u64
     });
 }
 
-/// It was away when it was taken out, and what it keeps for others has been deleted since, and
-/// forgotten by everybody.
+/// The node was down when it was removed. The keys in its hints have since been deleted, and all
+/// nodes have reaped the tombstones.
 #[test]
 fn p7_a_node_that_comes_back_after_it_was_taken_out_hands_no_old_hints_over() {
     let mut cluster = Cluster::start_with(4, &["--tombstone-grace", "1"]);

@@ -1,12 +1,12 @@
-//! Two operators at once.
+//! Two operators who change the cluster concurrently.
 
 use serde_json::{Value, json};
 
 use super::{TIME, commit, operator, owned_by};
 use crate::support::{Cluster, eventually};
 
-/// They commit the same epoch, and do not want the same of it: one is heard, the other is told what
-/// is so now.
+/// The operators commit different changes for the same epoch. One succeeds, and the other is shown
+/// the current state.
 #[test]
 fn of_two_operators_who_commit_at_once_one_gets_the_epoch() {
     let cluster = Cluster::start(4);
@@ -30,7 +30,7 @@ fn of_two_operators_who_commit_at_once_one_gets_the_epoch() {
     let none_agreed = both.iter().any(|(_, _, err)| err.contains("not_agreed"));
     assert!(heard == 1 || heard == 0 && none_agreed, "{both:?}");
     for (code, out, err) in both.iter().filter(|(_, out, _)| !is_heard(out)) {
-        // If the other's ring had come by then, the epoch was made already.
+        // If the other operator's ring had already arrived, the epoch was already committed.
         let late = *code == 0 && out.contains("\"changed\":false");
         let told = *code == 1 && err.contains("look at the plan again");
         let shown = err.contains("nothing is staged") || err.contains("weight n3 2");
@@ -53,7 +53,7 @@ fn of_two_operators_who_commit_at_once_one_gets_the_epoch() {
     assert_eq!(weights, [json!(1), json!(1), json!(2), json!(1)]);
 }
 
-/// The move that the first has begun gives something to the member that the second wants spared.
+/// The first commit starts a move to a member that the second commit excludes with `--without`.
 #[test]
 fn an_operator_who_is_late_is_told_if_the_commit_was_another_one() {
     let cluster = Cluster::start(4);
@@ -91,7 +91,7 @@ fn an_operator_who_is_late_is_told_if_the_commit_was_another_one() {
     assert_eq!(operator(&cluster, &freed)["moving"], 0);
 }
 
-/// Of four, with three replicas of everything: one of each is to be there.
+/// With four members and three replicas, the new zone must get one replica of every partition.
 pub(super) fn a_member_is_given_a_zone_of_its_own(cluster: &Cluster) {
     let held = owned_by(cluster, "n1").len();
     let plan = operator(cluster, &["zone", "n1", "cellar"]);

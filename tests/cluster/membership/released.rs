@@ -1,6 +1,6 @@
-//! What the first release has written is whole in every later one. The archive, which
-//! `tests/golden/cluster.sh` made, holds the data directories of three of its nodes: records and
-//! deletes in tables, others in journals alone, and hints for `n3`.
+//! Every later release must read all data that the first release wrote. The archive, made by
+//! `tests/golden/cluster.sh`, holds the data directories of three nodes of that release. They
+//! contain records and deletes in tables, others only in journals, and hints for `n3`.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -14,9 +14,9 @@ const ARCHIVE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/tests/golden/cluster-0.1.0.tgz"
 );
-/// The numbers of its keys.
+/// The number of keys in the archive.
 const KEYS: usize = 120;
-/// Whose clock the archive has, as a client was given it.
+/// The key whose clock the archive holds, as it was returned to a client.
 const WITH_CLOCK: &str = "key1";
 
 /// Which keys were deleted.
@@ -24,7 +24,7 @@ fn is_deleted(key: usize) -> bool {
     key.is_multiple_of(7)
 }
 
-/// What is left, as `keys::store` writes it: every tenth in conflict.
+/// The remaining keys, as `keys::store` writes them: every tenth has siblings.
 fn left() -> Told {
     let values = |i: usize| match i % 10 {
         0 => vec![format!("a{i}"), format!("b{i}")],

@@ -1,4 +1,4 @@
-//! A member that requests are steered round: at once, and nothing moves.
+//! Steering requests away from a member takes effect at once and moves no partitions.
 
 use serde_json::{Value, json};
 
@@ -41,7 +41,7 @@ fn requests_are_steered_round_a_member_and_to_it_again() {
             reachable(node).contains(&("n2".to_owned(), false))
         });
     }
-    // It misses what is written, and a read that takes long may ask it all the same.
+    // The avoided member misses writes, although a slow read may still ask it.
     let client = Client::new();
     for i in 0..60 {
         let node = [0, 2, 3].map(|place| &cluster.nodes[place])[i % 3];

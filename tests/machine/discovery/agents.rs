@@ -1,4 +1,4 @@
-//! A Consul agent beside the server, as there is one on every machine.
+//! A Consul client agent in addition to the server, as every machine runs in a deployment.
 
 use std::process::{Child, Command, Stdio};
 
@@ -21,7 +21,7 @@ fn port(address: &str) -> &str {
     address.rsplit_once(':').unwrap().1
 }
 
-/// With an empty directory, and so with a new id.
+/// Starts the agent with an empty directory, which gives it a new id.
 fn run(address: &str, gossip: &str, server: &Consul) -> (Child, TempDir) {
     let data = tempfile::tempdir().unwrap();
     let mut command = Command::new(tool("consul"));
@@ -51,7 +51,7 @@ impl Agent {
         }
     }
 
-    /// At once, before the server misses it.
+    /// Restarts the agent immediately, before the server notices that it is gone.
     fn is_killed_and_started_again(&mut self, server: &Consul) {
         self.process.kill().unwrap();
         self.process.wait().unwrap();
@@ -83,7 +83,7 @@ fn a_node_is_registered_again_after_its_agent_has_lost_its_data() {
     consul.unwrap().clone_from(&agent.address);
     node.spawn();
     node.wait_ready(SOON);
-    // The catalogue names the agent that it believes.
+    // The catalogue shows the id of the agent that it currently accepts.
     let is_known_by = |agent: &Agent| {
         let entries = server.get("/v1/health/service/quorate?passing");
         entries[0]["Node"]["ID"] == agent.id()

@@ -1,5 +1,5 @@
-//! Nodes that are known by name, and a name server that falls silent. The nodes see files of their
-//! own instead of `/etc/hosts` and `/etc/resolv.conf`; the name server is one of the test.
+//! Nodes that are addressed by name, and a name server that stops answering. The test runs the name
+//! server, and gives the nodes their own `/etc/hosts` and `/etc/resolv.conf`.
 
 use std::fs::Permissions;
 use std::io;
@@ -20,10 +20,10 @@ use crate::support::{Client, Cluster, Node, eventually};
 const SERVER: &str = "127.0.0.53";
 /// Two nodes have names that need no server.
 const HOSTS: &str = "127.0.0.1 localhost n1.test n2.test\n";
-/// Long enough for what hangs in the system's look-up to give up, and to be tried again.
+/// Long enough for a hanging system lookup to time out and be retried.
 const ANSWERED_AGAIN: Duration = Duration::from_mins(1);
 
-/// Says of every name that it is this machine, unless it is silent.
+/// Resolves every name to this machine, unless `is_silent` is set.
 fn answer_names(socket: &UdpSocket, is_silent: &AtomicBool, is_over: &AtomicBool) {
     const ADDRESS: [u8; 2] = [0, 1];
     let mut question = [0; 512];
@@ -48,7 +48,7 @@ fn answer_names(socket: &UdpSocket, is_silent: &AtomicBool, is_over: &AtomicBool
     }
 }
 
-/// What stands before a program that is to see these files.
+/// The command prefix that makes a program see these files.
 fn seeing(dir: &Path) -> Vec<String> {
     std::fs::write(dir.join("hosts"), HOSTS).unwrap();
     std::fs::write(dir.join("resolv.conf"), format!("nameserver {SERVER}\n")).unwrap();
@@ -110,7 +110,7 @@ fn p13_a_silent_name_server_costs_no_request_and_the_last_known_addresses_stay_i
         cluster.nodes[1].wait_ready(SOON);
         two_nodes_serve(&cluster);
 
-        // Of the two others only the first has looked it up before.
+        // Of the other two nodes, only the first has resolved this node's name before.
         cluster.nodes[2].spawn();
         cluster.nodes[2].wait_ready(SOON);
         eventually(SOON, "the last known address is used", || {
