@@ -21,24 +21,25 @@ const SIZES: [(u8, usize); 5] = [
 /// For the engine's last merges, and again for the measurement of an idle cluster.
 const REST: Duration = Duration::from_secs(10);
 
+const MIXED: Load = Load { op: "mixed", ..PUT };
+/// Few operations share a message or a sync at this rate, whatever the number of nodes.
+const PACED: Load = Load {
+    rate: Some(1000),
+    ..MIXED
+};
+
 /// One cluster after the other, under half reads and half writes.
 pub(crate) fn measure(plan: &Plan, dir: &Path, processes: &Processes) -> Outcome<String> {
     let mut out = String::from(
-        "| nodes | keys | ops/s | p99 ms | CPU-s/1000 | failed | idle node, % of a core | MiB |\n\
-         |---|---|---|---|---|---|---|---|\n",
+        "| nodes | keys | ops/s | p99 ms | CPU-s/1000 | the same at 1000 ops/s | failed \
+         | idle node, % of a core | MiB |\n\
+         |---|---|---|---|---|---|---|---|---|\n",
     );
     for (nodes, keys) in SIZES {
         let dir = dir.join(format!("{nodes}-{keys}"));
         let cluster = systems::cluster(processes, &dir, &plan.quorate, nodes.into(), &[])?;
-        let busy = cell(
-            plan,
-            &cluster,
-            Load {
-                op: "mixed",
-                keys,
-                ..PUT
-            },
-        )?;
+        let busy = cell(plan, &cluster, Load { keys, ..MIXED })?;
+        let paced = cell(plan, &cluster, PACED)?;
         sleep(REST);
         let before = cpu_seconds(&cluster.ids)?;
         sleep(REST);
@@ -46,8 +47,12 @@ pub(crate) fn measure(plan: &Plan, dir: &Path, processes: &Processes) -> Outcome
         let (idle, mib) = (100.0 * idle, largest_rss(&cluster.ids)?);
         writeln!(
             out,
-            "| {nodes} | {keys} | {:.0} | {:.1} | {:.3} | {} | {idle:.1} | {mib:.0} |",
-            busy.per_second, busy.p99_ms, busy.cpu_per_1000, busy.failed
+            "| {nodes} | {keys} | {:.0} | {:.1} | {:.3} | {:.3} | {} | {idle:.1} | {mib:.0} |",
+            busy.per_second,
+            busy.p99_ms,
+            busy.cpu_per_1000,
+            paced.cpu_per_1000,
+            busy.failed + paced.failed
         )?;
         processes.kill_all();
     }
