@@ -7,7 +7,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 const MILLIS_PER_DAY: u64 = 86_400_000;
 
-/// The present, for measuring how long something took.
+/// The monotonic time, for measuring durations.
 #[must_use]
 #[expect(
     clippy::disallowed_methods,
@@ -17,14 +17,14 @@ pub fn monotonic() -> Instant {
     Instant::now()
 }
 
-/// The present, for stamps. A clock set before 1970 reads as 1970.
+/// The wall-clock time. A clock set before 1970 reads as 1970.
 #[expect(clippy::disallowed_methods, reason = "the one door to the wall clock")]
 pub fn stamp() -> Stamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     Stamp(since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX)))
 }
 
-/// A text is no moment as it is shown here.
+/// The text is not a timestamp in the format of [`Stamp`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not a moment like 2025-01-01T00:00:00.000Z")]
 pub struct NotAStamp;
@@ -55,7 +55,7 @@ impl FromStr for Stamp {
         let mut next = || numbers.next().and_then(Result::ok).ok_or(NotAStamp);
         let (year, month, day): (u64, u64, u64) = (next()?, next()?, next()?);
         let (hour, minute, second, milli) = (next()?, next()?, next()?, next()?);
-        // Counted up from the year's first day, which never takes long.
+        // Search from the start of the year, which takes few steps.
         let since = year.checked_sub(1970).filter(|_| year <= 9999);
         let since = since.ok_or(NotAStamp)?;
         let mut days = since * 365..since * 365 + since / 4 + 367;
@@ -79,7 +79,7 @@ impl FromStr for Stamp {
 }
 
 /// Year, month and day of a day counted from 1970-01-01. Years begin in March here, so that the
-/// leap day is a year's last; the months' lengths then follow one straight line.
+/// leap day is a year's last; the months' lengths then follow a linear formula.
 fn civil(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468;
     let (era, day_of_era) = (days / 146_097, days % 146_097);

@@ -1,4 +1,4 @@
-//! Every bound of a node in one place, as `/status` shows them.
+//! All limits of a node, as `/status` shows them.
 
 use std::time::Duration;
 
@@ -11,27 +11,28 @@ use crate::wire::clock::MAX_TOKEN_BYTES;
 /// The allowance in a request body for field names, braces and white space.
 const BODY_SLACK_BYTES: usize = 4 * 1024;
 
-/// Live siblings from which a write is worth a warning in the log.
+/// A write that leaves this many live siblings logs a warning.
 pub const SIBLINGS_WARN: usize = 25;
 
-/// Live siblings beyond which a write that adds one is refused; repair and moves still pass.
+/// A write that adds a live sibling beyond this number is refused. Repair and transfers are exempt.
 pub const SIBLINGS_MAX: usize = 100;
 
-/// Bytes that the live values of a key may have together by a write that adds to them; repair and
-/// moves still pass. Each write of a key sends and stores all its values, and those of other keys wait
-/// meanwhile: at this bound some four times as long as for one value of the longest kind.
+/// The limit on the total size of a key's live values, for a write that adds to them. Repair and
+/// transfers are exempt. Each write sends and stores all values of its key, and writes of other
+/// keys wait meanwhile. At this limit they wait about four times as long as for one value of the
+/// largest size.
 pub const SIBLINGS_BYTES: usize = 4 * VALUE_BYTES;
 
 /// Longest value, as raw JSON.
 const VALUE_BYTES: usize = 1024 * 1024;
 
-/// Client operations that a node works on at once, unless the operator says otherwise.
+/// The default limit of concurrent client operations.
 pub const IN_FLIGHT: u32 = 1024;
 
 /// Most lines in one request of an import.
 pub const IMPORT_LINES: usize = 1000;
 
-/// How many of them are written at the same time. Each counts as a client operation.
+/// The most lines of an import that are written concurrently. Each counts as a client operation.
 pub const IMPORT_AT_ONCE: usize = 128;
 
 /// The default size limit of a node's hints.
@@ -52,44 +53,44 @@ pub const MAX_REPLY_BYTES: usize = 16 * 1024 * 1024;
 /// Operations of one kind that may wait for one peer on one worker; beyond it they are refused.
 pub const MAX_PEER_QUEUE: usize = 2048;
 
-/// For how long nothing may have happened to any member until a delete is forgotten, unless the
-/// operator says otherwise.
+/// The default time for which all members must be steady before a tombstone is removed.
 pub const TOMBSTONE_GRACE_SECONDS: u32 = 600;
-/// For how many seconds a copy is kept of a partition that others own now.
+/// The default time for which a retired partition is kept.
 pub const QUARANTINE_SECONDS: u32 = 24 * 60 * 60;
 
-/// Bytes that these may hold; a single longer operation may wait alone.
+/// The size limit of a queue of [`MAX_PEER_QUEUE`]. A single larger operation may wait alone.
 pub const MAX_PEER_QUEUE_BYTES: usize = 16 * 1024 * 1024;
 
-/// Batches of one kind that one worker has out to one peer, if all but the last are stuck.
+/// The most batches of one kind in flight from one worker to one peer. It is reached only if all
+/// but the last are stuck.
 pub const MAX_PEER_FLIGHTS: usize = 4;
 
-/// Bytes of log lines that may wait to be written; what does not fit is lost, and counted.
+/// Bytes of log lines that may wait to be written; further lines are dropped and counted.
 pub const LOG_QUEUE_BYTES: usize = 4 * 1024 * 1024;
 
 /// File descriptors of a worker: its own, some connections to peers, and connections accepted
 /// before an eviction.
 const FILES_OF_A_WORKER: usize = 16;
 
-/// Files of the storage engine's tables that stay open, if the process may open enough.
+/// The most table files that the engine keeps open, if the limit of open files allows it.
 const OPEN_TABLES: usize = 900;
 
-/// The bounds; durations are shown in milliseconds.
+/// The limits. Durations are shown in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Limits {
     /// Longest key, after percent-decoding.
     pub key_bytes: usize,
     /// Longest value, as raw JSON.
     pub value_bytes: usize,
-    /// Longest clock token that is looked at.
+    /// Longest clock token that is accepted.
     pub clock_bytes: usize,
     /// Deepest nesting of a request body.
     pub body_depth: usize,
-    /// Live siblings from which a write is worth a warning.
+    /// The number of live siblings at which a write logs a warning.
     pub siblings_warn: usize,
     /// Live siblings beyond which a write that adds one is refused.
     pub siblings_max: usize,
-    /// Bytes that live siblings may have together by a write that adds to them.
+    /// The limit on the total size of live siblings, for a write that adds to them.
     pub siblings_bytes: usize,
     /// Bytes of hints a node keeps for others; beyond it they are refused.
     pub hint_bytes: u64,
@@ -121,10 +122,10 @@ pub struct Limits {
     /// For how long an idle connection stays open between requests.
     #[serde(rename = "keep_alive_ms", serialize_with = "millis")]
     pub keep_alive: Duration,
-    /// For how long nothing may have happened to any member until a delete is forgotten.
+    /// How long all members must be steady before a tombstone is removed.
     #[serde(rename = "tombstone_grace_ms", serialize_with = "millis")]
     pub tombstone_grace: Duration,
-    /// For how long a copy is kept of a partition that others own now.
+    /// How long a retired partition is kept.
     #[serde(rename = "quarantine_ms", serialize_with = "millis")]
     pub quarantine: Duration,
     /// For how long a connection that is being closed may still drain.
@@ -182,8 +183,8 @@ impl Limits {
     }
 }
 
-/// How many files, connections among them, this process may have open: as many as the operating
-/// system lets it ask for.
+/// Raises the limit of open files to the allowed maximum, and returns it. Connections count as
+/// files.
 pub fn open_files() -> usize {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {

@@ -18,32 +18,33 @@ use std::path::PathBuf;
 
 use slog::{Drain, Level, Logger, Never, OwnedKVList, Record, o};
 
-pub use self::control::{LevelName, LogControl};
+pub use self::control::LogControl;
 pub use self::fields::{FIELDS, Field, FieldKind};
 
 use self::queue::Queue;
 use self::text::{Text, text};
+pub use crate::config::LogLevel;
 use crate::config::{Config, LogFormat};
 
-/// Why there is no log.
+/// Why logging could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// The log file cannot be opened.
     #[error("--log-file {}: {source}", path.display())]
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// Standard output or standard error cannot be used, or there is no thread to write with.
+    /// Standard output or standard error cannot be used, or the writer thread cannot start.
     #[error("cannot log: {0}")]
     Console(#[from] io::Error),
 }
 
-/// The node's root logger, as configured, and the handle on it.
+/// Starts logging. Returns the root logger and its control handle.
 pub fn start(config: &Config) -> Result<(Logger, LogControl), LogError> {
-    let mut drain = Outlets {
+    let mut drain = Outputs {
         control: LogControl::nowhere(),
         json: Vec::new(),
         tail: json::tail(config.name.as_str()),
@@ -88,8 +89,8 @@ fn console(name: &str, stream: BorrowedFd<'_>) -> io::Result<Queue> {
     Queue::start(name, File::from(stream.try_clone_to_owned()?))
 }
 
-/// Where lines go.
-struct Outlets {
+/// The destinations of log lines.
+struct Outputs {
     control: LogControl,
     json: Vec<Queue>,
     /// The common end of every JSON line.
@@ -97,7 +98,7 @@ struct Outlets {
     text: Option<Text<Queue>>,
 }
 
-impl Drain for Outlets {
+impl Drain for Outputs {
     type Ok = ();
     type Err = Never;
 
@@ -107,12 +108,12 @@ impl Drain for Outlets {
         }
         let push = |line: &[u8]| self.json.iter().for_each(|queue| queue.push(line));
         if !self.json.is_empty() && !json::with_line(record, values, &self.tail, push) {
-            self.control.lose();
+            self.control.count_lost();
         }
         if let Some(text) = &self.text
             && text.log(record, values).is_err()
         {
-            self.control.lose();
+            self.control.count_lost();
         }
         if record.level() == Level::Critical {
             self.control.flush();

@@ -1,4 +1,4 @@
-//! Text that people write, as their editors save it, and as URLs have it.
+//! Text encodings: UTF-8 files, percent-encoding and hexadecimal.
 
 use std::io;
 use std::path::Path;
@@ -6,15 +6,15 @@ use std::path::Path;
 /// Reads a text file.
 ///
 /// # Errors
-/// As [`decoded`], and what the system says.
+/// Those of [`decoded`], and I/O errors.
 pub(crate) fn read(path: &Path) -> io::Result<String> {
     decoded(&std::fs::read(path)?)
 }
 
-/// UTF-8, without its byte order mark.
+/// Decodes UTF-8, and removes a byte order mark.
 ///
 /// # Errors
-/// When it is in another encoding: says which, if that shows, and otherwise in which line.
+/// If the text is not UTF-8. The error names the encoding if it is known, or else the line.
 pub(crate) fn decoded(bytes: &[u8]) -> io::Result<String> {
     let bytes = without_mark(bytes)?;
     let text = std::str::from_utf8(bytes).map_err(|error| {
@@ -41,8 +41,7 @@ fn invalid(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-/// The bytes behind a text, or `None` if a `%` is not followed by two hex digits. A `+` stands for
-/// itself.
+/// Decodes percent escapes; `None` if a `%` is not followed by two hex digits. A `+` stays a `+`.
 pub(crate) fn percent_decoded(text: &str) -> Option<Vec<u8>> {
     let mut bytes = text.bytes();
     let mut out = Vec::with_capacity(text.len());
@@ -56,14 +55,14 @@ pub(crate) fn percent_decoded(text: &str) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Two digits for each byte.
+/// Formats each byte as two hex digits.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
     let digits = digits.map(|digit| char::from_digit(digit.into(), 16));
     digits.map(Option::unwrap_or_default).collect()
 }
 
-/// The sixteen digits of a number, without an allocation.
+/// Formats a number as sixteen hex digits, without an allocation.
 pub(crate) fn hex_digits(number: u64) -> [u8; 16] {
     std::array::from_fn(|at| {
         let digit = (number >> (60 - 4 * at) & 15) as u8;
@@ -71,7 +70,7 @@ pub(crate) fn hex_digits(number: u64) -> [u8; 16] {
     })
 }
 
-/// Bytes as a part of a URL: all but letters, digits, `-._~` and these others are percent-encoded.
+/// Percent-encodes all bytes except letters, digits, `-._~` and `others`.
 pub(crate) fn percent_encoded(bytes: &[u8], others: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len());
     for byte in bytes {

@@ -21,7 +21,7 @@ use crate::text::percent_decoded;
 /// The permission that a path requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
-    /// None: it reveals nothing private.
+    /// No permission: the path reveals nothing private.
     Nothing,
     /// This grant.
     Has(Grant),
@@ -33,11 +33,11 @@ pub(super) enum Need {
     ForKeyInQuery,
 }
 
-/// Paths. One that ends with a slash covers everything below it.
+/// The permission for each path. A path that ends with a slash covers all paths below it.
 type Table = [(&'static str, Need)];
 
-/// The clients' listener.
-pub(super) const OF_CLIENTS: &Table = &[
+/// The paths of the client listener.
+pub(super) const CLIENT_PATHS: &Table = &[
     ("/v1/", Need::ForKey),
     ("/kv/", Need::ForKey),
     ("/livez", Need::Nothing),
@@ -45,8 +45,8 @@ pub(super) const OF_CLIENTS: &Table = &[
     ("/openapi.json", Need::Nothing),
 ];
 
-/// The operators' listener.
-pub(super) const OF_OPERATORS: &Table = &[
+/// The paths of the admin listener.
+pub(super) const ADMIN_PATHS: &Table = &[
     ("/v1/", Need::ForKey),
     ("/kv/", Need::ForKey),
     ("/replica/", Need::ForKey),
@@ -69,20 +69,20 @@ pub(super) const OF_OPERATORS: &Table = &[
 /// The access rules of a listener.
 #[derive(Debug, Clone)]
 pub struct Access {
-    /// `None` if everybody may do everything.
+    /// The accepted tokens. `None` allows every request.
     pub tokens: Option<Arc<Watched<Tokens>>>,
-    /// Its callers.
+    /// The callers that the listener serves.
     pub audience: Audience,
-    /// Where others reach it, and further names for it, in lower case.
+    /// The listener's advertised address and its other host names, in lower case.
     pub hosts: Vec<String>,
 }
 
 /// The callers that a listener serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Audience {
-    /// Clients, that may come from anywhere.
+    /// Clients from any host.
     Clients,
-    /// Clients of this machine.
+    /// Clients on this machine.
     LocalClients,
     /// Operators.
     Operators,
@@ -93,15 +93,15 @@ impl Access {
     pub(super) fn check(&self, request: &HttpRequest) -> Result<(), ApiError> {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         let table = match self.audience {
-            Audience::Clients | Audience::LocalClients => OF_CLIENTS,
-            Audience::Operators => OF_OPERATORS,
+            Audience::Clients | Audience::LocalClients => CLIENT_PATHS,
+            Audience::Operators => ADMIN_PATHS,
         };
         let path = request.uri().path();
         let need = needed(table, path);
         if need == Some(Need::Nothing) {
             return Ok(());
         }
-        self.check_page(request, is_read)?;
+        self.check_origin(request, is_read)?;
         let Some(tokens) = &self.tokens else {
             return Ok(());
         };
@@ -134,7 +134,8 @@ impl Access {
 
     fn unauthorized(&self) -> ApiError {
         match self.audience {
-            // A page that asks for data would have the browser ask for a password.
+            // Offering Basic would make the browser prompt for a password when the console loads
+            // data.
             Audience::Operators => ApiError::unauthorized("Bearer"),
             Audience::Clients | Audience::LocalClients => {
                 ApiError::unauthorized("Bearer, Basic realm=\"quorate\"")
@@ -142,7 +143,7 @@ impl Access {
         }
     }
 
-    fn check_page(&self, request: &HttpRequest, is_read: bool) -> Result<(), ApiError> {
+    fn check_origin(&self, request: &HttpRequest, is_read: bool) -> Result<(), ApiError> {
         let host = text(request, header::HOST);
         let is_foreign = |host: &str| !self.is_ours(host);
         let from_browser = || request.headers().contains_key("sec-fetch-site");
@@ -154,7 +155,7 @@ impl Access {
         if is_exposed && self.tokens.is_none() && host.is_some_and(is_foreign) {
             return Err(Code::OriginRefused.into());
         }
-        // Browsers say from which page a change comes; other clients say nothing.
+        // Browsers send the origin of a page that makes a change. Other clients send none.
         let origin = text(request, header::ORIGIN).filter(|_| !is_read);
         let Some(origin) = origin.filter(|_| self.audience == Audience::Operators) else {
             return Ok(());
@@ -165,7 +166,7 @@ impl Access {
         }
     }
 
-    /// Whether no foreign page can make this point here: a number, or a name that is known to.
+    /// Whether the host is safe from DNS rebinding: an IP address, or a known name of this node.
     fn is_ours(&self, host: &str) -> bool {
         let host = without_port(host);
         let literal = host.trim_start_matches('[').trim_end_matches(']');
@@ -178,15 +179,15 @@ impl Access {
     }
 }
 
-/// The caller of a request that has passed, if it had to show a token.
+/// The caller of an authorized request, if the request needed a token.
 pub(super) fn caller_of(request: &HttpRequest) -> Option<Arc<Caller>> {
     request.extensions().get::<Arc<Caller>>().cloned()
 }
 
 fn needed(table: &Table, path: &str) -> Option<Need> {
-    let is_it =
+    let covers =
         |row: &str| path == row || row.len() > 1 && row.ends_with('/') && path.starts_with(row);
-    let row = table.iter().find(|(row, _)| is_it(row));
+    let row = table.iter().find(|(row, _)| covers(row));
     row.map(|(_, need)| *need)
 }
 

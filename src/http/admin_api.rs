@@ -1,4 +1,4 @@
-//! The admin listener: what operators ask. Loopback, or behind a token.
+//! The admin listener, for operators. It listens on loopback or requires a token.
 
 mod api;
 mod cluster;

@@ -1,5 +1,5 @@
-//! Answers in JSON. The values of clients are copied as they were written, so what holds them is
-//! put together from bytes and never parsed.
+//! JSON answers. Clients' values are returned exactly as written, so an answer that contains them
+//! is assembled from bytes without parsing them.
 
 use std::fmt::Write;
 
@@ -21,7 +21,7 @@ pub(super) const ACKS: &str = "x-quorate-acks";
 pub(super) struct Object(Vec<u8>);
 
 impl Default for Object {
-    /// With room for a clock and a short value.
+    /// Reserves space for a clock and a short value.
     fn default() -> Self {
         Self(Vec::with_capacity(512))
     }
@@ -48,7 +48,7 @@ impl Object {
         self
     }
 
-    /// Adds `value`: the live values of a record, and until when they last.
+    /// Adds `value` and `expires` for the live values of a record.
     pub(super) fn with_values(mut self, state: &State) -> Self {
         let live = state.live();
         self.name("value");
@@ -65,7 +65,7 @@ impl Object {
         self.with_expiries(live.iter().map(|(sibling, _)| sibling.body.expires()))
     }
 
-    /// Adds `expires`: until when each of the values lasts, if not all of them stay.
+    /// Adds `expires`, the expiry time of each value, if any value has one.
     pub(super) fn with_expiries(
         mut self,
         expiries: impl Iterator<Item = Option<u64>> + Clone,
@@ -115,7 +115,7 @@ impl Object {
     }
 }
 
-/// Any answer that holds no values of clients, on a line.
+/// Answers with one line of JSON. Not for answers that contain clients' values.
 pub(super) fn line(answer: &impl Serialize) -> HttpResponse {
     match serde_json::to_vec(answer) {
         Ok(mut body) => {
@@ -141,7 +141,7 @@ pub(super) fn acks_text(acks: Acks) -> String {
     }
 }
 
-/// The header that names the values of an answer.
+/// The `ETag` header, which identifies the values of an answer.
 pub(super) fn etag(tag: u64) -> (HeaderName, String) {
     (ETAG, format!("\"{tag:016x}\""))
 }

@@ -1,5 +1,5 @@
-//! The table of errors: what each is called, its status and its text. An error becomes an answer
-//! here, and nowhere else.
+//! The table of errors, with the code, status and message of each. Only this module turns an error
+//! into an answer.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -16,7 +16,7 @@ use crate::actors::view::life_view::GoingDown;
 use crate::dynamo::quorum::Acks;
 use crate::dynamo::version::State;
 
-/// Longest part of a client's own text that an error repeats.
+/// The most bytes of a client's input that an error repeats.
 const EXCERPT_BYTES: usize = 32;
 const RETRY_AFTER_SECONDS: &str = "1";
 
@@ -29,7 +29,7 @@ macro_rules! codes {
         }
 
         impl Code {
-            /// Every code there is.
+            /// All codes.
             pub const ALL: &[Self] = &[$(Self::$name),+];
 
             /// The code as an answer shows it.
@@ -38,7 +38,7 @@ macro_rules! codes {
                 match self { $(Self::$name => $text),+ }
             }
 
-            /// The status that always goes with it.
+            /// The HTTP status of this code.
             #[must_use]
             pub fn status(self) -> StatusCode {
                 match self { $(Self::$name => StatusCode::$status),+ }
@@ -132,7 +132,7 @@ impl Code {
         self.saying(format!("{}: {what}", self.message()))
     }
 
-    /// The error with a text of its own.
+    /// The error with a custom message.
     pub(super) fn saying(self, message: String) -> ApiError {
         ApiError::new(self, message, Applied::No)
     }
@@ -163,7 +163,7 @@ impl ApiError {
         }
     }
 
-    /// The path exists, and takes other methods.
+    /// A 405 that lists the allowed methods.
     pub(super) fn method_not_allowed(methods: &'static str) -> Self {
         let code = Code::MethodNotAllowed;
         let mut error = code.saying(format!("{} {methods}", code.message()));
@@ -178,7 +178,7 @@ impl ApiError {
         error
     }
 
-    /// This node does not serve, for this reason.
+    /// A 503 that says why this node is not ready.
     pub(super) fn not_ready(reason: Readiness) -> Self {
         Self::from(Code::NotReady).with("reason", reason.as_str())
     }
@@ -189,7 +189,7 @@ impl ApiError {
         self
     }
 
-    /// Adds the values that are there, and their name.
+    /// Adds the stored values and their `ETag`.
     pub(super) fn with_values(mut self, state: &State) -> Self {
         self.body = self.body.with_values(state);
         if state.is_live() {
@@ -199,7 +199,7 @@ impl ApiError {
         self
     }
 
-    /// Adds the replicas behind the answer, which met its quorum.
+    /// Adds the acknowledgements of a request that met its quorum.
     pub(super) fn with_acks(mut self, acks: Acks) -> Self {
         let acks = acks_text(acks).into();
         self.headers.push((HeaderName::from_static(ACKS), acks));
@@ -213,7 +213,7 @@ impl ApiError {
     }
 }
 
-/// A name that a client made up, made fit to be shown: escaped, and cut off.
+/// Escapes and truncates a client's input for an error message.
 pub(super) fn excerpt(raw: &[u8]) -> String {
     match raw.get(..EXCERPT_BYTES) {
         Some(head) if raw.len() > EXCERPT_BYTES => format!("{}…", head.escape_ascii()),

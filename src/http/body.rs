@@ -1,5 +1,5 @@
-//! Request bodies: read within bounds of size and time, then taken apart strictly. Values stay the
-//! bytes that came in.
+//! Reads request bodies within limits of size and time, and parses them strictly. Values keep the
+//! bytes that the client sent.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,21 +12,21 @@ use serde_json::value::RawValue;
 
 use super::api_error::{ApiError, Code, excerpt};
 
-/// What clients call UTF-8, and its part that all of them share.
+/// The accepted charset names: UTF-8, and its subset ASCII.
 const UTF8: [&str; 3] = ["utf-8", "utf8", "us-ascii"];
 
-/// More fields than any request has, so the first one that is unknown or repeated is among them.
+/// This exceeds the fields of any valid request, so the first unknown or repeated field is kept.
 const FIELDS: usize = 16;
 
 /// Whether the head announces a body beyond the limit.
 pub(super) fn announces_too_much(headers: &HeaderMap, limit: usize) -> bool {
     let announced = headers.get(header::CONTENT_LENGTH);
     let length = announced.and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
-    // A length that is no number, or beyond this machine's, is too much of anything.
+    // A length that is not a number, or overflows `usize`, counts as too large.
     announced.is_some() && length.is_none_or(|length| length > limit)
 }
 
-/// The whole body, of at most `limit` bytes, if it comes in time.
+/// Reads the whole body, within `limit` bytes and `timeout`.
 pub(super) async fn read(
     headers: &HeaderMap,
     payload: Payload,
@@ -64,7 +64,7 @@ pub(super) fn check_declared(headers: &HeaderMap) -> Result<(), ApiError> {
     }
 }
 
-/// The body must be as it is, not compressed.
+/// The body must not be compressed or otherwise encoded.
 pub(super) fn check_encoding(headers: &HeaderMap) -> Result<(), ApiError> {
     let identity = |v: &header::HeaderValue| v.as_bytes().eq_ignore_ascii_case(b"identity");
     if headers.get_all(header::CONTENT_ENCODING).all(identity) {
@@ -79,7 +79,7 @@ pub(super) fn is_json(content_type: &str) -> bool {
     let json = parts
         .next()
         .is_some_and(|t| t.eq_ignore_ascii_case("application/json"));
-    // JSON has no parameters (RFC 8259, section 11), but some say which charset they mean.
+    // JSON has no parameters (RFC 8259, section 11), but some clients send a charset.
     let fits = |parameter: &str| {
         let (name, value) = parameter.split_once('=').unwrap_or_default();
         let value = value.trim().trim_matches(['"', '\'']);
@@ -99,7 +99,7 @@ pub(super) fn check_depth(json: &[u8], limit: usize) -> Result<(), ApiError> {
 
 /// Whether brackets outside of strings are nested deeper than `limit`. Accepts any bytes.
 fn is_deeper_than(json: &[u8], limit: usize) -> bool {
-    // Nearly every body has too few of them, which takes a tenth of the time to see.
+    // Most bodies have fewer brackets than the limit. Counting them takes a tenth of the time.
     let opening = |byte: &&u8| matches!(byte, b'[' | b'{');
     if json.iter().filter(opening).count() <= limit {
         return false;
@@ -121,7 +121,7 @@ fn is_deeper_than(json: &[u8], limit: usize) -> bool {
     false
 }
 
-/// The fields of a JSON object. Each must be known, and there only once.
+/// The fields of a JSON object. Each must be known, and appear only once.
 pub(super) fn fields(
     json: &[u8],
     is_known: impl Fn(&str) -> bool,

@@ -1,4 +1,4 @@
-//! The client API: `/v1/`, `/v1/{key}` and `/kv/{key}`, the probes, and the contract itself.
+//! The client API: `/v1/`, `/v1/{key}` and `/kv/{key}`, the probes, and the OpenAPI document.
 
 #[cfg(test)]
 mod tests;
@@ -31,7 +31,7 @@ use crate::metrics::requests::RequestCounts;
 use crate::security::tokens::Grant;
 use crate::wire::clock::ClockCodec;
 
-/// The contract, as committed and as served.
+/// The OpenAPI document that `/openapi.json` serves.
 pub const OPENAPI: &str = include_str!("../../docs/openapi.json");
 
 /// The dependencies of one worker's handlers.
@@ -41,9 +41,9 @@ pub struct ClientApi {
     pub node: NodeHandle,
     /// The limits on requests.
     pub limits: Limits,
-    /// For requests that are refused before the cluster is asked.
+    /// Logs the requests that are refused before they reach a coordinator.
     pub log: Logger,
-    /// Where answers are counted.
+    /// The answer counts.
     pub requests: Arc<RequestCounts>,
     /// The access rules of the client listener.
     pub access: Access,
@@ -150,7 +150,7 @@ impl ClientApi {
             return Err(not_found(clock, answer.acks));
         }
         let tag = answer.state.tag();
-        let mut found = met(StatusCode::OK, answer.acks, Some(tag));
+        let mut found = quorum_answer(StatusCode::OK, answer.acks, Some(tag));
         if condition::is_known(request.headers(), tag) {
             return Ok(found.status(StatusCode::NOT_MODIFIED).finish());
         }
@@ -161,7 +161,7 @@ impl ClientApi {
         Ok(found.body(body.with_clock(&clock).finish()))
     }
 
-    /// A refusal shows the values that are in the way only to a caller that may read them.
+    /// A refusal includes the conflicting values only if the caller may read them.
     async fn write(
         &self,
         write: Write,
@@ -190,12 +190,12 @@ impl ClientApi {
         }
         // The hint reveals the previous value.
         if kind == WriteKind::Put && answer.wraps && may_read {
-            body = body.with("hint", WRAPPED);
+            body = body.with("hint", WRAPPED_HINT);
         }
-        Ok(met(status, answer.acks, answer.tag).body(body.finish()))
+        Ok(quorum_answer(status, answer.acks, answer.tag).body(body.finish()))
     }
 
-    /// Makes and checks clocks, once the node belongs to a ring.
+    /// The codec for clock tokens. It exists once the node belongs to a ring.
     pub(super) fn clocks(&self) -> Result<Arc<ClockCodec>, ApiError> {
         let clocks = self.node.clocks();
         clocks.ok_or_else(|| ApiError::not_ready(self.node.readiness()))
@@ -238,8 +238,8 @@ fn not_found(clock: String, acks: Acks) -> ApiError {
     error.with_acks(acks)
 }
 
-/// An answer that met its quorum, and the tag of the values that there are now.
-fn met(status: StatusCode, acks: Acks, tag: Option<u64>) -> HttpResponseBuilder {
+/// Starts an answer that met its quorum. `tag` identifies the current values.
+fn quorum_answer(status: StatusCode, acks: Acks, tag: Option<u64>) -> HttpResponseBuilder {
     let mut answer = HttpResponse::build(status);
     answer.content_type(const { HeaderValue::from_static("application/json") });
     answer.insert_header((const { HeaderName::from_static(ACKS) }, acks_text(acks)));
@@ -281,14 +281,14 @@ fn is_of_operation(code: Code) -> bool {
 }
 
 /// The hint for a client that writes a GET's list of values back unchanged.
-const WRAPPED: &str = "The value is now a list that holds the former one. A GET answers with a \
-    list of all values, usually one; send back only the value itself";
+const WRAPPED_HINT: &str = "The value is now a list that holds the former one. A GET answers \
+    with a list of all values, usually one; send back only the value itself";
 
-/// Other listeners are easily taken for this one, and the other way round.
-const ELSEWHERE: &str = "Clients find keys at /v1/{key} and /kv/{key}. What operators ask for is at \
-    the node's admin address, by default port 8081";
+/// The hint for an unknown path. Callers often confuse the listeners.
+const WRONG_PATH_HINT: &str = "Clients find keys at /v1/{key} and /kv/{key}. What operators ask \
+    for is at the node's admin address, by default port 8081";
 
-/// The probes and the contract, to be read; anything else is refused.
+/// Serves the probes and the OpenAPI document, and refuses all other paths.
 async fn other_paths(
     request: HttpRequest,
     payload: web::Payload,
@@ -303,9 +303,9 @@ async fn other_paths(
             return Ok(answer.content_type("application/json").body(OPENAPI));
         }
         "/livez" | "/readyz" | "/openapi.json" => ApiError::method_not_allowed("GET, HEAD"),
-        _ => ApiError::from(Code::NoSuchResource).with("hint", ELSEWHERE),
+        _ => ApiError::from(Code::NoSuchResource).with("hint", WRONG_PATH_HINT),
     };
-    // Read off the connection, so that it outlives the refusal.
+    // Read the body, so that the connection can be reused after the refusal.
     let (limit, timeout) = (api.limits.body_bytes(), api.limits.body_timeout);
     body::read(request.headers(), payload, limit, timeout).await?;
     Err(refusal)

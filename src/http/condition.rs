@@ -1,11 +1,11 @@
-//! `ETag`, `If-Match` and `If-None-Match`: what requests say of the values that are there.
+//! Conditional requests: `ETag`, `If-Match` and `If-None-Match`.
 
 use actix_web::http::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
 
 use super::api_error::{ApiError, Code};
 use crate::dynamo::version::Condition;
 
-/// On what condition a write is to be done.
+/// Parses the condition of a write.
 pub(super) fn of_write(headers: &HeaderMap) -> Result<Condition, ApiError> {
     let invalid = |what| Err(Code::HeaderInvalid.about(what));
     match (all(headers, &IF_MATCH), all(headers, &IF_NONE_MATCH)) {
@@ -21,14 +21,14 @@ pub(super) fn of_write(headers: &HeaderMap) -> Result<Condition, ApiError> {
     }
 }
 
-/// Whether a reader has these values already.
+/// Whether `If-None-Match` matches the tag, so that the client has these values already.
 pub(super) fn is_known(headers: &HeaderMap, tag: u64) -> bool {
     all(headers, &IF_NONE_MATCH).is_some_and(|known| {
         known == "*" || known.split(',').any(|known| parse(known) == Some(tag))
     })
 }
 
-/// Balancers mark a tag as weak when they compress an answer; people leave out the quotes.
+/// Accepts weak tags, which load balancers produce when they compress, and tags without quotes.
 fn parse(tag: &str) -> Option<u64> {
     let tag = tag.trim();
     let tag = tag.strip_prefix("W/").unwrap_or(tag).trim_matches('"');

@@ -13,16 +13,16 @@ use tokio::time::Instant;
 /// A connection's state is one of these, or the time in microseconds at which it became idle.
 const SERVING: u64 = u64::MAX;
 const ANSWERING: u64 = u64::MAX - 1;
-const ENDED: u64 = u64::MAX - 2;
+const EVICTED: u64 = u64::MAX - 2;
 
 /// Microseconds until a busy connection is considered for eviction again.
-const LOOK_AGAIN: u64 = 100_000;
+const RECHECK: u64 = 100_000;
 
-/// Marks the requests of a connection that is encrypted, and proved as its entrance asks.
+/// Marks the requests of a TLS connection that has passed the checks of its listener.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OverTls;
 
-/// All connections of a listener, on whatever thread they are served.
+/// The connections of one listener, across all worker threads.
 #[derive(Debug)]
 pub struct Connections {
     limit: usize,
@@ -34,17 +34,17 @@ pub struct Connections {
 /// eviction.
 type Open = BTreeMap<(u64, usize), Arc<Activity>>;
 
-/// What one connection does, for all threads to see.
+/// The state of one connection, shared between threads.
 #[derive(Debug)]
 pub(super) struct Activity {
     start: Instant,
     state: AtomicU64,
-    /// The first half of its place in [`Open`]; written under that lock.
+    /// The time in its key in [`Open`]. It is written under that lock.
     listed: AtomicU64,
     task: AtomicWaker,
 }
 
-/// The place of an open connection; free again when dropped.
+/// Counts an open connection against the limit until it is dropped.
 #[derive(Debug)]
 pub struct ConnectionPermit {
     all: Arc<Connections>,
@@ -62,13 +62,13 @@ impl Connections {
         })
     }
 
-    /// How many there are, and how many there may be.
+    /// The number of open connections, and the limit.
     #[must_use]
     pub fn count(&self) -> (usize, usize) {
         (self.lock().len(), self.limit)
     }
 
-    /// A place for a new connection. `None` if there is none, and all others are busy.
+    /// Admits a new connection. `None` if the limit is reached and all connections are busy.
     #[must_use]
     pub fn admit(self: &Arc<Self>) -> Option<ConnectionPermit> {
         let activity = Arc::new(Activity {
@@ -80,7 +80,7 @@ impl Connections {
         activity.answered();
         let now = activity.state.load(Relaxed);
         let mut open = self.lock();
-        if open.len() >= self.limit && !end_idlest(&mut open, now) {
+        if open.len() >= self.limit && !evict_idlest(&mut open, now) {
             return None;
         }
         list(&mut open, activity.clone(), now);
@@ -101,8 +101,8 @@ fn list(open: &mut Open, activity: Arc<Activity>, since: u64) {
     open.insert((since, activity.id()), activity);
 }
 
-/// Ends the connection that has been idle longest, if any is idle.
-fn end_idlest(open: &mut Open, now: u64) -> bool {
+/// Evicts the connection that has been idle longest, if any is idle.
+fn evict_idlest(open: &mut Open, now: u64) -> bool {
     while let Some(first) = open.first_entry().filter(|first| first.key().0 <= now) {
         let listed = first.key().0;
         let activity = first.remove();
@@ -110,56 +110,57 @@ fn end_idlest(open: &mut Open, now: u64) -> bool {
         if state <= listed && activity.end(state) {
             return true;
         }
-        let since = if state > now { now + LOOK_AGAIN } else { state };
+        let since = if state > now { now + RECHECK } else { state };
         list(open, activity, since);
     }
     false
 }
 
 impl ConnectionPermit {
-    /// Waits until the place is taken for a newer connection.
-    pub(super) async fn taken(&self) {
-        let taken = |cx: &mut Context<'_>| {
-            if self.activity.is_ended(cx) {
+    /// Waits until the connection is evicted.
+    pub(super) async fn evicted(&self) {
+        let evicted = |cx: &mut Context<'_>| {
+            if self.activity.is_evicted(cx) {
                 Poll::Ready(())
             } else {
                 Poll::Pending
             }
         };
-        poll_fn(taken).await;
+        poll_fn(evicted).await;
     }
 }
 
 impl Activity {
-    /// A request begins. Whether it is the last one, because the connection's place is taken.
+    /// Marks the start of a request. Returns whether the connection was evicted, which makes this
+    /// its last request.
     pub(super) fn serving(&self) -> bool {
-        self.state.swap(SERVING, Relaxed) == ENDED
+        self.state.swap(SERVING, Relaxed) == EVICTED
     }
 
-    /// The request's answer is there, and about to be written.
+    /// Marks that the answer is about to be written.
     pub(super) fn answering(&self) {
         self.state.store(ANSWERING, Relaxed);
     }
 
-    /// All that there was to write is written.
+    /// Marks that the answer is completely written.
     pub(super) fn answered(&self) {
         if self.state.load(Relaxed) == ANSWERING {
             let now = u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX);
-            self.state.store(now.min(ENDED - 1), Relaxed);
+            self.state.store(now.min(EVICTED - 1), Relaxed);
         }
     }
 
-    /// Whether its place is taken; if not, the task is woken when it is.
-    pub(super) fn is_ended(&self, cx: &Context<'_>) -> bool {
+    /// Whether the connection is evicted. If not, an eviction wakes the task.
+    pub(super) fn is_evicted(&self, cx: &Context<'_>) -> bool {
         self.task.register(cx.waker());
-        self.state.load(Relaxed) == ENDED
+        self.state.load(Relaxed) == EVICTED
     }
 
-    /// Whether it was still idle, and so is ended.
+    /// Evicts the connection if it is still idle, and returns whether it did.
     fn end(&self, idle_since: u64) -> bool {
         let ended = self
             .state
-            .compare_exchange(idle_since, ENDED, Relaxed, Relaxed);
+            .compare_exchange(idle_since, EVICTED, Relaxed, Relaxed);
         if ended.is_ok() {
             self.task.wake();
         }
@@ -190,79 +191,81 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn is_ended(place: &ConnectionPermit) -> bool {
-        place.activity.is_ended(&Context::from_waker(&noop_waker()))
+    fn is_evicted(permit: &ConnectionPermit) -> bool {
+        permit
+            .activity
+            .is_evicted(&Context::from_waker(&noop_waker()))
     }
 
-    /// So many connections, opened a second apart.
+    /// Opens `limit` connections, a second apart.
     async fn full(limit: usize) -> (Arc<Connections>, Vec<ConnectionPermit>) {
         let connections = Connections::at_most(limit);
-        let mut places = Vec::new();
+        let mut permits = Vec::new();
         for _ in 0..limit {
-            places.push(connections.admit().unwrap());
+            permits.push(connections.admit().unwrap());
             advance(SECOND).await;
         }
-        assert!(!places.iter().any(is_ended));
-        (connections, places)
+        assert!(!permits.iter().any(is_evicted));
+        (connections, permits)
     }
 
-    fn exchange(place: &ConnectionPermit) {
-        assert!(!place.activity.serving());
-        place.activity.answering();
-        place.activity.answered();
+    fn exchange(permit: &ConnectionPermit) {
+        assert!(!permit.activity.serving());
+        permit.activity.answering();
+        permit.activity.answered();
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_new_connection_takes_the_place_of_the_one_that_was_idle_longest() {
-        let (connections, mut places) = full(4).await;
-        exchange(&places[0]);
+        let (connections, mut permits) = full(4).await;
+        exchange(&permits[0]);
         advance(SECOND).await;
-        exchange(&places[2]);
+        exchange(&permits[2]);
         for ended in [1, 3, 0, 2] {
             advance(SECOND).await;
-            places.push(connections.admit().unwrap());
-            assert!(is_ended(&places[ended]), "{ended}");
+            permits.push(connections.admit().unwrap());
+            assert!(is_evicted(&permits[ended]), "{ended}");
             assert_eq!(connections.count(), (4, 4));
         }
-        assert!(!places[4..].iter().any(is_ended));
+        assert!(!permits[4..].iter().any(is_evicted));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_busy_connection_keeps_its_place() {
-        let (connections, places) = full(3).await;
-        places[0].activity.serving();
-        places[1].activity.serving();
-        places[1].activity.answering();
+        let (connections, permits) = full(3).await;
+        permits[0].activity.serving();
+        permits[1].activity.serving();
+        permits[1].activity.answering();
         let new = connections.admit().unwrap();
-        assert!(is_ended(&places[2]));
+        assert!(is_evicted(&permits[2]));
         new.activity.serving();
         assert!(connections.admit().is_none(), "all are busy");
-        assert!(!places[..2].iter().any(is_ended));
-        places[1].activity.answered();
+        assert!(!permits[..2].iter().any(is_evicted));
+        permits[1].activity.answered();
         advance(SECOND).await;
         assert!(connections.admit().is_some());
-        assert!(is_ended(&places[1]));
+        assert!(is_evicted(&permits[1]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_request_that_meets_the_end_of_its_connection_is_the_last_one() {
-        let (connections, places) = full(1).await;
+        let (connections, permits) = full(1).await;
         let _new = connections.admit().unwrap();
-        assert!(places[0].activity.serving());
-        assert!(!is_ended(&places[0]));
+        assert!(permits[0].activity.serving());
+        assert!(!is_evicted(&permits[0]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_closed_connection_leaves_its_place() {
-        let (connections, mut places) = full(3).await;
-        exchange(&places[1]);
-        drop(places.remove(1));
+        let (connections, mut permits) = full(3).await;
+        exchange(&permits[1]);
+        drop(permits.remove(1));
         assert_eq!(connections.count(), (2, 3));
         let _new = connections.admit().unwrap();
-        assert!(!places.iter().any(is_ended));
+        assert!(!permits.iter().any(is_evicted));
         let _newer = connections.admit().unwrap();
-        assert!(is_ended(&places[0]));
-        drop(places);
+        assert!(is_evicted(&permits[0]));
+        drop(permits);
         assert_eq!(connections.count(), (2, 3));
     }
 }

@@ -22,7 +22,7 @@ use crate::metrics::histogram::MICROS;
 /// The console's dependencies beyond those of the admin API.
 #[derive(Clone)]
 pub struct ConsoleApi {
-    /// To the other nodes, for their figures.
+    /// Fetches the statistics of other nodes.
     pub client: PeerClient,
     /// For inspecting replicas.
     pub router: ReplicaRouter,
@@ -45,7 +45,7 @@ pub fn configure(config: &mut web::ServiceConfig, console: ConsoleApi, records: 
     client_api::configure(config, records);
 }
 
-/// `/figures`: what this node knows of every member, and what each says of itself.
+/// `/figures`: this node's view of every member, and each member's own statistics.
 async fn figures(api: Api, peers: web::Data<PeerClient>) -> Result<HttpResponse, ApiError> {
     let view = api.node.view();
     let ring = view.ring.as_deref();

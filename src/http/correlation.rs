@@ -1,5 +1,5 @@
-//! What every application does with every request: it gives it a correlation id, asks whether the
-//! caller may, and counts it.
+//! The middleware of the client and admin listeners. It gives each request a correlation id,
+//! authorizes it, and counts it.
 
 use std::future::ready;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -18,15 +18,15 @@ use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::metrics::requests::RequestCounts;
 use crate::wire::trace::TraceId;
 
-/// Follows a request through nodes and logs: the client's own id if it is 1 to 64 of
-/// `A–Z a–z 0–9 . _ -`, else a new one.
+/// Identifies a request across nodes and logs. The client's own id is used if it has 1 to 64 of
+/// `A–Z a–z 0–9 . _ -`. Otherwise a new one is generated.
 static CORRELATION_ID: HeaderName = HeaderName::from_static("x-correlation-id");
 
-/// Middleware: gives every request a correlation id, and every answer the id of its request; refuses
-/// what its caller may not ask, and counts it.
+/// Assigns the correlation id, authorizes the request, adds the id to the answer, and counts the
+/// answer.
 ///
 /// # Errors
-/// Those of the service it wraps.
+/// Any error of the wrapped service.
 pub(super) async fn correlate(
     request: ServiceRequest,
     next: Next<impl MessageBody + 'static>,
@@ -36,22 +36,22 @@ pub(super) async fn correlate(
     let access = request.app_data::<web::Data<Access>>();
     let allowed = access.map_or(Ok(()), |access| access.check(request.request()));
     let mut response = match allowed {
-        Ok(()) => never_at_once(next.call(request))
+        Ok(()) => yield_if_ready(next.call(request))
             .await?
             .map_into_left_body(),
         Err(refused) => {
-            let refusal = never_at_once(ready(refused.error_response())).await;
+            let refusal = yield_if_ready(ready(refused.error_response())).await;
             request.into_response(refusal).map_into_right_body()
         }
     };
-    put_on(response.headers_mut(), trace);
+    set_header(response.headers_mut(), trace);
     let request = response.request();
     if let Some(counts) = request.app_data::<web::Data<RequestCounts>>() {
         let (method, path) = (request.method().as_str(), request.uri().path());
         counts.answered(method, path, response.status().as_u16());
     }
-    // The answers of a node that is about to stop end their connections. So a client or a balancer
-    // that keeps connections makes the next one to another node, and sends nothing on a closed one.
+    // A draining node closes each connection after its answer. A client or load balancer then
+    // connects to another node, and sends no request on a connection that is about to close.
     let node = request.app_data::<web::Data<NodeHandle>>();
     if node.is_some_and(|node| node.readiness() == Readiness::Draining) {
         let head = response.response_mut().head_mut();
@@ -66,12 +66,12 @@ pub(super) fn trace_of(request: &HttpRequest) -> TraceId {
     trace.unwrap_or_else(|| given_or_new(request.headers()))
 }
 
-/// Puts the id of a request on an answer that no application gives.
+/// Adds the correlation id to an answer that bypasses the middleware.
 pub(super) fn answer_with_id(request: &HeaderMap, answer: &mut HeaderMap) {
-    put_on(answer, given_or_new(request));
+    set_header(answer, given_or_new(request));
 }
 
-fn put_on(headers: &mut HeaderMap, trace: TraceId) {
+fn set_header(headers: &mut HeaderMap, trace: TraceId) {
     // An id is visible ASCII, so this never fails.
     if let Ok(id) = HeaderValue::from_str(trace.as_str()) {
         headers.insert(CORRELATION_ID.clone(), id);
@@ -88,7 +88,7 @@ fn given_or_new(headers: &HeaderMap) -> TraceId {
 
 /// Makes an immediately ready future yield once. actix-http parses further buffered requests only
 /// while an answer is pending, so pipelined requests would otherwise hang.
-async fn never_at_once<T>(answering: impl Future<Output = T>) -> T {
+async fn yield_if_ready<T>(answering: impl Future<Output = T>) -> T {
     let mut answering = pin!(answering);
     match poll_immediate(answering.as_mut()).await {
         Some(answer) => {
@@ -123,7 +123,7 @@ mod tests {
             let trace = taken(&[given]);
             assert_eq!(trace.as_str() == given, is_taken, "{given}");
             let mut answer = HeaderMap::new();
-            put_on(&mut answer, trace);
+            set_header(&mut answer, trace);
             assert_eq!(answer.get(&CORRELATION_ID).unwrap(), trace.as_str());
             assert!(!trace.as_str().is_empty());
         }

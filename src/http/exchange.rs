@@ -42,7 +42,7 @@ impl Exchanges {
     }
 }
 
-/// Has the application answer a request.
+/// Passes a request to the application.
 pub(super) fn serve<S, B>(
     mut request: Request,
     app: &S,
@@ -54,7 +54,7 @@ where
 {
     let exchanges = request.conn_data::<Rc<Exchanges>>().cloned();
     let is_last = exchanges.as_ref().is_some_and(|e| e.activity.serving());
-    // No other protocol is spoken here: the request is answered as if it had not asked for one.
+    // No other protocol is supported here, so an upgrade request is answered as a plain one.
     let is_last = is_last || request.head().connection_type() == ConnectionType::Upgrade;
     if !matches!(request.payload(), Payload::None) {
         let payload = request.take_payload();
@@ -89,7 +89,7 @@ where
     }
 }
 
-/// The length of a body that does not come in chunks.
+/// The announced length of a body that is not chunked.
 fn announced(request: &Request) -> usize {
     let length = request.headers().get(CONTENT_LENGTH);
     let length = length.and_then(|length| length.to_str().ok()?.trim().parse().ok());

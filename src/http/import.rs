@@ -1,5 +1,5 @@
 //! `POST /v1/?import=MODE`: writes lines of an export. Each value is an ordinary write with its own
-//! coordinator and quorum. A value that is there already is not written again.
+//! coordinator and quorum. A value that is already stored is not written again.
 
 use std::sync::Arc;
 
@@ -13,8 +13,9 @@ use tokio::time::{Instant, timeout_at};
 use super::access::caller_of;
 use super::api_error::{ApiError, Code, excerpt};
 use super::body;
-use super::correlation::trace_of;
-use super::request_parts::{LONGEST_TTL, idempotency_key, key, key_of, parameters, request_id};
+use super::request_parts::{
+    LONGEST_TTL, default_options, idempotency_key, key, key_of, parameters, request_id,
+};
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Failure, Options, Write};
 use crate::clock::{Stamp, stamp};
@@ -25,7 +26,7 @@ use crate::security::tokens::{Caller, Grant};
 use crate::text::without_mark;
 use crate::wire::export::{Existing, ExportLine, FailedLine, ImportReport, Imported, KeyName};
 
-/// One request takes at most this part of the operations that a node allows in flight.
+/// One request may use the node's limit of operations in flight, divided by this.
 const SHARE: usize = 8;
 
 /// One request's lines, and how to write them.
@@ -39,14 +40,14 @@ pub(super) struct Import {
     options: Options,
 }
 
-/// Whether a request to the path of lists is an import. A POST whose key is empty by mistake is none.
+/// Whether a request to `/v1/` is an import. A POST with an accidentally empty key is not.
 pub(super) fn is_asked_for(request: &HttpRequest) -> bool {
     let mut given = parameters(request.query_string()).flatten();
     request.method() == Method::POST && given.any(|(name, _)| name == b"import")
 }
 
 impl Import {
-    /// Checks the request as a whole. Each line is checked when its turn comes.
+    /// Checks the request as a whole. Each line is checked when it is written.
     pub(super) fn parse(request: &HttpRequest, body: &Bytes) -> Result<Self, ApiError> {
         let mut existing = None;
         for parameter in parameters(request.query_string()) {
@@ -77,22 +78,18 @@ impl Import {
             let why = format!("send at most {IMPORT_LINES} lines at once, or use quorate import");
             return Err(Code::BodyTooLarge.about(why));
         }
-        let caller = caller_of(request);
+
         Ok(Self {
             lines,
             existing: existing.unwrap_or(Existing::Merge),
             id: idempotency_key(headers)?,
-            options: Options {
-                quorum: None,
-                strict: false,
-                trace: trace_of(request),
-                user: caller.as_ref().map(|caller| caller.name.clone()),
-            },
-            caller,
+            options: default_options(request),
+            caller: caller_of(request),
         })
     }
 
-    /// Writes the lines, all within the deadline of one write. A line that fails stops no other.
+    /// Writes the lines, all within the deadline of one write. A failed line does not stop the
+    /// others.
     pub(super) async fn run(
         &self,
         node: &NodeHandle,
@@ -147,13 +144,13 @@ impl Import {
         let numbered = || (1..).zip(values);
         let (imported, mut seen, new) = match node.write(self.step(key, (0, first), None)).await {
             Ok(_) => (Imported::Created, None, numbered().skip(1).collect()),
-            Err(Failure::ConditionFailed(mut there, _)) => {
+            Err(Failure::ConditionFailed(mut stored_state, _)) => {
                 if !self.may(Grant::Read, key) {
                     // The outcome must not reveal whether a guessed value is the stored one.
-                    there.siblings.clear();
+                    stored_state.siblings.clear();
                 }
-                let new = missing(&there, numbered());
-                let is_equal = new.is_empty() && there.live().len() == values.len();
+                let new = missing(&stored_state, numbered());
+                let is_equal = new.is_empty() && stored_state.live().len() == values.len();
                 match self.existing {
                     _ if is_equal => return Ok(Imported::Unchanged),
                     Existing::Keep => return Ok(Imported::Kept),
@@ -161,7 +158,7 @@ impl Import {
                     Existing::Merge => (Imported::Merged, None, new),
                     Existing::Replace => (
                         Imported::Replaced,
-                        Some(Clock::of(&there)),
+                        Some(Clock::of(&stored_state)),
                         numbered().collect(),
                     ),
                 }
@@ -176,8 +173,8 @@ impl Import {
         Ok(imported)
     }
 
-    /// A put with this clock, or else one that needs a key without a value. Its id is the same in every
-    /// attempt of the request.
+    /// A put with this clock. Without a clock, the write requires that the key has no value. Its id
+    /// is the same in every retry of the request.
     fn step(&self, key: &Key, (number, body): (u64, &Body), clock: Option<Clock>) -> Write {
         let (kind, condition) = match (&clock, self.existing) {
             (Some(_), _) => (WriteKind::Put, Condition::Any),
@@ -200,7 +197,7 @@ impl Import {
             condition,
             body: body.clone(),
             request,
-            // It would make each record half as long again.
+            // Remembering the request would make each record 50% larger.
             remember: false,
             options: self.options.clone(),
         }
@@ -210,7 +207,7 @@ impl Import {
 /// The key of a line, and its values that have not expired.
 fn record(line: &Bytes, limits: &Limits) -> Result<(Key, Vec<Body>), ApiError> {
     let invalid = |why: String| Code::BodyInvalid.saying(format!("no record: {why}"));
-    // The list of values is one level more than a write has.
+    // The list of values adds one level of nesting.
     body::check_depth(line, limits.body_depth + 1)?;
     let text = std::str::from_utf8(line);
     let text = text.map_err(|_no_text| invalid("save the text as UTF-8".to_owned()))?;
@@ -244,15 +241,15 @@ fn record(line: &Bytes, limits: &Limits) -> Result<(Key, Vec<Body>), ApiError> {
 
 /// The values that a record lacks. An export has spaces where a stored value has line breaks.
 fn missing<'a>(
-    there: &State,
+    stored_state: &State,
     values: impl Iterator<Item = (u64, &'a Body)>,
 ) -> Vec<(u64, &'a Body)> {
     let flat = |byte: &u8| if b"\r\n".contains(byte) { b' ' } else { *byte };
-    let mut unmatched = there.live();
+    let mut unmatched = stored_state.live();
     let is_missing = |(_, body): &(u64, &Body)| {
         let value = || body.value().into_iter().flatten().map(flat);
-        let twin = (unmatched.iter()).position(|(_, stored)| stored.iter().map(flat).eq(value()));
-        twin.map(|at| unmatched.swap_remove(at)).is_none()
+        let equal = (unmatched.iter()).position(|(_, stored)| stored.iter().map(flat).eq(value()));
+        equal.map(|at| unmatched.swap_remove(at)).is_none()
     };
     values.filter(is_missing).collect()
 }

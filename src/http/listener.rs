@@ -1,5 +1,5 @@
-//! Puts an application on a socket. All listeners of a node go through here, so that they share
-//! worker threads, bounds and manners.
+//! Serves an application on a socket. All listeners of a node use this, so they share worker
+//! threads, limits and connection handling.
 
 use std::fmt;
 use std::io;
@@ -33,13 +33,13 @@ use crate::security::stream::Stream;
 
 /// Adds a listener to a server. The application is made once for each worker, on its thread.
 ///
-/// `body_bytes` is what the application takes: a client that asks before it sends more is told so
-/// at once. Beyond `connections` a new client takes the place of an idle one, or is turned away if
-/// there is none. The entrance says what a connection begins with. With `streams`, other nodes may
-/// upgrade a connection to send batches.
+/// `body_bytes` is the application's body limit. A client that announces more with `Expect:
+/// 100-continue` is refused at once. At the limit of `connections`, a new connection evicts an idle
+/// one, or is refused if none is idle. The entrance decides the handshake. With `streams`, other
+/// nodes may upgrade a connection to send batches.
 ///
 /// # Errors
-/// Those of the socket.
+/// Any error of the socket.
 pub fn listen<F, I, S, B>(
     server: ServerBuilder,
     (name, entrance): (&'static str, Entrance),
@@ -107,7 +107,7 @@ where
     })
 }
 
-/// Prepares a new connection for its first request, if there is room for it.
+/// Prepares a new connection for its first request, if it has a permit.
 async fn accept(
     stream: TcpStream,
     permit: Option<ConnectionPermit>,
@@ -119,7 +119,7 @@ async fn accept(
     let peer = stream.peer_addr().ok();
     let stream = tokio::select! {
         admitted = timeout(handshake_timeout, entrance.admit(stream)) => admitted??,
-        () = permit.taken() => return Err(io::ErrorKind::ConnectionAborted.into()),
+        () = permit.evicted() => return Err(io::ErrorKind::ConnectionAborted.into()),
     };
     Ok((TimedStream::new(stream, permit, exchange_timeout), peer))
 }

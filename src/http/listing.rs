@@ -1,7 +1,7 @@
-//! `GET /v1/`: what a client may ask of a list, and how keys are shown.
+//! `GET /v1/`: parses list requests and formats their pages.
 //!
-//! A key that is text is shown as it is. JSON has no other bytes, so any other key is an object whose
-//! `encoded` is the key as a path or a query has it.
+//! A UTF-8 key is shown as a string. JSON cannot hold other bytes, so any other key is an object
+//! whose field `encoded` is the percent-encoded key.
 
 #[cfg(test)]
 mod tests;
@@ -14,43 +14,37 @@ use serde_json::{Value, json};
 use super::access::caller_of;
 use super::answer::Object;
 use super::api_error::{ApiError, Code, excerpt};
-use super::correlation::trace_of;
-use super::request_parts::{parameters, positive};
-use crate::actors::requests::request::{List, ListAnswer, Options};
+use super::request_parts::{default_options, parameters, positive};
+use crate::actors::requests::request::{List, ListAnswer};
 use crate::dynamo::key::MAX_KEY_BYTES;
 use crate::dynamo::listing::KeyRange;
 use crate::dynamo::version::Clock;
 use crate::text::percent_encoded;
 use crate::wire::clock::ClockCodec;
 
-/// Where keys are listed.
+/// The path of list requests.
 pub(super) const PATH: &str = "/v1/";
-/// Keys and prefixes of a page, if a client does not say how many.
-const USUAL: usize = 1000;
+/// The default number of keys and prefixes on a page.
+const DEFAULT_LIMIT: usize = 1000;
 /// The largest page. A higher limit is reduced to it.
-const MOST: usize = 10_000;
+const MAX_LIMIT: usize = 10_000;
 
 /// Parses a list request.
 pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return Err(ApiError::method_not_allowed("GET, HEAD"));
     }
-    let caller = caller_of(request);
+
     let mut list = List {
         range: KeyRange::default(),
         within: Vec::new(),
-        limit: USUAL,
+        limit: DEFAULT_LIMIT,
         with_values: false,
         with_estimate: false,
-        options: Options {
-            quorum: None,
-            strict: false,
-            trace: trace_of(request),
-            user: caller.as_ref().map(|caller| caller.name.clone()),
-        },
+        options: default_options(request),
     };
     let (mut given, mut after) = (Vec::new(), None);
-    // As a form has it: so libraries write a space in a query.
+    // Libraries write a space in a query as `+`, as in a form.
     let query = request
         .uri()
         .query()
@@ -62,7 +56,7 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
         match &name[..] {
             b"quorum" => list.options.quorum = Some(positive("quorum", &value)?),
             b"mode" if value == b"strict" => list.options.strict = true,
-            b"limit" => list.limit = positive("limit", &value)?.min(MOST),
+            b"limit" => list.limit = positive("limit", &value)?.min(MAX_LIMIT),
             b"values" if value == b"true" => list.with_values = true,
             b"estimate" if value == b"true" => list.with_estimate = true,
             b"values" | b"estimate" if value == b"false" => {}
@@ -81,7 +75,7 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
         given.push(name);
     }
     let asked = &list.range.prefix;
-    list.within = match caller {
+    list.within = match caller_of(request) {
         None => vec![asked.clone()],
         Some(caller) => caller
             .readable(asked)
@@ -101,7 +95,7 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
     Ok(list)
 }
 
-/// A page as its client gets it. Prefixes are there if they were asked for.
+/// Formats a page. It includes prefixes only if the client asked for them.
 pub(super) fn shown(page: &ListAnswer, with_prefixes: bool, clocks: &ClockCodec) -> Object {
     let keys = page.keys.iter().map(|listed| {
         let key = listed.key.as_bytes();
@@ -131,7 +125,7 @@ pub(super) fn shown(page: &ListAnswer, with_prefixes: bool, clocks: &ClockCodec)
     }
 }
 
-/// A key, or the beginning of one.
+/// Formats a key or a prefix.
 fn name(key: &[u8]) -> Value {
     match std::str::from_utf8(key) {
         Ok(text) => text.into(),

@@ -1,7 +1,7 @@
 //! The listeners and their APIs. All validation of input happens here, and no state is kept.
 //!
-//! `docs/openapi.json` is the contract, and `tests/bad_input` holds the answers against it.
-//! Whatever keeps that contract can change here alone.
+//! `docs/openapi.json` is the contract, and `tests/bad_input` checks the answers against it. A
+//! change that keeps the contract needs no change outside this module.
 
 pub mod access;
 pub mod admin_api;

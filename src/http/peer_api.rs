@@ -1,12 +1,11 @@
-//! The peer listener: what nodes ask of each other. A caller proves itself with its connection, or by
-//! a header where there is no TLS. Once there is a cluster, every call names it.
+//! The peer listener, for calls between nodes. A caller authenticates by TLS, or by a header if TLS
+//! is off. Once the cluster exists, every call carries its id.
 
 pub(super) mod stream;
 #[cfg(test)]
 mod tests;
 
 use std::fmt::Display;
-use std::future::{Ready, ready};
 use std::time::Duration;
 
 use actix::MailboxError;
@@ -14,8 +13,7 @@ use actix_web::dev::RequestHead;
 use actix_web::guard::Post;
 use actix_web::http::StatusCode;
 use actix_web::web::Bytes;
-use actix_web::{Error, FromRequest, HttpRequest, HttpResponse, ResponseError, dev, web};
-use futures_util::future::LocalBoxFuture;
+use actix_web::{Error, HttpRequest, HttpResponse, ResponseError, web};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -44,10 +42,10 @@ use crate::security::peers::life_name;
 use crate::wire::peer::{BATCH_PATH, Batch, FROM_HEADER, KEYS_PATH, PROTOCOL};
 use crate::wire::ring::decode_ring;
 
-/// For the longest message that there may be.
-const BODY_TIME: Duration = Duration::from_secs(30);
+/// Long enough for the largest message.
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Mounts all calls. A plain prefix: patterns would be tried one after the other.
+/// Mounts all calls under one prefix. Route patterns would be tried one after the other.
 pub fn configure(config: &mut web::ServiceConfig) {
     let calls = web::scope("/peer/v1").guard(Post());
     config.service(calls.default_service(web::to(serve)));
@@ -62,15 +60,22 @@ async fn nothing_here() -> HttpResponse {
     )
 }
 
-async fn serve(
-    AuthorizedPeer(node): AuthorizedPeer,
-    request: HttpRequest,
-    Message(body): Message,
-) -> Answer {
+/// Reads the body only after the caller has passed the checks.
+async fn serve(request: HttpRequest, payload: web::Payload) -> Result<HttpResponse, Error> {
+    let node = request.app_data::<web::Data<PeerHandle>>();
+    let node = node.ok_or_else(|| CallRefusal::from(GoingDown))?;
+    let is_proved = request.conn_data::<OverTls>().is_some();
+    check(node, request.head(), is_proved)?;
+    let (headers, limit) = (request.headers(), MAX_PEER_MESSAGE_BYTES);
+    let body = body::read(headers, payload, limit, BODY_TIMEOUT).await?;
+    Ok(dispatch(node, &request, body).await?)
+}
+
+async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answer {
     let queries = &node.cluster_query;
     match request.path() {
         BATCH_PATH => {
-            let batch = admitted_batch(&node, request.head(), &body)?;
+            let batch = admitted_batch(node, request.head(), &body)?;
             encoded(Ok(node.batch(batch).await?.encode()))
         }
         PING_PATH => Ok(HttpResponse::Ok().body(pong(&body, node.view.load().has_losses()))),
@@ -79,35 +84,37 @@ async fn serve(
             let life = node.proof.life().map(life_name);
             Ok(HttpResponse::Ok().body(life.unwrap_or_default()))
         }
-        "/peer/v1/hello" => told(node.lifecycle.send(Greet(decoded(&body)?)).await?),
-        KEYS_PATH => told(node.scanner.send(ReplicaKeys::now(decoded(&body)?)).await?),
-        "/peer/v1/found" => told(node.lifecycle.send(FoundCluster(decoded(&body)?)).await?),
+        "/peer/v1/hello" => reply(node.lifecycle.send(Greet(decoded(&body)?)).await?),
+        KEYS_PATH => reply(node.scanner.send(ReplicaKeys::now(decoded(&body)?)).await?),
+        "/peer/v1/found" => reply(node.lifecycle.send(FoundCluster(decoded(&body)?)).await?),
         "/peer/v1/ring/get" => Ok(HttpResponse::Ok().body(node.ring().map_err(conflict)?)),
         "/peer/v1/ring" => {
             let ring = decode_ring(&body).or(Err(malformed()))?;
-            outcome(node.ring_keeper.send(InstallRing(ring)).await?)
+            or_conflict(node.ring_keeper.send(InstallRing(ring)).await?)
         }
-        "/peer/v1/predict" => outcome(node.ring_keeper.send(Predict(decoded(&body)?)).await?),
-        "/peer/v1/accept" => outcome(node.ring_keeper.send(Accept(decoded(&body)?)).await?),
-        "/peer/v1/flip" => outcome(node.flip(decoded(&body)?).await?),
-        "/peer/v1/pull" => served(node.transfer_source.send(GivePage(decoded(&body)?)).await?),
-        "/peer/v1/digest" => served(node.digest(decoded(&body)?).await?),
-        "/peer/v1/merkle/roots" => served(node.entropy.send(AnswerRoots(decoded(&body)?)).await?),
-        "/peer/v1/merkle/leaves" => served(node.entropy.send(AnswerLeaves(decoded(&body)?)).await?),
-        "/peer/v1/merkle/keys" => served(node.entropy.send(AnswerKeys(decoded(&body)?)).await?),
-        "/peer/v1/merkle/sync" => served(node.entropy.send(AnswerSync(decoded(&body)?)).await?),
-        "/peer/v1/steady" => served(node.reaper.send(AnswerSteady(decoded(&body)?)).await?),
-        "/peer/v1/reap" => served(node.reaper.send(AnswerReap(decoded(&body)?)).await?),
-        "/peer/v1/transfers" => told(queries.send(RunQuery(ClusterQuery::own_transfers)).await?),
-        "/peer/v1/burden" => told(queries.send(RunQuery(ClusterQuery::own_burden)).await?),
+        "/peer/v1/predict" => or_conflict(node.ring_keeper.send(Predict(decoded(&body)?)).await?),
+        "/peer/v1/accept" => or_conflict(node.ring_keeper.send(Accept(decoded(&body)?)).await?),
+        "/peer/v1/flip" => or_conflict(node.flip(decoded(&body)?).await?),
+        "/peer/v1/pull" => or_fault(node.transfer_source.send(GivePage(decoded(&body)?)).await?),
+        "/peer/v1/digest" => or_fault(node.digest(decoded(&body)?).await?),
+        "/peer/v1/merkle/roots" => or_fault(node.entropy.send(AnswerRoots(decoded(&body)?)).await?),
+        "/peer/v1/merkle/leaves" => {
+            or_fault(node.entropy.send(AnswerLeaves(decoded(&body)?)).await?)
+        }
+        "/peer/v1/merkle/keys" => or_fault(node.entropy.send(AnswerKeys(decoded(&body)?)).await?),
+        "/peer/v1/merkle/sync" => or_fault(node.entropy.send(AnswerSync(decoded(&body)?)).await?),
+        "/peer/v1/steady" => or_fault(node.reaper.send(AnswerSteady(decoded(&body)?)).await?),
+        "/peer/v1/reap" => or_fault(node.reaper.send(AnswerReap(decoded(&body)?)).await?),
+        "/peer/v1/transfers" => reply(queries.send(RunQuery(ClusterQuery::own_transfers)).await?),
+        "/peer/v1/burden" => reply(queries.send(RunQuery(ClusterQuery::own_burden)).await?),
         "/peer/v1/limit" => {
             let limits = decoded(&body)?;
             let limit = RunQuery(move |query: ClusterQuery| query.limit_own(limits));
-            told(queries.send(limit).await?)
+            reply(queries.send(limit).await?)
         }
-        // For the page that another node shows to an operator.
+        // For the console of another node.
         node_statistics::PATH => match request.app_data::<web::Data<AdminHandle>>() {
-            Some(node) => told(node.figures().await?),
+            Some(node) => reply(node.figures().await?),
             None => Err(GoingDown.into()),
         },
         _ => Err(CallRefusal(
@@ -129,7 +136,7 @@ fn admitted_batch(
     Batch::decode(body).or(Err(malformed()))
 }
 
-/// Why a call is not done, in words.
+/// A refused call: its status and the reason.
 #[derive(Debug, thiserror::Error)]
 #[error("{1}")]
 struct CallRefusal(StatusCode, String);
@@ -154,57 +161,20 @@ impl From<MailboxError> for CallRefusal {
 
 type Answer = Result<HttpResponse, CallRefusal>;
 
-/// Gives the node to a caller that may call it, and to no other.
-struct AuthorizedPeer(web::Data<PeerHandle>);
-
-impl FromRequest for AuthorizedPeer {
-    type Error = CallRefusal;
-    type Future = Ready<Result<Self, CallRefusal>>;
-
-    fn from_request(request: &HttpRequest, _: &mut dev::Payload) -> Self::Future {
-        let is_proved = request.conn_data::<OverTls>().is_some();
-        ready(match request.app_data::<web::Data<PeerHandle>>() {
-            Some(node) => check(node, request.head(), is_proved).map(|()| Self(node.clone())),
-            None => Err(GoingDown.into()),
-        })
-    }
-}
-
-/// The body of a call. It stands behind [`AuthorizedPeer`] in a handler, so that nothing is taken of it before
-/// it is known that the caller may call.
-struct Message(Bytes);
-
-impl FromRequest for Message {
-    type Error = Error;
-    type Future = LocalBoxFuture<'static, Result<Self, Error>>;
-
-    fn from_request(request: &HttpRequest, payload: &mut dev::Payload) -> Self::Future {
-        let (request, payload) = (
-            request.clone(),
-            web::Payload::from_request(request, payload),
-        );
-        Box::pin(async move {
-            let (headers, limit) = (request.headers(), MAX_PEER_MESSAGE_BYTES);
-            let body = body::read(headers, payload.await?, limit, BODY_TIME).await?;
-            Ok(Self(body))
-        })
-    }
-}
-
 fn decoded<T: DeserializeOwned>(body: &[u8]) -> Result<T, CallRefusal> {
     rmp_serde::from_slice(body).or(Err(malformed()))
 }
 
-fn told<T: Serialize>(reply: T) -> Answer {
-    encoded(rmp_serde::to_vec_named(&reply))
+fn reply<T: Serialize>(message: T) -> Answer {
+    encoded(rmp_serde::to_vec_named(&message))
 }
 
-fn outcome<T: Serialize, E: Display>(reply: Result<T, E>) -> Answer {
-    told(reply.map_err(conflict)?)
+fn or_conflict<T: Serialize, E: Display>(result: Result<T, E>) -> Answer {
+    reply(result.map_err(conflict)?)
 }
 
-fn served<T: Serialize>(reply: Result<T, Fault>) -> Answer {
-    outcome(reply.map_err(|fault| format!("refused: {fault:?}")))
+fn or_fault<T: Serialize>(result: Result<T, Fault>) -> Answer {
+    or_conflict(result.map_err(|fault| format!("refused: {fault:?}")))
 }
 
 fn encoded(bytes: Result<Vec<u8>, rmp_serde::encode::Error>) -> Answer {

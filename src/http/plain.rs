@@ -24,18 +24,19 @@ use crate::clock::Stamp;
 use crate::dynamo::version::State;
 use crate::limits::Limits;
 
-/// Where plain values are served.
+/// The path prefix of plain values.
 pub(super) const PATH: &str = "/kv/";
-/// The clock of an answer, and of a write.
+/// The header for the clock of an answer or a write.
 pub(super) const CLOCK: &str = "x-quorate-clock";
 
-/// Until when the value lasts. `Expires` would let caches keep it as long, although it may change.
+/// The header for a value's expiry time. `Expires` would let caches keep the value until then,
+/// although it may change.
 const EXPIRES: &str = "x-quorate-expires";
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const UNKNOWN: &str = "application/octet-stream";
 
-/// A value that is no JSON.
+/// The stored form of a value that is not JSON.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Typed<'a> {
@@ -45,7 +46,7 @@ struct Typed<'a> {
     base64: Cow<'a, str>,
 }
 
-/// The value of a body, as a record holds it.
+/// Converts a body to the JSON value that a record stores.
 pub(super) fn stored(
     headers: &HeaderMap,
     body: &Bytes,
@@ -91,7 +92,7 @@ pub(super) fn answer(mut found: HttpResponseBuilder, state: &State, clock: &str)
     }
     let (media, value) = shown(value);
     found.insert_header((CONTENT_TYPE, media));
-    // A stored page must not act on its reader's behalf.
+    // A stored HTML page must not run scripts with its reader's rights.
     found.insert_header((CONTENT_SECURITY_POLICY, "sandbox"));
     found.insert_header((X_CONTENT_TYPE_OPTIONS, "nosniff"));
     found.body(value)
@@ -129,7 +130,7 @@ mod tests {
     #[test]
     fn every_value_comes_back_with_its_type() {
         let json = Some("application/json");
-        // Type and body; what is stored; the type that is shown.
+        // Columns: content type, body, stored value, and the content type of the answer.
         let rows: [(Option<&str>, &[u8], &str, &str); 7] = [
             (
                 json,
@@ -163,7 +164,7 @@ mod tests {
                 r#"{ "base64": "aGk=", "type": "text/plain" }"#,
                 "text/plain",
             ),
-            // A message of an application, not a value of ours.
+            // An application's own JSON: `type` is not a media type.
             (
                 json,
                 br#"{"type":"greeting","base64":"aGk="}"#,
@@ -194,7 +195,7 @@ mod tests {
                 shown(&value),
                 (HeaderValue::from_static("a/b"), bytes.into())
             );
-            // What is stored by others is shown somehow.
+            // A malformed stored value must not cause a panic.
             shown(&value.slice(..value.len() - length.min(9)));
         }
         let most = vec![0; Limits::default().value_bytes * 3 / 4];

@@ -1,4 +1,4 @@
-//! A client's request for a key, or for a list of keys: path, query, headers and body, checked and made one value.
+//! Parses and checks a client's request for a key or a list: path, query, headers and body.
 
 #[cfg(test)]
 mod tests;
@@ -9,16 +9,14 @@ use actix_web::http::header::{HeaderMap, HeaderValue};
 use actix_web::web::{Bytes, Payload};
 use serde_json::value::RawValue;
 
-use super::access::caller_of;
 use super::api_error::{ApiError, Code, excerpt};
 use super::body;
 use super::condition;
-use super::correlation::trace_of;
 use super::import::{self, Import};
 use super::listing;
 use super::plain;
 use super::request_parts::{
-    LONGEST_TTL, idempotency_key, key, key_below, parameters, positive, request_id,
+    LONGEST_TTL, default_options, idempotency_key, key, key_below, parameters, positive, request_id,
 };
 use crate::actors::requests::request::{List, Options, Read, Write};
 use crate::clock::stamp;
@@ -26,12 +24,12 @@ use crate::dynamo::version::{Body, Clock, Condition, WriteKind};
 use crate::limits::Limits;
 
 /// The hint for a put without a clock.
-const UNCLOCKED: &str = "GET the key, and send the clock of the answer along, so that nobody's write \
-    is lost. To write over what is there now: \"clock\":\"latest\"";
+const NO_CLOCK_HINT: &str = "GET the key, and send the clock of the answer along, so that \
+    nobody's write is lost. To write over what is there now: \"clock\":\"latest\"";
 
 /// Stands for the clock of a quorum read made now.
 const LATEST: &str = "latest";
-/// In the place of a clock: the client has seen nothing, and adds a value beside all others.
+/// Stands for an empty clock: the write adds a sibling and replaces nothing.
 const NONE: &str = "none";
 
 /// A parsed client request.
@@ -40,11 +38,12 @@ pub(super) enum KeyRequest {
     List(List),
     Import(Import),
     Read(Read),
-    /// With its clock as the client sent it, unless that is a word.
+    /// A write and its clock token. The clocks `latest` and `none` have no token.
     Write(Write, Option<String>),
 }
 
-/// Reads the whole request. The body comes first, so that the connection outlives a refusal.
+/// Reads the whole request. The body is read first, so that the connection can be reused after a
+/// refusal.
 pub(super) async fn receive(
     request: &HttpRequest,
     payload: Payload,
@@ -76,8 +75,7 @@ pub(super) async fn receive(
     let options = Options {
         quorum: query.quorum,
         strict: query.strict,
-        trace: trace_of(request),
-        user: caller_of(request).map(|caller| caller.name.clone()),
+        ..default_options(request)
     };
     let Some(kind) = kind else {
         return Ok(KeyRequest::Read(Read { key, options }));
@@ -88,11 +86,11 @@ pub(super) async fn receive(
         Some(_) => plain_value_and_clock(kind, headers, &body, query.clock, limits)?,
     };
     if kind == WriteKind::Put && clock.is_none() && condition == Condition::Any {
-        return Err(ApiError::from(Code::ClockRequired).with("hint", UNCLOCKED));
+        return Err(ApiError::from(Code::ClockRequired).with("hint", NO_CLOCK_HINT));
     }
     let write = Write {
         key,
-        // What must find no value is decided as a create is, whatever its method.
+        // A put that requires an absent value is handled as a create.
         kind: match condition {
             Condition::NoValue if kind == WriteKind::Put => WriteKind::Create,
             Condition::Any | Condition::NoValue | Condition::SomeValue | Condition::Exactly(_) => {
@@ -120,9 +118,9 @@ struct Query {
     quorum: Option<usize>,
     /// `mode=strict`.
     strict: bool,
-    /// `clock`, which a put or a delete may have here.
+    /// `clock`: only for a put or a delete.
     clock: Option<String>,
-    /// `ttl`: for how many seconds the value lasts.
+    /// `ttl`: the value's lifetime in seconds.
     ttl: Option<u64>,
 }
 
@@ -201,7 +199,7 @@ fn value_and_clock(
     body::check_declared(headers)?;
     body::check_depth(body, limits.body_depth)?;
     let fields = body::fields(body, |name| matches!(name, "value" | "clock"))?;
-    // What another method takes is as unknown here as any other field.
+    // A field that is valid only for another method counts as unknown.
     if let Some((name, _)) = fields.iter().find(|(name, _)| !known.contains(&&**name)) {
         return Err(Code::FieldUnknown.about(name));
     }

@@ -1,20 +1,34 @@
-//! The parts that many kinds of request have: a key, query parameters, an `Idempotency-Key`.
+//! Parsers for the common parts of requests: keys, query parameters and `Idempotency-Key`.
 
+use actix_web::HttpRequest;
 use actix_web::http::header::{HeaderMap, HeaderName};
 use sha2::{Digest, Sha256};
 
+use super::access::caller_of;
 use super::api_error::{ApiError, Code, excerpt};
+use super::correlation::trace_of;
+use crate::actors::requests::request::Options;
 use crate::dynamo::key::{Key, KeyError};
 use crate::dynamo::version::{RequestId, WriteKind};
 use crate::text::percent_decoded;
 
-/// Names a request, so that its retries do not count twice.
+/// Identifies a request, so that a retry is not applied twice.
 static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 const IDEMPOTENCY_KEY_BYTES: usize = 128;
 
 /// A hundred years, in seconds.
 pub(super) const LONGEST_TTL: u64 = 36_525 * 86_400;
+
+/// The default options of a request, with its correlation id and its user.
+pub(super) fn default_options(request: &HttpRequest) -> Options {
+    Options {
+        quorum: None,
+        strict: false,
+        trace: trace_of(request),
+        user: caller_of(request).map(|caller| caller.name.clone()),
+    }
+}
 
 /// The key in the one path segment that follows the prefix. The router would decode lossily: `%FF`
 /// and `%FE` would be one key, and so would `%zz` and `%25zz`.
@@ -58,7 +72,7 @@ pub(super) fn parameters(
     })
 }
 
-/// A parameter's value that is a number of at least 1; one beyond `usize` is the largest one.
+/// Parses a positive integer. A number beyond `usize` saturates.
 pub(super) fn positive(name: &str, value: &[u8]) -> Result<usize, ApiError> {
     let number = value.iter().try_fold(0_usize, |number, byte| {
         let digit = char::from(*byte).to_digit(10)?;
@@ -96,7 +110,7 @@ pub(super) fn request_id(
         WriteKind::Put => "put ",
         WriteKind::Delete => "delete ",
     };
-    // A clock is base64 and holds no NUL byte, so the parts cannot be cut in another place.
+    // A clock is base64 and holds no NUL byte, so the parts are separated unambiguously.
     let asked = Sha256::new()
         .chain_update(kind)
         .chain_update(clock.unwrap_or_default())

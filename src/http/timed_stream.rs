@@ -16,23 +16,23 @@ use super::connections::{Activity, ConnectionPermit};
 /// written data. Fails with `ConnectionAborted` if it is evicted while idle.
 pub struct TimedStream<T> {
     inner: T,
-    place: ConnectionPermit,
+    permit: ConnectionPermit,
     timeout: Duration,
-    /// The first byte read since the last write came at this time.
+    /// When the first byte after the last write was read.
     begun: Option<Instant>,
-    /// Since this time, the peer has not taken all that was written.
+    /// Since when the peer has not accepted all written data.
     stalled: Option<Instant>,
-    /// Never later than the next time at which something may have to end.
+    /// Fires no later than the next possible timeout.
     alarm: Option<Pin<Box<Sleep>>>,
 }
 
 impl<T> TimedStream<T> {
     /// Wraps a fresh connection.
     #[must_use]
-    pub fn new(inner: T, place: ConnectionPermit, timeout: Duration) -> Self {
+    pub fn new(inner: T, permit: ConnectionPermit, timeout: Duration) -> Self {
         Self {
             inner,
-            place,
+            permit,
             timeout,
             begun: None,
             stalled: None,
@@ -45,11 +45,11 @@ impl<T> TimedStream<T> {
     }
 
     pub(super) fn activity(&self) -> Arc<Activity> {
-        self.place.activity.clone()
+        self.permit.activity.clone()
     }
 
-    /// Ready with an error once it is over; else the task will be woken when it may be.
-    fn poll_over(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+    /// Returns an error after the timeout. Otherwise schedules a wake-up for it.
+    fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         loop {
             let Some(since) = self.begun.into_iter().chain(self.stalled).min() else {
                 return Poll::Pending;
@@ -63,7 +63,7 @@ impl<T> TimedStream<T> {
             if Instant::now() >= end {
                 return Poll::Ready(io::ErrorKind::TimedOut.into());
             }
-            // It was set for an exchange that has since ended well.
+            // The alarm was set for an earlier exchange, which has completed.
             alarm.as_mut().reset(end);
         }
     }
@@ -81,10 +81,10 @@ impl<T: AsyncRead + Unpin> AsyncRead for TimedStream<T> {
         if buf.filled().len() > before && this.begun.is_none() {
             this.begun = Some(Instant::now());
         }
-        if let Poll::Ready(over) = this.poll_over(cx) {
+        if let Poll::Ready(over) = this.poll_timeout(cx) {
             return Poll::Ready(Err(over));
         }
-        if read.is_pending() && this.place.activity.is_ended(cx) {
+        if read.is_pending() && this.permit.activity.is_evicted(cx) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         read
@@ -103,7 +103,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for TimedStream<T> {
         if written.is_pending() && this.stalled.is_none() {
             this.stalled = Some(Instant::now());
         }
-        if let Poll::Ready(over) = this.poll_over(cx) {
+        if let Poll::Ready(over) = this.poll_timeout(cx) {
             return Poll::Ready(Err(over));
         }
         written
@@ -113,7 +113,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for TimedStream<T> {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.stalled = None;
-        this.place.activity.answered();
+        this.permit.activity.answered();
         Pin::new(&mut this.inner).poll_flush(cx)
     }
 
@@ -135,8 +135,8 @@ mod tests {
 
     fn connection(buffer: usize) -> (DuplexStream, TimedStream<DuplexStream>) {
         let (client, server) = duplex(buffer);
-        let place = Connections::at_most(1).admit().unwrap();
-        (client, TimedStream::new(server, place, LIMIT))
+        let permit = Connections::at_most(1).admit().unwrap();
+        (client, TimedStream::new(server, permit, LIMIT))
     }
 
     async fn reads_timed_out(server: &mut TimedStream<DuplexStream>) -> bool {

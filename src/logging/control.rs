@@ -1,6 +1,5 @@
 //! Controls the running log: its level, its count of lost lines, and reopening its file.
 
-use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -13,8 +12,8 @@ use slog::Level;
 use super::queue::Queue;
 use crate::config::LogLevel;
 
-/// How long the end of the process waits for its last lines.
-const LAST_LINES: Duration = Duration::from_secs(2);
+/// How long a flush waits, as at the exit of the process.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A shared handle on the process's log.
 #[derive(Debug, Clone)]
@@ -48,7 +47,7 @@ impl LogControl {
         Self::new(LogLevel::Info, None, None)
     }
 
-    /// The least important lines that are written.
+    /// The current log level.
     pub fn level(&self) -> LogLevel {
         match Level::from_usize(self.0.level.load(Ordering::Relaxed)) {
             Some(Level::Critical | Level::Error) | None => LogLevel::Error,
@@ -59,7 +58,7 @@ impl LogControl {
         }
     }
 
-    /// Sets it, from the next line on.
+    /// Sets the log level.
     pub fn set_level(&self, level: LogLevel) {
         let level = as_slog(level).as_usize();
         self.0.level.store(level, Ordering::Relaxed);
@@ -69,20 +68,20 @@ impl LogControl {
         level.as_usize() <= self.0.level.load(Ordering::Relaxed)
     }
 
-    /// How many lines found no room or could not be written since the start.
+    /// The number of lines that were dropped or could not be written since the start.
     pub fn lost(&self) -> u64 {
         let unformatted = self.0.unformatted.load(Ordering::Relaxed);
         unformatted + self.queues().map(Queue::lost).sum::<u64>()
     }
 
-    pub(super) fn lose(&self) {
+    pub(super) fn count_lost(&self) {
         self.0.unformatted.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Waits, but not for ever, until all lines so far are written.
+    /// Waits until all queued lines are written, or until the timeout.
     pub fn flush(&self) {
         for queue in self.queues() {
-            queue.flush(LAST_LINES);
+            queue.flush(FLUSH_TIMEOUT);
         }
     }
 
@@ -94,10 +93,10 @@ impl LogControl {
     /// Reopens the log file after a rotation.
     ///
     /// # Errors
-    /// When it cannot be opened; then all goes on in the file that is open.
+    /// If the file cannot be opened. Logging then continues in the old file.
     pub fn reopen(&self) -> io::Result<()> {
         if let Some((path, queue)) = &self.0.file {
-            queue.go_on_in(open(path)?);
+            queue.switch_to(open(path)?);
         }
         Ok(())
     }
@@ -108,40 +107,30 @@ impl LogControl {
     }
 }
 
-/// The levels by their names, as the command line knows them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LevelName(pub LogLevel);
-
-impl LevelName {
+impl LogLevel {
     /// Every level, the most important first.
-    pub const ALL: [LogLevel; 5] = [
-        LogLevel::Error,
-        LogLevel::Warn,
-        LogLevel::Info,
-        LogLevel::Debug,
-        LogLevel::Trace,
+    pub const ALL: [Self; 5] = [
+        Self::Error,
+        Self::Warn,
+        Self::Info,
+        Self::Debug,
+        Self::Trace,
     ];
 
     /// The level of this name.
-    pub fn parse(name: &str) -> Option<LogLevel> {
-        Self::ALL.into_iter().find(|l| Self(*l).as_str() == name)
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|l| l.as_str() == name)
     }
 
     /// Its name.
     pub fn as_str(self) -> &'static str {
-        match self.0 {
-            LogLevel::Error => "error",
-            LogLevel::Warn => "warn",
-            LogLevel::Info => "info",
-            LogLevel::Debug => "debug",
-            LogLevel::Trace => "trace",
+        match self {
+            Self::Error => "error",
+            Self::Warn => "warn",
+            Self::Info => "info",
+            Self::Debug => "debug",
+            Self::Trace => "trace",
         }
-    }
-}
-
-impl fmt::Display for LevelName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
     }
 }
 
@@ -155,8 +144,7 @@ fn as_slog(level: LogLevel) -> Level {
     }
 }
 
-/// Opens a log file to add lines to it, and makes it if it is not there. A last line that was cut
-/// off is ended.
+/// Opens or creates a log file for appending. Terminates a last line that was cut off.
 pub(super) fn open(path: &Path) -> io::Result<File> {
     let mut file = File::options()
         .read(true)

@@ -6,11 +6,11 @@
 pub enum FieldKind {
     /// A time: RFC 3339, UTC, milliseconds.
     Date,
-    /// A text to be searched word by word.
+    /// Text that is searched by word.
     Text,
-    /// A text that is found and counted as a whole.
+    /// Text that is matched and aggregated as a whole.
     Keyword,
-    /// Several of these.
+    /// A list of keywords.
     Keywords,
     /// A whole number, zero or more.
     Long,
@@ -38,13 +38,13 @@ pub struct Field {
     pub name: &'static str,
     /// Its type.
     pub kind: FieldKind,
-    /// What that is.
+    /// Its description.
     pub about: &'static str,
 }
 
 macro_rules! fields {
     ($($name:literal $kind:ident $about:literal,)+) => {
-        /// All fields: the first four stand first in every line, in this order.
+        /// All fields. Every line begins with the first four, in this order.
         pub const FIELDS: &[Field] =
             &[$(Field { name: $name, kind: FieldKind::$kind, about: $about }),+];
     };

@@ -12,7 +12,7 @@ use crate::clock;
 /// The version of the field names.
 const ECS_VERSION: &str = "8.11.0";
 
-/// A line's usual length in bytes, and some.
+/// The initial size of the buffer, a little more than a usual line.
 const LINE_BYTES: usize = 512;
 
 thread_local! {
@@ -21,15 +21,15 @@ thread_local! {
     static IS_BUSY: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Gives the line of a record to `take`, with `tail` in the place of its last brace. Says whether
-/// there is one: a value may fail to be formatted.
+/// Formats a record, replaces its closing brace with `tail`, and passes the line to `take`. Returns
+/// false if a value could not be formatted.
 pub(super) fn with_line(
     record: &Record<'_>,
     values: &OwnedKVList,
     tail: &[u8],
     take: impl FnOnce(&[u8]),
 ) -> bool {
-    // A value that logs, or panics, while it is formatted finds the thread's own buffers taken.
+    // The thread's buffers are in use if a value logs or panics while it is formatted.
     if IS_BUSY.replace(true) {
         take(&bare(record, tail));
         return true;
@@ -44,7 +44,7 @@ pub(super) fn with_line(
     done
 }
 
-/// The record without its values, made of nothing that the thread keeps.
+/// Formats the record without its values, and without the thread's buffers.
 fn bare(record: &Record<'_>, tail: &[u8]) -> Vec<u8> {
     let message = serde_json::Value::from(record.msg().to_string());
     let (stamp, level) = (clock::stamp(), level_name(record.level()));
@@ -69,7 +69,7 @@ fn format() -> Json<LineBuffer> {
     format.add_key_value(o!(Head)).build()
 }
 
-/// The thread's line.
+/// Writes to the thread's line buffer.
 struct LineBuffer;
 
 impl Write for LineBuffer {
@@ -83,7 +83,7 @@ impl Write for LineBuffer {
     }
 }
 
-/// What every line begins with.
+/// The first fields of every line.
 struct Head;
 
 impl slog::KV for Head {
@@ -109,7 +109,7 @@ fn level_name(level: Level) -> &'static str {
     }
 }
 
-/// The fields that every line of a process shares, as a line ends with them.
+/// The end of every line: the fields that are constant for the process.
 pub(super) fn tail(node: &str) -> Vec<u8> {
     let node = serde_json::Value::from(node);
     let (name, version) = (env!("CARGO_PKG_NAME"), env!("CARGO_PKG_VERSION"));

@@ -9,19 +9,19 @@ use std::time::Duration;
 
 use crate::limits::LOG_QUEUE_BYTES;
 
-/// For how long the thread lets lines gather, so that it is not woken for each of them.
-const GATHERING: Duration = Duration::from_millis(20);
+/// How long the writer thread collects lines, so that it does not wake for each one.
+const BATCH_DELAY: Duration = Duration::from_millis(20);
 
-/// Lines on their way to one file; the clones share them.
+/// The queue of one file. Clones share it.
 #[derive(Debug, Clone)]
 pub(super) struct Queue(Arc<SharedQueue>);
 
 #[derive(Debug)]
 struct SharedQueue {
     state: Mutex<QueueState>,
-    /// There is something to do for the thread.
+    /// Wakes the writer thread.
     work: Condvar,
-    /// The thread has written something.
+    /// Signals that the writer thread has written a batch.
     written: Condvar,
     lost: AtomicU64,
 }
@@ -30,11 +30,11 @@ struct SharedQueue {
 struct QueueState {
     lines: Vec<u8>,
     /// The numbers of lines queued and of lines written.
-    taken: u64,
+    queued: u64,
     done: u64,
     /// A flush is waiting.
     is_urgent: bool,
-    /// Takes the place of the file written to.
+    /// The file to switch to.
     next: Option<File>,
 }
 
@@ -54,7 +54,7 @@ impl Queue {
         Ok(queue)
     }
 
-    /// Takes a line in; it ends in a line feed.
+    /// Queues a line, which must end with a line feed.
     pub(super) fn push(&self, line: &[u8]) {
         let mut state = self.0.state();
         if state.lines.len() + line.len() > LOG_QUEUE_BYTES {
@@ -64,18 +64,17 @@ impl Queue {
         }
         let was_empty = state.lines.is_empty();
         state.lines.extend_from_slice(line);
-        state.taken += 1;
+        state.queued += 1;
         drop(state);
         if was_empty {
             self.0.work.notify_one();
         }
     }
 
-    /// Waits until everything taken in so far is written, but no longer than the time; says whether
-    /// it is.
+    /// Waits at most `time` until all queued lines are written. Returns whether they are.
     pub(super) fn flush(&self, time: Duration) -> bool {
         let mut state = self.0.state();
-        let mark = state.taken;
+        let mark = state.queued;
         state.is_urgent = true;
         self.0.work.notify_one();
         let waiting = |state: &mut QueueState| state.done < mark;
@@ -85,12 +84,12 @@ impl Queue {
     }
 
     /// Switches to another file.
-    pub(super) fn go_on_in(&self, file: File) {
+    pub(super) fn switch_to(&self, file: File) {
         self.0.state().next = Some(file);
         self.0.work.notify_one();
     }
 
-    /// How many lines are gone.
+    /// The number of lost lines.
     pub(super) fn lost(&self) -> u64 {
         self.0.lost.load(Ordering::Relaxed)
     }
@@ -114,13 +113,13 @@ impl SharedQueue {
     }
 
     fn write_for_ever(&self, file: File) {
-        let (mut page, mut lines) = (LogFile::new(file), Vec::new());
+        let (mut output, mut lines) = (LogFile::new(file), Vec::new());
         loop {
             let (mark, next) = self.gather(&mut lines);
             if let Some(file) = next {
-                page = LogFile::new(file);
+                output = LogFile::new(file);
             }
-            let lost = page.write(&lines);
+            let lost = output.write(&lines);
             lines.clear();
             self.lost.fetch_add(lost, Ordering::Relaxed);
             self.state().done = mark;
@@ -128,24 +127,24 @@ impl SharedQueue {
         }
     }
 
-    /// Waits for lines, and for more of them, and swaps them for the emptied buffer.
+    /// Waits for a batch of lines, and swaps it with the empty buffer `lines`.
     fn gather(&self, lines: &mut Vec<u8>) -> (u64, Option<File>) {
         let idle = |state: &mut QueueState| {
             state.lines.is_empty() && state.next.is_none() && !state.is_urgent
         };
-        let calm =
+        let may_wait =
             |state: &mut QueueState| !state.is_urgent && state.lines.len() < LOG_QUEUE_BYTES / 2;
         let state = self.work.wait_while(self.state(), idle);
         let state = state.unwrap_or_else(PoisonError::into_inner);
-        let gathered = self.work.wait_timeout_while(state, GATHERING, calm);
+        let gathered = self.work.wait_timeout_while(state, BATCH_DELAY, may_wait);
         let mut state = gathered.unwrap_or_else(PoisonError::into_inner).0;
         state.is_urgent = false;
         std::mem::swap(lines, &mut state.lines);
-        (state.taken, state.next.take())
+        (state.queued, state.next.take())
     }
 }
 
-/// A file that lines are added to.
+/// The file that the writer thread appends to.
 struct LogFile {
     file: File,
     /// A write stopped in the middle of a line.
@@ -242,7 +241,7 @@ mod tests {
         queue.push(b"two\n");
         assert!(queue.flush(SOON), "lost is done too");
         assert_eq!(queue.lost(), 2);
-        queue.go_on_in(File::create(&path).unwrap());
+        queue.switch_to(File::create(&path).unwrap());
         queue.push(b"three\n");
         assert!(queue.flush(SOON));
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "three\n");
@@ -252,9 +251,9 @@ mod tests {
     #[test]
     fn a_line_cut_off_is_ended_before_the_next() {
         let (_dir, path) = file();
-        let mut page = LogFile::new(File::create(&path).unwrap());
-        assert_eq!(page.write(b"half"), 0);
-        assert_eq!(page.write(b"whole\n"), 0);
+        let mut output = LogFile::new(File::create(&path).unwrap());
+        assert_eq!(output.write(b"half"), 0);
+        assert_eq!(output.write(b"whole\n"), 0);
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "half\nwhole\n");
     }
 }

@@ -11,7 +11,6 @@ use tempfile::TempDir;
 use self::lines::Line;
 use super::*;
 use crate::clock;
-use crate::config::LogLevel;
 
 /// As the tests of whole nodes read them.
 #[path = "../../tests/support/lines.rs"]
@@ -35,7 +34,7 @@ impl Fixture {
         let path = dir.path().join("log");
         let queue = Queue::start("test", control::open(&path).unwrap()).unwrap();
         let control = LogControl::new(level, None, Some((path, queue.clone())));
-        let drain = Outlets {
+        let drain = Outputs {
             control: control.clone(),
             json: vec![queue],
             tail: json::tail("n1"),
@@ -111,7 +110,7 @@ fn a_line_is_one_object_whose_first_fields_are_time_level_and_message() {
     assert!(stamp.len() == 24 && stamp.ends_with('Z'), "{stamp}");
 }
 
-/// A record is stamped where it is logged: not when the thread that writes comes to it.
+/// A record gets its timestamp when it is logged, not when it is written.
 #[test]
 fn lines_have_the_time_of_the_call() {
     let log = Fixture::start(LogLevel::Info);
@@ -142,10 +141,10 @@ fn lines_below_the_level_are_not_written_and_the_level_can_change() {
     error!(log.log, "above");
     assert_eq!(log.messages(), ["at", "above"]);
     assert_eq!(log.control.level(), LogLevel::Info);
-    for level in LevelName::ALL {
+    for level in LogLevel::ALL {
         log.control.set_level(level);
         assert_eq!(log.control.level(), level);
-        assert_eq!(LevelName::parse(LevelName(level).as_str()), Some(level));
+        assert_eq!(LogLevel::parse(level.as_str()), Some(level));
         let shows_debug = level >= LogLevel::Debug;
         assert_eq!(log.log.is_enabled(Level::Debug), shows_debug, "{level:?}");
     }
@@ -194,7 +193,7 @@ fn a_log_file_is_never_cut_and_a_line_cut_off_in_it_is_ended() {
     }
 }
 
-/// Logs while it is shown.
+/// A value that logs while it is formatted.
 struct Odd<'a>(&'a Logger);
 
 impl fmt::Display for Odd<'_> {

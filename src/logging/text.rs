@@ -1,5 +1,5 @@
-//! Lines for people. Each record is one: what would end it, or act on the terminal that shows it, is
-//! written as an escape.
+//! The text format. Each record is one line. Control characters are escaped, so they cannot end the
+//! line or affect the terminal.
 
 use std::io::{self, Write};
 
@@ -10,7 +10,7 @@ use crate::clock;
 /// Writes each record as a line of text.
 pub(super) type Text<W> = FullFormat<PlainSyncDecorator<Lines<W>>>;
 
-/// Gets a whole record at a time.
+/// Escapes control characters. Each write must be one whole record.
 pub(super) struct Lines<W>(W);
 
 pub(super) fn text<W: Write + Send + 'static>(out: W) -> Text<W> {

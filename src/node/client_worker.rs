@@ -1,4 +1,4 @@
-//! What one worker thread serves its clients with.
+//! The actors with which one worker thread serves its clients.
 
 use actix::Actor;
 
@@ -8,7 +8,7 @@ use crate::actors::requests::admission::{Admission, Deadlines, InFlight};
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::replica_router::ReplicaRouter;
 
-/// Opens the node to the clients of one worker thread; called on that thread.
+/// Builds the [`NodeHandle`] of one worker thread. It must be called on that thread.
 #[derive(Clone)]
 pub(super) struct ClientWorker {
     pub(super) shared: Shared,
@@ -18,12 +18,8 @@ pub(super) struct ClientWorker {
 }
 
 impl ClientWorker {
-    pub(super) fn open(&self) -> NodeHandle {
-        self.open_with(self.shared.router("coordinator"))
-    }
-
-    /// Opens it with a router that is shared with the console.
-    pub(super) fn open_with(&self, router: ReplicaRouter) -> NodeHandle {
+    /// Starts the admission actor. On the admin listener, the console shares `router`.
+    pub(super) fn open(&self, router: ReplicaRouter) -> NodeHandle {
         let shared = &self.shared;
         let salt = u128::from(random_u64()) << 64 | u128::from(random_u64());
         let actions = if self.logs_actions {

@@ -27,7 +27,6 @@ use crate::http::{admin_api, client_api, console_api, peer_api};
 use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES, open_files};
 use crate::metrics::requests::RequestCounts;
 use crate::security::entrance::{Entrance, RefusalLog};
-use crate::security::tokens::Tokens;
 use crate::security::watched::Watched;
 
 /// How long requests in flight may take to finish once the node is told to stop.
@@ -44,7 +43,7 @@ const FEW_CLIENTS: usize = 4096;
 type Serving = (actix_server::Server, Addr<Watcher>);
 
 impl Node {
-    /// Puts the three applications on their sockets; they share the worker threads.
+    /// Starts the three listeners, which share the worker threads.
     pub(super) fn serve(&self, config: &Config, sockets: Sockets) -> Result<Serving, NodeError> {
         let limits = limits(config);
         let in_flight = InFlight::at_most(limits.in_flight);
@@ -69,7 +68,7 @@ impl Node {
             limits: limits.clone(),
             read_quorum: config.read_quorum.get(),
             write_quorum: config.write_quorum.get(),
-            access: of_operators(config),
+            access: admin_access(config),
             requests,
             connections: clients.clone(),
         };
@@ -83,13 +82,13 @@ impl Node {
         let body = limits.body_bytes();
         let client = {
             let (worker, records) = (worker.clone(), records.clone());
-            move || client_api::app(records(worker.open()))
+            move || client_api::app(records(worker.open(worker.shared.router("coordinator"))))
         };
         let admin = {
             let (shared, watcher) = (self.shared.clone(), watcher.clone());
             move || {
                 let console = shared.console(watcher.clone());
-                let records = records(worker.open_with(console.router.clone()));
+                let records = records(worker.open(console.router.clone()));
                 admin_api::app(admin.clone())
                     .configure(|config| console_api::configure(config, console, records))
             }
@@ -109,7 +108,7 @@ impl Node {
         Ok((server.run(), watcher))
     }
 
-    /// What serves records on one worker.
+    /// Returns a function that builds the client API of one worker.
     fn records(
         &self,
         config: &Config,
@@ -117,7 +116,7 @@ impl Node {
         requests: &Arc<RequestCounts>,
     ) -> impl Fn(NodeHandle) -> ClientApi + Clone + Send + 'static {
         let (limits, requests) = (limits.clone(), requests.clone());
-        let (log, access) = (named(&self.shared.log, "http"), of_clients(config));
+        let (log, access) = (named(&self.shared.log, "http"), client_access(config));
         move |node| ClientApi {
             node,
             limits: limits.clone(),
@@ -175,37 +174,30 @@ fn entrance(certificate: Option<&Arc<Watched<ServerConfig>>>) -> Entrance {
     })
 }
 
-fn of_clients(config: &Config) -> Access {
+fn client_access(config: &Config) -> Access {
     let audience = if config.listen.client.ip().is_loopback() {
         Audience::LocalClients
     } else {
         Audience::Clients
     };
-    access(
-        config,
-        config.trust.clients.clone(),
-        audience,
-        &config.advertise.client,
-    )
-}
-
-fn of_operators(config: &Config) -> Access {
-    let (tokens, own) = (config.trust.operators.clone(), &config.advertise.admin);
-    access(config, tokens, Audience::Operators, own)
-}
-
-fn access(
-    config: &Config,
-    tokens: Option<Arc<Watched<Tokens>>>,
-    audience: Audience,
-    own: &str,
-) -> Access {
-    let hosts = config.trust.hosts.iter().cloned();
     Access {
-        tokens,
+        tokens: config.trust.clients.clone(),
         audience,
-        hosts: hosts.chain([own.to_owned()]).collect(),
+        hosts: hosts(config, &config.advertise.client),
     }
+}
+
+fn admin_access(config: &Config) -> Access {
+    Access {
+        tokens: config.trust.operators.clone(),
+        audience: Audience::Operators,
+        hosts: hosts(config, &config.advertise.admin),
+    }
+}
+
+fn hosts(config: &Config, advertised: &str) -> Vec<String> {
+    let hosts = config.trust.hosts.iter().cloned();
+    hosts.chain([advertised.to_owned()]).collect()
 }
 
 fn limits(config: &Config) -> Limits {
@@ -218,7 +210,7 @@ fn limits(config: &Config) -> Limits {
     }
 }
 
-/// Threads for all listeners, and room for the connections of all.
+/// Configures the worker threads and the total connection limit of all listeners.
 fn server(config: &Config, limits: &Limits, log: &Logger) -> ServerBuilder {
     if limits.client_connections < FEW_CLIENTS {
         warn!(log, "the limit of open files is low"; "error.message" => format!(

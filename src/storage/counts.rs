@@ -1,8 +1,8 @@
-//! How many keys the store holds, kept exactly: a batch that changes the numbers carries them.
+//! The exact numbers of keys in the store. A batch that changes them also stores them.
 
 use bytes::{Buf, BufMut};
 
-use super::identity::{VERSION, opened, sealed};
+use super::identity::{VERSION, fixed_fields, with_checksum};
 use super::{Engine, IdentityError, Mutation};
 
 const COUNTS: &str = "counts";
@@ -24,7 +24,7 @@ pub enum Presence {
 pub struct Counts {
     /// Keys with a value.
     pub live: u64,
-    /// Keys of which only the delete is left.
+    /// Keys that have only a tombstone.
     pub deleted: u64,
 }
 
@@ -34,7 +34,7 @@ impl Counts {
         let Some(stored) = engine.meta(COUNTS)? else {
             return Ok(Self::default());
         };
-        let mut fields = opened(COUNTS, &stored, 16)?;
+        let mut fields = fixed_fields(COUNTS, &stored, 16)?;
         Ok(Self {
             live: fields.get_u64(),
             deleted: fields.get_u64(),
@@ -56,7 +56,7 @@ impl Counts {
         let mut out = vec![VERSION];
         out.put_u64(self.live);
         out.put_u64(self.deleted);
-        Mutation::Meta(COUNTS, sealed(out))
+        Mutation::Meta(COUNTS, with_checksum(out))
     }
 
     fn of(&mut self, presence: Presence) -> Option<&mut u64> {

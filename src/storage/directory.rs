@@ -1,14 +1,14 @@
 //! The data directory: one process at a time, one node, one format.
 //!
 //! ```text
-//! LOCK     held while in use; says by whom
+//! LOCK     locked while in use; names the process
 //! node     the name of the node it belongs to
-//! format   what this program needs to know to read the rest; written last, so its presence
+//! format   the format version of the directory; written last, so its presence
 //!          means that the directory is set up
-//! records/ the engine's
-//! left     why this node is no member any more; while it is there, the directory is not opened
-//! copy     why this directory was found to be a copy; while it is there, it is not opened
-//! records-kept-1/ …  what the engine kept of earlier memberships; nothing reads it
+//! records/ the engine's files
+//! left     why this node has left the cluster; while it exists, the directory is not opened
+//! copy     why this directory was found to be a copy; while it exists, it is not opened
+//! records-kept-1/ …  the engine's files from earlier memberships; nothing reads them
 //! ```
 
 mod decommissioned;
@@ -35,7 +35,7 @@ const FORMAT: &str = "format";
 const RECORDS: &str = "records";
 const LEFT: &str = "left";
 const COPY: &str = "copy";
-/// The root of a new file system contains this.
+/// The root directory of a new file system contains this entry.
 const LOST_AND_FOUND: &str = "lost+found";
 const FORMAT_PREFIX: &str = "quorate data directory, format ";
 const FORMAT_VERSION: u32 = 1;
@@ -44,7 +44,7 @@ const FORMAT_VERSION: u32 = 1;
 #[derive(Debug)]
 pub struct DataDirectory {
     path: PathBuf,
-    /// Where the store is that another name had left unused.
+    /// The new path of an unused store that belonged to another node name.
     decommissioned: Option<PathBuf>,
     /// Closing the file releases the lock.
     lock: File,
@@ -69,7 +69,7 @@ impl DataDirectory {
     /// another node name counts as new. Other processes are shown `pid` as the lock's holder.
     ///
     /// # Errors
-    /// [`DirectoryError`], and then nothing in it has changed.
+    /// [`DirectoryError`]. The directory is then unchanged.
     pub fn open(path: &Path, node: &NodeId, pid: u32) -> Result<Self, DirectoryError> {
         create_private(path).map_err(io_error("create", path))?;
         refuse_foreign(path)?;
@@ -96,7 +96,7 @@ impl DataDirectory {
         })
     }
 
-    /// Where the store was moved to that another name had left unused, if there was one.
+    /// The new path of an unused store that belonged to another node name, if there was one.
     pub fn decommissioned(&self) -> Option<&Path> {
         self.decommissioned.as_deref()
     }
@@ -175,7 +175,7 @@ fn take_lock(path: &Path, node: &NodeId, pid: u32) -> Result<File, DirectoryErro
     }
     let holder = format!("process {pid} (node {node})\n");
     match write_over(&file, &holder) {
-        // The lock holds without a name on it.
+        // The lock works without the holder's name in the file.
         Err(error) if is_full(&error) => {}
         written => written.map_err(io_error("write", &at))?,
     }
@@ -198,13 +198,13 @@ fn set_up(path: &Path, node: &NodeId) -> Result<(), DirectoryError> {
     Ok(())
 }
 
-/// Brings the names in a directory to the disk.
+/// Syncs a directory's entries.
 fn sync(path: &Path) -> Result<(), DirectoryError> {
     let synced = File::open(path).and_then(|directory| directory.sync_all());
     synced.map_err(io_error("sync", path))
 }
 
-/// Leaves either the whole file or none.
+/// Writes a file atomically.
 fn write_whole(at: &Path, text: &str) -> Result<(), DirectoryError> {
     let new = at.with_extension("new");
     let write = || {
@@ -220,12 +220,19 @@ fn read_if_there(at: &Path) -> Result<Option<String>, DirectoryError> {
     match std::fs::read_to_string(at) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        // Not UTF-8, which it was when it was written.
+        // The file was written as UTF-8, so it is damaged.
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             Err(DirectoryError::damaged(at))
         }
         Err(error) => Err(io_error("read", at)(error)),
     }
+}
+
+fn remove_if_there(at: &Path) -> Result<(), DirectoryError> {
+    if at.exists() {
+        std::fs::remove_file(at).map_err(io_error("remove", at))?;
+    }
+    Ok(())
 }
 
 fn check_format(path: &Path, text: &str) -> Result<(), DirectoryError> {
@@ -241,7 +248,8 @@ fn check_format(path: &Path, text: &str) -> Result<(), DirectoryError> {
     }
 }
 
-/// Gives where an unused store of another name is now.
+/// Checks that the directory belongs to this node, or takes over an unused one. Returns the new
+/// path of the unused store, if any.
 fn check_node(path: &Path, node: &NodeId) -> Result<Option<PathBuf>, DirectoryError> {
     let found = name_in(path)?;
     if found == *node {

@@ -33,7 +33,7 @@ pub enum Sync {
 /// A key and its record, as a scan gives them.
 pub type Entry = (Key, Bytes);
 
-/// Where records are in the order of their keys.
+/// A range of records that can be scanned in key order.
 #[derive(Debug, Clone)]
 pub enum KeySource {
     /// This node's own records of a partition.
@@ -45,8 +45,8 @@ pub enum KeySource {
 /// Receives a key and its record, and returns whether to continue.
 pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
 
-/// A store of records by partition and key, of hints by the node they are kept for and key, and of a little
-/// metadata by name. None of them mix.
+/// Stores records by partition and key, hints by target node and key, and metadata by name. The
+/// three are separate.
 ///
 /// Any thread may read at any time. Reads see every returned commit, and perhaps the current one,
 /// but a [`Sync::Disk`] commit only after its sync. One thread commits at a time.
@@ -54,7 +54,7 @@ pub trait Engine: Send + std::marker::Sync + 'static {
     /// The record of a key.
     fn get(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError>;
 
-    /// Shows the records with this prefix in key order, after the given key, without copying them.
+    /// Visits the records with this prefix in key order, after the given key, without copying them.
     fn scan(
         &self,
         source: &KeySource,
@@ -96,7 +96,7 @@ pub trait Engine: Send + std::marker::Sync + 'static {
         limit: usize,
     ) -> Result<Vec<Entry>, EngineError>;
 
-    /// The nodes that there are hints for, by name.
+    /// The nodes that this store holds hints for, sorted by name.
     fn hint_targets(&self) -> Result<Vec<NodeId>, EngineError>;
 
     /// A named piece of metadata.
@@ -105,15 +105,16 @@ pub trait Engine: Send + std::marker::Sync + 'static {
     /// Applies all changes or none.
     ///
     /// # Errors
-    /// [`EngineError::Full`] when nothing was applied for want of space;
-    /// [`EngineError::Interrupted`] when it is not known whether anything was; any other error
-    /// leaves the engine unusable.
+    /// [`EngineError::Full`] when nothing was applied because the disk is full;
+    /// [`EngineError::Interrupted`] when the outcome is unknown. Any other error leaves the engine
+    /// unusable.
     fn commit(&self, changes: Vec<Mutation>, sync: Sync) -> Result<(), EngineError>;
 
-    /// Brings everything committed so far to the disk.
+    /// Syncs all commits to the disk.
     ///
     /// # Errors
-    /// [`EngineError::Interrupted`] for want of space; after any other the engine is unusable.
+    /// [`EngineError::Interrupted`] if the disk is full. Any other error leaves the engine
+    /// unusable.
     fn sync(&self) -> Result<(), EngineError>;
 
     /// Bytes on the disk, or in memory where there is no disk.
@@ -127,11 +128,11 @@ pub trait Engine: Send + std::marker::Sync + 'static {
     /// Makes the next reads see what is on the disk, damage included.
     fn clear_cache(&self) {}
 
-    /// Asks for the space of removed records to be given back, by [`Engine::compact`].
+    /// Requests a compaction, in which [`Engine::compact`] reclaims the space of removed records.
     fn want_compaction(&self) {}
 
-    /// Takes the next step of a compaction, and returns whether steps are left. To be called now and then by
-    /// the thread that commits.
+    /// Takes the next step of a compaction, and returns whether steps are left. The committing
+    /// thread calls it periodically.
     fn compact(&self) -> Result<bool, EngineError> {
         Ok(false)
     }
@@ -141,8 +142,8 @@ pub trait Engine: Send + std::marker::Sync + 'static {
     /// periodically, and after [`EngineError::Interrupted`].
     ///
     /// # Errors
-    /// [`EngineError::Interrupted`] when there is no space for that either; after any other the
-    /// engine is unusable.
+    /// [`EngineError::Interrupted`] if there is no space to reopen. Any other error leaves the
+    /// engine unusable.
     fn tend(&self) -> Result<bool, EngineError> {
         Ok(false)
     }
@@ -151,7 +152,7 @@ pub trait Engine: Send + std::marker::Sync + 'static {
 /// The disk of an engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Disk {
-    /// How the engine gets along with it.
+    /// Whether the free space suffices.
     pub space: Space,
     /// Bytes that are free.
     pub free: u64,
@@ -159,23 +160,26 @@ pub struct Disk {
     pub reserve: u64,
 }
 
-/// Whether there is space.
+/// The level of free disk space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Space {
-    /// There is.
+    /// There is enough space.
     Ample,
-    /// Records are still taken, and will soon be refused.
+    /// Records are still accepted, but will soon be refused.
     Low,
     /// Writes of records are refused. Reads work.
     Full,
 }
 
-/// What to do about stored data that is damaged. It may still be the only copy of something.
+/// The advice for damaged data. The directory may still hold the only copy of a record.
 pub(super) const ADVICE: &str = "keep its data directory, which may hold the only copy of \
     something. If the cluster has other members and all of them are READY, as quorate status shows, \
     it is safe to stop this node, move the directory elsewhere, and start the node with an empty one: \
     it gets its data back from them";
+
+/// An underlying error of any type.
+pub(super) type Cause = Box<dyn std::error::Error + Send + std::marker::Sync>;
 
 /// Why an engine call failed.
 #[derive(Debug, thiserror::Error)]
@@ -186,13 +190,13 @@ pub enum EngineError {
     /// The disk filled up during an operation, or the engine is reopening for that reason. A commit
     /// may or may not be applied. Call [`Engine::tend`].
     #[error("the disk is full, and has stopped the storage engine: {0}")]
-    Interrupted(#[source] Box<dyn std::error::Error + Send + std::marker::Sync>),
+    Interrupted(#[source] Cause),
     /// Stored data is corrupt. It is never returned.
     #[error("the stored data is damaged: {0}. If this node does not get over it: {ADVICE}")]
-    Damaged(#[source] Box<dyn std::error::Error + Send + std::marker::Sync>),
+    Damaged(#[source] Cause),
     /// Anything else; the engine must not be used further.
     #[error("the storage engine failed: {0}")]
-    Broken(#[source] Box<dyn std::error::Error + Send + std::marker::Sync>),
+    Broken(#[source] Cause),
 }
 
 pub(super) fn not_a_key() -> EngineError {

@@ -1,8 +1,8 @@
 //! The engine on disk: fjall, a log-structured merge tree with one journal.
 //!
 //! All records share one keyspace, in which the partition is the front of the key: 256 keyspaces
-//! would mean 256 memtables. A batch reaches its readers only when its journal entry is where the
-//! commit asked for it to be. Hints have a keyspace of their own, with the target's name in front.
+//! would mean 256 memtables. A batch becomes visible only when its journal entry is as durable as
+//! the commit requested. Hints have a keyspace of their own, with the target's name in front.
 
 mod ahead;
 mod compaction;
@@ -31,8 +31,8 @@ use super::{Disk, Engine, EngineError, Entry, KeySource, Mutation, Sync, Visitor
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use compaction::Compaction;
+use failure::from_io;
 pub(super) use failure::is_full;
-use failure::of_io;
 use opened::{NICE, Opened};
 pub use space::free_space;
 
@@ -47,14 +47,13 @@ pub struct FjallEngine {
 }
 
 impl FjallEngine {
-    /// Opens the directory, or makes it.
+    /// Opens or creates the directory.
     ///
     /// # Errors
-    /// [`EngineError::Damaged`] when something that was acknowledged is lost;
-    /// [`EngineError::Interrupted`] when there is no space to make it;
-    /// [`EngineError::Broken`] when it cannot be read or made.
+    /// [`EngineError::Damaged`] if acknowledged data is lost; [`EngineError::Interrupted`] if there
+    /// is no space to create it; [`EngineError::Broken`] if it cannot be read or created.
     pub fn open(path: &Path) -> Result<Self, EngineError> {
-        let is_full = path.exists() && space::free(path).map_err(of_io)?.free < space::RESERVE;
+        let is_full = path.exists() && space::free(path).map_err(from_io)?.free < space::RESERVE;
         Ok(Self {
             path: path.to_owned(),
             reserve: AtomicU64::new(space::RESERVE),
@@ -63,7 +62,7 @@ impl FjallEngine {
         })
     }
 
-    /// Refusing before anything is written is the only refusal that is certain.
+    /// Checks the space before writing, since only then is a refused batch certainly not applied.
     fn refuse_when_full(&self, opened: &Opened, changes: &[Mutation]) -> Result<(), EngineError> {
         let grown = |c: &Mutation| match c {
             Mutation::Put(_, key, record) | Mutation::PutHint(_, key, record) => {
@@ -74,13 +73,14 @@ impl FjallEngine {
         let Some(bytes) = changes.iter().filter_map(grown).reduce(|a, b| a + b) else {
             return Ok(());
         };
-        let free = space::free(&self.path).map_err(of_io)?.free;
+        let free = space::free(&self.path).map_err(from_io)?.free;
         if free < space::PLENTY {
-            // Much may have been written since it was looked at last.
-            self.reserve.fetch_max(opened.needs(), Ordering::Relaxed);
+            // The space needed may have grown since the last check.
+            self.reserve
+                .fetch_max(opened.space_needed(), Ordering::Relaxed);
         }
-        // Twice: in the journal, and in the table that it becomes.
-        if opened.rests || free < self.reserve().saturating_add(2 * bytes) {
+        // The data is written twice: to the journal, and later to a table.
+        if opened.no_workers || free < self.reserve().saturating_add(2 * bytes) {
             return Err(EngineError::Full);
         }
         Ok(())
@@ -109,14 +109,14 @@ impl FjallEngine {
         opened.as_ref().map_or_else(|| Err(closed()), using)
     }
 
-    /// The old database must be gone wholly first: as it goes, it writes what its journal still has in
-    /// memory, removes the files of merged tables, and gives back its lock.
-    fn reopen(&self, rests: bool) -> Result<(), EngineError> {
+    /// Closes the old database completely first. On closing, it writes its buffered journal,
+    /// removes the files of merged tables, and releases its lock.
+    fn reopen(&self, no_workers: bool) -> Result<(), EngineError> {
         self.compaction().end();
         let mut opened = self.opened.write().unwrap_or_else(PoisonError::into_inner);
         drop(opened.take());
         await_closed(&self.path)?;
-        *opened = Some(open(&self.path, rests)?);
+        *opened = Some(open(&self.path, no_workers)?);
         Ok(())
     }
 }
@@ -127,29 +127,29 @@ impl Drop for FjallEngine {
     }
 }
 
-/// The engine's threads, which write tables and merge them, take their priority from the one that
-/// opens it.
-fn open(path: &Path, rests: bool) -> Result<Opened, EngineError> {
+/// Opens the database on a thread with lower priority. The engine's threads, which write and merge
+/// tables, inherit that priority.
+fn open(path: &Path, no_workers: bool) -> Result<Opened, EngineError> {
     let opening = || {
         let _changed = setpriority_process(None, NICE);
         journal::inspect(path)?;
-        Opened::open(path, rests)
+        Opened::open(path, no_workers)
     };
     let opened = thread::scope(|scope| scope.spawn(opening).join());
     opened.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
-/// Returns when this process has no journal of the folder open any more. The engine's threads say
-/// that they have ended shortly before they let go of the journal.
+/// Waits until this process has closed all journals of the folder. The engine's threads report
+/// their end shortly before they close the journal.
 fn await_closed(folder: &Path) -> Result<(), EngineError> {
-    const LOOKS: usize = 1000;
+    const ATTEMPTS: usize = 1000;
     const PAUSE: Duration = Duration::from_millis(1);
-    let folder = folder.canonicalize().map_err(of_io)?;
+    let folder = folder.canonicalize().map_err(from_io)?;
     let is_ours = |path: PathBuf| {
         path.starts_with(&folder) && path.extension().is_some_and(|extension| extension == "jnl")
     };
-    for _ in 0..LOOKS {
-        let open = std::fs::read_dir("/proc/self/fd").map_err(of_io)?;
+    for _ in 0..ATTEMPTS {
+        let open = std::fs::read_dir("/proc/self/fd").map_err(from_io)?;
         let mut paths = open
             .flatten()
             .filter_map(|file| file.path().read_link().ok());
@@ -161,12 +161,9 @@ fn await_closed(folder: &Path) -> Result<(), EngineError> {
     Err(closed())
 }
 
-/// The database is not there for the moment.
+/// The error while the database is reopening.
 fn closed() -> EngineError {
-    #[derive(Debug, thiserror::Error)]
-    #[error("it is being opened anew")]
-    struct Closed;
-    EngineError::Interrupted(Box::new(Closed))
+    EngineError::Interrupted("it is being opened anew".into())
 }
 
 impl Engine for FjallEngine {
@@ -260,7 +257,7 @@ impl Engine for FjallEngine {
 
     fn disk(&self) -> Option<Disk> {
         let sizes = space::free(&self.path).ok()?;
-        let takes = self.with(|opened| Ok(!opened.rests && !opened.has_stopped()?));
+        let takes = self.with(|opened| Ok(!opened.no_workers && !opened.has_stopped()?));
         Some(space::disk(&sizes, self.reserve(), takes.unwrap_or(false)))
     }
 
@@ -282,8 +279,8 @@ impl Engine for FjallEngine {
             return Ok(false);
         }
         self.with(|opened| {
-            let free = space::free(&self.path).map_err(of_io)?.free;
-            if !opened.rests {
+            let free = space::free(&self.path).map_err(from_io)?.free;
+            if !opened.no_workers {
                 // Writes must go on meanwhile, so the reserve stays free.
                 let spare = free.saturating_sub(self.reserve());
                 *compaction = std::mem::take(&mut *compaction).advance(opened, spare)?;
@@ -293,22 +290,22 @@ impl Engine for FjallEngine {
     }
 
     fn tend(&self) -> Result<bool, EngineError> {
-        let looked = self.opened.read().unwrap_or_else(PoisonError::into_inner);
-        let stopped = match &*looked {
+        let current = self.opened.read().unwrap_or_else(PoisonError::into_inner);
+        let stopped = match &*current {
             None => true,
             Some(opened) => {
-                self.reserve.store(opened.needs(), Ordering::Relaxed);
+                self.reserve.store(opened.space_needed(), Ordering::Relaxed);
                 opened.has_stopped()?
             }
         };
-        let rests = looked.as_ref().is_some_and(|opened| opened.rests);
-        drop(looked);
-        let is_full = space::free(&self.path).map_err(of_io)?.free < self.reserve();
+        let no_workers = current.as_ref().is_some_and(|opened| opened.no_workers);
+        drop(current);
+        let is_full = space::free(&self.path).map_err(from_io)?.free < self.reserve();
         if stopped {
-            if let Some(journal) = ahead::newest(&self.path).map_err(of_io)? {
-                torn::write_again(&journal).map_err(of_io)?;
+            if let Some(journal) = ahead::newest(&self.path).map_err(from_io)? {
+                torn::rewrite(&journal).map_err(from_io)?;
             }
-        } else if !rests || is_full {
+        } else if !no_workers || is_full {
             return Ok(false);
         }
         self.reopen(is_full)?;
@@ -316,8 +313,8 @@ impl Engine for FjallEngine {
     }
 }
 
-/// The engine's own type of bytes keeps short ones in place, which its memtable gains more by than
-/// a copy costs here.
+/// Copies a value. The engine's byte type stores short values inline, which saves more in the
+/// memtable than this copy costs.
 fn copied(record: &UserValue) -> Bytes {
     Bytes::copy_from_slice(record)
 }

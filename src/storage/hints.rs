@@ -1,11 +1,11 @@
-//! How much is kept for other nodes, by node, kept exactly: a batch that changes the numbers
-//! carries them.
+//! The exact number and size of the hints for each node. A batch that changes them also stores
+//! them.
 
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut};
 
-use super::identity::{VERSION, opened_any, sealed};
+use super::identity::{VERSION, checked_fields, with_checksum};
 use super::{Engine, IdentityError, Mutation};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
@@ -15,17 +15,17 @@ const HINTS: &str = "hints";
 /// The totals of the hints for one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HintSum {
-    /// How many there are.
+    /// The number of hints.
     pub count: u64,
     /// Bytes of their keys and records.
     pub bytes: u64,
 }
 
-/// What all hints come to. A node without hints has no entry.
+/// The totals of all hints, by target node. A node without hints has no entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HintTally(BTreeMap<NodeId, HintSum>);
 
-/// What one hint counts for.
+/// The size of one hint in the totals.
 pub fn hint_bytes(key: &Key, record: &[u8]) -> u64 {
     (key.as_bytes().len() + record.len()) as u64
 }
@@ -36,7 +36,7 @@ impl HintTally {
         let Some(stored) = engine.meta(HINTS)? else {
             return Ok(Self::default());
         };
-        let fields = opened_any(HINTS, &stored)?;
+        let fields = checked_fields(HINTS, &stored)?;
         decoded(fields).ok_or(IdentityError::Damaged(HINTS))
     }
 
@@ -50,7 +50,7 @@ impl HintTally {
             out.put_u64(sum.count);
             out.put_u64(sum.bytes);
         }
-        Mutation::Meta(HINTS, sealed(out))
+        Mutation::Meta(HINTS, with_checksum(out))
     }
 
     /// Records a hint's change of size; `None` means no hint.
@@ -132,7 +132,7 @@ mod tests {
         let body = &whole[..whole.len() - 4];
         for cut in 2..body.len() {
             let engine = MemoryEngine::default();
-            let cut = Mutation::Meta(name, sealed(body[..cut].to_vec()));
+            let cut = Mutation::Meta(name, with_checksum(body[..cut].to_vec()));
             engine.commit(vec![cut], Sync::Disk).unwrap();
             let read = HintTally::read(&engine);
             assert!(matches!(read, Err(IdentityError::Damaged("hints"))));

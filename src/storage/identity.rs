@@ -13,10 +13,10 @@ use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::ring::ClusterId;
 use crate::mutant::Mutant;
 
-/// Epochs that one write to the disk makes available.
+/// The number of epochs that one lease adds.
 pub const EPOCH_BLOCK: u64 = 65_536;
 
-/// Metadata of a directory that was copied: how. The lifecycle changes it.
+/// Name of the metadata that says how the directory was copied. The lifecycle updates it.
 pub const META_COPIED: &str = "copied";
 
 const IDENTITY: &str = "identity";
@@ -28,13 +28,13 @@ pub(super) const VERSION: u8 = 1;
 /// The identity stored in the data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
-    /// Names the data directory; random, made with it.
+    /// A random id, created with the data directory.
     pub data_id: u64,
     /// The incarnation under which this node mints.
     pub incarnation: Incarnation,
-    /// Rises with every start.
+    /// The number of starts.
     pub boot: u64,
-    /// Whether the last run ended with everything on the disk; false while one is under way.
+    /// Whether the last run ended with everything on the disk; false while the node runs.
     pub clean_shutdown: bool,
     /// The durability of the current run, or of the last one after a crash.
     pub durability: Durability,
@@ -51,20 +51,20 @@ pub enum StartState {
     Whole,
     /// The last run was cut short and may have lost acknowledged writes; the incarnation is new.
     MayHaveLost,
-    /// It is a copy, or may be one, of a directory that has gone on since; the incarnation is new.
+    /// It may be a copy of a directory that has been used since; the incarnation is new.
     Copied,
 }
 
-/// Why the node's own facts cannot be read.
+/// Why the node's metadata cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The engine failed.
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// A later program wrote them.
+    /// A newer version of the program wrote it.
     #[error("this data directory's {0} has format {1}, written by a newer version of quorate")]
     Newer(&'static str, u8),
-    /// One of them is damaged.
+    /// It is damaged.
     #[error("what this node's store says of its {0} is damaged; {ADVICE}")]
     Damaged(&'static str),
 }
@@ -74,7 +74,8 @@ impl Identity {
     /// the incarnation is new when the last run may have lost what it acknowledged, or when the
     /// directory may be a copy. A directory without an identity gets one.
     ///
-    /// Not at every start: an incarnation stays in the clock of each key that is written under it.
+    /// The incarnation is not renewed at every start, because it stays in the clock of each key
+    /// that is written under it.
     pub fn begin(
         engine: &dyn Engine,
         durability: Durability,
@@ -131,7 +132,7 @@ impl Identity {
         });
         out.put_u8(u8::from(self.cluster.is_some()));
         out.put_u64(self.cluster.map_or(0, |cluster| cluster.0));
-        Mutation::Meta(IDENTITY, sealed(out))
+        Mutation::Meta(IDENTITY, with_checksum(out))
     }
 
     fn fresh(durability: Durability, random: &mut impl FnMut() -> u64) -> Self {
@@ -149,7 +150,7 @@ impl Identity {
         let Some(stored) = engine.meta(IDENTITY)? else {
             return Ok(None);
         };
-        let mut fields = opened(IDENTITY, &stored, 35)?;
+        let mut fields = fixed_fields(IDENTITY, &stored, 35)?;
         let identity = Self {
             data_id: fields.get_u64(),
             incarnation: Incarnation(fields.get_u64()),
@@ -167,7 +168,7 @@ impl Identity {
     }
 }
 
-/// How the data directory was copied, if it was and the members have yet to meet it.
+/// How the data directory was copied, if it is a copy that the other members have not seen yet.
 pub fn copied(engine: &dyn Engine) -> Result<Option<Copied>, IdentityError> {
     let Some(stored) = engine.meta(META_COPIED)? else {
         return Ok(None);
@@ -175,7 +176,7 @@ pub fn copied(engine: &dyn Engine) -> Result<Option<Copied>, IdentityError> {
     rmp_serde::from_slice(&stored).or(Err(IdentityError::Damaged(META_COPIED)))
 }
 
-/// What [`copied`] reads.
+/// Encodes the value that [`copied`] reads.
 pub fn copied_bytes(copied: Option<Copied>) -> Bytes {
     rmp_serde::to_vec_named(&copied).unwrap_or_default().into()
 }
@@ -193,7 +194,7 @@ impl EpochLease {
     /// The lease of a new run, after [`Identity::begin`]: empty, at the end of the last one's.
     pub fn resume(engine: &dyn Engine) -> Result<Self, IdentityError> {
         let epoch = |name| match engine.meta(name)? {
-            Some(stored) => opened(name, &stored, 8).map(|mut fields| fields.get_u64()),
+            Some(stored) => fixed_fields(name, &stored, 8).map(|mut fields| fields.get_u64()),
             None => Ok(1),
         };
         let (end, since_crash) = (epoch(EPOCH_LEASE)?, epoch(SINCE_CRASH)?);
@@ -229,38 +230,38 @@ impl EpochLease {
         self.next == self.end
     }
 
-    /// This lease made longer by a block, and the change that must be on the disk before the
-    /// longer lease is used.
+    /// Returns the lease extended by one block, and the change that must be synced before it is
+    /// used.
     pub fn renewed(self) -> (Self, Mutation) {
         let end = self.end + EPOCH_BLOCK;
         let mut out = vec![VERSION];
         out.put_u64(end);
         (
             Self { end, ..self },
-            Mutation::Meta(EPOCH_LEASE, sealed(out)),
+            Mutation::Meta(EPOCH_LEASE, with_checksum(out)),
         )
     }
 }
 
-pub(super) fn sealed(mut out: Vec<u8>) -> Bytes {
+pub(super) fn with_checksum(mut out: Vec<u8>) -> Bytes {
     out.put_u32(crc32c::crc32c(&out));
     out.into()
 }
 
-/// The fields of a stored value: `length` bytes of numbers.
-pub(super) fn opened<'a>(
+/// Like [`checked_fields`], for a value with exactly `length` bytes of fields.
+pub(super) fn fixed_fields<'a>(
     name: &'static str,
     stored: &'a [u8],
     length: usize,
 ) -> Result<&'a [u8], IdentityError> {
-    match opened_any(name, stored)? {
+    match checked_fields(name, stored)? {
         fields if fields.len() == length => Ok(fields),
         _ => Err(IdentityError::Damaged(name)),
     }
 }
 
-/// The fields of a stored value, however many bytes there are.
-pub(super) fn opened_any<'a>(
+/// Verifies the checksum and version of a stored value, and returns its fields.
+pub(super) fn checked_fields<'a>(
     name: &'static str,
     stored: &'a [u8],
 ) -> Result<&'a [u8], IdentityError> {
@@ -376,14 +377,14 @@ mod tests {
         let with = |at: usize, byte: u8| {
             let mut bytes = body.to_vec();
             bytes[at] = byte;
-            sealed(bytes)
+            with_checksum(bytes)
         };
         let mut flipped = good.to_vec();
         flipped[3] ^= 1;
         let rows: [(&str, Bytes, &str); 6] = [
             ("flipped", flipped.into(), "damaged"),
             ("short", good.slice(..2), "damaged"),
-            ("cut", sealed(body[..20].to_vec()), "damaged"),
+            ("cut", with_checksum(body[..20].to_vec()), "damaged"),
             ("mode", with(26, 9), "damaged"),
             ("old", with(0, 0), "damaged"),
             ("newer", with(0, 2), "newer version"),

@@ -9,7 +9,7 @@ use super::{Entry, KeySource};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 
-/// Ends the name in the key of a hint; no name has it.
+/// Ends the node name in a hint's key. No name contains this byte.
 const NAME_ENDS: u8 = 0;
 
 pub(super) type Range = (Bound<Vec<u8>>, Bound<Vec<u8>>);
@@ -57,7 +57,7 @@ pub(super) fn hints_behind(target: Option<&NodeId>) -> Range {
     (from, Bound::Unbounded)
 }
 
-/// What begins so, after the given key.
+/// The range of keys with this prefix, after the given key.
 fn within(front: Vec<u8>, after: Option<Vec<u8>>) -> Range {
     let mut end = front.clone();
     while end.pop_if(|byte| *byte == u8::MAX).is_some() {}
@@ -68,16 +68,11 @@ fn within(front: Vec<u8>, after: Option<Vec<u8>>) -> Range {
     (from, Bound::Excluded(end))
 }
 
-/// The record of a stored key; `None` if this program makes no such key.
-fn record(stored: &[u8], record: Bytes) -> Option<Entry> {
-    let key = Bytes::copy_from_slice(stored.get(size_of::<u16>()..)?);
-    Some((Key::new(key).ok()?, record))
-}
-
-/// The hint of a stored key, and the node that it is for.
+/// Decodes a hint's stored key into its target node and entry; `None` if the key is malformed.
 pub(super) fn hint(stored: &[u8], hint: Bytes) -> Option<(NodeId, Entry)> {
     let end = stored.iter().position(|byte| *byte == NAME_ENDS)?;
     let (name, key) = stored.split_at_checked(end)?;
     let target = NodeId::new(std::str::from_utf8(name).ok()?).ok()?;
-    Some((target, record(key.get(1..)?, hint)?))
+    let key = Bytes::copy_from_slice(key.get(1 + size_of::<u16>()..)?);
+    Some((target, (Key::new(key).ok()?, hint)))
 }

@@ -24,7 +24,7 @@ struct Held {
     bytes: u64,
 }
 
-/// By the keys of [`keys`].
+/// Entries under the keys that [`keys`] builds.
 type Table = BTreeMap<Vec<u8>, Bytes>;
 
 impl MemoryEngine {

@@ -1,5 +1,5 @@
-//! Where records are kept: the `Engine` trait, its two implementations, and the directory they
-//! live in. Plain blocking calls; nothing here knows of actors.
+//! Storage: the `Engine` trait, its two implementations, and the data directory. All calls block,
+//! and nothing here depends on actors.
 //!
 //! An engine can change freely while `conformance.rs` passes and the stored directories in
 //! `tests/golden` open.

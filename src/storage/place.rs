@@ -9,17 +9,17 @@ use std::time::UNIX_EPOCH;
 use bytes::{Buf, BufMut};
 use fnv::FnvHasher;
 
-use super::identity::{IdentityError, VERSION, opened, sealed};
+use super::identity::{IdentityError, VERSION, fixed_fields, with_checksum};
 use super::{Engine, Mutation};
 
 const PLACE: &str = "place";
-/// Random at every start of the machine.
-const MACHINE_START: &str = "/proc/sys/kernel/random/boot_id";
+/// A random id that changes at every boot of the machine.
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// Where a data directory lies. All zeros where there is none.
+/// The physical location of a data directory. All zeros if there is no directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Place {
-    /// A file of the directory, and when it was made: no copy of it has both in common with it.
+    /// The inode and creation time of a file in the directory. No copy matches both.
     file: (u64, u64),
     /// The device and the machine's boot. Both can change without a copy, but restoring a snapshot
     /// of the device changes at least one.
@@ -29,20 +29,20 @@ pub struct Place {
 impl Place {
     /// The place of a file that is as old as its directory.
     pub fn of(file: &Metadata) -> Self {
-        let born = file.created().ok();
-        let born = born.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
-        let born = born.map_or(0, |at| u64::try_from(at.as_nanos()).unwrap_or(u64::MAX));
+        let created = file.created().ok();
+        let created = created.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+        let created = created.map_or(0, |at| u64::try_from(at.as_nanos()).unwrap_or(u64::MAX));
         let mut machine = FnvHasher::default();
-        machine.write(&std::fs::read(MACHINE_START).unwrap_or_default());
+        machine.write(&std::fs::read(BOOT_ID).unwrap_or_default());
         Self {
-            file: (file.ino(), born),
+            file: (file.ino(), created),
             mount: (file.dev(), machine.finish()),
         }
     }
 
-    /// Whether a directory that was last started at the place `before` may have been copied since. A
-    /// device that is put back to an earlier time, or copied as a whole, leaves the file as it was; if
-    /// the node was not running then, the other nodes know of its later starts.
+    /// Whether a directory that was last started at `before` may have been copied since. Restoring
+    /// or copying a whole device leaves the file's inode unchanged. If the node was stopped at that
+    /// time, the other nodes detect it, since they know of its later starts.
     pub fn may_be_copy(self, before: Option<Self>, clean_shutdown: bool) -> bool {
         before.is_none_or(|before| {
             self.is_of_another_file(before) || (self.mount != before.mount && !clean_shutdown)
@@ -54,12 +54,12 @@ impl Place {
         self.file != before.file
     }
 
-    /// Where the directory was last started; version 0.1.0 does not note it.
+    /// Where the directory was last started; version 0.1.0 does not record it.
     pub fn last(engine: &dyn Engine) -> Result<Option<Self>, IdentityError> {
         let Some(stored) = engine.meta(PLACE)? else {
             return Ok(None);
         };
-        let mut fields = opened(PLACE, &stored, 32)?;
+        let mut fields = fixed_fields(PLACE, &stored, 32)?;
         let mut pair = || (fields.get_u64(), fields.get_u64());
         let (file, mount) = (pair(), pair());
         Ok(Some(Self { file, mount }))
@@ -70,13 +70,13 @@ impl Place {
         for number in [self.file.0, self.file.1, self.mount.0, self.mount.1] {
             out.put_u64(number);
         }
-        Mutation::Meta(PLACE, sealed(out))
+        Mutation::Meta(PLACE, with_checksum(out))
     }
 }
 
 #[cfg(test)]
 impl Place {
-    /// A place that is like no other with another number.
+    /// A distinct place for each number.
     pub(super) fn numbered(file: u64) -> Self {
         Self {
             file: (file, 1),

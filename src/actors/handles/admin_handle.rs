@@ -30,7 +30,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{Change, Ring};
 use crate::dynamo::version::State;
-use crate::logging::{LevelName, LogControl};
+use crate::logging::{LogControl, LogLevel};
 use crate::wire::state::decode_state;
 
 /// The actors and snapshots that the admin API uses. Cheap to clone, and `Send`.
@@ -156,16 +156,16 @@ impl AdminHandle {
     }
 
     /// Sets the log level. The change is logged under the more verbose of the two levels.
-    pub fn set_log_level(&self, level: LevelName) {
+    pub fn set_log_level(&self, level: LogLevel) {
         let log_change = || {
             info!(self.log, "log level changed"; "event.action" => "log-level-set",
                 "quorate.log.level" => level.as_str());
         };
-        if level.0 < self.logs.level() {
+        if level < self.logs.level() {
             log_change();
-            self.logs.set_level(level.0);
+            self.logs.set_level(level);
         } else {
-            self.logs.set_level(level.0);
+            self.logs.set_level(level);
             log_change();
         }
     }

@@ -82,7 +82,7 @@ fn every_route_of_operators_is_in_the_table() {
     let mounted = mounted();
     assert!(mounted.len() > 20, "{mounted:?}");
     for path in mounted {
-        assert!(needed(OF_OPERATORS, &path).is_some(), "{path} has no row");
+        assert!(needed(ADMIN_PATHS, &path).is_some(), "{path} has no row");
     }
 }
 
@@ -90,8 +90,8 @@ fn every_route_of_operators_is_in_the_table() {
 fn each_route_takes_the_grant_of_its_row_and_no_less() {
     let tokens = tokens();
     for (audience, table) in [
-        (Audience::Clients, OF_CLIENTS),
-        (Audience::Operators, OF_OPERATORS),
+        (Audience::Clients, CLIENT_PATHS),
+        (Audience::Operators, ADMIN_PATHS),
     ] {
         let access = access(audience, Some(tokens.clone()));
         for (row, need) in table {

@@ -19,7 +19,7 @@ use crate::http::connections::Connections;
 use crate::limits::Limits;
 use crate::metrics::requests::RequestCounts;
 
-/// Longest body: all that a request may say takes some 200 bytes.
+/// The size limit of a body. The longest valid request has about 200 bytes.
 const BODY_BYTES: usize = 4096;
 
 /// The dependencies of one worker's handlers.
@@ -29,19 +29,20 @@ pub struct AdminApi {
     pub node: AdminHandle,
     /// Shown in the status.
     pub limits: Limits,
-    /// R.
+    /// The read quorum, R.
     pub read_quorum: usize,
-    /// W.
+    /// The write quorum, W.
     pub write_quorum: usize,
     /// The access rules.
     pub access: Access,
-    /// Where answers are counted, on this listener and the clients'.
+    /// The answer counts of this listener and of the client listener.
     pub requests: Arc<RequestCounts>,
-    /// Those of clients.
+    /// The connections of the client listener.
     pub connections: Arc<Connections>,
 }
 
 pub(in crate::http) type Api = web::Data<AdminApi>;
+pub(super) type Answer = Result<HttpResponse, ApiError>;
 
 impl AdminApi {
     /// The ring in force, if the node belongs to one.
@@ -50,14 +51,14 @@ impl AdminApi {
         ring.ok_or_else(|| ApiError::not_ready(Readiness::New))
     }
 
-    /// Whether a member answers this node; this node does.
+    /// Whether this node can reach a member. It always reaches itself.
     pub(super) fn is_reachable(&self, id: &NodeId) -> bool {
         let health = self.node.health_of(id);
         health.is_none_or(|health| health.is_reachable())
     }
 }
 
-/// A request's JSON.
+/// Extracts a request's JSON body.
 pub(super) struct Json<T>(pub(super) T);
 
 impl<T: DeserializeOwned> FromRequest for Json<T> {

@@ -1,5 +1,5 @@
-//! `/cluster`: who is a member, and how that changes. Changes are staged, shown, and then made as
-//! one epoch.
+//! `/cluster`: membership changes. Changes are staged, shown as a plan, and then committed as one
+//! epoch.
 
 mod plan;
 #[cfg(test)]
@@ -13,9 +13,9 @@ use futures_util::future::{try_join, try_join3};
 use serde::Deserialize;
 use serde_json::json;
 
-use self::plan::{Plan, foreseen, holds_its_data, mark, spared};
-use self::wanted::{Name, Wanted};
-use super::api::{Api, Json, names, resource};
+use self::plan::{Plan, holds_its_data, mark_dry_run, next_ring, spared};
+use self::wanted::Wanted;
+use super::api::{Answer, Api, Json, names, resource};
 use crate::actors::handles::cluster_query::{Answers, ClusterQuery, every_transfer};
 use crate::actors::requests::request::Applied;
 use crate::dynamo::key::MAX_KEY_BYTES;
@@ -33,7 +33,11 @@ use crate::wire::transfers::{Burden, LimitCall, TransferStage};
 /// Mounts the routes below `/cluster`.
 pub(super) fn configure(config: &mut web::ServiceConfig) {
     config
-        .service(resource("/plan", "GET, POST").get(show_plan).post(try_out))
+        .service(
+            resource("/plan", "GET, POST")
+                .get(show_plan)
+                .post(preview_change),
+        )
         .service(resource("/stage", "POST").post(stage))
         .service(resource("/revert", "POST").post(revert))
         .service(resource("/commit", "POST").post(commit))
@@ -44,57 +48,51 @@ pub(super) fn configure(config: &mut web::ServiceConfig) {
         .service(resource("/transfers", "GET, PUT").get(transfers).put(limit));
 }
 
-type Answer = Result<HttpResponse, ApiError>;
-
 async fn show_plan(api: Api) -> Answer {
     let ring = api.ring()?;
     Plan::of(&ring, false).answer(&api, &ring).await
 }
 
 /// The plan as if one more change were staged.
-async fn try_out(api: Api, Json(wanted): Json<Wanted>) -> Answer {
+async fn preview_change(api: Api, Json(wanted): Json<Wanted>) -> Answer {
     let ring = api.ring()?;
-    let next = match wanted.on(&ring)? {
-        Some(change) => foreseen(&ring, &Change::Stage(change))?,
+    let next = match wanted.into_change(&ring)? {
+        Some(change) => next_ring(&ring, &Change::Stage(change))?,
         None => None,
     };
-    Plan::staging(&ring, next.as_ref())
-        .answer(&api, &ring)
-        .await
+    Plan::preview(&api, &ring, next.as_ref()).await
 }
 
 async fn stage(api: Api, Json(wanted): Json<Wanted>) -> Answer {
     let ring = api.ring()?;
     let accepts_loss = wanted.accepts_loss();
-    let Some(change) = wanted.on(&ring)? else {
+    let Some(change) = wanted.into_change(&ring)? else {
         return Plan::of(&ring, false).answer(&api, &ring).await;
     };
     let burdens = api.node.survey(ClusterQuery::burdens).await?;
     if !accepts_loss {
         refuse_loss((&ring, api.write_quorum), &change, &burdens)?;
     }
-    let (ring, changed) = make(&api, ring, Change::Stage(change)).await?;
+    let (ring, changed) = propose(&api, ring, Change::Stage(change)).await?;
     Ok(Plan::of(&ring, changed).show(&api, &ring, &burdens))
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Revert {
-    node: Option<Name>,
+    node: Option<NodeId>,
     #[serde(default)]
     dry_run: bool,
 }
 
 async fn revert(api: Api, Json(wanted): Json<Revert>) -> Answer {
     let ring = api.ring()?;
-    let change = Change::Revert(wanted.node.map(|Name(node)| node));
+    let change = Change::Revert(wanted.node);
     if wanted.dry_run {
-        let next = foreseen(&ring, &change)?;
-        return Plan::staging(&ring, next.as_ref())
-            .answer(&api, &ring)
-            .await;
+        let next = next_ring(&ring, &change)?;
+        return Plan::preview(&api, &ring, next.as_ref()).await;
     }
-    let (ring, changed) = make(&api, ring, change).await?;
+    let (ring, changed) = propose(&api, ring, change).await?;
     Plan::of(&ring, changed).answer(&api, &ring).await
 }
 
@@ -102,8 +100,8 @@ async fn revert(api: Api, Json(wanted): Json<Revert>) -> Answer {
 #[serde(deny_unknown_fields)]
 struct CommitRequest {
     epoch: u64,
-    /// Members that get nothing by it, as the plan showed.
-    without: Option<Vec<Name>>,
+    /// The members that gain no partitions, as the plan showed.
+    without: Option<Vec<NodeId>>,
     #[serde(default)]
     dry_run: bool,
 }
@@ -115,8 +113,7 @@ async fn commit(api: Api, Json(wanted): Json<CommitRequest>) -> Answer {
         dry_run,
     } = wanted;
     let ring = api.ring()?;
-    let without = without.map(|names| names.into_iter().map(|Name(node)| node));
-    let without: Option<Vec<NodeId>> = without.map(Iterator::collect);
+
     let committed = ring.membership.committed;
     if committed.is_some_and(|made| made.checked_sub(1) == Some(epoch)) {
         let gainers = ring.gainers();
@@ -125,9 +122,9 @@ async fn commit(api: Api, Json(wanted): Json<CommitRequest>) -> Answer {
             return Err(ring_changed(ring.epoch));
         }
         if dry_run {
-            return Plan::staging(&ring, None).answer(&api, &ring).await;
+            return Plan::preview(&api, &ring, None).await;
         }
-        return Ok(made(&ring, false, ring.moving(), false));
+        return Ok(change_answer(&ring, false, ring.moving(), false));
     }
     if ring.epoch != epoch {
         return Err(ring_changed(ring.epoch));
@@ -142,7 +139,7 @@ async fn commit(api: Api, Json(wanted): Json<CommitRequest>) -> Answer {
     changes.extend(without.iter().cloned().map(MemberChange::Spare));
     let change = Change::Commit(changes);
     if dry_run {
-        let is_new = foreseen(&ring, &change)?.is_some();
+        let is_new = next_ring(&ring, &change)?.is_some();
         let plan = Plan {
             without: Some(without),
             dry_run,
@@ -150,7 +147,7 @@ async fn commit(api: Api, Json(wanted): Json<CommitRequest>) -> Answer {
         };
         return plan.answer(&api, &ring).await;
     }
-    act(&api, ring, change, false).await
+    apply_or_preview(&api, ring, change, false).await
 }
 
 #[derive(Debug, Deserialize)]
@@ -173,21 +170,21 @@ async fn cancel(api: Api, Json(wanted): Json<Cancel>) -> Answer {
     if has_flipped && !wanted.force {
         return Err(Code::ChangeRefused.about(PlanError::Flipped));
     }
-    act(&api, ring, Change::Cancel, wanted.dry_run).await
+    apply_or_preview(&api, ring, Change::Cancel, wanted.dry_run).await
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct About {
-    node: Name,
+struct SteerRequest {
+    node: NodeId,
     #[serde(default)]
     dry_run: bool,
 }
 
-/// Has requests steered round a member, or to it again.
-async fn steer(api: Api, Json(about): Json<About>, down: bool) -> Answer {
-    let (ring, Name(node)) = (api.ring()?, about.node);
-    act(&api, ring, Change::Steer { node, down }, about.dry_run).await
+/// Marks a member as down, so that requests avoid it, or as up again.
+async fn steer(api: Api, Json(about): Json<SteerRequest>, down: bool) -> Answer {
+    let (ring, node) = (api.ring()?, about.node);
+    apply_or_preview(&api, ring, Change::Steer { node, down }, about.dry_run).await
 }
 
 async fn rules(api: Api) -> Answer {
@@ -204,7 +201,7 @@ struct Expire {
     dry_run: bool,
 }
 
-/// Sets how long values last, or removes the rule.
+/// Sets or removes the expiry rule of a prefix.
 async fn expire(api: Api, Json(wanted): Json<Expire>) -> Answer {
     let Expire {
         prefix,
@@ -227,7 +224,7 @@ async fn expire(api: Api, Json(wanted): Json<Expire>) -> Answer {
         default,
         max,
     };
-    act(&api, ring, Change::Expiry(rule), dry_run).await
+    apply_or_preview(&api, ring, Change::Expiry(rule), dry_run).await
 }
 
 async fn transfers(api: Api) -> Answer {
@@ -289,14 +286,14 @@ async fn limit(api: Api, Json(wanted): Json<Limit>) -> Answer {
         let limits = LimitCall { at_once, bytes_s };
         api.node.survey(move |query| query.limit(limits)).await?
     };
-    let mut told = json!({
+    let mut fields = json!({
         "at_once": at_once,
         "bytes_s": bytes_s,
         "limited": answered(&all, true),
         "silent": answered(&all, false),
     });
-    mark(&mut told, dry_run);
-    Ok(line(&told))
+    mark_dry_run(&mut fields, dry_run);
+    Ok(line(&fields))
 }
 
 /// The members that gave an answer, or those that gave none.
@@ -305,9 +302,9 @@ fn answered<T>(all: &Answers<T>, wanted: bool) -> Vec<&str> {
     these.map(|(node, _)| node.as_str()).collect()
 }
 
-/// What may be lost is to be known before it is. Nothing is if the members without their data, those
-/// to be forgotten included, are fewer than the `write` ones that hold each acknowledged write, be it
-/// as owners or for others. While partitions move, not all that have to hold a write may have it.
+/// Refuses a change that may lose data. Each acknowledged write is on `write` members, as a record
+/// or a hint. So nothing is lost if fewer members than that lack their data or are to be forgotten.
+/// This does not hold while partitions move, since some owners may not have a write yet.
 fn refuse_loss(
     (ring, write): (&Ring, usize),
     change: &MemberChange,
@@ -334,25 +331,30 @@ fn refuse_loss(
 }
 
 /// Applies a change, or shows its result in a dry run.
-async fn act(api: &Api, ring: Arc<Ring>, change: Change, dry_run: bool) -> Answer {
+async fn apply_or_preview(api: &Api, ring: Arc<Ring>, change: Change, dry_run: bool) -> Answer {
     if dry_run {
-        let next = foreseen(&ring, &change)?;
+        let next = next_ring(&ring, &change)?;
         let moving = next.as_ref().unwrap_or(&ring).moving();
-        return Ok(made(&ring, next.is_some(), moving, true));
+        return Ok(change_answer(&ring, next.is_some(), moving, true));
     }
-    let (ring, changed) = make(api, ring, change).await?;
-    Ok(made(&ring, changed, ring.moving(), false))
+    let (ring, changed) = propose(api, ring, change).await?;
+    Ok(change_answer(&ring, changed, ring.moving(), false))
 }
 
-fn made(ring: &Ring, changed: bool, moving: usize, dry_run: bool) -> HttpResponse {
+fn change_answer(ring: &Ring, changed: bool, moving: usize, dry_run: bool) -> HttpResponse {
     let mut made = json!({"epoch": ring.epoch, "changed": changed, "moving": moving});
-    mark(&mut made, dry_run);
+    mark_dry_run(&mut made, dry_run);
     line(&made)
 }
 
-/// Proposes a change, unless it is so already. Gives the ring then in force, and whether it is new.
-async fn make(api: &Api, ring: Arc<Ring>, change: Change) -> Result<(Arc<Ring>, bool), ApiError> {
-    let Some(wanted) = foreseen(&ring, &change)? else {
+/// Proposes a change, unless it is already in effect. Returns the ring in force afterwards, and
+/// whether it has changed.
+async fn propose(
+    api: &Api,
+    ring: Arc<Ring>,
+    change: Change,
+) -> Result<(Arc<Ring>, bool), ApiError> {
+    let Some(wanted) = next_ring(&ring, &change)? else {
         return Ok((ring, false));
     };
     let proposed = api.node.propose(ring.epoch, change).await?;

@@ -1,4 +1,4 @@
-//! `/metrics`: the numbers of the node, gathered from wherever they are counted.
+//! `/metrics`: collects the node's metrics from the components that count them.
 
 use actix_web::HttpResponse;
 
@@ -31,7 +31,7 @@ pub(super) async fn metrics(api: Api) -> Result<HttpResponse, ApiError> {
     repair(&mut page, &node.entropy().await?, &node.reaping().await?);
     ring(&mut page, &api);
     members(&mut page, node);
-    // Work that no client waits for.
+    // Background work.
     for (kind, shown) in node.background.status().await? {
         page.count(is::BACKGROUND_DONE, &[kind], shown.done_bytes);
         page.count(is::BACKGROUND_WAITING, &[kind], shown.waiting as u64);
@@ -182,8 +182,8 @@ fn members(page: &mut MetricsPage, node: &AdminHandle) {
     let Some(ring) = &view.ring else { return };
     for state in STATES {
         let members = ring.members.iter();
-        let so = members.filter(|m| node.state_of(ring, &m.id) == state);
-        page.count(is::MEMBERS, &[&state.to_string()], so.count() as u64);
+        let in_state = members.filter(|m| node.state_of(ring, &m.id) == state);
+        page.count(is::MEMBERS, &[&state.to_string()], in_state.count() as u64);
     }
     for member in &ring.members {
         if let Some(health) = node.health_of(&member.id) {

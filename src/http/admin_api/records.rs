@@ -1,4 +1,4 @@
-//! Where partitions and keys live, and what this node holds of them: `/ring`, `/replica`, `/merkle`.
+//! `/ring`, `/replica` and `/merkle`: the owners of partitions and keys, and this node's copies.
 
 use actix_web::{HttpRequest, HttpResponse, web};
 use serde::{Deserialize, Serialize};
@@ -69,7 +69,7 @@ struct SiblingAnswer<'a> {
     tombstone: bool,
 }
 
-/// `/replica/{key}`: what this node holds of a key.
+/// `/replica/{key}`: this node's copy of a record.
 pub(super) async fn replica(request: HttpRequest, api: Api) -> Result<HttpResponse, ApiError> {
     let key = key_below("/replica/", request.uri().path())?;
     let held = api.node.replica(&key).or(Err(GoingDown))?;
@@ -93,7 +93,7 @@ fn sibling(sibling: &Sibling) -> SiblingAnswer<'_> {
     }
 }
 
-/// The name of a write.
+/// Formats a dot, which identifies a write.
 pub(in crate::http) fn dot(dot: &Dot) -> String {
     format!("{}.{}", actor(&dot.actor), dot.n)
 }
@@ -107,8 +107,8 @@ pub(super) struct Leaves {
     partition: Option<u16>,
 }
 
-/// `/merkle`: the digests that owners compare: the roots of the partitions that this node owns, or
-/// the leaves of one.
+/// `/merkle`: the digests that owners compare. Shows the roots of this node's partitions, or the
+/// leaves of one partition.
 pub(super) async fn merkle(api: Api, of: web::Query<Leaves>) -> Result<HttpResponse, ApiError> {
     let Some(number) = of.partition else {
         let roots = api

@@ -1,4 +1,4 @@
-//! What an operator may set while a node runs: `/log-level`, and the limits of `/background`.
+//! The settings that an operator can change at run time: `/log-level` and `/background`.
 
 use std::num::NonZeroU64;
 
@@ -7,12 +7,12 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::api::{Api, Json};
+use super::api::{Answer, Api, Json};
 use crate::actors::view::background::{SetLimits, WorkKind};
 use crate::http::answer::line;
-use crate::http::api_error::{ApiError, Code};
+use crate::http::api_error::Code;
 use crate::http::body::fields;
-use crate::logging::LevelName;
+use crate::logging::LogLevel;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -21,44 +21,33 @@ pub(super) struct Level {
 }
 
 pub(super) async fn log_level(api: Api) -> HttpResponse {
-    let level = LevelName(api.node.logs.level());
-    line(&json!({"level": level.as_str()}))
+    line(&json!({"level": api.node.logs.level().as_str()}))
 }
 
-pub(super) async fn set_log_level(
-    api: Api,
-    Json(wanted): Json<Level>,
-) -> Result<HttpResponse, ApiError> {
-    let level = LevelName::parse(&wanted.level).ok_or(Code::LevelUnknown)?;
-    api.node.set_log_level(LevelName(level));
+pub(super) async fn set_log_level(api: Api, Json(wanted): Json<Level>) -> Answer {
+    let level = LogLevel::parse(&wanted.level).ok_or(Code::LevelUnknown)?;
+    api.node.set_log_level(level);
     Ok(log_level(api).await)
 }
 
-/// How work that no client waits for is doing.
-pub(super) async fn background(api: Api) -> Result<HttpResponse, ApiError> {
+/// Shows the status of background work.
+pub(super) async fn background(api: Api) -> Answer {
     Ok(line(&api.node.background.status().await?))
 }
 
-/// How fast it may go: bytes per second by kind, or null.
-pub(super) async fn limit_background(
-    api: Api,
-    Json(wanted): Json<Box<RawValue>>,
-) -> Result<HttpResponse, ApiError> {
+/// Limits each kind of background work, in bytes per second. Null removes a limit.
+pub(super) async fn limit_background(api: Api, Json(wanted): Json<Box<RawValue>>) -> Answer {
     let fields = fields(wanted.get().as_bytes(), |name| {
         WorkKind::named(name).is_some()
     })?;
-    let limits = fields.iter().filter_map(|(name, value)| {
-        let (kind, limit) = (WorkKind::named(name)?, serde_json::from_str(value.get()));
-        let invalid = || {
-            let name = kind.as_str();
-            Code::FieldInvalid.about(format!("{name} must be a positive integer or null"))
+    let mut limits: Vec<(WorkKind, Option<NonZeroU64>)> = Vec::new();
+    for (name, value) in &fields {
+        let kind = WorkKind::named(name).ok_or(Code::FieldUnknown)?;
+        let Ok(limit) = serde_json::from_str(value.get()) else {
+            let why = format!("{} must be a positive integer or null", kind.as_str());
+            return Err(Code::FieldInvalid.about(why));
         };
-        Some(
-            limit
-                .map(|limit| (kind, limit))
-                .map_err(|_invalid| invalid()),
-        )
-    });
-    let limits = limits.collect::<Result<Vec<(WorkKind, Option<NonZeroU64>)>, ApiError>>()?;
+        limits.push((kind, limit));
+    }
     Ok(line(&api.node.background.limit(SetLimits(limits)).await?))
 }

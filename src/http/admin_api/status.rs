@@ -1,4 +1,4 @@
-//! `/status`: what a node says of itself, of its ring and of the other members.
+//! `/status`: the state of this node, its ring and the other members.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,6 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Member, Ring};
 use crate::http::answer::line;
 use crate::http::api_error::ApiError;
-use crate::logging::LevelName;
 
 pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
     let node = &api.node;
@@ -55,7 +54,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         "quarantine": node.quarantine().await?,
         "reads": node.reads(),
         "background": node.background.status().await?,
-        "log": {"level": LevelName(node.logs.level()).as_str(), "lost": node.logs.lost()},
+        "log": {"level": node.logs.level().as_str(), "lost": node.logs.lost()},
         "limits": api.limits,
     });
     extend(&mut shown, more);
@@ -90,31 +89,30 @@ pub(in crate::http) fn extend(object: &mut Value, more: Value) {
     }
 }
 
-/// The members that do not answer this node and without which a move cannot end: those that have
-/// something to pull, and, where the others are no majority, those that have a vote.
+/// The unreachable members that block a move: those that have partitions to pull, and the voters if
+/// the reachable ones are no majority.
 fn awaited<'a>(api: &AdminApi, ring: &'a Ring) -> BTreeSet<&'a str> {
     let away = |id: &&NodeId| !api.is_reachable(id);
     let gainers = ring.gainers().into_iter().filter(away);
     let voters = ring.voters().map(|member| &member.id);
-    let (mute, heard): (Vec<_>, Vec<_>) = voters.partition(away);
-    let is_majority = heard.len() > mute.len();
-    let mute = mute
+    let (unreachable, reachable): (Vec<_>, Vec<_>) = voters.partition(away);
+    let is_majority = reachable.len() > unreachable.len();
+    let unreachable = unreachable
         .into_iter()
         .filter(|_| ring.is_moving() && !is_majority);
-    gainers.chain(mute).map(NodeId::as_str).collect()
+    gainers.chain(unreachable).map(NodeId::as_str).collect()
 }
 
 /// The members of a ring, as this node knows them.
 pub(in crate::http) fn members(api: &AdminApi, ring: Option<&Ring>) -> Vec<Value> {
-    let members = ring
-        .into_iter()
-        .flat_map(|ring| ring.members.iter().map(move |m| (ring, m)));
-    members
-        .map(|(ring, member)| shown(api, ring, member))
+    let Some(ring) = ring else { return Vec::new() };
+    ring.members
+        .iter()
+        .map(|m| member_json(api, ring, m))
         .collect()
 }
 
-fn shown(api: &AdminApi, ring: &Ring, member: &Member) -> Value {
+fn member_json(api: &AdminApi, ring: &Ring, member: &Member) -> Value {
     let health = api.node.health_of(&member.id);
     let life = api.node.life();
     let version = match life.programs.get(&member.id) {

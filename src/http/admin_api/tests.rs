@@ -22,7 +22,7 @@ use crate::dynamo::version::Body;
 use crate::http::access::{Access, Audience};
 use crate::http::connections::Connections;
 use crate::limits::Limits;
-use crate::logging::{LevelName, LogControl};
+use crate::logging::LogControl;
 use crate::security::tokens::Tokens;
 use crate::security::watched::Watched;
 use crate::testing::fake::{key, quiet, state};
@@ -40,7 +40,7 @@ pub(super) async fn api(token: Option<&[u8]>) -> (FakeNode, AdminApi) {
     (node, api)
 }
 
-/// The operators' side of a node to which nobody is away.
+/// The admin API of a node that reaches all members.
 pub(super) fn api_of(node: &FakeNode, token: Option<&[u8]>) -> AdminApi {
     let handle = AdminHandle {
         view: node.view.clone(),
@@ -124,7 +124,7 @@ async fn the_log_level_is_shown_and_set() {
     for (body, status, then) in rows {
         let answer = call_service(&app, put(body).to_request()).await;
         assert_eq!(answer.status().as_u16(), status, "{body}");
-        assert_eq!(LevelName(logs.level()).as_str(), then, "{body}");
+        assert_eq!(logs.level().as_str(), then, "{body}");
     }
     let answer = call_service(&app, TestRequest::get().uri("/log-level").to_request()).await;
     let shown: Value = read_body_json(answer).await;

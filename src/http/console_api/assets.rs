@@ -53,7 +53,7 @@ pub(super) async fn asset(request: HttpRequest) -> Result<HttpResponse, ApiError
         .insert_header(("x-content-type-options", "nosniff"))
         .insert_header(("referrer-policy", "no-referrer"))
         .insert_header(("cross-origin-resource-policy", "same-origin"))
-        // Another version of the program may answer the next time.
+        // The next request may reach another version of the program.
         .insert_header(("cache-control", "no-cache"))
         .body(body))
 }
@@ -62,7 +62,7 @@ pub(super) async fn asset(request: HttpRequest) -> Result<HttpResponse, ApiError
 mod tests {
     use super::*;
 
-    /// What the policy forbids must not be there, or the page would not work as it is written.
+    /// The browser would block anything that the policy forbids.
     #[test]
     fn the_page_has_nothing_inline_and_asks_nobody_else() {
         for asset in ASSETS.iter().chain([&PAGE]) {

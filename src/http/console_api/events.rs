@@ -1,11 +1,11 @@
-//! `/events`: what happens at this node, as server-sent events.
+//! `/events`: this node's events, as server-sent events.
 
 use std::time::Duration;
 
 use actix::Addr;
 use actix_web::web::Bytes;
 use actix_web::{HttpRequest, HttpResponse, web};
-use futures_util::stream::unfold;
+use futures_util::stream::{StreamExt, iter, unfold};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::timeout;
@@ -15,14 +15,14 @@ use crate::http::api_error::{ApiError, Code};
 use crate::http::request_parts::parameter;
 
 /// The interval of keep-alive messages.
-const SILENCE: Duration = Duration::from_secs(10);
-const SIGN_OF_LIFE: &str = ":\n\n";
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEP_ALIVE: &str = ":\n\n";
 
 pub(super) async fn events(
     request: HttpRequest,
     watcher: web::Data<Addr<Watcher>>,
 ) -> Result<HttpResponse, ApiError> {
-    // The number of the last event that is known already.
+    // The number of the last event that the client has seen.
     let after = request.uri().query().map_or(Ok(0), |query| {
         let number = parameter("after", query)?.parse();
         number.map_err(|_no_number| Code::ParameterInvalid.about("after"))
@@ -31,28 +31,26 @@ pub(super) async fn events(
     let Ok(Some(Subscription { recent, coming })) = subscribed else {
         return Err(Code::Overloaded.into());
     };
-    let first = SIGN_OF_LIFE.to_owned() + &recent.iter().map(block).collect::<String>();
-    let rest = unfold((Some(first), coming), |(first, mut coming)| async move {
-        let block = match first {
-            Some(first) => first,
-            None => next(&mut coming).await?,
-        };
-        Some((Ok::<_, std::io::Error>(Bytes::from(block)), (None, coming)))
+    let first = KEEP_ALIVE.to_owned() + &recent.iter().map(block).collect::<String>();
+    let later = unfold(coming, async |mut coming| {
+        Some((next(&mut coming).await?, coming))
     });
+    let blocks = iter([first]).chain(later);
+    let body = blocks.map(|block| Ok::<_, std::io::Error>(Bytes::from(block)));
     Ok(HttpResponse::Ok()
         .content_type("text/event-stream")
         .insert_header(("cache-control", "no-store"))
         .insert_header(("x-accel-buffering", "no"))
-        .streaming(rest))
+        .streaming(body))
 }
 
 /// The next event or keep-alive; `None` when the node is stopping.
 async fn next(coming: &mut Receiver<ConsoleEvent>) -> Option<String> {
-    match timeout(SILENCE, coming.recv()).await {
+    match timeout(KEEP_ALIVE_INTERVAL, coming.recv()).await {
         Ok(Ok(event)) => Some(block(&event)),
         Ok(Err(RecvError::Closed)) => None,
-        // Some were missed, or there were none.
-        Ok(Err(RecvError::Lagged(_))) | Err(_) => Some(SIGN_OF_LIFE.to_owned()),
+        // The client lagged behind, or no event occurred.
+        Ok(Err(RecvError::Lagged(_))) | Err(_) => Some(KEEP_ALIVE.to_owned()),
     }
 }
 

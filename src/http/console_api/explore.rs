@@ -1,5 +1,5 @@
-//! `/explore?key=`: where a key lives, what each replica holds of it, and what a read makes of
-//! that. Values are given as text, because not every JSON number is one in a browser.
+//! `/explore?key=`: a key's replicas, the copy on each, and the result of a read. Values are sent
+//! as text, because a browser cannot represent every JSON number.
 
 use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
@@ -24,7 +24,7 @@ use crate::metrics::counter::Label;
 use crate::wire::trace::TraceId;
 
 /// The most bytes shown of one value on one replica.
-const GLANCE_BYTES: usize = 4 * 1024;
+const PREVIEW_BYTES: usize = 4 * 1024;
 /// The most bytes shown of all values of a read.
 const READ_BYTES: usize = 4 * 1024 * 1024;
 
@@ -34,12 +34,12 @@ pub(super) async fn explore(
     replicas: web::Data<ReplicaRouter>,
     records: web::Data<ClientApi>,
 ) -> Result<HttpResponse, ApiError> {
-    // Not in the path: a browser would take the keys `.` and `..` for places.
+    // The key is in the query, since a browser would resolve `.` and `..` in a path.
     let encoded = parameter("key", request.uri().query().unwrap_or_default())?;
     let key = key(encoded, || Code::ParameterInvalid.about("key"))?;
     let ring = api.ring()?;
     let partition = key.hash().partition();
-    // First, because a read repairs what differs.
+    // Inspect the replicas first, because a read repairs them.
     let holdings = replicas.holdings(&key, &ring).await;
     let read = read(&records, &key, trace_of(&request)).await?;
     Ok(line(&json!({
@@ -101,7 +101,7 @@ fn holding(holding: &Holding) -> Value {
     };
     let siblings = holding.state.iter().flat_map(|state| &state.siblings);
     let siblings = siblings.map(|sibling| match sibling.body.value() {
-        Some(value) => value_shown(sibling, value, GLANCE_BYTES),
+        Some(value) => value_shown(sibling, value, PREVIEW_BYTES),
         None => json!({ "dot": dot(&sibling.dot), "tombstone": true }),
     });
     json!({

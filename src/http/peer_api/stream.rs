@@ -20,10 +20,10 @@ use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::security::stream::Stream;
 use crate::wire::peer::BATCH_PATH;
 
-/// Callers replace a stream much sooner. This ends those whose caller is gone.
+/// Closes streams whose caller has gone. A live caller replaces its stream much sooner.
 const LIFETIME: Duration = Duration::from_secs(75);
 
-/// A request for another protocol, and its connection.
+/// An upgrade request and its connection.
 pub(in crate::http) type Upgrade = (Request, Framed<TimedStream<Stream>, h1::Codec>);
 
 /// Answers batches until the caller ends the stream, or the node stops.

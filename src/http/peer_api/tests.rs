@@ -1,4 +1,4 @@
-//! Who may call the peer listener, and what it says to others.
+//! Tests of the peer listener's access checks and refusals.
 
 use actix_web::http::Method;
 use actix_web::test::{TestRequest, call_service, init_service, read_body};
@@ -24,7 +24,7 @@ async fn node() -> FakeNode {
     node
 }
 
-/// What a call of these headers is answered on every path.
+/// The answers to a call with these headers, on every path.
 async fn statuses(headers: Headers<'_>, body: &'static [u8]) -> Vec<u16> {
     let node = web::Data::new(node().await.peer_handle());
     let app = init_service(App::new().app_data(node).configure(configure)).await;
@@ -86,7 +86,7 @@ async fn every_call_shows_the_proof_the_protocol_and_the_cluster() {
         (CLUSTER_HEADER, ours),
         (TO_HEADER, "a"),
     ];
-    // Only what has no body is answered to one that is no message.
+    // Only calls that take no body accept a malformed one.
     let expected: Vec<u16> = PATHS
         .map(|path| {
             if ["ping", "ring/get"].contains(&path) {

@@ -4,13 +4,13 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use super::{
-    DataDirectory, DirectoryError, LEFT, RECORDS, io_error, name_in, read_if_there, sync,
-    take_lock, write_whole,
+    DataDirectory, DirectoryError, LEFT, RECORDS, io_error, name_in, read_if_there,
+    remove_if_there, sync, take_lock, write_whole,
 };
 
 impl DataDirectory {
-    /// Renames the engine's files, within the directory, and notes why: until
-    /// [`Readmission::carry_out`] the directory is not opened any more. Gives where they are.
+    /// Moves the engine's files to a subdirectory, records the reason, and returns the new path.
+    /// The directory cannot be opened again until [`Readmission::carry_out`].
     pub fn retire(&self, why: &str) -> Result<PathBuf, DirectoryError> {
         let kept = free_name(&self.path);
         decommission(&self.path, &kept)?;
@@ -50,23 +50,19 @@ pub struct Readmission {
 }
 
 impl Readmission {
-    /// Makes it so.
+    /// Moves the old data aside, and allows the directory to be opened again.
     pub fn carry_out(&self) -> Result<(), DirectoryError> {
         if let Some(kept) = &self.kept {
             decommission(&self.path, kept)?;
         }
-        let left = self.path.join(LEFT);
-        if left.exists() {
-            std::fs::remove_file(&left).map_err(io_error("remove", &left))?;
-        }
-        Ok(())
+        remove_if_there(&self.path.join(LEFT))
     }
 }
 
 /// The first free name after `records-kept-`.
 pub(super) fn free_name(path: &Path) -> PathBuf {
-    let names = (1_u32..).map(|n| path.join(format!("{RECORDS}-kept-{n}")));
-    let kept = names.into_iter().find(|name| !name.exists());
+    let mut names = (1_u32..).map(|n| path.join(format!("{RECORDS}-kept-{n}")));
+    let kept = names.find(|name| !name.exists());
     kept.unwrap_or_else(|| path.join(format!("{RECORDS}-kept")))
 }
 

@@ -1,54 +1,52 @@
 //! Turns copies of a cluster's data directories into a separate cluster with the same members and
 //! data.
 
-use std::error::Error;
 use std::path::Path;
 
 use bytes::{Buf, BufMut};
 
 use super::{
-    COPY, DataDirectory, DirectoryError, META_ACCEPTOR, META_RING, NODE, RECORDS, io_error,
-    read_if_there, take_lock,
+    COPY, DataDirectory, DirectoryError, META_ACCEPTOR, META_RING, NODE, RECORDS, read_if_there,
+    remove_if_there, take_lock,
 };
 use crate::dynamo::key::fmix64;
 use crate::dynamo::membership::promise::Acceptor;
 use crate::dynamo::node_id::{Incarnation, NodeId};
 use crate::dynamo::ring::ClusterId;
-use crate::storage::identity::{self, Identity, opened_any, sealed};
+use crate::storage::engine::Cause;
+use crate::storage::identity::{self, Identity, checked_fields, with_checksum};
 use crate::storage::{Engine, FjallEngine, Mutation, Sync};
 use crate::wire::ring::{decode_ring, encode_ring};
 
-/// Which name the cluster was separated under, so that doing it again changes nothing.
+/// Stores the name of the last separation, so that repeating it changes nothing.
 const META_SEPARATED: &str = "separated";
 
 /// Why a directory could not be separated.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct SeparationError(Failure);
-
-type Failure = Box<dyn Error + Send + std::marker::Sync>;
+pub struct SeparationError(Cause);
 
 const NO_CLUSTER: &str = "the data directory belongs to no cluster yet: start its node as it is";
 
-/// Of which cluster a data directory was, and of which it is now.
+/// A data directory's cluster before and after a separation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Separation {
     /// The previous id. It equals the new one if nothing changed.
     pub before: ClusterId,
-    /// The one now.
+    /// The new id.
     pub now: ClusterId,
 }
 
 /// Derives a new cluster id from the old one and the name, so all copies get the same id
 /// independently. Addresses are cleared, so that the original members are never called.
-fn separate(engine: &dyn Engine, name: &NodeId) -> Result<Separation, Failure> {
+fn separate(engine: &dyn Engine, name: &NodeId) -> Result<Separation, Cause> {
     let (Some(ring), Some(identity)) = (engine.meta(META_RING)?, Identity::read(engine)?) else {
         return Err(NO_CLUSTER.into());
     };
     let ring = decode_ring(&ring).map_err(|why| format!("the stored ring is unreadable: {why}"))?;
     let before = ring.cluster;
     if let Some(note) = engine.meta(META_SEPARATED)? {
-        let mut fields = opened_any(META_SEPARATED, &note)?;
+        let mut fields = checked_fields(META_SEPARATED, &note)?;
         let made = fields.try_get_u64().ok().map(ClusterId);
         if made == Some(before) && fields == name.as_str().as_bytes() {
             return Ok(Separation {
@@ -71,7 +69,7 @@ fn separate(engine: &dyn Engine, name: &NodeId) -> Result<Separation, Failure> {
     let changes = vec![
         Mutation::Meta(META_RING, encode_ring(&ring)?.into()),
         Mutation::Meta(META_ACCEPTOR, acceptor.into()),
-        Mutation::Meta(META_SEPARATED, sealed(note)),
+        Mutation::Meta(META_SEPARATED, with_checksum(note)),
         identity.change(),
     ];
     engine.commit(changes, Sync::Disk)?;
@@ -82,7 +80,7 @@ impl DataDirectory {
     /// Moves a stopped node's directory into a separate cluster with this name.
     ///
     /// # Errors
-    /// [`SeparationError`], and then nothing has changed.
+    /// [`SeparationError`]. The directory is then unchanged.
     pub fn separate(path: &Path, name: &NodeId, pid: u32) -> Result<Separation, SeparationError> {
         let separated = || {
             let records = path.join(RECORDS);
@@ -91,10 +89,7 @@ impl DataDirectory {
             let node = node.filter(|_| records.exists()).ok_or(NO_CLUSTER)?;
             let _lock = take_lock(path, &node, pid)?;
             let made = separate(&FjallEngine::open(&records)?, name)?;
-            let refusal = path.join(COPY);
-            if refusal.exists() {
-                std::fs::remove_file(&refusal).map_err(io_error("remove", &refusal))?;
-            }
+            remove_if_there(&path.join(COPY))?;
             Ok(made)
         };
         separated().map_err(SeparationError)
@@ -153,7 +148,7 @@ mod tests {
             let identity = Identity::read(&engine).unwrap().unwrap();
             assert_eq!(identity.cluster, Some(made.now));
             assert_ne!(identity.incarnation, before.incarnation);
-            // Once more changes nothing; under another name it is another cluster.
+            // Repeating it changes nothing. Another name gives another cluster.
             let again = separate(&engine, &staging).unwrap();
             assert_eq!((again.before, again.now), (made.now, made.now));
             assert_ne!(separate(&engine, &id("other")).unwrap().now, made.now);

@@ -17,7 +17,7 @@ pub const META_ACCEPTOR: &str = "acceptor";
 /// Name of the stored promise to take part in the founding of a cluster.
 pub const META_FOUNDING: &str = "founding";
 
-/// Whether the directory may go on under another name. What cannot be read is taken as used.
+/// Whether another node name may take over the directory. An unreadable store counts as used.
 pub(super) fn is_unused(path: &Path) -> bool {
     let records = path.join(RECORDS);
     let is_empty =
@@ -44,7 +44,7 @@ fn holds_nothing(engine: &dyn Engine) -> Result<bool, EngineError> {
 
 /// Whether the node has founded a single-node cluster that was never used.
 pub fn is_unused_cluster(engine: &dyn Engine) -> Result<bool, EngineError> {
-    // Nearly every store has no such ring, and is not looked at further.
+    // Most stores have no single-node ring, and need no scan.
     let ring = engine
         .meta(META_RING)?
         .and_then(|ring| decode_ring(&ring).ok());
@@ -84,7 +84,7 @@ mod tests {
     use crate::storage::{Durability, Identity, Mutation, Place, Sync};
     use crate::wire::ring::encode_ring;
 
-    /// A store in which a node has begun, with these changes.
+    /// Creates a store with an identity and these changes.
     fn store(dir: &TempDir, changes: Vec<Mutation>) {
         let opened = DataDirectory::open(dir.path(), &id("typo"), 1).unwrap();
         let engine = FjallEngine::open(&opened.records()).unwrap();

@@ -26,23 +26,23 @@ pub(super) const CHUNK: usize = ZEROS.len();
 /// Bytes always reserved for metadata: about a thousand small commits.
 pub(super) const SPARE: u64 = 128 * 1024;
 
-/// Smallest unit in which file systems give space.
+/// The smallest allocation unit of file systems.
 const BLOCK: u64 = 4096;
 
 /// The sizes to try, in order, on a nearly full disk.
 const SIZES: [usize; 3] = [CHUNK, CHUNK / 8, CHUNK / 64];
 
-/// How much of the journal has its blocks.
+/// Tracks and extends the preallocated part of the journal.
 #[derive(Debug)]
-pub(super) struct Ahead {
+pub(super) struct Preallocator {
     folder: PathBuf,
-    /// Bytes that are ready, as far as is known.
+    /// The preallocated bytes, as far as they are known.
     ready: AtomicU64,
-    /// Whether the file system does what this needs.
+    /// Whether the file system supports preallocation.
     works: AtomicBool,
 }
 
-impl Ahead {
+impl Preallocator {
     /// For the journals in a folder.
     pub(super) fn new(folder: &Path) -> Self {
         Self {
@@ -87,19 +87,19 @@ impl Ahead {
                 fallocate(&file, FallocateFlags::KEEP_SIZE, end, size as u64)?;
                 Ok(size)
             };
-            // The last block is there, and has room.
+            // The rest of the last block is already allocated.
             let in_block = (BLOCK - end % BLOCK) % BLOCK;
             ready.max(largest(behind)?).max(in_block)
         } else {
             ready
         };
-        // The engine may have begun another one meanwhile, which has no blocks yet.
+        // The engine may have started a new journal meanwhile, which has no blocks yet.
         let is_current = newest(&self.folder)?.as_ref() == Some(&journal);
         Ok(if is_current { ready } else { 0 })
     }
 }
 
-/// The first of the sizes for which there is space.
+/// Fills the largest of [`SIZES`] that fits on the disk.
 fn largest(mut fill: impl FnMut(usize) -> io::Result<usize>) -> io::Result<u64> {
     for size in SIZES {
         match fill(size) {
@@ -110,7 +110,7 @@ fn largest(mut fill: impl FnMut(usize) -> io::Result<usize>) -> io::Result<u64> 
     Ok(0)
 }
 
-/// Writes zeros where the file system says that nothing was ever written, if there are zeros.
+/// Writes zeros into a reported hole, after checking that it reads as zeros.
 pub(super) fn fill_hole(file: &File, from: u64, size: usize) -> io::Result<usize> {
     let mut held = vec![0; size];
     file.read_exact_at(&mut held, from)?;
@@ -139,7 +139,7 @@ pub(super) fn newest(folder: &Path) -> io::Result<Option<PathBuf>> {
     Ok(journal::all(folder)?.pop())
 }
 
-/// Where nothing was ever written; the end of the file if there is no such place.
+/// The offset of the first hole, or the end of the file if it has none.
 pub(super) fn first_hole(file: &File) -> io::Result<u64> {
     Ok(seek(file, SeekFrom::Hole(0))?)
 }

@@ -1,5 +1,5 @@
-//! Gives the space of removed records back. The engine merges tables only while new ones are written, so
-//! old values would otherwise stay on the disk, and in the way of lists, once the deletes have ended.
+//! Reclaims the space of removed records. The engine merges tables only while new ones are written.
+//! After the last delete, old values would otherwise stay on the disk and slow down lists.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,12 +8,13 @@ use std::thread::{self, JoinHandle};
 use fjall::AbstractTree;
 use rustix::process::setpriority_process;
 
-use super::failure::of_io;
+use super::failure::from_io;
 use super::merge::merge_all;
 use super::opened::{NICE, Opened};
 use crate::storage::{EngineError, Mutation, Sync};
 
-/// A compaction that gave way to writes is tried again after this many steps, which are a second apart.
+/// A compaction that was abandoned for writes is tried again after this many steps, which are a
+/// second apart.
 const RETRY_AFTER: u32 = 600;
 
 /// A full compaction of the records, in steps. No step waits for the engine's threads.
@@ -24,9 +25,9 @@ pub(super) enum Compaction {
     Wanted,
     /// The memtables are written out, which also frees the old journals.
     Flushing,
-    /// With the flag that stops the thread.
+    /// The merging thread, and the flag that stops it.
     Merging(JoinHandle<fjall::Result<bool>>, Arc<AtomicBool>),
-    /// With the steps left until the retry.
+    /// The number of steps until the retry.
     Abandoned(u32),
 }
 
@@ -54,7 +55,7 @@ impl Compaction {
                     let _changed = setpriority_process(None, NICE);
                     merge_all(&records, stopped)
                 });
-                Self::Merging(merging.map_err(of_io)?, stop)
+                Self::Merging(merging.map_err(from_io)?, stop)
             }
             Self::Merging(merging, _) if merging.is_finished() => match merging.join() {
                 Ok(Err(why)) => return Err(opened.failure(why)),
@@ -69,7 +70,7 @@ impl Compaction {
         })
     }
 
-    /// Returns when its thread no longer uses the database.
+    /// Stops a merge, and waits until its thread no longer uses the database.
     pub(super) fn end(&mut self) {
         if let Self::Merging(merging, stop) = std::mem::take(self) {
             stop.store(true, Ordering::Relaxed);

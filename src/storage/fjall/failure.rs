@@ -1,4 +1,4 @@
-//! Why the engine failed: for want of space, which passes, or for any other reason, which does not.
+//! Classifies the engine's errors. A full disk is temporary. Every other failure is permanent.
 
 use std::io::{self, ErrorKind};
 use std::sync::{Mutex, PoisonError};
@@ -12,7 +12,7 @@ use crate::storage::EngineError;
 /// reason only in its log.
 static LAST_CRASH: Mutex<String> = Mutex::new(String::new());
 
-/// Takes from the engine's log why its worker threads fail.
+/// Captures the errors of worker threads from the engine's log.
 struct EngineLog;
 
 impl Log for EngineLog {
@@ -29,15 +29,15 @@ impl Log for EngineLog {
     fn flush(&self) {}
 }
 
-/// Begins to listen to the engines of this process.
+/// Installs [`EngineLog`] for this process.
 pub(super) fn listen() {
-    // Refused from the second time on.
+    // Only the first call succeeds.
     if log::set_logger(&EngineLog).is_ok() {
         log::set_max_level(LevelFilter::Error);
     }
 }
 
-/// Whether an operation failed only because the disk, or what this user may have of it, is full.
+/// Whether an operation failed only because the disk is full or the user's quota is exceeded.
 pub(in crate::storage) fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -49,7 +49,7 @@ impl From<Error> for EngineError {
     fn from(error: Error) -> Self {
         if matches!(error, Error::Poisoned) {
             let crash = LAST_CRASH.lock().unwrap_or_else(PoisonError::into_inner);
-            // As the kinds of `is_full` are printed.
+            // The printed names of the error kinds in `is_full`.
             let full = ["StorageFull", "QuotaExceeded"];
             let failed = format!("a worker thread failed: {crash}").into();
             return if full.iter().any(|kind| crash.contains(kind)) {
@@ -71,7 +71,7 @@ impl From<Error> for EngineError {
 }
 
 /// Classifies an I/O error.
-pub(super) fn of_io(error: io::Error) -> EngineError {
+pub(super) fn from_io(error: io::Error) -> EngineError {
     if is_full(&error) {
         EngineError::Interrupted(Box::new(error))
     } else {
@@ -79,7 +79,7 @@ pub(super) fn of_io(error: io::Error) -> EngineError {
     }
 }
 
-/// Whether the disk gave something else than it was given.
+/// Whether the error means that stored data is corrupt.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "fjall may add variants; one that is not known to be damage is not treated as such"

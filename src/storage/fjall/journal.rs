@@ -7,9 +7,10 @@
 //! item  = 2, kind, compression | u64 keyspace | u16 key | u32 value | u32 value as stored | key | value
 //!       = 4, u64 keyspace
 //! ```
-//! All numbers are little-endian. Behind the last batch there are zeros, or what a crash left of a
-//! batch: it ends early and has no end mark, or lacks sectors in its midst (see [`super::torn`]). The
-//! engine checks the checksums itself, but for that one.
+//! All numbers are little-endian. The last batch is followed by zeros, or by a batch that a crash
+//! left incomplete. That batch ends early without an end mark, or lacks sectors in the middle (see
+//! [`super::torn`]). This module verifies at most the last batch's checksum. The engine verifies
+//! the others.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
@@ -25,13 +26,13 @@ const END: u8 = 3;
 const CLEAR: u8 = 4;
 /// Kinds of items: 0 sets, 1 and 2 remove.
 const LAST_KIND: u8 = 2;
-/// The one compression there is; 0 is none.
+/// The only compression type; 0 means none.
 const LZ4: u8 = 1;
-/// Numbers of batches rise, and not by more than this from one to the next.
+/// The largest increase from one batch number to the next.
 const LARGEST_STEP: u64 = 1 << 24;
 
-/// How far a journal makes sense.
-struct Walk {
+/// Reads a journal batch by batch, and checks the framing.
+struct JournalReader {
     reader: BufReader<File>,
     /// The number of the last whole batch.
     last: Option<u64>,
@@ -40,15 +41,15 @@ struct Walk {
 /// The item at one position of a journal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum JournalItem {
-    /// A batch, or a part of one, whose framing makes sense.
-    Sound,
+    /// A batch, or a part of one, with valid framing.
+    Valid,
     /// Incomplete, as after a crash if nothing follows.
-    Short,
-    /// What no crash leaves.
-    Wrong,
+    Incomplete,
+    /// Invalid in a way that a crash cannot cause.
+    Corrupt,
 }
 
-/// Checks every journal in the folder, which may not be there yet.
+/// Checks every journal in the folder, which may not exist yet.
 pub(super) fn inspect(folder: &Path) -> Result<(), EngineError> {
     let unreadable = |path: &Path| {
         let path = path.display().to_string();
@@ -61,8 +62,8 @@ pub(super) fn inspect(folder: &Path) -> Result<(), EngineError> {
     let newest = journals.last().cloned();
     for path in journals {
         match verdict(&path).map_err(unreadable(&path))? {
-            JournalState::Sound => {}
-            // Another one was begun only after this one was synced whole.
+            JournalState::Valid => {}
+            // Only the newest journal can be torn: each is synced before the next is started.
             JournalState::Torn(at) if newest.as_ref() == Some(&path) => {
                 torn::cut(&path, at).map_err(unreadable(&path))?;
             }
@@ -88,15 +89,15 @@ pub(super) fn all(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(journals.into_iter().map(|(_, path)| path).collect())
 }
 
-/// The number that a journal has for its name.
+/// The number in a journal's file name.
 fn number(path: &Path) -> Option<u64> {
     path.file_stem()?.to_str()?.parse().ok()
 }
 
 /// A journal's condition, with the offset where it begins.
 enum JournalState {
-    /// As it was written, or so that the engine sees for itself where it ends.
-    Sound,
+    /// Intact, or with an incomplete end that the engine detects itself.
+    Valid,
     /// Its last batch never reached the disk whole.
     Torn(u64),
     /// Corrupt.
@@ -105,28 +106,28 @@ enum JournalState {
 
 fn verdict(path: &Path) -> io::Result<JournalState> {
     let reader = BufReader::with_capacity(1 << 16, File::open(path)?);
-    let mut walk = Walk { reader, last: None };
+    let mut walk = JournalReader { reader, last: None };
     let (mut before, mut at) = (0, 0);
     let found = loop {
         match walk.batch()? {
-            JournalItem::Sound => (before, at) = (at, walk.reader.stream_position()?),
-            found @ (JournalItem::Short | JournalItem::Wrong) => break found,
+            JournalItem::Valid => (before, at) = (at, walk.reader.stream_position()?),
+            found @ (JournalItem::Incomplete | JournalItem::Corrupt) => break found,
         }
     };
     let seen = walk.reader.stream_position()?;
     walk.reader.seek(SeekFrom::Start(at))?;
     let rest = walk.rest()?;
     let goes_on = at + rest.len() as u64 > seen;
-    if found == JournalItem::Short && !goes_on && !walk.has_an_end(&rest) {
+    if found == JournalItem::Incomplete && !goes_on && !walk.has_an_end(&rest) {
         let last = torn::between(walk.reader.get_ref(), before, at)?;
         let torn = torn::lacks_a_sector(before, &last) && !torn::is_whole(&last);
         return Ok(if torn {
             JournalState::Torn(before)
         } else {
-            JournalState::Sound
+            JournalState::Valid
         });
     }
-    let torn = torn::lacks_a_sector(at, &rest) && !walk.has_a_batch_behind(&rest);
+    let torn = torn::lacks_a_sector(at, &rest) && !walk.has_a_later_batch(&rest);
     Ok(if torn {
         JournalState::Torn(at)
     } else {
@@ -134,10 +135,12 @@ fn verdict(path: &Path) -> io::Result<JournalState> {
     })
 }
 
-impl Walk {
+impl JournalReader {
     fn batch(&mut self) -> io::Result<JournalItem> {
         match self.read_batch() {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(JournalItem::Short),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                Ok(JournalItem::Incomplete)
+            }
             other => other,
         }
     }
@@ -149,12 +152,12 @@ impl Walk {
         }
         let (items, number) = (self.u32()?, self.u64()?);
         if !self.may_follow(number) {
-            return Ok(JournalItem::Short);
+            return Ok(JournalItem::Incomplete);
         }
         for _ in 0..items {
             match self.skip_item()? {
-                JournalItem::Sound => {}
-                broken @ (JournalItem::Short | JournalItem::Wrong) => return Ok(broken),
+                JournalItem::Valid => {}
+                broken @ (JournalItem::Incomplete | JournalItem::Corrupt) => return Ok(broken),
             }
         }
         match self.u8()? {
@@ -164,14 +167,14 @@ impl Walk {
         let (_checksum, magic) = (self.u64()?, self.bytes::<4>()?);
         if magic == MAGIC {
             self.last = Some(number);
-            return Ok(JournalItem::Sound);
+            return Ok(JournalItem::Valid);
         }
         let same = magic.iter().zip(MAGIC).take_while(|(a, b)| **a == *b);
         let zeros = magic.iter().rev().take_while(|byte| **byte == 0);
         Ok(if same.count() + zeros.count() < MAGIC.len() {
-            JournalItem::Wrong
+            JournalItem::Corrupt
         } else {
-            JournalItem::Short
+            JournalItem::Incomplete
         })
     }
 
@@ -187,17 +190,17 @@ impl Walk {
                 let key = i64::from(u16::from_le_bytes(self.bytes()?));
                 let (value, stored) = (self.u32()?, self.u32()?);
                 if kind > LAST_KIND || compression > LZ4 {
-                    return Ok(JournalItem::Wrong);
+                    return Ok(JournalItem::Corrupt);
                 }
                 if compression != LZ4 && value != stored {
-                    return Ok(JournalItem::Short);
+                    return Ok(JournalItem::Incomplete);
                 }
                 self.reader.seek_relative(key + i64::from(stored))?;
-                Ok(JournalItem::Sound)
+                Ok(JournalItem::Valid)
             }
             CLEAR => {
                 self.u64()?;
-                Ok(JournalItem::Sound)
+                Ok(JournalItem::Valid)
             }
             tag => Ok(unwritten(tag)),
         }
@@ -205,12 +208,12 @@ impl Walk {
 
     /// Whether there is an end mark in the rest, followed by the start of a batch or by nothing.
     fn has_an_end(&self, rest: &[u8]) -> bool {
-        behind_ends(rest).any(|behind| behind.is_empty() || self.is_start(behind))
+        after_end_marks(rest).any(|behind| behind.is_empty() || self.is_start(behind))
     }
 
     /// Whether there is an end mark in the rest, followed by the start of a batch.
-    fn has_a_batch_behind(&self, rest: &[u8]) -> bool {
-        behind_ends(rest).any(|behind| self.is_start(behind))
+    fn has_a_later_batch(&self, rest: &[u8]) -> bool {
+        after_end_marks(rest).any(|behind| self.is_start(behind))
     }
 
     fn is_start(&self, bytes: &[u8]) -> bool {
@@ -219,13 +222,13 @@ impl Walk {
             && number.is_some_and(|number| self.may_follow(u64::from_le_bytes(*number)))
     }
 
-    /// Everything from here on but the zeros at the end, of which a new journal has very many.
+    /// Reads the rest of the file without its trailing zeros. A new journal has very many.
     fn rest(&mut self) -> io::Result<Vec<u8>> {
         let mut rest = Vec::new();
         let (mut zeros, mut taken) = (0, self.reader.fill_buf()?.to_vec());
         while !taken.is_empty() {
             self.reader.consume(taken.len());
-            // One comparison of memory: byte by byte, this would be most of a start.
+            // Compare whole slices. A loop over bytes would take most of the start-up time.
             if ZEROS.starts_with(&taken) {
                 zeros += taken.len();
             } else {
@@ -258,18 +261,18 @@ impl Walk {
     }
 }
 
-/// What follows each end mark.
-fn behind_ends(rest: &[u8]) -> impl Iterator<Item = &[u8]> {
+/// The bytes after each end mark.
+fn after_end_marks(rest: &[u8]) -> impl Iterator<Item = &[u8]> {
     let marks = rest.windows(END_BYTES).enumerate();
     let ends = marks.filter(|(_, w)| w.first() == Some(&END) && w.ends_with(&MAGIC));
     ends.map(|(at, _)| rest.get(at + END_BYTES..).unwrap_or_default())
 }
 
-/// A zero where a tag should be was never written; any other byte there was.
+/// Classifies an unexpected tag. A zero was never written. Any other byte is corrupt.
 fn unwritten(tag: u8) -> JournalItem {
     if tag == 0 {
-        JournalItem::Short
+        JournalItem::Incomplete
     } else {
-        JournalItem::Wrong
+        JournalItem::Corrupt
     }
 }

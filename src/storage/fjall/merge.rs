@@ -1,4 +1,4 @@
-//! A merge of all tables that gives way to writes, and the filter that every merge of records passes.
+//! A merge of all tables that yields to writes, and the filter for every merge of records.
 //!
 //! The engine's own merges wait during a full one, and writes stop when too many tables are unmerged. So a
 //! full merge is abandoned before that. The only means is an error from its filter, after which the engine
@@ -14,11 +14,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use fjall::{AbstractTree, Keyspace};
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 
-/// Some releases kept an index of expiry times under keys that begin so. Nothing reads it.
+/// Some releases kept an index of expiry times under this key prefix. Nothing reads it.
 const OLD_INDEX: [u8; 2] = [u8::MAX; 2];
 
 /// A full merge is abandoned at this many unmerged tables. The engine slows writes down at 20.
-const MOST_UNMERGED: usize = 12;
+const MAX_UNMERGED: usize = 12;
 /// Records between two checks.
 const CHECK_EVERY: u64 = 256;
 
@@ -30,7 +30,7 @@ thread_local! {
 struct FullMerge {
     records: Keyspace,
     stop: Arc<AtomicBool>,
-    /// The files of tables before it wrote its first one.
+    /// The table files that existed before this merge wrote any.
     before: Option<BTreeSet<PathBuf>>,
     /// Its files, once it is abandoned.
     abandoned: Option<Vec<PathBuf>>,
@@ -82,7 +82,7 @@ impl FullMerge {
     fn check(&mut self) -> io::Result<()> {
         if self.stop.load(Ordering::Relaxed) {
             self.abandoned = Some(self.written().unwrap_or_default());
-        } else if self.records.tree.l0_run_count() >= MOST_UNMERGED {
+        } else if self.records.tree.l0_run_count() >= MAX_UNMERGED {
             self.abandoned = self.written();
         }
         match self.abandoned {
@@ -152,7 +152,7 @@ mod tests {
         let rows = [
             (3, false, true),
             (3, true, false),
-            (MOST_UNMERGED, false, false),
+            (MAX_UNMERGED, false, false),
         ];
         for (tables, stop, finishes) in rows {
             let dir = tempfile::tempdir().unwrap();

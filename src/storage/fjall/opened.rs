@@ -1,8 +1,8 @@
 //! The engine's database while it is open.
 //!
-//! A worker thread of the engine that meets a full disk ends, and the database takes no write any
-//! more; reads go on. On a full disk the database is therefore opened without workers: then nothing
-//! is written but the journal, whose blocks are there before they are needed.
+//! A worker thread of the engine exits when the disk is full. The database then refuses all writes,
+//! but still serves reads. So on a full disk the database is opened without workers. It then writes
+//! only to the journal, whose blocks are preallocated.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use fjall::{AbstractTree, Database, Error, Keyspace, KeyspaceCreateOptions, PersistMode};
 
-use super::ahead::{Ahead, CHUNK, SPARE};
-use super::failure::{listen, of_io};
+use super::ahead::{CHUNK, Preallocator, SPARE};
+use super::failure::{from_io, listen};
 use super::row_cache::RowCache;
 use super::{merge, space};
 use crate::mutant::Mutant;
@@ -30,8 +30,8 @@ const META_MEMTABLE: u64 = MIB;
 const BLOCK: u64 = 4096;
 /// Blocks kept in memory for reads; the operating system's own cache comes on top.
 const BLOCK_CACHE: u64 = 16 * MIB;
-/// Journals beyond this are made superfluous by writing memtables out. It bounds how long the
-/// next start replays.
+/// Above this total size of journals, memtables are flushed so that old journals can be removed.
+/// This bounds the replay at the next start.
 const JOURNALS: u64 = 128 * MIB;
 /// The first worker only flushes. It puts requests for merges back into the queue without a pause, and so
 /// spins while no other worker is free. The third one is free while the second one merges.
@@ -48,11 +48,11 @@ const MEMTABLES_HALT: usize = 4;
 const RUNS_HALT: usize = 30;
 /// The margin between our check and the engine's: a batch can fill one memtable while the previous
 /// one is being sealed.
-const ADDED: usize = 2;
+const HALT_MARGIN: usize = 2;
 /// The polling interval.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// See the module.
+/// The open database and its keyspaces.
 pub(super) struct Opened {
     folder: PathBuf,
     database: Database,
@@ -60,20 +60,20 @@ pub(super) struct Opened {
     pub(super) hints: Keyspace,
     pub(super) meta: Keyspace,
     pub(super) rows: RowCache,
-    ahead: Ahead,
-    /// Whether it has no workers.
-    pub(super) rests: bool,
-    /// Whether a write has met a full disk.
+    ahead: Preallocator,
+    /// Whether it was opened without worker threads, because the disk was full.
+    pub(super) no_workers: bool,
+    /// Whether a write has failed on a full disk.
     pub(super) failed: AtomicBool,
 }
 
 impl Opened {
-    pub(super) fn open(folder: &Path, rests: bool) -> Result<Self, EngineError> {
+    pub(super) fn open(folder: &Path, no_workers: bool) -> Result<Self, EngineError> {
         listen();
         let database = Database::builder(folder)
             .cache_size(BLOCK_CACHE)
             .max_journaling_size(JOURNALS)
-            .worker_threads_unchecked(if rests { 0 } else { WORKERS })
+            .worker_threads_unchecked(if no_workers { 0 } else { WORKERS })
             .max_cached_files(Some(crate::limits::open_tables()))
             .with_compaction_filter_factories(Arc::new(merge::filter_of))
             .open()?;
@@ -84,7 +84,7 @@ impl Opened {
         if Mutant::HintsDroppedOnRestart.is_chosen() {
             hints.clear()?;
         }
-        let ahead = Ahead::new(folder);
+        let ahead = Preallocator::new(folder);
         // Immediately, since the truncated part of the journal may be the only free space.
         ahead.prepare(0);
         Ok(Self {
@@ -95,17 +95,17 @@ impl Opened {
             meta,
             rows: RowCache::default(),
             ahead,
-            rests,
+            no_workers,
             failed: AtomicBool::new(false),
         })
     }
 
-    /// Whether it takes no write any more because it has met a full disk.
+    /// Whether a full disk has made the database refuse all writes.
     pub(super) fn has_stopped(&self) -> Result<bool, EngineError> {
         if self.failed.load(Ordering::Relaxed) {
             return Ok(true);
         }
-        // All has been handed to the system already: this only asks.
+        // Nothing is buffered, so this only checks for an earlier failure.
         let asked = self.database.persist(PersistMode::Buffer);
         match asked.map_err(EngineError::from) {
             Ok(()) => Ok(false),
@@ -114,10 +114,9 @@ impl Opened {
         }
     }
 
-    /// What must be free so that all that is in memory can be written out, and then be merged with
-    /// the tables that are there.
-    pub(super) fn needs(&self) -> u64 {
-        // A full compaction compresses its tables, and the next merge may write them out plainly.
+    /// The free space needed to flush the memtables and merge them with the existing tables.
+    pub(super) fn space_needed(&self) -> u64 {
+        // A full compaction compresses its tables, and the next merge may write them uncompressed.
         let version = self.records.tree.current_version();
         let plain = version
             .iter_tables()
@@ -163,7 +162,7 @@ impl Opened {
             self.rows.clear();
         }
         committed.map_err(|error| {
-            // That is looked at before anything is written.
+            // The engine checks for poisoning before it writes anything.
             let is_refused = matches!(error, Error::Poisoned);
             let failure = self.failure(error);
             if is_refused && matches!(failure, EngineError::Interrupted(_)) {
@@ -190,7 +189,7 @@ impl Opened {
         failure
     }
 
-    /// Returns when the engine will not hold the changes up.
+    /// Waits until the engine can take the changes without blocking.
     fn await_workers(&self, changes: &[Mutation]) -> Result<(), EngineError> {
         let touches = |is: fn(&Mutation) -> bool| changes.iter().any(is);
         let written = [
@@ -205,12 +204,12 @@ impl Opened {
             (&self.meta, touches(|c| matches!(c, Mutation::Meta(..)))),
         ];
         // Without workers nothing is added.
-        let added = if self.rests { 0 } else { ADDED };
+        let added = if self.no_workers { 0 } else { HALT_MARGIN };
         for (keyspace, _) in written.into_iter().filter(|(_, is_written)| *is_written) {
             while keyspace.tree.sealed_memtable_count() + added >= MEMTABLES_HALT
                 || keyspace.tree.l0_run_count() + added >= RUNS_HALT
             {
-                if self.rests || self.has_stopped()? {
+                if self.no_workers || self.has_stopped()? {
                     return Err(EngineError::Full);
                 }
                 sleep(PAUSE);
@@ -225,7 +224,7 @@ impl Opened {
         let is_meta = changes.iter().all(|c| matches!(c, Mutation::Meta(..)));
         let spare = if is_meta { 0 } else { SPARE };
         let is_ready = self.ahead.prepare(bytes) >= bytes + spare;
-        if !is_ready && space::free(&self.folder).map_err(of_io)?.free < bytes + CHUNK as u64 {
+        if !is_ready && space::free(&self.folder).map_err(from_io)?.free < bytes + CHUNK as u64 {
             return Err(EngineError::Full);
         }
         self.ahead.take(bytes);

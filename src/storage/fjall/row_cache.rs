@@ -1,4 +1,4 @@
-//! Small records that were read lately.
+//! A cache of small, recently read records.
 //!
 //! Each key belongs to one set of a few rows. A reader holds the set's lock while it reads the tree, and a
 //! commit updates the set after it has changed the tree. So no old record is left when the commit returns.
@@ -13,7 +13,7 @@ use crate::storage::Mutation;
 const SETS: u16 = 1 << 13;
 /// Rows in a set. With one row a set, a quarter of 10 000 keys would evict each other.
 const WAYS: usize = 4;
-/// Of a key and its record. All rows together take at most 24 MiB.
+/// The size limit of a key and its record together. All rows take at most 24 MiB.
 const LARGEST: usize = 768;
 
 struct CachedRow {
@@ -69,7 +69,7 @@ impl RowCache {
         Ok(found)
     }
 
-    /// Follows a committed change. A record that is not cached stays out, so an import evicts nothing.
+    /// Applies a committed change. An uncached record is not added, so an import evicts nothing.
     pub(super) fn update(&self, change: Mutation) {
         let (partition, key, record) = match change {
             Mutation::Put(partition, key, record) => (partition, key, Some(record)),

@@ -1,4 +1,4 @@
-//! How much space the engine needs on its disk, and how much there is. All bounds are here.
+//! The disk space that the engine needs, and the space that is free. All space limits are here.
 
 use std::io;
 use std::path::Path;
@@ -10,17 +10,17 @@ const MIB: u64 = 1024 * 1024;
 /// Always kept free: for the journal, for metadata, and for other writers between two checks.
 pub(super) const RESERVE: u64 = 32 * MIB;
 
-/// Most that one merge of tables writes. The engine merges a table of 64 MiB with those of the next
-/// level that it overlaps, about ten.
+/// The most that one merge of tables writes. The engine merges a table of 64 MiB with those of the
+/// next level that it overlaps, about ten.
 const LARGEST_MERGE: u64 = 1024 * MIB;
 
-/// With more than this free there is room for whatever the engine may do next.
+/// This much free space suffices for any next step of the engine.
 pub(super) const PLENTY: u64 = 2 * LARGEST_MERGE;
 
 /// The warning begins when less is free than this multiple of the reserve …
 const WARNING_TIMES: u64 = 2;
 
-/// … or than this part of the disk.
+/// … or than the disk's size divided by this.
 const WARNING_PART: u64 = 20;
 
 /// The size of a file system, and what this user may still write.
@@ -43,7 +43,7 @@ pub(super) fn free(folder: &Path) -> io::Result<Sizes> {
     })
 }
 
-/// The space of a folder that an empty store would have.
+/// The disk status that an empty store in this folder would have.
 pub fn free_space(folder: &Path) -> io::Result<Disk> {
     Ok(disk(&free(folder)?, needed(0, 0), true))
 }

@@ -1,4 +1,4 @@
-//! What becomes of records when the disk misbehaves.
+//! Tests of the engine under disk faults.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -21,8 +21,8 @@ fn key(n: usize) -> Key {
     Key::new(format!("k{n}").into()).unwrap()
 }
 
-/// So many batches of one record each, in a journal that a crash leaves behind; the journal, and
-/// where each batch begins and the last one ends.
+/// Writes batches of one record each, and leaves the journal as a crash would. Returns the journal,
+/// the start of each batch, and the end of the last one.
 fn batches(dir: &TempDir, count: usize) -> (PathBuf, Vec<u64>) {
     let engine = open(dir);
     let journal = journals(dir).into_iter().max().unwrap();
@@ -37,7 +37,7 @@ fn batches(dir: &TempDir, count: usize) -> (PathBuf, Vec<u64>) {
     (journal, begins)
 }
 
-/// Behind the last byte that is not zero, which an end mark's is not.
+/// The offset after the last non-zero byte. An end mark ends with such a byte.
 fn end_of(journal: &Path) -> u64 {
     const STEP: usize = 4096;
     let bytes = std::fs::read(journal).unwrap();
@@ -51,7 +51,7 @@ fn end_of(journal: &Path) -> u64 {
         .map_or(0, |at| at as u64 + 1)
 }
 
-/// Leaves little of the room that a journal has for what is to come, so that copies are quick.
+/// Cuts off most of the journal's unused space, so that copies are quick.
 fn shorten(journal: &Path) {
     let file = OpenOptions::new().write(true).open(journal).unwrap();
     file.set_len(end_of(journal) + 4096).unwrap();
@@ -65,7 +65,7 @@ fn journals(dir: &TempDir) -> Vec<PathBuf> {
         .collect()
 }
 
-/// A copy of a closed directory, to be spoiled.
+/// Copies a closed directory, so that a test can damage it.
 fn copy(dir: &TempDir) -> TempDir {
     let to = TempDir::new().unwrap();
     copy_tree(dir.path(), to.path());
@@ -105,7 +105,7 @@ fn p1_a_journal_cut_anywhere_in_its_last_batch_keeps_all_before_it() {
     }
 }
 
-/// Makes some sectors of a batch what they were before it was written.
+/// Resets some sectors of a batch to their content before it was written.
 fn unwrite(journal: &Path, batch: std::ops::Range<u64>, is_lost: impl Fn(u64) -> bool) {
     let file = OpenOptions::new().write(true).open(journal).unwrap();
     for sector in (batch.start / 512)..batch.end.div_ceil(512) {
@@ -129,7 +129,7 @@ fn a_large_batch_at_the_end(dir: &TempDir) -> (PathBuf, Vec<u64>) {
     (journal, begins)
 }
 
-/// Power that goes in the middle of a sync leaves any of the sectors that were on their way.
+/// A power failure during a sync may lose any of the unsynced sectors.
 #[test]
 fn p1_a_last_batch_of_which_sectors_never_reached_the_disk_is_left_out() {
     let dir = TempDir::new().unwrap();
@@ -182,7 +182,7 @@ fn p11_a_lost_sector_that_was_synced_is_refused() {
     }
 }
 
-/// What is written ahead into a journal is what was there, and makes its blocks exist.
+/// Preallocation leaves the journal's content unchanged, and allocates its blocks.
 #[test]
 fn a_journal_is_filled_with_zeros_ahead_of_its_batches() {
     let dir = TempDir::new().unwrap();
@@ -242,7 +242,7 @@ fn p1_nothing_is_written_over_data_whatever_the_file_system_says_of_holes() {
     file.write_all_at(&before, 0).unwrap();
     let folder = dir.path().join("records");
     assert_eq!(ahead::first_hole(&file).unwrap(), before.len() as u64);
-    assert_eq!(ahead::Ahead::new(&folder).prepare(100), 0);
+    assert_eq!(ahead::Preallocator::new(&folder).prepare(100), 0);
     assert_eq!(std::fs::read(&journal).unwrap(), before);
 }
 
@@ -260,11 +260,12 @@ fn a_journal_that_is_written_again_is_what_it_was_and_takes_no_more_space() {
         )
     };
     let before = look();
-    torn::write_again(&journal).unwrap();
+    torn::rewrite(&journal).unwrap();
     assert!(look() == before);
 }
 
-/// After a write that met a full disk the engine reads on, and takes writes once it is opened anew.
+/// After a write fails on a full disk, the engine still serves reads. It accepts writes after it
+/// reopens.
 #[test]
 fn p13_an_engine_that_a_full_disk_has_stopped_is_opened_anew_in_the_same_process() {
     let dir = TempDir::new().unwrap();

@@ -2,8 +2,8 @@
 //! so the batch may have gaps. It was never acknowledged, and is cut off here, since the engine
 //! would treat the whole journal as damaged.
 //!
-//! A part that never reached the disk is zeros, as the file was before. That is looked for in what
-//! makes no sense and nowhere else: a sound batch may hold anything.
+//! A sector that never reached the disk still holds zeros. Only invalid batches are searched for
+//! such sectors, since a valid batch may contain any bytes.
 
 use std::fs::{File, OpenOptions};
 use std::hash::Hasher;
@@ -19,14 +19,15 @@ use super::layout::{END_BYTES, START_BYTES};
 const SECTOR: usize = 512;
 /// This many leading bytes of a batch include two non-zero ones, so one flipped bit cannot make
 /// them all zero.
-const FEWEST: usize = 4;
+const MIN_ZERO_BYTES: usize = 4;
 
-/// Whether some sector of what begins at this place of a file was never written.
+/// Whether any sector of `bytes`, which begin at file offset `at`, was never written.
 pub(super) fn lacks_a_sector(at: u64, bytes: &[u8]) -> bool {
     let in_sector = usize::try_from(at % SECTOR as u64).unwrap_or(0);
     let first = bytes.len().min(SECTOR - in_sector);
     let (first, others) = bytes.split_at_checked(first).unwrap_or_default();
-    let unwritten = |part: &[u8]| part.len() >= FEWEST && part.iter().all(|byte| *byte == 0);
+    let unwritten =
+        |part: &[u8]| part.len() >= MIN_ZERO_BYTES && part.iter().all(|byte| *byte == 0);
     unwritten(first) || others.chunks(SECTOR).any(unwritten)
 }
 
@@ -42,7 +43,7 @@ pub(super) fn is_whole(batch: &[u8]) -> bool {
     noted.is_some_and(|noted| u64::from_le_bytes(*noted) == hasher.finish())
 }
 
-/// Cuts a journal off, durably.
+/// Truncates a journal and syncs it.
 pub(super) fn cut(path: &Path, at: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     file.set_len(at)?;
@@ -52,13 +53,13 @@ pub(super) fn cut(path: &Path, at: u64) -> io::Result<()> {
 /// The unit of the page cache.
 const PAGE: usize = 4096;
 
-/// Writes a journal once more to where it is, and syncs it.
+/// Rewrites a journal in place and syncs it.
 ///
-/// Rewrites a journal after a sync failed on a full disk. The page cache may hold a batch that
+/// This is needed after a sync has failed on a full disk. The page cache may hold a batch that
 /// never reached the disk, and another sync would skip it. A power failure would then lose all
 /// later batches. Acknowledged writes are safe, since their syncs succeeded. Most file systems need
 /// no space for this, and holes stay holes.
-pub(super) fn write_again(path: &Path) -> io::Result<()> {
+pub(super) fn rewrite(path: &Path) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let (mut at, end) = (0, file.metadata()?.len());
     while at < end {
@@ -73,7 +74,7 @@ pub(super) fn write_again(path: &Path) -> io::Result<()> {
     file.sync_all()
 }
 
-/// What stands between two places of a file.
+/// Reads the bytes between two offsets of a file.
 pub(super) fn between(file: &File, from: u64, to: u64) -> io::Result<Vec<u8>> {
     let length = usize::try_from(to.saturating_sub(from)).unwrap_or(usize::MAX);
     let mut bytes = vec![0; length];

@@ -18,7 +18,7 @@ const RUNS: u64 = 2000;
 /// Every piece of a node's metadata that decides how it mints.
 const FACTS: [&str; 3] = ["identity", "epoch_lease", "place"];
 
-/// Writes by their numbers: those that live, and all that are known.
+/// The numbers of the live writes, and of all known writes.
 #[derive(Clone, Default)]
 struct Exact {
     live: BTreeSet<u32>,
@@ -133,8 +133,8 @@ impl Node {
 /// What a client holds: its clock, and the writes that it has seen.
 type Token = (Clock, BTreeSet<u32>);
 
-/// Nodes write, share and start again; each is copied now and then, running or stopped; in the middle
-/// all are replaced by copies of theirs. Whether all values are as they should be.
+/// Nodes write, replicate and restart. Each is copied at random times, running or stopped. Halfway,
+/// all are replaced by their copies. Returns whether all values match the model.
 fn goes_well(seed: u64, copies_are_noticed: bool) -> bool {
     let mut dice = Dice(seed);
     let nothing = || Disk {

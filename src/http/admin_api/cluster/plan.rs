@@ -11,7 +11,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{
     Change, Load, Member, MemberChange, Outline, PlanError, Ring, left_below, plan,
 };
-use crate::http::admin_api::api::{AdminApi, names};
+use crate::http::admin_api::api::{AdminApi, Answer, names};
 use crate::http::admin_api::status::extend;
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
@@ -19,13 +19,13 @@ use crate::wire::hello::Program;
 use crate::wire::peer::SPARES;
 use crate::wire::transfers::Burden;
 
-/// A plan that is asked for.
+/// The plan that a request asks to see.
 pub(super) struct Plan {
     /// Its staged changes.
     pub(super) staged: Vec<MemberChange>,
     /// The members that are to gain nothing. By default, those that do not answer.
     pub(super) without: Option<Vec<NodeId>>,
-    /// Whether it is another one than before.
+    /// Whether the request has changed the plan.
     pub(super) changed: bool,
     pub(super) dry_run: bool,
 }
@@ -41,20 +41,15 @@ impl Plan {
         }
     }
 
-    /// What would be staged if a change were made; none if it is so already.
-    pub(super) fn staging(ring: &Ring, next: Option<&Ring>) -> Self {
-        Self {
-            dry_run: true,
-            ..Self::of(next.unwrap_or(ring), next.is_some())
-        }
+    /// Answers a dry run with the plan of the ring `next`. That is `None` if nothing would change.
+    pub(super) async fn preview(api: &AdminApi, ring: &Ring, next: Option<&Ring>) -> Answer {
+        let mut plan = Self::of(next.unwrap_or(ring), next.is_some());
+        plan.dry_run = true;
+        plan.answer(api, ring).await
     }
 
     /// Answers with the plan's effect on the ring.
-    pub(super) async fn answer(
-        self,
-        api: &AdminApi,
-        ring: &Ring,
-    ) -> Result<HttpResponse, ApiError> {
+    pub(super) async fn answer(self, api: &AdminApi, ring: &Ring) -> Answer {
         let burdens = api.node.survey(ClusterQuery::burdens).await?;
         Ok(self.show(api, ring, &burdens))
     }
@@ -67,13 +62,13 @@ impl Plan {
         burdens: &Answers<Burden>,
     ) -> HttpResponse {
         let staged: Vec<String> = self.staged.iter().map(ToString::to_string).collect();
-        // As if it had been staged in the ring in force.
-        let mut with_it = ring.clone();
-        with_it.membership.staged = self.staged;
-        let mut changes = with_it.committable();
+        // Treat the changes as staged in the ring in force.
+        let mut staged_ring = ring.clone();
+        staged_ring.membership.staged = self.staged;
+        let mut changes = staged_ring.committable();
         let spared = self
             .without
-            .unwrap_or_else(|| spared(api, &with_it, &changes));
+            .unwrap_or_else(|| spared(api, &staged_ring, &changes));
         let mut shown = json!({
             "epoch": ring.epoch,
             "changed": self.changed,
@@ -82,30 +77,30 @@ impl Plan {
             "spared": names(&spared),
         });
         let next = if changes.is_empty() {
-            Ok(with_it)
+            Ok(staged_ring)
         } else {
             changes.extend(spared.into_iter().map(MemberChange::Spare));
-            plan(Some(&with_it), &Change::Commit(changes))
+            plan(Some(&staged_ring), &Change::Commit(changes))
         };
-        let told = match next {
-            Ok(next) => outlined(api, (ring, &next), burdens),
+        let fields = match next {
+            Ok(next) => effects(api, (ring, &next), burdens),
             Err(why) => json!({"error": why.to_string()}),
         };
-        extend(&mut shown, told);
-        mark(&mut shown, self.dry_run);
+        extend(&mut shown, fields);
+        mark_dry_run(&mut shown, self.dry_run);
         line(&shown)
     }
 }
 
 /// Marks the answer of a dry run.
-pub(super) fn mark(answer: &mut Value, dry_run: bool) {
+pub(super) fn mark_dry_run(answer: &mut Value, dry_run: bool) {
     if dry_run {
         extend(answer, json!({"dry_run": true}));
     }
 }
 
-/// The ring that a change would make; none if it is so already.
-pub(super) fn foreseen(ring: &Ring, change: &Change) -> Result<Option<Ring>, ApiError> {
+/// The ring that a change would produce; `None` if the change is already in effect.
+pub(super) fn next_ring(ring: &Ring, change: &Change) -> Result<Option<Ring>, ApiError> {
     match plan(Some(ring), change) {
         Ok(next) => Ok(Some(next)),
         Err(PlanError::NothingToChange) => Ok(None),
@@ -114,14 +109,14 @@ pub(super) fn foreseen(ring: &Ring, change: &Change) -> Result<Option<Ring>, Api
     }
 }
 
-/// The members that get nothing by these changes because they do not answer this node; none, if
-/// they would get nothing anyhow.
+/// The unreachable members, which are to gain no partitions by these changes. Empty if none of them
+/// would gain any.
 pub(super) fn spared(api: &AdminApi, ring: &Ring, changes: &[MemberChange]) -> Vec<NodeId> {
     let life = api.node.life();
-    let mut said = ring.voters().filter_map(|m| life.programs.get(&m.id));
-    let knows = |said: &Option<Program>| said.as_ref().is_some_and(|said| said.can(SPARES));
-    if !said.all(knows) {
-        // As before there was such a thing; a member that does not know it could not agree.
+    let mut programs = ring.voters().filter_map(|m| life.programs.get(&m.id));
+    let can_spare = |known: &Option<Program>| known.as_ref().is_some_and(|p| p.can(SPARES));
+    if !programs.all(can_spare) {
+        // An older member does not support sparing, and could not agree to such a change.
         return Vec::new();
     }
     let away = |m: &&Member| !api.is_reachable(&m.id) && !ring.is_down(&m.id);
@@ -135,7 +130,7 @@ pub(super) fn spared(api: &AdminApi, ring: &Ring, changes: &[MemberChange]) -> V
     if waits { away } else { Vec::new() }
 }
 
-fn outlined(api: &AdminApi, (ring, next): (&Ring, &Ring), burdens: &Answers<Burden>) -> Value {
+fn effects(api: &AdminApi, (ring, next): (&Ring, &Ring), burdens: &Answers<Burden>) -> Value {
     let outline = Outline::of(ring, next);
     let known: BTreeMap<&NodeId, Burden> = burdens
         .iter()
@@ -200,10 +195,10 @@ fn cost(load: &Load, outline: &Outline, known: &BTreeMap<&NodeId, Burden>) -> Bu
     let sum = |of: fn(&Burden) -> u128| {
         let gains = load.gains.iter().map(|(_, from)| {
             let owners = from.iter();
-            let shares = owners.filter_map(|node| Some(of(known.get(node)?) * PARTS / held(node)));
+            let shares = owners.filter_map(|node| Some(of(known.get(node)?) * SCALE / held(node)));
             mean(shares)
         });
-        u64::try_from((gains.sum::<u128>() + PARTS / 2) / PARTS).unwrap_or(u64::MAX)
+        u64::try_from((gains.sum::<u128>() + SCALE / 2) / SCALE).unwrap_or(u64::MAX)
     };
     Burden {
         keys: sum(owned_keys),
@@ -215,19 +210,19 @@ fn cost(load: &Load, outline: &Outline, known: &BTreeMap<&NodeId, Burden>) -> Bu
     }
 }
 
-/// Without the copies of what others own now.
+/// The number of keys, without those of retired partitions.
 fn owned_keys(burden: &Burden) -> u128 {
     burden.keys.saturating_sub(burden.kept.keys).into()
 }
 
-/// The part of the bytes that the owned keys are of all; how many those of the copies take is not
-/// known.
+/// Estimates the bytes of the owned keys from their share of all keys. The size of the retired
+/// partitions is not known.
 fn owned_bytes(burden: &Burden) -> u128 {
     u128::from(burden.bytes) * owned_keys(burden) / u128::from(burden.keys.max(1))
 }
 
 /// The fixed-point scale of shares, so that rounding errors do not add up over partitions.
-const PARTS: u128 = 1 << 32;
+const SCALE: u128 = 1 << 32;
 
 fn mean(of: impl Iterator<Item = u128>) -> u128 {
     let (sum, count) = of.fold((0, 0), |(sum, count), one| (sum + one, count + 1));
@@ -263,8 +258,8 @@ mod tests {
         }
     }
 
-    /// Keys and bytes of a and b, copies among the keys of a, partitions gained out of the 256 that
-    /// both own; keys and bytes to pull.
+    /// Columns: keys and bytes of a, with its retired keys; keys and bytes of b; partitions gained
+    /// of the 256 that both own; keys and bytes to pull.
     #[test]
     fn what_a_node_pulls_is_the_share_of_its_partitions_in_what_their_owners_hold() {
         let rows = [
@@ -277,7 +272,7 @@ mod tests {
             ((3, 100, 0), (3, 100), 255, 3, 100),
             // Owners that differ, as while one catches up.
             ((200, 0, 0), (100, 0), 256, 150, 0),
-            // Copies of what others own now are no part of it.
+            // Retired partitions do not count.
             ((750, 75_000, 250), (500, 50_000), 128, 250, 25_000),
             (
                 (u64::MAX, u64::MAX, 0),

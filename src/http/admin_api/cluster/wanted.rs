@@ -1,4 +1,4 @@
-//! Changes of the members as an operator asks for them.
+//! Membership changes, as an operator requests them.
 
 use serde::Deserialize;
 
@@ -6,44 +6,30 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Departure, Member, MemberChange, PlanError, Ring};
 use crate::http::api_error::{ApiError, Code, excerpt};
 
-/// The name of a node.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(try_from = "String")]
-pub(super) struct Name(pub(super) NodeId);
-
-impl TryFrom<String> for Name {
-    type Error = &'static str;
-
-    fn try_from(name: String) -> Result<Self, &'static str> {
-        let id = NodeId::new(&name);
-        id.map(Self).or(Err("not the name of a node"))
-    }
-}
-
 /// A change that is to be staged.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "change", rename_all = "lowercase", deny_unknown_fields)]
 pub(super) enum Wanted {
     Leave {
-        node: Name,
+        node: NodeId,
     },
     Replace {
-        old: Name,
-        new: Name,
+        old: NodeId,
+        new: NodeId,
     },
     Forget {
-        node: Name,
+        node: NodeId,
         #[serde(default, rename = "accept_data_loss")]
         accept: bool,
     },
     Weight {
-        node: Name,
+        node: NodeId,
         weight: u32,
     },
     Zone {
-        node: Name,
-        /// A zone is named as a node is.
-        zone: Name,
+        node: NodeId,
+        /// A zone's name follows the rules for node names.
+        zone: NodeId,
     },
 }
 
@@ -58,30 +44,27 @@ impl Wanted {
         }
     }
 
-    /// The change of this ring; `None` if it has been made, or is being made. A node whose name is a
-    /// member's again, of another data directory, is not gone: that it goes is a new wish.
-    pub(super) fn on(self, ring: &Ring) -> Result<Option<MemberChange>, ApiError> {
+    /// The change to stage in this ring; `None` if it is done or under way. A departed node may
+    /// have rejoined under its name with another data directory. Its removal is then a new change.
+    pub(super) fn into_change(self, ring: &Ring) -> Result<Option<MemberChange>, ApiError> {
         Ok(match self {
-            Self::Leave { node } if ring.is_gone(&node.0, Departure::Left) => None,
-            Self::Leave { node } => Some(MemberChange::Leave(node.0)),
-            Self::Forget { node, .. } if ring.is_gone(&node.0, Departure::Forgotten) => None,
-            Self::Forget { node, .. } => Some(MemberChange::Forget(node.0)),
-            Self::Replace { old, new } if is_replaced(ring, &old.0, &new.0) => None,
+            Self::Leave { node } if ring.is_gone(&node, Departure::Left) => None,
+            Self::Leave { node } => Some(MemberChange::Leave(node)),
+            Self::Forget { node, .. } if ring.is_gone(&node, Departure::Forgotten) => None,
+            Self::Forget { node, .. } => Some(MemberChange::Forget(node)),
+            Self::Replace { old, new } if is_replaced(ring, &old, &new) => None,
             Self::Replace { old, new } => {
-                let (old, new) = (old.0, staged(ring, &new.0)?);
+                let new = staged(ring, &new)?;
                 Some(MemberChange::Replace { old, new })
             }
-            // A ring refuses to be given the weight or zone that it has.
+            // The ring itself refuses a weight or zone that is unchanged.
             Self::Weight { weight: 0, .. } => {
                 let why = "weight must be a positive integer or null";
                 return Err(Code::FieldInvalid.about(why));
             }
-            Self::Weight { node, weight } => {
-                let node = node.0;
-                Some(MemberChange::Weight { node, weight })
-            }
+            Self::Weight { node, weight } => Some(MemberChange::Weight { node, weight }),
             Self::Zone { node, zone } => {
-                let (node, zone) = (node.0, zone.0.to_string());
+                let zone = zone.to_string();
                 Some(MemberChange::Zone { node, zone })
             }
         })
@@ -96,7 +79,7 @@ fn is_replaced(ring: &Ring, old: &NodeId, new: &NodeId) -> bool {
     ring.is_gone(old, Departure::Replaced) && is_there && !was_there
 }
 
-/// The node that has asked to join, and takes the place of another one.
+/// The staged node that is to replace another one.
 fn staged(ring: &Ring, name: &NodeId) -> Result<Member, ApiError> {
     if ring.member(name).is_some() {
         return Err(Code::ChangeRefused.about(PlanError::AlreadyMember(name.clone())));

@@ -1,4 +1,4 @@
-//! Verbs that are said again: before what they want is made, while it is, and afterwards.
+//! Repeated commands: before their change is made, while it is under way, and afterwards.
 
 use actix_web::dev::ServerHandle;
 use actix_web::test::{TestRequest, call_service, init_service, read_body_json};
@@ -10,7 +10,7 @@ use crate::http::admin_api::{AdminApi, app};
 use crate::testing::fake::member;
 use crate::testing::fake_node::{FakeNode, ring_of, socket};
 
-/// Where nobody listens.
+/// An address without a listener.
 pub(super) const NOWHERE: &str = "127.0.0.1:1";
 
 /// A ring of four, of which e owns nothing yet, and any change so moves something. Three of them
@@ -169,7 +169,7 @@ async fn what_is_another_wish_is_not_so_already() {
     assert!(four.changes("/cluster/stage", &leave).await);
 }
 
-/// Who was a member before takes nobody's place.
+/// An existing member cannot replace another one.
 #[actix::test]
 async fn a_member_of_before_is_not_who_replaced_another() {
     let four = Four::start().await;

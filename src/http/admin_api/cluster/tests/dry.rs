@@ -1,4 +1,4 @@
-//! Dry runs: they tell what would be, are refused where it would be, and do nothing.
+//! Dry runs show the same result and the same refusals as real runs, and change nothing.
 
 use serde_json::{Value, json};
 
@@ -157,8 +157,8 @@ async fn limits_name_who_was_told_and_who_did_not_answer() {
     }
 }
 
-/// Who takes another's place owns what that one did, whatever the zones; all other changes share out
-/// anew.
+/// A replacement takes over the old member's partitions, regardless of zones. All other changes
+/// redistribute partitions.
 #[actix::test]
 async fn a_plan_names_the_partitions_with_fewer_zones_than_there_could_be() {
     let four = Four::start().await;
