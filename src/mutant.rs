@@ -10,13 +10,13 @@ pub enum Mutant {
     EngineIgnoresSync,
     /// Of two siblings one is dropped.
     LastWriteWins,
-    /// The epochs of dots are not leased for good, and a restart opens them again.
+    /// The lease of epochs is not durable, so a restart reuses them.
     LeaseNotDurable,
     /// A restart reuses the previous run's block of epochs.
     LeaseResumedInside,
-    /// A record goes on under an actor of which others know more writes than it does.
+    /// A record keeps an actor of which other nodes know more writes than it does.
     EpochNotReopened,
-    /// After a crash a record goes on under an actor whose last writes only other nodes have.
+    /// After a crash, a record keeps an actor whose last writes only other nodes have.
     DotReusedAfterCrash,
     /// A minter counts for the quorum while it still syncs.
     MinterCountsUnsynced,
@@ -36,9 +36,10 @@ pub enum Mutant {
     SilenceAllowsReaping,
     /// A read is answered with the first reply.
     FirstReplyAnswersRead,
-    /// A partition that has flipped is read from its incoming owners, whatever the owners before say.
+    /// A flipped partition is read from its incoming owners, without confirmation by the previous
+    /// owners.
     IncomingOwnersVouch,
-    /// One owner's clock ends a value.
+    /// One owner's clock is enough to expire a value.
     OneClockEndsValues,
     /// A value is shown after its time.
     ExpiredIsShown,
@@ -48,8 +49,8 @@ pub enum Mutant {
     FirstNodeLists,
 }
 
-/// Names the mutant that the process is to be. It is no setting of a node, and tests keep those
-/// away from the nodes that they start; so it does not begin as they do.
+/// Selects the mutant. It lacks the prefix of a node's settings, because tests remove such
+/// variables from the nodes that they start.
 #[cfg(feature = "mutants")]
 pub const VARIABLE: &str = "MUTANT_OF_QUORATE";
 
@@ -112,7 +113,7 @@ impl Mutant {
     /// Whether this process is to have the fault.
     ///
     /// # Panics
-    /// When the variable names no mutant: a run without its fault would say nothing.
+    /// When the variable names no mutant, since a run without its bug would prove nothing.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn is_chosen(self) -> bool {

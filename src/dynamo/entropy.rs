@@ -40,13 +40,13 @@ pub struct Lag {
     pub partitions: usize,
     /// Keys that this node has brought into agreement with the other since it started.
     pub repaired: u64,
-    /// For how long nothing has been known to agree completely; `None` if it never has.
+    /// The time since all partitions last agreed; `None` if they never have.
     pub since_agreement: Option<Duration>,
 }
 
 impl Pair {
-    /// A comparison that begins. Both nodes of a pair compare. The one that `yields` waits one
-    /// round longer, so that usually only the other one repairs.
+    /// Starts a comparison. Both nodes of a pair compare. The one that `yields` waits one round
+    /// longer, so that usually only the other one repairs.
     #[must_use]
     pub fn new(yields: bool) -> Self {
         Self {
@@ -55,8 +55,8 @@ impl Pair {
         }
     }
 
-    /// Takes in which of the compared partitions have different roots. Gives those whose leaves are
-    /// to be compared.
+    /// Records which of the compared partitions have different roots. Returns those whose leaves
+    /// must be compared.
     pub fn compare_roots(
         &mut self,
         now: Duration,
@@ -78,7 +78,7 @@ impl Pair {
         due.map(|(partition, _)| *partition).collect()
     }
 
-    /// Compares the leaves of a partition. Gives those whose keys are to be compared.
+    /// Compares the leaves of a partition. Returns those whose keys must be compared.
     pub fn compare_leaves(
         &mut self,
         partition: Partition,

@@ -19,7 +19,7 @@ use crate::mutant::Mutant;
 
 /// The node serves reads of a partition as one of its owners.
 pub const SERVES: u8 = 1;
-/// It is an owner that has handed the partition's reads over to the owners to be.
+/// It is an owner that has handed the partition's reads over to the incoming owners.
 pub const FLIPPED: u8 = 2;
 /// It serves reads as an incoming owner.
 pub const SERVES_NEXT: u8 = 4;
@@ -27,11 +27,11 @@ pub const SERVES_NEXT: u8 = 4;
 /// Which keys a list is about.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRange {
-    /// Only keys that begin so.
+    /// Only keys with this prefix.
     pub prefix: Bytes,
-    /// How many bytes of it no delimiter is looked for in.
+    /// The number of leading bytes that are not searched for the delimiter.
     pub base: usize,
-    /// Only keys behind this one; it need not exist.
+    /// Only keys after this one; it need not exist.
     pub after: Option<Bytes>,
     /// A key with this delimiter after the base is folded into the prefix that ends with it. Empty
     /// disables folding.
@@ -47,7 +47,7 @@ pub struct KeyCall {
     pub range: KeyRange,
     /// The most keys to return.
     pub limit: usize,
-    /// Whether the writes that the node keeps for others count.
+    /// Whether the node's hints are included.
     pub with_hints: bool,
     /// Whether only [`KeyReply::estimate`] is wanted. A node asks that of itself alone.
     #[serde(skip)]
@@ -61,10 +61,10 @@ pub struct KeyCall {
 pub struct KeyReply {
     /// The node's roles for each partition: [`SERVES`], [`FLIPPED`], [`SERVES_NEXT`].
     pub roles: Bytes,
-    /// Whether the writes that it keeps for others are among the keys.
+    /// Whether its hints are included.
     pub with_hints: bool,
-    /// The keys with a value, in the order of their bytes. Of those that are folded into one prefix
-    /// only the first.
+    /// The keys with a value, in byte order. Of the keys that fold into one prefix, only the first
+    /// is included.
     pub keys: Vec<KeyFound>,
     /// The last key that the node has looked at; `None` if there are no more.
     pub until: Option<Bytes>,
@@ -84,7 +84,7 @@ pub struct KeyFound {
     pub siblings: usize,
     /// Bytes of these values.
     pub bytes: u64,
-    /// Until when each of them lasts; nothing if all stay.
+    /// The expiry time of each value; empty if none expires.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub expiries: Vec<Option<u64>>,
 }
@@ -101,7 +101,7 @@ pub struct Candidate {
 }
 
 impl KeyRange {
-    /// The key behind which the range begins; `None` if it begins with the first key.
+    /// The key after which the range begins; `None` if it begins with the first key.
     #[must_use]
     pub fn start(&self) -> Option<Key> {
         let after = self.after.clone().and_then(|after| Key::new(after).ok());
@@ -122,13 +122,13 @@ impl KeyRange {
     pub fn folded<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
         let (rest, delimiter) = (key.get(self.base..)?, &self.delimiter[..]);
         let is_it = |part: &[u8]| part == delimiter;
-        // No windows of nothing.
+        // `windows` panics on a length of 0.
         let at = rest.windows(delimiter.len().max(1)).position(is_it)?;
         key.get(..self.base + at + delimiter.len())
     }
 }
 
-/// The last key that can begin so.
+/// The last possible key with this prefix.
 #[must_use]
 pub fn last_of(prefix: &[u8]) -> Option<Key> {
     let mut last = prefix.to_vec();
@@ -136,7 +136,7 @@ pub fn last_of(prefix: &[u8]) -> Option<Key> {
     Key::new(last.into()).ok()
 }
 
-/// The last key that can be before all that begin so.
+/// The last possible key before all keys with this prefix.
 fn last_before(prefix: &[u8]) -> Option<Key> {
     let (last, front) = prefix.split_last()?;
     match last.checked_sub(1) {
@@ -205,8 +205,8 @@ impl<'a> Survey<'a> {
         Partition::all().find_map(|partition| self.lacks(partition))
     }
 
-    /// As in a read: while a partition moves its owners answer for it, or else the owners to be, if
-    /// the owners confirm that they have handed it over.
+    /// As in a read, the current owners answer for a moving partition. The incoming owners answer
+    /// instead if the current ones confirm the handover.
     fn lacks(&self, partition: Partition) -> Option<Shortfall> {
         let row = self.ring.placement(partition);
         let short = |owners, roles| self.short_of(partition, owners, roles);
@@ -294,7 +294,7 @@ pub struct Page<T> {
     pub keys: Vec<T>,
     /// The prefixes of the folded keys.
     pub prefixes: Vec<Bytes>,
-    /// The key or prefix behind which the next page begins; `None` if this is the last one.
+    /// The key or prefix after which the next page begins; `None` on the last page.
     pub next: Option<Bytes>,
     /// The estimated number of keys from this page on, if requested and available.
     pub estimate: Option<u64>,

@@ -28,12 +28,12 @@ pub fn record_digest(key: &[u8], state: &[u8]) -> u64 {
     fmix64(hasher.finish())
 }
 
-/// The digest of a set of records. No records have digest 0.
+/// The digest of a set of records. The empty set has digest 0.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Digest(pub u64);
 
 impl Digest {
-    /// Puts a record in or, if it is in, takes it out; see [`record_digest`].
+    /// Adds a record, or removes it if it is present; see [`record_digest`].
     pub fn toggle(&mut self, record: u64) {
         self.0 ^= record;
     }
@@ -83,13 +83,13 @@ impl Default for LeafDigests {
 }
 
 impl LeafDigests {
-    /// Of digests that a peer sent; `None` if they are not [`LEAVES`].
+    /// Wraps digests from a peer; `None` unless there are [`LEAVES`] of them.
     #[must_use]
     pub fn from_slice(leaves: &[u64]) -> Option<Self> {
         leaves.try_into().ok().map(|leaves| Self(Box::new(leaves)))
     }
 
-    /// As they are sent to a peer.
+    /// The digests in the order in which they are sent.
     #[must_use]
     pub fn as_slice(&self) -> &[u64] {
         self.0.as_slice()
@@ -101,7 +101,7 @@ impl LeafDigests {
         self.0.get(usize::from(leaf.0)).copied().unwrap_or_default()
     }
 
-    /// Puts a record in or, if it is in, takes it out; see [`record_digest`].
+    /// Adds a record, or removes it if it is present; see [`record_digest`].
     pub fn toggle(&mut self, hash: KeyHash, record: u64) {
         if let Some(leaf) = self.0.get_mut(usize::from(Leaf::of(hash).0)) {
             *leaf ^= record;

@@ -13,7 +13,7 @@
 //! combines the states with the current ring and admits operations. [`ReplicaState::next`] is the
 //! only transition function.
 
-mod standing;
+mod queries;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -36,8 +36,8 @@ pub enum ReplicaState {
     Held(Records, Reads),
     /// Other nodes own the partition. The old copy is not served.
     Retired {
-        /// Whether it may have writes that the owners lack, as after the node was cut off from them:
-        /// they are given all of it.
+        /// Whether it may have writes that the owners lack, as after a network partition. The whole
+        /// copy is then sent to them.
         unsent: bool,
     },
 }
@@ -48,7 +48,7 @@ pub enum Records {
     /// They come from an earlier ownership or a rolled-back store, and may hold values whose
     /// tombstones were reaped since.
     Outdated,
-    /// Not all that this node has acknowledged is here.
+    /// Some writes that this node has acknowledged are missing.
     Filling,
     /// All that this node has acknowledged as an owner is here.
     Own,
@@ -56,7 +56,7 @@ pub enum Records {
     Complete,
 }
 
-/// Whether an owner before a move still serves reads.
+/// Whether a previous owner still serves reads during a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reads {
     /// It does.
@@ -76,7 +76,7 @@ pub enum ReplicaEvent<'a> {
     Settled,
     /// Everything that a lost or rolled-back store had acknowledged is here again.
     Recovered,
-    /// Enough owners before the move were pulled from.
+    /// The records were pulled from enough previous owners.
     Pulled,
     /// A new owner asks this one to refuse reads from now on.
     ReadsEnd {
@@ -85,7 +85,7 @@ pub enum ReplicaEvent<'a> {
     },
     /// The owners have all that the old copy holds.
     Sent,
-    /// The store was found to be an older one.
+    /// The store was found to be rolled back.
     RolledBack,
 }
 
@@ -109,13 +109,13 @@ pub enum StoreHistory {
     Foreign,
     /// It was a foreign one, and the ring makes it the member's: the member's disk was lost.
     Lost,
-    /// It has gone back in time, and may have had this ring before.
+    /// It was rolled back, and may have had this ring before.
     RolledBack,
 }
 
 impl ReplicaState {
-    /// The state after an event, at a node for which the ring in force has `row`. `None` where the
-    /// event cannot be.
+    /// The state after an event, given the partition's `row` in the current ring. `None` if the
+    /// event is invalid in this state.
     #[must_use]
     pub fn next(self, event: ReplicaEvent, row: &Placement, me: &NodeId) -> Option<Self> {
         use Records::{Complete, Filling, Outdated, Own};
@@ -151,7 +151,7 @@ impl ReplicaState {
         })
     }
 
-    /// A store that has lost its promises may have promised to refuse reads of what moves.
+    /// A store that has lost its promises may have promised to refuse reads of a moving partition.
     const fn forgotten(gives: bool) -> Reads {
         if gives { Reads::Refused } else { Reads::Served }
     }
@@ -215,11 +215,11 @@ pub struct View {
     pub parting: Vec<Member>,
     /// The last epoch in which this node has agreed that deletes be forgotten.
     pub reaped: u64,
-    /// Whether the ring's member of this name has another data directory: then this node is not it,
-    /// not yet or no longer.
+    /// Whether the ring's member of this name has another data directory. This node is then not
+    /// yet, or no longer, that member.
     pub stranger: bool,
-    /// Whether this node has yet to hear from the others that its store has not gone back in time.
-    /// Until then it mints nothing and serves no reads.
+    /// Whether other nodes have yet to confirm that the store was not rolled back. Until then this
+    /// node mints nothing and serves no reads.
     pub doubtful: bool,
     /// Whether the store was rolled back. The node may then receive a ring again and not remember
     /// its actions under it.
@@ -275,7 +275,7 @@ impl View {
         next
     }
 
-    /// The view after something has happened to a partition; `None` where it cannot have.
+    /// The view after an event on a partition; `None` if the event is invalid.
     #[must_use]
     pub fn after(&self, event: ReplicaEvent, partition: Partition) -> Option<Self> {
         let row = self.ring.as_ref()?.placement(partition);
@@ -301,7 +301,7 @@ impl View {
         }
     }
 
-    /// Whether this node has stopped to serve reads of the partition as its old owner.
+    /// Whether this node has stopped serving reads of the partition as its previous owner.
     #[must_use]
     pub fn is_flipped(&self, partition: Partition) -> bool {
         matches!(self.replica(partition), ReplicaState::Held(_, reads) if reads > Reads::Served)
@@ -328,8 +328,8 @@ impl View {
         self.has_old_copy(partition) && self.owns(partition)
     }
 
-    /// Whether what this node holds of a partition that it owns, or gains, comes from an earlier time
-    /// and is to be discarded.
+    /// Whether this node's records of an owned or incoming partition are outdated and must be
+    /// discarded.
     #[must_use]
     pub fn has_old_copy(&self, partition: Partition) -> bool {
         self.records(partition) == Some(Records::Outdated)
@@ -362,8 +362,8 @@ impl View {
         }
     }
 
-    /// Whether this node may merge a state that is sent under the ring of an epoch: as an owner now or
-    /// to be, or, since any member may keep a hint for another one, as a fallback.
+    /// Whether this node may merge a state that was sent under this epoch: as a current or incoming
+    /// owner, or as a fallback. Any member may hold a hint for another one.
     ///
     /// # Errors
     /// [`Fault::StaleRing`], [`Fault::RingBehind`], [`Fault::NotOwner`], [`Fault::NotReady`].
@@ -388,8 +388,8 @@ impl View {
         }
     }
 
-    /// Whether this node may mint: where it may merge, once it knows its own past, but in the place of
-    /// an owner only if it is none itself.
+    /// Whether this node may mint. It must be allowed to merge, and its rollback check must be
+    /// done. An owner of the partition does not mint as a fallback.
     ///
     /// # Errors
     /// [`Fault::NotReady`], and those of [`View::admit_write`].
@@ -430,7 +430,7 @@ impl View {
         }
     }
 
-    /// Whether this node stands in for an owner, being none of the partition's.
+    /// Whether this node may act as a fallback for an owner. It must not be an owner itself.
     fn admit_fallback(&self, placement: &Placement, set: OwnerSet) -> Result<(), Fault> {
         let target = self.stands_for(set);
         let is_owner = target.is_some_and(|target| placement.involves(target));

@@ -33,8 +33,8 @@ use crate::dynamo::version::{
 use crate::wire::state::encode_state;
 use crate::wire::trace::TraceId;
 
-/// Where a replica's answer goes. One that is kept back never comes, like that of a store whose
-/// disk hangs; a read's times out, as a silent peer's does.
+/// The channel for a replica's answer. If the test keeps it, no answer comes, as with a hung disk.
+/// A read then times out, as with a silent peer.
 pub(crate) type Answer<T> = oneshot::Sender<Result<T, Fault>>;
 
 /// What a replica was asked.
@@ -61,7 +61,7 @@ impl Fake {
         asked: impl FnOnce(Answer<T>) -> Asked,
     ) -> ResponseFuture<Result<T, Fault>> {
         let (answer, outcome) = oneshot::channel();
-        // A test that has ended asks nobody any more.
+        // The test may have ended.
         drop(self.1.send((self.0.clone(), asked(answer))));
         Box::pin(async move { outcome.await.unwrap_or(Err(Fault::Broken)) })
     }
@@ -217,7 +217,7 @@ impl Stage {
         self.publish(next);
     }
 
-    /// Uses up the reads that ask everybody: the next nine do not.
+    /// Uses up the sampled read that asks all owners. The next nine reads do not.
     pub(crate) fn past_the_tenth(&self) {
         assert!(self.router.asks_all());
     }
@@ -259,7 +259,7 @@ impl Stage {
         }
     }
 
-    /// Nobody is asked anything more without time going on.
+    /// Asserts that no further replica call is pending.
     #[track_caller]
     pub(crate) fn assert_quiet(&mut self) {
         if let Ok(more) = self.asked.try_recv() {
@@ -273,7 +273,7 @@ pub(crate) fn quiet() -> Logger {
     Logger::root(Discard, o!())
 }
 
-/// Lets everything run that can, without time going on.
+/// Runs all ready tasks without advancing time.
 pub(crate) async fn settle() {
     for _ in 0..100 {
         tokio::task::yield_now().await;
@@ -326,7 +326,7 @@ pub(crate) fn in_time(millis: u64) -> Instant {
     Instant::now() + Duration::from_millis(millis)
 }
 
-/// Who acknowledged while nothing moves.
+/// The acknowledgements for a partition that is not moving.
 pub(crate) fn at_rest(home: usize, hinted: usize) -> Acks {
     Acks {
         home,
@@ -335,7 +335,7 @@ pub(crate) fn at_rest(home: usize, hinted: usize) -> Acks {
     }
 }
 
-/// The first writes of some lives, each of a value that says whose it is.
+/// A state with the first write of each incarnation. Each value names its incarnation.
 pub(crate) fn state(lives: &[u64]) -> State {
     let dot = |life: u64| Dot {
         actor: Writer {
@@ -365,7 +365,7 @@ pub(crate) fn held(lives: &[u64]) -> ReadReply {
     (!lives.is_empty()).then(|| encode_state(&state(lives)))
 }
 
-/// What a replica with this record would answer to a mint, in its life 9.
+/// The answer to a mint by a replica with this record and incarnation 9.
 pub(crate) fn minted(record: &State, asked: &ReplicaMint) -> MintReply {
     let open = || Writer {
         incarnation: Incarnation(9),

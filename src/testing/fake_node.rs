@@ -44,7 +44,7 @@ use crate::storage::{Durability, Engine, Identity, MemoryEngine, Place};
 use crate::testing::fake::{member, quiet};
 use crate::wire::state::{decode_state, encode_state};
 
-/// How long a test waits for what must come.
+/// The timeout for an event that must happen.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
 pub(crate) fn proof() -> PeerIdentity {
@@ -63,7 +63,7 @@ pub(crate) fn ring_of(
     ring
 }
 
-/// All of a node but its clients' side.
+/// A node without its client API.
 pub(crate) struct FakeNode {
     pub(crate) engine: Arc<MemoryEngine>,
     pub(crate) records: LocalRecords,
@@ -80,12 +80,12 @@ impl FakeNode {
         Self::start_as(View::without_ring(id(name)), engine)
     }
 
-    /// Starts with what it knows beside what the engine holds.
+    /// Starts with this initial view, on what the engine holds.
     pub(crate) fn start_as(first: View, engine: Arc<MemoryEngine>) -> Self {
         Self::start_over(first, engine.clone(), engine)
     }
 
-    /// The same, and has its parts reach the engine through another one.
+    /// The same, but the actors reach the engine through a wrapper.
     #[expect(
         clippy::needless_pass_by_value,
         reason = "callers make it for this alone"
@@ -219,7 +219,7 @@ impl FakeNode {
         context((&self.view, &self.records), &self.store, &self.ring_keeper)
     }
 
-    /// An anti-entropy that looks this often.
+    /// An anti-entropy actor with this pause between rounds.
     pub(crate) fn entropy(&self, pause: Duration) -> AntiEntropy {
         AntiEntropy::new(self.context()).every(pause)
     }
@@ -251,7 +251,7 @@ impl FakeNode {
         }
     }
 
-    /// What operators ask of all members.
+    /// The actor for operators' queries of all members.
     pub(crate) fn cluster_query(&self) -> Addr<ClusterQuery> {
         let past = retired_partitions::QuarantineHistory::default();
         let old_copies = RetiredPartitions::new(self.context(), PATIENCE, past);
@@ -321,7 +321,7 @@ pub(crate) struct Wire {
     calls: mpsc::UnboundedReceiver<Call>,
 }
 
-/// One call. Kept, it is never answered; dropped, its connection is closed.
+/// One call. While the test keeps it, it is not answered. Dropping it closes its connection.
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) path: String,

@@ -22,7 +22,7 @@ use crate::dynamo::ring::ClusterId;
 use crate::dynamo::version::{Actor, Clock, Context, Dot, Reason, Remembered, RequestId};
 use crate::text::hex_digits;
 
-/// Longest token in bytes that is looked at.
+/// The longest token that is accepted, in bytes.
 pub const MAX_TOKEN_BYTES: usize = 16 * 1024;
 
 const VERSION: u8 = 1;
@@ -112,13 +112,13 @@ impl ClockCodec {
         }
     }
 
-    /// Whose clocks it makes.
+    /// The cluster whose clocks it makes.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// The token that says: its holder has seen these writes of this key.
+    /// The token for a client that has seen these writes of this key.
     #[must_use]
     pub fn encode(&self, key: &Key, clock: &Clock) -> String {
         let mut text = claims_text(clock, key, self.cluster);
@@ -133,7 +133,7 @@ impl ClockCodec {
     /// Verifies a token for this key, and returns its clock.
     ///
     /// # Errors
-    /// [`ClockError`] for every text but those that [`encode`](Self::encode) gave for this key.
+    /// [`ClockError`] unless [`encode`](Self::encode) made the text for this key.
     pub fn decode(&self, key: &Key, token: &str) -> Result<Clock, ClockError> {
         let text = open(token)?;
         let (covered, shown) = split(&text).ok_or(ClockError::NotAClock)?;

@@ -59,7 +59,7 @@ pub struct KeysReply {
     pub keys: Vec<(Bytes, u64)>,
 }
 
-/// Gives the caller's states of some keys and asks for the callee's: afterwards both have the same.
+/// Sends the caller's states of some keys and asks for the callee's. Afterwards both have the same.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncCall {
     /// The epoch that the caller knows.
@@ -73,8 +73,7 @@ pub struct SyncCall {
 /// The callee's states after the merge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncReply {
-    /// One for each record of the call, in order: the encoded state, where it is another than the
-    /// caller's.
+    /// For each record of the call, in order: the encoded state, if it differs from the caller's.
     pub states: Vec<Option<Bytes>>,
     /// CRC-32C over the states, in order.
     pub checksum: u32,
@@ -120,14 +119,14 @@ fn parts(records: &[(Bytes, Option<Bytes>)]) -> impl Iterator<Item = &Bytes> {
         .flat_map(|(key, state)| std::iter::once(key).chain(state))
 }
 
-/// The digests of a partition's leaves as they travel.
+/// Encodes the digests of a partition's leaves.
 #[must_use]
 pub fn encode_leaves(leaves: &LeafDigests) -> Bytes {
     let digests = leaves.as_slice().iter().flat_map(|leaf| leaf.to_be_bytes());
     digests.collect::<Vec<u8>>().into()
 }
 
-/// The digests that [`encode_leaves`] made the bytes of; `None` if it made them of something else.
+/// Decodes the output of [`encode_leaves`]; `None` for other bytes.
 #[must_use]
 pub fn decode_leaves(bytes: &[u8]) -> Option<LeafDigests> {
     let (digests, rest) = bytes.as_chunks::<8>();

@@ -24,7 +24,7 @@ pub struct ExportLine<'a> {
     /// All concurrent values, as they were written.
     #[serde(borrow)]
     value: Vec<&'a RawValue>,
-    /// Until when each of them lasts, if one expires.
+    /// The expiry time of each value, if any expires.
     #[serde(default, borrow, skip_serializing_if = "Vec::is_empty")]
     expires: Vec<Option<&'a str>>,
 }

@@ -11,25 +11,25 @@ use serde::{Deserialize, Serialize};
 pub struct Figures {
     /// The version of its program.
     pub version: String,
-    /// How far it has come.
+    /// Its lifecycle state.
     pub state: String,
     /// Its reason for waiting, if any.
     pub waiting_for: Option<String>,
     /// The epoch of its ring.
     pub epoch: u64,
-    /// Since when it runs: what turns two counts into a rate.
+    /// Its uptime, from which rates are computed.
     pub uptime_ms: u64,
-    /// What clients asked of it, by operation.
+    /// Its client requests, by operation.
     pub operations: BTreeMap<String, OperationFigures>,
     /// Keys with a value.
     pub keys: u64,
-    /// Keys of which only the delete is left.
+    /// Keys that have only a tombstone.
     pub tombstones: u64,
-    /// What its store takes.
+    /// The size of its store.
     pub bytes: u64,
     /// Its hints, by target node.
     pub hints: BTreeMap<String, HintFigures>,
-    /// Hints that it got rid of where they belong.
+    /// Hints that it has delivered.
     pub hints_delivered: u64,
     /// Reads by how many values they showed: 0, 1, 2, 3, up to 5, 10, 25, 50, 100, more.
     pub siblings: Vec<u64>,
@@ -45,11 +45,11 @@ pub struct Figures {
     pub in_flight: (u64, u64),
     /// Partitions that it gains and does not hold yet.
     pub gaining: u64,
-    /// Partitions whose records it lost and has not got back.
+    /// Partitions whose lost records it is still recovering.
     pub recovering: u64,
-    /// Bytes of work that no client waits for, by kind.
+    /// Bytes of background work, by kind.
     pub background: BTreeMap<String, u64>,
-    /// Its time on a processor.
+    /// Its CPU time.
     pub cpu_ms: u64,
     /// Its memory.
     pub resident_bytes: u64,
@@ -61,9 +61,10 @@ pub struct Figures {
 pub struct OperationFigures {
     /// How many were answered, whatever the answer.
     pub answered: u64,
-    /// How many of them the cluster owed more.
+    /// How many of them failed through a fault of the cluster.
     pub failed: u64,
-    /// How many took how long, by the steps of `bounds_us`, and last, longer than all of them.
+    /// The latency histogram: one count for each bound in `bounds_us`, and a last one for all
+    /// above.
     pub steps: Vec<u64>,
 }
 
@@ -75,7 +76,7 @@ pub struct HintFigures {
     pub count: u64,
     /// Their size.
     pub bytes: u64,
-    /// For how long there have been any.
+    /// How long there have been hints without a break.
     pub oldest_seconds: u64,
 }
 

@@ -6,7 +6,7 @@ use super::peer::{EXACT, EXPIRY, LISTS, LIVES, PROTOCOL_MINOR, SPARES, STREAMS, 
 use crate::dynamo::membership::lifecycle::{Copied, FoundRefusal, Hello, Refusal};
 use crate::dynamo::membership::rollback_detection::Boot;
 
-/// What program a node runs, and what that understands.
+/// The version and capabilities of a node's program.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Program {
     /// Its version.
@@ -20,7 +20,7 @@ pub struct Program {
 }
 
 impl Program {
-    /// This one.
+    /// The running program.
     #[must_use]
     pub fn own() -> Self {
         Self {
@@ -62,7 +62,8 @@ pub enum HelloReply {
     Hello {
         /// The answering node.
         hello: Box<Hello>,
-        /// The greeter has once been further: a start with this number was seen, and not this one.
+        /// The greeting node was rolled back: a start with this number was seen, and it is not the
+        /// current one.
         rolled_back: Option<u64>,
         /// Its program. The first minor version omits it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -70,7 +71,7 @@ pub enum HelloReply {
         /// Its current start. Version 0.1.0 omits it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         boot: Option<Boot>,
-        /// It has gone back in time, and forgotten promises about the next ring.
+        /// Its store was rolled back, and it has lost its promises about the next ring.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         forgetful: bool,
     },

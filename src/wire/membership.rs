@@ -1,4 +1,4 @@
-//! The two questions that decide the ring of an epoch.
+//! The call that decides the ring of an epoch, in both phases of Paxos.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use crate::dynamo::membership::promise::{Ballot, Proposal};
 /// Asks a member for its vote on a change of the ring: to promise, and then to accept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteCall {
-    /// The epoch to be.
+    /// The epoch to decide.
     pub epoch: u64,
     /// The rank of the attempt.
     pub ballot: Ballot,

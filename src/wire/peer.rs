@@ -23,7 +23,8 @@ pub const PROTOCOL: &str = "1";
 pub const PROTOCOL_MINOR: u32 = 1;
 /// The header that names the calling node. Any holder of the secret may claim any name.
 pub const FROM_HEADER: &str = "x-quorate-from";
-/// Understands changes of members that give nothing to some, or begin in the middle of a move.
+/// Understands membership changes that give some members no partitions, or that begin during a
+/// move.
 pub const SPARES: &str = "spare";
 /// Speaks TLS with other nodes if the cluster has a secret.
 pub const TLS: &str = "tls";
@@ -33,7 +34,7 @@ pub const LIVES: &str = "life";
 pub const LISTS: &str = "list";
 /// Refuses an exact write if there are values that its client has not seen.
 pub const EXACT: &str = "exact";
-/// Keeps until when a value lasts.
+/// Stores the expiry times of values.
 pub const EXPIRY: &str = "expiry";
 /// Takes batches over a WebSocket at [`BATCH_PATH`].
 pub const STREAMS: &str = "stream";
@@ -56,7 +57,7 @@ pub struct Batch {
 /// One operation and the time left for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Op {
-    /// Which record.
+    /// The key.
     pub key: Key,
     /// The role in which the node is addressed.
     pub set: OwnerSet,
@@ -71,7 +72,7 @@ pub struct Op {
 /// A replica operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Give the state.
+    /// Return the state.
     Read,
     /// Merge this encoded state.
     Write(Bytes),
@@ -79,12 +80,12 @@ pub enum Action {
     Mint(Mint),
 }
 
-/// The answer to a [`Batch`]: one result an operation, in order.
+/// The answer to a [`Batch`]: one result per operation, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BatchReply {
     /// The epoch of the answering node's ring.
     pub epoch: u64,
-    /// One an operation.
+    /// One result per operation.
     pub results: Vec<Result<Done, Fault>>,
 }
 
@@ -95,17 +96,36 @@ pub enum Done {
     Read(Option<Bytes>),
     /// Merged and durable.
     Written,
-    /// Minted and durable: the new state encoded, the clock of the answer, the live siblings, and
-    /// whether the new value is the list of those before.
-    Minted(Bytes, Clock, usize, bool),
-    /// Refused; the state, encoded.
+    /// The outcome of a mint.
+    Mint(MintReply),
+}
+
+/// The outcome of a write at its minter.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MintReply {
+    /// It is durable there.
+    Minted(Minted),
+    /// A create found a live value; the encoded state.
     AlreadyExists(Bytes),
-    /// Refused; the state, encoded.
+    /// A delete found nothing; the encoded state.
     NothingToDelete(Bytes),
-    /// Refused; the state, encoded.
+    /// The siblings would be too many, or too long together; the encoded state.
     TooManySiblings(Bytes),
-    /// Refused.
+    /// The request's id was used for something else.
     RequestReused,
+}
+
+/// A write that its minter has decided.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Minted {
+    /// The record's new state, encoded, for the other owners.
+    pub state: Bytes,
+    /// The clock of the answer.
+    pub answer: Clock,
+    /// Live values in the new state.
+    pub siblings: usize,
+    /// Whether the new value is the list of the previous values, as a read shows it.
+    pub wraps: bool,
 }
 
 /// Why bytes are not a message.

@@ -12,12 +12,12 @@ pub struct SteadyCall {
     pub partitions: Vec<u16>,
 }
 
-/// A member's word.
+/// A member's answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SteadyReply {
-    /// For how long nothing has happened to it that could delay a message, in milliseconds.
+    /// The time since the last event on it that could delay a message, in milliseconds.
     pub steady_ms: u64,
-    /// Of the partitions asked about those of which it has records without owning them.
+    /// The requested partitions of which it holds records without owning them.
     pub leftovers: Vec<u16>,
 }
 

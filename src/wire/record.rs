@@ -40,7 +40,7 @@ pub enum RecordError {
     /// The checksum does not match.
     #[error("the record's checksum is wrong")]
     Checksum,
-    /// The checksum is right and the header makes no sense.
+    /// The checksum matches, but the header is invalid.
     #[error("the record's header is malformed")]
     Header,
 }
@@ -80,7 +80,7 @@ pub fn decode_record(mut record: Bytes) -> Result<Record, RecordError> {
     })
 }
 
-/// The actor and the encoded state of a record that stays where it is.
+/// The actor and the encoded state of a borrowed record.
 pub fn record_parts(record: &[u8]) -> Result<(Option<Actor>, &[u8]), RecordError> {
     let (&version, rest) = record.split_first().ok_or(RecordError::Truncated)?;
     if version != RECORD_VERSION {

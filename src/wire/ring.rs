@@ -24,12 +24,12 @@ struct EncodedRing {
     replicas: usize,
     members: Vec<Member>,
     placements: Vec<EncodedPlacement>,
-    /// Left out by version 0.1, which passes over it.
+    /// Version 0.1 neither writes nor reads it.
     #[serde(default, skip_serializing_if = "is_default")]
     affairs: MembershipState,
 }
 
-/// Owners as places in the list of members, so that 256 rows do not repeat their names.
+/// Owners as indexes into the list of members, so that 256 rows do not repeat their names.
 #[derive(Serialize, Deserialize)]
 struct EncodedPlacement {
     owners: Vec<u16>,
@@ -44,7 +44,7 @@ fn is_default(state: &MembershipState) -> bool {
 /// The ring as bytes.
 ///
 /// # Errors
-/// Only if the encoder fails, which a vector as its target does not.
+/// Only if the encoder fails, which cannot happen when it writes to a vector.
 pub fn encode_ring(ring: &Ring) -> Result<Vec<u8>, rmp_serde::encode::Error> {
     let place = |id: &NodeId| {
         let found = ring.members.binary_search_by(|m| m.id.cmp(id));

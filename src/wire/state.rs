@@ -61,7 +61,7 @@ pub fn append_state(out: &mut Vec<u8>, state: &State) {
     }
 }
 
-/// About how many bytes the encoded state has; rather too many than too few.
+/// An estimate of the encoded size that errs on the high side.
 #[must_use]
 pub fn size_hint(state: &State) -> usize {
     let context = &state.context;
@@ -71,8 +71,8 @@ pub fn size_hint(state: &State) -> usize {
     40 + values.sum::<usize>() + 28 * counts + 72 * state.remembered.len()
 }
 
-/// Whether an encoded state has only a few tombstones, found by the names of its fields. Where many of
-/// them are passed over, this takes a fraction of the time that reading them does.
+/// Whether an encoded state holds only a few tombstones, judged by its field names. For a scan over
+/// many tombstones, this is much faster than decoding.
 #[must_use]
 pub fn is_deleted(bytes: &[u8]) -> bool {
     static SIBLINGS: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\xa8siblings"));
@@ -95,8 +95,8 @@ pub fn is_deleted(bytes: &[u8]) -> bool {
     siblings > SHORT_LIST && left == SHORT_LIST
 }
 
-/// The state that [`encode_state`] made the bytes of; its values are slices of them. Fields that
-/// are not known here are skipped.
+/// Decodes the output of [`encode_state`]. Values are slices of the bytes. Unknown fields are
+/// skipped.
 ///
 /// # Errors
 /// [`StateError`]; never panics, whatever the bytes.
@@ -155,7 +155,7 @@ fn context_in(vector: Vec<(Actor, u64)>, cloud: Vec<Dot>) -> Result<Context, Sta
     let sorted = vector.is_sorted_by(|a, b| a.0 < b.0) && cloud.is_sorted();
     let lengths = (vector.len(), cloud.len());
     let context = Context::from_parts(vector, cloud);
-    // Whatever is repeated, or belongs into the vector, has been dropped from its list.
+    // `from_parts` drops duplicates and folds dots into the vector, which changes a length.
     if !sorted || (context.vector().len(), context.cloud().len()) != lengths {
         return Err(StateError::NotCanonical("context's entries"));
     }

@@ -370,7 +370,7 @@ fn what_operators_are_shown_is_frozen() {
     frozen.is("figures", &figures);
 }
 
-/// A step that may follow the ring, chosen by luck.
+/// A random valid change of the ring.
 fn some_change(ring: &Ring, zones: usize, dice: &mut Dice) -> Change {
     let known = |dice: &mut Dice| ring.members[dice.below(ring.members.len())].id.clone();
     let newcomer = |dice: &mut Dice| Member {

@@ -6,8 +6,8 @@ use std::io::Write as _;
 /// Longest id.
 pub const MAX_TRACE_BYTES: usize = 64;
 
-/// 1 to 64 of `A–Z a–z 0–9 . _ -`. It is kept in place: it travels with every operation, and a copy
-/// costs less than a share.
+/// 1 to 64 of `A–Z a–z 0–9 . _ -`. It is stored inline: it travels with every operation, and a copy
+/// costs less than a reference count.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct TraceId {
     text: [u8; MAX_TRACE_BYTES],
@@ -15,7 +15,7 @@ pub struct TraceId {
 }
 
 impl TraceId {
-    /// Takes an id that is fit to be one.
+    /// Validates an id.
     #[must_use]
     pub fn new(id: impl AsRef<[u8]>) -> Option<Self> {
         let is_plain = |b: &u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');

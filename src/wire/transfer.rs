@@ -8,7 +8,7 @@ use super::checksum;
 /// Asks an owner for the next records of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PullCall {
-    /// The epoch whose ring makes the caller an owner to be.
+    /// The epoch whose ring makes the caller an incoming owner.
     pub epoch: u64,
     /// The partition's number.
     pub partition: u16,
@@ -107,7 +107,7 @@ impl DigestReply {
     }
 }
 
-/// Whether an old owner has durably stopped to serve reads of a partition.
+/// Whether an old owner has durably stopped serving reads of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FlipReply {

@@ -5,11 +5,11 @@ use serde::{Deserialize, Serialize};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 
-/// How far a partition has come that a node gains.
+/// The progress of a partition that a node gains.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TransferStage {
-    /// Its turn has not come.
+    /// Its transfer has not started.
     #[default]
     Queued,
     /// Its records are being pulled.
@@ -18,7 +18,7 @@ pub enum TransferStage {
     Verified,
     /// The new owners serve reads.
     Flipped,
-    /// The owner to be does not answer.
+    /// The incoming owner does not answer.
     Unknown,
 }
 
@@ -29,9 +29,9 @@ pub struct Transfer {
     pub partition: u16,
     /// The owner that is being pulled from, or was last.
     pub from: Option<String>,
-    /// The owner to be.
+    /// The incoming owner.
     pub to: String,
-    /// How far it has come.
+    /// Its progress.
     pub step: TransferStage,
     /// Records looked at.
     pub done: u64,
@@ -41,7 +41,7 @@ pub struct Transfer {
     pub bytes: u64,
     /// Bytes per second.
     pub rate_bytes_s: u64,
-    /// What holds it up.
+    /// What it is waiting for.
     pub waiting_for: Option<String>,
 }
 
@@ -76,7 +76,7 @@ pub struct Burden {
     pub bytes: u64,
     /// Bytes per second that transfers may take now.
     pub rate_bytes_s: u64,
-    /// The copies that it keeps of what others own now.
+    /// Its old copies of partitions that other nodes own now.
     #[serde(default)]
     pub kept: OldCopies,
     /// Moving partitions whose reads it leaves to their new owners.
@@ -97,11 +97,11 @@ pub struct OldCopies {
     pub partitions: u64,
     /// Keys with a value in them.
     pub keys: u64,
-    /// Until the last of them may go.
+    /// The time until the last of them may be removed.
     pub seconds_left: u64,
 }
 
-/// How fast a node's transfers may go at most, until it ends.
+/// The limits of a node's transfers, valid until its process ends.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LimitCall {

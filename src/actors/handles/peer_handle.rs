@@ -13,11 +13,9 @@ use crate::actors::ring::lifecycle::{Lifecycle, Unrecognised};
 use crate::actors::ring::ring_keeper::{Flip, RingKeeper};
 use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::LocalRecords;
-use crate::actors::store::store_keeper::{Apply, StoreKeeper, StoreOp, StoreReply};
+use crate::actors::store::store_keeper::{Apply, StoreKeeper, StoreOp};
 use crate::actors::view::life_view::{GoingDown, LifeView};
-use crate::actors::view::replica::{
-    MintReply, Minted, ReplicaContext, ReplicaMint, ReplicaRead, ReplicaWrite,
-};
+use crate::actors::view::replica::{ReplicaContext, ReplicaMint, ReplicaRead, ReplicaWrite};
 use crate::actors::view::ring_view::{KeeperError, RingView};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
@@ -31,11 +29,11 @@ use crate::wire::transfer::{DigestReply, FlipCall, FlipReply, PartitionCall};
 /// The peer side of a node; cheap to clone and to send to worker threads.
 #[derive(Debug, Clone)]
 pub struct PeerHandle {
-    /// What callers must show.
+    /// The identity that callers must prove.
     pub proof: PeerIdentity,
     /// The ring in force.
     pub view: RingView,
-    /// Which processes are the members.
+    /// The known process of each member.
     pub life: LifeView,
     /// For reads, which do not queue behind writes.
     pub records: LocalRecords,
@@ -53,27 +51,27 @@ pub struct PeerHandle {
     pub entropy: Addr<AntiEntropy>,
     /// For the removal of tombstones.
     pub reaper: Addr<Reaper>,
-    /// For what operators ask of all.
+    /// For operators' queries of all members.
     pub cluster_query: Addr<ClusterQuery>,
     /// Logs each replica operation with its trace id, at debug level.
     pub log: Logger,
 }
 
-/// A result of this size is given whatever else the answer holds.
+/// A result up to this size is returned even if the reply is full.
 const SMALL_REPLY: usize = 32 * 1024;
 
 /// The size of a reply so far.
 #[derive(Debug, Default)]
-struct Room {
+struct ReplySize {
     taken: usize,
 }
 
-impl Room {
+impl ReplySize {
     fn is_full(&self) -> bool {
         self.taken >= MAX_REPLY_BYTES
     }
 
-    fn hold(&mut self, done: Result<Done, Fault>) -> Result<Done, Fault> {
+    fn add(&mut self, done: Result<Done, Fault>) -> Result<Done, Fault> {
         self.taken += done.as_ref().map_or(0, Done::size);
         done
     }
@@ -89,14 +87,14 @@ impl PeerHandle {
         let Some(member) = known.processes.keys().find(by_name) else {
             return true;
         };
-        let is_it = match life {
+        let is_known = match life {
             Some(life) => known.processes.get(member) == Some(&life),
             None => !known.has(member, LIVES),
         };
-        if !is_it {
+        if !is_known {
             self.lifecycle.do_send(Unrecognised);
         }
-        is_it
+        is_known
     }
 
     /// Applies a batch, and returns one result per operation. Reads that do not fit into the reply
@@ -104,10 +102,10 @@ impl PeerHandle {
     pub async fn batch(&self, batch: Batch) -> Result<BatchReply, GoingDown> {
         let (now, view) = (Instant::now(), self.view.load());
         let mut results: Vec<Option<Result<Done, Fault>>> = Vec::with_capacity(batch.ops.len());
-        let (mut ops, mut room) = (Vec::new(), Room::default());
-        let is_told = self.log.is_enabled(Level::Debug);
-        for op in batch.ops.iter().filter(|_| is_told) {
-            self.tell(op);
+        let (mut ops, mut reply_size) = (Vec::new(), ReplySize::default());
+        let is_logged = self.log.is_enabled(Level::Debug);
+        for op in batch.ops.iter().filter(|_| is_logged) {
+            self.log_operation(op);
         }
         for Op {
             key,
@@ -124,11 +122,11 @@ impl PeerHandle {
                 trace,
             };
             results.push(match action {
-                Action::Read if room.is_full() => Some(Err(Fault::Postponed)),
+                Action::Read if reply_size.is_full() => Some(Err(Fault::Postponed)),
                 Action::Read => {
                     let read = ReplicaRead { key, context };
                     let done = self.records.read(&view, &read).map(Done::Read);
-                    Some(room.hold(done))
+                    Some(reply_size.add(done))
                 }
                 Action::Write(state) => {
                     ops.push(StoreOp::Write(ReplicaWrite {
@@ -156,11 +154,12 @@ impl PeerHandle {
             let apply = Apply { ops, heard };
             self.store.send(apply).await.or(Err(GoingDown))?
         };
-        let stored = stored.into_iter().map(|reply| reply.map(done));
-        // Unlike a read, a mint that is done cannot be asked for again; it was doubtful before.
-        let mut stored = stored.map(|done| match done {
-            Ok(done) if room.is_full() && done.size() > SMALL_REPLY => Err(Fault::Broken),
-            done => room.hold(done),
+
+        // Unlike a read, an applied mint cannot be postponed. Its coordinator treats it as
+        // doubtful.
+        let mut stored = stored.into_iter().map(|done| match done {
+            Ok(done) if reply_size.is_full() && done.size() > SMALL_REPLY => Err(Fault::Broken),
+            done => reply_size.add(done),
         });
         let results = results
             .into_iter()
@@ -172,7 +171,7 @@ impl PeerHandle {
     }
 
     /// Logs an operation of a client. Background work has no trace id and is skipped.
-    fn tell(&self, op: &Op) {
+    fn log_operation(&self, op: &Op) {
         let Some(trace) = &op.trace else { return };
         let action = match &op.action {
             Action::Read => "replica-read",
@@ -194,7 +193,7 @@ impl PeerHandle {
         encode_ring(ring).or(Err(KeeperError::NoRing))
     }
 
-    /// Stops to serve reads of a moving partition as its old owner.
+    /// Stops serving reads of a moving partition as its previous owner.
     pub async fn flip(&self, call: FlipCall) -> Result<Result<FlipReply, KeeperError>, GoingDown> {
         let Some(partition) = Partition::new(call.partition) else {
             return Ok(Ok(FlipReply::NotMoving));
@@ -222,22 +221,6 @@ impl PeerHandle {
             })
             .await
             .or(Err(GoingDown))
-    }
-}
-
-fn done(reply: StoreReply) -> Done {
-    match reply {
-        StoreReply::Written => Done::Written,
-        StoreReply::Minted(MintReply::Minted(Minted {
-            state,
-            answer,
-            siblings,
-            wraps,
-        })) => Done::Minted(state, answer, siblings, wraps),
-        StoreReply::Minted(MintReply::AlreadyExists(state)) => Done::AlreadyExists(state),
-        StoreReply::Minted(MintReply::NothingToDelete(state)) => Done::NothingToDelete(state),
-        StoreReply::Minted(MintReply::TooManySiblings(state)) => Done::TooManySiblings(state),
-        StoreReply::Minted(MintReply::RequestReused) => Done::RequestReused,
     }
 }
 

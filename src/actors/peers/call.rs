@@ -1,4 +1,4 @@
-//! A question to another member, and its answer: what moves, anti-entropy and reaping are made of.
+//! One call to another member. Transfers, anti-entropy and reaping are built from such calls.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub const LIFE_PATH: &str = "/peer/v1/life";
 /// The timeout of that call. It must fit within the timeout of a greeting.
 const LIFE_TIME: Duration = Duration::from_millis(500);
 
-/// Why a question has no answer.
+/// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AskError {
     /// The member did not answer, or refused to.
@@ -30,7 +30,7 @@ pub enum AskError {
     Damaged,
 }
 
-/// Asks a member of the ring, within this time.
+/// Calls a member of the ring, with a timeout.
 pub(crate) async fn ask<Q: Serialize, A: DeserializeOwned>(
     client: &PeerClient,
     (ring, member): (&Ring, &NodeId),

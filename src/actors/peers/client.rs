@@ -1,5 +1,5 @@
-//! The way to other nodes: HTTP over TLS, by which both sides prove that they share a secret. One
-//! per worker thread, since its connections belong to the thread.
+//! The client for other nodes: HTTP over TLS, by which both sides prove that they share a secret.
+//! Each worker thread has its own, since connections belong to their thread.
 
 use std::fmt;
 use std::io;
@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
 use super::streams::{StreamPool, Streamed};
+use crate::actors::view::health::Attempt;
 use crate::actors::view::timely::timely;
 use crate::discovery::names;
 use crate::dynamo::node_id::NodeId;
@@ -38,8 +39,8 @@ type Target = ConnectInfo<Uri>;
 
 /// Names the cluster that a call is about; absent while the caller has none.
 pub const CLUSTER_HEADER: &str = "x-quorate-cluster";
-/// Names the node that a call is for. Its address may be another one's by now, and one node must not
-/// answer for two.
+/// Names the node that a call is for. Another node may have its address by now, and one node must
+/// not answer for two.
 pub const TO_HEADER: &str = "x-quorate-to";
 /// Names the version of the peer protocol.
 pub const PROTOCOL_HEADER: &str = "x-quorate-protocol";
@@ -51,7 +52,7 @@ pub const PROOF_HEADER: &str = "x-quorate-proof";
 /// The refusal for a caller with another secret.
 pub const NO_SECRET: &str = "the caller does not know this cluster's secret";
 
-/// How long a connection may take to come about. The node has to answer for that, if there is TLS.
+/// The timeout for a new connection. With TLS, it includes the node's part of the handshake.
 const CONNECT_TIME: Duration = Duration::from_secs(1);
 /// Idle connections are kept shorter than the listeners keep them (75 s).
 const IDLE_TIME: Duration = Duration::from_secs(15);
@@ -108,6 +109,17 @@ pub enum PeerClientError {
     },
 }
 
+impl PeerClientError {
+    /// Reports the failed call to the failure detector. After a timeout, the detector keeps measuring
+    /// the silence.
+    pub(super) fn report(&self, attempt: Attempt) {
+        match self {
+            Self::TimedOut => drop(attempt),
+            Self::Unreachable | Self::Broken | Self::Refused { .. } => attempt.failed(),
+        }
+    }
+}
+
 impl From<&PeerClientError> for Fault {
     fn from(error: &PeerClientError) -> Self {
         match error {
@@ -134,7 +146,7 @@ impl PeerClient {
         let (tcp, identity) = (names::connector(), proof.clone());
         let connect = move |request: Target| {
             let (tcp, identity) = (tcp.clone(), identity.clone());
-            async move { connected(&tcp, &identity, request).await }
+            async move { connect_peer(&tcp, &identity, request).await }
         };
         let connector = awc::Connector::new()
             .connector(fn_service(connect))
@@ -154,9 +166,9 @@ impl PeerClient {
         }
     }
 
-    /// Posts a message and gives the answer's body. A connection that the other side had closed
-    /// is replaced once: every message between nodes may be delivered twice. Both attempts together
-    /// take no longer than the time, and an error is that of the last one.
+    /// Posts a message and returns the answer's body. If the connection breaks, it is posted once
+    /// more: every message between nodes may be delivered twice. Both attempts share the time
+    /// limit, and the last one's error is returned.
     pub async fn post(
         &self,
         address: &str,
@@ -250,12 +262,12 @@ impl PeerClient {
 
 /// Connects to a node and authenticates. Version 0.1.0 answers a TLS handshake with an HTTP error,
 /// and is then called without TLS.
-async fn connected(
+async fn connect_peer(
     tcp: &ConnectorService,
     identity: &PeerIdentity,
     target: Target,
 ) -> Result<Connection<Uri, Stream>, TcpConnectError> {
-    let (stream, node) = connected_plainly(tcp, target).await?.into_parts();
+    let (stream, node) = connect_tcp(tcp, target).await?.into_parts();
     let Some(config) = identity.client() else {
         return Ok(Connection::new(node, Stream::Plain(stream)));
     };
@@ -263,8 +275,8 @@ async fn connected(
     let name = ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into());
     match TlsConnector::from(config).connect(name, stream).await {
         Ok(tls) => Ok(Connection::new(node, Stream::Tls(Box::new(tls.into())))),
-        Err(why) if !identity.is_sealed() && speaks_plainly(&why) => {
-            let connection = connected_plainly(tcp, Target::new(node)).await?;
+        Err(why) if !identity.is_sealed() && lacks_tls(&why) => {
+            let connection = connect_tcp(tcp, Target::new(node)).await?;
             let (stream, node) = connection.into_parts();
             Ok(Connection::new(node, Stream::Plain(stream)))
         }
@@ -272,7 +284,7 @@ async fn connected(
     }
 }
 
-async fn connected_plainly(
+async fn connect_tcp(
     tcp: &ConnectorService,
     target: Target,
 ) -> Result<Connection<Uri, TcpStream>, TcpConnectError> {
@@ -285,12 +297,12 @@ async fn connected_plainly(
 }
 
 /// Whether a handshake failed because the other side does not know TLS.
-fn speaks_plainly(why: &io::Error) -> bool {
+fn lacks_tls(why: &io::Error) -> bool {
     matches!(tls_error(why), Some(rustls::Error::InvalidMessage(_)))
 }
 
 /// Whether one side does not accept the key of the other: they have different secrets.
-fn is_of_another_secret(why: &io::Error) -> bool {
+fn is_secret_mismatch(why: &io::Error) -> bool {
     use rustls::{AlertDescription, Error};
     matches!(
         tls_error(why),
@@ -310,7 +322,7 @@ fn tls_error(why: &io::Error) -> Option<&rustls::Error> {
     why.get_ref()?.downcast_ref()
 }
 
-/// Sends a call, and gives the answer's body.
+/// Sends a call, and returns the answer's body.
 async fn exchange(sent: SendClientRequest) -> Result<Bytes, PeerClientError> {
     let mut answer = sent.await.map_err(|error| call_error(&error))?;
     let limited = answer.body().limit(MAX_PEER_MESSAGE_BYTES);
@@ -332,7 +344,7 @@ async fn exchange(sent: SendClientRequest) -> Result<Bytes, PeerClientError> {
 fn call_error(error: &SendRequestError) -> PeerClientError {
     match error {
         SendRequestError::Connect(ConnectError::Io(why)) | SendRequestError::Send(why)
-            if is_of_another_secret(why) =>
+            if is_secret_mismatch(why) =>
         {
             PeerClientError::Refused {
                 status: StatusCode::UNAUTHORIZED.as_u16(),

@@ -37,11 +37,11 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::wire::peer::Action;
 
-/// Between two checks of the batches in flight: the precision of their deadlines.
+/// The interval between checks of the batches in flight, and so the precision of their deadlines.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// How long confirmations of mint replies wait for a batch to travel with.
-const TELL_AFTER: Duration = Duration::from_millis(500);
+const CONFIRM_AFTER: Duration = Duration::from_millis(500);
 
 /// Everything a peer needs besides its name.
 #[derive(Debug, Clone)]
@@ -52,7 +52,7 @@ pub struct PeerParts {
     pub life: LifeView,
     /// This thread's client.
     pub client: PeerClient,
-    /// Takes the rings that other nodes are ahead with.
+    /// Receives newer rings from other nodes.
     pub ring_keeper: Recipient<InstallRing>,
     /// The parent of the peer's logger.
     pub log: Logger,
@@ -68,7 +68,7 @@ pub struct Peer {
     writes: Lane,
     flush_is_due: bool,
     check_is_due: bool,
-    news_is_due: bool,
+    confirmation_is_due: bool,
     /// What this peer has added to [`Health::queued`].
     shown: usize,
 }
@@ -90,7 +90,7 @@ impl Peer {
             writes: Lane::default(),
             flush_is_due: false,
             check_is_due: false,
-            news_is_due: false,
+            confirmation_is_due: false,
             shown: 0,
         }
     }
@@ -107,7 +107,7 @@ impl Peer {
         let lane = self.lane(call);
         // The stalled batch will show whether the node is back.
         if !reachable && lane.is_stalled(Instant::now()) {
-            queued.reply.give(Err(Fault::Unreachable));
+            queued.reply.answer(Err(Fault::Unreachable));
             return;
         }
         lane.push(queued);
@@ -118,44 +118,44 @@ impl Peer {
     }
 
     fn send_next(&mut self, call: Call, ctx: &mut Context<Self>) {
-        if let Some(departure) = self.lane(call).depart(Instant::now()) {
-            self.send(call, departure, ctx);
+        if let Some(outgoing) = self.lane(call).next_batch(Instant::now()) {
+            self.send(call, outgoing, ctx);
         }
     }
 
-    fn send(&mut self, call: Call, departure: OutgoingBatch, ctx: &mut Context<Self>) {
+    fn send(&mut self, call: Call, outgoing: OutgoingBatch, ctx: &mut Context<Self>) {
         let (parts, id, attempt) = (
             self.parts.clone(),
             self.id.clone(),
             self.health.attempt(call),
         );
-        let (number, batch, deadline) = (departure.number, departure.batch, departure.deadline);
+        let (number, batch, deadline) = (outgoing.number, outgoing.batch, outgoing.deadline);
         let sent = async move {
             let results = parts.exchange(&id, &batch, deadline, attempt).await;
             (batch, results)
         };
-        let landed = sent
+        let finished = sent
             .into_actor(self)
             .map(move |(batch, results), act, ctx| {
-                act.lane(call).land(number, batch, results);
+                act.lane(call).finish_batch(number, batch, results);
                 act.send_next(call, ctx);
-                act.show_depth();
-                act.tell_later(ctx);
+                act.publish_depth();
+                act.confirm_later(ctx);
             });
-        ctx.spawn(landed);
+        ctx.spawn(finished);
         self.check_later(ctx);
     }
 
     /// Confirms mint replies in a batch of their own, if no other one leaves in time.
-    fn tell_later(&mut self, ctx: &mut Context<Self>) {
-        if self.writes.has_news() && !self.news_is_due {
-            self.news_is_due = true;
-            ctx.run_later(TELL_AFTER, |act, ctx| {
-                act.news_is_due = false;
-                if act.writes.has_news() {
+    fn confirm_later(&mut self, ctx: &mut Context<Self>) {
+        if self.writes.has_confirmations() && !self.confirmation_is_due {
+            self.confirmation_is_due = true;
+            ctx.run_later(CONFIRM_AFTER, |act, ctx| {
+                act.confirmation_is_due = false;
+                if act.writes.has_confirmations() {
                     let epoch = act.parts.view.load().epoch();
-                    let departure = act.writes.depart_with_news(epoch, Instant::now());
-                    act.send(Call::Durable, departure, ctx);
+                    let outgoing = act.writes.confirmation_batch(epoch, Instant::now());
+                    act.send(Call::Durable, outgoing, ctx);
                 }
             });
         }
@@ -188,13 +188,13 @@ impl Peer {
             }
             self.send_next(call, ctx);
         }
-        self.show_depth();
+        self.publish_depth();
         if !self.reads.is_idle() || !self.writes.is_idle() {
             self.check_later(ctx);
         }
     }
 
-    fn show_depth(&mut self) {
+    fn publish_depth(&mut self) {
         let depth = self.reads.depth() + self.writes.depth();
         self.health.requeued(self.shown, depth);
         self.shown = depth;
@@ -216,7 +216,7 @@ impl Handler<Flush> for Peer {
         self.flush_is_due = false;
         self.send_next(Call::Light, ctx);
         self.send_next(Call::Durable, ctx);
-        self.show_depth();
+        self.publish_depth();
     }
 }
 
@@ -268,7 +268,8 @@ impl Handler<ReplicaMint> for Peer {
     }
 }
 
-/// A call of its own: it takes longer than a batch may, and says nothing about the node's health.
+/// A list is a separate call: it may take longer than a batch, and says nothing about the node's
+/// health.
 impl Handler<ReplicaKeys> for Peer {
     type Result = ResponseFuture<Result<KeyReply, Fault>>;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use actix::prelude::{Actor, AsyncContext, Context};
 use slog::{Logger, info, warn};
 
-use crate::actors::peers::client::{PeerClient, PeerClientError, To};
+use crate::actors::peers::client::{PeerClient, To};
 use crate::actors::view::health::{Health, HealthBoard, HealthChange};
 use crate::actors::view::ring_view::RingView;
 use crate::clock::stamp;
@@ -14,9 +14,9 @@ use crate::dynamo::health::Reachability;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{ClusterId, Member};
 
-/// Where a node is asked whether it is there.
+/// The path of a probe.
 pub const PING_PATH: &str = "/peer/v1/ping";
-/// Between two probes of a member.
+/// The interval between two probes of a member.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The reply of a node that is still recovering lost records.
 const HAS_LOSSES: &str = "has losses";
@@ -39,7 +39,7 @@ pub struct Prober {
 }
 
 impl Prober {
-    /// Probes the members of the ring in force, and notes on the board how they do.
+    /// Probes the members of the current ring, and records their health on the board.
     #[must_use]
     pub fn new(view: RingView, health: HealthBoard, client: PeerClient, log: Logger) -> Self {
         Self {
@@ -66,7 +66,7 @@ impl Prober {
     }
 
     /// Marks the nodes that the ring says to avoid.
-    fn steer(&self) {
+    fn mark_avoided(&self) {
         let view = self.view.load();
         let Some(ring) = &view.ring else { return };
         for member in ring.members.iter().filter(|member| member.id != view.me) {
@@ -81,7 +81,7 @@ impl Prober {
 
     /// Logs changes of health. No other code does, so each is logged once.
     fn review(&self) {
-        self.steer();
+        self.mark_avoided();
         for HealthChange { node, before, now } in self.health.review() {
             let latency = self.health.of(&node).latency();
             let latency_ms = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX);
@@ -130,13 +130,13 @@ async fn probe(
     let asked = stamp().0;
     let answer = client.post(peer, PING_PATH, TIME.to_vec(), to, PROBE_TIME);
     match answer.await {
-        Ok(said) => {
-            let said = String::from_utf8_lossy(&said);
-            let (losses, time) = said.split_once('\n').unwrap_or((&said, ""));
+        Ok(reply) => {
+            let reply = String::from_utf8_lossy(&reply);
+            let (losses, time) = reply.split_once('\n').unwrap_or((&reply, ""));
             health.note_losses(losses == HAS_LOSSES);
             attempt.answered();
             if let Ok(theirs) = time.parse::<u64>() {
-                // It read its clock about halfway between.
+                // The node read its clock about halfway through the call.
                 let ours = asked.midpoint(stamp().0);
                 note_clock(
                     &health,
@@ -146,15 +146,7 @@ async fn probe(
                 );
             }
         }
-        // The failure detector keeps measuring the silence.
-        Err(PeerClientError::TimedOut) => drop(attempt),
-        Err(
-            PeerClientError::Unreachable
-            | PeerClientError::Broken
-            | PeerClientError::Refused { .. },
-        ) => {
-            attempt.failed();
-        }
+        Err(error) => error.report(attempt),
     }
 }
 

@@ -20,10 +20,10 @@ use crate::limits::MAX_PEER_MESSAGE_BYTES;
 /// A stream is replaced after this time: before a listener closes it as idle, and so that a secret that
 /// was withdrawn goes out of use.
 const LIFETIME: Duration = Duration::from_secs(15);
-/// For the upgrade of a connection, and between two attempts if it fails.
+/// The timeout for the upgrade of a connection, and the pause after a failed one.
 const OPEN_TIME: Duration = Duration::from_secs(1);
 /// Half of the connections that a thread may have.
-const MOST_IDLE: usize = 128;
+const MAX_IDLE: usize = 128;
 
 /// The idle streams of one thread.
 #[derive(Default)]
@@ -72,7 +72,7 @@ impl StreamPool {
     pub(super) async fn open(&self, node: NodeId, address: String, upgrade: WebsocketsRequest) {
         let opened = Instant::now();
         self.idle.borrow_mut().retain_mut(BatchStream::is_usable);
-        if Some(opened) < self.not_before.get() || self.idle.borrow().len() >= MOST_IDLE {
+        if Some(opened) < self.not_before.get() || self.idle.borrow().len() >= MAX_IDLE {
             return;
         }
         self.not_before.set(Some(opened + OPEN_TIME));
@@ -97,7 +97,7 @@ impl StreamPool {
 
     fn keep(&self, stream: BatchStream) {
         let mut idle = self.idle.borrow_mut();
-        if idle.len() < MOST_IDLE {
+        if idle.len() < MAX_IDLE {
             idle.push(stream);
         }
     }

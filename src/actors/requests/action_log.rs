@@ -14,10 +14,10 @@ use crate::dynamo::quorum::Acks;
 use crate::dynamo::version::WriteKind;
 use crate::wire::trace::TraceId;
 
-/// What operations are called.
+/// The names of operations in log lines.
 pub const ACTIONS: [&str; 5] = ["set", "update", "delete", "get", "list"];
 
-/// A duration as log lines have it.
+/// A duration in the unit of log lines.
 #[must_use]
 pub fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
@@ -26,20 +26,20 @@ pub fn nanos(duration: Duration) -> u64 {
 /// How keys are shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyNames {
-    /// As they are.
+    /// In plain text.
     Shown,
     /// Only by their hashes.
     Hashed,
 }
 
 impl KeyNames {
-    /// Shown, or else only by their hashes.
+    /// `Shown` if the flag is set, otherwise `Hashed`.
     #[must_use]
     pub fn shown_if(are_shown: bool) -> Self {
         if are_shown { Self::Shown } else { Self::Hashed }
     }
 
-    /// A key as a list of samples has it.
+    /// The key or its hash, as text.
     #[must_use]
     pub fn show(self, key: &Key) -> String {
         match self {
@@ -57,14 +57,14 @@ fn name(key: &Key) -> String {
     }
 }
 
-/// Notes what becomes of clients' operations; cheap to clone.
+/// Logs the outcomes of client operations; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct ActionLog {
     log: Option<Logger>,
     keys: KeyNames,
 }
 
-/// An operation that is to be noted when it ends.
+/// An operation that is logged when it ends.
 #[derive(Debug, Clone)]
 pub struct LoggedOperation {
     log: Logger,
@@ -85,7 +85,7 @@ struct End {
 }
 
 impl ActionLog {
-    /// Notes every operation.
+    /// Logs every operation.
     #[must_use]
     pub fn new(log: Logger, keys: KeyNames) -> Self {
         Self {
@@ -94,7 +94,7 @@ impl ActionLog {
         }
     }
 
-    /// Notes none.
+    /// Logs nothing.
     #[must_use]
     pub fn off() -> Self {
         Self {
@@ -103,13 +103,13 @@ impl ActionLog {
         }
     }
 
-    /// A read begins.
+    /// Starts the log entry of a read.
     #[must_use]
     pub fn read(&self, read: &Read) -> Option<LoggedOperation> {
         self.begin("get", &read.key, &read.options)
     }
 
-    /// A write begins.
+    /// Starts the log entry of a write.
     #[must_use]
     pub fn write(&self, write: &Write) -> Option<LoggedOperation> {
         let name = match write.kind {
@@ -120,7 +120,7 @@ impl ActionLog {
         self.begin(name, &write.key, &write.options)
     }
 
-    /// A list has ended.
+    /// Logs the outcome of a list.
     pub fn list_ends(
         &self,
         options: &Options,
@@ -158,7 +158,7 @@ impl ActionLog {
 }
 
 impl LoggedOperation {
-    /// The read ends.
+    /// Logs the outcome of a read.
     pub fn read_ends(&self, answer: &Result<ReadAnswer, Failure>, took: Duration) {
         let end = match answer {
             Ok(answer) => {
@@ -172,10 +172,10 @@ impl LoggedOperation {
             }
             Err(failure) => End::of(failure),
         };
-        self.note(end, took);
+        self.write_line(end, took);
     }
 
-    /// The write ends.
+    /// Logs the outcome of a write.
     pub fn write_ends(&self, answer: &Result<WriteAnswer, Failure>, took: Duration) {
         let end = match answer {
             Ok(answer) => End {
@@ -186,16 +186,16 @@ impl LoggedOperation {
             },
             Err(failure) => End::of(failure),
         };
-        self.note(end, took);
+        self.write_line(end, took);
     }
 
-    fn note(&self, end: End, took: Duration) {
-        let facts = Facts {
+    fn write_line(&self, end: End, took: Duration) {
+        let fields = OperationFields {
             action: self,
             end,
             took,
         };
-        info!(self.log, "client operation"; facts);
+        info!(self.log, "client operation"; fields);
     }
 }
 
@@ -214,13 +214,13 @@ impl End {
 }
 
 /// The line's own fields.
-struct Facts<'a> {
+struct OperationFields<'a> {
     action: &'a LoggedOperation,
     end: End,
     took: Duration,
 }
 
-impl slog::KV for Facts<'_> {
+impl slog::KV for OperationFields<'_> {
     fn serialize(&self, _: &Record<'_>, out: &mut dyn Serializer) -> slog::Result {
         let (action, end) = (self.action, &self.end);
         let hash = action.key.hash();

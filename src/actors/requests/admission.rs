@@ -25,7 +25,7 @@ use crate::metrics::operations::{Operation, OperationCounts, Outcome};
 #[derive(Debug, Clone)]
 pub struct InFlight {
     shared: Arc<InFlightCounts>,
-    most: usize,
+    limit: usize,
 }
 
 #[derive(Debug, Default)]
@@ -50,41 +50,41 @@ struct RequestPermit(Arc<InFlightCounts>);
 impl InFlight {
     /// Allows `most` concurrent requests.
     #[must_use]
-    pub fn at_most(most: usize) -> Self {
+    pub fn at_most(limit: usize) -> Self {
         Self {
             shared: Arc::default(),
-            most,
+            limit,
         }
     }
 
-    /// How many there are.
+    /// The number of requests in flight.
     #[must_use]
     pub fn count(&self) -> usize {
         self.shared.now.load(Ordering::Relaxed)
     }
 
-    /// What became of all requests so far.
+    /// The outcomes of all requests so far.
     #[must_use]
     pub fn counts(&self) -> &OperationCounts {
         &self.shared.counts
     }
 
-    /// How many there may be.
+    /// The limit of concurrent requests.
     #[must_use]
     pub fn capacity(&self) -> usize {
-        self.most
+        self.limit
     }
 
     fn take(&self) -> Option<RequestPermit> {
         let permit = RequestPermit(self.shared.clone());
         let before = self.shared.now.fetch_add(1, Ordering::Relaxed);
-        (before < self.most).then_some(permit)
+        (before < self.limit).then_some(permit)
     }
 }
 
 impl RequestPermit {
     /// Counts the outcome, and releases the permit.
-    fn leave<T: CountedAnswer>(
+    fn release<T: CountedAnswer>(
         self,
         operation: Operation,
         answer: &Result<T, Failure>,
@@ -99,7 +99,7 @@ impl RequestPermit {
     }
 }
 
-/// An answer that met its quorum, as it is counted.
+/// A successful answer that updates the operation counters.
 trait CountedAnswer {
     fn count(&self, operation: Operation, counts: &OperationCounts);
 }
@@ -214,7 +214,7 @@ impl Handler<Read> for Admission {
         let ends = AnswerTo::new(move |answer| {
             let answer = answer.map(ReadAnswer::without_expired);
             let took = began.elapsed();
-            permit.leave(Operation::Get, &answer, took);
+            permit.release(Operation::Get, &answer, took);
             if counts_as_served(&answer) {
                 background.read_answered(took);
             }
@@ -252,7 +252,7 @@ impl Handler<Write> for Admission {
         };
         let ends = AnswerTo::new(move |answer| {
             let took = began.elapsed();
-            permit.leave(operation, &answer, took);
+            permit.release(operation, &answer, took);
             if counts_as_served(&answer) {
                 background.write_answered(took);
             }
@@ -279,7 +279,7 @@ impl Handler<List> for Admission {
             let answer = match permit {
                 Ok(permit) => {
                     let answer = listing.run().await;
-                    permit.leave(Operation::List, &answer, began.elapsed());
+                    permit.release(Operation::List, &answer, began.elapsed());
                     answer
                 }
                 Err(failure) => Err(failure),
@@ -304,7 +304,7 @@ fn refuse<T: 'static>(
     deferred
 }
 
-/// Whether the time it took says how clients fare: a refusal is quick however busy the node is.
+/// Whether the latency reflects the node's load. A refusal is quick however busy the node is.
 fn counts_as_served<T>(answer: &Result<T, Failure>) -> bool {
     matches!(answer, Ok(_) | Err(Failure::DeadlineExceeded(_)))
 }
@@ -319,8 +319,8 @@ mod tests {
     use crate::dynamo::version::{State, WriteKind};
     use crate::testing::fake::{Stage, a_read, a_write, held, minted, settle};
 
-    fn admit(stage: &Stage, most: usize) -> (actix::Addr<Admission>, InFlight) {
-        let in_flight = InFlight::at_most(most);
+    fn admit(stage: &Stage, limit: usize) -> (actix::Addr<Admission>, InFlight) {
+        let in_flight = InFlight::at_most(limit);
         let deadlines = Deadlines {
             read: Duration::from_secs(2),
             write: Duration::from_secs(4),

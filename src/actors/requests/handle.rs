@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{MailboxError, Recipient};
+use actix::Recipient;
 use arc_swap::ArcSwapOption;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -17,6 +17,9 @@ use crate::wire::clock::ClockCodec;
 /// Other nodes refuse a restarted node until it has greeted them. Requests wait for that up to this
 /// time after the start, which is within the margin of P6.
 const START_TIME: Duration = Duration::from_millis(450);
+
+/// The coordinator has ended without an answer, so the outcome is unknown.
+const ABANDONED: Failure = Failure::DeadlineExceeded(Applied::Unknown);
 
 /// One worker's access to the node's actors.
 #[derive(Clone)]
@@ -39,7 +42,7 @@ pub enum Readiness {
     New,
     /// It is in the ring and still pulls its partitions.
     Pending,
-    /// It is on its way out of the ring.
+    /// It is leaving the ring.
     Leaving,
     /// It cannot reach enough nodes for a quorum.
     NoQuorum,
@@ -89,7 +92,7 @@ impl NodeHandle {
         Self { life, ..self }
     }
 
-    /// Returns when the node is ready, or has had its time to start.
+    /// Returns when the node is ready, or its time to start has passed.
     pub async fn await_start(&self) {
         if matches!(self.readiness(), Readiness::New | Readiness::Pending) {
             let mut readiness = self.readiness.clone();
@@ -103,10 +106,7 @@ impl NodeHandle {
     /// # Errors
     /// [`Failure`], with what it means for the request.
     pub async fn read(&self, read: Read) -> Result<ReadAnswer, Failure> {
-        match self.read.send(read).await {
-            Ok(answer) => answer,
-            Err(lost) => Err(abandoned(lost)),
-        }
+        self.read.send(read).await.unwrap_or(Err(ABANDONED))
     }
 
     /// Creates, puts or deletes a key.
@@ -114,10 +114,7 @@ impl NodeHandle {
     /// # Errors
     /// [`Failure`], with what it means for the request.
     pub async fn write(&self, write: Write) -> Result<WriteAnswer, Failure> {
-        match self.write.send(write).await {
-            Ok(answer) => answer,
-            Err(lost) => Err(abandoned(lost)),
-        }
+        self.write.send(write).await.unwrap_or(Err(ABANDONED))
     }
 
     /// Lists keys.
@@ -125,10 +122,7 @@ impl NodeHandle {
     /// # Errors
     /// [`Failure`], with what it means for the request.
     pub async fn list(&self, asked: List) -> Result<ListAnswer, Failure> {
-        match self.list.send(asked).await {
-            Ok(answer) => answer,
-            Err(lost) => Err(abandoned(lost)),
-        }
+        self.list.send(asked).await.unwrap_or(Err(ABANDONED))
     }
 
     /// Makes and checks clocks; `None` until the node belongs to a ring.
@@ -147,12 +141,5 @@ impl NodeHandle {
     #[must_use]
     pub fn waiting_for(&self) -> Option<String> {
         self.life.load().waiting.clone()
-    }
-}
-
-/// The coordinator has ended without an answer, so the outcome is unknown.
-fn abandoned(lost: MailboxError) -> Failure {
-    match lost {
-        MailboxError::Closed | MailboxError::Timeout => Failure::DeadlineExceeded(Applied::Unknown),
     }
 }

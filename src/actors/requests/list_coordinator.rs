@@ -31,14 +31,14 @@ use crate::wire::peer::LISTS;
 /// The remaining nodes are asked this long after the first reply, or after twice this time without
 /// a reply. Hedging cannot help a page that is slow on every node.
 const HEDGE_AFTER: Duration = Duration::from_millis(150);
-/// How often it is looked whether a silent node has become unreachable.
+/// The interval of the check whether a silent node has become unreachable.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
-/// How often one page follows a ring that changes under it.
+/// The most restarts of one page after changes of the ring.
 const MAX_RESTARTS: usize = 8;
-/// Keys that are read at once: as many as fit into a page if all are as long as the longest one, within
-/// these bounds.
-const LEAST_READS: usize = 16;
-const MOST_READS: usize = 256;
+/// Bounds on concurrent reads. Within them, as many keys are read as would fit into a page if all
+/// were as long as the longest one.
+const MIN_READS: usize = 16;
+const MAX_READS: usize = 256;
 /// The most bytes of values on a page.
 const PAGE_BYTES: u64 = 4 * 1024 * 1024;
 
@@ -63,7 +63,7 @@ impl ListCoordinator {
         }
     }
 
-    /// The page.
+    /// Collects the page.
     pub async fn run(self) -> Result<ListAnswer, Failure> {
         if let Some(member) = self.router.lacks(LISTS) {
             return Err(Failure::MemberTooOld(member));
@@ -76,7 +76,7 @@ impl ListCoordinator {
     async fn page(&self) -> Result<ListAnswer, Failure> {
         let (mut page, mut range) = (ListAnswer::default(), self.list.range.clone());
         let left = self.deadline.saturating_duration_since(Instant::now());
-        let soon = Instant::now() + left / 2;
+        let half_time = Instant::now() + left / 2;
         if self.list.with_estimate {
             page.estimate = timeout(left / 3, self.estimate()).await.ok().flatten();
         }
@@ -87,15 +87,15 @@ impl ListCoordinator {
             range.prefix = prefix.clone();
             loop {
                 let (candidates, until) = self.survey(&range).await?;
-                // Behind the last one go on the keys of the next prefix.
+                // The keys of the next prefix follow after the last candidate.
                 let last = candidates.last().filter(|_| within.peek().is_some());
                 let last = last.map(|candidate| candidate.key.as_bytes().clone());
-                let end = self.read(&mut page, candidates, soon).await?;
+                let end = self.read(&mut page, candidates, half_time).await?;
                 let end = end.or(until).or(last);
                 if end.is_none() && within.peek().is_some() {
                     break;
                 }
-                let is_over = end.is_none() || page.count() > 0 || Instant::now() >= soon;
+                let is_over = end.is_none() || page.count() > 0 || Instant::now() >= half_time;
                 if is_over && page.end(&range, end.as_ref()) {
                     return Ok(page);
                 }
@@ -133,7 +133,7 @@ impl ListCoordinator {
         }
     }
 
-    /// Asks as many nodes as are enough if all answer, and all others when one fails or takes long.
+    /// Asks the fewest nodes that can meet the quorum. Asks all others when one fails or is slow.
     async fn ask(
         &self,
         ring: &Ring,
@@ -164,7 +164,7 @@ impl ListCoordinator {
                 Some((node, Err(fault))) if !fault.is_about_the_ring() => survey.fail(node),
                 Some(_) if self.router.view().epoch() == ring.epoch => {}
                 None if !others.is_empty() => {}
-                // Under a newer ring others are asked.
+                // A newer ring may have other owners, so the caller restarts.
                 Some(_) | None => return Err(Failure::QuorumNotMet(shortfall, Applied::No)),
             }
             if is_late || asked.is_empty() {
@@ -211,18 +211,18 @@ impl ListCoordinator {
         &self,
         page: &mut ListAnswer,
         candidates: Vec<Candidate>,
-        soon: Instant,
+        half_time: Instant,
     ) -> Result<Option<Bytes>, Failure> {
         let (mut bytes, mut left) = (0, candidates.len());
         let lengths = candidates
             .iter()
             .map(|c| c.agreed.as_ref().map_or(PAGE_BYTES, |key| key.bytes));
-        let fitting = usize::try_from(PAGE_BYTES / lengths.fold(1, u64::max)).unwrap_or(MOST_READS);
+        let fitting = usize::try_from(PAGE_BYTES / lengths.fold(1, u64::max)).unwrap_or(MAX_READS);
         let found = stream::iter(candidates).map(|candidate| async {
             let found = self.found(&candidate).await;
             (candidate, found)
         });
-        let mut found = pin!(found.buffered(fitting.clamp(LEAST_READS, MOST_READS)));
+        let mut found = pin!(found.buffered(fitting.clamp(MIN_READS, MAX_READS)));
         while let Some((candidate, found)) = found.next().await {
             left -= 1;
             let found = found?;
@@ -230,7 +230,7 @@ impl ListCoordinator {
             bytes += with_value.map(|found| found.bytes).sum::<u64>();
             let goes_on = page.take(&candidate, found);
             let is_full = page.count() >= self.list.limit || bytes >= PAGE_BYTES;
-            if !goes_on || left > 0 && (is_full || Instant::now() >= soon) {
+            if !goes_on || left > 0 && (is_full || Instant::now() >= half_time) {
                 return Ok(Some(candidate.key.as_bytes().clone()));
             }
         }

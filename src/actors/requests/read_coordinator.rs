@@ -3,7 +3,7 @@
 //! mode it repairs first, so that reads are monotonic.
 
 mod fallbacks;
-mod mending;
+mod repair;
 #[cfg(test)]
 mod tests;
 
@@ -22,12 +22,12 @@ use crate::actors::view::replica::{ReadReply, ReplicaContext, ReplicaRead};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::quorum::{Acks, Decision, Fault, ReadQuorum, Shortfall, WriteBack};
+use crate::dynamo::quorum::{Acks, Decision, Fault, ReadQuorum, WriteBack};
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::State;
 use crate::wire::state::decode_state;
 
-/// How often one read follows a ring that changes, or a partition that flips, under it.
+/// The most restarts of one read after a change of the ring or a flip of its partition.
 const MAX_RESTARTS: u32 = 8;
 
 /// Owns one client's read, or the read before a write.
@@ -37,7 +37,7 @@ pub struct ReadCoordinator {
     /// Whether the result is written back to a quorum before the answer.
     writes_back: bool,
     needed: usize,
-    /// How many replies do where no more can be had.
+    /// The number of replies that suffices if no more are available.
     least: usize,
     deadline: Instant,
     reply: Option<AnswerTo<ReadAnswer>>,
@@ -66,11 +66,27 @@ impl ReadCoordinator {
         deadline: Instant,
         reply: impl Into<AnswerTo<ReadAnswer>>,
     ) -> Self {
+        let (view, log) = (router.view(), router.request_log(&read.options));
         let (needed, strict) = (router.read_quorum(read.options.quorum), read.options.strict);
-        let read = Self::with_quorum(router, read, needed, deadline, reply);
         Self {
+            router,
+            key: read.key,
             writes_back: strict,
-            ..read
+            needed,
+            least: needed,
+            deadline,
+            reply: Some(reply.into()),
+            log,
+            view,
+            set: OwnerSet::Current,
+            restarts: 0,
+            unasked: Vec::new(),
+            fallbacks: Fallbacks::new(strict),
+            awaited: Vec::new(),
+            back: None,
+            quorum: ReadQuorum::default(),
+            round: 0,
+            open: 0,
         }
     }
 
@@ -84,41 +100,11 @@ impl ReadCoordinator {
         reply: impl Into<AnswerTo<ReadAnswer>>,
     ) -> Self {
         let (needed, least) = (router.read_quorum(None), read.options.quorum);
-        let read = Self::with_quorum(router, read, needed, deadline, reply);
         Self {
-            least: least.unwrap_or(needed),
-            ..read
-        }
-    }
-
-    fn with_quorum(
-        router: ReplicaRouter,
-        read: Read,
-        needed: usize,
-        deadline: Instant,
-        reply: impl Into<AnswerTo<ReadAnswer>>,
-    ) -> Self {
-        let (view, log) = (router.view(), router.request_log(&read.options));
-        let fallbacks = Fallbacks::new(read.options.strict);
-        Self {
-            router,
-            key: read.key,
             writes_back: false,
             needed,
-            least: needed,
-            deadline,
-            reply: Some(reply.into()),
-            log,
-            view,
-            set: OwnerSet::Current,
-            restarts: 0,
-            unasked: Vec::new(),
-            fallbacks,
-            awaited: Vec::new(),
-            back: None,
-            quorum: ReadQuorum::default(),
-            round: 0,
-            open: 0,
+            least: least.unwrap_or(needed),
+            ..Self::new(router, read, deadline, reply)
         }
     }
 
@@ -136,11 +122,11 @@ impl ReadCoordinator {
             self.router.by_preference(&self.quorum.owners())
         };
         if self.writes_back {
-            // What those reply that stay owners need not be written to others before the answer.
+            // Nodes that stay owners go first: their replies need no write-back before the answer.
             order.sort_by_key(|id| !(placement.keeps(id) && self.router.reaches(id)));
         }
         self.fallbacks.forget();
-        self.call_before_the_absent(&mut order);
+        self.insert_fallbacks(&mut order);
         order.reverse();
         self.unasked = order;
         self.awaited.clear();
@@ -157,12 +143,12 @@ impl ReadCoordinator {
                 self.ask_node(node, ctx);
             }
         }
-        self.ask_those_wanted(ctx);
+        self.ask_needed(ctx);
         self.decide(self.quorum.decide(), ctx);
     }
 
     /// Asks the nodes that a quorum still needs, in order. During a move there are two quorums.
-    fn ask_those_wanted(&mut self, ctx: &mut Context<Self>) {
+    fn ask_needed(&mut self, ctx: &mut Context<Self>) {
         let next = |act: &Self| {
             let mut unasked = act.unasked.iter();
             unasked.rposition(|node| act.quorum.wants(act.fallbacks.owner(node)))
@@ -265,14 +251,14 @@ impl ReadCoordinator {
         if let Err(fault) = &outcome {
             debug!(self.log.open(), "a replica did not answer";
                 "quorate.peer" => %node, "quorate.fault" => ?fault);
-            self.call_in_place_of(node, *fault);
+            self.replace_failed(node, *fault);
         }
         let decision = match self.fallbacks.role(node) {
             None => self.quorum.record(node, outcome),
             Some(_) => self.quorum.record_hint(self.fallbacks.owner(node), outcome),
         };
         if decision == Decision::Wait {
-            self.ask_those_wanted(ctx);
+            self.ask_needed(ctx);
         }
         self.decide(decision, ctx);
     }
@@ -297,12 +283,11 @@ impl ReadCoordinator {
                 return self.ask(ctx);
             }
             Decision::Failed(_) if self.reply.is_some() && self.quorum.settle_for(self.least) => {
-                self.ask_those_wanted(ctx);
+                self.ask_needed(ctx);
                 return self.decide(self.quorum.decide(), ctx);
             }
-            Decision::Failed(Shortfall { needed, got }) => {
-                let failure = Failure::QuorumNotMet(Shortfall { needed, got }, Applied::No);
-                self.answer(Err(failure));
+            Decision::Failed(shortfall) => {
+                self.answer(Err(Failure::QuorumNotMet(shortfall, Applied::No)));
             }
             Decision::Done | Decision::Wait => {}
         }
@@ -359,6 +344,6 @@ impl Actor for ReadCoordinator {
     }
 
     fn stopped(&mut self, _ctx: &mut Self::Context) {
-        self.mend();
+        self.repair_stale();
     }
 }

@@ -1,4 +1,4 @@
-//! What reads do beside reading, counted over all workers, for operators.
+//! Counts hedges, write-backs and read repairs over all workers, for operators.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +26,7 @@ pub enum Counted {
     WriteBack,
     /// A replica that was behind was sent the merged state.
     Repair,
-    /// One was not, because too many waited for their turn.
+    /// A repair was dropped because the queue was full.
     RepairDropped,
 }
 
@@ -39,12 +39,12 @@ pub struct ReadTotals {
     pub written_back: u64,
     /// Replicas sent the merged state because they were behind.
     pub repaired: u64,
-    /// Replicas that were behind and were left so because too many waited.
+    /// Repairs dropped because the queue was full.
     pub repairs_dropped: u64,
 }
 
 impl ReadCounts {
-    /// Counts one.
+    /// Counts one event.
     pub fn count(&self, what: Counted) {
         let counter = match what {
             Counted::Hedge => &self.0.hedged,

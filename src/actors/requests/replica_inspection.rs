@@ -16,7 +16,7 @@ use crate::dynamo::version::State;
 use crate::wire::state::decode_state;
 
 /// The timeout for each replica.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a node is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,8 +41,8 @@ pub struct Holding {
 }
 
 impl ReplicaRouter {
-    /// Asks all owners, present and incoming, and all fallbacks; these are left out if they keep
-    /// nothing.
+    /// Asks all current and incoming owners and all fallbacks. Fallbacks without a hint are left
+    /// out of the result.
     pub async fn holdings(&self, key: &Key, ring: &Ring) -> Vec<Holding> {
         let partition = key.hash().partition();
         let row = ring.placement(partition);
@@ -60,7 +60,7 @@ impl ReplicaRouter {
             let context = ReplicaContext {
                 epoch: ring.epoch,
                 set: set?,
-                deadline: Instant::now() + PATIENCE,
+                deadline: Instant::now() + TIMEOUT,
                 trace: None,
             };
             Some(self.holding(key.clone(), id.clone(), role, context))

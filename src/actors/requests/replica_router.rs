@@ -1,5 +1,5 @@
-//! What one HTTP worker thread has at hand to coordinate requests: the ring's snapshot, the way to
-//! every replica, and the defaults.
+//! The state with which one HTTP worker coordinates requests: the ring snapshot, the address of
+//! every replica, and the default quorums.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -27,7 +27,8 @@ use crate::wire::trace::TraceId;
 
 /// One read in this many asks every owner, so that repair sees every replica in time.
 const ASK_ALL_EVERY: u64 = 10;
-/// Those reads come in runs that are so far apart, so that a busy node sends them in few batches.
+/// These reads are grouped into runs with this pause between them, so that a busy node sends them
+/// in few batches.
 const ASK_ALL_PAUSE: Duration = Duration::from_millis(20);
 
 /// R and W, unless a request brings its own.
@@ -42,11 +43,11 @@ pub struct Quorums {
 /// The state that all workers of a node share.
 #[derive(Debug, Clone)]
 pub struct RouterShared {
-    /// How the other nodes do.
+    /// The health of the other nodes.
     pub health: HealthBoard,
     /// The versions and capabilities of the other nodes.
     pub life: LifeView,
-    /// What reads did beside reading.
+    /// The counters of hedges, write-backs and repairs.
     pub counts: ReadCounts,
     /// Paces work that no client waits for.
     pub background: Background,
@@ -79,8 +80,7 @@ impl fmt::Debug for ReplicaRouter {
 }
 
 impl ReplicaRouter {
-    /// `connect` makes the replica of a node when it is first needed; that of this node itself
-    /// among them.
+    /// `connect` creates the replica of a node on first use, including that of this node.
     #[must_use]
     pub fn new(
         view: RingView,
@@ -119,8 +119,8 @@ impl ReplicaRouter {
         replica
     }
 
-    /// The nodes in the order to ask them: this one, then those that do well, the fastest first,
-    /// then the slow ones, then those that do not answer.
+    /// Sorts nodes in the order to ask them: this node, healthy nodes by latency, slow nodes, and
+    /// unreachable nodes.
     #[must_use]
     pub fn by_preference(&self, nodes: &[NodeId]) -> Vec<NodeId> {
         let me = &self.view().me;
@@ -147,7 +147,7 @@ impl ReplicaRouter {
         self.0.shared.health.of(node).is_preferred()
     }
 
-    /// Whether the node has yet to get back records that it has lost, as far as is known.
+    /// Whether the node is known to be recovering lost records.
     #[must_use]
     pub fn has_losses(&self, node: &NodeId) -> bool {
         let view = self.view();
@@ -158,7 +158,7 @@ impl ReplicaRouter {
         }
     }
 
-    /// Whether an operator has requests steered round the node.
+    /// Whether an operator has marked the node down.
     #[must_use]
     pub fn avoids(&self, node: &NodeId) -> bool {
         self.0.shared.health.of(node).is_avoided()
@@ -174,13 +174,13 @@ impl ReplicaRouter {
         })
     }
 
-    /// Whether this node reaches the other now, as far as it knows; itself it always does.
+    /// Whether the node is believed to be reachable. This node always is.
     #[must_use]
     pub fn reaches(&self, node: &NodeId) -> bool {
         *node == self.view().me || self.0.shared.health.of(node).is_reachable()
     }
 
-    /// A member whose program is known and has not got the capability, if there is one.
+    /// A member that is known to lack the capability, if there is one.
     #[must_use]
     pub fn lacks(&self, capability: &str) -> Option<NodeId> {
         let (view, life) = (self.view(), self.0.shared.life.load());
@@ -201,7 +201,7 @@ impl ReplicaRouter {
         asked.unwrap_or(self.0.quorums.write)
     }
 
-    /// What reads did beside reading.
+    /// The counters of hedges, write-backs and repairs.
     #[must_use]
     pub fn counts(&self) -> &ReadCounts {
         &self.0.shared.counts
@@ -213,7 +213,7 @@ impl ReplicaRouter {
         self.0.hedge.borrow().delay()
     }
 
-    /// Whether a read may ask one replica more than it needs; if so, that is paid for.
+    /// Whether a read may ask an extra replica. If so, the hedge budget is charged.
     #[must_use]
     pub fn may_hedge(&self) -> bool {
         self.0.hedge.borrow_mut().spend()
@@ -246,7 +246,8 @@ impl ReplicaRouter {
         asks_all
     }
 
-    /// Notes that a moving partition was read from its incoming owners: so will be the next read.
+    /// Records that a moving partition was read from its incoming owners, so that the next read
+    /// starts there.
     pub fn read_incoming(&self, view: &View, partition: Partition) {
         let epoch = view.ring.as_ref().map_or(0, |ring| ring.move_epoch());
         let mut flipped = self.0.flipped.borrow_mut();

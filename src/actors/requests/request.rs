@@ -17,7 +17,7 @@ use crate::dynamo::version::{Body, Clock, Condition, RequestId, State, WriteKind
 use crate::metrics::operations::Outcome;
 use crate::wire::trace::TraceId;
 
-/// How one request wants to be served.
+/// The options of one request.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Replaces R or W for this request; clamped to the number of owners.
@@ -34,9 +34,9 @@ pub struct Options {
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<ReadAnswer, Failure>")]
 pub struct Read {
-    /// Which record.
+    /// The key.
     pub key: Key,
-    /// How.
+    /// The request's options.
     pub options: Options,
 }
 
@@ -44,13 +44,13 @@ pub struct Read {
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<WriteAnswer, Failure>")]
 pub struct Write {
-    /// Which record.
+    /// The key.
     pub key: Key,
-    /// Which rule.
+    /// The kind of write.
     pub kind: WriteKind,
-    /// The clock it sent. Without one a put or a delete replaces what a quorum read sees.
+    /// The client's clock. Without one, a put or a delete replaces what a quorum read sees.
     pub clock: Option<Clock>,
-    /// What must be there.
+    /// The precondition.
     pub condition: Condition,
     /// The raw JSON value; a tombstone exactly for a delete.
     pub body: Body,
@@ -58,7 +58,7 @@ pub struct Write {
     pub request: Option<RequestId>,
     /// Whether a retry of that request is still recognised after its value has been replaced.
     pub remember: bool,
-    /// How.
+    /// The request's options.
     pub options: Options,
 }
 
@@ -74,7 +74,7 @@ pub struct ReadAnswer {
 impl Write {
     /// Applies the ring's expiry rule for the key.
     #[must_use]
-    pub fn lasting(mut self, ring: &Arc<Ring>) -> Self {
+    pub fn with_expiry_rule(mut self, ring: &Arc<Ring>) -> Self {
         let wanted = self.body.expires();
         let expires = ring.expiry_of(self.key.as_bytes(), stamp().0, wanted);
         if expires != wanted {
@@ -102,7 +102,7 @@ pub struct WriteAnswer {
     pub clock: Clock,
     /// Live values a read would now show, as far as the minter knows.
     pub siblings: usize,
-    /// The new value is the list of those before.
+    /// Whether the new value is the list of the previous values.
     pub wraps: bool,
     /// The [`State::tag`] of the new value, if it is the only one.
     pub tag: Option<u64>,
@@ -140,7 +140,7 @@ pub struct Listed {
     pub siblings: usize,
     /// Bytes of these values.
     pub bytes: u64,
-    /// Until when each value lasts; nothing if all of them stay.
+    /// The expiry time of each value; empty if none expires.
     pub expiries: Vec<Option<u64>>,
     /// The values themselves, if they are wanted.
     pub state: Option<State>,
@@ -165,7 +165,7 @@ impl<T: 'static> From<oneshot::Sender<Result<T, Failure>>> for AnswerTo<T> {
     }
 }
 
-/// Whether something that failed may become visible later.
+/// Whether a failed write may become visible later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Applied {
     /// It never will.
@@ -174,12 +174,12 @@ pub enum Applied {
     Unknown,
 }
 
-/// Why a request was not done.
+/// Why a request failed.
 #[derive(Debug, Clone)]
 pub enum Failure {
     /// A create found a live value: the state a read would show.
     AlreadyExists(State, Acks),
-    /// The key has not the values that the write is for; these it has.
+    /// The precondition does not hold; the state a read would show.
     ConditionFailed(State, Acks),
     /// A delete found no value; the record's clock.
     NotFound(Clock, Acks),
@@ -197,7 +197,7 @@ pub enum Failure {
     NotServing,
     /// The disks of too many owners are full.
     StorageFull(Applied),
-    /// This member runs a version that cannot do its part.
+    /// This member's version lacks a capability that the request needs.
     MemberTooOld(NodeId),
 }
 
@@ -234,7 +234,7 @@ impl Failure {
         }
     }
 
-    /// How it is counted.
+    /// The outcome for the metrics.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         match self {
@@ -250,12 +250,6 @@ impl Failure {
             Self::StorageFull(_) => Outcome::StorageFull,
             Self::MemberTooOld(_) => Outcome::MemberTooOld,
         }
-    }
-
-    /// Whether it promises the client that the request will never be applied.
-    #[must_use]
-    pub fn says_not_applied(&self) -> bool {
-        self.applied() == Applied::No
     }
 
     /// Whether the request may still become visible.

@@ -7,7 +7,7 @@
 
 mod ahead;
 mod answer;
-mod follow_up;
+mod hints;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -39,7 +39,7 @@ use crate::dynamo::version::{Clock, Condition, Mint, Reason, RequestId, State, W
 use crate::wire::peer::{EXACT, EXPIRY};
 use crate::wire::state::decode_state;
 
-/// How often one write follows a ring that changes under it.
+/// The most changes of the ring that one write follows.
 const MAX_RING_CHANGES: u32 = 8;
 
 /// How long reachable owners are awaited although hints would meet the quorum. An owner that returns may
@@ -59,12 +59,12 @@ pub struct WriteCoordinator {
     ring_changes: u32,
     /// The result of the read before the write, if there was one.
     first_read: Option<(State, Acks)>,
-    /// Owners that may mint, the likeliest last.
+    /// Owners that may mint, the preferred one last.
     untried: Vec<NodeId>,
-    /// Owners to try when no fallback is left: they seem to be away.
+    /// Owners that seem unreachable. They are tried when no fallback is left.
     last_resort: Vec<NodeId>,
     /// Whether the quorum knows the fallbacks.
-    stand_by: bool,
+    has_fallbacks: bool,
     /// Whether some attempt to mint may have succeeded unseen.
     doubtful: bool,
     own_mint: OwnMint,
@@ -72,7 +72,7 @@ pub struct WriteCoordinator {
     quorum: WriteQuorum,
     /// Until when the owners' own acknowledgements are preferred to hints.
     owners_until: Instant,
-    /// Replicas whose outcome is still to come.
+    /// The number of pending replica calls.
     open: usize,
 }
 
@@ -90,7 +90,7 @@ impl WriteCoordinator {
         let log = router.request_log(&write.options);
         let request = write.request.unwrap_or(anonymous);
         let needed = router.write_quorum(write.options.quorum);
-        let write = view.ring.iter().fold(write, Write::lasting);
+        let write = view.ring.iter().fold(write, Write::with_expiry_rule);
         let nowhere = Placement {
             owners: Vec::new(),
             incoming: None,
@@ -108,7 +108,7 @@ impl WriteCoordinator {
             first_read: None,
             untried: Vec::new(),
             last_resort: Vec::new(),
-            stand_by: false,
+            has_fallbacks: false,
             doubtful: false,
             own_mint: OwnMint::No,
             minted: None,
@@ -185,11 +185,11 @@ impl WriteCoordinator {
             return self.fail(Failure::NotServing, ctx);
         };
         let placement = ring.placement(self.write.key.hash().partition());
-        self.count_anew(placement);
+        self.reset_quorum(placement);
         if self.write.options.strict
             && let Decision::Failed(shortfall) = self.quorum.foresee(|id| self.router.reaches(id))
         {
-            return self.fail_short(shortfall, ctx);
+            return self.fail_quorum(shortfall, ctx);
         }
         // Conditional writes that race must meet at one minter. Others are fastest on this node.
         self.untried = if self.write.kind == WriteKind::Create || self.is_exact() {
@@ -201,28 +201,28 @@ impl WriteCoordinator {
         let (near, far) = (self.untried.drain(..)).partition(|id| self.router.reaches(id));
         (self.untried, self.last_resort) = (near, far);
         if !self.last_resort.is_empty() {
-            self.call_fallbacks(&ring);
+            self.register_fallbacks(&ring);
         }
         self.mint(&ring, ctx);
     }
 
-    fn count_anew(&mut self, placement: &Placement) {
+    fn reset_quorum(&mut self, placement: &Placement) {
         self.quorum = WriteQuorum::new(placement, self.needed);
         if self.write.options.strict {
             self.quorum.discount(|owner| self.router.has_losses(owner));
         }
-        self.stand_by = false;
+        self.has_fallbacks = false;
     }
 
     fn mint(&mut self, ring: &Ring, ctx: &mut Context<Self>) {
         if let Decision::Failed(shortfall) = self.quorum.decide() {
-            return self.fail_short(shortfall, ctx);
+            return self.fail_quorum(shortfall, ctx);
         }
         let Some(minter) = self.next_minter(ring) else {
-            return self.fail_short(self.quorum.shortfall(), ctx);
+            return self.fail_quorum(self.quorum.shortfall(), ctx);
         };
         let left = self.deadline.saturating_duration_since(Instant::now());
-        // A node that keeps silent must leave the next one its share of the time.
+        // A silent node must not use up the time of the remaining candidates.
         let others = self.untried.len() + self.quorum.spare() + self.last_resort.len();
         let share = left / u32::try_from(others + 1).unwrap_or(u32::MAX);
         let context = minter.context(ring.epoch, Instant::now() + share, self.log.trace());
@@ -316,7 +316,7 @@ impl WriteCoordinator {
                 let Some(ring) = self.view.ring.clone() else {
                     return self.fail(Failure::NotServing, ctx);
                 };
-                self.call_fallbacks(&ring);
+                self.register_fallbacks(&ring);
                 minter.record(&mut self.quorum, Err(fault));
                 self.mint(&ring, ctx);
             }
@@ -336,7 +336,7 @@ impl WriteCoordinator {
             Err(error) => {
                 warn!(self.log.open(), "invalid record state from the writing owner";
                     "error.message" => %error);
-                self.fail_short(self.quorum.shortfall(), ctx);
+                self.fail_quorum(self.quorum.shortfall(), ctx);
             }
         }
     }
@@ -356,7 +356,7 @@ impl WriteCoordinator {
             let is_silent =
                 (self.quorum.outcome(owner)).is_some_and(|o| o.is_err_and(Fault::is_silence));
             let fallback = if is_silent || !self.router.reaches(owner) {
-                self.call_fallbacks(&ring);
+                self.register_fallbacks(&ring);
                 self.fallback_for(owner, &ring)
             } else {
                 None
@@ -371,7 +371,7 @@ impl WriteCoordinator {
         let Some(done) = &self.minted else {
             return;
         };
-        let deadline = self.deadline_of_one(ring);
+        let deadline = self.replica_deadline(ring);
         let message = ReplicaWrite {
             key: self.write.key.clone(),
             state: done.state.clone(),
@@ -401,7 +401,7 @@ impl WriteCoordinator {
         self.open -= 1;
         let stale = outcome.is_err_and(Fault::is_about_the_ring);
         if stale && self.reply.is_some() && self.view.epoch() == epoch && self.follow_ring() {
-            return self.replicate_anew(ctx);
+            return self.replicate_again(ctx);
         }
         if self.view.epoch() != epoch {
             // All replicas were asked again under the newer ring. An acknowledgement under the older one
@@ -418,13 +418,13 @@ impl WriteCoordinator {
         self.decide(self.quorum.decide(), ctx);
     }
 
-    /// Asks the next fallback in the place of a node that failed, and when there is none, the owner
-    /// itself if that has not been tried.
+    /// Replaces a failed node by the next fallback. If none is left, asks the owner itself, unless
+    /// it was tried already.
     fn replace(&mut self, failed: &ReplicaTarget, fault: Fault, ctx: &mut Context<Self>) {
         let Some(ring) = self.view.ring.clone() else {
             return;
         };
-        self.call_fallbacks(&ring);
+        self.register_fallbacks(&ring);
         failed.record(&mut self.quorum, Err(fault));
         let owner = failed.owner();
         if self.quorum.is_filled(owner) || fault.is_about_the_ring() {
@@ -437,15 +437,16 @@ impl WriteCoordinator {
         }
     }
 
-    /// The owners have changed: count afresh, the minter too, which must know the new ring.
-    fn replicate_anew(&mut self, ctx: &mut Context<Self>) {
+    /// Restarts the count after the owners have changed. The minter is asked again too, since it
+    /// must know the new ring.
+    fn replicate_again(&mut self, ctx: &mut Context<Self>) {
         if let Some(ring) = self.view.ring.clone() {
-            self.count_anew(ring.placement(self.write.key.hash().partition()));
+            self.reset_quorum(ring.placement(self.write.key.hash().partition()));
             self.replicate(ctx);
         }
     }
 
-    /// Takes up a newer ring if there is one, and says whether.
+    /// Switches to a newer ring, and returns whether there was one.
     fn follow_ring(&mut self) -> bool {
         let newer = self.router.view();
         if newer.epoch() <= self.view.epoch() || self.ring_changes >= MAX_RING_CHANGES {
@@ -484,6 +485,6 @@ impl Actor for WriteCoordinator {
     }
 
     fn stopped(&mut self, _ctx: &mut Self::Context) {
-        self.leave_hints();
+        self.store_hints();
     }
 }

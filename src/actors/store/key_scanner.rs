@@ -42,22 +42,22 @@ pub struct KeyScanner {
     view: RingView,
 }
 
-/// A page while it is made: a merge of all partitions.
+/// The scan for one page: a merge of all partitions.
 struct Scan<'a> {
     records: &'a LocalRecords,
     range: KeyRange,
     /// The present, in milliseconds since 1970.
     now: u64,
-    /// How many keys with a value are read of each source at first.
+    /// The number of live keys in the first read of each source.
     share: usize,
 }
 
 /// One partition, or the hints for one node in it. Its next key decides its place in the heap.
 struct KeyCursor {
     source: KeySource,
-    /// Read and not looked at yet; keys without a value among them.
+    /// Keys that are read but not merged yet, including some without a value.
     ahead: VecDeque<KeyFound>,
-    /// Where to read on.
+    /// The key after which the next read starts.
     after: Option<Key>,
     /// Whether there is no more to read.
     is_read: bool,
@@ -94,7 +94,8 @@ impl Handler<ReplicaKeys> for KeyScanner {
         for target in self.records.hint_targets().iter().filter(|_| with_hints) {
             sources.extend(Partition::all().map(|p| KeySource::Hints(target.clone(), p)));
         }
-        // A second read of a source costs as much as a dozen records, so few are to need one.
+        // A second read of a source costs as much as a dozen records, so few sources should need
+        // one.
         let mean = call.limit.div_ceil(sources.len().max(1));
         let scan = Scan {
             records: &self.records,
@@ -138,7 +139,7 @@ impl Scan<'_> {
             self.fill(&mut cursor)?;
             cursors.push(cursor);
         }
-        // From here on, or a page of long records would have none.
+        // The time starts after the first reads. Otherwise a page of large records would be empty.
         let end = Instant::now() + time;
         let mut folded: Option<Key> = None;
         loop {
@@ -183,7 +184,7 @@ impl Scan<'_> {
             (records, bytes) = (records + 1, bytes + state.map_or(0, <[u8]>::len));
             let live = cursor.ahead.len() + usize::from(found.siblings > 0);
             let is_last = live >= wanted || records >= READ_AHEAD || bytes >= READ_AHEAD_BYTES;
-            // Of the keys without a value the last one is enough, to say how far this has come.
+            // Of the keys without a value only the last is kept, to show how far the scan has come.
             if found.siblings > 0 || is_last {
                 let key = Bytes::copy_from_slice(key);
                 if is_last {
@@ -264,7 +265,7 @@ impl KeyCursor {
     }
 }
 
-/// The cursor with the first key is the greatest, as a heap wants it; one without any is greater yet.
+/// The heap yields its greatest element, so the order is reversed. An empty cursor comes first.
 impl Ord for KeyCursor {
     fn cmp(&self, other: &Self) -> Ordering {
         other.next().cmp(&self.next())

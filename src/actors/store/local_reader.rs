@@ -25,7 +25,8 @@ use crate::storage::{Engine, EngineError, HintTally, KeySource};
 use crate::wire::record::{Record, RecordError, decode_record, record_parts};
 use crate::wire::state::{decode_state, encode_state};
 
-/// This node's records, for reading. Cheap to clone; the clones know of damage and hints together.
+/// Read access to this node's records. Cheap to clone; the clones share what is known of damage and
+/// hints.
 #[derive(Clone)]
 pub struct LocalRecords {
     engine: Arc<dyn Engine>,
@@ -91,7 +92,7 @@ impl LocalRecords {
     ///
     /// # Errors
     /// What [`View::admit_read`] refuses; [`Fault::Overloaded`] when the deadline has passed;
-    /// [`Fault::Damaged`]; [`Fault::Broken`] when the engine cannot tell.
+    /// [`Fault::Damaged`]; [`Fault::Broken`] when the engine fails.
     pub fn read(&self, view: &View, read: &ReplicaRead) -> Result<ReadReply, Fault> {
         if read.context.deadline <= Instant::now() {
             return Err(Fault::Overloaded);
@@ -110,10 +111,10 @@ impl LocalRecords {
         &self.next_expiry
     }
 
-    /// This node's own state of a key, whatever the ring says, encoded.
+    /// This node's encoded state of a key, regardless of the ring.
     ///
     /// # Errors
-    /// [`Fault::Damaged`]; [`Fault::Broken`] when the engine cannot tell.
+    /// [`Fault::Damaged`]; [`Fault::Broken`] when the engine fails.
     pub fn peek(&self, key: &Key) -> Result<ReadReply, Fault> {
         self.state(key.hash().partition(), key)
     }
@@ -127,14 +128,14 @@ impl LocalRecords {
     /// At most `limit` records of a partition, in key order, after the given key.
     ///
     /// # Errors
-    /// [`Fault::Damaged`], [`Fault::Broken`] when the engine cannot tell.
+    /// [`Fault::Damaged`], [`Fault::Broken`] when the engine fails.
     pub fn scan(
         &self,
         partition: Partition,
         after: Option<&Key>,
         limit: usize,
     ) -> Result<RecordPage, Fault> {
-        let found = self.engine_said(self.engine.page(partition, after, limit))?;
+        let found = self.or_fault(self.engine.page(partition, after, limit))?;
         let full = found.len() == limit;
         let next_after = found.last().filter(|_| full).map(|(key, _)| key.clone());
         let (mut entries, mut damaged) = (Vec::with_capacity(found.len()), 0);
@@ -154,8 +155,8 @@ impl LocalRecords {
         })
     }
 
-    /// Shows keys and their encoded states as [`Engine::scan`] does; `None` for a damaged record. Damaged
-    /// hints are left out.
+    /// Visits keys and their encoded states as [`Engine::scan`] does. A damaged record is `None`;
+    /// damaged hints are left out.
     pub(crate) fn visit(
         &self,
         source: &KeySource,
@@ -172,17 +173,17 @@ impl LocalRecords {
                 visit(key, None)
             }
         };
-        self.engine_said(self.engine.scan(source, prefix, after, checked))
+        self.or_fault(self.engine.scan(source, prefix, after, checked))
     }
 
-    /// The merged hints for a key, whomever they are for, encoded.
+    /// The merged hints of a key for all target nodes, encoded.
     ///
     /// # Errors
-    /// [`Fault::Broken`] when the engine cannot tell.
+    /// [`Fault::Broken`] when the engine fails.
     pub fn hinted(&self, key: &Key) -> Result<ReadReply, Fault> {
         let mut merged: Option<State> = None;
         for target in self.hint_targets().iter() {
-            let hint = self.engine_said(self.engine.hint(target, key))?;
+            let hint = self.or_fault(self.engine.hint(target, key))?;
             let hint = hint.and_then(|record| self.readable_hint(key, record));
             let state = hint.and_then(|hint| decode_state(&hint.state).ok());
             merged = match (merged, state) {
@@ -193,14 +194,14 @@ impl LocalRecords {
         Ok(merged.as_ref().map(encode_state))
     }
 
-    /// The nodes that hints are kept for, those of every acknowledged hint among them.
+    /// The nodes that this node holds hints for. The target of every acknowledged hint is included.
     #[must_use]
     pub fn hint_targets(&self) -> Arc<Vec<NodeId>> {
         self.hinted.load_full()
     }
 
-    /// Shows which nodes hints are kept for: before any of these hints is acknowledged.
-    pub(crate) fn show_hints(&self, hints: &HintTally) {
+    /// Publishes the targets of hints. Must be called before any of these hints is acknowledged.
+    pub(crate) fn publish_hint_targets(&self, hints: &HintTally) {
         let targets = || hints.iter().map(|(target, _)| target);
         if !targets().eq(self.hinted.load().iter()) {
             self.hinted.store(Arc::new(targets().cloned().collect()));
@@ -210,14 +211,14 @@ impl LocalRecords {
     /// At most `limit` hints for a node, after the given key.
     ///
     /// # Errors
-    /// [`Fault::Broken`] when the engine cannot tell.
+    /// [`Fault::Broken`] when the engine fails.
     pub fn hints(
         &self,
         target: &NodeId,
         after: Option<&Key>,
         limit: usize,
     ) -> Result<HintPage, Fault> {
-        let found = self.engine_said(self.engine.hints(target, after, limit))?;
+        let found = self.or_fault(self.engine.hints(target, after, limit))?;
         let full = found.len() == limit;
         let next_after = found.last().filter(|_| full).map(|(key, _)| key.clone());
         let readable = found.into_iter().map(|(key, record)| {
@@ -245,7 +246,7 @@ impl LocalRecords {
     /// The record of a key.
     ///
     /// # Errors
-    /// [`EngineError`] when the engine cannot tell.
+    /// [`EngineError`] when the engine fails.
     pub(crate) fn record(&self, partition: Partition, key: &Key) -> Result<Stored, EngineError> {
         let record = match self.engine.get(partition, key) {
             Ok(None) => return Ok(Stored::Absent),
@@ -256,29 +257,24 @@ impl LocalRecords {
             }
             Err(other) => return Err(other),
         };
-        Ok(self.opened(key, record))
-    }
-
-    /// Decodes a record and verifies its checksum.
-    fn opened(&self, key: &Key, record: Bytes) -> Stored {
-        match decode_record(record) {
+        Ok(match decode_record(record) {
             Ok(record) => Stored::Whole(record),
             Err(why) => {
                 self.note_damage(key, &why);
                 Stored::Damaged
             }
-        }
+        })
     }
 
     fn state(&self, partition: Partition, key: &Key) -> Result<ReadReply, Fault> {
-        match self.engine_said(self.record(partition, key))? {
+        match self.or_fault(self.record(partition, key))? {
             Stored::Absent => Ok(None),
             Stored::Whole(record) => Ok(Some(record.state)),
             Stored::Damaged => Err(Fault::Damaged),
         }
     }
 
-    /// Notes a record that cannot be read; counted and logged when it is met for the first time.
+    /// Registers an unreadable record. It is counted and logged only the first time.
     pub(crate) fn note_damage(&self, key: &Key, why: &dyn std::error::Error) {
         if self.damage.met(key) {
             warn!(self.log, "a record is damaged; the other owners are asked for it";
@@ -288,13 +284,13 @@ impl LocalRecords {
         }
     }
 
-    /// The damaged records met so far.
+    /// The damaged records found so far.
     #[must_use]
     pub fn damage(&self) -> &DamageBoard {
         &self.damage
     }
 
-    fn engine_said<T>(&self, result: Result<T, EngineError>) -> Result<T, Fault> {
+    fn or_fault<T>(&self, result: Result<T, EngineError>) -> Result<T, Fault> {
         result.map_err(|why| {
             // The engine is reopening. The coordinator asks another replica.
             if let EngineError::Interrupted(_) = why {

@@ -20,7 +20,7 @@ const AT_ONCE: usize = 32;
 pub struct Merged {
     /// How many of the given states had something new; they are durable.
     pub missing: usize,
-    /// For each given record, in order: the merged state, where it is another than the given one.
+    /// For each given record, in order: the merged state, if it differs from the given one.
     pub states: Vec<Option<Bytes>>,
 }
 
@@ -38,7 +38,7 @@ pub enum MergeError {
     GoingDown,
 }
 
-/// Merges what another owner has of each key, which may be nothing, into this node's records.
+/// Merges another owner's state of each key, if it has one, into this node's records.
 pub(crate) async fn merge(
     records: &LocalRecords,
     store: &Addr<StoreKeeper>,
@@ -73,8 +73,8 @@ pub(crate) async fn merge(
     Ok(merged)
 }
 
-/// Whether the given state has something new for this node, and the merged state where it has
-/// something new for the sender.
+/// Returns whether the given state changes this node's record, and the merged state if it changes
+/// the sender's.
 fn compare(
     ours: Option<Bytes>,
     theirs: Option<&Bytes>,

@@ -2,6 +2,7 @@
 //! order, syncs them as one batch, and then answers.
 
 mod batch;
+mod digests;
 mod discard;
 mod disk;
 mod expiry;
@@ -14,15 +15,14 @@ mod status;
 mod store;
 #[cfg(test)]
 mod tests;
-mod upkeep;
 mod work;
 
+pub(crate) use digests::record_mark;
+pub use digests::{GetCounts, GetDigest, GetLeaves, GetRoots, RebuildDigests};
 pub use discard::{Clear, Discard, DiscardHints, Removed};
 pub use expiry::RemoveExpired;
 pub use reap::Reap;
 pub use status::{GetStoreStatus, StoreStatus};
-pub(crate) use upkeep::record_mark;
-pub use upkeep::{GetCounts, GetDigest, GetLeaves, GetRoots, RebuildDigests};
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use slog::{Logger, crit, info, warn};
 use tokio::time::Instant;
 
 use crate::actors::store::local_reader::LocalRecords;
-use crate::actors::view::deferred::Deferred;
+use crate::actors::view::deferred::{Deferred, Reply};
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::replica::{MintReply, ReplicaMint, ReplicaWrite, UNBOUNDED};
 use crate::actors::view::ring_view::RingView;
@@ -44,10 +44,11 @@ use crate::storage::{
     Counts, Durability, Engine, EngineError, EpochLease, HintSum, HintTally, Identity,
     IdentityError,
 };
+use crate::wire::peer::Done;
 use batch::GroupCommit;
 pub use messages::{
     Apply, CloseStore, CountOn, DropHints, HintStatus, NoteCluster, NoteClusterError, Recover,
-    RenewIncarnation, SaveMeta, Settle, StoreOp, StoreReply,
+    RenewIncarnation, SaveMeta, Settle, StoreOp,
 };
 use request_times::RequestTimes;
 use shrinkage::Shrinkage;
@@ -57,16 +58,16 @@ use work::Work;
 /// Most operations in one commit; a peer's batch that is larger makes a commit of its own.
 pub const COMMIT_OPERATIONS: usize = 256;
 
-/// Most bytes of values and states in one commit, but for a single larger batch.
+/// Most bytes of values and states in one commit, except for a single larger batch.
 pub const COMMIT_BYTES: usize = 1 << 20;
 
 /// After a commit of this many operations, the store waits [`GATHER_TIME`] before the next.
 const BUSY_COMMIT: usize = 4;
 
-/// Well below the time that a sync takes on a fast disk, a little above a round between nodes.
+/// Well below the time of a sync on a fast disk, and a little above a round trip between nodes.
 const GATHER_TIME: Duration = Duration::from_micros(300);
 
-/// How often [`Durability::Interval`] brings everything to the disk.
+/// How often [`Durability::Interval`] syncs.
 pub const SYNC_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The interval of the check for free disk space.
@@ -74,21 +75,21 @@ const DISK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The dependencies of a store keeper.
 pub struct StoreParts {
-    /// Where records are.
+    /// The storage engine.
     pub engine: Arc<dyn Engine>,
     /// Reads the same engine, and tracks damaged records.
     pub records: LocalRecords,
     /// Which partitions are this node's.
     pub view: RingView,
-    /// Which of the other members are there.
+    /// The health of the other members.
     pub health: HealthBoard,
-    /// As [`Identity::begin`] gave it.
+    /// The result of [`Identity::begin`].
     pub identity: Identity,
     /// The size limit of all hints, in bytes. Further ones are refused.
     pub hint_bytes: u64,
     /// Random numbers for new incarnations.
     pub random: Box<dyn FnMut() -> u64 + Send>,
-    /// Ends the process: called once, with the reason, when the engine can be trusted no longer.
+    /// Ends the process. Called once, with the reason, when the engine can no longer be trusted.
     pub on_fatal: Box<dyn Fn(&str) + Send>,
     /// The logger.
     pub log: Logger,
@@ -100,7 +101,7 @@ pub struct StoreKeeper {
     view: RingView,
     pending: VecDeque<Work>,
     commit_due: bool,
-    upkeep_due: bool,
+    digest_scan_due: bool,
     /// Operations in the last commit.
     last_commit: usize,
     gathered: bool,
@@ -130,7 +131,7 @@ impl StoreKeeper {
         let lease = EpochLease::resume(&*parts.engine)?;
         let counts = Counts::read(&*parts.engine)?;
         let hints = HintTally::read(&*parts.engine)?;
-        parts.records.show_hints(&hints);
+        parts.records.publish_hint_targets(&hints);
         let thread = Arbiter::new();
         let make = move |_: &mut Context<Self>| Self::new(parts, lease, counts, hints);
         Ok(Self::start_in_arbiter(&thread.handle(), make))
@@ -148,7 +149,7 @@ impl StoreKeeper {
                 hints: HintTally::default(),
                 hinted_since: BTreeMap::new(),
                 hint_limit: parts.hint_bytes,
-                unheard: RequestTimes::default(),
+                unconfirmed: RequestTimes::default(),
                 keyed: RequestTimes::default(),
                 heard: RequestTimes::default(),
                 health: parts.health,
@@ -166,7 +167,7 @@ impl StoreKeeper {
             view: parts.view,
             pending: VecDeque::new(),
             commit_due: false,
-            upkeep_due: false,
+            digest_scan_due: false,
             last_commit: 0,
             gathered: false,
             ended: None,
@@ -192,14 +193,21 @@ impl StoreKeeper {
         self.store.hints.iter().map(status).collect()
     }
 
-    /// The mailbox hands over everything that waits in it before the commit is reached.
-    fn queue(&mut self, work: Work, ctx: &mut Context<Self>) {
+    /// Queues work for the next commit. All messages in the mailbox are handled before that commit.
+    fn queue<T>(
+        &mut self,
+        work: impl FnOnce(Reply<T>) -> Work,
+        ctx: &mut Context<Self>,
+    ) -> Deferred<T> {
+        let (reply, deferred) = Deferred::new();
+        let work = work(reply);
         self.operations += work.operations() as u64;
         self.pending.push_back(work);
-        self.arrange_commit(ctx);
+        self.schedule_commit(ctx);
+        deferred
     }
 
-    fn arrange_commit(&mut self, ctx: &mut Context<Self>) {
+    fn schedule_commit(&mut self, ctx: &mut Context<Self>) {
         if !self.commit_due && !self.pending.is_empty() {
             self.commit_due = true;
             ctx.notify(Commit);
@@ -269,8 +277,8 @@ impl StoreKeeper {
         let committed = batch.commit()?;
         for work in decided {
             // It goes first, so that the request is remembered before its value is overwritten.
-            if let Some(unheard) = work.answer(committed) {
-                self.pending.push_front(unheard);
+            if let Some(unconfirmed) = work.answer(committed) {
+                self.pending.push_front(unconfirmed);
             }
         }
         Ok(())
@@ -300,8 +308,8 @@ impl Actor for StoreKeeper {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(UNBOUNDED);
-        self.look_after_disk(ctx);
-        ctx.run_interval(DISK_INTERVAL, Self::look_after_disk);
+        self.check_disk(ctx);
+        ctx.run_interval(DISK_INTERVAL, Self::check_disk);
         if self.store.identity.durability == Durability::Interval {
             ctx.run_interval(SYNC_INTERVAL, |keeper, _| {
                 if keeper.ended.is_none()
@@ -320,9 +328,7 @@ impl Handler<ReplicaWrite> for StoreKeeper {
     type Result = Deferred<Result<(), Fault>>;
 
     fn handle(&mut self, write: ReplicaWrite, ctx: &mut Context<Self>) -> Self::Result {
-        let (reply, deferred) = Deferred::new();
-        self.queue(Work::Write(write, reply), ctx);
-        deferred
+        self.queue(|reply| Work::Write(write, reply), ctx)
     }
 }
 
@@ -330,20 +336,16 @@ impl Handler<ReplicaMint> for StoreKeeper {
     type Result = Deferred<Result<MintReply, Fault>>;
 
     fn handle(&mut self, mint: ReplicaMint, ctx: &mut Context<Self>) -> Self::Result {
-        let (reply, deferred) = Deferred::new();
-        self.queue(Work::Mint(Box::new(mint), reply), ctx);
-        deferred
+        self.queue(|reply| Work::Mint(Box::new(mint), reply), ctx)
     }
 }
 
 impl Handler<Apply> for StoreKeeper {
-    type Result = Deferred<Vec<Result<StoreReply, Fault>>>;
+    type Result = Deferred<Vec<Result<Done, Fault>>>;
 
     fn handle(&mut self, batch: Apply, ctx: &mut Context<Self>) -> Self::Result {
-        let (reply, deferred) = Deferred::new();
-        self.store.unheard.forget(&batch.heard);
-        self.queue(Work::Batch(batch.ops, reply), ctx);
-        deferred
+        self.store.unconfirmed.forget(&batch.heard);
+        self.queue(|reply| Work::Batch(batch.ops, reply), ctx)
     }
 }
 
@@ -357,9 +359,7 @@ impl Handler<Recover> for StoreKeeper {
     type Result = Deferred<Result<(), Fault>>;
 
     fn handle(&mut self, recover: Recover, ctx: &mut Context<Self>) -> Self::Result {
-        let (reply, deferred) = Deferred::new();
-        self.queue(Work::Recover(Box::new(recover), reply), ctx);
-        deferred
+        self.queue(|reply| Work::Recover(Box::new(recover), reply), ctx)
     }
 }
 
@@ -367,9 +367,7 @@ impl Handler<SaveMeta> for StoreKeeper {
     type Result = Deferred<Result<(), Fault>>;
 
     fn handle(&mut self, meta: SaveMeta, ctx: &mut Context<Self>) -> Self::Result {
-        let (reply, deferred) = Deferred::new();
-        self.queue(Work::Meta(meta, reply), ctx);
-        deferred
+        self.queue(|reply| Work::Meta(meta, reply), ctx)
     }
 }
 
@@ -377,10 +375,8 @@ impl Handler<DropHints> for StoreKeeper {
     type Result = Deferred<Result<(), Fault>>;
 
     fn handle(&mut self, drop: DropHints, ctx: &mut Context<Self>) -> Self::Result {
-        let (reply, deferred) = Deferred::new();
         self.hints_delivered += drop.acknowledged.len() as u64;
-        self.queue(Work::DropHints(drop, reply), ctx);
-        deferred
+        self.queue(|reply| Work::DropHints(drop, reply), ctx)
     }
 }
 
@@ -413,8 +409,9 @@ impl Handler<RenewIncarnation> for StoreKeeper {
         if self.ended.is_some() {
             return Err(Fault::Broken);
         }
-        let renewed = self.store.renew(renew.boot);
-        renewed.map_err(|error| self.failed(&error))
+        self.store
+            .renew(renew.boot)
+            .map_err(|error| self.failed(&error))
     }
 }
 
@@ -445,8 +442,8 @@ impl Handler<CloseStore> for StoreKeeper {
         }
         match self.finish() {
             Ok(()) => info!(self.store.log, "store closed cleanly"),
-            // All that was acknowledged is in the journal, as durable as this run promises. The next
-            // start finds no note of a clean end, and takes this one for a crash.
+            // Every acknowledged write is in the journal, with the configured durability. The next
+            // start finds no record of a clean shutdown, and assumes a crash.
             Err(EngineError::Full | EngineError::Interrupted(_)) => {
                 warn!(
                     self.store.log,
@@ -473,7 +470,7 @@ impl Handler<Commit> for StoreKeeper {
         }
         self.commit_due = false;
         self.commit();
-        self.arrange_commit(ctx);
-        self.arrange_upkeep(ctx);
+        self.schedule_commit(ctx);
+        self.schedule_digest_scan(ctx);
     }
 }

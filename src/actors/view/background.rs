@@ -1,5 +1,5 @@
-//! The node's controller of background work: hints, repair, anti-entropy, reaping and transfers ask
-//! it before each unit. When to let them go on is decided in `dynamo::pacing`.
+//! The node's controller of background work. Hints, repair, anti-entropy, reaping and transfers ask
+//! it before each unit of work. `dynamo::pacing` decides when they may proceed.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -19,12 +19,12 @@ pub use crate::dynamo::pacing::WorkKind;
 use crate::dynamo::pacing::{Foreground, Pacing, SAMPLE_EVERY, Tail};
 use crate::metrics::histogram::{Histogram, MICROS};
 
-/// How often waiting tasks are let go on.
+/// How often waiting tasks are released.
 const TICK: Duration = Duration::from_millis(100);
 /// Units of one kind that may wait before [`Background::is_crowded`].
 pub const CROWD: usize = 256;
 
-/// The way to the controller; cheap to clone, and may go to any thread.
+/// The handle of the controller; cheap to clone, and usable on any thread.
 #[derive(Debug, Clone)]
 pub struct Background {
     pacer: Addr<Pacer>,
@@ -66,12 +66,12 @@ pub struct KindShown {
 /// Every kind of work by its name.
 pub type BackgroundStatus = BTreeMap<&'static str, KindShown>;
 
-/// New limits of some kinds, in bytes per second; `None` takes a limit away.
+/// New limits of some kinds, in bytes per second; `None` removes a limit.
 #[derive(Debug, Clone, PartialEq, Eq, Message)]
 #[rtype(result = "BackgroundStatus")]
 pub struct SetLimits(pub Vec<(WorkKind, Option<NonZeroU64>)>);
 
-/// Asks how background work is.
+/// Asks for the status of background work.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "BackgroundStatus")]
 pub struct GetBackground;
@@ -81,7 +81,7 @@ pub struct GetBackground;
 struct Ask {
     kind: WorkKind,
     bytes: u64,
-    who: oneshot::Sender<()>,
+    waiter: oneshot::Sender<()>,
 }
 
 #[derive(Debug, Message)]
@@ -125,9 +125,15 @@ impl Background {
     /// Waits until work of about `bytes` may proceed. The caller bounds the number of waiting
     /// tasks. Dropping the future cancels the wait.
     pub async fn turn(&self, kind: WorkKind, bytes: u64) {
-        let _waiting = self.counted(kind);
-        let (who, turn) = oneshot::channel();
-        self.pacer.do_send(Ask { kind, bytes, who });
+        let waiting = self.waiting_of(kind);
+        waiting.fetch_add(1, Ordering::Relaxed);
+        let _guard = WaitGuard(waiting);
+        let (waiter, turn) = oneshot::channel();
+        self.pacer.do_send(Ask {
+            kind,
+            bytes,
+            waiter,
+        });
         // During shutdown the controller is gone, and the work proceeds.
         drop(turn.await);
     }
@@ -143,17 +149,17 @@ impl Background {
         self.waiting_of(kind).load(Ordering::Relaxed) >= CROWD
     }
 
-    /// A client's read was answered after this time.
+    /// Records the latency of a client's read.
     pub fn read_answered(&self, took: Duration) {
         self.latency.reads.took(took);
     }
 
-    /// A client's write was answered after this time.
+    /// Records the latency of a client's write.
     pub fn write_answered(&self, took: Duration) {
         self.latency.writes.took(took);
     }
 
-    /// How background work is.
+    /// The status of background work.
     pub async fn status(&self) -> Result<BackgroundStatus, GoingDown> {
         self.pacer.send(GetBackground).await.or(Err(GoingDown))
     }
@@ -161,12 +167,6 @@ impl Background {
     /// Sets limits, and returns the new status.
     pub async fn limit(&self, limits: SetLimits) -> Result<BackgroundStatus, GoingDown> {
         self.pacer.send(limits).await.or(Err(GoingDown))
-    }
-
-    fn counted(&self, kind: WorkKind) -> WaitGuard<'_> {
-        let waiting = self.waiting_of(kind);
-        waiting.fetch_add(1, Ordering::Relaxed);
-        WaitGuard(waiting)
     }
 
     #[expect(clippy::indexing_slicing, reason = "there is a number for each kind")]
@@ -182,9 +182,9 @@ impl Pacer {
 
     fn grant(&mut self) {
         let now = self.now();
-        for who in self.pacing.grant(now, oneshot::Sender::is_closed) {
-            // Closed just now: that unit has cost something for nothing.
-            let _sent = who.send(());
+        for waiter in self.pacing.grant(now, oneshot::Sender::is_closed) {
+            // If the task has just stopped waiting, its budget is lost.
+            let _sent = waiter.send(());
         }
     }
 
@@ -225,8 +225,16 @@ impl Actor for Pacer {
 impl Handler<Ask> for Pacer {
     type Result = ();
 
-    fn handle(&mut self, Ask { kind, bytes, who }: Ask, _: &mut Self::Context) {
-        self.pacing.ask(self.now(), kind, bytes, who);
+    fn handle(
+        &mut self,
+        Ask {
+            kind,
+            bytes,
+            waiter,
+        }: Ask,
+        _: &mut Self::Context,
+    ) {
+        self.pacing.ask(self.now(), kind, bytes, waiter);
         self.grant();
     }
 }

@@ -1,5 +1,5 @@
-//! Which of this node's records are known to be damaged: met by its readers and its writer, and
-//! repaired by `RecordRepair`.
+//! The records of this node that are known to be damaged. Readers and the writer find them, and
+//! `RecordRepair` repairs them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use crate::dynamo::key::Key;
 
-/// Damaged records that are remembered at a time. One beyond it is met again by its next reader.
+/// The most damaged records that are tracked. Any further one is found again by its next reader.
 const REMEMBERED: usize = 65_536;
 
 /// The damaged records of a node; cheap to clone, and shared by all its threads.
@@ -31,13 +31,13 @@ struct DamagedKeys {
 }
 
 impl DamageBoard {
-    /// Notes a damaged record; whether it was not known to be.
+    /// Registers a damaged record, and returns whether it was added.
     pub fn met(&self, key: &Key) -> bool {
         let mut known = self.known();
         if known.keys.len() >= REMEMBERED || known.keys.contains(key) {
             return false;
         }
-        // The key may be a slice of a whole request, which must not stay for its sake.
+        // The key may be a slice of a whole request, which it must not keep in memory.
         let key = key.detached();
         known.keys.insert(key.clone());
         known.queue.push_back(key);
@@ -59,7 +59,7 @@ impl DamageBoard {
         }
     }
 
-    /// The record is whole again, or no longer this node's.
+    /// Removes a record that is repaired, or no longer belongs to this node.
     pub fn done(&self, key: &Key, mended: bool) {
         self.known().keys.remove(key);
         self.0.mended.fetch_add(mended.into(), Ordering::Relaxed);

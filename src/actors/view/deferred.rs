@@ -8,7 +8,7 @@ use std::rc::Rc;
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::{Actor, Message};
 
-/// A handler's result that is not there yet.
+/// A handler's result that is delivered later.
 pub struct Deferred<T>(Rc<Cell<ReplySlot<T>>>);
 
 /// The other end of a [`Deferred`]. Dropped unused, it tells the sender that the mailbox is
@@ -22,7 +22,7 @@ enum ReplySlot<T> {
 }
 
 impl<T> Deferred<T> {
-    /// Both ends.
+    /// Creates both ends.
     #[must_use]
     pub fn new() -> (Reply<T>, Self) {
         let slot = Rc::new(Cell::new(ReplySlot::Empty));

@@ -14,9 +14,9 @@ use crate::dynamo::node_id::NodeId;
 use crate::metrics::calls::{CallCounts, CallKind, CallOutcome};
 
 /// A longer gap between two reviews means that this node itself was stalled.
-const STANDSTILL: Duration = Duration::from_millis(500);
+const STALL_GAP: Duration = Duration::from_millis(500);
 
-/// No lead of a clock.
+/// The value of a clock lead that is not known.
 const UNKNOWN: i64 = i64::MIN;
 
 /// The health of one node.
@@ -35,7 +35,7 @@ pub struct Health {
     calls: CallCounts,
 }
 
-/// One call to a node; dropped without an outcome, it was given up.
+/// One call to a node. If it is dropped without an outcome, it counts as given up.
 #[derive(Debug)]
 pub struct Attempt {
     health: Arc<Health>,
@@ -45,14 +45,14 @@ pub struct Attempt {
     outcome: CallOutcome,
 }
 
-/// A node does otherwise than at the last review.
+/// A change of a node's rating since the last review.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HealthChange {
-    /// Which.
+    /// The node.
     pub node: NodeId,
-    /// How it did.
+    /// Its previous rating.
     pub before: Reachability,
-    /// How it does.
+    /// Its current rating.
     pub now: Reachability,
 }
 
@@ -71,7 +71,7 @@ impl Health {
         }
     }
 
-    /// A call is about to be made.
+    /// Records the start of a call.
     #[must_use]
     pub fn attempt(self: &Arc<Self>, call: Call) -> Attempt {
         let kind = match call {
@@ -81,7 +81,7 @@ impl Health {
         self.attempt_of(call, kind)
     }
 
-    /// A call is about to be made that carries nothing.
+    /// Records the start of a probe.
     #[must_use]
     pub fn probe(self: &Arc<Self>) -> Attempt {
         self.attempt_of(Call::Light, CallKind::Probe)
@@ -89,7 +89,7 @@ impl Health {
 
     fn attempt_of(self: &Arc<Self>, call: Call, kind: CallKind) -> Attempt {
         let started = Instant::now();
-        self.tell(|detector, now| detector.sent(call, now));
+        self.update(|detector, now| detector.sent(call, now));
         Attempt {
             health: Arc::clone(self),
             call,
@@ -99,7 +99,7 @@ impl Health {
         }
     }
 
-    /// What became of all calls to the node.
+    /// The outcomes of all calls to the node.
     #[must_use]
     pub fn calls(&self) -> &CallCounts {
         &self.calls
@@ -107,15 +107,15 @@ impl Health {
 
     /// Notes an answer to a light call, and how long it took.
     pub fn answered(&self, took: Duration) {
-        self.tell(|detector, now| detector.answered(Call::Light, now, took));
+        self.update(|detector, now| detector.answered(Call::Light, now, took));
     }
 
     /// Notes that no call could be made.
     pub fn failed(&self) {
-        self.tell(Detector::failed);
+        self.update(Detector::failed);
     }
 
-    /// How the node does.
+    /// The node's current rating.
     #[must_use]
     pub fn condition(&self) -> Reachability {
         match self.condition.load(Ordering::Relaxed) {
@@ -125,13 +125,14 @@ impl Health {
         }
     }
 
-    /// Whether it is not known to be dead, nor avoided; a node never tried counts as reachable.
+    /// Whether it is neither known to be dead nor marked down. A node that was never called counts
+    /// as reachable.
     #[must_use]
     pub fn is_reachable(&self) -> bool {
         self.condition() != Reachability::Unreachable && !self.is_avoided()
     }
 
-    /// Since when it has been out of reach, if it is.
+    /// Since when it has been unreachable, if it is.
     #[must_use]
     pub fn lost_since(&self) -> Option<Instant> {
         if self.condition() != Reachability::Unreachable {
@@ -147,18 +148,18 @@ impl Health {
         self.condition() == Reachability::Preferred && !self.is_avoided()
     }
 
-    /// Whether an operator has requests steered round it.
+    /// Whether an operator has marked it down.
     #[must_use]
     pub fn is_avoided(&self) -> bool {
         self.avoided.load(Ordering::Relaxed)
     }
 
-    /// Has requests steered round it, or to it again.
+    /// Marks it down or up.
     pub fn avoid(&self, avoided: bool) {
         self.avoided.store(avoided, Ordering::Relaxed);
     }
 
-    /// Whether the node has yet to get back records that it has lost, as it said last.
+    /// Whether the node last reported that it is recovering lost records.
     #[must_use]
     pub fn has_losses(&self) -> bool {
         self.has_losses.load(Ordering::Relaxed)
@@ -202,10 +203,10 @@ impl Health {
         }
     }
 
-    fn tell(&self, event: impl FnOnce(&mut Detector, Duration)) {
+    fn update(&self, event: impl FnOnce(&mut Detector, Duration)) {
         let mut detector = self.detector();
         event(&mut detector, self.began.elapsed());
-        self.show(&detector);
+        self.publish(&detector);
     }
 
     fn detector(&self) -> MutexGuard<'_, Detector> {
@@ -213,7 +214,7 @@ impl Health {
         self.detector.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn show(&self, detector: &Detector) {
+    fn publish(&self, detector: &Detector) {
         let condition = match detector.condition() {
             Reachability::Preferred => 0,
             Reachability::Slow => 1,
@@ -227,14 +228,15 @@ impl Health {
 }
 
 impl Attempt {
-    /// An answer came.
+    /// Records an answer.
     pub fn answered(mut self) {
         self.outcome = CallOutcome::Answered;
         let (call, took) = (self.call, self.started.elapsed());
-        self.health.tell(|node, now| node.answered(call, now, took));
+        self.health
+            .update(|node, now| node.answered(call, now, took));
     }
 
-    /// No connection came about, or it broke.
+    /// Records a failed or broken connection.
     pub fn failed(mut self) {
         self.outcome = CallOutcome::Failed;
         self.health.failed();
@@ -245,11 +247,12 @@ impl Drop for Attempt {
     fn drop(&mut self) {
         let (call, took) = (self.call, self.started.elapsed());
         self.health.calls.ended(self.kind, self.outcome, took);
-        self.health.tell(|detector, now| detector.ended(call, now));
+        self.health
+            .update(|detector, now| detector.ended(call, now));
     }
 }
 
-/// The health of every node met so far; shared by all workers of this one.
+/// The health of every known node, shared by all workers.
 #[derive(Debug, Clone)]
 pub struct HealthBoard(Arc<HealthTable>);
 
@@ -304,13 +307,13 @@ impl HealthBoard {
     pub fn review(&self) -> Vec<HealthChange> {
         let nodes = self.0.nodes.load();
         let mut last = self.0.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let stood_still = last.at.elapsed() > STANDSTILL;
+        let was_stalled = last.at.elapsed() > STALL_GAP;
         last.at = Instant::now();
         let now = self.0.began.elapsed();
         let mut guards: Vec<_> = nodes.values().map(|node| node.detector()).collect();
         let mut detectors: Vec<&mut Detector> =
             guards.iter_mut().map(|guard| &mut **guard).collect();
-        if stood_still {
+        if was_stalled {
             for node in &mut detectors {
                 node.excuse(now);
             }
@@ -318,7 +321,7 @@ impl HealthBoard {
         review(&mut detectors, now);
         let mut changes = Vec::new();
         for ((id, node), detector) in nodes.iter().zip(detectors) {
-            node.show(detector);
+            node.publish(detector);
             let now = detector.condition();
             let before = last.conditions.insert(id.clone(), now);
             let before = before.unwrap_or(Reachability::Preferred);

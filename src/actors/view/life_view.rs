@@ -12,16 +12,15 @@ use crate::wire::hello::Program;
 /// A snapshot of the node's lifecycle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Life {
-    /// How far it has come.
+    /// Its lifecycle state.
     pub state: NodeState,
     /// Its reason for waiting; `None` when it is READY or leaving.
     pub waiting: Option<String>,
     /// The program of each node greeted since the start; `None` for the first minor version.
     pub programs: BTreeMap<NodeId, Option<Program>>,
-    /// The nodes that have found nothing later than this node's start; `None` if it is its first
-    /// one.
+    /// The nodes that have seen no later start of this node; `None` on its first start.
     pub vouched_by: Option<BTreeSet<NodeId>>,
-    /// Which process, by its number, this node knows as each other one.
+    /// The process number that this node knows for each other node.
     pub processes: BTreeMap<NodeId, u64>,
 }
 
@@ -32,7 +31,7 @@ impl Life {
         matches!(self.programs.get(member), Some(Some(program)) if program.can(capability))
     }
 
-    /// Whether the member's program is known and has not got the capability.
+    /// Whether the member's program is known and lacks the capability.
     #[must_use]
     pub fn lacks(&self, member: &NodeId, capability: &str) -> bool {
         self.programs.contains_key(member) && !self.has(member, capability)
@@ -82,7 +81,7 @@ impl LifePublisher {
     }
 }
 
-/// The actor that should answer is gone: the node is going down.
+/// The actor has stopped because the node is shutting down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this node is going down")]
 pub struct GoingDown;

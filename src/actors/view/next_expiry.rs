@@ -1,12 +1,12 @@
-//! For each partition a moment before which none of its stored values expires. It is kept in memory only:
-//! an index on the disk would cost every write of such a value two more entries.
+//! For each partition, a time before which none of its stored values expires. It is kept only in
+//! memory: an index on the disk would add two entries to every write of an expiring value.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::dynamo::key::Partition;
 
-/// Cheap to clone; the clones share their moments.
+/// Cheap to clone; the clones share their times.
 #[derive(Debug, Clone)]
 pub struct NextExpiry(Arc<[AtomicU64]>);
 
@@ -26,7 +26,8 @@ impl NextExpiry {
         }
     }
 
-    /// Takes the moment out. The caller notes it again, or those of all values that the partition still has.
+    /// Removes and returns the time. The caller must note it again, or note the times of all values
+    /// that the partition still has.
     pub fn take(&self, partition: Partition) -> Option<u64> {
         let next = self.0.get(partition.index())?.swap(NEVER, Ordering::SeqCst);
         (next != NEVER).then_some(next)

@@ -11,14 +11,15 @@ use crate::dynamo::key::Key;
 use crate::dynamo::listing::{KeyCall, KeyReply};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::{Clock, Mint};
+use crate::dynamo::version::Mint;
+pub use crate::wire::peer::{MintReply, Minted};
 use crate::wire::trace::TraceId;
 
 /// The capacity of the mailboxes that requests pass: actix takes 0 for no limit. Admission bounds the
 /// requests already, and a full mailbox would park and wake each sender.
 pub const UNBOUNDED: usize = 0;
 
-/// Under which ring a request is made, and until when its answer is of use.
+/// The ring and the deadline of a replica request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaContext {
     /// The epoch of the sender's ring.
@@ -35,9 +36,9 @@ pub struct ReplicaContext {
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<ReadReply, Fault>")]
 pub struct ReplicaRead {
-    /// Which record.
+    /// The key.
     pub key: Key,
-    /// Under which ring.
+    /// The ring and the deadline.
     pub context: ReplicaContext,
 }
 
@@ -49,11 +50,11 @@ pub type ReadReply = Option<Bytes>;
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<(), Fault>")]
 pub struct ReplicaWrite {
-    /// Which record.
+    /// The key.
     pub key: Key,
     /// The encoded state.
     pub state: Bytes,
-    /// Under which ring.
+    /// The ring and the deadline.
     pub context: ReplicaContext,
 }
 
@@ -61,11 +62,11 @@ pub struct ReplicaWrite {
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<MintReply, Fault>")]
 pub struct ReplicaMint {
-    /// Which record.
+    /// The key.
     pub key: Key,
     /// The write.
     pub mint: Mint,
-    /// Under which ring.
+    /// The ring and the deadline.
     pub context: ReplicaContext,
     /// Gets the new state from the local store before the sync.
     pub ahead: Option<Recipient<MintedAhead>>,
@@ -75,34 +76,6 @@ pub struct ReplicaMint {
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct MintedAhead(pub Minted);
-
-/// What became of a write at its minter.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MintReply {
-    /// It is durable there.
-    Minted(Minted),
-    /// A create found a live value; the encoded state.
-    AlreadyExists(Bytes),
-    /// A delete found nothing; the encoded state.
-    NothingToDelete(Bytes),
-    /// The siblings would be too many, or too long together; the encoded state.
-    TooManySiblings(Bytes),
-    /// The request's id was used for something else.
-    RequestReused,
-}
-
-/// A write that its minter has decided.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Minted {
-    /// The record's new state, encoded, for the other owners.
-    pub state: Bytes,
-    /// The clock of the answer.
-    pub answer: Clock,
-    /// Live values in the new state.
-    pub siblings: usize,
-    /// The new value is the list of those before, as a read shows it.
-    pub wraps: bool,
-}
 
 /// Asks for the keys with a value of all partitions that the replica serves.
 #[derive(Debug, Clone, Message)]
@@ -115,7 +88,7 @@ pub struct ReplicaKeys {
 }
 
 impl ReplicaKeys {
-    /// A call that was made just now.
+    /// A call whose remaining time starts now.
     #[must_use]
     pub fn now(call: KeyCall) -> Self {
         let deadline = Instant::now() + Duration::from_millis(call.left_ms);
@@ -123,7 +96,7 @@ impl ReplicaKeys {
     }
 }
 
-/// The ways to a replica, local or remote.
+/// The addresses of a replica, local or remote.
 #[derive(Debug, Clone)]
 pub struct Replica {
     /// Reads.

@@ -51,16 +51,16 @@ pub struct InstallRing(pub Ring);
 /// Why the ring keeper refused a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeeperError {
-    /// It could not be made durable, so it was not done.
+    /// The change could not be stored, so it was not applied.
     #[error("the store did not take it")]
     NotStored,
-    /// There is no ring to speak of.
+    /// This node has no ring yet.
     #[error("this node has no ring")]
     NoRing,
     /// The node may have lost earlier promises.
     #[error("this node may have forgotten its promises, so it gives no vote yet")]
     NoVote,
-    /// The ring has moved on.
+    /// This node is at another epoch.
     #[error("this node is at epoch {current}")]
     OtherEpoch {
         /// The epoch in force.

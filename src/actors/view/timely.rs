@@ -14,7 +14,7 @@ const BELATED: Duration = Duration::from_millis(100);
 /// Extra time to read pending replies. It is well within the margin of P6.
 const GRACE: Duration = Duration::from_millis(150);
 
-/// Whether a timer that was due then has gone off much too late.
+/// Whether a timer with this deadline has fired much too late.
 pub(crate) fn is_belated(due: Instant) -> bool {
     Instant::now() >= due + BELATED
 }

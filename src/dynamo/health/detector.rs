@@ -5,22 +5,22 @@ use std::time::Duration;
 use super::pace::Pace;
 use super::{CALM, Call, DEAD_AFTER, LONGEST_CALM, Reachability, SILENT_AFTER, STUCK_AFTER};
 
-/// How long a node must have been well for its troubles to be forgotten.
-const FORGIVEN_AFTER: Duration = Duration::from_mins(1);
+/// How long a node must stay healthy before its recovery time is reset.
+const RESET_AFTER: Duration = Duration::from_mins(1);
 
 /// Judges one node.
 #[derive(Debug, Clone)]
 pub struct Detector {
     light: CallHistory,
     durable: CallHistory,
-    /// The last word was that no call can be made.
+    /// Whether the last outcome was a connection failure.
     failed: bool,
-    /// The last moment of trouble.
+    /// When it was last slow or unreachable.
     troubled: Option<Duration>,
-    /// For how long there must be none.
+    /// How long it must stay healthy to be preferred again.
     calm: Duration,
     condition: Reachability,
-    /// Since when it has been out of reach.
+    /// Since when it has been unreachable.
     lost: Option<Duration>,
 }
 
@@ -28,7 +28,7 @@ pub struct Detector {
 #[derive(Debug, Clone, Copy, Default)]
 struct CallHistory {
     out: usize,
-    /// Since when an answer has been waited for without any other coming in.
+    /// The start of the current wait without any answer.
     waiting: Option<Duration>,
     pace: Pace,
 }
@@ -48,25 +48,25 @@ impl Default for Detector {
 }
 
 impl Detector {
-    /// A call was made.
+    /// Records the start of a call.
     pub fn sent(&mut self, call: Call, now: Duration) {
-        let line = self.line(call);
-        line.out += 1;
-        line.waiting.get_or_insert(now);
+        let history = self.history(call);
+        history.out += 1;
+        history.waiting.get_or_insert(now);
         self.judge(now);
     }
 
     /// Records the end of a call. Its outcome is recorded separately.
     pub fn ended(&mut self, call: Call, now: Duration) {
-        let line = self.line(call);
-        line.out = line.out.saturating_sub(1);
+        let history = self.history(call);
+        history.out = history.out.saturating_sub(1);
         // A call that is abandoned early proves nothing. Otherwise the silence lasts until an
         // answer.
-        let brief = line
+        let brief = history
             .waiting
             .is_some_and(|t| now.saturating_sub(t) < SILENT_AFTER);
-        if line.out == 0 && brief {
-            line.waiting = None;
+        if history.out == 0 && brief {
+            history.waiting = None;
         }
         self.judge(now);
     }
@@ -74,14 +74,14 @@ impl Detector {
     /// Records an answer. It ends the silence of every kind of call.
     pub fn answered(&mut self, call: Call, now: Duration, took: Duration) {
         self.failed = false;
-        self.line(call).pace.note(now, took);
-        for line in [&mut self.light, &mut self.durable] {
-            line.waiting = line.waiting.filter(|_| line.out > 0).map(|_| now);
+        self.history(call).pace.note(now, took);
+        for history in [&mut self.light, &mut self.durable] {
+            history.waiting = history.waiting.filter(|_| history.out > 0).map(|_| now);
         }
         self.judge(now);
     }
 
-    /// No connection, or a broken one.
+    /// Records a failed or broken connection.
     pub fn failed(&mut self, now: Duration) {
         self.failed = true;
         self.judge(now);
@@ -89,18 +89,18 @@ impl Detector {
 
     /// Forgets the silence so far, because this node itself was stalled.
     pub fn excuse(&mut self, now: Duration) {
-        for line in [&mut self.light, &mut self.durable] {
-            line.waiting = line.waiting.map(|_| now);
+        for history in [&mut self.light, &mut self.durable] {
+            history.waiting = history.waiting.map(|_| now);
         }
     }
 
-    /// How the node does.
+    /// The node's current rating.
     #[must_use]
     pub fn condition(&self) -> Reachability {
         self.condition
     }
 
-    /// Since when the node has been out of reach, if it is.
+    /// Since when the node has been unreachable, if it is.
     #[must_use]
     pub fn lost_since(&self) -> Option<Duration> {
         self.lost
@@ -116,14 +116,15 @@ impl Detector {
     }
 
     /// Sets the typical latency of the other nodes.
-    pub fn compare(&mut self, call: Call, fellows: Option<Duration>) {
-        self.line(call).pace.compare(fellows);
+    pub fn compare(&mut self, call: Call, others: Option<Duration>) {
+        self.history(call).pace.compare(others);
     }
 
     /// Rates the node by its recent calls and its silence.
     pub fn judge(&mut self, now: Duration) {
-        let silence = |line: &CallHistory| {
-            line.waiting
+        let silence = |history: &CallHistory| {
+            history
+                .waiting
                 .map_or(Duration::ZERO, |t| now.saturating_sub(t))
         };
         let (light, durable) = (silence(&self.light), silence(&self.durable));
@@ -144,12 +145,12 @@ impl Detector {
         self.lost = is_lost.then(|| self.lost.unwrap_or(now));
     }
 
-    /// Trouble that comes back soon asks for a longer calm the next time.
+    /// Records a problem. If it recurs soon, the recovery time doubles.
     fn trouble(&mut self, now: Duration) {
         if self.condition == Reachability::Preferred {
             let well = self.troubled.map(|t| now.saturating_sub(t));
             self.calm = match well {
-                Some(well) if well < FORGIVEN_AFTER => LONGEST_CALM.min(self.calm * 2),
+                Some(well) if well < RESET_AFTER => LONGEST_CALM.min(self.calm * 2),
                 Some(_) | None => CALM,
             };
         }
@@ -161,7 +162,7 @@ impl Detector {
         since.is_some_and(|since| since < self.calm)
     }
 
-    fn line(&mut self, call: Call) -> &mut CallHistory {
+    fn history(&mut self, call: Call) -> &mut CallHistory {
         match call {
             Call::Light => &mut self.light,
             Call::Durable => &mut self.durable,

@@ -1,5 +1,5 @@
-//! When to ask one more replica, and how often that may happen: after the time in which nineteen
-//! of twenty replies have come, and for one read in twenty at most.
+//! Hedged reads: a read asks one more replica after the 95th percentile of reply times. At most one
+//! read in twenty does so.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ const WINDOW: usize = 128;
 const REFRESH: usize = 32;
 /// The budget that a hedge uses. Each read adds one.
 const COST: u32 = 20;
-/// Hedges that may be saved up for a bad moment.
-const SAVINGS: u32 = 16;
+/// The most hedges that the budget can hold.
+const MAX_SAVED: u32 = 16;
 /// The shortest delay. An earlier hedge would cost more than waiting.
-const SOONEST: Duration = Duration::from_millis(2);
+const MIN_DELAY: Duration = Duration::from_millis(2);
 /// The longest delay.
-const LATEST: Duration = Duration::from_millis(200);
+const MAX_DELAY: Duration = Duration::from_millis(200);
 
 /// Recent latencies, and the remaining budget for hedged reads.
 #[derive(Debug, Clone)]
@@ -32,26 +32,26 @@ impl Default for Hedge {
             replies: Vec::with_capacity(WINDOW),
             next: 0,
             fresh: 0,
-            delay: LATEST,
-            tokens: SAVINGS * COST,
+            delay: MAX_DELAY,
+            tokens: MAX_SAVED * COST,
         }
     }
 }
 
 impl Hedge {
-    /// A read begins.
+    /// Adds one read's share to the budget.
     pub fn earn(&mut self) {
-        self.tokens = (self.tokens + 1).min(SAVINGS * COST);
+        self.tokens = (self.tokens + 1).min(MAX_SAVED * COST);
     }
 
-    /// Whether a read may ask one replica more; if so, that is paid for.
+    /// Whether a read may ask an extra replica. If so, the budget is charged.
     pub fn spend(&mut self) -> bool {
         let rest = self.tokens.checked_sub(COST);
         self.tokens = rest.unwrap_or(self.tokens);
         rest.is_some()
     }
 
-    /// A remote replica replied.
+    /// Records the reply time of a remote replica.
     pub fn note(&mut self, took: Duration) {
         match self.replies.get_mut(self.next) {
             Some(oldest) => *oldest = took,
@@ -61,7 +61,7 @@ impl Hedge {
         self.fresh += 1;
         if self.fresh >= REFRESH {
             self.fresh = 0;
-            self.delay = self.percentile().clamp(SOONEST, LATEST);
+            self.delay = self.percentile().clamp(MIN_DELAY, MAX_DELAY);
         }
     }
 
@@ -71,14 +71,14 @@ impl Hedge {
         self.delay
     }
 
-    /// The time in which 95 of 100 of the remembered replies have come.
+    /// The 95th percentile of the recent reply times.
     fn percentile(&self) -> Duration {
         let mut sorted = self.replies.clone();
         let at = sorted.len() * 95 / 100;
         if at < sorted.len() {
             sorted.select_nth_unstable(at);
         }
-        sorted.get(at).copied().unwrap_or(LATEST)
+        sorted.get(at).copied().unwrap_or(MAX_DELAY)
     }
 }
 
@@ -91,17 +91,17 @@ mod tests {
     #[test]
     fn the_delay_is_the_95th_percentile_of_recent_replies_within_its_bounds() {
         let rows = [
-            ("nothing is known", 0, MILLI, 0, LATEST),
-            ("all are fast", 128, MILLI / 10, 0, SOONEST),
+            ("nothing is known", 0, MILLI, 0, MAX_DELAY),
+            ("all are fast", 128, MILLI / 10, 0, MIN_DELAY),
             ("all take 30 ms", 128, MILLI * 30, 0, MILLI * 30),
             ("four of a hundred are lost", 123, MILLI * 9, 5, MILLI * 9),
-            ("a tenth is lost", 115, MILLI * 9, 13, LATEST),
+            ("a tenth is lost", 115, MILLI * 9, 13, MAX_DELAY),
             (
                 "what is long ago is forgotten",
                 1000,
                 MILLI * 9,
                 128,
-                LATEST,
+                MAX_DELAY,
             ),
         ];
         for (row, usual, took, late, expected) in rows {
@@ -122,7 +122,7 @@ mod tests {
         }
         assert_eq!(
             hedged,
-            SAVINGS + (10_000 - 1) / COST,
+            MAX_SAVED + (10_000 - 1) / COST,
             "the first earns nothing"
         );
     }

@@ -20,7 +20,7 @@ pub const DEAD_AFTER: Duration = Duration::from_millis(800);
 pub const STUCK_AFTER: Duration = Duration::from_secs(1);
 /// A node is preferred again after this time without trouble. Repeated trouble doubles it.
 pub const CALM: Duration = Duration::from_secs(2);
-/// The longest calm that is asked for.
+/// The upper limit of that time.
 pub const LONGEST_CALM: Duration = Duration::from_secs(16);
 
 /// The rating of a node.

@@ -1,4 +1,4 @@
-//! The smoothed time of one node's answers to calls of one kind, against that of its fellows.
+//! The smoothed latency of one node for one kind of call, compared with that of the other nodes.
 
 use std::time::Duration;
 
@@ -15,15 +15,15 @@ pub(super) struct Pace {
     recent: Option<Duration>,
     /// Its own long-term latency, used when there are no other nodes to compare.
     usual: Option<Duration>,
-    fellows: Option<Duration>,
+    others: Option<Duration>,
     slow: bool,
     /// When the last answer came.
     noted: Duration,
 }
 
 impl Pace {
-    /// Notes how long an answer took. Bad news weighs a quarter, good news a half: it takes few
-    /// answers either way, and more than one good one to forget a bad one.
+    /// Records how long an answer took. A slower answer has the weight 1/4, a faster one 1/2. Few
+    /// answers change the average either way, but one fast answer does not cancel a slow one.
     pub(super) fn note(&mut self, now: Duration, took: Duration) {
         if self.is_stale(now) {
             self.recent = None;
@@ -47,8 +47,8 @@ impl Pace {
         self.recent
     }
 
-    pub(super) fn compare(&mut self, fellows: Option<Duration>) {
-        self.fellows = fellows;
+    pub(super) fn compare(&mut self, others: Option<Duration>) {
+        self.others = others;
         self.decide();
     }
 
@@ -62,7 +62,7 @@ impl Pace {
 
     /// A slow node counts as normal again at half the latency that made it slow.
     fn decide(&mut self) {
-        let (Some(recent), Some(normal)) = (self.recent, self.fellows.or(self.usual)) else {
+        let (Some(recent), Some(normal)) = (self.recent, self.others.or(self.usual)) else {
             return;
         };
         let bound = SLOW_FLOOR.max(normal * SLOW_TIMES);

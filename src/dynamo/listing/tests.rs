@@ -17,7 +17,7 @@ type Held = BTreeMap<NodeId, (u64, bool)>;
 /// A cluster at rest but for the partitions that move.
 struct Model {
     ring: Ring,
-    /// The partitions that the owners to be serve already.
+    /// The partitions that the incoming owners serve already.
     flipped: BTreeSet<Partition>,
     keys: BTreeMap<Bytes, Held>,
     /// Whether a key has a value, as every read shows; nothing if a write is under way.
@@ -103,7 +103,7 @@ impl Model {
         next | if row.owners.contains(node) { now } else { 0 }
     }
 
-    /// What a node says that looks at no more than so many records.
+    /// The reply of a node that scans at most this many records.
     fn told(&self, node: &NodeId, range: &KeyRange, limit: usize, looks: usize) -> KeyReply {
         let roles: Vec<u8> = Partition::all().map(|p| self.roles(node, p)).collect();
         let (mut reply, mut folded) = (KeyReply::default(), None);

@@ -14,12 +14,12 @@ use crate::dynamo::key::{Key, PARTITIONS, Partition};
 pub struct Mark {
     /// See [`record_digest`](super::record_digest); 0 for no record.
     pub digest: u64,
-    /// Whether there is more than a delete.
+    /// Whether the record has a live value.
     pub has_value: bool,
 }
 
 impl Mark {
-    /// Of a key without a record.
+    /// The mark of a key without a record.
     pub const NOTHING: Self = Self {
         digest: 0,
         has_value: false,
@@ -30,7 +30,7 @@ impl Mark {
 #[derive(Debug, Clone)]
 pub struct Tree {
     parts: Vec<Part>,
-    /// How many partitions are not whole.
+    /// How many partitions are not fully scanned.
     unbuilt: u16,
     /// Where the search for the next one resumes.
     next: u16,
@@ -79,8 +79,8 @@ impl Tree {
         }
     }
 
-    /// Takes the key's old mark out and puts its new one in. Does nothing for a key that the scan
-    /// has yet to meet.
+    /// Replaces the key's old mark by its new one. Does nothing for a key that the scan has not
+    /// reached.
     pub fn replace(&mut self, key: &Key, old: Mark, new: Mark) {
         if self.covers(key) {
             let part = self.part_mut(key.hash().partition());
@@ -92,7 +92,7 @@ impl Tree {
         }
     }
 
-    /// Which partition to scan on, and after which key; `None` when all are built.
+    /// The partition to scan next, and the key to resume after; `None` when all are built.
     pub fn next_to_build(&mut self) -> Option<(Partition, Option<Key>)> {
         if self.unbuilt == 0 {
             return None;

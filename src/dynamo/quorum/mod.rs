@@ -3,8 +3,8 @@
 mod read;
 mod write;
 
-pub use read::{ReadFollowUp, ReadQuorum, WriteBack};
-pub use write::{WriteFollowUp, WriteQuorum};
+pub use read::{ReadQuorum, WriteBack};
+pub use write::WriteQuorum;
 
 /// Why a replica operation failed. Only after [`Fault::Broken`] and [`Fault::TimedOut`] may it have
 /// been applied.
@@ -17,13 +17,13 @@ pub enum Fault {
     RingBehind,
     /// The replica does not own the partition in the set that was asked.
     NotOwner,
-    /// The replica is an owner to be and does not hold the partition yet.
+    /// The replica is an incoming owner and does not hold the partition yet.
     NotReady,
     /// The partition has flipped to its incoming owners: ask them.
     Flipped,
-    /// The replica, or the way to it, has more to do than its bounds allow.
+    /// The replica, or the connection to it, is at its limit.
     Overloaded,
-    /// The replica did nothing yet, because its answer to many operations had no room for this one.
+    /// The operation was not run, because the reply to its batch was full.
     Postponed,
     /// The replica's disk is full.
     StorageFull,
@@ -82,10 +82,10 @@ pub struct Shortfall {
     pub got: usize,
 }
 
-/// The replicas behind an answer.
+/// The replicas that contributed to an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Acks {
-    /// Owners; while the partition moves, those before.
+    /// Owners; during a move, the previous owners.
     pub home: usize,
     /// Incoming owners, during a move. A node in both sets counts in both. `None` if only the
     /// previous owners form the quorum, as in a read before the flip.

@@ -22,19 +22,19 @@ use crate::mutant::Mutant;
 pub struct ReadQuorum {
     /// The owners that are read.
     read: Count,
-    /// While these are incoming: the owners before, which vouch for the ring.
+    /// If the incoming owners are read: the previous owners, which confirm the ring.
     before: Option<Count>,
-    /// What those replied that are read.
+    /// The replies of the owners that are read.
     replies: Vec<(NodeId, State)>,
-    /// How many of the owners before vouch for the ring themselves.
-    vouch: usize,
+    /// How many previous owners have confirmed the ring themselves.
+    confirmed: usize,
     /// Replies of fallbacks.
     hinted: usize,
     faults: Vec<Fault>,
     merged: Option<State>,
 }
 
-/// Outcomes among some owners. What stands in for an owner counts as that owner.
+/// The outcomes in one owner set. A fallback counts as its owner.
 #[derive(Debug, Default)]
 struct Count {
     owners: Vec<NodeId>,
@@ -48,37 +48,23 @@ struct Count {
     wanted: usize,
 }
 
-/// The work that remains after all replies of a read.
-#[derive(Debug, PartialEq, Eq)]
-pub enum ReadFollowUp {
-    /// Every replica that answered holds the merged state.
-    Nothing,
-    /// These do not.
-    Repair {
-        /// Replicas to bring up to date.
-        stale: Vec<NodeId>,
-        /// The state they miss.
-        merged: State,
-    },
-}
-
 /// The write-back of a strict read. Enough owners must hold its result that every later strict read
 /// with the same quorum overlaps one of them.
 #[derive(Debug)]
 pub struct WriteBack {
-    /// Counts the owners that hold it, those that replied with it among them.
+    /// Counts the owners that hold the state, including those that replied with it.
     pub quorum: WriteQuorum,
     /// The owners, old and new, that are not known to hold it.
     pub missing: Vec<NodeId>,
     /// The state to write back.
     pub merged: State,
-    /// Whether that is to be seen to: where the replies differ. While the partition moves it is not
-    /// enough that they agree, for later reads may be of the other owners.
+    /// Whether the write-back is needed. It is if the replies differ. During a move, equal replies
+    /// are not enough, since later reads may ask the other owner set.
     pub is_owed: bool,
 }
 
 impl Count {
-    /// R of these; R is clamped to their number.
+    /// Needs R of these owners; R is clamped to their number.
     fn new(owners: &[NodeId], r: usize) -> Self {
         let needed = if Mutant::FirstReplyAnswersRead.is_chosen() {
             1
@@ -121,18 +107,19 @@ impl Count {
 }
 
 impl ReadQuorum {
-    /// R of the partition's owners in this set, and of its owners before if that set is incoming.
+    /// Needs R owners of this set. For the incoming set, it also needs R previous owners.
     #[must_use]
     pub fn new(placement: &Placement, set: OwnerSet, r: usize) -> Self {
-        let vouched = set == OwnerSet::Incoming && !Mutant::IncomingOwnersVouch.is_chosen();
+        let needs_confirmation =
+            set == OwnerSet::Incoming && !Mutant::IncomingOwnersVouch.is_chosen();
         Self {
             read: Count::new(placement.set(set).unwrap_or_default(), r),
-            before: vouched.then(|| Count::new(&placement.owners, r)),
+            before: needs_confirmation.then(|| Count::new(&placement.owners, r)),
             ..Self::default()
         }
     }
 
-    /// All that may be asked, each once.
+    /// All owners that may be asked, each once.
     #[must_use]
     pub fn owners(&self) -> Cow<'_, [NodeId]> {
         let read = &self.read;
@@ -149,8 +136,8 @@ impl ReadQuorum {
         self.read.has(owner)
     }
 
-    /// Lets a fallback be asked beside this owner.
-    pub fn stand_by(&mut self, owner: &NodeId) {
+    /// Registers a fallback that may answer for this owner.
+    pub fn add_fallback(&mut self, owner: &NodeId) {
         for count in self.counts_of(owner) {
             count.open += 1;
         }
@@ -182,11 +169,11 @@ impl ReadQuorum {
     /// Notes the one outcome of an owner.
     pub fn record(&mut self, node: &NodeId, outcome: Result<State, Fault>) -> Decision {
         let is_read = self.read.has(node);
-        let vouches = !is_read && matches!(outcome, Err(Fault::Flipped));
-        let counts = outcome.is_ok() || vouches;
+        let confirms = !is_read && matches!(outcome, Err(Fault::Flipped));
+        let counts = outcome.is_ok() || confirms;
         self.count(node, counts);
         let is_before = self.before.as_ref().is_some_and(|count| count.has(node));
-        self.vouch += usize::from(counts && is_before);
+        self.confirmed += usize::from(counts && is_before);
         match outcome {
             Ok(state) => {
                 self.merge(&state);
@@ -194,7 +181,7 @@ impl ReadQuorum {
                     self.replies.push((node.clone(), state));
                 }
             }
-            Err(_) if vouches => {}
+            Err(_) if confirms => {}
             Err(fault) => self.faults.push(fault),
         }
         self.decide()
@@ -250,7 +237,7 @@ impl ReadQuorum {
         }
     }
 
-    /// Makes do with fewer replies from now on; says whether more were needed.
+    /// Lowers the quorum to `least`, and returns whether it was higher.
     pub fn settle_for(&mut self, least: usize) -> bool {
         let counts = std::iter::once(&mut self.read).chain(&mut self.before);
         let mut were_needed = false;
@@ -266,14 +253,14 @@ impl ReadQuorum {
         self.merged.clone().unwrap_or_default()
     }
 
-    /// The replicas behind the answer so far. While the incoming owners are read, the owners before
-    /// the move count if they vouch for the ring.
+    /// The replicas that have answered so far. When the incoming owners are read, a previous owner
+    /// counts if it confirms the ring.
     #[must_use]
     pub fn acks(&self) -> Acks {
         let (read, hinted) = (self.replies.len(), self.hinted);
         let (home, incoming) = match self.before {
             None => (read, None),
-            Some(_) => (self.vouch, Some(read)),
+            Some(_) => (self.confirmed, Some(read)),
         };
         Acks {
             home,
@@ -293,14 +280,14 @@ impl ReadQuorum {
         self.replies.iter().any(|(_, state)| merged != Some(state))
     }
 
-    /// Brings the merged replies to W owners, and to as many that R later replies cannot miss them
-    /// all (the second phase of an atomic register's read: Attiya, Bar-Noy and Dolev, 1995). While
-    /// the partition moves, that holds for the incoming owners as well.
+    /// Plans the write-back to W owners, and to enough owners that R later replies cannot miss them
+    /// all. This is the second phase of an atomic register's read (Attiya, Bar-Noy and Dolev,
+    /// 1995). During a move, it applies to the incoming owners as well.
     #[must_use]
     pub fn write_back(&self, placement: &Placement, w: usize) -> WriteBack {
-        let meeting = (placement.owners.len() + 1).saturating_sub(self.read.needed);
+        let overlap = (placement.owners.len() + 1).saturating_sub(self.read.needed);
         let merged = self.merged();
-        let mut quorum = WriteQuorum::new(placement, w.max(meeting));
+        let mut quorum = WriteQuorum::new(placement, w.max(overlap));
         let holds = |id: &&NodeId| self.replies.iter().any(|(n, s)| n == *id && *s == merged);
         let (holders, missing): (Vec<_>, Vec<_>) = placement.writers().partition(holds);
         for id in holders {
@@ -316,19 +303,16 @@ impl ReadQuorum {
         }
     }
 
-    /// The remaining work after the last outcome.
+    /// The replicas to repair after the last outcome, and the merged state that they lack. `None` if
+    /// every replica that answered has it.
     #[must_use]
-    pub fn finish(self) -> ReadFollowUp {
+    pub fn finish(self) -> Option<(Vec<NodeId>, State)> {
         let merged = self.merged.unwrap_or_default();
         let behind = self
             .replies
             .into_iter()
             .filter(|(_, state)| *state != merged);
         let stale: Vec<NodeId> = behind.map(|(node, _)| node).collect();
-        if stale.is_empty() {
-            ReadFollowUp::Nothing
-        } else {
-            ReadFollowUp::Repair { stale, merged }
-        }
+        (!stale.is_empty()).then_some((stale, merged))
     }
 }

@@ -14,19 +14,10 @@ use crate::mutant::Mutant;
 #[derive(Debug)]
 pub struct WriteQuorum {
     sets: Vec<OwnerCount>,
-    /// One an owner, old or new, in the order of [`Placement::writers`].
+    /// One per owner, old or new, in the order of [`Placement::writers`].
     slots: Vec<Slot>,
-    /// Fallbacks that stand in no slot yet, the nearest first.
+    /// Unassigned fallbacks, the nearest first.
     spare: VecDeque<NodeId>,
-}
-
-/// The work that remains after all outcomes of a write.
-#[derive(Debug, PartialEq, Eq)]
-pub enum WriteFollowUp {
-    /// Every owner, or a fallback for it, has the write.
-    Nothing,
-    /// These owners lack the write, and no node has a hint for them.
-    Hint(Vec<NodeId>),
 }
 
 #[derive(Debug)]
@@ -45,9 +36,9 @@ struct Slot {
     is_current: bool,
     is_incoming: bool,
     home: Option<Outcome>,
-    /// The last fallback that was called up, and its outcome.
+    /// The last assigned fallback, and its outcome.
     fallback: Option<(NodeId, Option<Outcome>)>,
-    /// Whether the owner takes the write and counts for nothing.
+    /// Whether the owner receives the write without counting for the quorum.
     discounted: bool,
 }
 
@@ -71,14 +62,14 @@ impl Slot {
         self.is_filled() && !self.discounted
     }
 
-    /// Whether a fallback stands in it, or has been asked to.
+    /// Whether a fallback has acknowledged, or its outcome is pending.
     fn has_fallback(&self) -> bool {
         self.fallback
             .as_ref()
             .is_some_and(|(_, outcome)| outcome.is_none_or(|o| o.is_ok()))
     }
 
-    /// Whether nothing that is under way can fill it.
+    /// Whether no pending call can fill it.
     fn is_lost(&self) -> bool {
         matches!(self.home, Some(Err(_))) && !self.has_fallback()
     }
@@ -120,8 +111,8 @@ impl WriteQuorum {
         }
     }
 
-    /// Names the fallbacks that may be called up, the nearest first.
-    pub fn stand_by(&mut self, fallbacks: impl IntoIterator<Item = NodeId>) {
+    /// Registers the available fallbacks, the nearest first.
+    pub fn add_fallbacks(&mut self, fallbacks: impl IntoIterator<Item = NodeId>) {
         self.spare.extend(fallbacks);
     }
 
@@ -131,16 +122,16 @@ impl WriteQuorum {
         self.spare.len()
     }
 
-    /// The first owner whose slot is neither filled nor kept for by a fallback.
+    /// The first owner whose slot is not filled and has no fallback.
     #[must_use]
     pub fn vacancy(&self) -> Option<&NodeId> {
         let vacant = |slot: &&Slot| !slot.is_filled() && !slot.has_fallback();
         self.slots.iter().find(vacant).map(|slot| &slot.owner)
     }
 
-    /// Calls up the next fallback for an owner; it is then awaited. `None` when none is left, or
-    /// the slot has one.
-    pub fn call_up(&mut self, owner: &NodeId) -> Option<NodeId> {
+    /// Assigns the next fallback to an owner, and expects its outcome. `None` if none is left or
+    /// the slot needs none.
+    pub fn assign_fallback(&mut self, owner: &NodeId) -> Option<NodeId> {
         let slot = self.slots.iter_mut().find(|slot| slot.owner == *owner)?;
         if slot.is_filled() || slot.has_fallback() {
             return None;
@@ -160,7 +151,7 @@ impl WriteQuorum {
         self.decide()
     }
 
-    /// Notes the outcome of a fallback that was called up for an owner.
+    /// Records the outcome of a fallback that was assigned to an owner.
     pub fn record_hint(&mut self, owner: &NodeId, node: &NodeId, outcome: Outcome) -> Decision {
         let slots = self.slots.iter_mut().filter(|slot| slot.owner == *owner);
         for (fallback, known) in slots.filter_map(|slot| slot.fallback.as_mut()) {
@@ -207,9 +198,12 @@ impl WriteQuorum {
     /// these is better: an owner that returns may be read before it has got its hints, and then the
     /// owners that are read with it must have the write.
     #[must_use]
-    pub fn may_do_without_hints(&self, is_there: impl Fn(&NodeId) -> bool) -> bool {
+    pub fn may_do_without_hints(&self, is_reachable: impl Fn(&NodeId) -> bool) -> bool {
         let may_come = |slot: &Slot| {
-            !slot.discounted && slot.home.is_none() && !slot.has_fallback() && is_there(&slot.owner)
+            !slot.discounted
+                && slot.home.is_none()
+                && !slot.has_fallback()
+                && is_reachable(&slot.owner)
         };
         let mut is_hinted = false;
         for set in &self.sets {
@@ -223,7 +217,7 @@ impl WriteQuorum {
         is_hinted
     }
 
-    /// Whether the quorum can be met by the owners that are said to be reachable.
+    /// Whether the reachable owners can meet the quorum.
     #[must_use]
     pub fn foresee(&self, is_reachable: impl Fn(&NodeId) -> bool) -> Decision {
         for set in &self.sets {
@@ -256,7 +250,7 @@ impl WriteQuorum {
         outcomes.flatten().filter_map(Result::err)
     }
 
-    /// How far the set that lags most has got.
+    /// The count of the owner set that lacks the most acknowledgements.
     #[must_use]
     pub fn shortfall(&self) -> Shortfall {
         let of = |s: &OwnerCount| Shortfall {
@@ -271,16 +265,11 @@ impl WriteQuorum {
             .unwrap_or(Shortfall { needed: 1, got: 0 })
     }
 
-    /// The remaining work if no further outcome arrives.
+    /// The owners that lack the write, and for which no node has a hint.
     #[must_use]
-    pub fn finish(&self) -> WriteFollowUp {
+    pub fn missing(&self) -> Vec<NodeId> {
         let missing = self.slots.iter().filter(|slot| !slot.is_filled());
-        let missing: Vec<NodeId> = missing.map(|slot| slot.owner.clone()).collect();
-        if missing.is_empty() {
-            WriteFollowUp::Nothing
-        } else {
-            WriteFollowUp::Hint(missing)
-        }
+        missing.map(|slot| slot.owner.clone()).collect()
     }
 
     /// The nodes that could keep one more hint: the fallbacks left, then the owners that

@@ -1,8 +1,9 @@
 //! When a write may be sent to the other owners while its minter still syncs it.
 //!
-//! The write then takes the time of one sync instead of two. But a minter that crashes forgets a dot that
-//! others have, and must not use it again: it goes on under a new actor. Each actor stays in the record's
-//! clock for good. So a record with many actors is synced first, and keeps its actor after a crash.
+//! The write then takes the time of one sync instead of two. But a minter that crashes forgets a
+//! dot that others have, and must not use it again, so it continues under a new actor. Each actor
+//! stays in the record's clock permanently. So a record with many actors is synced first, and keeps
+//! its actor after a crash.
 
 use super::{Actor, State};
 use crate::mutant::Mutant;
@@ -18,8 +19,8 @@ impl State {
         self.context.vector().len() <= MOST_ACTORS_AHEAD
     }
 
-    /// The actor under which this stored record goes on, if any. Epochs below `since_crash` were opened before
-    /// the node's last crash. To be asked before the record changes in any way.
+    /// The actor that this stored record keeps, if any. Epochs below `since_crash` were opened
+    /// before the node's last crash. Call it before the record changes in any way.
     #[must_use]
     pub fn actor_after_crash(&self, minted: Option<Actor>, since_crash: u64) -> Option<Actor> {
         let is_whole = |actor: &Actor| actor.epoch >= since_crash || !self.may_go_ahead();

@@ -3,8 +3,8 @@
 use super::state::trim;
 use super::{Context, Reason, Remembered, RequestId, State};
 
-/// How many requests a clock names, lest it grow longer than a client may send.
-const MOST: usize = 16;
+/// The most requests that a clock names, so that it stays short enough for a client to send.
+const MAX_REQUESTS: usize = 16;
 
 /// A client's causal context for one key.
 ///
@@ -32,7 +32,7 @@ impl Clock {
         let mut clock = Self::from(state.context.clone());
         clock.name(named.filter(|r| match r.reason {
             Reason::Keyed | Reason::Late | Reason::Afar => held(r),
-            // It is there for the sake of owners, which hear of it from each other.
+            // Only owners need this entry, and they learn it from each other.
             Reason::Retried => false,
             Reason::Doubtful => true,
         }));
@@ -43,11 +43,11 @@ impl Clock {
     pub(super) fn name<'a>(&mut self, more: impl IntoIterator<Item = &'a Remembered>) {
         let named = &mut self.remembered;
         named.extend(more);
-        // The last reason of a write is the best to be remembered for.
+        // For each write, keep the reason that sorts last: it is the strongest.
         named.sort_unstable_by(|a, b| b.cmp(a));
         named.dedup_by_key(|r| r.dot);
         named.reverse();
-        while named.len() > MOST {
+        while named.len() > MAX_REQUESTS {
             let least = named.iter().position(|r| r.reason != Reason::Doubtful);
             named.remove(least.unwrap_or(0));
         }
@@ -55,8 +55,8 @@ impl Clock {
 
     /// Keeps only each actor's latest requests. Otherwise the clock of a client that never reads
     /// would grow with every write.
-    pub(super) fn forget_all_but_the_last(&mut self) {
-        trim(&mut self.remembered, Reason::most_handed_on, |_| {});
+    pub(super) fn keep_latest_requests(&mut self) {
+        trim(&mut self.remembered, Reason::max_in_answer, |_| {});
     }
 
     /// Whether it has seen an attempt of this request.

@@ -2,7 +2,7 @@
 
 use super::State;
 
-/// What must be there for a write to be done.
+/// The precondition of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Condition {
     /// Anything or nothing.

@@ -101,7 +101,7 @@ impl Context {
         }
     }
 
-    /// The part of the set that ends, for each actor, before its first of these dots.
+    /// The subset that holds, for each actor, only the writes before its first dot in `dots`.
     pub(super) fn before(&self, dots: &[Dot]) -> Self {
         let first = |actor: Actor| {
             let own = dots.iter().filter(|d| d.actor == actor);

@@ -1,5 +1,5 @@
-//! Values that last until a moment. From then on a reader is not shown them; their owners remove them
-//! later, when most of them agree that the time is over. Moments are milliseconds since 1970.
+//! Values with an expiry time, in milliseconds since 1970. Readers do not see an expired value. Its
+//! owners remove it later, when a majority of them agrees that it has expired.
 
 use std::borrow::Cow;
 
@@ -44,12 +44,12 @@ impl State {
         Context::from_parts(Vec::new(), over.map(|s| s.dot).collect())
     }
 
-    /// Every moment at which a value expires.
+    /// The expiry times of all values.
     pub fn ends(&self) -> impl Iterator<Item = u64> + '_ {
         self.siblings.iter().filter_map(|s| s.body.expires())
     }
 
-    /// Until when each of the [`live`](Self::live) values lasts; nothing if all of them stay.
+    /// The expiry time of each [`live`](Self::live) value; empty if none expires.
     #[must_use]
     pub fn expiries(&self) -> Vec<Option<u64>> {
         if self.siblings.iter().all(|s| s.body.expires().is_none()) {
@@ -61,8 +61,8 @@ impl State {
     }
 }
 
-/// Whether most of a value's owners say that its time is over. Of each the clock's lead over this
-/// node's, in milliseconds, if it is known.
+/// Whether a value has expired by the clocks of a majority of its owners. `leads` holds each
+/// owner's lead over this node's clock, in milliseconds, if known.
 #[must_use]
 pub fn most_say_over(expires: u64, now: u64, leads: &[Option<i64>]) -> bool {
     let is_over = |lead: &&i64| now.saturating_add_signed(**lead) >= expires;

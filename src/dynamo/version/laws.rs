@@ -454,7 +454,7 @@ fn the_four_known_ways_to_lose_a_write_lose_none() {
                 w.replicate(1, 2, 0)?;
                 w.replicate(2, 0, 0)?;
                 w.put(0, 0, &first)?;
-                // Whoever knows the forgotten writes does not know this one.
+                // A clock that covers the forgotten writes does not cover this one.
                 w.put(0, 0, &third).map(drop)
             },
         ),

@@ -1,4 +1,4 @@
-//! Writes of which a node that is away may have done the first attempt.
+//! Writes whose first attempt may have been applied by an unreachable node.
 //!
 //! The first attempt appears when that node returns, possibly many writes later. Remembering all
 //! requests would bloat busy keys, so the minter remembers those that were in flight when the node
@@ -7,18 +7,18 @@
 
 use super::{Mint, Reason, Remembered, State};
 
-/// When a request was decided here, as seen from the loss of another node.
+/// When a request was decided here, relative to the loss of another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Moment {
-    /// So shortly before the loss was noticed that it may have been after it.
+    /// Shortly before the loss was noticed, so possibly after the loss itself.
     JustBefore,
-    /// Afterwards.
+    /// After the loss was noticed.
     Since,
 }
 
 impl State {
-    /// Remembers a keyed write apart that has just been decided, if its client has seen nothing recent.
-    /// `is_recent` tells it of another request.
+    /// Marks a newly decided keyed write as late, if its client has seen no recent write.
+    /// `is_recent` returns whether another request is recent.
     pub fn remember_late(&mut self, mint: &Mint, is_recent: impl Fn(u128) -> bool) {
         if self.is_seen(mint, is_recent) {
             return;

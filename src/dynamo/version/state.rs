@@ -29,7 +29,7 @@ pub enum Body {
 }
 
 impl Body {
-    /// Of a value that may expire; a tombstone where there is none.
+    /// The body for a value and its expiry time; a tombstone if there is no value.
     #[must_use]
     pub fn of(value: Option<Bytes>, expires: Option<u64>) -> Self {
         match (value, expires) {
@@ -48,7 +48,7 @@ impl Body {
         }
     }
 
-    /// Until when the value lasts, if it does not stay.
+    /// The expiry time of the value, if it has one.
     #[must_use]
     pub fn expires(&self) -> Option<u64> {
         match self {
@@ -79,8 +79,8 @@ pub struct Sibling {
     pub request: RequestId,
 }
 
-/// Why a write is remembered. Each reason has room of its own, so that the many do not push out the
-/// few.
+/// Why a write is remembered. Each reason has its own limit, so that frequent reasons do not evict
+/// rare ones.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
 )]
@@ -93,7 +93,7 @@ pub enum Reason {
     Late,
     /// It was minted for another coordinator, which has probably got the reply.
     Afar,
-    /// As [`Self::Keyed`], and a node that is away may have done it, too.
+    /// Like [`Self::Keyed`], and an unreachable node may have applied it too.
     Retried,
     /// Its coordinator got no reply to a first attempt, so another owner has minted it too or still
     /// may.
@@ -117,8 +117,8 @@ impl Reason {
     pub const fn most(self) -> usize {
         match self {
             Self::Keyed | Self::Late | Self::Afar => 8,
-            // When a node is lost, all that are remembered as keyed or late may be; and when the next
-            // one is, eight more.
+            // A lost node can turn all keyed and late entries into retried ones, and the next lost
+            // node eight more.
             Self::Retried => 24,
             // Only writes in flight during a fault are doubtful.
             Self::Doubtful => 64,
@@ -127,7 +127,7 @@ impl Reason {
 
     /// The limit for requests that a write's answer copies from the client's clock.
     #[must_use]
-    pub(super) const fn most_handed_on(self) -> usize {
+    pub(super) const fn max_in_answer(self) -> usize {
         match self {
             Self::Keyed | Self::Late | Self::Afar | Self::Retried => 1,
             Self::Doubtful => 4,
@@ -141,7 +141,7 @@ impl Reason {
 pub struct Remembered {
     /// The write.
     pub dot: Dot,
-    /// What for.
+    /// Why it is remembered.
     pub reason: Reason,
     /// The request that made it.
     pub request: RequestId,
@@ -156,7 +156,7 @@ pub struct State {
     pub context: Context,
     /// The versions that no known write covers.
     pub siblings: Vec<Sibling>,
-    /// Of each actor the last [`Reason::most`] writes for each reason.
+    /// Each actor's last [`Reason::most`] writes for each reason.
     pub remembered: Vec<Remembered>,
 }
 
@@ -167,8 +167,8 @@ impl State {
         self.context.is_empty()
     }
 
-    /// The live values as a reader sees them, in the order of their dots: no tombstones, and the
-    /// attempts of one request once, and not at all when another of them was superseded.
+    /// The live values as a reader sees them, in the order of their dots. Tombstones are left out.
+    /// The attempts of one request appear once, or not at all if one of them was superseded.
     #[must_use]
     pub fn live(&self) -> Vec<(&Sibling, &Bytes)> {
         let mut seen: Vec<(&Sibling, &Bytes)> = Vec::with_capacity(self.siblings.len());
@@ -177,7 +177,7 @@ impl State {
                 && !seen
                     .iter()
                     .any(|(s, v)| s.request == sibling.request && *v == value)
-                && !self.is_belated(sibling)
+                && !self.is_obsolete_attempt(sibling)
             {
                 seen.push((sibling, value));
             }
@@ -190,10 +190,10 @@ impl State {
     pub fn is_live(&self) -> bool {
         self.siblings
             .iter()
-            .any(|s| s.body.value().is_some() && !self.is_belated(s))
+            .any(|s| s.body.value().is_some() && !self.is_obsolete_attempt(s))
     }
 
-    /// Names the values that a reader sees: other values have another tag.
+    /// Identifies the values that a reader sees. Other values have another tag.
     #[must_use]
     pub fn tag(&self) -> u64 {
         tag_of(self.live().iter().map(|(sibling, _)| sibling.request))
@@ -201,7 +201,7 @@ impl State {
 
     /// Whether another attempt of the same request was superseded before this one appeared. This
     /// one is then obsolete too.
-    pub(super) fn is_belated(&self, sibling: &Sibling) -> bool {
+    pub(super) fn is_obsolete_attempt(&self, sibling: &Sibling) -> bool {
         self.remembered
             .iter()
             .any(|r| r.request == sibling.request && r.dot != sibling.dot && !self.holds(r.dot))
@@ -241,7 +241,7 @@ impl State {
     pub fn remember_afar(&mut self, id: u128, is_unheard: impl Fn(u128) -> bool) {
         self.note(id, Reason::Afar);
         let mut unheard = Vec::new();
-        self.crowd_out(|r| {
+        trim(&mut self.remembered, Reason::most, |r| {
             if r.reason == Reason::Afar && is_unheard(r.request.id) {
                 unheard.push(doubtful(r));
             }
@@ -278,14 +278,9 @@ impl State {
         self.siblings.binary_search_by_key(&dot, |s| s.dot).is_ok()
     }
 
-    /// Keeps of each actor the last ones for each reason.
+    /// Keeps each actor's latest entries for each reason.
     pub(super) fn trim_remembered(&mut self) {
-        self.crowd_out(|_| {});
-    }
-
-    /// Trims the remembered requests, and reports each evicted one.
-    fn crowd_out(&mut self, gone: impl FnMut(&Remembered)) {
-        trim(&mut self.remembered, Reason::most, gone);
+        trim(&mut self.remembered, Reason::most, |_| {});
     }
 }
 

@@ -6,7 +6,7 @@ use super::{
 use crate::dynamo::node_id::Incarnation;
 use crate::mutant::Mutant;
 
-/// Which rule a write follows.
+/// The kind of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WriteKind {
@@ -21,7 +21,7 @@ pub enum WriteKind {
 /// A client's write on its way to the minter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mint {
-    /// Which rule it follows.
+    /// The kind of write.
     pub kind: WriteKind,
     /// Every write its client has seen: the clock it sent, or what a quorum read just saw.
     pub seen: Clock,
@@ -31,7 +31,7 @@ pub struct Mint {
     pub body: Body,
     /// The request that asks for it.
     pub request: RequestId,
-    /// Why the request is to outlive its value, if it is.
+    /// The reason to remember the request after its value is replaced, if any.
     pub remember: Option<Reason>,
     /// The result of the read before the write, if any. It is merged first, so that a stale minter
     /// decides as the quorum would.
@@ -51,7 +51,7 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// As many and as long as they like, before anything expires.
+    /// No limits, at a time when nothing has expired.
     pub const NONE: Self = Self {
         values: usize::MAX,
         bytes: usize::MAX,
@@ -59,7 +59,7 @@ impl Bounds {
     };
 }
 
-/// A write that is done, now or earlier.
+/// A write that was applied, now or by an earlier attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decided {
     /// The record's new state, to be persisted before it is sent, unless it [`State::may_go_ahead`].
@@ -85,10 +85,10 @@ pub enum Refused {
     RequestReused,
 }
 
-/// Applies a write to the minter's record. `minted` is the actor this node has for the record,
-/// if it has one; otherwise `open_epoch` is called for a fresh one, at most once. So it is when
-/// `mint.seen` knows writes of that actor that the record does not: they would swallow this one.
-/// A write that adds to a record beyond the bounds is refused; a merge is not.
+/// Applies a write to the minter's record. `minted` is this node's actor for the record, if it has
+/// one. Otherwise `open_epoch` is called, at most once, for a new one. A new actor is also needed
+/// when `mint.seen` knows writes of the old one that the record lacks, since they would cover this
+/// write. A write that grows a record beyond the bounds is refused; a merge is not.
 ///
 /// # Errors
 /// [`Refused`], and then nothing has changed.
@@ -124,8 +124,8 @@ pub fn decide(
         WriteKind::Create | WriteKind::Put | WriteKind::Delete => {}
     }
     let seen = &answer.seen;
-    // A tombstone says no more than its dot, which the context keeps; the new sibling stands in
-    // for it, so that tombstones never pile up.
+    // A tombstone holds no information beyond its dot, which the context keeps. The new sibling
+    // replaces it, so that tombstones never pile up.
     let survives = |s: &Sibling| s.body.value().is_some() && !seen.covers(s.dot);
     if mint.kind != WriteKind::Delete && exceeds(bounds, &state, survives, &mint.body) {
         return Err(Refused::TooManySiblings(state));
@@ -154,7 +154,7 @@ pub fn decide(
     }
     answer.seen.add(dot);
     answer.name(own_in_doubt(mint, dot).as_slice());
-    answer.forget_all_but_the_last();
+    answer.keep_latest_requests();
     Ok(Decided {
         state,
         minted: Some(actor),
@@ -176,8 +176,8 @@ fn exceeds(bounds: Bounds, state: &State, survives: impl Fn(&Sibling) -> bool, n
         || values >= live.len() && bytes > before && bytes > bounds.bytes
 }
 
-/// Whether an incoming context knows a write of this node's own that the node itself does not:
-/// the store has gone back in time, and its incarnation must not mint again.
+/// Whether an incoming context knows a write of this node that the node itself does not. The store
+/// was then rolled back, and its incarnation must not mint again.
 #[must_use]
 pub fn is_amnesia(
     me: Incarnation,
@@ -220,7 +220,7 @@ fn replay(
     let carried = mint.seen.remembered.iter();
     let carried: Vec<&Remembered> = carried.filter(|r| answer.seen.covers(r.dot)).collect();
     answer.name(carried);
-    answer.forget_all_but_the_last();
+    answer.keep_latest_requests();
     Ok(Decided {
         state,
         minted,
@@ -259,7 +259,11 @@ fn with_other_attempts(state: &State, clock: &Clock) -> Clock {
             .filter(|s| s.request == sibling.request);
         twins.for_each(|s| out.seen.add(s.dot));
     }
-    for sibling in state.siblings.iter().filter(|s| state.is_belated(s)) {
+    for sibling in state
+        .siblings
+        .iter()
+        .filter(|s| state.is_obsolete_attempt(s))
+    {
         out.seen.add(sibling.dot);
         out.name([&in_doubt(sibling)]);
     }

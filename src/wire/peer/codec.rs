@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::value::{Error as NameError, StrDeserializer};
 
-use super::{Action, Batch, BatchReply, Done, Op, PeerMessageError};
+use super::{Action, Batch, BatchReply, Done, MintReply, Minted, Op, PeerMessageError};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
@@ -189,18 +189,21 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
         Err(fault) => return map.value("verdict", fault),
         Ok(Done::Read(state)) => ("read", state.as_ref()),
         Ok(Done::Written) => ("written", None),
-        Ok(Done::Minted(state, ..)) => ("minted", Some(state)),
-        Ok(Done::AlreadyExists(state)) => ("already_exists", Some(state)),
-        Ok(Done::NothingToDelete(state)) => ("nothing_to_delete", Some(state)),
-        Ok(Done::TooManySiblings(state)) => ("too_many_siblings", Some(state)),
-        Ok(Done::RequestReused) => ("request_reused", None),
+        Ok(Done::Mint(MintReply::Minted(minted))) => ("minted", Some(&minted.state)),
+        Ok(Done::Mint(MintReply::AlreadyExists(state))) => ("already_exists", Some(state)),
+        Ok(Done::Mint(MintReply::NothingToDelete(state))) => ("nothing_to_delete", Some(state)),
+        Ok(Done::Mint(MintReply::TooManySiblings(state))) => ("too_many_siblings", Some(state)),
+        Ok(Done::Mint(MintReply::RequestReused)) => ("request_reused", None),
     };
     map.value("verdict", verdict);
     map.bytes("state", state);
-    if let Ok(Done::Minted(_, answer, siblings, wraps)) = result {
-        map.bytes("clock", Some(encode_clock(answer)));
-        map.number("siblings", (*siblings > 0).then_some(*siblings as u64));
-        map.flag("wraps", *wraps);
+    if let Ok(Done::Mint(MintReply::Minted(minted))) = result {
+        map.bytes("clock", Some(encode_clock(&minted.answer)));
+        map.number(
+            "siblings",
+            (minted.siblings > 0).then_some(minted.siblings as u64),
+        );
+        map.flag("wraps", minted.wraps);
     }
 }
 
@@ -222,11 +225,16 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
     Ok(Ok(match verdict.ok_or(Malformed)? {
         b"read" => Done::Read(state),
         b"written" => Done::Written,
-        b"minted" => Done::Minted(or_empty(state), clock, siblings, wraps),
-        b"already_exists" => Done::AlreadyExists(or_empty(state)),
-        b"nothing_to_delete" => Done::NothingToDelete(or_empty(state)),
-        b"too_many_siblings" => Done::TooManySiblings(or_empty(state)),
-        b"request_reused" => Done::RequestReused,
+        b"minted" => Done::Mint(MintReply::Minted(Minted {
+            state: or_empty(state),
+            answer: clock,
+            siblings,
+            wraps,
+        })),
+        b"already_exists" => Done::Mint(MintReply::AlreadyExists(or_empty(state))),
+        b"nothing_to_delete" => Done::Mint(MintReply::NothingToDelete(or_empty(state))),
+        b"too_many_siblings" => Done::Mint(MintReply::TooManySiblings(or_empty(state))),
+        b"request_reused" => Done::Mint(MintReply::RequestReused),
         fault => {
             let name = StrDeserializer::<NameError>::new(str::from_utf8(fault).unwrap_or(""));
             return Ok(Err(Fault::deserialize(name).or(Err(Malformed))?));

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Action, Done};
+use super::{Action, Done, MintReply, Minted};
 
 impl Action {
     /// About how many bytes it takes in a message.
@@ -26,11 +26,13 @@ impl Done {
     pub fn size(&self) -> usize {
         match self {
             Self::Read(state) => 64 + state.as_ref().map_or(0, Bytes::len),
-            Self::Written | Self::RequestReused => 64,
-            Self::Minted(state, ..)
-            | Self::AlreadyExists(state)
-            | Self::NothingToDelete(state)
-            | Self::TooManySiblings(state) => 256 + state.len(),
+            Self::Written | Self::Mint(MintReply::RequestReused) => 64,
+            Self::Mint(
+                MintReply::Minted(Minted { state, .. })
+                | MintReply::AlreadyExists(state)
+                | MintReply::NothingToDelete(state)
+                | MintReply::TooManySiblings(state),
+            ) => 256 + state.len(),
         }
     }
 }

@@ -103,12 +103,22 @@ fn replies_arrive_as_they_were_sent() {
         Ok(Done::Read(None)),
         Ok(Done::Read(Some(state.clone()))),
         Ok(Done::Written),
-        Ok(Done::Minted(state.clone(), context().into(), 2, true)),
-        Ok(Done::Minted(state.clone(), clock(), 2, false)),
-        Ok(Done::AlreadyExists(state.clone())),
-        Ok(Done::NothingToDelete(state.clone())),
-        Ok(Done::TooManySiblings(state)),
-        Ok(Done::RequestReused),
+        Ok(Done::Mint(MintReply::Minted(Minted {
+            state: state.clone(),
+            answer: context().into(),
+            siblings: 2,
+            wraps: true,
+        }))),
+        Ok(Done::Mint(MintReply::Minted(Minted {
+            state: state.clone(),
+            answer: clock(),
+            siblings: 2,
+            wraps: false,
+        }))),
+        Ok(Done::Mint(MintReply::AlreadyExists(state.clone()))),
+        Ok(Done::Mint(MintReply::NothingToDelete(state.clone()))),
+        Ok(Done::Mint(MintReply::TooManySiblings(state))),
+        Ok(Done::Mint(MintReply::RequestReused)),
         Err(Fault::StaleRing),
         Err(Fault::RingBehind),
         Err(Fault::NotOwner),
@@ -163,7 +173,7 @@ fn a_batch_names_the_requests_that_its_operations_are_part_of() {
     is_frozen(golden, &batch_of(ops));
 }
 
-/// A node that does not know of it remembers more; one that is not told remembers more.
+/// A node that does not know the field, or does not receive it, remembers more requests.
 #[test]
 fn a_batch_tells_which_replies_were_heard_and_which_mints_are_second_attempts() {
     let second = Mint {
@@ -184,11 +194,16 @@ fn the_format_of_replies_is_frozen_and_unknown_fields_are_skipped() {
     let results = vec![
         Ok(Done::Read(None)),
         Ok(Done::Written),
-        Ok(Done::Minted(state.clone(), Clock::default(), 2, true)),
-        Ok(Done::AlreadyExists(state.clone())),
-        Ok(Done::NothingToDelete(state.clone())),
-        Ok(Done::TooManySiblings(state)),
-        Ok(Done::RequestReused),
+        Ok(Done::Mint(MintReply::Minted(Minted {
+            state: state.clone(),
+            answer: Clock::default(),
+            siblings: 2,
+            wraps: true,
+        }))),
+        Ok(Done::Mint(MintReply::AlreadyExists(state.clone()))),
+        Ok(Done::Mint(MintReply::NothingToDelete(state.clone()))),
+        Ok(Done::Mint(MintReply::TooManySiblings(state))),
+        Ok(Done::Mint(MintReply::RequestReused)),
         Err(Fault::StaleRing),
     ];
     let fields: &[u8] = b"\xa5epoch\x0d\xa7results\x98\

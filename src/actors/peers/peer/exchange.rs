@@ -1,5 +1,5 @@
-//! One batch, or one list, there and back. When the two nodes are at different epochs, the one behind gets the
-//! ring; all of it within the time that the batch has.
+//! The round trip of one batch or list call. If the two nodes are at different epochs, the one
+//! behind gets the newer ring, within the deadline of the batch.
 
 use std::time::Duration;
 
@@ -18,11 +18,12 @@ use crate::dynamo::quorum::Fault;
 use crate::wire::peer::{Action, BATCH_PATH, Batch, BatchReply, Done, KEYS_PATH, STREAMS};
 use crate::wire::ring::{decode_ring, encode_ring};
 
-/// How long the exchange of a ring may take, beside an operation.
+/// The timeout for fetching or pushing a ring during an operation.
 const RING_TIME: Duration = Duration::from_secs(1);
 
 impl PeerParts {
-    /// Sends a batch, notes how that went, and gives one result an operation.
+    /// Sends a batch, reports the outcome to the failure detector, and returns one result per
+    /// operation.
     pub(super) async fn exchange(
         &self,
         id: &NodeId,
@@ -40,15 +41,12 @@ impl PeerParts {
         }
     }
 
-    /// Has a node list its keys.
+    /// Asks a node for its keys.
     pub(super) async fn keys(&self, id: &NodeId, asked: &ReplicaKeys) -> Result<KeyReply, Fault> {
         match self.keys_once(id, asked).await {
             Err(Fault::StaleRing) => {
                 // The coordinator retries under the newer ring.
-                if let Err(error) = self.fetch_ring(id, asked.deadline).await {
-                    debug!(self.log, "a newer ring was not fetched"; "quorate.peer" => %id,
-                        "error.message" => %error);
-                }
+                self.fetch_ring(id, asked.deadline).await;
                 Err(Fault::StaleRing)
             }
             Err(Fault::RingBehind) if self.push_ring(id, asked.deadline).await => {
@@ -75,23 +73,12 @@ impl PeerParts {
         let outcome = self.deliver(id, batch, deadline).await;
         match &outcome {
             Ok(_) => attempt.answered(),
-            // The failure detector keeps measuring the silence.
-            Err(PeerClientError::TimedOut) => drop(attempt),
-            Err(
-                PeerClientError::Unreachable
-                | PeerClientError::Broken
-                | PeerClientError::Refused { .. },
-            ) => {
-                attempt.failed();
-            }
+            Err(error) => error.report(attempt),
         }
         let reply = outcome?;
         // The results stay valid even if the exchange of rings fails.
-        if reply.epoch > batch.epoch
-            && let Err(error) = self.fetch_ring(id, deadline).await
-        {
-            debug!(self.log, "a newer ring was not fetched"; "quorate.peer" => %id,
-                "error.message" => %error);
+        if reply.epoch > batch.epoch {
+            self.fetch_ring(id, deadline).await;
         }
         let behind = |result: &Result<Done, Fault>| matches!(result, Err(Fault::RingBehind));
         if !reply.results.iter().any(behind) || !self.push_ring(id, deadline).await {
@@ -143,7 +130,14 @@ impl PeerParts {
         Ok(reply)
     }
 
-    async fn fetch_ring(&self, id: &NodeId, deadline: Instant) -> Result<(), PeerClientError> {
+    async fn fetch_ring(&self, id: &NodeId, deadline: Instant) {
+        if let Err(error) = self.try_fetch_ring(id, deadline).await {
+            debug!(self.log, "a newer ring was not fetched"; "quorate.peer" => %id,
+                "error.message" => %error);
+        }
+    }
+
+    async fn try_fetch_ring(&self, id: &NodeId, deadline: Instant) -> Result<(), PeerClientError> {
         let deadline = deadline.min(Instant::now() + RING_TIME);
         let answer = self
             .post(id, "/peer/v1/ring/get", Vec::new(), deadline)
@@ -160,7 +154,7 @@ impl PeerParts {
         }
     }
 
-    /// Whether the node has taken the ring in force here.
+    /// Sends the current ring to the node, and returns whether it was accepted.
     async fn push_ring(&self, id: &NodeId, deadline: Instant) -> bool {
         let ring = self.view.load().ring.clone();
         let Some(Ok(body)) = ring.map(|ring| encode_ring(&ring)) else {

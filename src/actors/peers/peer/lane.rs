@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::actors::view::deferred::Reply;
-use crate::actors::view::replica::{MintReply, Minted, ReadReply, ReplicaContext};
+use crate::actors::view::replica::{MintReply, ReadReply, ReplicaContext};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::limits::{
@@ -20,13 +20,13 @@ use crate::wire::peer::{Action, Batch, Done, Op};
 const STALLED_AFTER: Duration = Duration::from_millis(250);
 
 /// The timeout of a batch that holds only confirmations.
-const NEWS_TIME: Duration = Duration::from_secs(1);
+const CONFIRMATION_TIME: Duration = Duration::from_secs(1);
 
 /// The operations of one kind for one node.
 #[derive(Debug, Default)]
 pub(super) struct Lane {
     queue: VecDeque<Queued>,
-    /// In the queue.
+    /// The size of the queued operations.
     bytes: usize,
     flights: Vec<Flight>,
     next_number: u64,
@@ -43,7 +43,7 @@ pub(super) struct Queued {
     pub(super) reply: ReplyTo,
 }
 
-/// A batch that is out.
+/// A batch in flight.
 #[derive(Debug)]
 struct Flight {
     number: u64,
@@ -76,24 +76,24 @@ pub(super) enum ReplyTo {
 }
 
 impl Lane {
-    /// Takes an operation in, or refuses it when too much waits already.
+    /// Queues an operation, or refuses it if the queue is full.
     pub(super) fn push(&mut self, queued: Queued) {
         let bytes = self.bytes + queued.action.size();
         let fits = bytes <= MAX_PEER_QUEUE_BYTES || self.queue.is_empty();
         if !fits || self.queue.len() >= MAX_PEER_QUEUE {
-            queued.reply.give(Err(Fault::Overloaded));
+            queued.reply.answer(Err(Fault::Overloaded));
             return;
         }
         self.bytes = bytes;
         self.queue.push_back(queued);
     }
 
-    /// Whether some batch has been out for too long.
+    /// Whether a batch has been in flight for too long.
     pub(super) fn is_stalled(&self, now: Instant) -> bool {
         self.flights.iter().any(|flight| flight.is_stalled(now))
     }
 
-    /// Whether nothing waits and nothing is out.
+    /// Whether nothing is queued or in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.queue.is_empty() && self.flights.is_empty()
     }
@@ -104,8 +104,9 @@ impl Lane {
         self.queue.len() + out.filter(|waiting| waiting.reply.is_some()).count()
     }
 
-    /// The next batch, if one may be sent: operations of one epoch whose answer is still of use.
-    pub(super) fn depart(&mut self, now: Instant) -> Option<OutgoingBatch> {
+    /// The next batch, if one may be sent. It holds operations of one epoch whose deadlines have
+    /// not passed.
+    pub(super) fn next_batch(&mut self, now: Instant) -> Option<OutgoingBatch> {
         let stalled = self.flights.iter().all(|flight| flight.is_stalled(now));
         if !stalled || self.flights.len() >= MAX_PEER_FLIGHTS {
             return None;
@@ -135,20 +136,25 @@ impl Lane {
             let reply = Some(reply);
             waiting.push(AwaitedReply { context, reply });
         }
-        Some(self.take_off(epoch, (ops, waiting), now, deadline))
+        Some(self.start_batch(epoch, (ops, waiting), now, deadline))
     }
 
     /// Whether mint replies are to be confirmed, and no batch is about to leave.
-    pub(super) fn has_news(&self) -> bool {
+    pub(super) fn has_confirmations(&self) -> bool {
         !self.heard.is_empty() && self.is_idle()
     }
 
     /// A batch of confirmations only.
-    pub(super) fn depart_with_news(&mut self, epoch: u64, now: Instant) -> OutgoingBatch {
-        self.take_off(epoch, (Vec::new(), Vec::new()), now, now + NEWS_TIME)
+    pub(super) fn confirmation_batch(&mut self, epoch: u64, now: Instant) -> OutgoingBatch {
+        self.start_batch(
+            epoch,
+            (Vec::new(), Vec::new()),
+            now,
+            now + CONFIRMATION_TIME,
+        )
     }
 
-    fn take_off(
+    fn start_batch(
         &mut self,
         epoch: u64,
         (ops, waiting): (Vec<Op>, Vec<AwaitedReply>),
@@ -185,7 +191,7 @@ impl Lane {
                 bytes += next.action.size();
                 load.push(next);
             } else {
-                next.reply.give(Err(Fault::Overloaded));
+                next.reply.answer(Err(Fault::Overloaded));
             }
         }
         load
@@ -198,7 +204,12 @@ impl Lane {
     }
 
     /// Answers the operations of a finished batch, and queues the postponed ones again.
-    pub(super) fn land(&mut self, number: u64, batch: Batch, results: Vec<Result<Done, Fault>>) {
+    pub(super) fn finish_batch(
+        &mut self,
+        number: u64,
+        batch: Batch,
+        results: Vec<Result<Done, Fault>>,
+    ) {
         let Some(at) = self.flights.iter().position(|f| f.number == number) else {
             return;
         };
@@ -216,7 +227,7 @@ impl Lane {
                     context,
                     reply,
                 });
-            } else if reply.give(result)
+            } else if reply.answer(result)
                 && let Action::Mint(mint) = op.action
             {
                 self.heard.push(mint.request.id);
@@ -234,7 +245,7 @@ impl Lane {
             if waiting.context.deadline <= now
                 && let Some(reply) = waiting.reply.take()
             {
-                reply.give(Err(Fault::TimedOut));
+                reply.answer(Err(Fault::TimedOut));
             }
         }
         if self
@@ -245,7 +256,7 @@ impl Lane {
             for _ in 0..self.queue.len() {
                 let Some(queued) = self.pop() else { break };
                 if queued.context.deadline <= now {
-                    queued.reply.give(Err(Fault::Overloaded));
+                    queued.reply.answer(Err(Fault::Overloaded));
                 } else {
                     self.bytes += queued.action.size();
                     self.queue.push_back(queued);
@@ -261,10 +272,10 @@ impl Lane {
             .flat_map(|f| &mut f.waiting)
             .filter_map(|w| w.reply.take())
         {
-            reply.give(Err(Fault::TimedOut));
+            reply.answer(Err(Fault::TimedOut));
         }
         while let Some(queued) = self.pop() {
-            queued.reply.give(Err(Fault::Unreachable));
+            queued.reply.answer(Err(Fault::Unreachable));
         }
     }
 }
@@ -278,39 +289,21 @@ impl Flight {
 impl ReplyTo {
     /// A result of the wrong type counts as a fault. Returns whether the node's reply has reached the
     /// coordinator.
-    pub(super) fn give(self, outcome: Result<Done, Fault>) -> bool {
-        let spoke = outcome.is_ok();
-        let heard = match self {
-            Self::Read(reply) => reply
-                .deliver(match outcome {
-                    Ok(Done::Read(state)) => Ok(state),
-                    other => Err(other.err().unwrap_or(Fault::Broken)),
-                })
-                .is_ok(),
-            Self::Write(reply) => reply
-                .deliver(match outcome {
-                    Ok(Done::Written) => Ok(()),
-                    other => Err(other.err().unwrap_or(Fault::Broken)),
-                })
-                .is_ok(),
-            Self::Mint(reply) => reply.deliver(outcome.and_then(mint_reply)).is_ok(),
+    pub(super) fn answer(self, outcome: Result<Done, Fault>) -> bool {
+        let has_replied = outcome.is_ok();
+        let is_delivered = match (self, outcome) {
+            (Self::Read(reply), Ok(Done::Read(state))) => reply.deliver(Ok(state)).is_ok(),
+            (Self::Write(reply), Ok(Done::Written)) => reply.deliver(Ok(())).is_ok(),
+            (Self::Mint(reply), Ok(Done::Mint(minted))) => reply.deliver(Ok(minted)).is_ok(),
+            (reply, other) => {
+                let fault = other.err().unwrap_or(Fault::Broken);
+                match reply {
+                    Self::Read(reply) => reply.deliver(Err(fault)).is_ok(),
+                    Self::Write(reply) => reply.deliver(Err(fault)).is_ok(),
+                    Self::Mint(reply) => reply.deliver(Err(fault)).is_ok(),
+                }
+            }
         };
-        spoke && heard
-    }
-}
-
-fn mint_reply(done: Done) -> Result<MintReply, Fault> {
-    match done {
-        Done::Minted(state, answer, siblings, wraps) => Ok(MintReply::Minted(Minted {
-            state,
-            answer,
-            siblings,
-            wraps,
-        })),
-        Done::AlreadyExists(state) => Ok(MintReply::AlreadyExists(state)),
-        Done::NothingToDelete(state) => Ok(MintReply::NothingToDelete(state)),
-        Done::TooManySiblings(state) => Ok(MintReply::TooManySiblings(state)),
-        Done::RequestReused => Ok(MintReply::RequestReused),
-        Done::Read(_) | Done::Written => Err(Fault::Broken),
+        has_replied && is_delivered
     }
 }

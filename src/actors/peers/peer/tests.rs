@@ -18,7 +18,7 @@ use crate::dynamo::version::{Body, Clock, Mint, RequestId, State, WriteKind};
 use crate::limits::{MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE};
 use crate::testing::fake::{key, minted, state};
 use crate::testing::fake_node::{Call, FakeNode, PATIENCE, Wire, proof, ring_of};
-use crate::wire::peer::{Batch, BatchReply, Done};
+use crate::wire::peer::{Batch, BatchReply, Done, Minted};
 use crate::wire::ring::{decode_ring, encode_ring};
 use crate::wire::state::encode_state;
 
@@ -184,12 +184,12 @@ async fn each_operation_gets_its_own_result() {
     };
     let replies = vec![
         Err(Fault::StorageFull),
-        Ok(Done::Minted(
-            done.state.clone(),
-            done.answer.clone(),
-            1,
-            false,
-        )),
+        Ok(Done::Mint(MintReply::Minted(Minted {
+            state: done.state.clone(),
+            answer: done.answer.clone(),
+            siblings: 1,
+            wraps: false,
+        }))),
     ];
     call.answer(200, results(5, replies));
     assert_eq!(outcome(write).await, Err(Fault::StorageFull));
@@ -205,11 +205,14 @@ async fn the_next_batch_tells_which_mints_were_heard_of() {
     assert!(first.heard.is_empty());
     let write = bench.write("w", PATIENCE);
     crate::testing::fake::settle().await;
-    one.answer(200, results(5, vec![Ok(Done::RequestReused)]));
+    one.answer(
+        200,
+        results(5, vec![Ok(Done::Mint(MintReply::RequestReused))]),
+    );
     assert_eq!(outcome(mint).await, Ok(MintReply::RequestReused));
     let (second, two) = bench.batch().await;
     assert_eq!((second.ops.len(), second.heard), (1, vec![1]));
-    // Neither a fault nor an answer that nobody waits for is heard.
+    // Neither a fault nor a reply without a waiting coordinator is confirmed.
     let (failed, gone) = (bench.mint(), bench.mint());
     crate::testing::fake::settle().await;
     two.answer(200, results(5, vec![Ok(Done::Written)]));
@@ -221,7 +224,13 @@ async fn the_next_batch_tells_which_mints_were_heard_of() {
     crate::testing::fake::settle().await;
     three.answer(
         200,
-        results(5, vec![Err(Fault::TimedOut), Ok(Done::RequestReused)]),
+        results(
+            5,
+            vec![
+                Err(Fault::TimedOut),
+                Ok(Done::Mint(MintReply::RequestReused)),
+            ],
+        ),
     );
     assert_eq!(outcome(failed).await, Err(Fault::TimedOut));
     let (fourth, four) = bench.batch().await;
@@ -235,7 +244,10 @@ async fn what_was_heard_travels_alone_when_nothing_follows() {
     let mut bench = Bench::new().await;
     let mint = bench.mint();
     let (_, call) = bench.batch().await;
-    call.answer(200, results(5, vec![Ok(Done::RequestReused)]));
+    call.answer(
+        200,
+        results(5, vec![Ok(Done::Mint(MintReply::RequestReused))]),
+    );
     assert_eq!(outcome(mint).await, Ok(MintReply::RequestReused));
     let (batch, call) = bench.batch().await;
     assert_eq!((batch.ops.len(), batch.heard), (0, vec![1]));
@@ -326,14 +338,14 @@ async fn a_newer_ring_is_in_force_before_the_refusal_for_the_older_is_told() {
     assert_eq!(bench.node.view.load().epoch(), 6);
 }
 
-/// What was done is done, whatever becomes of the ring that the other node is ahead with.
+/// An acknowledgement stays valid even if the other node's newer ring cannot be fetched.
 #[actix::test]
 async fn an_acknowledgement_outlives_a_ring_that_could_not_be_fetched() {
     for status in [409, 503] {
         let mut bench = Bench::new().await;
         let (write, mint) = (bench.write("1", PATIENCE), bench.mint());
         let (_, call) = bench.batch().await;
-        let done = vec![Ok(Done::Written), Ok(Done::RequestReused)];
+        let done = vec![Ok(Done::Written), Ok(Done::Mint(MintReply::RequestReused))];
         call.answer(200, results(6, done));
         let call = bench.wire.call("/peer/v1/ring/get").await;
         call.answer(status, Vec::new());

@@ -1,21 +1,21 @@
-//! Fallbacks in a read: they answer with their hints in the place of owners that are away, unless
-//! the read is strict.
+//! Fallbacks in a read. Unless the read is strict, they answer with their hints for unreachable
+//! owners.
 
 use super::ReadCoordinator;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
 
-/// Which fallbacks a read has called.
+/// The fallbacks that a read has assigned to owners.
 #[derive(Debug)]
 pub(super) struct Fallbacks {
     is_strict: bool,
-    called: Vec<Called>,
+    assigned: Vec<AssignedFallback>,
 }
 
 /// A fallback, and the owner that it stands in for.
 #[derive(Debug)]
-struct Called {
+struct AssignedFallback {
     node: NodeId,
     owner: NodeId,
     number: MemberNumber,
@@ -25,53 +25,53 @@ impl Fallbacks {
     pub(super) fn new(is_strict: bool) -> Self {
         Self {
             is_strict,
-            called: Vec::new(),
+            assigned: Vec::new(),
         }
     }
 
     /// Resets the fallbacks after a change of ring or owner set.
     pub(super) fn forget(&mut self) {
-        self.called.clear();
+        self.assigned.clear();
     }
 
     /// The role of a fallback; `None` for an owner.
     pub(super) fn role(&self, node: &NodeId) -> Option<OwnerSet> {
-        let called = self.called(node);
-        called.map(|called| OwnerSet::Fallback(called.number))
+        let assigned = self.assigned(node);
+        assigned.map(|assigned| OwnerSet::Fallback(assigned.number))
     }
 
     /// The owner that a node answers for: itself, unless it is a fallback.
     pub(super) fn owner<'a>(&'a self, node: &'a NodeId) -> &'a NodeId {
-        self.called(node).map_or(node, |called| &called.owner)
+        self.assigned(node).map_or(node, |assigned| &assigned.owner)
     }
 
-    fn called(&self, node: &NodeId) -> Option<&Called> {
-        self.called.iter().find(|called| called.node == *node)
+    fn assigned(&self, node: &NodeId) -> Option<&AssignedFallback> {
+        self.assigned.iter().find(|assigned| assigned.node == *node)
     }
 }
 
 impl ReadCoordinator {
-    /// Puts a fallback for every owner that seems to be away in front of those owners.
-    pub(super) fn call_before_the_absent(&mut self, order: &mut Vec<NodeId>) {
+    /// Inserts a fallback for each unreachable owner, ahead of those owners.
+    pub(super) fn insert_fallbacks(&mut self, order: &mut Vec<NodeId>) {
         let first_absent = order.iter().position(|id| !self.router.reaches(id));
         let Some(first_absent) = first_absent else {
             return;
         };
         let absent = order.split_off(first_absent);
         for owner in &absent {
-            order.extend(self.call_for(owner));
+            order.extend(self.assign_first_fallback(owner));
         }
         order.extend(absent);
     }
 
-    /// Lets another fallback be asked, after all others, in the place of a node that failed.
-    pub(super) fn call_in_place_of(&mut self, failed: &NodeId, fault: Fault) {
+    /// Queues another fallback for a failed node. It is asked last.
+    pub(super) fn replace_failed(&mut self, failed: &NodeId, fault: Fault) {
         if self.reply.is_none() || fault.is_about_the_ring() {
             return;
         }
-        let fallback = match self.fallbacks.called(failed) {
-            Some(called) => self.call(called.owner.clone()),
-            None => self.call_for(failed),
+        let fallback = match self.fallbacks.assigned(failed) {
+            Some(assigned) => self.assign_fallback(assigned.owner.clone()),
+            None => self.assign_first_fallback(failed),
         };
         if let Some(fallback) = fallback {
             self.unasked.insert(0, fallback);
@@ -79,29 +79,29 @@ impl ReadCoordinator {
     }
 
     /// A fallback for an owner that has none.
-    fn call_for(&mut self, owner: &NodeId) -> Option<NodeId> {
-        let mut called = self.fallbacks.called.iter();
-        let has_one = called.any(|called| called.owner == *owner);
+    fn assign_first_fallback(&mut self, owner: &NodeId) -> Option<NodeId> {
+        let mut assigned = self.fallbacks.assigned.iter();
+        let has_one = assigned.any(|assigned| assigned.owner == *owner);
         if has_one {
             None
         } else {
-            self.call(owner.clone())
+            self.assign_fallback(owner.clone())
         }
     }
 
-    /// The next reachable fallback that this read has not called.
-    fn call(&mut self, owner: NodeId) -> Option<NodeId> {
+    /// Assigns the next reachable, unused fallback to an owner.
+    fn assign_fallback(&mut self, owner: NodeId) -> Option<NodeId> {
         if self.fallbacks.is_strict {
             return None;
         }
         let ring = self.view.ring.as_ref()?;
         let number = ring.number_of(&owner)?;
-        let is_new = |id: &NodeId| self.fallbacks.called(id).is_none();
+        let is_new = |id: &NodeId| self.fallbacks.assigned(id).is_none();
         let fallbacks = ring.fallbacks(self.key.hash().partition());
         let mut new = fallbacks.into_iter().filter(is_new);
         let node = new.find(|id| self.router.reaches(id))?;
-        self.quorum.stand_by(&owner);
-        self.fallbacks.called.push(Called {
+        self.quorum.add_fallback(&owner);
+        self.fallbacks.assigned.push(AssignedFallback {
             node: node.clone(),
             owner,
             number,

@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use tokio::time::pause;
 
 use super::*;
+use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::version::sync;
 use crate::testing::fake::{Answer, Stage, a_read, has_stopped, held, in_time, settle, state};
@@ -251,7 +252,7 @@ async fn a_partition_that_has_flipped_is_read_from_its_incoming_owners() {
     assert_eq!(read.context.set, OwnerSet::Current);
 }
 
-/// What an owner said under the older question is no word about the newer one.
+/// An owner's reply to the earlier round does not count for the later one.
 #[actix::test]
 async fn a_late_reply_of_the_old_owners_counts_for_nothing_among_the_incoming() {
     pause();

@@ -9,13 +9,13 @@ use crate::actors::view::replica::{MintReply, MintedAhead};
 use crate::dynamo::quorum::Fault;
 use crate::mutant::Mutant;
 
-/// How far this node's own store is with a write that may go ahead.
+/// The progress of a local mint that may be replicated before its sync.
 pub(super) enum OwnMint {
-    /// It has none, or has answered.
+    /// No local mint is pending.
     No,
     Deciding,
-    /// The write went ahead. Outcomes of other replicas wait here, so that a client with an answer finds the
-    /// write on this node.
+    /// The write was sent before the sync. Outcomes of other replicas wait here, so that a client
+    /// with an answer finds the write on this node.
     Syncing(Vec<ReplicaOutcome>),
 }
 
@@ -25,7 +25,7 @@ impl Handler<MintedAhead> for WriteCoordinator {
     type Result = ();
 
     fn handle(&mut self, MintedAhead(minted): MintedAhead, ctx: &mut Context<Self>) {
-        // The store's answer, or the end of its time, may have come first.
+        // The store's answer or its timeout may have come first.
         if !matches!(self.own_mint, OwnMint::Deciding) {
             return;
         }
@@ -39,8 +39,8 @@ impl Handler<MintedAhead> for WriteCoordinator {
 }
 
 impl WriteCoordinator {
-    /// The minter has answered a write that went ahead. Unless it holds that state, it is sent it like any
-    /// other owner.
+    /// Handles the minter's answer to a write that was sent before the sync. If the minter does not
+    /// hold that state, it receives it like any other owner.
     pub(super) fn synced(
         &mut self,
         minter: ReplicaTarget,

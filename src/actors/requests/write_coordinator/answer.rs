@@ -34,7 +34,7 @@ impl WriteCoordinator {
                 self.answer(Ok(answer));
             }
             (Decision::Failed(shortfall), _) if self.reply.is_some() => {
-                self.fail_short(shortfall, ctx);
+                self.fail_quorum(shortfall, ctx);
             }
             (Decision::Done | Decision::Wait | Decision::Failed(_), _) => {}
         }
@@ -44,8 +44,8 @@ impl WriteCoordinator {
     }
 
     fn awaits_owners(&self) -> bool {
-        let is_there = |owner: &NodeId| self.router.reaches(owner);
-        self.quorum.may_do_without_hints(is_there) && Instant::now() < self.owners_until
+        let is_reachable = |owner: &NodeId| self.router.reaches(owner);
+        self.quorum.may_do_without_hints(is_reachable) && Instant::now() < self.owners_until
     }
 
     fn warn_of_siblings(&self, siblings: usize) {
@@ -56,7 +56,7 @@ impl WriteCoordinator {
         }
     }
 
-    pub(super) fn fail_short(&mut self, shortfall: Shortfall, ctx: &mut Context<Self>) {
+    pub(super) fn fail_quorum(&mut self, shortfall: Shortfall, ctx: &mut Context<Self>) {
         let full = self
             .quorum
             .faults()
@@ -79,7 +79,7 @@ impl WriteCoordinator {
 
     /// If an earlier minter may have applied the write, a later refusal has an unknown outcome.
     pub(super) fn fail(&mut self, failure: Failure, ctx: &mut Context<Self>) {
-        let failure = if self.doubtful && failure.says_not_applied() {
+        let failure = if self.doubtful && failure.applied() == Applied::No {
             Failure::QuorumNotMet(self.quorum.shortfall(), Applied::Unknown)
         } else {
             failure

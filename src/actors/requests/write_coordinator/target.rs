@@ -9,11 +9,11 @@ use crate::dynamo::quorum::{Decision, Fault, WriteQuorum};
 use crate::dynamo::ring::{MemberNumber, OwnerSet, Ring};
 use crate::wire::trace::TraceId;
 
-/// A node in a slot.
+/// A node that is asked to fill an owner's slot in the quorum.
 #[derive(Debug, Clone)]
 pub(super) struct ReplicaTarget {
     pub(super) node: NodeId,
-    /// The owner it stands in for, and that one's number in the ring.
+    /// For a fallback: the owner that it replaces, and that owner's number in the ring.
     stands_for: Option<(NodeId, MemberNumber)>,
 }
 
@@ -32,7 +32,7 @@ impl ReplicaTarget {
         }
     }
 
-    /// Whose slot it is.
+    /// The owner of the slot.
     pub(super) fn owner(&self) -> &NodeId {
         self.stands_for
             .as_ref()
@@ -61,25 +61,26 @@ impl ReplicaTarget {
 }
 
 impl WriteCoordinator {
-    /// An owner that seems to be there, then a fallback, then an owner that seems not to be.
+    /// Picks a reachable owner, then a fallback, then an owner that seems unreachable.
     pub(super) fn next_minter(&mut self, ring: &Ring) -> Option<ReplicaTarget> {
         if let Some(owner) = self.untried.pop() {
             return Some(ReplicaTarget::home(owner));
         }
-        self.call_fallbacks(ring);
+        self.register_fallbacks(ring);
         let vacant = self.quorum.vacancy().cloned();
         let fallback = vacant.and_then(|owner| self.fallback_for(&owner, ring));
         fallback.or_else(|| self.last_resort.pop().map(ReplicaTarget::home))
     }
 
-    /// A node that keeps silent must leave a fallback, where there may be one, half of the time.
-    pub(super) fn deadline_of_one(&self, ring: &Ring) -> Instant {
+    /// The deadline of one replica write: half of the remaining time if a fallback may need the
+    /// rest.
+    pub(super) fn replica_deadline(&self, ring: &Ring) -> Instant {
         let owners = ring
             .placement(self.write.key.hash().partition())
             .writers()
             .count();
         let may_be = !self.write.options.strict && ring.members.len() > owners;
-        if may_be && (!self.stand_by || self.quorum.spare() > 0) {
+        if may_be && (!self.has_fallbacks || self.quorum.spare() > 0) {
             let now = Instant::now();
             now + self.deadline.saturating_duration_since(now) / 2
         } else {
@@ -88,19 +89,19 @@ impl WriteCoordinator {
     }
 
     /// Registers the reachable fallbacks with the quorum, once.
-    pub(super) fn call_fallbacks(&mut self, ring: &Ring) {
-        if self.stand_by || self.write.options.strict {
+    pub(super) fn register_fallbacks(&mut self, ring: &Ring) {
+        if self.has_fallbacks || self.write.options.strict {
             return;
         }
-        self.stand_by = true;
+        self.has_fallbacks = true;
         let mut fallbacks = ring.fallbacks(self.write.key.hash().partition());
         fallbacks.retain(|id| self.router.reaches(id));
-        self.quorum.stand_by(fallbacks);
+        self.quorum.add_fallbacks(fallbacks);
     }
 
     pub(super) fn fallback_for(&mut self, owner: &NodeId, ring: &Ring) -> Option<ReplicaTarget> {
         let number = ring.number_of(owner)?;
-        let node = self.quorum.call_up(owner)?;
+        let node = self.quorum.assign_fallback(owner)?;
         Some(ReplicaTarget::fallback(node, owner.clone(), number))
     }
 }

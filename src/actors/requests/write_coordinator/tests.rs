@@ -275,7 +275,7 @@ async fn a_late_refusal_of_the_older_ring_does_not_count_against_the_newer() {
     assert!(has_stopped(&coordinator).await);
 }
 
-/// Whoever took it under the older ring may let others read there that it has been overtaken by.
+/// A node that acknowledged under the older ring may be missed by reads under the newer one.
 #[actix::test]
 async fn p4_a_late_acknowledgement_of_the_older_ring_does_not_count_in_the_newer() {
     pause();

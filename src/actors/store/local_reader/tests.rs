@@ -120,10 +120,10 @@ async fn with_a_past(engine: &Arc<Counted>) -> FakeNode {
     node
 }
 
-/// Those that look only while somebody knows them.
+/// The actors that run only while their address is held.
 type Known = (Addr<Reaper>, Addr<AntiEntropy>, Addr<RetiredPartitions>);
 
-/// Starts whatever looks at the records from time to time; the lifecycle runs already.
+/// Starts the actors that scan the records periodically; the lifecycle runs already.
 fn start_all(node: &FakeNode, stage: &Stage) -> Known {
     HintKeeper::new(node.context(), stage.router.clone()).start();
     Heartbeat::new(node.context(), LogControl::nowhere(), KeyNames::Hashed).start();

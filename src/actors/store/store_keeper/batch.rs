@@ -1,5 +1,5 @@
-//! One group commit: operations in order over an overlay of the engine, so that those on one key
-//! see each other, and then one batch of changes.
+//! One group commit. Operations are applied in order to an overlay of the engine, so that those on
+//! one key see each other. The changes are then written as one batch.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use fnv::{FnvBuildHasher, FnvHashMap};
 use slog::error;
 use tokio::time::Instant;
 
+use super::digests::DigestUpdate;
 use super::store::{Destination, StagedRecord, Store, mark, presence};
-use super::upkeep::Redigest;
 use crate::actors::store::store_keeper::Recover;
 use crate::actors::view::replica::{
     MintReply, MintedAhead, ReplicaContext, ReplicaMint, ReplicaWrite,
@@ -30,7 +30,7 @@ use crate::wire::state::{decode_state, encode_state};
 /// An operation's reply, held until its batch is committed.
 pub(super) struct PendingReply<T> {
     result: Result<T, Fault>,
-    /// Whether it stands on something that only this batch makes durable.
+    /// Whether the result depends on a change that only this batch makes durable.
     depends: bool,
 }
 
@@ -38,16 +38,16 @@ pub(super) struct PendingReply<T> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Committed {
     All,
-    /// There was no space for the records; they are as they were.
+    /// There was no space for the records, so they are unchanged.
     OnlyMeta,
-    /// There was none for the metadata either.
+    /// There was no space for the metadata either.
     Nothing,
 }
 
 /// The record changes of a batch.
 struct RecordChanges {
     changes: Vec<Mutation>,
-    digests: Vec<Redigest>,
+    digests: Vec<DigestUpdate>,
     counts: Counts,
     /// When their values expire.
     ends: Vec<(Partition, u64)>,
@@ -61,7 +61,7 @@ pub(super) enum Stop {
     Engine(EngineError),
 }
 
-/// A batch in the making.
+/// A batch that is being built.
 pub(super) struct GroupCommit<'a> {
     pub(super) store: &'a mut Store,
     pub(super) view: Arc<View>,
@@ -126,11 +126,6 @@ impl<'a> GroupCommit<'a> {
         }
     }
 
-    /// A random number.
-    pub(super) fn random(&mut self) -> u64 {
-        (self.store.random)()
-    }
-
     pub(super) fn save_meta(&mut self, name: &'static str, value: Bytes) {
         self.meta.push(Mutation::Meta(name, value));
     }
@@ -143,26 +138,26 @@ impl<'a> GroupCommit<'a> {
         let admitted = self.admit(&write.key, &write.context, View::admit_write);
         self.on_entry(&write.key, admitted, |batch, entry| {
             CrashPoint::Received.pass();
-            entry.check_whole()?;
+            entry.check_undamaged()?;
             let incoming = decode_state(&write.state).map_err(|why| {
                 error!(batch.store.log, "a replica sent a state that cannot be read";
                     "error.message" => why.to_string());
                 Fault::Unreachable
             })?;
-            batch.store.heed_amnesia(entry, &incoming.context)?;
+            batch.store.renew_after_rollback(entry, &incoming.context)?;
             if incoming != entry.state {
                 let is_news =
                     |r: &&Remembered| incoming.holds(r.dot) && !entry.state.context.covers(r.dot);
                 for news in incoming.remembered.iter().filter(is_news) {
                     batch.store.heard.add(news.request.id, batch.now);
                 }
-                entry.become_state(sync(&entry.state, &incoming), entry.minted);
+                entry.set_state(sync(&entry.state, &incoming), entry.minted);
             }
             Ok(())
         })
     }
 
-    /// Puts what other owners hold in the place of a damaged record.
+    /// Replaces a damaged record by the state of the other owners.
     ///
     /// # Errors
     /// [`EngineError`] when the engine failed; then the batch must not be committed.
@@ -173,7 +168,7 @@ impl<'a> GroupCommit<'a> {
                 entry.recover(recover.state);
             } else {
                 // Repaired already, or read from the cache: it is written once more.
-                entry.become_state(sync(&entry.state, &recover.state), entry.minted);
+                entry.set_state(sync(&entry.state, &recover.state), entry.minted);
                 entry.changed = true;
             }
             Ok(())
@@ -218,10 +213,10 @@ impl<'a> GroupCommit<'a> {
         place: Destination,
     ) -> Result<PendingReply<()>, EngineError> {
         self.on_entry(&mint.key, Ok(place), |_, entry| {
-            entry.check_whole()?;
+            entry.check_undamaged()?;
             let mut state = entry.state.clone();
             state.remember(mint.mint.request.id, Reason::Doubtful);
-            entry.become_state(state, entry.minted);
+            entry.set_state(state, entry.minted);
             Ok(())
         })
     }
@@ -240,7 +235,7 @@ impl<'a> GroupCommit<'a> {
             let is_the_same = encode_state(&entry.state) == *acknowledged
                 || Mutant::HintDroppedUnacknowledged.is_chosen();
             if entry.state.is_empty() || is_the_same {
-                entry.vanish();
+                entry.remove();
             }
             Ok(())
         })
@@ -251,7 +246,7 @@ impl<'a> GroupCommit<'a> {
     /// # Errors
     /// [`EngineError`] when it is not known what was written.
     pub(super) fn commit(mut self) -> Result<Committed, EngineError> {
-        let went_ahead = !self.ahead.is_empty() && self.store.syncs_with_room();
+        let went_ahead = !self.ahead.is_empty() && self.store.syncs_with_free_space();
         for (coordinator, minted) in self.ahead.drain(..).filter(|_| went_ahead) {
             coordinator.do_send(minted);
             CrashPoint::SentAhead.pass();
@@ -308,7 +303,7 @@ impl<'a> GroupCommit<'a> {
             out.counts.shift(entry.was, is);
             let (record, state) = entry.encode().clone();
             let new = mark(&key, is, &state);
-            out.digests.push(Redigest::of(&key, &entry, new));
+            out.digests.push(DigestUpdate::of(&key, &entry, new));
             out.ends
                 .extend(entry.state.ends().map(|end| (partition, end)));
             out.changes.push(match is {
@@ -326,7 +321,7 @@ impl<'a> GroupCommit<'a> {
     fn hints(&mut self) -> Vec<Mutation> {
         let dirty = self.hints.drain().filter(|(_, entry)| entry.changed);
         let mut changes: Vec<Mutation> = dirty
-            .map(|((target, key), mut entry)| match entry.weight {
+            .map(|((target, key), mut entry)| match entry.hint_size {
                 None => Mutation::RemoveHint(target, key),
                 Some(_) => Mutation::PutHint(target, key, entry.encode().0.clone()),
             })
@@ -337,7 +332,7 @@ impl<'a> GroupCommit<'a> {
         changes
     }
 
-    /// Where the operation is to be done, if it may be.
+    /// Checks deadline and ring, and returns the operation's destination.
     pub(super) fn admit(
         &self,
         key: &Key,
@@ -379,15 +374,20 @@ impl<'a> GroupCommit<'a> {
     }
 
     /// Updates the size of a changed hint, and refuses growth beyond the limit.
-    fn weigh(&mut self, target: &NodeId, key: &Key, entry: &mut StagedRecord) -> Result<(), Fault> {
-        let was = entry.weight;
+    fn update_hint_size(
+        &mut self,
+        target: &NodeId,
+        key: &Key,
+        entry: &mut StagedRecord,
+    ) -> Result<(), Fault> {
+        let was = entry.hint_size;
         let is = (!entry.state.is_empty()).then(|| hint_bytes(key, &entry.encode().0));
         let others = self.tally.bytes().saturating_sub(was.unwrap_or(0));
         if is > was && others + is.unwrap_or(0) > self.store.hint_limit {
             return Err(Fault::HintsFull);
         }
         self.tally.shift(target, was, is);
-        entry.weight = is;
+        entry.hint_size = is;
         Ok(())
     }
 
@@ -413,7 +413,7 @@ impl<'a> GroupCommit<'a> {
             let before = entry.clone();
             done = operation(self, &mut entry);
             if entry.changed
-                && let Err(full) = self.weigh(target, key, &mut entry)
+                && let Err(full) = self.update_hint_size(target, key, &mut entry)
             {
                 entry = before;
                 done = Err(Stop::Refuse(full));

@@ -14,13 +14,14 @@ use crate::wire::state::decode_state;
 /// Records removed in one commit.
 const PAGE: usize = 256;
 
-/// Removes every record of a partition, durably. Only before the other owners give theirs.
+/// Removes every record of a partition, durably. Send it only before the partition is pulled from
+/// the other owners.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Result<(), Fault>")]
 pub struct Discard(pub Partition);
 
-/// Removes some records of a partition that this node does not own, durably; and none once it is an
-/// owner, or one to be that has begun to pull.
+/// Removes some records of a partition that this node does not own, durably. Refused once the node
+/// is an owner, or an incoming owner that has begun to pull.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Result<Removed, Fault>")]
 pub struct Clear(pub Partition);
@@ -36,7 +37,7 @@ pub struct Removed {
     pub is_empty: bool,
 }
 
-/// Removes all hints, durably. Only while none is taken.
+/// Removes all hints, durably. Send it only while the node accepts no hints.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Result<(), Fault>")]
 pub struct DiscardHints;
@@ -70,7 +71,7 @@ impl Store {
         Ok(())
     }
 
-    /// One commit of it.
+    /// Removes one page of a partition, in one commit.
     fn discard_some(&mut self, partition: Partition) -> Result<Removed, EngineError> {
         let page = self.engine.page(partition, None, PAGE)?;
         let mut removed = Removed {
@@ -107,7 +108,7 @@ impl Handler<Discard> for StoreKeeper {
     fn handle(&mut self, Discard(partition): Discard, ctx: &mut Context<Self>) -> Self::Result {
         self.finish_pending()?;
         let discarded = self.store.discard(partition);
-        self.arrange_upkeep(ctx);
+        self.schedule_digest_scan(ctx);
         self.discarded(discarded)
     }
 }
@@ -121,7 +122,7 @@ impl Handler<Clear> for StoreKeeper {
             return Err(Fault::NotReady);
         }
         let removed = self.store.discard_some(partition);
-        self.arrange_upkeep(ctx);
+        self.schedule_digest_scan(ctx);
         self.discarded(removed)
     }
 }

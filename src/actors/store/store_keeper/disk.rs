@@ -15,7 +15,7 @@ use crate::storage::{
 impl Store {
     /// Lets the engine react to free space. If it reopens, all derived state is reloaded, since an
     /// interrupted write may or may not be stored.
-    fn tend(&mut self) -> Result<(), IdentityError> {
+    fn resume(&mut self) -> Result<(), IdentityError> {
         self.outdated |= self.engine.tend()?;
         if !self.outdated {
             return Ok(());
@@ -47,7 +47,7 @@ impl StoreKeeper {
                 if !std::mem::replace(&mut self.store.outdated, true) {
                     warn!(self.store.log, "the disk became full during a write; the store is \
                         opened again"; "error.message" => %why);
-                    self.tend();
+                    self.resume();
                 }
                 Fault::Broken
             }
@@ -58,9 +58,9 @@ impl StoreKeeper {
         }
     }
 
-    /// Until the engine can go on, writes are refused and reads served.
-    fn tend(&mut self) {
-        match self.store.tend() {
+    /// Resumes the engine if possible. Until then, writes are refused and reads are served.
+    fn resume(&mut self) {
+        match self.store.resume() {
             Ok(())
             | Err(IdentityError::Engine(EngineError::Full | EngineError::Interrupted(_))) => {}
             Err(IdentityError::Engine(error)) => self.end_broken(&error),
@@ -68,7 +68,7 @@ impl StoreKeeper {
         }
     }
 
-    /// Gives the space of removed records back.
+    /// Reclaims the space of removed records.
     fn compact(&mut self) -> Result<(), EngineError> {
         let is_running = self.store.engine.compact()?;
         if !is_running && self.shrinkage.observe(self.store.counts) {
@@ -77,11 +77,11 @@ impl StoreKeeper {
         Ok(())
     }
 
-    pub(super) fn look_after_disk(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn check_disk(&mut self, ctx: &mut Context<Self>) {
         if self.ended.is_some() {
             return;
         }
-        self.tend();
+        self.resume();
         if self.ended.is_none()
             && !self.store.outdated
             && let Err(why) = self.compact()
@@ -89,20 +89,20 @@ impl StoreKeeper {
             // The old tables stay in use. The next disk check detects a stopped engine.
             warn!(self.store.log, "compaction failed"; "error.message" => %why);
         }
-        self.arrange_upkeep(ctx);
+        self.schedule_digest_scan(ctx);
         let mut disk = self.store.engine.disk();
         if let Some(disk) = &mut disk {
             // A disk may be full only while a table is written, between two checks.
             if std::mem::take(&mut self.store.refused) > 0 {
                 disk.space = Space::Full;
             }
-            self.tell_of_disk(*disk);
+            self.log_disk_change(*disk);
         }
         self.store.disk = disk;
     }
 
-    /// Once for each change.
-    fn tell_of_disk(
+    /// Logs each change of the disk's state once.
+    fn log_disk_change(
         &self,
         Disk {
             space,

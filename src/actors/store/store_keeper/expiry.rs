@@ -14,14 +14,14 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::{Body, Clock, Mint, ONLY_EXPIRED, RequestId, WriteKind};
 use crate::storage::EngineError;
 
-/// Removes the values of these records that have expired. Gives the records that it has changed with their
-/// encoded states, which are durable.
+/// Removes the expired values of these records. Returns the changed records with their encoded
+/// states, which are durable.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<Vec<(Key, Bytes)>, Fault>")]
 pub struct RemoveExpired {
     /// Each key, with the moment up to which its values are removed.
     pub due: Vec<(u64, Key)>,
-    /// Under which ring.
+    /// The ring and the deadline.
     pub context: ReplicaContext,
 }
 
@@ -34,7 +34,7 @@ impl GroupCommit<'_> {
     ) -> Result<PendingReply<Option<Bytes>>, EngineError> {
         let admitted = self.admit(key, context, View::admit_mint);
         self.on_entry(key, admitted, |batch, entry| {
-            entry.check_whole()?;
+            entry.check_undamaged()?;
             let over = entry.state.expired(expires);
             if over.is_empty() {
                 return Ok(None);
@@ -44,14 +44,14 @@ impl GroupCommit<'_> {
             } else {
                 0
             };
-            // A put of nothing: a delete would find that there is no value any more.
+            // A put of a tombstone, because a delete would be refused: no live value is left.
             let mint = Mint {
                 kind: WriteKind::Put,
                 seen: Clock::from(over),
                 exact: false,
                 body: Body::Tombstone,
                 request: RequestId {
-                    id: batch.random().into(),
+                    id: (batch.store.random)().into(),
                     fingerprint,
                 },
                 remember: None,

@@ -4,12 +4,13 @@ use actix::Message;
 use bytes::Bytes;
 use serde::Serialize;
 
-use crate::actors::view::replica::{MintReply, ReplicaContext, ReplicaMint, ReplicaWrite};
+use crate::actors::view::replica::{ReplicaContext, ReplicaMint, ReplicaWrite};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::ClusterId;
 use crate::dynamo::version::State;
+use crate::wire::peer::Done;
 
 /// One operation of a peer's batch.
 #[derive(Debug, Clone)]
@@ -20,18 +21,9 @@ pub enum StoreOp {
     Mint(ReplicaMint),
 }
 
-/// What became of one operation of a batch.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum StoreReply {
-    /// The state is merged and durable.
-    Written,
-    /// The durable result of a mint.
-    Minted(MintReply),
-}
-
 /// Asks for a whole batch to be applied in order; the replies come together, in the same order.
 #[derive(Debug, Default, Message)]
-#[rtype(result = "Vec<Result<StoreReply, Fault>>")]
+#[rtype(result = "Vec<Result<Done, Fault>>")]
 pub struct Apply {
     /// The operations.
     pub ops: Vec<StoreOp>,
@@ -39,26 +31,26 @@ pub struct Apply {
     pub heard: Vec<u128>,
 }
 
-/// Answered when no commit is under way: what began under an earlier ring is then to be read.
+/// Answered when no commit is running. Writes that began under an earlier ring are then readable.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Settle;
 
-/// Asks for a damaged record to be replaced by what enough other owners hold that every
-/// acknowledged write is in it; an empty state removes it.
+/// Replaces a damaged record. The state comes from enough other owners to hold every acknowledged
+/// write. An empty state removes the record.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), Fault>")]
 pub struct Recover {
-    /// Which record.
+    /// The key.
     pub key: Key,
-    /// What takes its place.
+    /// The replacement.
     pub state: State,
-    /// Under which ring.
+    /// The ring and the deadline.
     pub context: ReplicaContext,
 }
 
-/// Asks for metadata to be stored, by name, all of it in one write; it is on the disk when this is
-/// answered, whatever the durability.
+/// Stores named metadata in one write. It is synced before the answer, whatever the configured
+/// durability.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), Fault>")]
 pub struct SaveMeta(pub Vec<(&'static str, Bytes)>);
@@ -74,7 +66,7 @@ pub struct DropHints {
     pub acknowledged: Vec<(Key, Bytes)>,
 }
 
-/// Asks for the cluster this node has joined to be noted for good.
+/// Durably records the cluster that this node has joined.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), NoteClusterError>")]
 pub struct NoteCluster {
@@ -82,10 +74,10 @@ pub struct NoteCluster {
     pub cluster: ClusterId,
 }
 
-/// Why a cluster was not noted.
+/// Why a cluster was not recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NoteClusterError {
-    /// The store belongs to another one, and still does.
+    /// The store belongs to another cluster, and is unchanged.
     #[error("the store belongs to cluster {0}")]
     Other(ClusterId),
     /// There is no space for it; the ring names the cluster too.
@@ -96,22 +88,22 @@ pub enum NoteClusterError {
     Ended,
 }
 
-/// Asks for a new incarnation, because the store has gone back in time; its boot number rises to
-/// the one given. Done, durably, when this is answered.
+/// Starts a new incarnation after a rollback of the store, and raises the boot number. Both are
+/// durable before the answer.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Result<(), Fault>")]
 pub struct RenewIncarnation {
-    /// Above every start that others have seen.
+    /// Higher than any boot number that other nodes have seen.
     pub boot: u64,
 }
 
-/// Asks for the boot number to rise if records were written since it last did, so that a copy of the
-/// directory from before is known for one. Gives the number, which is durable.
+/// Raises the boot number if records were written since it last rose, so that an older copy of the
+/// directory can be detected. Returns the number, which is durable.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Result<u64, Fault>")]
 pub struct CountOn;
 
-/// Asks for everything to be finished and marked as whole, after which nothing more is taken.
+/// Commits all pending work and records a clean shutdown. Later operations are refused.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), Fault>")]
 pub struct CloseStore;
@@ -123,7 +115,6 @@ pub struct HintStatus {
     pub count: u64,
     /// Bytes of keys and records.
     pub bytes: u64,
-    /// For how long there have been hints for the node without a break, as far as this process
-    /// has seen it: no hint is older.
+    /// How long this process has held hints for the node without a break. No hint is older.
     pub oldest_seconds: u64,
 }

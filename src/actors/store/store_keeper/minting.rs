@@ -17,8 +17,8 @@ use crate::wire::state::encode_state;
 /// A coordinator confirms the reply to a mint long before this.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 
-/// A node that is gone is probed within a second and called lost within another one, or somewhat later
-/// by a busy node.
+/// A dead node is probed within a second and marked unreachable within another one. A busy node
+/// takes somewhat longer.
 const NOTICED_AFTER: Duration = Duration::from_secs(3);
 
 /// A write whose clock covers nothing as recent as this may be a retry after a timeout. A record
@@ -43,13 +43,13 @@ impl GroupCommit<'_> {
         mint: &Mint,
         remote: bool,
     ) -> Result<MintReply, Stop> {
-        entry.check_whole()?;
+        entry.check_undamaged()?;
         let merged = mint.merged.as_ref().map(|merged| &merged.context);
         for heard in merged.into_iter().chain([&mint.seen.seen]) {
-            self.store.heed_amnesia(entry, heard)?;
+            self.store.renew_after_rollback(entry, heard)?;
         }
         let (incarnation, now) = (self.store.identity.incarnation, self.now);
-        let epoch = self.store.lease_an_epoch()?;
+        let epoch = self.store.lease_epoch()?;
         let current = entry.minted.filter(|a| a.incarnation == incarnation);
         let wraps = wraps(&mint.body, &entry.state);
         let lease = &mut self.store.lease;
@@ -65,15 +65,15 @@ impl GroupCommit<'_> {
                         decided.state.remember_late(mint, |id| self.is_recent(id));
                         self.remember_retries(&mut decided.state, mint);
                     }
-                    let unheard = &mut self.store.unheard;
+                    let unconfirmed = &mut self.store.unconfirmed;
                     let is_overdue = |at| now.saturating_duration_since(at) >= OVERDUE_AFTER;
                     decided
                         .state
-                        .doubt(|id| unheard.of(id).is_some_and(is_overdue));
+                        .doubt(|id| unconfirmed.of(id).is_some_and(is_overdue));
                     if remote && mint.remember != Some(Reason::Doubtful) {
-                        unheard.add(mint.request.id, now);
-                        let is_unheard = |id| unheard.of(id).is_some();
-                        decided.state.remember_afar(mint.request.id, is_unheard);
+                        unconfirmed.add(mint.request.id, now);
+                        let is_unconfirmed = |id| unconfirmed.of(id).is_some();
+                        decided.state.remember_afar(mint.request.id, is_unconfirmed);
                     }
                     MintReply::Minted(minted(entry, decided, wraps))
                 }
@@ -85,7 +85,7 @@ impl GroupCommit<'_> {
         )
     }
 
-    /// Whether a keyed write was decided, or came here, a moment ago.
+    /// Whether a keyed write was minted or received here within [`LATE_AFTER`].
     fn is_recent(&self, id: u128) -> bool {
         let at = [&self.store.keyed, &self.store.heard].map(|times| times.of(id));
         let at = at.into_iter().flatten().max();
@@ -107,8 +107,8 @@ impl GroupCommit<'_> {
     }
 }
 
-/// Whether a value is the list of those that there are, as a read shows it: then its writer has sent a
-/// whole answer back. Nearly all lists differ from that within their first bytes.
+/// Whether a value equals the list of the current values, as a read shows it. Its writer has then
+/// sent a whole answer back. Nearly all other lists differ within their first bytes.
 fn wraps(body: &Body, state: &State) -> bool {
     const ENOUGH: usize = 4;
     let Some(list) = body.value().and_then(|value| value.strip_prefix(b"[")) else {
@@ -129,7 +129,7 @@ fn wraps(body: &Body, state: &State) -> bool {
 }
 
 fn minted(entry: &mut StagedRecord, decided: Decided, wraps: bool) -> Minted {
-    entry.become_state(decided.state, decided.minted);
+    entry.set_state(decided.state, decided.minted);
     Minted {
         state: entry.encode().1.clone(),
         answer: decided.answer,

@@ -4,16 +4,16 @@ use actix::{Context, Handler, Message};
 use bytes::Bytes;
 
 use super::StoreKeeper;
+use super::digests::DigestUpdate;
 use super::store::{Destination, Store};
-use super::upkeep::Redigest;
 use crate::dynamo::key::Key;
 use crate::dynamo::merkle::Mark;
 use crate::dynamo::quorum::Fault;
 use crate::storage::{EngineError, Mutation, Presence};
 use crate::wire::state::encode_state;
 
-/// Removes records whose encoded states are exactly these; gives how many of the keys have no
-/// record any more. Durable when answered.
+/// Removes the records that have exactly these encoded states, durably. Returns how many of the
+/// keys have no record afterwards.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<u64, Fault>")]
 pub struct Reap(pub Vec<(Key, Bytes)>);
@@ -29,7 +29,7 @@ impl Store {
             gone += u64::from(absent || exact);
             if exact {
                 counts.shift(Presence::Deleted, Presence::Absent);
-                digests.push(Redigest::of(&key, &held, Mark::NOTHING));
+                digests.push(DigestUpdate::of(&key, &held, Mark::NOTHING));
                 changes.push(Mutation::Remove(key.hash().partition(), key));
             }
         }

@@ -7,14 +7,14 @@ use std::collections::{HashMap, VecDeque};
 
 use tokio::time::Instant;
 
-/// How many of the last are known, in bytes about sixty times as much.
-const MOST: usize = 1 << 16;
+/// The most requests that are kept. Each takes about 60 bytes.
+const MAX_REQUESTS: usize = 1 << 16;
 
 /// Requests by their ids.
 #[derive(Debug, Default)]
 pub(super) struct RequestTimes {
     ids: HashMap<u128, Instant>,
-    /// In the order in which they came; some have been forgotten since.
+    /// The ids in order of arrival. Some may have been removed from `ids`.
     order: VecDeque<u128>,
 }
 
@@ -24,7 +24,7 @@ impl RequestTimes {
             self.order.push_back(id);
         }
         while let Some(oldest) = self.order.front()
-            && (self.order.len() > MOST || !self.ids.contains_key(oldest))
+            && (self.order.len() > MAX_REQUESTS || !self.ids.contains_key(oldest))
         {
             self.ids.remove(oldest);
             self.order.pop_front();
@@ -66,9 +66,12 @@ mod tests {
             8,
             "the front is cleared of what is forgotten"
         );
-        (10..).take(MOST).for_each(|id| times.add(id, now));
+        (10..).take(MAX_REQUESTS).for_each(|id| times.add(id, now));
         assert!(times.of(9).is_none() && times.of(10).is_some());
-        assert_eq!((times.ids.len(), times.order.len()), (MOST, MOST));
+        assert_eq!(
+            (times.ids.len(), times.order.len()),
+            (MAX_REQUESTS, MAX_REQUESTS)
+        );
     }
 
     #[test]

@@ -3,13 +3,14 @@
 use crate::storage::Counts;
 
 /// Fewer removals are left to the engine's own merges.
-const LEAST: u64 = 1000;
-/// A compaction rewrites all that is left, so at least this part of that must have gone.
-const PART: u64 = 8;
-/// It waits for this many observations without a removal …
+const MIN_REMOVED: u64 = 1000;
+/// A compaction rewrites all remaining data, so at least this fraction of it must have been
+/// removed.
+const MIN_FRACTION: u64 = 8;
+/// A compaction waits for this many observations without a removal.
 const QUIET: u32 = 3;
-/// … but not for more than these.
-const PATIENCE: u32 = 60;
+/// It waits for at most this many observations in total.
+const MAX_WAIT: u32 = 60;
 
 /// Follows the size of a store. A value counts twice as much as a tombstone.
 #[derive(Debug, Default)]
@@ -26,12 +27,12 @@ impl Shrinkage {
     pub(super) fn observe(&mut self, counts: Counts) -> bool {
         let size = 2 * counts.live + counts.deleted;
         self.peak = self.peak.max(size);
-        let is_worth_it = self.peak - size >= LEAST.max(size / PART);
+        let is_worth_it = self.peak - size >= MIN_REMOVED.max(size / MIN_FRACTION);
         self.waited = if is_worth_it { self.waited + 1 } else { 0 };
         let is_quiet = is_worth_it && size >= self.last;
         self.quiet = if is_quiet { self.quiet + 1 } else { 0 };
         self.last = size;
-        let is_due = self.quiet >= QUIET || self.waited >= PATIENCE;
+        let is_due = self.quiet >= QUIET || self.waited >= MAX_WAIT;
         if is_due {
             (self.peak, self.quiet, self.waited) = (size, 0, 0);
         }

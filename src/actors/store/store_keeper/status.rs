@@ -1,4 +1,4 @@
-//! How the store is, for operators.
+//! The status of the store, for operators.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use super::{COMMIT_OPERATIONS, HintStatus, StoreKeeper};
 use crate::metrics::histogram::Shown;
 use crate::storage::{Disk, Durability};
 
-/// Asks how the store is.
+/// Asks for the status of the store.
 #[derive(Debug, Message)]
 #[rtype(result = "StoreStatus")]
 pub struct GetStoreStatus;
 
-/// How the store is.
+/// The status of the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct StoreStatus {
     /// Operations and batches that wait for the next commit.
@@ -26,11 +26,11 @@ pub struct StoreStatus {
     pub operations: u64,
     /// Batches written since the start.
     pub commits: u64,
-    /// Of these and of the timed ones, how often the disk was waited for.
+    /// Syncs since the start, by commits and by the timer.
     pub syncs: u64,
     /// Keys with a value.
     pub keys: u64,
-    /// Keys of which only the delete is left.
+    /// Keys that have only a tombstone.
     pub tombstones: u64,
     /// The hints for each node.
     pub hints: BTreeMap<String, HintStatus>,
@@ -39,12 +39,12 @@ pub struct StoreStatus {
     /// How long batches took.
     #[serde(skip)]
     pub commit_times: Shown,
-    /// How long the disk was waited for.
+    /// How long syncs took.
     #[serde(skip)]
     pub sync_times: Shown,
     /// Bytes that the engine takes.
     pub bytes: u64,
-    /// The disk it is on, as it was within the last second; `None` in memory.
+    /// The state of its disk within the last second; `None` in memory.
     pub disk: Option<Disk>,
     /// How many damaged records were found since the start.
     pub damaged: u64,

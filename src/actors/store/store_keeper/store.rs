@@ -35,10 +35,10 @@ pub(super) struct Store {
     pub(super) hints: HintTally,
     /// Since when there have been hints for a node without a break.
     pub(super) hinted_since: BTreeMap<NodeId, Instant>,
-    /// What all hints may come to.
+    /// The size limit of all hints, in bytes.
     pub(super) hint_limit: u64,
     /// Mints for other nodes whose replies are not confirmed yet.
-    pub(super) unheard: RequestTimes,
+    pub(super) unconfirmed: RequestTimes,
     /// Mints whose requests have an `Idempotency-Key`.
     pub(super) keyed: RequestTimes,
     /// When such mints of other nodes arrived here.
@@ -53,11 +53,11 @@ pub(super) struct Store {
     pub(super) times: Times,
     /// Whether something acknowledged may not be on the disk.
     pub(super) unsynced: bool,
-    /// Whether the engine may hold something else than is known of it here. Then nothing is written.
+    /// Whether the engine may differ from the state derived here. Nothing is written then.
     pub(super) outdated: bool,
-    /// Commits refused for want of space since the disk was last checked.
+    /// Commits refused for lack of space since the last disk check.
     pub(super) refused: u64,
-    /// As it was found last.
+    /// The result of the last disk check.
     pub(super) disk: Option<Disk>,
 }
 
@@ -65,7 +65,7 @@ pub(super) struct Store {
 pub(super) struct Times {
     /// For a batch.
     pub(super) commits: Histogram,
-    /// For what waited for the disk.
+    /// For a sync, or a batch with one.
     pub(super) syncs: Histogram,
 }
 
@@ -92,21 +92,21 @@ pub(super) struct StagedRecord {
     /// Its presence before the batch.
     pub(super) was: Presence,
     /// Its size as a hint; `None` for a record or a missing hint.
-    pub(super) weight: Option<u64>,
+    pub(super) hint_size: Option<u64>,
     /// Whether the batch changes it.
     pub(super) changed: bool,
-    /// Whether the engine's record cannot be read; then nothing is done on it but to replace it.
+    /// Whether the engine's record is unreadable. It can then only be replaced.
     pub(super) damaged: bool,
     /// Whether it could not be read before the batch, so that its digest is not known.
     pub(super) was_damaged: bool,
     /// The encoded record and the encoded state in it, if an answer already needed them.
     pub(super) encoded: Option<(Bytes, Bytes)>,
-    /// What stood for it in the digests before the batch.
+    /// Its entry in the digests before the batch.
     pub(super) mark: Mark,
 }
 
 impl Store {
-    /// Commits changes of records, as durably as this run promises.
+    /// Commits changes of records with the configured durability.
     pub(super) fn commit(&mut self, changes: Vec<Mutation>) -> Result<(), EngineError> {
         match self.identity.durability {
             Durability::Always if !Mutant::NoSyncBeforeAck.is_chosen() => {
@@ -120,7 +120,7 @@ impl Store {
         }
     }
 
-    /// Commits changes that must be on the disk whatever this run promises.
+    /// Commits and syncs changes, whatever the configured durability.
     pub(super) fn commit_synced(&mut self, changes: Vec<Mutation>) -> Result<(), EngineError> {
         self.commit_to(changes, Sync::Disk)?;
         self.syncs += 1;
@@ -149,8 +149,8 @@ impl Store {
         }
     }
 
-    /// Whether the next commit waits for a disk that is sure to have room for it.
-    pub(super) fn syncs_with_room(&self) -> bool {
+    /// Whether the next commit is synced, and the disk surely has space for it.
+    pub(super) fn syncs_with_free_space(&self) -> bool {
         self.identity.durability == Durability::Always
             && !self.outdated
             && self
@@ -180,7 +180,7 @@ impl Store {
     }
 
     /// Begins a new incarnation if a context knows writes of this node that the node does not.
-    pub(super) fn heed_amnesia(
+    pub(super) fn renew_after_rollback(
         &mut self,
         entry: &StagedRecord,
         heard: &Context,
@@ -207,8 +207,8 @@ impl Store {
         Ok(())
     }
 
-    /// The next epoch, leased for good and not yet taken.
-    pub(super) fn lease_an_epoch(&mut self) -> Result<u64, EngineError> {
+    /// The next unused epoch, covered by a durable lease.
+    pub(super) fn lease_epoch(&mut self) -> Result<u64, EngineError> {
         if self.lease.is_used_up() {
             let (longer, change) = self.lease.renewed();
             if !Mutant::LeaseNotDurable.is_chosen() {
@@ -221,7 +221,7 @@ impl Store {
 
     /// Adopts and publishes the hint totals after a batch.
     pub(super) fn note_hints(&mut self, hints: HintTally, now: Instant) {
-        self.records.show_hints(&hints);
+        self.records.publish_hint_targets(&hints);
         let since = std::mem::take(&mut self.hinted_since);
         let begun = |id: &NodeId| since.get(id).copied().unwrap_or(now);
         self.hinted_since = hints
@@ -241,7 +241,7 @@ impl Store {
                     Err(EngineError::Damaged(_)) => Some(Bytes::new()),
                     other => other?,
                 };
-                entry.weight = stored.as_deref().map(|record| hint_bytes(key, record));
+                entry.hint_size = stored.as_deref().map(|record| hint_bytes(key, record));
                 let hint = stored.and_then(|record| self.records.readable_hint(key, record));
                 hint.map_or(Stored::Absent, Stored::Whole)
             }
@@ -276,9 +276,9 @@ impl Store {
 }
 
 impl StagedRecord {
-    /// Leaves nothing behind, damage neither.
-    pub(super) fn vanish(&mut self) {
-        self.become_state(State::default(), None);
+    /// Removes the record, even a damaged one.
+    pub(super) fn remove(&mut self) {
+        self.set_state(State::default(), None);
         self.changed = true;
     }
 
@@ -290,7 +290,7 @@ impl StagedRecord {
     }
 
     /// A damaged record is neither merged nor written to: its values and its context are unknown.
-    pub(super) fn check_whole(&self) -> Result<(), Fault> {
+    pub(super) fn check_undamaged(&self) -> Result<(), Fault> {
         if self.damaged {
             Err(Fault::Damaged)
         } else {
@@ -298,7 +298,7 @@ impl StagedRecord {
         }
     }
 
-    /// Puts what other owners hold in the place of a damaged record.
+    /// Replaces a damaged record by the state of the other owners.
     pub(super) fn recover(&mut self, state: State) {
         self.damaged = false;
         self.changed = true;
@@ -308,7 +308,7 @@ impl StagedRecord {
         self.encoded = None;
     }
 
-    pub(super) fn become_state(&mut self, state: State, minted: Option<Actor>) {
+    pub(super) fn set_state(&mut self, state: State, minted: Option<Actor>) {
         if state != self.state || minted != self.minted {
             self.state = state;
             self.minted = minted;
@@ -329,7 +329,7 @@ pub(super) fn presence(state: &State) -> Presence {
     }
 }
 
-/// What stands for a record in the digests.
+/// A record's entry in the digests.
 pub(super) fn mark(key: &Key, presence: Presence, state: &Bytes) -> Mark {
     match presence {
         Presence::Absent => Mark::NOTHING,

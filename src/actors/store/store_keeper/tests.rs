@@ -55,7 +55,7 @@ async fn a_mint_is_seen_by_the_next_mint_of_the_same_batch() {
     let counts: Vec<usize> = replies
         .into_iter()
         .map(|reply| match reply {
-            Ok(StoreReply::Minted(reply)) => minted(reply).siblings,
+            Ok(Done::Mint(reply)) => minted(reply).siblings,
             other => panic!("{other:?}"),
         })
         .collect();
@@ -90,7 +90,7 @@ async fn p3_a_mint_for_another_node_is_remembered_until_its_coordinator_has_hear
             ..apply(vec![StoreOp::Mint(mint)])
         };
         let reply = run.keeper.send(batch).await.unwrap().remove(0);
-        let Ok(StoreReply::Minted(reply)) = reply else {
+        let Ok(Done::Mint(reply)) = reply else {
             panic!("{reply:?}")
         };
         seen = minted(reply).answer;
@@ -198,7 +198,7 @@ async fn a_state_that_cannot_be_read_is_refused_alone() {
     let good = write("k", &written(7, 1, 1));
     let ops = [bad, good].map(StoreOp::Write).into();
     let replies = run.keeper.send(apply(ops)).await.unwrap();
-    assert_eq!(replies, [Err(Fault::Unreachable), Ok(StoreReply::Written)]);
+    assert_eq!(replies, [Err(Fault::Unreachable), Ok(Done::Written)]);
 }
 
 #[actix::test]
@@ -315,7 +315,7 @@ async fn a_full_disk_refuses_what_needs_space_and_nothing_else() {
     let full = || Err(Fault::StorageFull);
     assert_eq!(
         replies.unwrap(),
-        [Ok(StoreReply::Written), full(), full(), full()]
+        [Ok(Done::Written), full(), full(), full()]
     );
     assert_eq!(saved.unwrap(), Ok(()));
     assert_eq!(engine.meta("ring").unwrap(), Some("r".into()));

@@ -1,10 +1,10 @@
-//! What waits for a commit, and how its sender is answered afterwards.
+//! Operations that wait for a commit, and their answers after it.
 
 use bytes::Bytes;
 
 use super::batch::{Committed, GroupCommit, PendingReply};
 use super::store::Destination;
-use super::{DropHints, Recover, SaveMeta, StoreOp, StoreReply};
+use super::{DropHints, Recover, SaveMeta, StoreOp};
 use crate::actors::view::deferred::Reply;
 use crate::actors::view::replica::{MintReply, ReplicaMint, ReplicaWrite};
 use crate::crash_point::CrashPoint;
@@ -12,11 +12,12 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::Reason;
 use crate::storage::EngineError;
+use crate::wire::peer::Done;
 use crate::wire::state::size_hint;
 
-type Replies = Vec<Result<StoreReply, Fault>>;
+type Replies = Vec<Result<Done, Fault>>;
 
-/// Something to be done in the next commit.
+/// An operation for the next commit.
 pub(super) enum Work {
     Write(ReplicaWrite, Reply<Result<(), Fault>>),
     Mint(Box<ReplicaMint>, Reply<Result<MintReply, Fault>>),
@@ -32,16 +33,16 @@ pub(super) enum Work {
 /// Work that is decided and not yet answered.
 pub(super) enum DecidedWork {
     Write(PendingReply<()>, Reply<Result<(), Fault>>),
-    Mint(Box<Tried>, Reply<Result<MintReply, Fault>>),
-    Batch(Vec<PendingReply<StoreReply>>, Reply<Replies>),
+    Mint(Box<DecidedMint>, Reply<Result<MintReply, Fault>>),
+    Batch(Vec<PendingReply<Done>>, Reply<Replies>),
     Meta(Reply<Result<(), Fault>>),
     DropHints(Vec<PendingReply<()>>, Reply<Result<(), Fault>>),
     /// No reply is needed.
     Nothing,
 }
 
-/// A mint and what became of it, and where.
-pub(super) struct Tried {
+/// A mint, its destination and its result.
+pub(super) struct DecidedMint {
     mint: Box<ReplicaMint>,
     place: Destination,
     answer: PendingReply<MintReply>,
@@ -60,7 +61,7 @@ impl Work {
         }
     }
 
-    /// About how much of the engine's batch it makes.
+    /// Its approximate size in the engine's batch.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Write(write, _) => write.state.len(),
@@ -84,7 +85,7 @@ impl Work {
             Self::Mint(_, reply) if !reply.is_awaited() => DecidedWork::Nothing,
             Self::Mint(mint, reply) => {
                 let (place, answer) = (batch.place(&mint.context), batch.mint(&mint, false)?);
-                let tried = Tried {
+                let tried = DecidedMint {
                     mint,
                     place,
                     answer,
@@ -159,7 +160,7 @@ impl DecidedWork {
     }
 }
 
-impl Tried {
+impl DecidedMint {
     fn answer(self, committed: Committed, reply: Reply<Result<MintReply, Fault>>) -> Option<Work> {
         CrashPoint::MinterSynced.pass();
         match reply.deliver(self.answer.after(committed)) {
@@ -171,13 +172,10 @@ impl Tried {
     }
 }
 
-fn decide_op(
-    op: &StoreOp,
-    batch: &mut GroupCommit<'_>,
-) -> Result<PendingReply<StoreReply>, EngineError> {
+fn decide_op(op: &StoreOp, batch: &mut GroupCommit<'_>) -> Result<PendingReply<Done>, EngineError> {
     Ok(match op {
-        StoreOp::Write(write) => batch.write(write)?.map(|()| StoreReply::Written),
-        StoreOp::Mint(mint) => batch.mint(mint, true)?.map(StoreReply::Minted),
+        StoreOp::Write(write) => batch.write(write)?.map(|()| Done::Written),
+        StoreOp::Mint(mint) => batch.mint(mint, true)?.map(Done::Mint),
     })
 }
 

@@ -127,20 +127,17 @@ fn fallbacks_count_beside_owners_and_are_not_repaired() {
     let mut quorum = of_three(2);
     quorum.record(&id("a"), Ok(State::default()));
     quorum.record(&id("b"), Err(Fault::Unreachable));
-    quorum.stand_by(&id("b"));
+    quorum.add_fallback(&id("b"));
     let dead = Err(Fault::Unreachable);
     assert_eq!(quorum.record(&id("c"), dead), Decision::Wait);
     assert_eq!(quorum.record_hint(&id("b"), Ok(written(1))), Decision::Done);
     assert_eq!(quorum.acks(), acks(1, None, 1));
-    let expected = ReadFollowUp::Repair {
-        stale: vec![id("a")],
-        merged: written(1),
-    };
+    let expected = Some((vec![id("a")], written(1)));
     assert_eq!(quorum.finish(), expected);
 
     let mut quorum = of_three(2);
-    quorum.stand_by(&id("a"));
-    quorum.stand_by(&id("b"));
+    quorum.add_fallback(&id("a"));
+    quorum.add_fallback(&id("b"));
     for name in ["a", "b", "c"] {
         quorum.record(&id(name), Err(Fault::TimedOut));
     }
@@ -160,10 +157,7 @@ fn replies_are_merged_and_those_that_lack_something_are_repaired() {
     let both = sync(&written(1), &written(2));
     assert_eq!(quorum.record(&id("c"), Ok(both.clone())), Decision::Done);
     assert_eq!(quorum.merged(), both);
-    let expected = ReadFollowUp::Repair {
-        stale: vec![id("a"), id("b")],
-        merged: both,
-    };
+    let expected = Some((vec![id("a"), id("b")], both));
     assert_eq!(quorum.finish(), expected);
 }
 
@@ -175,7 +169,7 @@ fn incoming_owners_are_read_under_a_ring_that_a_quorum_of_the_owners_before_vouc
     let failed = |needed, got| Decision::Failed(Shortfall { needed, got });
     let rows = [
         ("abc", "abd", 2, "a+", Wait),
-        // Who is an owner before and after says both at once.
+        // A node in both owner sets counts in both.
         ("abc", "abd", 2, "a+ b+", Done),
         ("abc", "abd", 2, "a+ d+", Wait),
         ("abc", "abd", 2, "a+ d+ cf", Done),
@@ -185,7 +179,7 @@ fn incoming_owners_are_read_under_a_ring_that_a_quorum_of_the_owners_before_vouc
         ("abc", "abd", 2, "a+ d+ b-", Wait),
         ("abc", "abd", 2, "a+ d+ b- c-", failed(2, 1)),
         ("abc", "abd", 2, "a- b-", failed(2, 0)),
-        // Who is to be read says nothing by having flipped.
+        // An owner that is read does not count by reporting its flip.
         ("abc", "abd", 2, "af b+ d+", Wait),
         ("abc", "def", 2, "d+ e+", Wait),
         ("abc", "def", 2, "d+ e+ af bf", Done),
@@ -220,7 +214,7 @@ fn incoming_owners_are_read_under_a_ring_that_a_quorum_of_the_owners_before_vouc
                 (2, _) => drop(quorum.record(&owner, outcome)),
                 (_, Ok(_)) => drop(quorum.record_hint(&owner, outcome)),
                 (_, Err(_)) => {
-                    quorum.stand_by(&owner);
+                    quorum.add_fallback(&owner);
                     quorum.record(&owner, outcome);
                 }
             }
@@ -307,10 +301,7 @@ fn an_owner_of_before_that_has_not_flipped_adds_what_it_holds() {
     assert_eq!(quorum.merged(), sync(&written(1), &written(2)));
     assert!(quorum.write_back(&placement("abc", "abd"), 2).is_owed);
     assert_eq!(quorum.acks(), acks(2, Some(2), 0));
-    let expected = ReadFollowUp::Repair {
-        stale: ids("ad"),
-        merged: sync(&written(1), &written(2)),
-    };
+    let expected = Some((ids("ad"), sync(&written(1), &written(2))));
     assert_eq!(quorum.finish(), expected);
 }
 
@@ -320,7 +311,7 @@ fn an_owner_of_before_that_has_not_flipped_adds_what_it_holds() {
 fn p4_an_owner_and_who_stands_in_for_it_count_once() {
     let mut quorum = of_three(2);
     quorum.ask(&id("a"));
-    quorum.stand_by(&id("a"));
+    quorum.add_fallback(&id("a"));
     quorum.ask(&id("a"));
     assert_eq!(
         quorum.record(&id("a"), Ok(State::default())),
@@ -335,7 +326,7 @@ fn p4_an_owner_and_who_stands_in_for_it_count_once() {
     assert_eq!(quorum.merged(), written(1));
 
     let mut quorum = of_three(2);
-    quorum.stand_by(&id("a"));
+    quorum.add_fallback(&id("a"));
     quorum.record(&id("a"), Ok(State::default()));
     quorum.record_hint(&id("a"), Ok(State::default()));
     quorum.record(&id("b"), Err(Fault::Unreachable));
@@ -376,8 +367,8 @@ fn a_read_of_incoming_owners_names_both_sets() {
     }
 }
 
-/// P4. Whatever the next ring is (the move goes back, or ends), W acknowledged a write under it, and
-/// say so; whoever has not heard of it finds no quorum any more.
+/// P4. The move is cancelled or ends, and W owners acknowledge a write under the next ring. They
+/// report that ring, so a coordinator with the old one finds no quorum.
 #[test]
 fn p4_no_write_is_acknowledged_under_the_next_ring_that_a_read_under_this_one_could_miss() {
     let cases = [

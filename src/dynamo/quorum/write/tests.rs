@@ -69,7 +69,7 @@ fn follow(quorum: &mut WriteQuorum, script: &str) -> Decision {
         };
         match letters[..] {
             [owner, '>', expected] => {
-                let called = quorum.call_up(&id(owner));
+                let called = quorum.assign_fallback(&id(owner));
                 let expected = (expected != '.').then(|| id(expected));
                 assert_eq!(called, expected, "{word} of {script}");
             }
@@ -133,12 +133,12 @@ fn slots_are_filled_by_owners_or_by_fallbacks_and_never_twice_by_one_node() {
         // The owner itself counts for more than its fallback, and the slot only once.
         ("abc", "", 2, "d", "a- a>d ad+ a+", Wait, "1/0", "bc"),
         ("abc", "", 2, "de", "a- a>d a>. ad+ a>.", Wait, "0/1", "bc"),
-        // What one stood in for another has not done is no outcome of this slot.
+        // A fallback's outcome for another owner does not count for this slot.
         ("abc", "", 2, "de", "a- a>d ae+ bd+", Wait, "0/0", "abc"),
         // A slot in both sets counts in both.
         ("abc", "abd", 2, "e", "a- a>e ae+ b+", Done, "1+1/1", "cd"),
         ("abc", "abd", 2, "e", "c- c>e ce+ b+", Wait, "1+1/1", "ad"),
-        // An owner counts for its set, and who is in both in both.
+        // An owner counts for its set, and one in both sets for both.
         ("abc", "abd", 2, "", "a+ c+", Wait, "2+1/0", "bd"),
         ("abc", "abd", 2, "", "a+ d+", Wait, "1+2/0", "bc"),
         ("abc", "abd", 2, "", "a+ b+ d+", Done, "2+3/0", "c"),
@@ -147,15 +147,11 @@ fn slots_are_filled_by_owners_or_by_fallbacks_and_never_twice_by_one_node() {
     ];
     for (owners, incoming, w, spare, script, decision, acks, left) in rows {
         let mut quorum = quorum(owners, incoming, w);
-        quorum.stand_by(ids(spare));
+        quorum.add_fallbacks(ids(spare));
         let row = format!("{owners}/{incoming} W={w} {script}");
         assert_eq!(follow(&mut quorum, script), decision, "{row}");
         assert_eq!(told(quorum.acks()), acks, "{row}");
-        let left = match left {
-            "" => WriteFollowUp::Nothing,
-            names => WriteFollowUp::Hint(ids(names)),
-        };
-        assert_eq!(quorum.finish(), left, "{row}");
+        assert_eq!(quorum.missing(), ids(left), "{row}");
     }
 }
 
@@ -194,7 +190,7 @@ fn hints_make_up_only_for_what_owners_that_are_there_cannot() {
     ];
     for (owners, incoming, w, script, there, expected) in rows {
         let (mut quorum, there) = (quorum(owners, incoming, w), ids(there));
-        quorum.stand_by(ids("xy"));
+        quorum.add_fallbacks(ids("xy"));
         follow(&mut quorum, script);
         let may_do = quorum.may_do_without_hints(|id| there.contains(id));
         let row = format!("{owners}/{incoming} W={w} {script}, there: {there:?}");
@@ -205,7 +201,7 @@ fn hints_make_up_only_for_what_owners_that_are_there_cannot() {
 #[test]
 fn the_vacancies_are_taken_in_the_order_of_the_owners() {
     let mut quorum = quorum("abc", "", 2);
-    quorum.stand_by(ids("xyz"));
+    quorum.add_fallbacks(ids("xyz"));
     assert_eq!(quorum.vacancy(), Some(&id('a')));
     follow(&mut quorum, "a- a>x b+");
     assert_eq!(quorum.vacancy(), Some(&id('c')));
@@ -235,9 +231,9 @@ fn seed_defect_02_no_fault_counts_as_an_acknowledgement() {
     ];
     for fault in all {
         let mut quorum = quorum("abc", "", 2);
-        quorum.stand_by(ids("d"));
+        quorum.add_fallbacks(ids("d"));
         quorum.record(&id('a'), Err(fault));
-        assert_eq!(quorum.call_up(&id('a')), Some(id('d')));
+        assert_eq!(quorum.assign_fallback(&id('a')), Some(id('d')));
         quorum.record_hint(&id('a'), &id('d'), Err(fault));
         let second = quorum.record(&id('b'), Err(fault));
         assert_eq!(second, failed(2, 0), "{fault:?}");

@@ -142,8 +142,8 @@ fn an_unheard_mint_is_remembered_however_many_follow() {
     }
 }
 
-/// A node is lost that has just done a write, and whoever asked for it asks elsewhere. Hundreds of
-/// writes later the node is back.
+/// A node is lost just after it has applied a write, and the client retries elsewhere. The node
+/// returns hundreds of writes later.
 #[test]
 fn p3_what_a_lost_node_did_last_is_recognised_however_many_writes_follow_its_retry() {
     // The loss is noticed in time, or only when a few more writes have been decided.

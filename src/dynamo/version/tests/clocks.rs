@@ -136,7 +136,10 @@ impl World {
         let doubtful = mint.remember == Some(Reason::Doubtful);
         // What is dead already, and the write takes along.
         let state = &self.nodes[at].state;
-        let belated = state.siblings.iter().filter(|s| state.is_belated(s));
+        let belated = state
+            .siblings
+            .iter()
+            .filter(|s| state.is_obsolete_attempt(s));
         let seen = belated.fold(held.1, |all, s| all | 1 << s.request.id);
         let decided = self.nodes[at].write_beside(mint, Bounds::NONE).unwrap();
         let unheard = &mut self.unheard[at];
@@ -247,8 +250,8 @@ fn run(seed: u64, with_names: bool) -> Option<String> {
 fn two_attempts_are_one_write_to_whoever_hears_of_either() {
     let runs = seeds(20_000).count();
     let found: Vec<String> = seeds(20_000).filter_map(|seed| run(seed, true)).collect();
-    // Not named to a reader is what was superseded before, at an owner that could not know of doubt;
-    // naming that too would make every clock of a cluster several times as long.
+    // A reader's clock omits writes that were superseded earlier, at an owner that could not know
+    // of the doubt. Naming them too would make every clock several times as long.
     assert!(found.len() <= 2, "{} of {runs}: {found:#?}", found.len());
     let by_dots_alone = seeds(20_000).filter_map(|seed| run(seed, false)).count();
     assert!(by_dots_alone > runs / 2, "{by_dots_alone}");

@@ -16,7 +16,7 @@ impl Bench {
         self.until(true).await;
     }
 
-    /// Lets time go on until reviews have found the node out.
+    /// Waits until the reviews have detected the silent node.
     async fn until_unreachable(&self) {
         self.until(false).await;
     }

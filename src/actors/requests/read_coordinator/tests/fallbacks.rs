@@ -49,8 +49,9 @@ async fn p5_fallbacks_are_asked_before_owners_that_are_known_to_be_away() {
     stage.assert_quiet();
 }
 
-/// Not even the tenth, which asks all. A fallback is not asked either: what the owner that is away
-/// took before it went, others may yet be about to take, and the fallback has never seen.
+/// This includes the tenth read, which asks all owners. No fallback is asked either: the absent
+/// owner may hold a write that other owners are still to receive, and that the fallback has never
+/// seen.
 #[actix::test]
 async fn p5_neither_who_is_away_nor_a_fallback_is_asked_while_the_other_owners_are_enough() {
     pause();

@@ -7,7 +7,7 @@ use crate::dynamo::ring::MemberNumber;
 type AskedRead = (String, ReplicaRead, Answer<ReadReply>);
 type Asked<'a> = &'a [(&'a str, OwnerSet)];
 
-/// What is asked until everybody is silent.
+/// Collects the calls until no more arrive.
 async fn all_asked(stage: &mut Stage) -> Vec<AskedRead> {
     let mut asked = Vec::new();
     while let Ok(one) = tokio::time::timeout(Duration::from_micros(1), stage.read()).await {
@@ -16,7 +16,7 @@ async fn all_asked(stage: &mut Stage) -> Vec<AskedRead> {
     asked
 }
 
-/// Whom it was that was asked, and as which owners.
+/// The nodes that were asked, and their owner sets.
 fn roles(asked: &[AskedRead]) -> Vec<(&str, OwnerSet)> {
     let roles = asked.iter();
     roles
@@ -75,8 +75,8 @@ async fn owners_before_and_to_be_are_asked_together_and_those_that_are_both_once
     }
 }
 
-/// P4. The move went back after its flip, and a write was acknowledged by the owners before alone:
-/// the incoming owners, which have not heard of either, are no answer.
+/// P4. The move went back after its flip, and a write was acknowledged by the previous owners
+/// alone: the incoming owners, which have not heard of either, are no answer.
 #[actix::test]
 async fn p4_a_read_that_has_not_heard_of_a_cancel_is_told_by_the_owners_before() {
     pause();
@@ -150,7 +150,8 @@ async fn too_few_owners_before_are_no_quorum_in_strict_mode_and_are_stood_in_for
     }
 }
 
-/// What the owners before have missed, the one to be may have missed too: it pulls from some of them.
+/// The incoming owner may have missed the same writes as the previous owners, since it pulls from
+/// some of them.
 #[actix::test]
 async fn a_read_before_the_flip_repairs_the_owner_to_be_beside_those_that_were_behind() {
     pause();

@@ -77,7 +77,7 @@ async fn p4_a_strict_read_is_written_back_to_the_incoming_owners_too() {
     assert_eq!(outcome.await.unwrap().unwrap().state, state(&[7]));
 }
 
-/// Where it is shown before the flip, it must be there to be shown after it.
+/// A value that is shown before the flip must also be shown after it.
 #[actix::test]
 async fn p4_a_strict_read_in_a_move_asks_those_who_stay_and_else_writes_what_all_agree_on() {
     pause();

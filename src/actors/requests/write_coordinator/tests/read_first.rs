@@ -277,7 +277,7 @@ async fn an_idempotency_key_of_another_request_is_refused() {
     assert!(has_stopped(&coordinator).await);
 }
 
-/// What is shown to be merged is what a quorum has, and the acknowledgements say so.
+/// The values to merge come from a quorum, and the acknowledgements show that.
 #[actix::test]
 async fn one_sibling_too_many_is_told_with_what_a_quorum_has_to_merge() {
     pause();

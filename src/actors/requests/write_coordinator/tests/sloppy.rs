@@ -97,7 +97,7 @@ async fn an_owner_that_fails_is_replaced_by_one_fallback_after_the_other_and_the
     let answer = outcome.await.unwrap().unwrap();
     assert_eq!(answer.acks, at_rest(home, hinted));
     assert!(has_stopped(&coordinator).await);
-    // Who coordinated keeps the hint, and if it cannot, the other owner that has the write.
+    // The coordinator holds the hint. If it cannot, the other owner that has the write does.
     let (hint, from_a) = write_at(&mut stage, "a", standing_for(1)).await;
     assert_eq!(hint.state, sent.state);
     from_a.send(Err(Fault::HintsFull)).unwrap();
@@ -126,8 +126,8 @@ async fn with_no_owner_reachable_fallbacks_mint_and_count() {
     write_at(&mut stage, "a", standing_for(3)).await;
 }
 
-/// P6: fallbacks are asked after the owners that seem to be there, before those that do not; what
-/// may have happened at one of them is not forgotten.
+/// P6: fallbacks are asked after reachable owners and before unreachable ones. A possibly applied
+/// attempt at any of them is not forgotten.
 #[actix::test]
 async fn p6_a_mint_that_a_fallback_may_have_done_makes_the_outcome_unknown() {
     for (last, applied) in [

@@ -37,7 +37,7 @@ async fn concurrent_writes_share_one_sync_and_none_is_answered_before_it() {
     let mut first = Box::pin(send(0));
     assert!(first.as_mut().now_or_never().is_none());
     assert_eq!(commits.recv().await, Some(1));
-    // Whoever gives a partition away waits for this before it reads.
+    // A transfer source waits for this before it reads.
     let mut settled = Box::pin(keeper.send(Settle));
     assert!(settled.as_mut().now_or_never().is_none());
     let mut rest: Vec<_> = (1..=40).map(|i| Box::pin(send(i))).collect();
@@ -150,7 +150,8 @@ async fn a_broken_engine_ends_the_node_and_nothing_is_acknowledged() {
     assert_eq!(engine.counted().0, 1, "nothing is tried again");
 }
 
-/// P13. What met the full disk may be there; everything that is known of the store follows it.
+/// P13. The write that hit the full disk may be stored; all state derived from the store must match
+/// it.
 #[actix::test]
 async fn p13_a_disk_that_fills_up_during_a_write_ends_nothing_and_the_store_knows_what_it_holds() {
     for durability in [Durability::Always, Durability::Interval] {

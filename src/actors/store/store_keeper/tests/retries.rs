@@ -47,8 +47,8 @@ async fn p3_a_write_that_a_lost_owner_may_have_done_is_remembered_however_many_f
     );
 }
 
-/// P3. An owner falls silent after it has decided a write, and whoever waited for it asks here and goes
-/// on at once. It is back before anybody misses it.
+/// P3. An owner falls silent after it has decided a write. Its client retries here and continues at
+/// once. The owner returns before its loss is noticed.
 #[actix::test]
 async fn p3_a_write_that_comes_late_is_remembered_however_many_follow_at_once() {
     tokio::time::pause();

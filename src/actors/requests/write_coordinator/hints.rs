@@ -13,14 +13,14 @@ use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
 use crate::actors::view::replica::ReplicaWrite;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::quorum::{Fault, WriteFollowUp};
+use crate::dynamo::quorum::Fault;
 
 /// How long one node may take to store a hint.
 const HINT_TIME: Duration = Duration::from_secs(4);
 
-/// A write that some owner went without.
+/// A write that at least one owner has missed.
 #[derive(Clone)]
-struct Left {
+struct MissedWrite {
     router: ReplicaRouter,
     key: Key,
     state: Bytes,
@@ -28,12 +28,13 @@ struct Left {
 }
 
 impl WriteCoordinator {
-    /// Nothing is left behind by a write that was not applied.
-    pub(super) fn leave_hints(&mut self) {
-        let (Some(done), WriteFollowUp::Hint(owners)) = (&self.minted, self.quorum.finish()) else {
+    /// Stores the hints. A write that was not minted leaves none.
+    pub(super) fn store_hints(&mut self) {
+        let owners = self.quorum.missing();
+        let Some(done) = self.minted.as_ref().filter(|_| !owners.is_empty()) else {
             return;
         };
-        let left = Left {
+        let missed = MissedWrite {
             router: self.router.clone(),
             key: self.write.key.clone(),
             state: done.state.clone(),
@@ -47,7 +48,7 @@ impl WriteCoordinator {
         let order = order.chain(owners_too.into_iter().filter(|id| *id != me));
         for owner in owners {
             let keepers = order.clone().filter(|id| **id != owner).cloned().collect();
-            actix::spawn(left.clone().leave_one(owner, keepers));
+            actix::spawn(missed.clone().store_hint(owner, keepers));
         }
     }
 
@@ -58,8 +59,8 @@ impl WriteCoordinator {
     }
 }
 
-impl Left {
-    async fn leave_one(self, owner: NodeId, keepers: Vec<NodeId>) {
+impl MissedWrite {
+    async fn store_hint(self, owner: NodeId, keepers: Vec<NodeId>) {
         for keeper in keepers {
             match self.ask(&keeper, &owner).await {
                 Ok(()) => {

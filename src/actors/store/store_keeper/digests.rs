@@ -17,7 +17,7 @@ use crate::wire::state::decode_state;
 
 /// How long a slice of the scan may hold up the commits.
 const SLICE: Duration = Duration::from_millis(1);
-/// Between two slices: most of the thread's time stays free for commits.
+/// The pause between two slices. It leaves most of the thread's time to commits.
 const PAUSE: Duration = Duration::from_millis(3);
 /// Records read at once; few, because a record may be large and a slice ends only between pages.
 const PAGE: usize = 16;
@@ -54,13 +54,13 @@ pub struct RebuildDigests(pub Partition);
 #[rtype(result = "()")]
 struct Slice;
 
-/// What one changed record changes in the digests.
-pub(super) enum Redigest {
+/// The update of the digests for one changed record.
+pub(super) enum DigestUpdate {
     Replace { key: Key, old: Mark, new: Mark },
     Forget(Partition),
 }
 
-impl Redigest {
+impl DigestUpdate {
     /// A damaged record's digest is unknown, so its partition is rebuilt.
     pub(super) fn of(key: &Key, before: &StagedRecord, new: Mark) -> Self {
         if before.was_damaged {
@@ -88,7 +88,7 @@ impl Store {
         while let Some((partition, after)) = self.tree.next_to_build() {
             let found = match self.engine.page(partition, after.as_ref(), PAGE) {
                 Ok(found) => found,
-                // The digests of what can be read differ from the other owners', as they should.
+                // The digests then differ from those of the other owners, which is intended.
                 Err(EngineError::Damaged(_)) => {
                     self.engine.clear_cache();
                     Vec::new()
@@ -96,7 +96,7 @@ impl Store {
                 Err(error) => return Err(error),
             };
             let last = found.len() < PAGE;
-            let page: Vec<(Key, Mark)> = found.into_iter().map(|e| self.marked(e)).collect();
+            let page: Vec<(Key, Mark)> = found.into_iter().map(|e| self.scan_record(e)).collect();
             self.tree.build(partition, &page, last);
             if Instant::now() >= until {
                 break;
@@ -106,7 +106,7 @@ impl Store {
     }
 
     /// A damaged record counts as missing, so that it is repaired.
-    fn marked(&self, (key, record): (Key, Bytes)) -> (Key, Mark) {
+    fn scan_record(&self, (key, record): (Key, Bytes)) -> (Key, Mark) {
         let mark = match decode_record(record) {
             Ok(record) => decode_state(&record.state).map_or(Mark::NOTHING, |state| {
                 self.records
@@ -124,7 +124,7 @@ impl Store {
     }
 }
 
-/// What stands for a key with this encoded state in the digests; nothing if it cannot be read.
+/// The digest entry of a key with this encoded state; [`Mark::NOTHING`] if it is unreadable.
 pub(crate) fn record_mark(key: &Key, state: &Bytes) -> Mark {
     match decode_state(state) {
         Ok(decoded) => mark(key, presence(&decoded), state),
@@ -133,11 +133,11 @@ pub(crate) fn record_mark(key: &Key, state: &Bytes) -> Mark {
 }
 
 impl StoreKeeper {
-    /// Has the scan go on soon, if anything is to be built and nothing has ended.
-    pub(super) fn arrange_upkeep(&mut self, ctx: &mut Context<Self>) {
+    /// Schedules the next slice, if digests are missing and the store is open.
+    pub(super) fn schedule_digest_scan(&mut self, ctx: &mut Context<Self>) {
         let due = self.ended.is_none() && self.store.tree.next_to_build().is_some();
-        if due && !self.upkeep_due {
-            self.upkeep_due = true;
+        if due && !self.digest_scan_due {
+            self.digest_scan_due = true;
             ctx.notify_later(Slice, PAUSE);
         }
     }
@@ -147,12 +147,12 @@ impl Handler<Slice> for StoreKeeper {
     type Result = ();
 
     fn handle(&mut self, _: Slice, ctx: &mut Context<Self>) {
-        self.upkeep_due = false;
+        self.digest_scan_due = false;
         if self.ended.is_some() {
             return;
         }
         match self.store.build_digests() {
-            Ok(()) => self.arrange_upkeep(ctx),
+            Ok(()) => self.schedule_digest_scan(ctx),
             // After a full disk, the disk check resumes the scan.
             Err(error) => {
                 self.failed(&error);
@@ -209,6 +209,6 @@ impl Handler<RebuildDigests> for StoreKeeper {
         self.store.tree.forget(of);
         // A cached record would hide the damage from the next write.
         self.store.engine.clear_cache();
-        self.arrange_upkeep(ctx);
+        self.schedule_digest_scan(ctx);
     }
 }

@@ -13,7 +13,7 @@ use crate::actors::requests::request::{Applied, Failure, ReadAnswer};
 use crate::actors::view::background::WorkKind;
 use crate::actors::view::replica::{ReplicaContext, ReplicaWrite};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::quorum::{Decision, Fault, ReadFollowUp};
+use crate::dynamo::quorum::{Decision, Fault};
 use crate::wire::state::encode_state;
 
 /// How long the repair of a stale replica may take.
@@ -106,29 +106,29 @@ impl ReadCoordinator {
         self.quorum.faults().iter().copied().chain(back)
     }
 
-    /// The owners, before and to be, that were not to be asked: while the partition moves they may
-    /// have missed as much as those that were behind.
-    fn beside(&self) -> Vec<NodeId> {
+    /// The current and incoming owners outside this read's quorum. During a move they may be as
+    /// stale as the replicas that were found behind.
+    fn unread_owners(&self) -> Vec<NodeId> {
         let (Some(ring), asked) = (&self.view.ring, self.quorum.owners()) else {
             return Vec::new();
         };
         let placement = ring.placement(self.key.hash().partition());
-        let beside = placement.writers().filter(|id| !asked.contains(id));
-        beside.cloned().collect()
+        let unread_owners = placement.writers().filter(|id| !asked.contains(id));
+        unread_owners.cloned().collect()
     }
 
-    /// Repairs the replicas that were behind, but for those that have been written back to.
-    pub(super) fn mend(&mut self) {
-        let beside = self.beside();
+    /// Repairs the stale replicas, except those that already got the write-back.
+    pub(super) fn repair_stale(&mut self) {
+        let unread_owners = self.unread_owners();
         let quorum = std::mem::take(&mut self.quorum);
-        let ReadFollowUp::Repair { mut stale, merged } = quorum.finish() else {
+        let Some((mut stale, merged)) = quorum.finish() else {
             return;
         };
-        stale.extend(beside);
+        stale.extend(unread_owners);
         if let Some((back, _)) = self.back.take().filter(|(back, _)| back.merged == merged) {
             stale.retain(|node| !back.missing.contains(node));
         }
-        let state = encode_state(&merged);
+        let encoded = encode_state(&merged);
         for node in stale {
             // When the queue is full, a later read or anti-entropy does the repair.
             if self.router.background().is_crowded(WorkKind::Repair) {
@@ -138,7 +138,7 @@ impl ReadCoordinator {
             debug!(self.log.open(), "repairing a replica that was behind";
                 "event.action" => "read-repair", "quorate.peer" => %node);
             self.router.counts().count(Counted::Repair);
-            actix::spawn(self.repair(node, state.clone()));
+            actix::spawn(self.repair(node, encoded.clone()));
         }
     }
 

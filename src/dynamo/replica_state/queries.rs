@@ -55,8 +55,7 @@ impl View {
         Partition::all().filter(|partition| self.is_rolled_back(*partition))
     }
 
-    /// The partitions of others of which this node has an old copy, and whether each may have writes
-    /// that the owners lack.
+    /// The retired partitions, and whether each may have writes that the owners lack.
     pub fn retired(&self) -> impl Iterator<Item = (Partition, bool)> + '_ {
         Partition::all().filter_map(|partition| match self.replica(partition) {
             ReplicaState::Retired { unsent } => Some((partition, unsent)),
@@ -103,7 +102,7 @@ impl View {
         !self.stranger && !self.doubtful && self.rolled_back().next().is_none()
     }
 
-    /// Whether the partition is on its way to other owners.
+    /// Whether the partition is moving to other owners.
     #[must_use]
     pub fn is_moving(&self, partition: Partition) -> bool {
         let is_moving = |ring: &Arc<Ring>| ring.placement(partition).incoming.is_some();
