@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::HTTPS;
-use super::response::{self, Frame, Malformed};
+use super::response::{self, Frame, MalformedResponse};
 use crate::discovery::names;
 use crate::security::stream::Stream;
 use crate::text::percent_encoded;
@@ -33,7 +33,7 @@ pub(crate) enum Broken {
     Closed,
     /// The answer is not valid HTTP/1.1.
     #[error(transparent)]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] MalformedResponse),
     /// No answer in time.
     #[error("no answer in time")]
     TimedOut,

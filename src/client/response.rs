@@ -23,7 +23,7 @@ pub(crate) struct Frame {
 
 /// The bytes are not a response this program reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Malformed {
+pub(crate) enum MalformedResponse {
     /// The status line is invalid.
     #[error("not an HTTP/1.1 response")]
     StatusLine,
@@ -39,16 +39,16 @@ pub(crate) enum Malformed {
 }
 
 /// Parses the head at the start of the bytes; `None` while it is incomplete.
-pub(crate) fn frame(bytes: &[u8]) -> Result<Option<Frame>, Malformed> {
+pub(crate) fn frame(bytes: &[u8]) -> Result<Option<Frame>, MalformedResponse> {
     let Some(end) = bytes.windows(4).position(|w| w == b"\r\n\r\n") else {
         return if bytes.len() > MAX_HEAD_BYTES {
-            Err(Malformed::HeadTooLong)
+            Err(MalformedResponse::HeadTooLong)
         } else {
             Ok(None)
         };
     };
     let head = bytes.get(..end).unwrap_or_default();
-    let status = status(head).ok_or(Malformed::StatusLine)?;
+    let status = status(head).ok_or(MalformedResponse::StatusLine)?;
     let body = match status {
         100..=199 | 204 | 304 => 0,
         _ => length(head)?,
@@ -70,17 +70,17 @@ fn status(head: &[u8]) -> Option<u16> {
     (ends && (100..600).contains(&status)).then_some(status)
 }
 
-fn length(head: &[u8]) -> Result<usize, Malformed> {
+fn length(head: &[u8]) -> Result<usize, MalformedResponse> {
     let mut lengths = headers(head, "content-length");
     let (Some(text), None) = (lengths.next(), lengths.next()) else {
-        return Err(Malformed::Length);
+        return Err(MalformedResponse::Length);
     };
     if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {
-        return Err(Malformed::Length);
+        return Err(MalformedResponse::Length);
     }
     match text.parse() {
         Ok(length) if length <= MAX_BODY_BYTES => Ok(length),
-        _ => Err(Malformed::BodyTooLong),
+        _ => Err(MalformedResponse::BodyTooLong),
     }
 }
 
@@ -111,7 +111,7 @@ mod tests {
                 close,
             }))
         };
-        let rows: [(&str, Result<Option<Frame>, Malformed>); 15] = [
+        let rows: [(&str, Result<Option<Frame>, MalformedResponse>); 15] = [
             ("", Ok(None)),
             ("HTTP/1.1 200 OK\r\ncontent-length: 5\r\n", Ok(None)),
             (
@@ -127,26 +127,35 @@ mod tests {
                 "HTTP/1.1 503\r\ncontent-length: 1\r\n\r\n",
                 framed(503, 35, 1, false),
             ),
-            ("HTTP/1.0 200 OK\r\n\r\n", Err(Malformed::StatusLine)),
-            ("HTTP/1.1 2000 OK\r\n\r\n", Err(Malformed::StatusLine)),
-            ("HTTP/1.1 +20 OK\r\n\r\n", Err(Malformed::StatusLine)),
-            ("SSH-2.0-x\r\n\r\n", Err(Malformed::StatusLine)),
-            ("HTTP/1.1 200 OK\r\n\r\n", Err(Malformed::Length)),
+            (
+                "HTTP/1.0 200 OK\r\n\r\n",
+                Err(MalformedResponse::StatusLine),
+            ),
+            (
+                "HTTP/1.1 2000 OK\r\n\r\n",
+                Err(MalformedResponse::StatusLine),
+            ),
+            (
+                "HTTP/1.1 +20 OK\r\n\r\n",
+                Err(MalformedResponse::StatusLine),
+            ),
+            ("SSH-2.0-x\r\n\r\n", Err(MalformedResponse::StatusLine)),
+            ("HTTP/1.1 200 OK\r\n\r\n", Err(MalformedResponse::Length)),
             (
                 "HTTP/1.1 200 OK\r\ncontent-length: -1\r\n\r\n",
-                Err(Malformed::Length),
+                Err(MalformedResponse::Length),
             ),
             (
                 "HTTP/1.1 200 OK\r\ncontent-length: 1\r\ncontent-length: 2\r\n\r\n",
-                Err(Malformed::Length),
+                Err(MalformedResponse::Length),
             ),
             (
                 "HTTP/1.1 200 OK\r\ncontent-length: 134217729\r\n\r\n",
-                Err(Malformed::BodyTooLong),
+                Err(MalformedResponse::BodyTooLong),
             ),
             (
                 "HTTP/1.1 200 OK\r\ncontent-length: 99999999999999999999\r\n\r\n",
-                Err(Malformed::BodyTooLong),
+                Err(MalformedResponse::BodyTooLong),
             ),
         ];
         for (text, want) in rows {
@@ -157,7 +166,7 @@ mod tests {
     #[test]
     fn a_head_without_end_is_refused() {
         let endless = vec![b'x'; MAX_HEAD_BYTES + 1];
-        assert_eq!(frame(&endless), Err(Malformed::HeadTooLong));
+        assert_eq!(frame(&endless), Err(MalformedResponse::HeadTooLong));
     }
 
     #[test]
