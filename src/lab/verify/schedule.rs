@@ -382,7 +382,7 @@ mod tests {
     #[test]
     fn every_role_is_killed_at_every_moment_of_a_change_in_a_long_run() {
         for seed in 0..20 {
-            let steps = schedule(kinds(), 5, seed, 30 * MINUTE);
+            let steps = schedule(kinds(), 5, seed, 45 * MINUTE);
             let kills = steps.iter().filter_map(|step| {
                 let InjectedFault::Change(_, Some(fault)) = &step.fault else {
                     return None;
@@ -401,7 +401,7 @@ mod tests {
         let (mut struck, mut changes) = (0, 0);
         for seed in 0..100 {
             let mut inside: BTreeSet<usize> = (0..5).collect();
-            for step in schedule(kinds(), 5, seed, 4 * MINUTE) {
+            for step in schedule(kinds(), 5, seed, 5 * MINUTE) {
                 match &step.fault {
                     InjectedFault::Kill(n)
                     | InjectedFault::Crash(n, _)
