@@ -77,8 +77,7 @@ faults: rust
 	cargo build --release
 	cargo run --release --example faults
 
-# Half an hour of mixed faults under all workloads, and longer if changes of members are slow; SEED=n
-# repeats a run.
+# Half an hour of mixed faults under all workloads; SEED=n repeats a run.
 MINUTES = 30
 NEMESIS = kill,pause,partition,wipe,clock,join,leave,replace,forget,kill-during-write,kill-during-move,partition-during-move
 soak: tools

@@ -24,6 +24,9 @@ const STORM_EVERY: Duration = Duration::from_millis(400);
 /// How often the nodes are asked whether all is repaired.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
+/// No fault begins later than this after the planned end of the last one.
+const OVERTIME: Duration = Duration::from_mins(5);
+
 /// The fault injector of a run.
 pub(super) struct Faults<'a, 'b> {
     pub(super) cluster: &'a mut Cluster,
@@ -53,8 +56,9 @@ impl Faults<'_, '_> {
         steps: &[ScheduledFault],
         start: Instant,
     ) -> Result<Option<String>, Error> {
+        let latest = start + steps.last().map_or(Duration::ZERO, |last| last.until) + OVERTIME;
         let mut steps = steps.iter().peekable();
-        while let Some(step) = steps.next() {
+        while let Some(step) = steps.next_if(|_| Instant::now() < latest) {
             sleep_until(start + step.from).await;
             let first = self.begin(step).await?;
             let began = first.began;
@@ -251,7 +255,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn faults_that_begin_late_last_as_long_as_planned() {
+    async fn late_faults_last_as_planned_and_none_begins_after_the_overtime() {
         let partition = |from, until| ScheduledFault {
             from: Duration::from_secs(from),
             until: Duration::from_secs(until),
@@ -260,7 +264,8 @@ mod tests {
         };
         // The second overlaps the first, and is recorded before it.
         let steps = [partition(2, 6), partition(4, 6), partition(8, 11)];
-        for late in [0, 3, 60] {
+        let all: &[u64] = &[2, 4, 3];
+        for (late, lasted) in [(0, all), (3, all), (60, all), (310, &[2, 4]), (311, &[])] {
             let dir = tempfile::tempdir().unwrap();
             let recorder = RefCell::new(Recorder::create(&dir.path().join("h")).unwrap());
             let without_members = Cluster::start(0, 1, false, dir.path(), &[]);
@@ -282,7 +287,7 @@ mod tests {
                 .faults
                 .iter()
                 .map(|f| (f.until - f.from) / 1_000_000);
-            assert_eq!(seconds.collect::<Vec<_>>(), [2, 4, 3], "{late} s late");
+            assert_eq!(seconds.collect::<Vec<_>>(), lasted, "{late} s late");
         }
     }
 }
