@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
@@ -149,6 +150,19 @@ pub trait Engine: Send + std::marker::Sync + 'static {
     }
 }
 
+impl dyn Engine + '_ {
+    /// Reads and decodes a metadata value.
+    ///
+    /// # Errors
+    /// [`EngineError::Broken`], with the value's name, if it cannot be decoded.
+    pub fn note<T: DeserializeOwned>(&self, name: &'static str) -> Result<Option<T>, EngineError> {
+        let note = self.meta(name)?.map(|bytes| rmp_serde::from_slice(&bytes));
+        note.transpose().map_err(|why| {
+            EngineError::Broken(format!("the stored note \"{name}\" is unreadable: {why}").into())
+        })
+    }
+}
+
 /// The disk of an engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Disk {
@@ -201,4 +215,22 @@ pub enum EngineError {
 
 pub(super) fn not_a_key() -> EngineError {
     EngineError::Broken("a stored key is none that this program makes".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::MemoryEngine;
+
+    #[test]
+    fn an_unreadable_note_is_named_in_the_error() {
+        let engine: &dyn Engine = &MemoryEngine::default();
+        let seven = Mutation::Meta("replicas", Bytes::from_static(&[7]));
+        engine.commit(vec![seven], Sync::Os).unwrap();
+        assert_eq!(engine.note::<u8>("replicas").unwrap(), Some(7));
+        assert_eq!(engine.note::<u8>("other").unwrap(), None);
+        let error = engine.note::<Vec<String>>("replicas").unwrap_err();
+        let said = error.to_string();
+        assert!(said.contains("note \"replicas\" is unreadable"), "{said}");
+    }
 }

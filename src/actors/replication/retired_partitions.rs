@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use self::owed::send_unsent;
 use crate::actors::replication::transfer_receiver::digest_of;
-use crate::actors::ring::node_context::{NodeContext, load};
+use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::local_reader::RecordPage;
 use crate::actors::store::store_keeper::{Clear, GetCounts, SaveMeta};
 use crate::actors::view::background::WorkKind;
@@ -88,7 +88,7 @@ impl QuarantineHistory {
     /// # Errors
     /// [`EngineError`], also if the stored state cannot be decoded.
     pub fn restore(engine: &dyn Engine) -> Result<Self, EngineError> {
-        let notes: Vec<StoredQuarantine> = load(engine, META_QUARANTINE)?.unwrap_or_default();
+        let notes: Vec<StoredQuarantine> = engine.note(META_QUARANTINE)?.unwrap_or_default();
         let kept = notes.into_iter().filter_map(|note| {
             let kept = Kept {
                 epoch: note.epoch,

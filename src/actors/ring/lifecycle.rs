@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::waiting::WaitLog;
-use crate::actors::ring::node_context::{NodeContext, load};
+use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::proposal::{Ballots, propose};
 use crate::actors::ring::ring_keeper::{RingChanged, Vouched};
 use crate::actors::ring::rollback_detection::RollbackDetector;
@@ -143,7 +143,7 @@ impl StoredLifecycle {
     /// [`EngineError`], also if the stored state cannot be decoded.
     pub fn restore(engine: &dyn Engine, own: Boot, log: Logger) -> Result<Self, EngineError> {
         Ok(Self {
-            founding: load(engine, META_FOUNDING)?,
+            founding: engine.note(META_FOUNDING)?,
             rollback: RollbackDetector::restore(engine, own, log)?,
         })
     }

@@ -26,7 +26,6 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::{OwnerSet, Ring};
-use crate::storage::{Engine, EngineError};
 
 /// The parts of a node that every background actor needs. Its connections belong to the thread on
 /// which it was made.
@@ -101,19 +100,6 @@ impl NodeContext {
         let noted = self.ring_keeper.send(changed).await;
         noted.unwrap_or(Err(KeeperError::NotStored))
     }
-}
-
-/// Reads a metadata value. One that cannot be decoded is an error.
-pub(crate) fn load<T: DeserializeOwned>(
-    engine: &dyn Engine,
-    name: &'static str,
-) -> Result<Option<T>, EngineError> {
-    let value = engine
-        .meta(name)?
-        .map(|bytes| rmp_serde::from_slice(&bytes));
-    value
-        .transpose()
-        .map_err(|error| EngineError::Broken(Box::new(error)))
 }
 
 /// The context of a background request to a current or incoming owner.

@@ -17,7 +17,6 @@ use actix::prelude::{
     Actor, ActorFutureExt, Addr, AtomicResponse, Context, Handler, Message, Recipient, WrapFuture,
 };
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use slog::{Logger, error, info, warn};
 
 use crate::actors::store::store_keeper::{DiscardHints, SaveMeta, StoreKeeper};
@@ -89,9 +88,6 @@ pub enum RestoreError {
     /// The stored ring is invalid.
     #[error("the stored ring is unreadable: {0}")]
     Ring(#[from] RingError),
-    /// The stored promise is invalid.
-    #[error("the stored promise is unreadable: {0}")]
-    Promise(#[from] rmp_serde::decode::Error),
 }
 
 impl RingKeeper {
@@ -115,8 +111,8 @@ impl RingKeeper {
         }
         let suspension = vote_suspension::restore(engine, &mut view)?;
         replicas::restore(engine, &mut view)?;
-        view.reaped = read(engine, reaping::META_REAPED)?.unwrap_or(view.reaped);
-        let acceptor = read(engine, META_ACCEPTOR)?.unwrap_or_default();
+        view.reaped = engine.note(reaping::META_REAPED)?.unwrap_or(view.reaped);
+        let acceptor = engine.note(META_ACCEPTOR)?.unwrap_or_default();
         let cluster = view.ring.as_ref().map(|ring| ring.cluster).or(cluster);
         publisher.publish(view);
         Ok(Self {
@@ -222,16 +218,6 @@ fn ready<R: 'static>(reply: Result<R, KeeperError>) -> Reply<R> {
 
 fn encoded(note: &impl Serialize) -> Option<Vec<u8>> {
     rmp_serde::to_vec_named(note).ok()
-}
-
-fn read<T: DeserializeOwned>(
-    engine: &dyn Engine,
-    name: &'static str,
-) -> Result<Option<T>, RestoreError> {
-    let value = engine
-        .meta(name)?
-        .map(|bytes| rmp_serde::from_slice(&bytes));
-    Ok(value.transpose()?)
 }
 
 impl Actor for RingKeeper {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use actix::Addr;
 use slog::{Logger, warn};
 
-use crate::actors::ring::node_context::load;
 use crate::actors::store::store_keeper::{SaveMeta, StoreKeeper};
 use crate::dynamo::membership::lifecycle::Copied;
 use crate::dynamo::membership::rollback_detection::{Boot, BootOrder, KnownBoots};
@@ -54,7 +53,7 @@ impl RollbackDetector {
     /// # Errors
     /// [`EngineError`], also if the stored state cannot be decoded.
     pub fn restore(engine: &dyn Engine, own: Boot, log: Logger) -> Result<Self, EngineError> {
-        let stored: Option<Vec<(u64, Boot)>> = load(engine, META_BOOTS)?;
+        let stored: Option<Vec<(u64, Boot)>> = engine.note(META_BOOTS)?;
         Ok(Self {
             own,
             seen: KnownBoots::from_parts(stored.unwrap_or_default()),

@@ -5,7 +5,7 @@ use actix::prelude::{Context, Handler, Message};
 use serde::{Deserialize, Serialize};
 use slog::{info, warn};
 
-use super::{Notes, Reply, RestoreError, RingKeeper, encoded, read, ready};
+use super::{Notes, Reply, RestoreError, RingKeeper, encoded, ready};
 use crate::actors::view::ring_view::{KeeperError, View};
 use crate::dynamo::key::Partition;
 use crate::dynamo::membership::promise::VoteSuspension;
@@ -136,14 +136,14 @@ impl StoredReplicas {
             #[serde(default)]
             owed: Vec<(u64, Vec<u16>)>,
         }
-        let moves: Moves = read(engine, META_MOVES)?.unwrap_or_default();
+        let moves: Moves = engine.note(META_MOVES)?.unwrap_or_default();
         let moves = if moves.epoch == ring.move_epoch() {
             moves
         } else {
             Moves::default()
         };
-        let recovery: Recovery = read(engine, META_RECOVERY)?.unwrap_or_default();
-        let copies: Copies = read(engine, META_COPIES)?.unwrap_or_default();
+        let recovery: Recovery = engine.note(META_RECOVERY)?.unwrap_or_default();
+        let copies: Copies = engine.note(META_COPIES)?.unwrap_or_default();
         let noted = |rows: Vec<(u64, Vec<u16>)>, epoch| {
             let rows = rows.into_iter().filter(move |(noted, _)| *noted == epoch);
             rows.flat_map(|(_, partitions)| partitions)
@@ -173,7 +173,7 @@ pub(super) fn restore(engine: &dyn Engine, view: &mut View) -> Result<(), Restor
     let Some(ring) = view.ring.clone() else {
         return Ok(());
     };
-    let note = match read(engine, META_REPLICAS)? {
+    let note = match engine.note(META_REPLICAS)? {
         Some(note) => note,
         None => StoredReplicas::of_old_notes(engine, &ring, view)?,
     };

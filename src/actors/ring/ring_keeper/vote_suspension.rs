@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actix::prelude::{Context, Handler, Message};
 use serde::{Deserialize, Serialize};
 
-use super::{Reply, RestoreError, RingKeeper, encoded, read, ready};
+use super::{Reply, RestoreError, RingKeeper, encoded, ready};
 use crate::actors::view::ring_view::{KeeperError, View};
 use crate::dynamo::membership::promise::VoteSuspension;
 use crate::dynamo::node_id::NodeId;
@@ -38,7 +38,7 @@ pub(super) fn restore(
     engine: &dyn Engine,
     view: &mut View,
 ) -> Result<Option<VoteSuspension>, RestoreError> {
-    let Some(note) = read::<StoredSuspension>(engine, META_SUSPENSION)? else {
+    let Some(note) = engine.note::<StoredSuspension>(META_SUSPENSION)? else {
         return Ok(None);
     };
     let named = |(name, epoch): (String, u64)| NodeId::new(&name).ok().map(|id| (id, epoch));
