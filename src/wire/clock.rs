@@ -119,13 +119,16 @@ impl ClockCodec {
     }
 
     /// The token for a client that has seen these writes of this key.
+    ///
+    /// # Panics
+    /// If the codec was made without a secret.
     #[must_use]
+    #[expect(clippy::expect_used, reason = "a node always has a secret")]
     pub fn encode(&self, key: &Key, clock: &Clock) -> String {
         let mut text = claims_text(clock, key, self.cluster);
-        // A cluster has at least one secret.
-        let mac = self.keyed.first().map(|signing| mac(signing, &text, key));
+        let mac = mac(self.keyed.first().expect("a secret"), &text, key);
         text.extend_from_slice(MAC_OPENS.as_bytes());
-        text.extend_from_slice(&mac.unwrap_or_default());
+        text.extend_from_slice(&mac);
         text.extend_from_slice(MAC_CLOSES.as_bytes());
         STANDARD.encode(text)
     }
