@@ -49,17 +49,19 @@ struct ActiveFault {
 }
 
 impl Faults<'_, '_> {
-    /// Runs the schedule. A fault that begins late still lasts its planned duration. A membership
-    /// change that does not finish ends the schedule, and its description is returned.
+    /// Runs the schedule. After a delay, faults and the pauses between them still last as planned. A
+    /// membership change that does not finish ends the schedule, and its description is returned.
     pub(super) async fn run(
         mut self,
         steps: &[ScheduledFault],
         start: Instant,
     ) -> Result<Option<String>, Error> {
         let latest = start + steps.last().map_or(Duration::ZERO, |last| last.until) + OVERTIME;
-        let mut steps = steps.iter().peekable();
+        let (mut steps, mut planned_end) = (steps.iter().peekable(), Duration::ZERO);
+        let mut ended = start;
         while let Some(step) = steps.next_if(|_| Instant::now() < latest) {
-            sleep_until(start + step.from).await;
+            sleep_until(ended + step.from.saturating_sub(planned_end)).await;
+            planned_end = step.until;
             let first = self.begin(step).await?;
             let began = first.began;
             let (mut open, mut end) = (vec![first], began + step.duration());
@@ -67,6 +69,7 @@ impl Faults<'_, '_> {
                 sleep_until(began + next.from.saturating_sub(step.from)).await;
                 let second = self.begin(next).await?;
                 end = end.max(second.began + next.duration());
+                planned_end = planned_end.max(next.until);
                 open.push(second);
             }
             sleep_until(end).await;
@@ -76,6 +79,7 @@ impl Faults<'_, '_> {
                     return Ok(stuck);
                 }
             }
+            ended = Instant::now();
         }
         Ok(None)
     }
