@@ -1,5 +1,5 @@
 //! Every system in turn, several times over, and each target beside what was measured. A ratio is taken
-//! within a repeat. A target is missed if every repeat misses it.
+//! within a repeat. A target is missed if both quartiles of the repeats miss it.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -130,9 +130,10 @@ fn verdicts(rows: &[Row], out: &mut String) -> std::fmt::Result {
             None => of(OURS).collect(),
             Some(base) => of(OURS).zip(of(base)).map(|(a, b)| a / b).collect(),
         });
+        let (low, high) = spread.quartiles;
         let (target, is_met, was_met) = match bound {
-            Bound::AtLeast(n) => (format!("≥ {n}"), spread.median >= n, spread.most >= n),
-            Bound::AtMost(n) => (format!("≤ {n}"), spread.median <= n, spread.least <= n),
+            Bound::AtLeast(n) => (format!("≥ {n}"), spread.median >= n, high >= n),
+            Bound::AtMost(n) => (format!("≤ {n}"), spread.median <= n, low <= n),
         };
         let verdict = match (is_met, was_met) {
             _ if spread.median.is_nan() => "not measured",
