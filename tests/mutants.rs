@@ -108,9 +108,14 @@ const RULES: [(Mutant, &str, &[Test]); 21] = [
     (
         Mutant::MinterCountsUnsynced,
         "P1: W nodes have synced before the 2xx",
-        &[lib(
-            "actors::requests::write_coordinator::tests::ahead::a_minter_counts_only_once_it_has_synced",
-        )],
+        &[
+            lib(
+                "actors::requests::write_coordinator::tests::ahead::a_minter_counts_only_once_it_has_synced",
+            ),
+            lib(
+                "actors::requests::write_coordinator::tests::ahead::a_remote_minter_that_replied_before_its_sync_counts_like_any_owner",
+            ),
+        ],
     ),
     (
         Mutant::FaultCountsAsAck,

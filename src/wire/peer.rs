@@ -52,6 +52,9 @@ pub struct Batch {
     pub ops: Vec<Op>,
     /// Mints whose replies, in earlier batches, have reached their coordinators.
     pub heard: Vec<u128>,
+    /// Whether all operations are mints that may be answered with [`MintReply::Unsynced`]. An older
+    /// node ignores this, and syncs first.
+    pub ahead: bool,
 }
 
 /// One operation and the time left for it.
@@ -105,6 +108,9 @@ pub enum Done {
 pub enum MintReply {
     /// It is durable there.
     Minted(Minted),
+    /// It is decided, and may be sent to other replicas. The minter does not count for the quorum until
+    /// it has acknowledged the state as they do.
+    Unsynced(Minted),
     /// A create found a live value; the encoded state.
     AlreadyExists(Bytes),
     /// A delete found nothing; the encoded state.

@@ -15,7 +15,7 @@ use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::store_keeper::{Apply, StoreKeeper, StoreOp};
 use crate::actors::view::life_view::{GoingDown, LifeView};
-use crate::actors::view::replica::{ReplicaContext, ReplicaMint, ReplicaRead, ReplicaWrite};
+use crate::actors::view::replica::{Ahead, ReplicaContext, ReplicaMint, ReplicaRead, ReplicaWrite};
 use crate::actors::view::ring_view::{KeeperError, RingView};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
@@ -141,7 +141,7 @@ impl PeerHandle {
                         key,
                         mint,
                         context,
-                        ahead: None,
+                        ahead: if batch.ahead { Ahead::Reply } else { Ahead::No },
                     }));
                     None
                 }
@@ -261,6 +261,7 @@ mod tests {
         let reply = node
             .peer_handle()
             .batch(Batch {
+                ahead: false,
                 epoch,
                 ops,
                 heard: Vec::new(),

@@ -27,7 +27,7 @@ use crate::actors::view::deferred::Deferred;
 use crate::actors::view::health::Health;
 use crate::actors::view::life_view::LifeView;
 use crate::actors::view::replica::{
-    MintReply, ReadReply, ReplicaKeys, ReplicaMint, ReplicaRead, ReplicaWrite, UNBOUNDED,
+    Ahead, MintReply, ReadReply, ReplicaKeys, ReplicaMint, ReplicaRead, ReplicaWrite, UNBOUNDED,
 };
 use crate::actors::view::ring_view::{InstallRing, RingView};
 use crate::actors::view::timely::is_belated;
@@ -261,7 +261,10 @@ impl Handler<ReplicaMint> for Peer {
             key: msg.key,
             action: Action::Mint(msg.mint),
             context: msg.context,
-            reply: ReplyTo::Mint(reply),
+            reply: ReplyTo::Mint {
+                reply,
+                ahead: matches!(msg.ahead, Ahead::Reply),
+            },
         };
         self.enqueue(Call::Durable, queued, ctx);
         deferred

@@ -226,11 +226,7 @@ impl WriteCoordinator {
         let others = self.untried.len() + self.quorum.spare() + self.last_resort.len();
         let share = left / u32::try_from(others + 1).unwrap_or(u32::MAX);
         let context = minter.context(ring.epoch, Instant::now() + share, self.log.trace());
-        let is_own = *minter.owner() == self.view.me && minter.node == self.view.me;
-        let ahead = (is_own && self.needed > 1).then(|| {
-            self.own_mint = OwnMint::Deciding;
-            ctx.address().recipient()
-        });
+        let ahead = self.ask_ahead(&minter, ctx);
         let message = ReplicaMint {
             key: self.write.key.clone(),
             mint: self.as_mint(),
@@ -290,6 +286,7 @@ impl WriteCoordinator {
                 minter.record(&mut self.quorum, Ok(()));
                 self.replicate(ctx);
             }
+            Ok(MintReply::Unsynced(done)) => self.replicate_ahead(&minter.node, done, ctx),
             Ok(MintReply::AlreadyExists(state)) => {
                 let failure = if self.write.condition == Condition::Any {
                     Failure::AlreadyExists

@@ -68,8 +68,19 @@ pub struct ReplicaMint {
     pub mint: Mint,
     /// The ring and the deadline.
     pub context: ReplicaContext,
-    /// Gets the new state from the local store before the sync.
-    pub ahead: Option<Recipient<MintedAhead>>,
+    /// Whether the coordinator wants the new state before the minter's sync.
+    pub ahead: Ahead,
+}
+
+/// How a coordinator gets a new state while the minter still syncs it. A minter may always sync first.
+#[derive(Debug, Clone)]
+pub enum Ahead {
+    /// Not at all.
+    No,
+    /// In a message from the local store. The reply follows the sync.
+    Message(Recipient<MintedAhead>),
+    /// In the reply of another node, as [`MintReply::Unsynced`].
+    Reply,
 }
 
 /// A write is decided and not durable yet. It may be sent to other replicas.

@@ -27,17 +27,19 @@ impl Batch {
         map.list("ops", &self.ops, write_op);
         let heard: Vec<u8> = self.heard.iter().flat_map(|id| id.to_be_bytes()).collect();
         map.bytes("heard", (!heard.is_empty()).then_some(heard));
+        map.flag("ahead", self.ahead);
         out
     }
 
     /// Reads a message; values and states are slices of it.
     pub fn decode(message: &Bytes) -> Decoded<Self> {
-        let (mut epoch, mut ops, mut heard) = (None, None, &[][..]);
+        let (mut epoch, mut ops, mut heard, mut ahead) = (None, None, &[][..], false);
         Unpacker(message).map(|input, name| {
             match name {
                 b"epoch" => epoch = Some(input.number()?),
                 b"ops" => ops = Some(input.list(|input| read_op(input, message))?),
                 b"heard" => heard = input.bytes()?,
+                b"ahead" => ahead = input.flag()?,
                 _ => input.skip()?,
             }
             Decoded::Ok(())
@@ -47,6 +49,7 @@ impl Batch {
             epoch: epoch.ok_or(Malformed)?,
             ops: ops.ok_or(Malformed)?,
             heard: heard.map(u128::from_be_bytes).collect(),
+            ahead,
         })
     }
 }
@@ -190,6 +193,7 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
         Ok(Done::Read(state)) => ("read", state.as_ref()),
         Ok(Done::Written) => ("written", None),
         Ok(Done::Mint(MintReply::Minted(minted))) => ("minted", Some(&minted.state)),
+        Ok(Done::Mint(MintReply::Unsynced(minted))) => ("unsynced", Some(&minted.state)),
         Ok(Done::Mint(MintReply::AlreadyExists(state))) => ("already_exists", Some(state)),
         Ok(Done::Mint(MintReply::NothingToDelete(state))) => ("nothing_to_delete", Some(state)),
         Ok(Done::Mint(MintReply::TooManySiblings(state))) => ("too_many_siblings", Some(state)),
@@ -197,7 +201,7 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
     };
     map.value("verdict", verdict);
     map.bytes("state", state);
-    if let Ok(Done::Mint(MintReply::Minted(minted))) = result {
+    if let Ok(Done::Mint(MintReply::Minted(minted) | MintReply::Unsynced(minted))) = result {
         map.bytes("clock", Some(encode_clock(&minted.answer)));
         map.number(
             "siblings",
@@ -222,15 +226,17 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
         Decoded::Ok(())
     })?;
     let or_empty = |state: Option<Bytes>| state.unwrap_or_else(|| encode_state(&State::default()));
+    let minted = |state| Minted {
+        state: or_empty(state),
+        answer: clock,
+        siblings,
+        wraps,
+    };
     Ok(Ok(match verdict.ok_or(Malformed)? {
         b"read" => Done::Read(state),
         b"written" => Done::Written,
-        b"minted" => Done::Mint(MintReply::Minted(Minted {
-            state: or_empty(state),
-            answer: clock,
-            siblings,
-            wraps,
-        })),
+        b"minted" => Done::Mint(MintReply::Minted(minted(state))),
+        b"unsynced" => Done::Mint(MintReply::Unsynced(minted(state))),
         b"already_exists" => Done::Mint(MintReply::AlreadyExists(or_empty(state))),
         b"nothing_to_delete" => Done::Mint(MintReply::NothingToDelete(or_empty(state))),
         b"too_many_siblings" => Done::Mint(MintReply::TooManySiblings(or_empty(state))),

@@ -29,6 +29,7 @@ impl Done {
             Self::Written | Self::Mint(MintReply::RequestReused) => 64,
             Self::Mint(
                 MintReply::Minted(Minted { state, .. })
+                | MintReply::Unsynced(Minted { state, .. })
                 | MintReply::AlreadyExists(state)
                 | MintReply::NothingToDelete(state)
                 | MintReply::TooManySiblings(state),

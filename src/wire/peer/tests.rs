@@ -91,6 +91,7 @@ fn batches_arrive_as_they_were_sent() {
     ];
     let batch = Batch {
         heard: vec![7, u128::MAX],
+        ahead: true,
         ..batch_of(ops)
     };
     assert_eq!(Batch::decode(&batch.encode().into()).unwrap(), batch);
@@ -109,7 +110,7 @@ fn replies_arrive_as_they_were_sent() {
             siblings: 2,
             wraps: true,
         }))),
-        Ok(Done::Mint(MintReply::Minted(Minted {
+        Ok(Done::Mint(MintReply::Unsynced(Minted {
             state: state.clone(),
             answer: clock(),
             siblings: 2,
@@ -189,6 +190,15 @@ fn a_batch_tells_which_replies_were_heard_and_which_mints_are_second_attempts() 
 }
 
 #[test]
+fn a_reply_before_the_sync_is_requested_by_a_field_that_older_nodes_skip() {
+    let batch = Batch {
+        ahead: true,
+        ..batch_of(Vec::new())
+    };
+    assert_eq!(batch.encode(), b"\x83\xa5epoch\x0c\xa3ops\x90\xa5ahead\xc3");
+}
+
+#[test]
 fn the_format_of_replies_is_frozen_and_unknown_fields_are_skipped() {
     let state = Bytes::from_static(b"s");
     let results = vec![
@@ -227,6 +237,7 @@ fn batch_of(ops: Vec<Op>) -> Batch {
         epoch: 12,
         ops,
         heard: Vec::new(),
+        ahead: false,
     }
 }
 

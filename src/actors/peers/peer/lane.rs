@@ -72,7 +72,11 @@ pub(super) struct OutgoingBatch {
 pub(super) enum ReplyTo {
     Read(Reply<Result<ReadReply, Fault>>),
     Write(Reply<Result<(), Fault>>),
-    Mint(Reply<Result<MintReply, Fault>>),
+    Mint {
+        reply: Reply<Result<MintReply, Fault>>,
+        /// Whether it may be answered before the sync.
+        ahead: bool,
+    },
 }
 
 impl Lane {
@@ -162,6 +166,10 @@ impl Lane {
         deadline: Instant,
     ) -> OutgoingBatch {
         let heard = std::mem::take(&mut self.heard);
+        // A batch has one reply, which must wait for the sync if any operation does.
+        let may_go_ahead =
+            |w: &AwaitedReply| matches!(w.reply, Some(ReplyTo::Mint { ahead: true, .. }));
+        let ahead = !waiting.is_empty() && waiting.iter().all(may_go_ahead);
         self.next_number += 1;
         let number = self.next_number;
         self.flights.push(Flight {
@@ -171,7 +179,12 @@ impl Lane {
         });
         OutgoingBatch {
             number,
-            batch: Batch { epoch, ops, heard },
+            batch: Batch {
+                epoch,
+                ops,
+                heard,
+                ahead,
+            },
             deadline,
         }
     }
@@ -294,13 +307,13 @@ impl ReplyTo {
         let is_delivered = match (self, outcome) {
             (Self::Read(reply), Ok(Done::Read(state))) => reply.deliver(Ok(state)).is_ok(),
             (Self::Write(reply), Ok(Done::Written)) => reply.deliver(Ok(())).is_ok(),
-            (Self::Mint(reply), Ok(Done::Mint(minted))) => reply.deliver(Ok(minted)).is_ok(),
+            (Self::Mint { reply, .. }, Ok(Done::Mint(minted))) => reply.deliver(Ok(minted)).is_ok(),
             (reply, other) => {
                 let fault = other.err().unwrap_or(Fault::Broken);
                 match reply {
                     Self::Read(reply) => reply.deliver(Err(fault)).is_ok(),
                     Self::Write(reply) => reply.deliver(Err(fault)).is_ok(),
-                    Self::Mint(reply) => reply.deliver(Err(fault)).is_ok(),
+                    Self::Mint { reply, .. } => reply.deliver(Err(fault)).is_ok(),
                 }
             }
         };

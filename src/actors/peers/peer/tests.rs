@@ -71,6 +71,10 @@ impl Bench {
     }
 
     fn mint(&self) -> Pending<MintReply> {
+        self.mint_with(Ahead::No)
+    }
+
+    fn mint_with(&self, ahead: Ahead) -> Pending<MintReply> {
         let mint = Mint {
             kind: WriteKind::Put,
             seen: Clock::default(),
@@ -89,7 +93,7 @@ impl Bench {
             key,
             mint,
             context,
-            ahead: None,
+            ahead,
         }))
     }
 
@@ -174,7 +178,7 @@ async fn each_operation_gets_its_own_result() {
         panic!("not a mint: {batch:?}")
     };
     let asked = ReplicaMint {
-        ahead: None,
+        ahead: Ahead::No,
         key: key("k"),
         mint: asked,
         context: context(PATIENCE),
@@ -194,6 +198,22 @@ async fn each_operation_gets_its_own_result() {
     call.answer(200, results(5, replies));
     assert_eq!(outcome(write).await, Err(Fault::StorageFull));
     assert_eq!(outcome(mint).await, Ok(MintReply::Minted(done)));
+}
+
+#[actix::test]
+async fn a_batch_may_be_answered_before_its_sync_only_if_all_its_operations_may() {
+    for (other, is_ahead) in [
+        (Some(Ahead::Reply), true),
+        (Some(Ahead::No), false),
+        (None, false),
+    ] {
+        let mut bench = Bench::new().await;
+        let _first = bench.mint_with(Ahead::Reply);
+        let _write = other.is_none().then(|| bench.write("k", PATIENCE));
+        let _second = other.map(|ahead| bench.mint_with(ahead));
+        let (batch, _call) = bench.batch().await;
+        assert_eq!((batch.ops.len(), batch.ahead), (2, is_ahead));
+    }
 }
 
 /// The minter must know, for as long as it may be asked by the next coordinator.

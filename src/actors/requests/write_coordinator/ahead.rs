@@ -1,11 +1,15 @@
-//! A write that this node mints goes to the other owners while its own store syncs. The rule that makes
-//! this safe is in `dynamo/version/ahead.rs`.
+//! A write goes to the other owners while its minter syncs. The rule that makes this safe is in
+//! `dynamo/version/ahead.rs`.
+//!
+//! The local store reports twice: before its sync and after it. Another node replies once, before its
+//! sync. It is then sent the state like every other owner, and acknowledges it when the sync is done.
 
-use actix::prelude::{Context, Handler};
+use actix::prelude::{AsyncContext, Context, Handler};
 
 use super::WriteCoordinator;
 use super::target::ReplicaTarget;
-use crate::actors::view::replica::{MintReply, MintedAhead};
+use crate::actors::view::replica::{Ahead, MintReply, Minted, MintedAhead};
+use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::mutant::Mutant;
 
@@ -26,20 +30,41 @@ impl Handler<MintedAhead> for WriteCoordinator {
 
     fn handle(&mut self, MintedAhead(minted): MintedAhead, ctx: &mut Context<Self>) {
         // The store's answer or its timeout may have come first.
-        if !matches!(self.own_mint, OwnMint::Deciding) {
-            return;
+        if matches!(self.own_mint, OwnMint::Deciding) {
+            self.own_mint = OwnMint::Syncing(Vec::new());
+            self.replicate_ahead(&self.view.me.clone(), minted, ctx);
         }
-        if Mutant::MinterCountsUnsynced.is_chosen() {
-            self.quorum.record(&self.view.me, Ok(()));
-        }
-        self.minted = Some(minted);
-        self.own_mint = OwnMint::Syncing(Vec::new());
-        self.replicate(ctx);
     }
 }
 
 impl WriteCoordinator {
-    /// Handles the minter's answer to a write that was sent before the sync. If the minter does not
+    /// How to ask this minter for the state before its sync. A quorum of one would gain nothing.
+    pub(super) fn ask_ahead(&mut self, minter: &ReplicaTarget, ctx: &Context<Self>) -> Ahead {
+        if self.needed <= 1 || *minter.owner() != minter.node {
+            Ahead::No
+        } else if minter.node == self.view.me {
+            self.own_mint = OwnMint::Deciding;
+            Ahead::Message(ctx.address().recipient())
+        } else {
+            Ahead::Reply
+        }
+    }
+
+    /// Replicates a state that its minter has not synced, and so without counting the minter.
+    pub(super) fn replicate_ahead(
+        &mut self,
+        minter: &NodeId,
+        done: Minted,
+        ctx: &mut Context<Self>,
+    ) {
+        if Mutant::MinterCountsUnsynced.is_chosen() {
+            self.quorum.record(minter, Ok(()));
+        }
+        self.minted = Some(done);
+        self.replicate(ctx);
+    }
+
+    /// Handles the local store's answer to a write that was sent before the sync. If the minter does not
     /// hold that state, it receives it like any other owner.
     pub(super) fn synced(
         &mut self,

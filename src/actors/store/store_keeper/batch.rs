@@ -4,7 +4,6 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use actix::Recipient;
 use bytes::Bytes;
 use fnv::{FnvBuildHasher, FnvHashMap};
 use slog::error;
@@ -14,7 +13,7 @@ use super::digests::DigestUpdate;
 use super::store::{Destination, StagedRecord, Store, mark, presence};
 use crate::actors::store::store_keeper::Recover;
 use crate::actors::view::replica::{
-    MintReply, MintedAhead, ReplicaContext, ReplicaMint, ReplicaWrite,
+    Ahead, MintReply, Minted, MintedAhead, ReplicaContext, ReplicaMint, ReplicaWrite,
 };
 use crate::actors::view::ring_view::View;
 use crate::crash_point::CrashPoint;
@@ -70,8 +69,10 @@ pub(super) struct GroupCommit<'a> {
     hints: HashMap<(NodeId, Key), StagedRecord>,
     tally: HintTally,
     meta: Vec<Mutation>,
-    /// Sent just before the commit.
-    ahead: Vec<(Recipient<MintedAhead>, MintedAhead)>,
+    /// Send states that are not synced yet, just before the commit.
+    ahead: Vec<Box<dyn FnOnce()>>,
+    /// Whether the disk allows that; checked once, on first use.
+    may_go_ahead: Option<bool>,
 }
 
 impl<T> PendingReply<T> {
@@ -80,6 +81,10 @@ impl<T> PendingReply<T> {
             result: self.result.map(change),
             depends: self.depends,
         }
+    }
+
+    pub(super) fn result(&self) -> &Result<T, Fault> {
+        &self.result
     }
 
     pub(super) fn after(self, committed: Committed) -> Result<T, Fault> {
@@ -123,6 +128,7 @@ impl<'a> GroupCommit<'a> {
             hints: HashMap::new(),
             meta: Vec::new(),
             ahead: Vec::new(),
+            may_go_ahead: None,
         }
     }
 
@@ -190,16 +196,34 @@ impl<'a> GroupCommit<'a> {
         self.on_entry(&mint.key, admitted, |batch, entry| {
             let reply = batch.mint_on(entry, &mint.mint, remote)?;
             CrashPoint::Decided.pass();
-            if let (Some(coordinator), MintReply::Minted(minted)) = (&mint.ahead, &reply)
-                && is_record
-                && entry.state.may_go_ahead()
-            {
-                batch
-                    .ahead
-                    .push((coordinator.clone(), MintedAhead(minted.clone())));
-            }
-            Ok(reply)
+            let may_go_ahead = is_record && entry.state.may_go_ahead();
+            Ok(if may_go_ahead && let MintReply::Minted(minted) = reply {
+                batch.go_ahead(&mint.ahead, minted)
+            } else {
+                reply
+            })
         })
+    }
+
+    /// Lets a new state leave before the sync, if its coordinator wants that and the disk allows it.
+    fn go_ahead(&mut self, ahead: &Ahead, minted: Minted) -> MintReply {
+        let store = &*self.store;
+        let mut is_allowed =
+            || *(self.may_go_ahead).get_or_insert_with(|| store.syncs_with_free_space());
+        match ahead {
+            Ahead::Reply if is_allowed() => return MintReply::Unsynced(minted),
+            Ahead::Message(coordinator) if is_allowed() => {
+                let (coordinator, message) = (coordinator.clone(), MintedAhead(minted.clone()));
+                self.send_ahead(move || coordinator.do_send(message));
+            }
+            Ahead::No | Ahead::Reply | Ahead::Message(_) => {}
+        }
+        MintReply::Minted(minted)
+    }
+
+    /// Runs `send` just before the commit. If the commit then fails, the node recovers as after a crash.
+    pub(super) fn send_ahead(&mut self, send: impl FnOnce() + 'static) {
+        self.ahead.push(Box::new(send));
     }
 
     /// Remembers the request of a stored mint. No client sees that, so ring and deadline are not
@@ -246,9 +270,9 @@ impl<'a> GroupCommit<'a> {
     /// # Errors
     /// [`EngineError`] when it is not known what was written.
     pub(super) fn commit(mut self) -> Result<Committed, EngineError> {
-        let went_ahead = !self.ahead.is_empty() && self.store.syncs_with_free_space();
-        for (coordinator, minted) in self.ahead.drain(..).filter(|_| went_ahead) {
-            coordinator.do_send(minted);
+        let went_ahead = !self.ahead.is_empty();
+        for send in self.ahead.drain(..) {
+            send();
             CrashPoint::SentAhead.pass();
         }
         let meta = std::mem::take(&mut self.meta);

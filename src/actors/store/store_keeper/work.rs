@@ -37,7 +37,7 @@ pub(super) enum DecidedWork {
     Batch(Vec<PendingReply<Done>>, Reply<Replies>),
     Meta(Reply<Result<(), Fault>>),
     DropHints(Vec<PendingReply<()>>, Reply<Result<(), Fault>>),
-    /// No reply is needed.
+    /// No reply is needed after the commit.
     Nothing,
 }
 
@@ -92,11 +92,7 @@ impl Work {
                 };
                 DecidedWork::Mint(Box::new(tried), reply)
             }
-            Self::Batch(ops, reply) => {
-                let answers: Result<Vec<_>, EngineError> =
-                    ops.iter().map(|op| decide_op(op, batch)).collect();
-                DecidedWork::Batch(answers?, reply)
-            }
+            Self::Batch(ops, reply) => decide_batch(&ops, reply, batch)?,
             Self::Meta(SaveMeta(meta), reply) => {
                 for (name, value) in meta {
                     batch.save_meta(name, value);
@@ -170,6 +166,25 @@ impl DecidedMint {
             Ok(()) | Err(_) => None,
         }
     }
+}
+
+/// Decides another node's operations. They are answered before the sync only if all of them may be.
+fn decide_batch(
+    ops: &[StoreOp],
+    reply: Reply<Replies>,
+    batch: &mut GroupCommit<'_>,
+) -> Result<DecidedWork, EngineError> {
+    let answers = ops.iter().map(|op| decide_op(op, batch));
+    let answers = answers.collect::<Result<Vec<_>, _>>()?;
+    let results = answers.iter().map(PendingReply::result);
+    let is_unsynced =
+        |result: &Result<_, _>| matches!(result, Ok(Done::Mint(MintReply::Unsynced(_))));
+    if ops.is_empty() || !results.clone().all(is_unsynced) {
+        return Ok(DecidedWork::Batch(answers, reply));
+    }
+    let results = results.cloned().collect();
+    batch.send_ahead(move || reply.send(results));
+    Ok(DecidedWork::Nothing)
 }
 
 fn decide_op(op: &StoreOp, batch: &mut GroupCommit<'_>) -> Result<PendingReply<Done>, EngineError> {

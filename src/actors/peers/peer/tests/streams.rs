@@ -99,6 +99,7 @@ impl Linked {
 
     async fn send(&self, ops: Vec<Op>) -> (Result<(), PeerClientError>, usize) {
         let batch = Batch {
+            ahead: false,
             epoch: 5,
             ops,
             heard: Vec::new(),

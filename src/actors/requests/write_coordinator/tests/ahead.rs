@@ -1,13 +1,15 @@
-//! Writes that are sent to the other owners while this node syncs.
+//! Writes that are sent to the other owners while their minter syncs.
 
 use super::*;
-use crate::actors::view::replica::MintedAhead;
+use crate::actors::view::replica::{Ahead, MintedAhead};
 
 fn go_ahead(mint: &ReplicaMint) -> MintReply {
     let reply = minted(&State::default(), mint);
-    if let MintReply::Minted(done) = reply.clone() {
-        mint.ahead.as_ref().unwrap().do_send(MintedAhead(done));
-    }
+    let (MintReply::Minted(done), Ahead::Message(coordinator)) = (reply.clone(), &mint.ahead)
+    else {
+        panic!("no local mint that may go ahead: {mint:?}")
+    };
+    coordinator.do_send(MintedAhead(done));
     reply
 }
 
@@ -80,7 +82,7 @@ async fn a_state_that_comes_after_the_next_owner_was_asked_is_not_sent() {
     let (_, first, answer) = stage.mint().await;
     answer.send(Err(Fault::TimedOut)).unwrap();
     let (_, second, _open) = stage.mint().await;
-    assert!(second.ahead.is_none());
+    assert!(matches!(second.ahead, Ahead::Reply));
     go_ahead(&first);
     settle().await;
     stage.assert_quiet();
@@ -104,4 +106,54 @@ async fn a_sync_under_an_older_ring_does_not_count() {
     assert!(outcome.try_recv().is_err());
     new.remove(0).send(Ok(())).unwrap();
     assert!(outcome.await.unwrap().is_ok());
+}
+
+/// Starts a put whose owners are all remote. Their minter replies before its sync.
+async fn unsynced_at_b(stage: &mut Stage) -> (Outcome, Vec<Answer<()>>) {
+    stage.move_on(&["b", "c", "d"], None);
+    let mut write = put();
+    write.options.strict = true;
+    let (_, outcome) = start(stage, write);
+    let (minter, mint, answer) = stage.mint().await;
+    assert!(minter == "b" && matches!(mint.ahead, Ahead::Reply));
+    let MintReply::Minted(done) = minted(&State::default(), &mint) else {
+        panic!("a put on nothing is minted")
+    };
+    answer.send(Ok(MintReply::Unsynced(done))).unwrap();
+    (outcome, writes(stage, &["b", "c", "d"]).await)
+}
+
+#[actix::test]
+async fn a_remote_minter_that_replied_before_its_sync_counts_like_any_owner() {
+    pause();
+    for (first, second) in [(0, 0), (1, 0), (1, 1)] {
+        let mut stage = Stage::new(&["a", "b", "c", "d"], None);
+        let (mut outcome, mut owners) = unsynced_at_b(&mut stage).await;
+        owners.remove(first).send(Ok(())).unwrap();
+        settle().await;
+        assert!(outcome.try_recv().is_err(), "only one disk has it");
+        owners.remove(second).send(Ok(())).unwrap();
+        assert_eq!(outcome.await.unwrap().unwrap().acks.home, 2);
+    }
+}
+
+#[actix::test]
+async fn a_write_that_a_remote_minter_has_not_synced_may_still_be_applied() {
+    pause();
+    let mut stage = Stage::new(&["a", "b", "c", "d"], None);
+    let (outcome, owners) = unsynced_at_b(&mut stage).await;
+    for owner in owners {
+        owner.send(Err(Fault::Overloaded)).unwrap();
+    }
+    assert_eq!(not_met(outcome.await.unwrap()), (2, 0, Applied::Unknown));
+}
+
+#[actix::test]
+async fn a_quorum_of_one_waits_for_the_sync_of_its_minter() {
+    pause();
+    let mut stage = Stage::new(&["a", "b", "c"], None);
+    let mut write = put();
+    write.options.quorum = Some(1);
+    let _started = start(&stage, write);
+    assert!(matches!(stage.mint().await.1.ahead, Ahead::No));
 }

@@ -6,11 +6,13 @@ use std::sync::atomic::Ordering;
 use actix::{Actor, Context, Handler};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
-use super::fixture::{FakeEngine, Run, put, run, write, written};
-use crate::actors::store::store_keeper::CloseStore;
-use crate::actors::view::replica::MintedAhead;
+use super::fixture::{FakeEngine, Run, apply, put, run, write, written};
+use crate::actors::store::store_keeper::{CloseStore, StoreOp};
+use crate::actors::view::replica::{Ahead, MintReply, MintedAhead};
+use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::{Clock, MOST_ACTORS_AHEAD, State};
 use crate::storage::Durability;
+use crate::wire::peer::Done;
 use crate::wire::state::decode_state;
 
 struct Listener(UnboundedSender<MintedAhead>);
@@ -31,13 +33,70 @@ impl Handler<MintedAhead> for Listener {
 async fn put_ahead(run: &Run) -> (Option<State>, bool) {
     let (tell, mut told) = unbounded_channel();
     let mut mint = put("k", "2", Clock::of(&run.state("k").unwrap_or_default()));
-    mint.ahead = Some(Listener(tell).start().recipient());
+    mint.ahead = Ahead::Message(Listener(tell).start().recipient());
     let is_answered = run.keeper.send(mint).await.is_ok();
     let state = told
         .recv()
         .await
         .map(|MintedAhead(minted)| decode_state(&minted.state).unwrap());
     (state, is_answered)
+}
+
+/// Another node's put of k, which may be answered before the sync.
+fn remote_put() -> StoreOp {
+    let mut mint = put("k", "2", Clock::default());
+    mint.ahead = Ahead::Reply;
+    StoreOp::Mint(mint)
+}
+
+#[actix::test]
+async fn a_dot_in_a_reply_before_a_failed_sync_is_not_used_again() {
+    for failure in [1, 2] {
+        let engine = Arc::new(FakeEngine::default());
+        let mut node = run(engine.clone(), Durability::Always);
+        node.put("k", Clock::default()).await;
+        engine.failure.store(failure, Ordering::SeqCst);
+        let replies = node.keeper.send(apply(vec![remote_put()])).await.unwrap();
+        let [Ok(Done::Mint(MintReply::Unsynced(lost)))] = &replies[..] else {
+            panic!("no reply before the sync: {replies:?}")
+        };
+        engine.failure.store(0, Ordering::SeqCst);
+        if failure == 2 {
+            node = run(engine, Durability::Always);
+        }
+        let lost = decode_state(&lost.state).unwrap();
+        let (_, dot) = node.put("k", Clock::default()).await;
+        assert!(!lost.context.covers(dot), "{failure}: {dot:?}");
+        // The coordinator sends the state to its minter too, which stores it then.
+        assert_eq!(node.keeper.send(write("k", &lost)).await, Ok(Ok(())));
+        assert_eq!(node.state("k").unwrap().live().len(), 3);
+    }
+}
+
+#[actix::test]
+async fn a_batch_with_any_other_operation_is_answered_after_its_sync() {
+    let engine = Arc::new(FakeEngine::default());
+    let node = run(engine.clone(), Durability::Always);
+    node.put("k", Clock::default()).await;
+    engine.failure.store(1, Ordering::SeqCst);
+    let other = StoreOp::Write(write("other", &written(7, 1, 1)));
+    let replies = node.keeper.send(apply(vec![remote_put(), other])).await;
+    assert_eq!(replies, Ok(vec![Err(Fault::StorageFull); 2]));
+}
+
+#[actix::test]
+async fn the_minter_acknowledges_its_own_state_without_another_sync() {
+    let engine = Arc::new(FakeEngine::default());
+    let node = run(engine.clone(), Durability::Always);
+    node.put("k", Clock::default()).await;
+    let before = engine.synced.load(Ordering::SeqCst);
+    let replies = node.keeper.send(apply(vec![remote_put()])).await.unwrap();
+    let [Ok(Done::Mint(MintReply::Unsynced(minted)))] = &replies[..] else {
+        panic!("no reply before the sync: {replies:?}")
+    };
+    let state = decode_state(&minted.state).unwrap();
+    assert_eq!(node.keeper.send(write("k", &state)).await, Ok(Ok(())));
+    assert_eq!(engine.synced.load(Ordering::SeqCst), before + 1);
 }
 
 #[actix::test]

@@ -14,7 +14,9 @@ use tokio::time::Instant;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::store_keeper::{Apply, StoreKeeper, StoreOp, StoreParts};
 use crate::actors::view::health::HealthBoard;
-use crate::actors::view::replica::{MintReply, Minted, ReplicaContext, ReplicaMint, ReplicaWrite};
+use crate::actors::view::replica::{
+    Ahead, MintReply, Minted, ReplicaContext, ReplicaMint, ReplicaWrite,
+};
 use crate::actors::view::ring_view::{RingPublisher, View};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::{Incarnation, NodeId};
@@ -242,7 +244,7 @@ pub(super) fn put(text: &str, value: &'static str, seen: Clock) -> ReplicaMint {
             merged: None,
         },
         context: context(),
-        ahead: None,
+        ahead: Ahead::No,
     }
 }
 
