@@ -61,12 +61,6 @@ pub const COMMIT_OPERATIONS: usize = 256;
 /// Most bytes of values and states in one commit, except for a single larger batch.
 pub const COMMIT_BYTES: usize = 1 << 20;
 
-/// After a commit of this many operations, the store waits [`GATHER_TIME`] before the next.
-const BUSY_COMMIT: usize = 4;
-
-/// Well below the time of a sync on a fast disk, and a little above a round trip between nodes.
-const GATHER_TIME: Duration = Duration::from_micros(300);
-
 /// How often [`Durability::Interval`] syncs.
 pub const SYNC_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -102,9 +96,6 @@ pub struct StoreKeeper {
     pending: VecDeque<Work>,
     commit_due: bool,
     digest_scan_due: bool,
-    /// Operations in the last commit.
-    last_commit: usize,
-    gathered: bool,
     ended: Option<StoreEnd>,
     operations: u64,
     hints_delivered: u64,
@@ -168,8 +159,6 @@ impl StoreKeeper {
             pending: VecDeque::new(),
             commit_due: false,
             digest_scan_due: false,
-            last_commit: 0,
-            gathered: false,
             ended: None,
             operations: 0,
             hints_delivered: 0,
@@ -214,16 +203,6 @@ impl StoreKeeper {
         }
     }
 
-    /// Whether a busy store should wait once for more operations. A sync costs about the same for
-    /// one operation as for twenty.
-    fn should_gather(&mut self) -> bool {
-        let syncs = self.store.identity.durability == Durability::Always;
-        let waiting = self.pending.iter().map(Work::operations).sum::<usize>();
-        let busy = self.last_commit >= BUSY_COMMIT && waiting < COMMIT_OPERATIONS;
-        self.gathered = syncs && busy && self.ended.is_none() && !self.gathered;
-        self.gathered
-    }
-
     /// Takes from the front of the queue as much as one commit may hold.
     fn take_group(&mut self) -> Vec<Work> {
         let (mut operations, mut bytes) = (0, 0);
@@ -249,7 +228,6 @@ impl StoreKeeper {
 
     fn commit(&mut self) {
         let group = self.take_group();
-        self.last_commit = group.iter().map(Work::operations).sum();
         match self.ended {
             Some(StoreEnd::Drained) => group.into_iter().for_each(Work::refuse),
             Some(StoreEnd::Broken) => {}
@@ -264,11 +242,12 @@ impl StoreKeeper {
     /// On an error the outcome is unknown, and no operation is answered. A refusal for a full disk
     /// is answered.
     fn commit_group(&mut self, group: Vec<Work>) -> Result<(), EngineError> {
+        let operations = group.iter().map(Work::operations).sum();
         let mut batch = GroupCommit::new(
             &mut self.store,
             self.view.load(),
             Instant::now(),
-            self.last_commit,
+            operations,
         );
         let mut decided = Vec::with_capacity(group.len());
         for work in group {
@@ -464,10 +443,6 @@ impl Handler<Commit> for StoreKeeper {
     type Result = ();
 
     fn handle(&mut self, _: Commit, ctx: &mut Context<Self>) {
-        if self.should_gather() {
-            std::thread::sleep(GATHER_TIME);
-            return ctx.notify(Commit);
-        }
         self.commit_due = false;
         self.commit();
         self.schedule_commit(ctx);
