@@ -12,7 +12,7 @@ const WRITES: usize = 20;
 /// The number of completed syncs in the tracers' logs.
 fn syncs(logs: &[PathBuf]) -> usize {
     let text = |log| std::fs::read_to_string(log).unwrap_or_default();
-    let done = |log| text(log).lines().filter(|l| l.ends_with("= 0")).count();
+    let done = |log| text(log).lines().filter(|l| l.contains("= 0")).count();
     logs.iter().map(done).sum()
 }
 
@@ -25,17 +25,54 @@ fn traced(log: &Path, more: &[&str]) -> Vec<String> {
     words
 }
 
-#[test]
-fn p1_two_nodes_have_synced_a_write_before_it_is_acknowledged() {
+/// Three nodes whose syncs are traced with these flags, and the logs.
+fn traced_cluster(more: &[&str]) -> (Cluster, Vec<PathBuf>) {
     let mut cluster = Cluster::prepare(3, &["--write-quorum", "2"]);
     let mut logs = Vec::new();
     for node in &mut cluster.nodes {
         let log = node.data.with_extension("strace");
-        node.before = traced(&log, &[]);
+        node.before = traced(&log, more);
         logs.push(log);
     }
     cluster.spawn_all();
     cluster.wait_ready();
+    (cluster, logs)
+}
+
+/// When the node began its last `fdatasync`, in seconds.
+fn last_sync_began(log: &PathBuf) -> Option<f64> {
+    let text = std::fs::read_to_string(log).ok()?;
+    let line = text.lines().rfind(|line| line.contains(" fdatasync("))?;
+    line.split_whitespace().nth(1)?.parse().ok()
+}
+
+/// Creates are minted by a key's first owner, which is another node for two of three coordinators.
+#[test]
+fn on_slow_disks_all_owners_sync_a_write_at_the_same_time_wherever_it_is_minted() {
+    const SYNC: Duration = Duration::from_millis(40);
+    let delay = format!("inject=fdatasync:delay_enter={}", SYNC.as_micros());
+    let (cluster, logs) = traced_cluster(&["-ttt", "-e", &delay]);
+    let client = Client::new();
+    let syncs_overlap = |url: String| {
+        let before = syncs(&logs);
+        assert_eq!(client.post(&url, &json!(1)).status, 201);
+        assert!(syncs(&logs) >= before + 2, "P1");
+        let began: Vec<f64> = logs.iter().filter_map(last_sync_began).collect();
+        assert_eq!(client.delete(&format!("{url}?quorum=3")).status / 100, 2);
+        let is_near = |a: &f64| began.iter().all(|b| a - b < SYNC.as_secs_f64());
+        began.len() == 3 && began.iter().all(is_near)
+    };
+    // A busy machine may hold up a node, so one key suffices.
+    let through_every_node = |n| {
+        let mut urls = cluster.nodes.iter().map(|node| node.url(&format!("k{n}")));
+        urls.all(syncs_overlap)
+    };
+    assert!((0..WRITES).any(through_every_node));
+}
+
+#[test]
+fn p1_two_nodes_have_synced_a_write_before_it_is_acknowledged() {
+    let (cluster, logs) = traced_cluster(&[]);
     let client = Client::new();
     for n in 0..WRITES {
         let before = syncs(&logs);

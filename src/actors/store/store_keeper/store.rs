@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use slog::{Logger, warn};
@@ -67,12 +68,18 @@ pub(super) struct Times {
     pub(super) commits: Histogram,
     /// For a sync, or a batch with one.
     pub(super) syncs: Histogram,
+    /// For the last batch with a sync.
+    pub(super) last_sync: Duration,
 }
 
 impl Default for Times {
     fn default() -> Self {
         let [commits, syncs] = [(); 2].map(|()| Histogram::of_durations());
-        Self { commits, syncs }
+        Self {
+            commits,
+            syncs,
+            last_sync: Duration::ZERO,
+        }
     }
 }
 
@@ -139,6 +146,7 @@ impl Store {
                 self.times.commits.took(took);
                 if sync == Sync::Disk {
                     self.times.syncs.took(took);
+                    self.times.last_sync = took;
                 }
                 Ok(())
             }

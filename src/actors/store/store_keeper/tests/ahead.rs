@@ -7,6 +7,7 @@ use actix::{Actor, Context, Handler};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use super::fixture::{FakeEngine, Run, apply, put, run, write, written};
+use crate::actors::store::store_keeper::batch::SLOW_SYNC;
 use crate::actors::store::store_keeper::{CloseStore, StoreOp};
 use crate::actors::view::replica::{Ahead, MintReply, MintedAhead};
 use crate::dynamo::quorum::Fault;
@@ -49,10 +50,32 @@ fn remote_put() -> StoreOp {
     StoreOp::Mint(mint)
 }
 
+fn slow_disk() -> Arc<FakeEngine> {
+    Arc::new(FakeEngine {
+        delay: SLOW_SYNC,
+        ..FakeEngine::default()
+    })
+}
+
+#[actix::test]
+async fn a_fast_disk_syncs_before_its_reply() {
+    let node = run(Arc::new(FakeEngine::default()), Durability::Always);
+    // On a busy machine, a single commit may be slow.
+    for _ in 0..20 {
+        let replies = node.keeper.send(apply(vec![remote_put()])).await.unwrap();
+        if node.state("k").unwrap().live().len() > 1
+            && matches!(replies[..], [Ok(Done::Mint(MintReply::Minted(_)))])
+        {
+            return;
+        }
+    }
+    panic!("every reply came before its sync");
+}
+
 #[actix::test]
 async fn a_dot_in_a_reply_before_a_failed_sync_is_not_used_again() {
     for failure in [1, 2] {
-        let engine = Arc::new(FakeEngine::default());
+        let engine = slow_disk();
         let mut node = run(engine.clone(), Durability::Always);
         node.put("k", Clock::default()).await;
         engine.failure.store(failure, Ordering::SeqCst);
@@ -75,7 +98,7 @@ async fn a_dot_in_a_reply_before_a_failed_sync_is_not_used_again() {
 
 #[actix::test]
 async fn a_batch_with_any_other_operation_is_answered_after_its_sync() {
-    let engine = Arc::new(FakeEngine::default());
+    let engine = slow_disk();
     let node = run(engine.clone(), Durability::Always);
     node.put("k", Clock::default()).await;
     engine.failure.store(1, Ordering::SeqCst);
@@ -86,7 +109,7 @@ async fn a_batch_with_any_other_operation_is_answered_after_its_sync() {
 
 #[actix::test]
 async fn the_minter_acknowledges_its_own_state_without_another_sync() {
-    let engine = Arc::new(FakeEngine::default());
+    let engine = slow_disk();
     let node = run(engine.clone(), Durability::Always);
     node.put("k", Clock::default()).await;
     let before = engine.synced.load(Ordering::SeqCst);

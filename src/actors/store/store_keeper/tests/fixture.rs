@@ -48,6 +48,8 @@ pub(super) struct FakeEngine {
     /// batch, which is there all the same after the engine was opened anew; 4: no space at all.
     pub(super) failure: AtomicU8,
     pub(super) gate: Option<Gate>,
+    /// How long each commit takes at least.
+    pub(super) delay: Duration,
 }
 
 impl Engine for FakeEngine {
@@ -94,6 +96,7 @@ impl Engine for FakeEngine {
             entered.send(records).unwrap();
             go_on.lock().unwrap().recv().unwrap();
         }
+        std::thread::sleep(self.delay);
         match self.failure.load(Ordering::SeqCst) {
             1 if records > 0 => return Err(EngineError::Full),
             2 => return Err(EngineError::Broken("a torn sector".into())),
