@@ -1,4 +1,4 @@
-// The way to the node that serves this page, and to no other.
+// Calls the node that serves this page. The console contacts no other.
 
 const PLACE = "quorate.token";
 
@@ -21,10 +21,10 @@ function headers(more = {}) {
   return shown ? { ...more, authorization: "Bearer " + shown } : more;
 }
 
-// A key that is no text comes as an object, with the key as a path has it.
+// Percent-encodes a key. One that is not UTF-8 arrives as an object, encoded already.
 export const escaped = (name) => (typeof name === "string" ? encodeURIComponent(name) : name.encoded);
 
-// The text of a successful answer.
+// Sends a request and returns the body. Throws `Refused` for an error status.
 export async function ask(path, request = {}, milliseconds = 10000) {
   const response = await fetch(path, {
     ...request,
@@ -38,7 +38,7 @@ export async function ask(path, request = {}, milliseconds = 10000) {
 
 export const get = async (path, milliseconds = 5000) => JSON.parse(await ask(path, {}, milliseconds));
 
-// `value` is JSON as text, and stays it: numbers that JavaScript cannot hold survive.
+// `value` is JSON text. It is not parsed, since JavaScript would round large numbers.
 export async function write(method, path, value, clock) {
   const fields = [];
   if (value !== null) fields.push('"value":' + value);
@@ -46,7 +46,7 @@ export async function write(method, path, value, clock) {
   return JSON.parse(await ask(path, { method, body: "{" + fields.join(",") + "}" }));
 }
 
-// Server-sent events, read by hand because EventSource cannot show a token.
+// Server-sent events, parsed here because EventSource cannot send a token.
 export async function stream(path, tell, signal) {
   const response = await fetch(path, { headers: headers(), signal, cache: "no-store" });
   if (!response.ok) throw new Refused(response.status, null);

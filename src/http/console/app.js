@@ -1,4 +1,4 @@
-// The console: asks the node it came from once a second, and shows the whole cluster.
+// The console's entry point. It polls its node once a second, and shows the whole cluster.
 
 import { get, token } from "./api.js";
 import { Changes } from "./changes.js";
@@ -34,7 +34,7 @@ let opening = true;
 async function look() {
   const cluster = await get("/figures");
   answered = Date.now();
-  // By name, so that a node has the same colour on every page.
+  // Colours are assigned in name order, so that all consoles agree on them.
   for (const name of cluster.members.map((member) => member.name).sort(byNumber)) colour(name);
   const zones = new Map(cluster.members.map((member) => [member.name, member.zone]));
   const hash = cluster.ring ? JSON.stringify([cluster.ring.epoch, cluster.ring.hash, [...zones]]) : "";
@@ -149,7 +149,7 @@ function ask() {
   token.forget();
   byId("main").hidden = true;
   door.hidden = false;
-  live("busy", "waits for a token");
+  live("busy", "token needed");
   byId("token").focus();
 }
 
@@ -160,8 +160,8 @@ function fail(error) {
   const banner = byId("banner");
   banner.hidden = false;
   say(banner, error.status
-    ? `The node refuses: ${error.message}`
-    : `The node that serves this page does not answer${answered ? `. What is shown is ${since} s old` : ""}.`);
+    ? `The node refused the request: ${error.message}`
+    : `The node that serves this page does not answer${answered ? `. The data shown is ${since} s old` : ""}.`);
   document.body.classList.add("stale");
   return undefined;
 }

@@ -1,4 +1,4 @@
-// What is staged, and what is on its way: shown for as long as there is any of it.
+// The panel for staged membership changes and running transfers. It is hidden if there are none.
 
 import { get } from "./api.js";
 import { ago, byId, bytes, count, make, replace } from "./dom.js";
@@ -12,7 +12,7 @@ export class Changes {
     this.asking = false;
   }
 
-  // Beside the page's own turn, because members that are away are waited for.
+  // Runs apart from the main poll, because these calls wait for unreachable members.
   look(ring) {
     const [staged, moving] = [ring?.staged.length > 0, ring?.moving > 0];
     byId("changes").hidden = !staged && !moving;
@@ -32,8 +32,8 @@ export class Changes {
     const told = [
       make("h3", {}, "Staged, not made yet: " + plan.staged.join("; ")),
       make("p", { class: "note" }, plan.error
-        ? "It cannot be made: " + plan.error
-        : `It would move ${plan.moving} partitions in about ${ago(plan.seconds)}. To make it: quorate cluster commit`),
+        ? "It cannot be committed: " + plan.error
+        : `It would move ${plan.moving} partitions in about ${ago(plan.seconds)}. To begin: quorate cluster commit`),
     ];
     const warnings = [
       [plan.under_replicated, "would have fewer owners meanwhile"],
@@ -58,14 +58,14 @@ export class Changes {
       const waits = all.find((one) => one.waiting_for)?.waiting_for;
       return make("tr", {},
         this.name(node),
-        make("td", {}, make("progress", { max: all.length, value: at("flipped") + at("verified"), "aria-label": "Partitions there" })),
+        make("td", {}, make("progress", { max: all.length, value: at("flipped") + at("verified"), "aria-label": "Partitions transferred" })),
         make("td", {}, steps.map(([step, what]) => `${at(step)} ${what}`).join(", ")),
         make("td", { class: "num" }, `${count(sum("done"))} of ${count(sum("total"))} records`),
         make("td", { class: "num" }, bytes(sum("rate_bytes_s")) + "/s"),
         make("td", {}, waits ? make("span", { class: "busy-text" }, "waits for " + waits) : null));
     });
-    const missing = silent.length > 0 ? make("p", { class: "note bad-text" }, "Not told by " + silent.join(", ")) : [];
-    return [table("On the way, by the member that gains them", rows), missing];
+    const missing = silent.length > 0 ? make("p", { class: "note bad-text" }, "No answer from " + silent.join(", ")) : [];
+    return [table("Transfers, by receiving member", rows), missing];
   }
 
   name(node) {

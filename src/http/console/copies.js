@@ -1,15 +1,15 @@
-// Export and import, in the format of the commands. Values stay text: numbers that JavaScript cannot hold survive.
+// Export and import, in the format of the commands. Values are not parsed: JavaScript would round large numbers.
 
 import { ask, escaped } from "./api.js";
 import { make, say } from "./dom.js";
 
-// A page holds the whole file in memory.
+// The size limit, since the browser holds the whole file in memory.
 const LARGEST = 256 * 2 ** 20;
 const REQUEST_LINES = 256;
 const REQUEST_BYTES = 2 ** 20;
 const FAILURES_SHOWN = 5;
 
-// The keys of a page of a list, as lines.
+// Converts one page of a list into export lines.
 function* lines(page) {
   let [depth, start] = [0, 0];
   for (const { 0: token, index } of page.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\]]/g)) {
@@ -38,7 +38,7 @@ async function exported(prefix, tell) {
   tell(`${all.length} records exported`);
 }
 
-// Parts of a file that fit into a request, each with the number of lines before it.
+// Splits a file into request bodies, each with the number of lines before it.
 function* requests(bytes) {
   for (let start = 0, before = 0; start < bytes.length;) {
     let [end, count] = [start, 0];

@@ -1,4 +1,4 @@
-// Elements and figures. Whatever comes from a node goes into the page as text, never as markup.
+// Builds elements and formats numbers. Data from a node is inserted as text, never as markup.
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -24,12 +24,12 @@ export const draw = (tag, attributes = {}, ...children) =>
 
 export const replace = (element, ...children) => element.replaceChildren(...children.flat());
 
-// Sets a text only if it is another one, so that nothing is read out twice.
+// Sets the text only if it has changed, so that a screen reader does not repeat it.
 export function say(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-// Characters that are not seen, or that turn around what follows them, shown as escapes.
+// Escapes invisible characters, including those that change the direction of text.
 export function visible(text) {
   return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Co}\p{Cn}]/gu, (c) =>
     "\\u{" + c.codePointAt(0).toString(16).padStart(4, "0") + "}");

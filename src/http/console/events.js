@@ -1,4 +1,4 @@
-// What happens at the node that serves this page, in sentences.
+// The event list: one sentence for each event of the node that serves this page.
 
 import { stream } from "./api.js";
 import { byId, make } from "./dom.js";
@@ -12,7 +12,7 @@ const SENTENCES = {
     ? `The ring is at epoch ${e.epoch}: ${e.moving} partitions begin to move`
     : `The ring is at epoch ${e.epoch}, at rest`],
   "member-joined": (e) => ["good", `${e.member} is a member`],
-  "member-left": (e) => ["busy", `${e.member} is a member no more`],
+  "member-left": (e) => ["busy", `${e.member} is no longer a member`],
   "member-ready": (e) => ["good", `${e.member} has all of its partitions`],
   "peer-down": (e) => ["bad", `${e.member} does not answer ${e.node}`],
   "peer-slow": (e) => ["busy", `${e.member} is slow, and asked last`],
@@ -36,7 +36,7 @@ export class Events {
     this.last = 0;
   }
 
-  // Begins again, a little later each time, for as long as the page is there.
+  // Follows the event stream, and reconnects with exponential backoff.
   async follow(refused) {
     let pause = 500;
     for (;;) {
@@ -54,7 +54,7 @@ export class Events {
   }
 
   add(event) {
-    // A node that has started anew counts from the beginning.
+    // The number may fall: a restarted node counts from the beginning.
     this.last = event.seq;
     const sentence = SENTENCES[event.action];
     const [tone, text] = sentence ? sentence(event) : ["busy", event.action];

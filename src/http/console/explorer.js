@@ -1,4 +1,4 @@
-// One key: where it lives, what each replica holds, and its values side by side.
+// The key explorer: a key's owners, what each replica holds, and its values side by side.
 
 import { get, write } from "./api.js";
 import { byId, bytes, make, micros, replace, say, visible } from "./dom.js";
@@ -17,7 +17,7 @@ export class Explorer {
     if (named !== null) byId("key").value = named;
   }
 
-  // A key as a list has it: a text, or an object if it is none.
+  // Opens a key from a list: a string, or an object if the key is not UTF-8.
   open(key) {
     const isText = typeof key === "string";
     byId("key").value = isText ? key : key.encoded;
@@ -25,7 +25,7 @@ export class Explorer {
     return this.look();
   }
 
-  // The key as one path segment, or null if what was typed is none.
+  // The typed key as one path segment; null if it is empty or invalid.
   segment() {
     const typed = byId("key").value;
     if (typed === "") return null;
@@ -34,7 +34,7 @@ export class Explorer {
     } catch {
       return null;
     }
-    // Everything that is not an escape already is escaped.
+    // Existing escapes are kept, and everything else is escaped.
     return typed.replace(/%[0-9a-fA-F]{2}|[^%]|%/gsu, (c) =>
       c.length === 3 && c[0] === "%" ? c : encodeURIComponent(c));
   }
@@ -121,10 +121,10 @@ export class Explorer {
     return this.resolve(key, found, one.text, `Keep this value, and drop ${what}?`, "Keep");
   }
 
-  // Covers exactly the values that are shown: one written meanwhile stays, beside this one.
+  // Replaces exactly the values shown. A value written in the meantime stays as a sibling.
   async resolve(key, found, text, question, verb, ttl = secondsLeft(found)) {
     if (/^(\.|%2e){1,2}$/i.test(key)) {
-      return this.tell("A browser cannot write this key, because it takes it for a place among paths. Use: quorate put");
+      return this.tell("A browser cannot write this key, because it treats . and .. as parts of a path. Use: quorate put");
     }
     const shown = text.length > 300 ? text.slice(0, 300) + " …" : text;
     if (!(await sure(question, visible(shown), verb))) return null;
@@ -163,14 +163,14 @@ export class Explorer {
   }
 }
 
-// Until the last of a key's values expires; empty if one of them stays.
+// The seconds until a key's last value expires; empty if one of them never does.
 function secondsLeft(found) {
   const ends = found.read.siblings.map((one) => Date.parse(one.expires));
   const seconds = Math.ceil((Math.max(...ends) - Date.now()) / 1000);
   return Number.isNaN(seconds) ? "" : Math.max(1, seconds);
 }
 
-// Who waits for the answer to the question that is asked.
+// Resolves the promise of the open confirmation dialog.
 let asked = null;
 
 function answered(yes) {
@@ -180,7 +180,7 @@ function answered(yes) {
 }
 
 byId("sure").addEventListener("close", () => {
-  // The end of a dialog may be told when the next question is open already.
+  // The close event may arrive after the next dialog has opened.
   if (!byId("sure").open) answered(byId("sure").returnValue === "yes");
 });
 

@@ -1,11 +1,11 @@
-// What two looks at a node, some seconds apart, say about the time in between.
+// Computes rates and percentiles from samples of each node's counters.
 
 const KEPT_MS = 130000;
 const WINDOW_MS = 10000;
 
 export const OPERATIONS = ["get", "put", "create", "delete"];
 
-// Whether a member is on its way out the ring knows; the rest the member itself, if it answers.
+// LEAVING comes from the ring. Any other state comes from the member itself, if it answers.
 export const stateOf = ({ state, figures }) => (state === "LEAVING" ? state : figures?.state ?? state);
 
 export class History {
@@ -21,7 +21,7 @@ export class History {
       if (!member.figures) continue;
       const looks = this.nodes.get(member.name) ?? [];
       const last = looks.at(-1);
-      // It has started anew: nothing from before can be compared.
+      // The node has restarted, so its counters were reset.
       if (last && last.uptime_ms > member.figures.uptime_ms) looks.length = 0;
       looks.push(member.figures);
       while (looks.length > 2 && looks.at(-1).uptime_ms - looks[0].uptime_ms > KEPT_MS) looks.shift();
@@ -35,7 +35,7 @@ export class History {
     }
   }
 
-  // The newest look, and the one about so long before it.
+  // The newest sample, and the one from about `window` milliseconds earlier.
   pair(name, window = WINDOW_MS) {
     const looks = this.nodes.get(name);
     if (!looks || looks.length < 2) return null;

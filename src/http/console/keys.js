@@ -1,4 +1,4 @@
-// The keys of the cluster, folded at slashes as folders are.
+// The key browser. It groups keys at slashes, like folders.
 
 import { escaped, get } from "./api.js";
 import { copies } from "./copies.js";
@@ -31,7 +31,7 @@ export class Keys {
     this.place.querySelector(".names button, nav button")?.focus();
   }
 
-  // Where one is, and the way back.
+  // The breadcrumbs of a prefix.
   way(prefix) {
     const parts = prefix.split("%2F").slice(0, -1);
     const steps = parts.map((part, at) => {
@@ -54,7 +54,7 @@ export class Keys {
     } catch (error) {
       return replace(this.note, "The keys cannot be listed: " + error.message);
     }
-    // Somebody has gone elsewhere meanwhile.
+    // The user has opened another prefix in the meantime.
     if (list !== this.list) return undefined;
     const rest = (whole) => shown(whole).slice(visible(name(prefix)).length);
     list.append(...page.prefixes.map((one) =>
@@ -69,7 +69,7 @@ export class Keys {
   }
 }
 
-// An escaped name as it is typed; escaped still if it is no text.
+// Decodes a percent-encoded name. One that is not UTF-8 stays encoded.
 function name(part) {
   try {
     return decodeURIComponent(part);

@@ -1,4 +1,4 @@
-// The table of members: what this node knows of each, and what each says of itself.
+// The table of members: their health as this node sees it, and their own statistics.
 
 import { ago, byId, bytes, count, make, micros, rate, replace } from "./dom.js";
 import { OPERATIONS, stateOf } from "./figures.js";
@@ -48,7 +48,7 @@ export class Members {
       make("th", { scope: "row" },
         swatch(colour(member.name)),
         make("span", { class: "name" }, member.name),
-        member.name === cluster.node ? make("span", { class: "tag", title: "This page comes from it" }, "here") : null,
+        member.name === cluster.node ? make("span", { class: "tag", title: "This node serves the page" }, "here") : null,
         make("span", { class: "zone" }, member.zone)),
       cell("State", {}, state(stateOf(member), figures, away)),
       cell("Answers", {}, reach(member, cluster)),

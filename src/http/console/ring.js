@@ -1,6 +1,6 @@
-// The ring: one ray for each partition, from its first owner on the inside to its last; along the
-// outer edge of each the owner's zone, where there are several; beyond them, moving, who is about
-// to own it.
+// The ring diagram. Each partition is a ray, with its first owner on the inside and its last on the
+// outside. If there are several zones, an owner's outer edge shows its zone. The rim shows the
+// incoming owner of a moving partition.
 
 import { byId, draw, make, replace, say } from "./dom.js";
 import { stateOf } from "./figures.js";
@@ -10,7 +10,7 @@ const INNER = 92;
 const OUTER = 176;
 const MOVING = [181, 192];
 const GAP = 1.2;
-// How deep a zone's tone is, and where the partitions are marked that have too few zones.
+// The width of a zone's edge, and the position of the marks for partitions with too few zones.
 const ZONE = 5;
 const CROWDED = [INNER - 7, INNER - 3];
 
@@ -43,7 +43,7 @@ export class Ring {
     this.svg.addEventListener("blur", () => this.choose(null));
   }
 
-  // `colour` gives a member's number among the colours, `zones` each member's zone.
+  // `colour` returns a member's colour index. `zones` maps members to their zones.
   show(ring, colour, zones) {
     this.ring = ring;
     this.colour = colour;
@@ -92,7 +92,7 @@ export class Ring {
     });
   }
 
-  // What stands in the middle, who does not answer, and who is neither away nor READY.
+  // Updates the text in the centre, and marks the members that are unreachable or not READY.
   state({ members, away, epoch, moving, under }) {
     if (!this.big) return;
     const unsettled = members.filter((member) => member.reachable && stateOf(member) !== "READY");
@@ -121,7 +121,7 @@ export class Ring {
     this.paint();
   }
 
-  // One member, or else all of one zone, before the others.
+  // Highlights one member or one zone, and dims the rest.
   paint() {
     const some = this.lit !== null || this.litZone !== null;
     this.svg.classList.toggle("dimmed", some);
@@ -171,7 +171,7 @@ export class Ring {
   }
 }
 
-// Neighbours with the same owner, or the same of anything else, as one.
+// Groups equal neighbours into runs of [start, end, value].
 function runs(owners) {
   const out = [];
   owners.forEach((owner, at) => {

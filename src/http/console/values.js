@@ -1,11 +1,11 @@
-// A value as people want to see it: long JSON as a tree that folds, a picture as one, a plain text as it is.
+// Renders a value: long JSON as a collapsible tree, an image as an image, and plain text unchanged.
 
 import { make, visible } from "./dom.js";
 
 const SHOWN = 4000;
 const IN_A_LINE = 60;
 
-// Without being parsed: numbers that JavaScript cannot hold survive.
+// Builds the tree from the text, since parsing would round large numbers.
 function tree(json) {
   const tokens = json.match(/"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/gsu);
   let at = 0;
@@ -23,7 +23,7 @@ function tree(json) {
   return make("div", { class: "tree", dir: "ltr" }, node(""));
 }
 
-// What `/kv/` stores of a value that is not JSON.
+// Reads the form in which `/kv/` stores a value that is not JSON.
 function typed(text) {
   if (!text.includes('"base64"')) return null;
   try {

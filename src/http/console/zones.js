@@ -1,10 +1,10 @@
-// Zones, where there are several: each has a tone between the paper and the ink, in the ring and in
-// the list below it.
+// The zone legend, shown if there are several zones. Each zone has a shade of grey, here and in
+// the ring diagram.
 
 import { byId, draw, make, replace } from "./dom.js";
 
 export class Zones {
-  // `light` is told which zone is pointed at, or null.
+  // `light` is called with the zone under the pointer, or null.
   constructor(light) {
     this.list = byId("zones");
     this.light = light;
@@ -30,7 +30,7 @@ export class Zones {
     return this.members.get(member);
   }
 
-  // A member as a note names it.
+  // A member's name, with its zone if there are several.
   tell(member) {
     return this.several() && this.of(member) !== undefined ? `${member} in ${this.of(member)}` : member;
   }
