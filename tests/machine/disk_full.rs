@@ -61,12 +61,13 @@ impl Disk {
             let (file, mut taken) = (File::create(&path).unwrap(), 0);
             while !stopped.load(Ordering::Relaxed) {
                 let disk = statvfs(&path).unwrap();
-                let free = disk.f_bavail * disk.f_frsize;
-                // Another writer may have been faster.
-                if free > 0 && fallocate(&file, FallocateFlags::empty(), taken, free).is_ok() {
-                    taken += free;
+                // In pieces: a call that loses the race with another writer gives back all it took.
+                let piece = (disk.f_bavail * disk.f_frsize).min(1 << 20);
+                if piece > 0 && fallocate(&file, FallocateFlags::empty(), taken, piece).is_ok() {
+                    taken += piece;
+                } else {
+                    pause();
                 }
-                pause();
             }
             std::fs::remove_file(&path).unwrap();
         });
