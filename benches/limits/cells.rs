@@ -116,11 +116,15 @@ pub(crate) fn bench(
         .spawn()
 }
 
-/// Runs `quorate bench`. It says once a second how much it has done; the CPU time is taken from
-/// its first such word to its last.
+/// Runs `quorate bench`.
 pub(crate) fn cell(plan: &Plan, system: &System, load: Load) -> Outcome<Cell> {
+    finish(bench(plan, system, load, plan.seconds)?, system)
+}
+
+/// Waits for a `quorate bench` that has just started. It prints its progress once a second; the CPU
+/// time is taken from its first such line to its last.
+pub(crate) fn finish(mut bench: Child, system: &System) -> Outcome<Cell> {
     let before = MachineTime::now()?;
-    let mut bench = bench(plan, system, load, plan.seconds)?;
     let (said, cpu, disk_kb) = listen(bench.stderr.take(), system)?;
     let mut report = String::new();
     if let Some(mut out) = bench.stdout.take() {
