@@ -61,6 +61,9 @@ pub const COMMIT_OPERATIONS: usize = 256;
 /// Most bytes of values and states in one commit, except for a single larger batch.
 pub const COMMIT_BYTES: usize = 1 << 20;
 
+/// A reply before the sync costs one more message between nodes, so it pays only if syncs take this long.
+const SLOW_SYNC: Duration = Duration::from_millis(1);
+
 /// How often [`Durability::Interval`] syncs.
 pub const SYNC_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -150,6 +153,7 @@ impl StoreKeeper {
                 commits: 0,
                 syncs: 0,
                 times: Times::default(),
+                slow_sync: SLOW_SYNC,
                 unsynced: false,
                 outdated: false,
                 refused: 0,

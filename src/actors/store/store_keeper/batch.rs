@@ -3,7 +3,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use fnv::{FnvBuildHasher, FnvHashMap};
@@ -26,9 +25,6 @@ use crate::dynamo::version::{Reason, Remembered, sync};
 use crate::mutant::Mutant;
 use crate::storage::{Counts, EngineError, HintTally, Mutation, Presence, hint_bytes};
 use crate::wire::state::{decode_state, encode_state};
-
-/// A reply before the sync costs one more message between nodes, so it pays only if syncs take this long.
-pub(super) const SLOW_SYNC: Duration = Duration::from_millis(1);
 
 /// An operation's reply, held until its batch is committed.
 pub(super) struct PendingReply<T> {
@@ -212,7 +208,7 @@ impl<'a> GroupCommit<'a> {
     /// Lets a new state leave before the sync, if its coordinator wants that and the disk allows it.
     fn go_ahead(&mut self, ahead: &Ahead, minted: Minted) -> MintReply {
         let store = &*self.store;
-        let is_slow = store.times.last_sync >= SLOW_SYNC;
+        let is_slow = store.times.last_sync >= store.slow_sync;
         let mut is_allowed =
             || *(self.may_go_ahead).get_or_insert_with(|| store.syncs_with_free_space());
         match ahead {

@@ -52,6 +52,8 @@ pub(super) struct Store {
     pub(super) commits: u64,
     pub(super) syncs: u64,
     pub(super) times: Times,
+    /// After a sync this long, other nodes get replies before the next one.
+    pub(super) slow_sync: Duration,
     /// Whether something acknowledged may not be on the disk.
     pub(super) unsynced: bool,
     /// Whether the engine may differ from the state derived here. Nothing is written then.

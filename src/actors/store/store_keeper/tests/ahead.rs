@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use actix::{Actor, Context, Handler};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
-use super::fixture::{FakeEngine, Run, apply, put, run, write, written};
-use crate::actors::store::store_keeper::batch::SLOW_SYNC;
+use super::fixture::{FakeEngine, Run, apply, put, run, run_with, write, written};
 use crate::actors::store::store_keeper::{CloseStore, StoreOp};
 use crate::actors::view::replica::{Ahead, MintReply, MintedAhead};
 use crate::dynamo::quorum::Fault;
@@ -50,32 +50,19 @@ fn remote_put() -> StoreOp {
     StoreOp::Mint(mint)
 }
 
-fn slow_disk() -> Arc<FakeEngine> {
-    Arc::new(FakeEngine {
-        delay: SLOW_SYNC,
-        ..FakeEngine::default()
-    })
-}
-
 #[actix::test]
 async fn a_fast_disk_syncs_before_its_reply() {
-    let node = run(Arc::new(FakeEngine::default()), Durability::Always);
-    // On a busy machine, a single commit may be slow.
-    for _ in 0..20 {
-        let replies = node.keeper.send(apply(vec![remote_put()])).await.unwrap();
-        if node.state("k").unwrap().live().len() > 1
-            && matches!(replies[..], [Ok(Done::Mint(MintReply::Minted(_)))])
-        {
-            return;
-        }
-    }
-    panic!("every reply came before its sync");
+    let engine = Arc::new(FakeEngine::default());
+    let node = run_with(engine, Durability::Always, Duration::MAX);
+    let replies = node.keeper.send(apply(vec![remote_put()])).await.unwrap();
+    let is_synced = matches!(replies[..], [Ok(Done::Mint(MintReply::Minted(_)))]);
+    assert!(is_synced, "{replies:?}");
 }
 
 #[actix::test]
 async fn a_dot_in_a_reply_before_a_failed_sync_is_not_used_again() {
     for failure in [1, 2] {
-        let engine = slow_disk();
+        let engine = Arc::new(FakeEngine::default());
         let mut node = run(engine.clone(), Durability::Always);
         node.put("k", Clock::default()).await;
         engine.failure.store(failure, Ordering::SeqCst);
@@ -98,7 +85,7 @@ async fn a_dot_in_a_reply_before_a_failed_sync_is_not_used_again() {
 
 #[actix::test]
 async fn a_batch_with_any_other_operation_is_answered_after_its_sync() {
-    let engine = slow_disk();
+    let engine = Arc::new(FakeEngine::default());
     let node = run(engine.clone(), Durability::Always);
     node.put("k", Clock::default()).await;
     engine.failure.store(1, Ordering::SeqCst);
@@ -109,7 +96,7 @@ async fn a_batch_with_any_other_operation_is_answered_after_its_sync() {
 
 #[actix::test]
 async fn the_minter_acknowledges_its_own_state_without_another_sync() {
-    let engine = slow_disk();
+    let engine = Arc::new(FakeEngine::default());
     let node = run(engine.clone(), Durability::Always);
     node.put("k", Clock::default()).await;
     let before = engine.synced.load(Ordering::SeqCst);

@@ -48,8 +48,6 @@ pub(super) struct FakeEngine {
     /// batch, which is there all the same after the engine was opened anew; 4: no space at all.
     pub(super) failure: AtomicU8,
     pub(super) gate: Option<Gate>,
-    /// How long each commit takes at least.
-    pub(super) delay: Duration,
 }
 
 impl Engine for FakeEngine {
@@ -96,7 +94,6 @@ impl Engine for FakeEngine {
             entered.send(records).unwrap();
             go_on.lock().unwrap().recv().unwrap();
         }
-        std::thread::sleep(self.delay);
         match self.failure.load(Ordering::SeqCst) {
             1 if records > 0 => return Err(EngineError::Full),
             2 => return Err(EngineError::Broken("a torn sector".into())),
@@ -199,16 +196,26 @@ pub(super) type Around = (
     HealthBoard,
 );
 
-/// Starts a keeper on the test's own thread.
+/// Starts a keeper on the test's own thread. Each of its syncs counts as slow.
 pub(super) fn run(engine: Arc<dyn Engine>, durability: Durability) -> Run {
+    run_with(engine, durability, Duration::ZERO)
+}
+
+pub(super) fn run_with(
+    engine: Arc<dyn Engine>,
+    durability: Durability,
+    slow_sync: Duration,
+) -> Run {
     let (parts, around) = parts(engine, durability);
     let engine = Arc::clone(&parts.engine);
     let lease = EpochLease::resume(&*engine).unwrap();
     let counts = Counts::read(&*engine).unwrap();
     let hints = HintTally::read(&*engine).unwrap();
     let (records, publisher, identity, found, fatal, health) = around;
+    let mut keeper = StoreKeeper::new(parts, lease, counts, hints);
+    keeper.store.slow_sync = slow_sync;
     Run {
-        keeper: StoreKeeper::new(parts, lease, counts, hints).start(),
+        keeper: keeper.start(),
         records,
         publisher,
         identity,
