@@ -12,7 +12,8 @@ const WRITES: usize = 20;
 /// The number of completed syncs in the tracers' logs.
 fn syncs(logs: &[PathBuf]) -> usize {
     let text = |log| std::fs::read_to_string(log).unwrap_or_default();
-    let done = |log| text(log).lines().filter(|l| l.contains("= 0")).count();
+    let is_done = |line: &&str| line.trim_end_matches(" (DELAYED)").ends_with("= 0");
+    let done = |log| text(log).lines().filter(is_done).count();
     logs.iter().map(done).sum()
 }
 

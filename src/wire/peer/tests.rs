@@ -110,6 +110,12 @@ fn replies_arrive_as_they_were_sent() {
             siblings: 2,
             wraps: true,
         }))),
+        Ok(Done::Mint(MintReply::Minted(Minted {
+            state: state.clone(),
+            answer: clock(),
+            siblings: 2,
+            wraps: false,
+        }))),
         Ok(Done::Mint(MintReply::Unsynced(Minted {
             state: state.clone(),
             answer: clock(),
