@@ -292,6 +292,10 @@ mod tests {
                 .iter()
                 .map(|f| (f.until - f.from) / 1_000_000);
             assert_eq!(seconds.collect::<Vec<_>>(), lasted, "{late} s late");
+            if let [_, first, last] = &history.faults[..] {
+                let pause = (last.from - first.until) / 1_000_000;
+                assert_eq!(pause, 2, "the pause, {late} s late");
+            }
         }
     }
 }
