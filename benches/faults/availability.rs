@@ -8,6 +8,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::load::{Load, Second, median};
+use super::machine::MachineTime;
 use super::nodes::{Cluster, Node};
 use super::{Outcome, tell};
 
@@ -33,14 +34,16 @@ enum Fault {
 /// Measures all three faults. Returns whether the bounds were met.
 pub(crate) fn measure() -> Outcome<bool> {
     tell(
-        "| fault | success, % | p99 healthy, ms | p99 in the fault's first 2 s, ms | p99 after, ms | ratio |",
+        "| fault | success, % | p99 healthy, ms | p99 in the fault's first 2 s, ms | p99 after, ms | ratio \
+         | stolen % |",
     )?;
-    tell("|---|---|---|---|---|---|")?;
+    tell("|---|---|---|---|---|---|---|")?;
     let mut kept = true;
     let mut timelines = Vec::new();
     for fault in [Fault::Killed, Fault::Stopped, Fault::Slow] {
+        let machine = MachineTime::now()?;
         let seconds = one(fault)?;
-        kept &= row(fault, &seconds)?;
+        kept &= row(fault, &seconds, MachineTime::now()?.stolen_since(machine))?;
         timelines.push((fault, seconds));
     }
     tell("\n| p99 by second, ms | healthy | fault | afterwards |\n|---|---|---|---|")?;
@@ -106,7 +109,7 @@ fn slowed(node: &Node, over: impl FnOnce()) -> Outcome<()> {
     clippy::cast_precision_loss,
     reason = "thousands of operations are far below 2^52"
 )]
-fn row(fault: Fault, seconds: &[Second]) -> Outcome<bool> {
+fn row(fault: Fault, seconds: &[Second], stolen: f64) -> Outcome<bool> {
     let [healthy, detection, after] = [1..BEGIN, BEGIN..BEGIN + DETECTION, BEGIN + DETECTION..END]
         .map(|range| seconds.get(range).unwrap_or_default());
     let (done, failed): (u64, u64) = seconds.iter().fold((0, 0), |(done, failed), s| {
@@ -117,7 +120,9 @@ fn row(fault: Fault, seconds: &[Second]) -> Outcome<bool> {
     let (healthy, after) = (median(healthy), median(after));
     let ratio = after / healthy;
     tell(&format!(
-        "| {fault:?} | {success:.3} | {healthy:.1} | {worst:.1} | {after:.1} | {ratio:.2} |"
+        "| {fault:?} | {success:.3} | {healthy:.1} | {worst:.1} | {after:.1} | {ratio:.2} \
+         | {:.0} |",
+        100.0 * stolen
     ))?;
     Ok(success >= 99.9 && ratio <= 2.0)
 }

@@ -14,6 +14,8 @@
 mod availability;
 mod convergence;
 mod load;
+#[path = "../machine.rs"]
+mod machine;
 mod membership;
 mod nodes;
 mod witness;

@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::load::{Load, Second, median};
+use super::machine::MachineTime;
 use super::nodes::{Cluster, until};
 use super::witness::{Witness, WitnessReport};
 use super::{Outcome, quorate, tell};
@@ -28,6 +29,8 @@ struct TimedChange {
     until: usize,
     partitions: u64,
     took: Duration,
+    /// The share of CPU time that a hypervisor kept.
+    stolen: f64,
 }
 
 /// Measures all four changes. Returns whether the bounds were met.
@@ -45,7 +48,7 @@ pub(crate) fn measure() -> Outcome<bool> {
     let mut made = Vec::new();
     load.wait_until(BEGIN);
     for (what, change) in changes {
-        let from = load.elapsed();
+        let (from, machine) = (load.elapsed(), MachineTime::now()?);
         let partitions = change(&mut cluster)?;
         let took = load.elapsed().saturating_sub(from);
         made.push(TimedChange {
@@ -54,6 +57,7 @@ pub(crate) fn measure() -> Outcome<bool> {
             until: whole(from + took),
             partitions,
             took,
+            stolen: MachineTime::now()?.stolen_since(machine),
         });
         load.wait_until(from + took + CALM);
     }
@@ -153,9 +157,10 @@ fn show(seconds: &[Second], made: &[TimedChange]) -> Outcome<bool> {
     let healthy = median(seconds.get(1..HEALTHY).unwrap_or_default());
     tell(&format!("p99 before the first change: {healthy:.1} ms\n"))?;
     tell(
-        "| change | partitions | took, s | operations | failed | p99, ms | worst second, ms | ratio |",
+        "| change | partitions | took, s | operations | failed | p99, ms | worst second, ms | ratio \
+         | stolen % |",
     )?;
-    tell("|---|---|---|---|---|---|---|---|")?;
+    tell("|---|---|---|---|---|---|---|---|---|")?;
     let mut kept = true;
     for it in made {
         let during = seconds.get(it.from..=it.until).unwrap_or_default();
@@ -170,7 +175,8 @@ fn show(seconds: &[Second], made: &[TimedChange]) -> Outcome<bool> {
         let (what, partitions, took) = (it.what, it.partitions, it.took.as_secs_f64());
         tell(&format!(
             "| {what} | {partitions} | {took:.1} | {all} | {failed} | {p99:.1} | {worst:.1} | \
-             {ratio:.2} |"
+             {ratio:.2} | {:.0} |",
+            100.0 * it.stolen
         ))?;
     }
     let failed: u64 = seconds.iter().map(|s| s.failed).sum();

@@ -1,9 +1,7 @@
 //! Node processes. They are killed when they are dropped.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -11,6 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use super::machine::free_address;
 use super::{Outcome, quorate};
 
 /// How long nodes may take until they serve.
@@ -113,8 +112,7 @@ impl Node {
             .args(flags)
             .env("QUORATE_AUTO_COMMIT", "true")
             .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
+            .stdout(Stdio::null());
         self.child = Some(command.spawn()?);
         Ok(())
     }
@@ -157,21 +155,6 @@ impl Drop for Node {
         // An error cannot be reported here. The node also exits when its standard input closes.
         drop(self.kill());
     }
-}
-
-/// Finds a free port below the ephemeral range, so that no outgoing connection takes it before the
-/// node starts.
-fn free_address() -> Outcome<String> {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let candidate = || {
-        let n = std::process::id() * 100 + NEXT.fetch_add(1, Ordering::Relaxed);
-        format!("127.0.0.1:{}", 10_000 + n % 20_000)
-    };
-    let free = (0..1000).find_map(|_| {
-        let address = candidate();
-        TcpListener::bind(&address).is_ok().then_some(address)
-    });
-    Ok(free.ok_or("no port is free")?)
 }
 
 /// Polls until the condition holds. Returns the time that took.

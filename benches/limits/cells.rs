@@ -7,7 +7,8 @@ use std::process::{Child, Command, Stdio};
 use serde::Deserialize;
 
 use super::Outcome;
-use super::process::{MachineTime, cpu_seconds, disk_kb};
+use super::machine::MachineTime;
+use super::process::{cpu_seconds, disk_kb};
 use super::systems::System;
 
 /// What to do.

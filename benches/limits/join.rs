@@ -9,6 +9,7 @@ use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::cells::{Load, PUT, Plan, bench};
+use super::machine::free_address;
 use super::process::Processes;
 use super::spread::Spread;
 use super::systems;
@@ -56,8 +57,8 @@ fn measure(plan: &Plan, dir: &Path, processes: &Processes) -> Outcome<(Spread, u
     progress.find(|line| line.as_ref().is_ok_and(|line| line.contains("/s,")));
     let began = Instant::now();
     sleep(Duration::from_secs(QUIET.into()));
-    let client = systems::free_address()?;
-    let addresses = (&*client, &*systems::free_address()?);
+    let client = free_address()?;
+    let addresses = (&*client, &*free_address()?);
     let mut node = systems::node(&plan.quorate, dir, 4, addresses, &seeds)?;
     processes.start(node.args(AUTO_COMMIT))?;
     while !systems::is_ready(&client) {

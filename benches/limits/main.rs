@@ -7,6 +7,8 @@ mod compare;
 mod echo;
 mod growth;
 mod join;
+#[path = "../machine.rs"]
+mod machine;
 mod others;
 mod process;
 mod serving;

@@ -13,7 +13,8 @@ use tokio::time::{Instant, timeout};
 
 use super::Outcome;
 use super::cells::{Cell, Load, Plan};
-use super::process::{MachineTime, Processes, cpu_seconds};
+use super::machine::MachineTime;
+use super::process::{Processes, cpu_seconds};
 use super::systems::{System, connects, free_addresses, until};
 
 /// How long an answer may take.

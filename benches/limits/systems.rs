@@ -1,11 +1,12 @@
 //! The three systems that are measured, started on free ports.
 
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::Outcome;
+use super::machine::free_address;
 use super::process::Processes;
 
 /// How often a system may be asked, twenty times a second, until it serves.
@@ -85,19 +86,12 @@ pub(crate) fn node(
         .args(["--name", &name, "--client", client, "--admin", &admin])
         .args(["--peer", peer, "--seeds", seeds, "--data-dir"])
         .arg(dir.join(&name))
-        .stdout(Stdio::null())
-        .stderr(Stdio::null());
+        .stdout(Stdio::null());
     Ok(command)
 }
 
 pub(crate) fn free_addresses(count: usize) -> Outcome<Vec<String>> {
     (0..count).map(|_| free_address()).collect()
-}
-
-/// Free when asked: nobody promises that it stays so, but ports are given out in turn.
-pub(crate) fn free_address() -> Outcome<String> {
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    Ok(listener.local_addr()?.to_string())
 }
 
 pub(crate) fn until(
