@@ -56,7 +56,7 @@ fix: rust
 
 # A cluster beside what the machine allows, a release, and etcd and Redis if they are installed; about
 # ten minutes after the builds. Fails if a target is missed. RELEASE is any commit.
-RELEASE = 0ebb6e4
+RELEASE = 804482d
 bench: rust $(TOOLS)/release-$(RELEASE)
 	cargo build --release
 	cargo run --release --example limits -- --release $(TOOLS)/release-$(RELEASE)/bin/quorate
