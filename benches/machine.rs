@@ -37,8 +37,8 @@ impl MachineTime {
         })
     }
 
-    /// The share that was stolen since an earlier time.
+    /// The percentage that was stolen since an earlier time.
     pub(crate) fn stolen_since(self, before: Self) -> f64 {
-        (self.stolen - before.stolen) / (self.all - before.all).max(1.0)
+        100.0 * (self.stolen - before.stolen) / (self.all - before.all).max(1.0)
     }
 }

@@ -121,8 +121,7 @@ fn row(fault: Fault, seconds: &[Second], stolen: f64) -> Outcome<bool> {
     let ratio = after / healthy;
     tell(&format!(
         "| {fault:?} | {success:.3} | {healthy:.1} | {worst:.1} | {after:.1} | {ratio:.2} \
-         | {:.0} |",
-        100.0 * stolen
+         | {stolen:.0} |"
     ))?;
     Ok(success >= 99.9 && ratio <= 2.0)
 }

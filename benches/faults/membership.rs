@@ -29,7 +29,7 @@ struct TimedChange {
     until: usize,
     partitions: u64,
     took: Duration,
-    /// The share of CPU time that a hypervisor kept.
+    /// The percentage of CPU time that a hypervisor kept.
     stolen: f64,
 }
 
@@ -176,7 +176,7 @@ fn show(seconds: &[Second], made: &[TimedChange]) -> Outcome<bool> {
         tell(&format!(
             "| {what} | {partitions} | {took:.1} | {all} | {failed} | {p99:.1} | {worst:.1} | \
              {ratio:.2} | {:.0} |",
-            100.0 * it.stolen
+            it.stolen
         ))?;
     }
     let failed: u64 = seconds.iter().map(|s| s.failed).sum();

@@ -35,6 +35,7 @@ pub(crate) struct Cell {
     /// Written to the disk for one operation, by anything on the machine.
     pub(crate) disk_kb: f64,
     pub(crate) failed: f64,
+    /// The percentage of CPU time that a hypervisor kept.
     pub(crate) stolen: f64,
 }
 

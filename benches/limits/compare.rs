@@ -98,7 +98,7 @@ fn render(clusters: &[&str], cells: &[Vec<Cell>]) -> Result<String, std::fmt::Er
                 ratio(|c| c.cpu_per_1000).shown(3),
                 ratio(|c| c.per_second).shown(3),
                 of(|c| c.failed).shown(0),
-                of(|c| c.stolen * 100.0).shown(0),
+                of(|c| c.stolen).shown(0),
             ];
             writeln!(out, "| {said} | {load} | {} |", shown.join(" | "))?;
         }

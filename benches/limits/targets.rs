@@ -108,7 +108,7 @@ fn figures(rows: &[Row], out: &mut String) -> std::fmt::Result {
             of(|c| c.cpu_per_1000).shown(4),
             of(|c| c.disk_kb).shown(1),
             of(|c| c.failed).shown(0),
-            of(|c| c.stolen * 100.0).shown(0),
+            of(|c| c.stolen).shown(0),
         ];
         writeln!(out, "| {system} | {} | {} |", load.name, row.join(" | "))?;
     }
