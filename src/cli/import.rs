@@ -1,5 +1,6 @@
 //! `quorate import`: sends the lines of an export to the cluster, many in each request.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -17,10 +18,11 @@ use super::endpoints::{EndpointArgs, RetryingClient};
 use super::failure::CliError;
 use super::records::idempotency_key;
 use crate::client::Request;
+use crate::http::timestamp;
 use crate::limits::{IMPORT_AT_ONCE, Limits};
 use crate::terminal::{Progress, Streams, printable};
 use crate::text::without_mark;
-use crate::wire::export::{Existing, ExportLine, FailedLine, ImportReport};
+use crate::wire::export::{BadLine, Existing, ExportLine, FailedLine, ImportReport};
 
 /// A line that fails with one of these codes is sent again.
 const TRANSIENT: [&str; 4] = [
@@ -173,7 +175,8 @@ fn read(
             recent.retain(|_, at| records - *at <= at_once);
         }
         let record = serde_json::from_slice::<ExportLine<'_>>(&line);
-        let is_repeated = record.is_ok_and(|record| recent.insert(record.key, records).is_some());
+        let key = record.ok().and_then(|record| record.key.bytes());
+        let is_repeated = key.is_some_and(|key| recent.insert(key, records).is_some());
         if chunk.bytes > 0 && (is_repeated || chunk.bytes + line.len() > max_bytes) {
             emit(std::mem::take(&mut chunk))?;
         }
@@ -208,14 +211,23 @@ async fn send_chunk(
         return send(client, chunk.lines.iter().collect(), existing).await;
     };
     let mut report = ImportReport::default();
-    let Some(parts) = split(line).filter(|parts| parts.iter().all(|part| part.len() <= max_bytes))
-    else {
+    let mut refuse = |code: &str, message| {
+        let (line, code) = (*number, code.to_owned());
         report.failed.push(FailedLine {
-            line: *number,
-            code: "value_too_large".to_owned(),
-            message: "no record with values of at most 1 MiB".to_owned(),
+            line,
+            code,
+            message,
         });
-        return Ok(report);
+        Vec::new()
+    };
+    let parts = match ExportLine::checked(line).map(|record| split(&record)) {
+        Ok(Some(parts)) if parts.iter().all(|part| part.len() <= max_bytes) => parts,
+        Ok(_) => refuse(
+            "value_too_large",
+            "no record with values of at most 1 MiB".to_owned(),
+        ),
+        Err(why @ BadLine::UnknownField(_)) => refuse("field_unknown", why.to_string()),
+        Err(why) => refuse("body_invalid", format!("no record: {why}")),
     };
     let mut mode = existing;
     for part in parts {
@@ -234,10 +246,9 @@ async fn send_chunk(
 
 /// Splits a record into one line for each value. The value that expires last comes first, because
 /// its result decides whether the others are sent.
-fn split(line: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let record: ExportLine<'_> = serde_json::from_slice(line).ok()?;
+fn split(record: &ExportLine<'_>) -> Option<Vec<Vec<u8>>> {
     let mut values = record.values();
-    values.sort_by_key(|(_, expires)| expires.map(std::cmp::Reverse));
+    values.sort_by_key(|(_, expires)| expires.as_deref().map(|end| Reverse(timestamp::parse(end))));
     let alone = |value| serde_json::to_vec(&ExportLine::new(record.key.clone(), vec![value])).ok();
     values.into_iter().map(alone).collect()
 }

@@ -343,7 +343,7 @@ fn value(argument: &str, streams: &mut Streams<'_>) -> Result<Box<RawValue>, Cli
 }
 
 fn json_or_string(text: &str) -> Result<Box<RawValue>, serde_json::Error> {
-    RawValue::from_string(text.trim().to_owned())
+    RawValue::from_string(text.to_owned())
         .or_else(|_not_json| serde_json::value::to_raw_value(text))
 }
 
@@ -412,6 +412,7 @@ mod tests {
             ("", "\"\""),
             ("nul", "\"nul\""),
             ("1 2", "\"1 2\""),
+            ("1\u{a0}", "\"1\u{a0}\""),
             ("line\nbreak", "\"line\\nbreak\""),
         ];
         for (text, want) in rows {

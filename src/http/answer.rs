@@ -57,7 +57,8 @@ impl Object {
         let mut separator = b'[';
         for (_, value) in &live {
             self.0.push(separator);
-            self.0.extend_from_slice(value);
+            // A plain value keeps the white space around it, such as the last line break of a file.
+            self.0.extend_from_slice(value.trim_ascii());
             separator = b',';
         }
         let end: &[u8] = if live.is_empty() { b"[]" } else { b"]" };

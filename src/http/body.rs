@@ -75,10 +75,13 @@ pub(super) fn check_encoding(headers: &HeaderMap) -> Result<(), ApiError> {
 
 /// Whether this is the type of plain JSON in UTF-8.
 pub(super) fn is_json(content_type: &str) -> bool {
+    is_in_utf8("application/json", content_type)
+}
+
+/// Whether the content type is `media`, and names no other charset than UTF-8.
+pub(super) fn is_in_utf8(media: &str, content_type: &str) -> bool {
     let mut parts = content_type.split(';').map(str::trim);
-    let json = parts
-        .next()
-        .is_some_and(|t| t.eq_ignore_ascii_case("application/json"));
+    let is_media = parts.next().is_some_and(|t| t.eq_ignore_ascii_case(media));
     // JSON has no parameters (RFC 8259, section 11), but some clients send a charset.
     let fits = |parameter: &str| {
         let (name, value) = parameter.split_once('=').unwrap_or_default();
@@ -86,7 +89,7 @@ pub(super) fn is_json(content_type: &str) -> bool {
         let is_utf8 = UTF8.iter().any(|name| value.eq_ignore_ascii_case(name));
         is_utf8 || !name.trim_end().eq_ignore_ascii_case("charset")
     };
-    json && parts.all(fits)
+    is_media && parts.all(fits)
 }
 
 /// The body must not be nested deeper than this.

@@ -25,7 +25,7 @@ use super::request::{self, KeyRequest};
 use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::actors::requests::request::{Failure, List, Read, Write};
 use crate::dynamo::quorum::{Acks, Shortfall};
-use crate::dynamo::version::{Clock, State, WriteKind};
+use crate::dynamo::version::{Clock, Condition, State, WriteKind};
 use crate::limits::Limits;
 use crate::metrics::requests::RequestCounts;
 use crate::security::tokens::Grant;
@@ -111,7 +111,7 @@ impl ClientApi {
                     &Box::pin(import.run(&self.node, &self.limits, refusal)).await,
                 ))
             }
-            KeyRequest::Read(read) => self.read(read, request, &clocks).await,
+            KeyRequest::Read(read, wanted) => self.read(read, &wanted, request, &clocks).await,
             KeyRequest::Write(mut write, clock) => {
                 if let Some(token) = clock {
                     let clock = clocks.decode(&write.key, &token);
@@ -138,6 +138,7 @@ impl ClientApi {
     async fn read(
         &self,
         read: Read,
+        wanted: &Condition,
         request: &HttpRequest,
         clocks: &ClockCodec,
     ) -> Result<HttpResponse, ApiError> {
@@ -149,11 +150,15 @@ impl ClientApi {
         if !answer.state.is_live() {
             return Err(not_found(clock, answer.acks));
         }
-        let tag = answer.state.tag();
-        let mut found = quorum_answer(StatusCode::OK, answer.acks, Some(tag));
-        if condition::is_known(request.headers(), tag) {
-            return Ok(found.status(StatusCode::NOT_MODIFIED).finish());
+        if !wanted.holds(&answer.state) {
+            let failure = Failure::ConditionFailed(answer.state, answer.acks);
+            return Err(self.refusal(failure, |_| clock.clone()));
         }
+        let tag = answer.state.tag();
+        if condition::is_known(request.headers(), tag) {
+            return Ok(quorum_answer(StatusCode::NOT_MODIFIED, answer.acks, Some(tag)).finish());
+        }
+        let mut found = quorum_answer(StatusCode::OK, answer.acks, Some(tag));
         if request.path().starts_with(plain::PATH) {
             return Ok(plain::answer(found, &answer.state, &clock));
         }
@@ -241,7 +246,10 @@ fn not_found(clock: String, acks: Acks) -> ApiError {
 /// Starts an answer that met its quorum. `tag` identifies the current values.
 fn quorum_answer(status: StatusCode, acks: Acks, tag: Option<u64>) -> HttpResponseBuilder {
     let mut answer = HttpResponse::build(status);
-    answer.content_type(const { HeaderValue::from_static("application/json") });
+    // A cache copies the headers of a 304 to the answer that it has stored.
+    if status != StatusCode::NOT_MODIFIED {
+        answer.content_type(const { HeaderValue::from_static("application/json") });
+    }
     answer.insert_header((const { HeaderName::from_static(ACKS) }, acks_text(acks)));
     if let Some(tag) = tag {
         answer.insert_header(etag(tag));

@@ -1,47 +1,100 @@
 //! Conditional requests: `ETag`, `If-Match` and `If-None-Match`.
 
-use actix_web::http::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 
-use super::api_error::{ApiError, Code};
+use super::api_error::{ApiError, Code, excerpt};
 use crate::dynamo::version::Condition;
+
+/// The value of `If-Match` or `If-None-Match`.
+enum TagList {
+    /// `*`.
+    Every,
+    /// The listed tags that a node may have made. Foreign ones match nothing, and are left out.
+    These(Vec<u64>),
+}
 
 /// Parses the condition of a write.
 pub(super) fn of_write(headers: &HeaderMap) -> Result<Condition, ApiError> {
-    let invalid = |what| Err(Code::HeaderInvalid.about(what));
-    match (all(headers, &IF_MATCH), all(headers, &IF_NONE_MATCH)) {
-        (None, None) => Ok(Condition::Any),
-        (None, Some(none)) if none == "*" => Ok(Condition::NoValue),
-        (None, Some(_)) => invalid("If-None-Match of a write is *"),
-        (Some(some), None) if some == "*" => Ok(Condition::SomeValue),
-        (Some(some), None) => match parse(&some) {
-            Some(tag) => Ok(Condition::Exactly(tag)),
-            None => invalid("If-Match is the ETag of an answer, or *"),
-        },
-        (Some(_), Some(_)) => invalid("If-Match and If-None-Match exclude each other"),
-    }
+    let (wanted, unwanted) = (list(headers, &IF_MATCH)?, list(headers, &IF_NONE_MATCH)?);
+    Ok(combined(wanted, unwanted))
+}
+
+/// Parses the condition of a read: its `If-Match`.
+pub(super) fn of_read(headers: &HeaderMap) -> Result<Condition, ApiError> {
+    Ok(combined(list(headers, &IF_MATCH)?, None))
 }
 
 /// Whether `If-None-Match` matches the tag, so that the client has these values already.
 pub(super) fn is_known(headers: &HeaderMap, tag: u64) -> bool {
-    all(headers, &IF_NONE_MATCH).is_some_and(|known| {
-        known == "*" || known.split(',').any(|known| parse(known) == Some(tag))
+    match list(headers, &IF_NONE_MATCH) {
+        Ok(Some(TagList::Every)) => true,
+        Ok(Some(TagList::These(tags))) => tags.contains(&tag),
+        // The whole answer is never wrong.
+        Ok(None) | Err(_) => false,
+    }
+}
+
+fn combined(wanted: Option<TagList>, unwanted: Option<TagList>) -> Condition {
+    use TagList::{Every, These};
+    match (wanted, unwanted) {
+        (None, None) => Condition::Any,
+        (None, Some(Every)) => Condition::NoValue,
+        (None, Some(These(tags))) => Condition::Except(tags),
+        (Some(Every), None) => Condition::SomeValue,
+        (Some(Every), Some(These(tags))) => Condition::SomeValueExcept(tags),
+        (Some(These(tags)), None) => Condition::Exactly(tags),
+        (Some(These(mut tags)), Some(These(unwanted))) => {
+            tags.retain(|tag| !unwanted.contains(tag));
+            Condition::Exactly(tags)
+        }
+        (Some(_), Some(Every)) => Condition::Exactly(Vec::new()),
+    }
+}
+
+/// Parses all lines of a header as one list; `None` if there is no such line.
+fn list(headers: &HeaderMap, name: &HeaderName) -> Result<Option<TagList>, ApiError> {
+    let lines = headers.get_all(name).map(HeaderValue::as_bytes);
+    let lines: Vec<&[u8]> = lines.collect();
+    if lines.is_empty() {
+        return Ok(None);
+    }
+    let text = lines.join(&b',');
+    let parsed = parse(&String::from_utf8_lossy(&text));
+    parsed.map(Some).ok_or_else(|| {
+        let got = excerpt(&text);
+        Code::HeaderInvalid.about(format_args!(
+            "{name} must be * or a list of ETags in double quotes, got \"{got}\""
+        ))
     })
 }
 
-/// Accepts weak tags, which load balancers produce when they compress, and tags without quotes.
-fn parse(tag: &str) -> Option<u64> {
-    let tag = tag.trim();
-    let tag = tag.strip_prefix("W/").unwrap_or(tag).trim_matches('"');
-    let is_one = tag.len() == 16 && tag.bytes().all(|digit| digit.is_ascii_hexdigit());
-    u64::from_str_radix(tag, 16).ok().filter(|_| is_one)
+/// A weak tag counts as the strong one, since load balancers weaken tags when they compress. A
+/// node's own tag needs no quotes.
+fn parse(text: &str) -> Option<TagList> {
+    const GAP: [char; 3] = [',', ' ', '\t'];
+    if text.trim() == "*" {
+        return Some(TagList::Every);
+    }
+    let (mut rest, mut tags) = (text.trim_start_matches(GAP), Vec::new());
+    loop {
+        rest = rest.strip_prefix("W/").unwrap_or(rest);
+        let (tag, after) = match rest.strip_prefix('"') {
+            Some(quoted) => quoted.split_once('"')?,
+            None => Some(rest.split_once(GAP).unwrap_or((rest, "")))
+                .filter(|(bare, _)| own(bare).is_some())?,
+        };
+        tags.extend(own(tag));
+        rest = after.trim_start_matches(GAP);
+        if rest.is_empty() {
+            return Some(TagList::These(tags));
+        }
+    }
 }
 
-fn all(headers: &HeaderMap, name: &HeaderName) -> Option<String> {
-    let values: Vec<_> = headers.get_all(name).collect();
-    let texts = values
-        .iter()
-        .map(|value| value.to_str().unwrap_or("?").trim());
-    (!values.is_empty()).then(|| texts.collect::<Vec<_>>().join(","))
+/// The number of a tag that has the form of a node's tags.
+fn own(tag: &str) -> Option<u64> {
+    let is_one = tag.len() == 16 && tag.bytes().all(|digit| digit.is_ascii_hexdigit());
+    u64::from_str_radix(tag, 16).ok().filter(|_| is_one)
 }
 
 #[cfg(test)]
@@ -51,30 +104,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_has_one_condition_or_says_what_is_wrong() {
-        let (tag, tags) = ("0123456789abcdef", [IF_MATCH, IF_NONE_MATCH]);
-        let exactly = Ok(Condition::Exactly(0x0123_4567_89ab_cdef));
-        let refused = Err(Code::HeaderInvalid);
-        let rows = [
-            (vec![], Ok(Condition::Any)),
-            (vec![(0, "*".to_owned())], Ok(Condition::SomeValue)),
-            (vec![(1, " * ".to_owned())], Ok(Condition::NoValue)),
-            (vec![(0, format!("\"{tag}\""))], exactly),
-            (vec![(0, format!("W/\"{tag}\""))], exactly),
-            (vec![(0, tag.to_uppercase())], exactly),
-            (vec![(0, "\"\"".to_owned())], refused),
-            (vec![(0, "+123456789abcdef".to_owned())], refused),
-            (vec![(0, format!("\"{tag}\", \"{tag}\""))], refused),
-            (vec![(1, format!("\"{tag}\""))], refused),
-            (vec![(0, "*".to_owned()), (1, "*".to_owned())], refused),
+    fn a_list_has_the_own_tags_among_its_members_or_is_refused() {
+        const TAG: u64 = 0x0123_4567_89ab_cdef;
+        let rows: [(&[&str], Option<&[u64]>); 14] = [
+            (&["\"0123456789abcdef\""], Some(&[TAG])),
+            (&["W/\"0123456789abcdef\""], Some(&[TAG])),
+            (&["0123456789ABCDEF"], Some(&[TAG])),
+            (&[", \"x\",,\t0123456789abcdef ,"], Some(&[TAG])),
+            (
+                &["\"0000000000000001\"", "0123456789abcdef"],
+                Some(&[1, TAG]),
+            ),
+            (&["\"\""], Some(&[])),
+            (&["\"\u{e4}\", W/\"*\""], Some(&[])),
+            (&["\"a,0123456789abcdef,b\""], Some(&[])),
+            (&["\"0123456789abcdef-gzip\""], Some(&[])),
+            (&[""], None),
+            (&["5"], None),
+            (&["+123456789abcdef"], None),
+            (&["\"0123456789abcdef"], None),
+            (&["*", "\"x\""], None),
         ];
-        for (headers, want) in rows {
-            let mut request = TestRequest::put();
-            for (which, value) in &headers {
-                request = request.append_header((tags[*which].clone(), &**value));
-            }
+        for (lines, want) in rows {
+            let add = |request: TestRequest, line: &&str| {
+                request.append_header((IF_MATCH, line.as_bytes()))
+            };
+            let request = lines.iter().fold(TestRequest::put(), add);
             let condition = of_write(request.to_http_request().headers());
-            assert_eq!(condition.map_err(|error| error.code()), want, "{headers:?}");
+            let want = want.map(|tags| Condition::Exactly(tags.to_vec()));
+            let want = want.ok_or(Code::HeaderInvalid);
+            assert_eq!(condition.map_err(|error| error.code()), want, "{lines:?}");
         }
     }
 }

@@ -1,5 +1,5 @@
 //! The middleware of the client and admin listeners. It gives each request a correlation id,
-//! authorizes it, and counts it.
+//! authorizes it, counts it, and keeps caches from reusing its answer unchecked.
 
 use std::future::ready;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -8,7 +8,7 @@ use std::pin::pin;
 use actix_web::body::MessageBody;
 use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::ConnectionType;
-use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
+use actix_web::http::header::{CACHE_CONTROL, HeaderMap, HeaderName, HeaderValue};
 use actix_web::middleware::Next;
 use actix_web::{Error, HttpMessage, HttpRequest, ResponseError, web};
 use futures_util::future::poll_immediate;
@@ -45,6 +45,11 @@ pub(super) async fn correlate(
         }
     };
     set_header(response.headers_mut(), trace);
+    // Otherwise a cache may keep an answer, even a 404, for as long as it sees fit.
+    if !response.headers().contains_key(CACHE_CONTROL) {
+        let no_cache = const { HeaderValue::from_static("no-cache") };
+        response.headers_mut().insert(CACHE_CONTROL, no_cache);
+    }
     let request = response.request();
     if let Some(counts) = request.app_data::<web::Data<RequestCounts>>() {
         let (method, path) = (request.method().as_str(), request.uri().path());

@@ -1,6 +1,8 @@
 //! `POST /v1/?import=MODE`: writes lines of an export. Each value is an ordinary write with its own
 //! coordinator and quorum. A value that is already stored is not written again.
 
+use std::cmp::Reverse;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use actix_web::HttpRequest;
@@ -14,20 +16,31 @@ use super::access::caller_of;
 use super::api_error::{ApiError, Code, excerpt};
 use super::body;
 use super::request_parts::{
-    LONGEST_TTL, default_options, idempotency_key, key, key_of, parameters, request_id,
+    LONGEST_TTL, default_options, idempotency_key, key_of, parameters, request_id,
 };
+use super::timestamp;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Failure, Options, Write};
-use crate::clock::{Stamp, stamp};
+use crate::clock::stamp;
 use crate::dynamo::key::Key;
-use crate::dynamo::version::{Body, Clock, Condition, State, WriteKind};
+use crate::dynamo::version::{Body, Clock, Condition, Context, State, WriteKind};
 use crate::limits::{IMPORT_AT_ONCE, IMPORT_LINES, Limits};
 use crate::security::tokens::{Caller, Grant};
 use crate::text::without_mark;
-use crate::wire::export::{Existing, ExportLine, FailedLine, ImportReport, Imported, KeyName};
+use crate::wire::export::{BadLine, Existing, ExportLine, FailedLine, ImportReport, Imported};
 
 /// One request may use the node's limit of operations in flight, divided by this.
 const SHARE: usize = 8;
+
+/// The names in use for the media type of JSON lines.
+const LINES: [&str; 3] = [
+    "application/x-ndjson",
+    "application/ndjson",
+    "application/jsonl",
+];
+
+/// A value of a line, and the number of its write among the request's writes of its key.
+type Step<'a> = (u64, &'a Body);
 
 /// One request's lines, and how to write them.
 #[derive(Debug)]
@@ -66,9 +79,11 @@ impl Import {
             });
         }
         let headers = request.headers();
-        match headers.get(CONTENT_TYPE) {
-            Some(declared) if declared == "application/x-ndjson" => body::check_encoding(headers)?,
-            Some(_) | None => body::check_declared(headers)?,
+        let declared = headers.get(CONTENT_TYPE).and_then(|one| one.to_str().ok());
+        if declared.is_some_and(|declared| LINES.iter().any(|m| body::is_in_utf8(m, declared))) {
+            body::check_encoding(headers)?;
+        } else {
+            body::check_declared(headers)?;
         }
         let text = without_mark(body).map_err(|why| Code::BodyInvalid.saying(why.to_string()))?;
         let lines = text.split_inclusive(|byte| *byte == b'\n');
@@ -88,8 +103,8 @@ impl Import {
         })
     }
 
-    /// Writes the lines, all within the deadline of one write. A failed line does not stop the
-    /// others.
+    /// Writes the lines, all within the deadline of one write. The lines of one key are written
+    /// in their order. A failed line does not stop the others.
     pub(super) async fn run(
         &self,
         node: &NodeHandle,
@@ -97,24 +112,39 @@ impl Import {
         refusal: impl Fn(Failure) -> ApiError,
     ) -> ImportReport {
         let deadline = Instant::now() + limits.write_deadline;
-        let one = async |line: &Bytes| {
-            let (key, values) = record(line, limits)?;
-            if !self.may(Grant::Write, &key) {
+        let one = async |key: &Key, turn: u64, values: &[Body]| {
+            if !self.may(Grant::Write, key) {
                 return Err(Code::Forbidden.into());
             }
             if Instant::now() >= deadline {
                 return Err(Code::DeadlineExceeded.into());
             }
-            let written = timeout_at(deadline, self.write(node, &key, &values)).await;
+            let written = timeout_at(deadline, self.write(node, key, turn, values)).await;
             written.or(Err(Code::DeadlineExceeded))?.map_err(&refusal)
         };
-        let numbered = (1..).zip(&self.lines).filter(|(_, line)| !line.is_empty());
+        let (mut by_key, mut outcomes) = (HashMap::<Key, Vec<_>>::new(), Vec::new());
+        for (number, line) in (1..).zip(&self.lines).filter(|(_, line)| !line.is_empty()) {
+            match record(line, limits) {
+                Ok((key, values)) => by_key.entry(key).or_default().push((number, values)),
+                Err(error) => outcomes.push((number, Err(error))),
+            }
+        }
+        let mut by_key: Vec<_> = by_key.into_iter().collect();
+        // If the deadline ends the request, the first lines are the ones that were written.
+        by_key.sort_by_key(|(_, lines)| lines.first().map(|(number, _)| *number));
         let one = &one;
-        let mut outcomes = stream::iter(numbered)
-            .map(|(number, line)| async move { (number, one(line).await) })
-            .buffered((limits.in_flight / SHARE).clamp(1, IMPORT_AT_ONCE));
+        let written = stream::iter(by_key).map(|(key, lines)| async move {
+            let mut outcomes = Vec::new();
+            for (turn, (number, values)) in (0..).zip(lines) {
+                outcomes.push((number, one(&key, turn, &values).await));
+            }
+            outcomes
+        });
+        let at_once = (limits.in_flight / SHARE).clamp(1, IMPORT_AT_ONCE);
+        outcomes.extend(written.buffered(at_once).concat().await);
+        outcomes.sort_by_key(|(number, _)| *number);
         let mut report = ImportReport::default();
-        while let Some((line, outcome)) = outcomes.next().await {
+        for (line, outcome) in outcomes {
             match outcome {
                 Ok(imported) => report.count(imported),
                 Err(error) => report.failed.push(FailedLine {
@@ -131,51 +161,53 @@ impl Import {
         (self.caller.iter()).all(|caller| caller.may(grant, key.as_bytes()))
     }
 
-    /// Creates the key with the first value, and adds the others beside it.
+    /// Creates the key with the first value, and adds the others beside it. `turn` is the number of
+    /// earlier lines with this key.
     async fn write(
         &self,
         node: &NodeHandle,
         key: &Key,
+        turn: u64,
         values: &[Body],
     ) -> Result<Imported, Failure> {
         let Some(first) = values.first() else {
             return Ok(Imported::Unchanged);
         };
-        let numbered = || (1..).zip(values);
-        let (imported, mut seen, new) = match node.write(self.step(key, (0, first), None)).await {
-            Ok(_) => (Imported::Created, None, numbered().skip(1).collect()),
+        let steps = || ((turn << 32) + 1..).zip(values);
+        let beside = || steps().skip(1).map(|step| (step, Clock::default()));
+        let (imported, puts) = match node.write(self.step(key, (turn << 32, first), None)).await {
+            Ok(_) => (Imported::Created, beside().collect()),
             Err(Failure::ConditionFailed(mut stored_state, _)) => {
                 if !self.may(Grant::Read, key) {
                     // The outcome must not reveal whether a guessed value is the stored one.
                     stored_state.siblings.clear();
                 }
-                let new = missing(&stored_state, numbered());
-                let is_equal = new.is_empty() && stored_state.live().len() == values.len();
                 match self.existing {
-                    _ if is_equal => return Ok(Imported::Unchanged),
-                    Existing::Keep => return Ok(Imported::Kept),
-                    Existing::Merge if new.is_empty() => return Ok(Imported::Unchanged),
-                    Existing::Merge => (Imported::Merged, None, new),
-                    Existing::Replace => (
-                        Imported::Replaced,
-                        Some(Clock::of(&stored_state)),
-                        numbered().collect(),
-                    ),
+                    _ if has_exactly(&stored_state, values) => (Imported::Unchanged, Vec::new()),
+                    Existing::Keep => (Imported::Kept, Vec::new()),
+                    Existing::Merge => match missing(&stored_state, steps().collect()) {
+                        puts if puts.is_empty() => (Imported::Unchanged, puts),
+                        puts => (Imported::Merged, puts),
+                    },
+                    Existing::Replace => {
+                        // Only the first put replaces anything. In a retry its clock covers the
+                        // earlier puts too.
+                        let over = steps().zip([Clock::of(&stored_state)]);
+                        (Imported::Replaced, over.chain(beside()).collect())
+                    }
                 }
             }
             Err(failure) => return Err(failure),
         };
-        for value in new {
-            // Only the first put replaces anything. In a retry the clock covers that put too.
-            let seen = seen.take().unwrap_or_default();
-            node.write(self.step(key, value, Some(seen))).await?;
+        for (step, seen) in puts {
+            node.write(self.step(key, step, Some(seen))).await?;
         }
         Ok(imported)
     }
 
     /// A put with this clock. Without a clock, the write requires that the key has no value. Its id
     /// is the same in every retry of the request.
-    fn step(&self, key: &Key, (number, body): (u64, &Body), clock: Option<Clock>) -> Write {
+    fn step(&self, key: &Key, (number, body): Step<'_>, clock: Option<Clock>) -> Write {
         let (kind, condition) = match (&clock, self.existing) {
             (Some(_), _) => (WriteKind::Put, Condition::Any),
             // A race may end in a conflict here, so the nearest owner decides instead of the first one.
@@ -207,27 +239,31 @@ impl Import {
 /// The key of a line, and its values that have not expired.
 fn record(line: &Bytes, limits: &Limits) -> Result<(Key, Vec<Body>), ApiError> {
     let invalid = |why: String| Code::BodyInvalid.saying(format!("no record: {why}"));
-    // The list of values adds one level of nesting.
-    body::check_depth(line, limits.body_depth + 1)?;
-    let text = std::str::from_utf8(line);
-    let text = text.map_err(|_no_text| invalid("save the text as UTF-8".to_owned()))?;
-    let record: ExportLine<'_> = serde_json::from_str(text).map_err(|error| {
-        let wanted = r#"{"key":"…","value":[…]}"#;
-        invalid(format!("expected {wanted}, see column {}", error.column()))
+    // The line and its list of values add two levels of nesting.
+    body::check_depth(line, limits.body_depth + 2)?;
+    std::str::from_utf8(line).map_err(|_no_text| invalid("save the text as UTF-8".to_owned()))?;
+    let record = ExportLine::checked(line).map_err(|why| match &why {
+        BadLine::UnknownField(name) => {
+            Code::FieldUnknown.about(format_args!("{}; {why}", excerpt(name.as_bytes())))
+        }
+        BadLine::Shape(_) | BadLine::Expiries => invalid(why.to_string()),
     })?;
-    let empty = || invalid("the key is empty".to_owned());
-    let key = match &record.key {
-        KeyName::Text(text) => key_of(text.clone().into_bytes(), empty)?,
-        KeyName::Bytes { encoded } => key(encoded, empty)?,
-    };
+    let key = record.key.bytes().ok_or(Code::KeyInvalid)?;
+    let key = key_of(key, || invalid("the key is empty".to_owned()))?;
     let (now, mut values) = (stamp().0, Vec::new());
     for (value, expires) in record.values() {
         if value.get().len() > limits.value_bytes {
             return Err(Code::ValueTooLarge.into());
         }
-        let expires = expires.map(str::parse).transpose();
-        let expires = expires.map_err(|why| invalid(format!("expires is {why}")))?;
-        let expires = expires.map(|Stamp(end)| end);
+        let expires = expires
+            .map(|text| timestamp::parse(&text).ok_or(text))
+            .transpose();
+        let expires = expires.map_err(|text| {
+            let got = excerpt(text.as_bytes());
+            invalid(format!(
+                "expires must be like 2030-01-01T00:00:00Z, got \"{got}\""
+            ))
+        })?;
         if expires > Some(now + LONGEST_TTL * 1000) {
             return Err(invalid("expires is over a hundred years away".to_owned()));
         }
@@ -239,17 +275,44 @@ fn record(line: &Bytes, limits: &Limits) -> Result<(Key, Vec<Body>), ApiError> {
     Ok((key, values))
 }
 
-/// The values that a record lacks. An export has spaces where a stored value has line breaks.
-fn missing<'a>(
-    stored_state: &State,
-    values: impl Iterator<Item = (u64, &'a Body)>,
-) -> Vec<(u64, &'a Body)> {
+/// A value as an export shows it, with spaces for line breaks, and the end of its life.
+fn exported(body: &Body) -> (Vec<u8>, u64) {
     let flat = |byte: &u8| if b"\r\n".contains(byte) { b' ' } else { *byte };
-    let mut unmatched = stored_state.live();
-    let is_missing = |(_, body): &(u64, &Body)| {
-        let value = || body.value().into_iter().flatten().map(flat);
-        let equal = (unmatched.iter()).position(|(_, stored)| stored.iter().map(flat).eq(value()));
-        equal.map(|at| unmatched.swap_remove(at)).is_none()
+    let value = body.value().map(|value| value.trim_ascii());
+    let value = value.unwrap_or_default().iter().map(flat).collect();
+    (value, body.expires().unwrap_or(u64::MAX))
+}
+
+/// Whether a record has these values with these expiry times, and no others.
+fn has_exactly(stored_state: &State, values: &[Body]) -> bool {
+    let live = stored_state.live();
+    let mut stored: Vec<_> = live.iter().map(|(one, _)| exported(&one.body)).collect();
+    let mut wanted: Vec<_> = values.iter().map(exported).collect();
+    stored.sort_unstable();
+    wanted.sort_unstable();
+    stored == wanted
+}
+
+/// The values that a record lacks, or would lose too early, each with the clock for its put. That
+/// clock covers only the equal value that expires earlier.
+fn missing<'a>(stored_state: &State, mut steps: Vec<Step<'a>>) -> Vec<(Step<'a>, Clock)> {
+    let live = stored_state.live();
+    let unmatched = live.iter().map(|(one, _)| (exported(&one.body), one.dot));
+    let mut unmatched: Vec<_> = unmatched.collect();
+    // Equal values are paired in the order of their lifetimes, the longest first.
+    unmatched.sort_by_key(|((_, end), _)| Reverse(*end));
+    steps.sort_by_key(|(_, body)| body.expires().map(Reverse));
+    let put = |step: Step<'a>| {
+        let (value, end) = exported(step.1);
+        let equal = unmatched
+            .iter()
+            .position(|((stored, _), _)| *stored == value);
+        let replaced = match equal.map(|at| unmatched.remove(at)) {
+            Some(((_, stored_end), _)) if stored_end >= end => return None,
+            Some((_, dot)) => vec![dot],
+            None => Vec::new(),
+        };
+        Some((step, Context::from_parts(Vec::new(), replaced).into()))
     };
-    values.filter(is_missing).collect()
+    steps.into_iter().filter_map(put).collect()
 }

@@ -22,3 +22,4 @@ mod plain;
 mod request;
 mod request_parts;
 pub mod timed_stream;
+pub(crate) mod timestamp;

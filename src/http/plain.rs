@@ -2,9 +2,10 @@
 //!
 //! Records hold JSON. Any other value is stored as an object with its media type and base64 bytes,
 //! as `/v1/` shows it. Every object of exactly this form is such a value, so merges, copies and
-//! imports need no special case.
+//! imports need no special case. `clients/stored-values.json` has the cases of this rule, for the
+//! server, the console and the clients.
 
-use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use actix_web::http::StatusCode;
 use actix_web::http::header::{
@@ -18,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::answer::Object;
-use super::api_error::{ApiError, Code};
+use super::api_error::{ApiError, Code, excerpt};
 use super::body;
 use crate::clock::Stamp;
 use crate::dynamo::version::State;
@@ -33,17 +34,25 @@ pub(super) const CLOCK: &str = "x-quorate-clock";
 /// although it may change.
 const EXPIRES: &str = "x-quorate-expires";
 
-const JSON: HeaderValue = HeaderValue::from_static("application/json");
+const JSON: &str = "application/json";
 const UNKNOWN: &str = "application/octet-stream";
+/// The longest media type. Proxies and clients limit the size of an answer's headers.
+const MEDIA_BYTES: usize = 1024;
 
 /// The stored form of a value that is not JSON.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Serialize)]
 struct Typed<'a> {
-    #[serde(rename = "type", borrow)]
-    media: Cow<'a, str>,
-    #[serde(borrow)]
-    base64: Cow<'a, str>,
+    #[serde(rename = "type")]
+    media: &'a str,
+    base64: String,
+}
+
+/// The fields of [`Typed`]. Parsing any other object ends at its first other field.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum TypedField {
+    Type,
+    Base64,
 }
 
 /// Converts a body to the JSON value that a record stores.
@@ -53,29 +62,55 @@ pub(super) fn stored(
     limits: &Limits,
 ) -> Result<Bytes, ApiError> {
     body::check_encoding(headers)?;
-    let media = headers.get(CONTENT_TYPE).map(HeaderValue::to_str);
-    let media = media.unwrap_or(Ok(UNKNOWN));
-    let media = media.or(Err(Code::ContentTypeUnsupported))?;
+    let media = declared(headers)?;
+    let wrapped = |media| {
+        let base64 = STANDARD.encode(body);
+        serde_json::to_vec(&Typed { media, base64 }).map(Bytes::from)
+    };
     let value = if body::is_json(media) {
         body::check_depth(body, limits.body_depth)?;
-        let value: &RawValue = serde_json::from_slice(body).map_err(|error| {
+        serde_json::from_slice::<&RawValue>(body).map_err(|error| {
             let (line, column) = (error.line().max(1), error.column().max(1));
             Code::BodyInvalid.saying(format!(
                 "The body is not JSON, as its content type says: see line {line}, column {column}"
             ))
         })?;
-        body.slice_ref(value.get().as_bytes())
+        // JSON that has the stored form by chance would come back as other bytes.
+        match typed(body) {
+            Some(_) => wrapped(JSON)?,
+            None => body.clone(),
+        }
     } else {
-        let typed = Typed {
-            media: media.into(),
-            base64: STANDARD.encode(body).into(),
-        };
-        serde_json::to_vec(&typed)?.into()
+        wrapped(media)?
     };
     if value.len() > limits.value_bytes {
         return Err(Code::ValueTooLarge.into());
     }
     Ok(value)
+}
+
+/// The media type of a request's body.
+fn declared(headers: &HeaderMap) -> Result<&str, ApiError> {
+    let mut given = headers.get_all(CONTENT_TYPE).filter(|one| !one.is_empty());
+    let Some(first) = given.next() else {
+        return Ok(UNKNOWN);
+    };
+    let got = match (first.to_str(), given.find(|other| *other != first)) {
+        (Ok(media), None) if is_media(media) => return Ok(media),
+        (_, None) => format!("\"{}\"", excerpt(first.as_bytes())),
+        (_, Some(_)) => "two".to_owned(),
+    };
+    Err(Code::ContentTypeUnsupported.saying(format!(
+        "The content type must be one media type such as image/png, of at most {MEDIA_BYTES} ASCII \
+        characters, got {got}"
+    )))
+}
+
+/// Whether the text has a slash, and passes through a header unchanged.
+fn is_media(text: &str) -> bool {
+    let is_printable = |byte| matches!(byte, b'\t' | b' '..=b'~');
+    let fits = text.len() <= MEDIA_BYTES && text.bytes().all(is_printable);
+    fits && text.contains('/') && text.trim_ascii() == text
 }
 
 /// Answers with the only value, or with all of them and the clock that covers them.
@@ -100,15 +135,17 @@ pub(super) fn answer(mut found: HttpResponseBuilder, state: &State, clock: &str)
 
 /// A value as it was written, and its media type.
 fn shown(value: &Bytes) -> (HeaderValue, Bytes) {
-    typed(value).unwrap_or_else(|| (JSON, value.clone()))
+    typed(value).unwrap_or_else(|| (const { HeaderValue::from_static(JSON) }, value.clone()))
 }
 
+/// The media type and the bytes, if the value has their stored form.
 fn typed(value: &[u8]) -> Option<(HeaderValue, Bytes)> {
-    let typed: Typed<'_> = serde_json::from_slice(value).ok()?;
-    let media = HeaderValue::from_str(&typed.media).ok()?;
-    let is_media = typed.media.contains('/');
-    let bytes = STANDARD.decode(&*typed.base64).ok()?;
-    is_media.then(|| (media, bytes.into()))
+    // Of a repeated field the last one counts, as in the parsers of the clients.
+    let fields: BTreeMap<TypedField, &RawValue> = serde_json::from_slice(value).ok()?;
+    let text = |field| serde_json::from_str::<String>(fields.get(&field)?.get()).ok();
+    let media = text(TypedField::Type).filter(|media| is_media(media))?;
+    let bytes = STANDARD.decode(text(TypedField::Base64)?).ok()?;
+    Some((HeaderValue::from_str(&media).ok()?, bytes.into()))
 }
 
 #[cfg(test)]
@@ -129,21 +166,21 @@ mod tests {
 
     #[test]
     fn every_value_comes_back_with_its_type() {
-        let json = Some("application/json");
         // Columns: content type, body, stored value, and the content type of the answer.
-        let rows: [(Option<&str>, &[u8], &str, &str); 7] = [
-            (
-                json,
-                b" {\"a\": 1e400}\n",
-                "{\"a\": 1e400}",
-                "application/json",
-            ),
-            (json, b"\"\"", "\"\"", "application/json"),
+        let rows: [(Option<&str>, &[u8], &str, &str); 6] = [
+            (Some(JSON), b" [1e400]\n", " [1e400]\n", JSON),
+            (Some("Application/JSON; charset=utf-8"), b"1", "1", JSON),
             (
                 None,
                 b"{}",
                 r#"{"type":"application/octet-stream","base64":"e30="}"#,
-                "application/octet-stream",
+                UNKNOWN,
+            ),
+            (
+                Some(""),
+                b"",
+                r#"{"type":"application/octet-stream","base64":""}"#,
+                UNKNOWN,
             ),
             (
                 Some("image/png"),
@@ -157,29 +194,12 @@ mod tests {
                 r#"{"type":"text/plain; charset=\"x\"","base64":""}"#,
                 "text/plain; charset=\"x\"",
             ),
-            // As another client or an import writes it.
-            (
-                json,
-                br#"{ "base64": "aGk=", "type": "text/plain" }"#,
-                r#"{ "base64": "aGk=", "type": "text/plain" }"#,
-                "text/plain",
-            ),
-            // An application's own JSON: `type` is not a media type.
-            (
-                json,
-                br#"{"type":"greeting","base64":"aGk="}"#,
-                r#"{"type":"greeting","base64":"aGk="}"#,
-                "application/json",
-            ),
         ];
         for (media, body, want, shown_as) in rows {
             let value = store(media, body).unwrap();
             assert_eq!(value, want);
             let (media, bytes) = shown(&value);
-            assert_eq!(media, shown_as);
-            if !want.contains("aGk=") {
-                assert_eq!(bytes, body.trim_ascii());
-            }
+            assert_eq!((media.to_str().unwrap(), &bytes[..]), (shown_as, body));
         }
     }
 

@@ -5,7 +5,7 @@ mod tests;
 
 use actix_web::HttpRequest;
 use actix_web::http::Method;
-use actix_web::http::header::{HeaderMap, HeaderValue};
+use actix_web::http::header::{CONTENT_RANGE, HeaderMap, HeaderValue};
 use actix_web::web::{Bytes, Payload};
 use serde_json::value::RawValue;
 
@@ -37,7 +37,8 @@ const NONE: &str = "none";
 pub(super) enum KeyRequest {
     List(List),
     Import(Import),
-    Read(Read),
+    /// A read, and the condition for answering with its result.
+    Read(Read, Condition),
     /// A write and its clock token. The clocks `latest` and `none` have no token.
     Write(Write, Option<String>),
 }
@@ -51,6 +52,7 @@ pub(super) async fn receive(
 ) -> Result<KeyRequest, ApiError> {
     let (headers, limit) = (request.headers(), limits.body_bytes());
     let body = body::read(headers, payload, limit, limits.body_timeout).await?;
+    check_whole(request)?;
     if request.uri().path() == listing::PATH {
         if import::is_asked_for(request) {
             return Ok(KeyRequest::Import(Import::parse(request, &body)?));
@@ -78,30 +80,33 @@ pub(super) async fn receive(
         ..default_options(request)
     };
     let Some(kind) = kind else {
-        return Ok(KeyRequest::Read(Read { key, options }));
+        return Ok(KeyRequest::Read(
+            Read { key, options },
+            condition::of_read(headers)?,
+        ));
     };
     let condition = condition::of_write(headers)?;
     let (value, clock) = match plain {
         None => value_and_clock(kind, headers, &body, query.clock, limits)?,
         Some(_) => plain_value_and_clock(kind, headers, &body, query.clock, limits)?,
     };
-    if kind == WriteKind::Put && clock.is_none() && condition == Condition::Any {
+    let says_what_it_replaces = !matches!(condition, Condition::Any | Condition::Except(_));
+    if kind == WriteKind::Put && clock.is_none() && !says_what_it_replaces {
         return Err(ApiError::from(Code::ClockRequired).with("hint", NO_CLOCK_HINT));
     }
     let write = Write {
         key,
         // A put that requires an absent value is handled as a create.
-        kind: match condition {
-            Condition::NoValue if kind == WriteKind::Put => WriteKind::Create,
-            Condition::Any | Condition::NoValue | Condition::SomeValue | Condition::Exactly(_) => {
-                kind
-            }
+        kind: if kind == WriteKind::Put && condition == Condition::NoValue {
+            WriteKind::Create
+        } else {
+            kind
         },
         clock: (clock.as_deref() == Some(NONE)).then(Clock::default),
         condition,
         request: id.map(|id| {
-            let asked = (value.as_deref(), clock.as_deref(), query.ttl);
-            request_id(id, kind, asked)
+            let value = value.as_deref().map(<[u8]>::trim_ascii);
+            request_id(id, kind, (value, clock.as_deref(), query.ttl))
         }),
         remember: true,
         body: Body::of(value, query.ttl.map(|ttl| stamp().0 + ttl * 1000)),
@@ -109,6 +114,15 @@ pub(super) async fn receive(
     };
     let token = clock.filter(|clock| ![LATEST, NONE].contains(&&**clock));
     Ok(KeyRequest::Write(write, token))
+}
+
+/// Refuses a write of a part, which would otherwise apply to the whole value.
+fn check_whole(request: &HttpRequest) -> Result<(), ApiError> {
+    if request.method().is_safe() || !request.headers().contains_key(CONTENT_RANGE) {
+        return Ok(());
+    }
+    let why = "a value cannot be written in parts; send all of it, without Content-Range";
+    Err(Code::HeaderInvalid.about(why))
 }
 
 /// The allowed query parameters. Any other is refused.

@@ -90,12 +90,25 @@ pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<u128>, ApiEr
     let (Some(key), again) = (given.next(), given.next()) else {
         return Ok(None);
     };
-    let visible = key.as_bytes().iter().all(u8::is_ascii_graphic);
-    if again.is_some() || !visible || !(1..=IDEMPOTENCY_KEY_BYTES).contains(&key.len()) {
-        return Err(Code::HeaderInvalid.about("Idempotency-Key"));
+    let length = name_length(key.as_bytes()).filter(|_| again.is_none());
+    if !length.is_some_and(|length| (1..=IDEMPOTENCY_KEY_BYTES).contains(&length)) {
+        return Err(Code::HeaderInvalid.about(format_args!(
+            "send one Idempotency-Key of 1 to {IDEMPOTENCY_KEY_BYTES} visible ASCII characters, in \
+            double quotes if it has spaces"
+        )));
     }
     let digest = Sha256::digest(key.as_bytes());
     Ok(Some(u128::from_be_bytes(leading(&digest))))
+}
+
+/// The length of a name without its quotes; `None` if it has a character that is not allowed.
+fn name_length(name: &[u8]) -> Option<usize> {
+    let (name, is_quoted) = match name {
+        [b'"', inner @ .., b'"'] if !inner.is_empty() => (inner, true),
+        bare => (bare, false),
+    };
+    let is_allowed = |byte: &u8| byte.is_ascii_graphic() || is_quoted && *byte == b' ';
+    name.iter().all(is_allowed).then_some(name.len())
 }
 
 /// Identifies a request by its hashed key and its content, to distinguish a retry from a reused

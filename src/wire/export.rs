@@ -1,11 +1,19 @@
 //! The lines of an export, and the answer to their import.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::text::percent_decoded;
+
+/// The fields of a line, and those that an entry of a list has besides.
+const FIELDS: [&str; 6] = ["key", "value", "expires", "siblings", "bytes", "clock"];
+
 /// A key in JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, deny_unknown_fields)]
 pub enum KeyName {
     /// A key that is UTF-8.
     Text(String),
@@ -14,6 +22,30 @@ pub enum KeyName {
         /// Percent-encoded, as in a path.
         encoded: String,
     },
+}
+
+impl KeyName {
+    /// The bytes of the key; `None` if its encoding is invalid.
+    pub(crate) fn bytes(&self) -> Option<Vec<u8>> {
+        match self {
+            Self::Text(text) => Some(text.clone().into_bytes()),
+            Self::Bytes { encoded } => percent_decoded(encoded),
+        }
+    }
+}
+
+/// A value, and when it expires.
+pub type LineValue<'a> = (&'a RawValue, Option<Cow<'a, str>>);
+
+/// Why a line cannot be imported.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum BadLine {
+    #[error(r#"expected {{"key":"…","value":[…]}}, see column {0}"#)]
+    Shape(usize),
+    #[error("a line has only the fields key, value and expires")]
+    UnknownField(String),
+    #[error("expires must have one entry for each value, null for one that stays")]
+    Expiries,
 }
 
 /// One record. An entry of a list with values has these fields too.
@@ -25,28 +57,40 @@ pub struct ExportLine<'a> {
     #[serde(borrow)]
     value: Vec<&'a RawValue>,
     /// The expiry time of each value, if any expires.
-    #[serde(default, borrow, skip_serializing_if = "Vec::is_empty")]
-    expires: Vec<Option<&'a str>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    expires: Option<Vec<Option<Cow<'a, str>>>>,
 }
 
 impl<'a> ExportLine<'a> {
     /// Sorts the values, so that equal records give equal lines in every cluster.
-    pub fn new(key: KeyName, mut values: Vec<(&'a RawValue, Option<&'a str>)>) -> Self {
-        values.sort_by_key(|(value, expires)| (value.get(), *expires));
-        let (value, mut expires): (_, Vec<_>) = values.into_iter().unzip();
-        if expires.iter().all(Option::is_none) {
-            expires.clear();
-        }
+    pub fn new(key: KeyName, mut values: Vec<LineValue<'a>>) -> Self {
+        values.sort_by(|a, b| (a.0.get(), &a.1).cmp(&(b.0.get(), &b.1)));
+        let (value, expires): (_, Vec<_>) = values.into_iter().unzip();
         Self {
             key,
             value,
-            expires,
+            expires: expires.iter().any(Option::is_some).then_some(expires),
+        }
+    }
+
+    /// Parses a line to import. It is refused if the import would ignore a part of it.
+    pub(crate) fn checked(line: &'a [u8]) -> Result<Self, BadLine> {
+        let shape = |error: serde_json::Error| BadLine::Shape(error.column());
+        let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(line).map_err(shape)?;
+        if let Some(name) = fields.into_keys().find(|name| !FIELDS.contains(&&**name)) {
+            return Err(BadLine::UnknownField(name));
+        }
+        let record: Self = serde_json::from_slice(line).map_err(shape)?;
+        match record.expires.as_ref().map_or(0, Vec::len) {
+            entries if entries == 0 || entries == record.value.len() => Ok(record),
+            _ => Err(BadLine::Expiries),
         }
     }
 
     /// Each value, and when it expires.
-    pub fn values(&self) -> Vec<(&'a RawValue, Option<&'a str>)> {
-        let expires = self.expires.iter().copied().chain(std::iter::repeat(None));
+    pub fn values(&self) -> Vec<LineValue<'a>> {
+        let expires = self.expires.iter().flatten().cloned();
+        let expires = expires.chain(std::iter::repeat(None));
         self.value.iter().copied().zip(expires).collect()
     }
 }

@@ -57,7 +57,10 @@ impl Call {
 
     pub(crate) fn bytes(&self) -> Vec<u8> {
         let Self { method, target, .. } = self;
-        let mut out = format!("{method} {target} HTTP/1.1\r\nhost: quorate\r\n").into_bytes();
+        let mut out = format!("{method} {target} HTTP/1.1\r\n").into_bytes();
+        if !self.headers.iter().any(|line| line.starts_with("host:")) {
+            out.extend_from_slice(b"host: quorate\r\n");
+        }
         for line in &self.headers {
             out.extend_from_slice(line.as_bytes());
             out.extend_from_slice(b"\r\n");

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::client::{Answer, Call, Client};
 use crate::node::{Node, empty_clock};
-use crate::{ask, get, import, post, put};
+use crate::{ask, get, headers, import, post, put};
 
 static CONTRACT: LazyLock<Value> = LazyLock::new(|| serde_json::from_str(OPENAPI).unwrap());
 
@@ -54,6 +54,7 @@ fn responses(method: &str, path: &str) -> &'static Value {
 /// Asserts that the contract has this answer to this call.
 pub(crate) fn check(call: &Call, answer: &Answer) {
     let response = &responses(&call.method, path_of(&call.target))[answer.status.to_string()];
+    let response = resolved(response);
     assert!(
         !response.is_null(),
         "not in the contract: {call:?} {answer:?}"
@@ -137,7 +138,7 @@ fn documented() -> BTreeSet<Row> {
 
 fn add(rows: &mut BTreeSet<Row>, method: &str, path: &str, responses: &'static Value) {
     for (status, response) in responses.as_object().unwrap() {
-        let schema = &response["content"]["application/json"]["schema"];
+        let schema = &resolved(response)["content"]["application/json"]["schema"];
         let codes = schema["allOf"][1]["properties"]["code"]["enum"].as_array();
         let codes = codes.map_or(vec![""], |c| {
             c.iter().map(|v| v.as_str().unwrap()).collect()
@@ -299,11 +300,13 @@ fn plain(node: &Node) -> Vec<Call> {
         on("PUT", "/kv/a/b"),
         on("GET", "/kv/a/b"),
         on("GET", "/kv/a/b").header("if-none-match: *"),
+        on("GET", "/kv/a/b").header("if-match: \"other\""),
         on("DELETE", "/kv/a/b").header("if-match: \"0123456789abcdef\""),
         on("DELETE", "/kv/a/b"),
         on("DELETE", "/kv/a/b"),
         on("GET", "/kv/a/b"),
         on("PUT", "/kv/k").header("content-encoding: gzip"),
+        on("PUT", "/kv/k").header("content-type: png"),
         on("PUT", "/kv/k").header("x-quorate-clock: e30="),
         on("DELETE", "/kv/k").header("x-quorate-clock: e30="),
         Call::new("PUT", "/kv/k").json("{"),
@@ -354,6 +357,7 @@ fn every_answer_in_the_contract_is_given_and_no_other() {
         Call::new("POST", "/v1/live").json("{\"value\":1}"),
         Call::new("GET", "/v1/live"),
         Call::new("GET", "/v1/live").header("if-none-match: *"),
+        Call::new("GET", "/v1/live").header("if-match: \"other\""),
         Call::new("DELETE", "/v1/live").header("if-match: \"0123456789abcdef\""),
         Call::new("PUT", "/v1/live")
             .json("{\"value\":2}")
@@ -406,6 +410,11 @@ fn every_answer_in_the_contract_is_given_and_no_other() {
     given.insert(row(&Call::new("GET", "/readyz"), &get(&node, "/readyz")));
     node.clocks.store(None);
     given.extend(import::calls().first().map(|c| row(c, &ask(&node, c))));
+    given.extend(
+        headers::denied()
+            .iter()
+            .map(|(call, answer)| row(call, answer)),
+    );
     assert_eq!(given, documented());
 }
 

@@ -52,6 +52,12 @@ fn a_bad_line_is_named_and_stops_no_other() {
             of("\"k\"", r#"[1],"expires":["9000-01-01T00:00:00.000Z"]"#),
             "body_invalid",
         ),
+        (r#"["k",[1]]"#.to_owned(), "body_invalid"),
+        (of("\"k\"", r#"[1],"ttl":60"#), "field_unknown"),
+        (of("\"k\"", r#"[1],"value":[2]"#), "body_invalid"),
+        (of("\"k\"", r#"[1],"expires":[null,null]"#), "body_invalid"),
+        (of("\"k\"", r#"[1,2],"expires":[null]"#), "body_invalid"),
+        (of(r#"{"encoded":"k","as":"hex"}"#, "[1]"), "body_invalid"),
         (of(r#"{"encoded":"%z"}"#, "[1]"), "key_invalid"),
         (of(&text(1025), "[1]"), "key_too_long"),
         (
@@ -59,7 +65,7 @@ fn a_bad_line_is_named_and_stops_no_other() {
             "value_too_large",
         ),
         (
-            of("\"k\"", &["[", "]"].map(|b| b.repeat(129)).concat()),
+            of("\"k\"", &["[", "]"].map(|b| b.repeat(130)).concat()),
             "body_too_deep",
         ),
         (of("\"fail:storage_full\"", "[1]"), "storage_full"),
@@ -121,4 +127,107 @@ fn values_expire_when_their_line_says() {
     let read: Value = get(&node, "/v1/k").json();
     assert_eq!(read["value"], json!([2, 3]));
     assert_eq!(read["expires"], json!([future, null]));
+}
+
+#[test]
+fn an_expiry_is_any_timestamp_of_rfc_3339() {
+    let node = Node::patient();
+    let rows = [
+        ("2090-01-01T00:00:00Z", Some("00:00:00.000")),
+        ("2090-01-01t00:00:00.5z", Some("00:00:00.500")),
+        ("2090-01-01 00:00:00.123456789+00:00", Some("00:00:00.123")),
+        ("2090-01-01T07:00:00\\u002B05:30", Some("01:30:00.000")),
+        ("2089-12-31T23:00:00-02:00", Some("01:00:00.000")),
+        ("2090-01-01T00:00:00", None),
+        ("2090-01-01", None),
+        ("2090-02-30T00:00:00Z", None),
+        ("2090-01-01T00:00:00.Z", None),
+        ("2090-01-01T00:00:00.1234xZ", None),
+        ("2090-01-01T00:00:00+24:00", None),
+        ("2090-01-01T00:00:00Z+01:00", None),
+    ];
+    for (n, (given, time)) in rows.into_iter().enumerate() {
+        let line = format!(r#"{{"key":"k{n}","value":[1],"expires":["{given}"]}}"#);
+        let report = ask(&node, &call("merge").json(line)).json();
+        assert_eq!(report["failed"][0].is_null(), time.is_some(), "{given}");
+        let want = time.map(|time| [format!("2090-01-01T{time}Z")]);
+        let read = get(&node, &format!("/v1/k{n}")).json();
+        assert_eq!(read["expires"], json!(want), "{given}");
+    }
+}
+
+#[test]
+fn an_equal_value_with_another_expiry_is_not_the_same() {
+    let early = Some("2090-01-01T00:00:00.000Z");
+    let late = Some("2091-01-01T00:00:00.000Z");
+    // Columns: the mode, the stored expiry, that of the line, the outcome, and the expiry after it.
+    let rows = [
+        ("replace", early, None, "replaced", None),
+        ("replace", None, early, "replaced", early),
+        ("replace", early, early, "unchanged", early),
+        ("merge", early, None, "merged", None),
+        ("merge", early, late, "merged", late),
+        ("merge", late, early, "unchanged", late),
+        ("merge", None, early, "unchanged", None),
+        ("keep", early, None, "kept", early),
+    ];
+    let node = Node::patient();
+    for (n, (mode, stored, given, outcome, after)) in rows.into_iter().enumerate() {
+        let import = |mode, expires: Option<&str>| {
+            let line =
+                json!({"key": format!("k{n}"), "value": ["x", 2], "expires": [expires, null]});
+            ask(&node, &call(mode).json(line.to_string())).json()
+        };
+        import("merge", stored);
+        assert_eq!(import(mode, given)[outcome], 1, "row {n}");
+        let read = get(&node, &format!("/v1/k{n}")).json();
+        let values = read["value"].as_array().unwrap();
+        let at = values.iter().position(|value| value == "x").unwrap();
+        assert_eq!(
+            (values.len(), read["expires"][at].as_str()),
+            (2, after),
+            "row {n}"
+        );
+    }
+}
+
+#[test]
+fn the_lines_of_one_key_are_written_in_their_order() {
+    let lines = [1, 1, 2, 1].map(|value| format!("{{\"key\":\"k\",\"value\":[{value}]}}\n"));
+    let rows = [
+        ("merge", "unchanged", 2, json!([1, 2])),
+        ("keep", "unchanged", 2, json!([1])),
+        ("replace", "replaced", 2, json!([1])),
+    ];
+    for (mode, outcome, count, after) in rows {
+        let node = Node::patient();
+        let import = call(mode).json(lines.concat()).header("idempotency-key: a");
+        let report = ask(&node, &import).json();
+        assert_eq!(
+            json!([report["created"], report[outcome]]),
+            json!([1, count]),
+            "{mode}"
+        );
+        assert_eq!(get(&node, "/v1/k").json()["value"], after, "{mode}");
+    }
+}
+
+#[test]
+fn an_entry_of_a_list_is_a_line_under_every_name_of_json_lines() {
+    let node = Node::patient();
+    // The deepest value that a plain write takes.
+    let deep = ["[", "]"].map(|bracket| bracket.repeat(128)).concat();
+    let written = ask(&node, &Call::new("PUT", "/kv/k").json(format!("{deep}\n")));
+    assert_eq!(written.status, 200);
+    let page = crate::Client::connect(node.address).call(&Call::new("GET", "/v1/?values=true"));
+    let page = page.text();
+    let entry = page.strip_prefix("{\"keys\":[").unwrap();
+    let entry = entry.strip_suffix("]}\n").unwrap();
+    for media in ["application/x-ndjson; charset=utf-8", "Application/JSONL"] {
+        let import = call("replace").header(&format!("content-type: {media}"));
+        let report = ask(&node, &import.body(entry)).json();
+        assert_eq!(report["unchanged"], 1, "{media}: {report}");
+    }
+    let other = call("merge").header("content-type: application/x-ndjson; charset=utf-16");
+    assert_eq!(ask(&node, &other.body(entry)).status, 415);
 }

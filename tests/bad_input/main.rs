@@ -10,6 +10,8 @@ mod contract;
 #[cfg(test)]
 mod framing;
 #[cfg(test)]
+mod headers;
+#[cfg(test)]
 mod import;
 #[cfg(test)]
 mod keys;

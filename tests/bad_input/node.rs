@@ -28,6 +28,8 @@ use quorate::http::connections::Connections;
 use quorate::http::listener::listen;
 use quorate::limits::Limits;
 use quorate::security::entrance::Entrance;
+use quorate::security::tokens::Tokens;
+use quorate::security::watched::Watched;
 use quorate::wire::clock::ClockCodec;
 use tokio::sync::watch;
 
@@ -63,6 +65,16 @@ impl Node {
 
     /// Starts a node with these limits.
     pub(crate) fn within(limits: Limits) -> Self {
+        Self::guarded(limits, None)
+    }
+
+    /// Starts a node with these limits that admits only these tokens, if there are any.
+    pub(crate) fn guarded(limits: Limits, tokens: Option<Tokens>) -> Self {
+        let access = Access {
+            tokens: tokens.map(Watched::fixed),
+            audience: Audience::LocalClients,
+            hosts: Vec::new(),
+        };
         let clocks = Arc::new(ArcSwapOption::from_pointee(codec(b"secret", 1)));
         let (readiness, watched) = watch::channel(Readiness::Ready);
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -70,7 +82,7 @@ impl Node {
         let (started, server) = mpsc::channel();
         let of_thread = clocks.clone();
         let run = move || {
-            let server = serve(socket, limits, of_thread, watched, &started);
+            let server = serve(socket, limits, access, of_thread, watched, &started);
             actix::System::new().block_on(server).unwrap();
         };
         let thread = Some(std::thread::spawn(run));
@@ -106,6 +118,7 @@ pub(crate) fn codec(secret: &[u8], cluster: u64) -> ClockCodec {
 async fn serve(
     socket: TcpListener,
     limits: Limits,
+    access: Access,
     clocks: Arc<ArcSwapOption<ClockCodec>>,
     readiness: watch::Receiver<Readiness>,
     started: &mpsc::Sender<ServerHandle>,
@@ -121,11 +134,7 @@ async fn serve(
             limits: for_apps.clone(),
             log: slog::Logger::root(slog::Discard, slog::o!()),
             requests: Arc::default(),
-            access: Access {
-                tokens: None,
-                audience: Audience::LocalClients,
-                hosts: Vec::new(),
-            },
+            access: access.clone(),
         })
     };
     let server = Server::build().workers(1).disable_signals();

@@ -1,6 +1,6 @@
 //! Plain values, upserts and conditions.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::ask;
 use crate::client::{Answer, Call};
@@ -66,6 +66,63 @@ fn a_body_comes_back_as_it_was_sent_and_is_the_same_record_in_v1() {
     );
     assert_eq!(plain(&node, "DELETE", &[], b"").status, 200);
     assert_eq!(plain(&node, "GET", &[], b"").status, 404);
+}
+
+#[test]
+fn a_stored_value_is_bytes_or_json_as_the_table_for_all_readers_says() {
+    let node = Node::patient();
+    let table = include_str!("../../clients/stored-values.json");
+    for row in serde_json::from_str::<Vec<Value>>(table).unwrap() {
+        let stored = row["stored"].as_str().unwrap();
+        let hex = |bytes: &[u8]| -> String {
+            let digits: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            digits.concat()
+        };
+        let read = || {
+            let answer = plain(&node, "GET", &[], b"");
+            json!([answer.header("content-type"), hex(&answer.body)])
+        };
+        let as_json = json!(["application/json", hex(stored.as_bytes())]);
+        crate::put(&node, "/v1/photos%2F2026%2F1.png", stored, "latest");
+        match row.get("type") {
+            Some(media) => assert_eq!(read(), json!([media, row["hex"]]), "{row}"),
+            None => assert_eq!(read(), as_json, "{row}"),
+        }
+        // Whatever it looks like, JSON that is written as a plain value stays JSON.
+        plain(
+            &node,
+            "PUT",
+            &["content-type: application/json"],
+            stored.as_bytes(),
+        );
+        assert_eq!(read(), as_json, "{row}");
+    }
+}
+
+#[test]
+fn a_content_type_that_would_not_come_back_is_refused() {
+    let node = Node::patient();
+    let long = format!("content-type: a/{}", "b".repeat(1023));
+    let rows: [&[&str]; 4] = [
+        &["content-type: png"],
+        &["content-type: a/\u{e4}"],
+        &[&long],
+        &["content-type: a/b", "content-type: c/d"],
+    ];
+    for headers in rows {
+        let answer = plain(&node, "PUT", headers, b"PNG");
+        assert_eq!(answer.code(), "content_type_unsupported", "{headers:?}");
+    }
+    assert_eq!(plain(&node, "GET", &[], b"").status, 404);
+}
+
+#[test]
+fn a_json_file_keeps_its_last_line_break_and_is_one_line_in_v1() {
+    let node = Node::patient();
+    plain(&node, "PUT", &["content-type: application/json"], b" [1]\n");
+    assert_eq!(plain(&node, "GET", &[], b"").body, b" [1]\n");
+    let shown = crate::read(&node, "/v1/photos%2F2026%2F1.png");
+    assert!(shown.starts_with("{\"value\":[[1]],"), "{shown}");
 }
 
 #[test]

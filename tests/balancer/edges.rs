@@ -201,6 +201,7 @@ fn seed_defects_10_and_11_through_the_balancer_only_keys_can_be_reached() {
     a_body_may_be_too_large(&client, &balancer);
     requests_have_ids(&client, &balancer, node);
     writes_are_recognised(&balancer);
+    conditions_are_left_to_the_nodes(&balancer);
     a_long_clock_is_for_the_node(&client, &balancer, node);
     long::outlives_a_reload(&balancer);
     long::outlives_the_end(&balancer);
@@ -312,6 +313,38 @@ fn writes_are_recognised(balancer: &Balancer) {
             let answer = connection.call(&head, &lines, body).unwrap();
             assert_eq!(answer.status, due, "{method}: {answer:?}");
         }
+    }
+}
+
+/// nginx evaluates no condition itself, and changes none of the headers that caches rely on.
+fn conditions_are_left_to_the_nodes(balancer: &Balancer) {
+    let mut connection = Connection::to(&balancer.address);
+    let mut call = |method: &str, line: &str, body: &str| {
+        let lines = format!("content-type: text/plain\r\n{line}\r\n");
+        let answer = connection.call(&format!("{method} /kv/note"), &lines, body);
+        answer.unwrap()
+    };
+    let written = call("PUT", "idempotency-key: \"note 1\"", "text");
+    let tags = format!("\"other\", W/{}", written.header("etag"));
+    let (wanted, known) = (
+        format!("if-match: {tags}"),
+        format!("if-none-match: {tags}"),
+    );
+    let rows = [
+        ("PUT", "content-range: bytes 0-2/9", 400, "application/json"),
+        ("GET", "if-match: \"other\"", 412, "application/json"),
+        ("GET", &wanted, 200, "text/plain"),
+        ("GET", &known, 304, ""),
+        ("PUT", &wanted, 200, "application/json"),
+        ("PUT", &wanted, 412, "application/json"),
+        ("DELETE", "if-match: *", 200, "application/json"),
+        ("GET", &known, 404, "application/json"),
+    ];
+    for (method, line, status, media) in rows {
+        let answer = call(method, line, if method == "PUT" { "new" } else { "" });
+        let headers = ["content-type", "cache-control"].map(|name| answer.header(name));
+        let want = (status, [media, "no-cache"]);
+        assert_eq!((answer.status, headers), want, "{method} {line}");
     }
 }
 

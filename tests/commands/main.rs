@@ -5,4 +5,5 @@ mod first_contact;
 mod logs;
 #[path = "../support/mod.rs"]
 mod support;
+mod values;
 mod verify;

@@ -101,7 +101,7 @@ fn is_end(error: &io::Error) -> bool {
     matches!(error.kind(), BrokenPipe | ConnectionReset)
 }
 
-/// Reads one answer. Every answer in these tests has a content length.
+/// Reads one answer. Every answer in these tests but a 304 has a content length.
 fn receive(stream: &mut BufReader<TcpStream>) -> io::Result<Answer> {
     let mut lines = Vec::new();
     loop {
@@ -127,6 +127,9 @@ fn receive(stream: &mut BufReader<TcpStream>) -> io::Result<Answer> {
             .collect(),
         body: String::new(),
     };
+    if answer.status == 304 {
+        return Ok(answer);
+    }
     let length = answer.header("content-length").parse();
     let length: usize = length.map_err(|error| io::Error::other(format!("{error}: {answer:?}")))?;
     let mut body = vec![0; length];

@@ -23,13 +23,14 @@ function tree(json) {
   return make("div", { class: "tree", dir: "ltr" }, node(""));
 }
 
-// Reads the form in which `/kv/` stores a value that is not JSON.
-function typed(text) {
-  if (!text.includes('"base64"')) return null;
+// Reads the form in which `/kv/` stores a value that is not JSON; null for any other value.
+export function typed(text) {
+  if (!text.trimStart().startsWith("{")) return null;
   try {
-    const value = JSON.parse(text);
-    const is = Object.keys(value).sort().join() === "base64,type" && typeof value.base64 === "string";
-    return is ? { type: value.type, bytes: atob(value.base64), base64: value.base64 } : null;
+    const { type, base64, ...others } = JSON.parse(text);
+    const isMedia = typeof type === "string" && /^(?=.*\/)[\t -~]{1,1024}$/.test(type) && type === type.trim();
+    const bytes = atob(base64);
+    return isMedia && btoa(bytes) === base64 && Object.keys(others).length === 0 ? { type, bytes, base64 } : null;
   } catch {
     return null;
   }
