@@ -113,6 +113,42 @@ def test_a_busy_node_is_skipped_for_a_while(cluster: Cluster, monkeypatch: pytes
         server.shutdown()
 
 
+class Foreign(BaseHTTPRequestHandler):
+    """A gateway that answers by itself, with the status that the endpoint's path names."""
+
+    def answer(self) -> None:
+        self.rfile.read(int(self.headers.get("content-length", 0)))
+        self.send_response(int(self.path.split("/")[1]))
+        self.send_header("location", "https://127.0.0.1/")
+        self.send_header("x-correlation-id", "7")
+        self.end_headers()
+        self.wfile.write(b'{"code":"not_found"}')
+
+    do_GET = do_PUT = do_DELETE = answer  # noqa: N815
+
+    def log_message(self, *_: object) -> None:
+        """Print nothing."""
+
+
+@pytest.mark.parametrize("status", [200, 300, 301, 308, 404, 412])
+def test_an_answer_that_no_node_gave_is_an_error(status: int) -> None:
+    with HTTPServer(("127.0.0.1", 0), Foreign) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
+        with Client(f"127.0.0.1:{server.server_port}/{status}") as client:
+            calls: list[Callable[[str], object]] = [
+                client.get,
+                client.delete,
+                lambda key: client.put(key, 1),
+                lambda key: list(client.keys(key)),
+            ]
+            for call in calls:
+                with pytest.raises(QuorateError, match=r"No node gave this answer.*https://127") as error:
+                    call("key")
+                assert (type(error.value), error.value.code) == (QuorateError, f"http_{status}")
+                assert error.value.outcome == ("unknown" if status < 308 else "not_applied")
+        server.shutdown()
+
+
 def test_a_call_ends_at_its_deadline() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"127.0.0.1:{silent.getsockname()[1]}"

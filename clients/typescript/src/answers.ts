@@ -1,3 +1,5 @@
+import { decode, fromJson, fromStored } from "./values.js";
+
 /** What a key holds. */
 export interface Found<T = any> {
   /** Usually one. None if the key is absent, several after concurrent writes. */
@@ -46,16 +48,15 @@ export interface Answer {
 }
 
 export function jsonIn(answer: Answer): any {
-  return JSON.parse(new TextDecoder().decode(answer.bytes));
+  return fromJson(new TextDecoder().decode(answer.bytes));
 }
 
 /** Reads the answer to a GET, or to a write that was refused because of what the key has. */
 export function foundIn(answer: Answer): Found {
   const header = (name: string) => answer.headers.get(name) ?? undefined;
   if (answer.status !== 200) return { ...listed(jsonIn(answer)), etag: header("etag") ?? "" };
-  const type = header("content-type") ?? "";
   return {
-    values: [type.startsWith("application/json") ? jsonIn(answer) : new Blob([answer.bytes], { type })],
+    values: [decode(header("content-type") ?? "", answer.bytes)],
     clock: header("x-quorate-clock")!,
     etag: header("etag") ?? "",
     expires: [time(header("x-quorate-expires"))],
@@ -64,7 +65,15 @@ export function foundIn(answer: Answer): Found {
 
 /** Reads a record as lists and conflicts have it. */
 export function listed({ value = [], clock, expires }: { value?: any[]; clock: string; expires?: string[] }): Found {
-  return { values: value.map(blobIn), clock, etag: "", expires: value.map((_, i) => time(expires?.[i])) };
+  return { values: value.map(fromStored), clock, etag: "", expires: value.map((_, i) => time(expires?.[i])) };
+}
+
+/** Whether a node has carried out the request. A proxy or another server may answer anything. */
+export function isResult(method: string, { status, headers, bytes }: Answer): boolean {
+  if (![200, 201, 300].includes(status)) return false;
+  // `fetch` follows a 303 with a GET, which changes nothing.
+  if (headers.has("x-quorate-acks")) return headers.has("x-quorate-clock") === (method === "GET");
+  return method === "GET" && new TextDecoder().decode(bytes.slice(0, 9)) === '{"keys":[';
 }
 
 export function errorIn(answer: Answer): QuorateError {
@@ -74,8 +83,10 @@ export function errorIn(answer: Answer): QuorateError {
     if (!outcome) throw new TypeError("No outcome");
     return new QuorateError(message, { code, outcome, status, found: clock && foundIn(answer) });
   } catch (cause) {
-    const outcome = status < 500 ? "not_applied" : "unknown";
-    return new QuorateError(`No node gave this answer: HTTP ${status}`, {
+    const outcome = (status >= 400 && status < 500) || [307, 308].includes(status) ? "not_applied" : "unknown";
+    const location = answer.headers.get("location");
+    const advice = location ? `. It redirects to ${location}: use the address of a node as the endpoint` : "";
+    return new QuorateError(`No node gave this answer: HTTP ${status}${advice}`, {
       code: `http_${status}`,
       outcome,
       status,
@@ -86,10 +97,4 @@ export function errorIn(answer: Answer): QuorateError {
 
 function time(text: string | null | undefined): Date | null {
   return text ? new Date(text) : null;
-}
-
-/** Bytes are written in base64 where a value has to be JSON. */
-function blobIn(value: any): any {
-  if (String(Object.keys(value ?? {}).sort()) !== "base64,type") return value;
-  return new Blob([Uint8Array.from(atob(value.base64), (character) => character.charCodeAt(0))], { type: value.type });
 }

@@ -1,6 +1,7 @@
 import { foundIn, jsonIn, listed, QuorateError, type Answer, type Found } from "./answers.js";
 import { mergeOf, randomId, type Merge, type MergeFunction } from "./merges.js";
 import { Nodes, wait, type CallOptions, type ClientOptions, type Request } from "./nodes.js";
+import { encode } from "./values.js";
 
 /** Text, or the bytes of a key that is not UTF-8. */
 export type Key = string | Uint8Array;
@@ -102,9 +103,9 @@ export class Client {
     }
   }
 
-  /** Replaces what is there. A `Blob` or `Uint8Array` is stored as bytes, everything else as JSON. */
+  /** Replaces what is there. A `Blob`, an `ArrayBuffer` or a view of one is stored as bytes, everything else as JSON. */
   async put(key: Key, value: unknown, options: WriteOptions & Conditions = {}): Promise<Written> {
-    const [type, body] = await bodyOf(value);
+    const [type, body] = await encode(value);
     const answer = await this.#write({ method: "PUT", headers: { "content-type": type }, body }, key, options);
     const { clock, siblings = 1 } = jsonIn(answer);
     return { clock, siblings, etag: answer.headers.get("etag") ?? "" };
@@ -184,14 +185,6 @@ function joined<T>(values: T[], join: MergeFunction<T>): T | undefined {
 function absent(error: unknown): Found {
   if (error instanceof QuorateError && error.code === "not_found") return error.found!;
   throw error;
-}
-
-/** The content type and the body of a value. */
-async function bodyOf(value: unknown): Promise<[string, Request["body"]]> {
-  if (value instanceof Blob) return [value.type || "application/octet-stream", await value.arrayBuffer()];
-  if (value instanceof Uint8Array) return ["application/octet-stream", value as Uint8Array<ArrayBuffer>];
-  if (value === undefined) throw new TypeError("undefined cannot be stored: use null, or delete the key");
-  return ["application/json", JSON.stringify(value)];
 }
 
 function encoded(key: Key): string {

@@ -1,3 +1,5 @@
+import { fromJson, toJson } from "./values.js";
+
 /**
  * A merge makes one value of two that were written at the same moment. Use the same merge for every call on a key: it
  * also decides how the value is stored. The Python client stores values in the same way.
@@ -73,9 +75,9 @@ interface Timed {
  */
 export const newest: Merge<any, Timed> = {
   join: (a, b) => ((a.at - b.at || (textOf(a) < textOf(b) ? -1 : 1)) < 0 ? b : a),
-  load: (stored) => structuredClone(stored?.value),
+  load: (stored) => fromJson(toJson({ value: stored?.value })).value,
   dump: (stored, value) => {
-    if (stored && textOf(stored.value) === textOf(value)) return stored;
+    if (stored && textOf(stored) === textOf({ ...stored, value })) return stored;
     return { at: Math.max(Date.now() * 1000, (stored?.at ?? 0) + 1), value };
   },
 };
@@ -93,13 +95,15 @@ export function fields<M extends Record<string, Merge<any> | MergeFunction<any>>
 ): Merge<Fields<M> & Record<string, any>, Record<string, any>> {
   const named = new Map(Object.entries(merges).map(([name, merge]) => [name, mergeOf(merge)]));
   const of = (name: string) => named.get(name) ?? newest;
+  // Every object inherits fields such as `constructor`.
+  const field = (stored: Record<string, any>, name: string) => (Object.hasOwn(stored, name) ? stored[name] : undefined);
   const map = (names: Iterable<string>, value: (name: string) => unknown) =>
     Object.fromEntries([...new Set(names)].map((name) => [name, value(name)]));
   return {
     join: (a, b) => byField(a, b, (name) => of(name).join),
     load: (stored = {}) =>
-      map([...Object.keys(stored), ...named.keys()], (name) => of(name).load(stored[name])) as Fields<M>,
-    dump: (stored = {}, value) => map(Object.keys(value), (name) => of(name).dump(stored[name], value[name])),
+      map([...Object.keys(stored), ...named.keys()], (name) => of(name).load(field(stored, name))) as Fields<M>,
+    dump: (stored = {}, value) => map(Object.keys(value), (name) => of(name).dump(field(stored, name), value[name])),
   };
 }
 
@@ -131,9 +135,5 @@ function sorted<T>(entries: Iterable<[string, T]>): [string, T][] {
 
 /** JSON with sorted fields: equal values have equal texts. */
 function textOf(value: unknown): string {
-  return JSON.stringify(value, (_, part) =>
-    part !== null && typeof part === "object" && !Array.isArray(part)
-      ? Object.fromEntries(sorted(Object.entries(part)))
-      : part,
-  );
+  return toJson(value, (object) => Object.fromEntries(sorted(Object.entries(object))));
 }

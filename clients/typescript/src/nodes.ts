@@ -1,4 +1,4 @@
-import { errorIn, QuorateError, type Answer } from "./answers.js";
+import { errorIn, isResult, QuorateError, type Answer } from "./answers.js";
 
 export interface ClientOptions {
   /** A client token, as `quorate token new` makes it. */
@@ -108,8 +108,7 @@ export class Nodes {
       const send = this.#options.fetch ?? fetch;
       const response = await send(url, { ...init, cache: "no-store", signal: controller.signal });
       const answer = { status: response.status, headers: response.headers, bytes: await response.arrayBuffer() };
-      // Only nodes send this header. Other servers may answer 200 to anything.
-      return answer.status < 400 && answer.headers.has("x-correlation-id") ? answer : errorIn(answer);
+      return isResult(init.method!, answer) ? answer : errorIn(answer);
     } catch (cause: any) {
       const { code, message } = cause?.cause ?? cause;
       const reason = controller.signal.aborted ? `nothing within ${Math.round(ms)} ms` : code || message;

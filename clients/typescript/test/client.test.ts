@@ -176,6 +176,28 @@ test("mistakes are named", async () => {
   await expect(client.put("key", 1, { ttl: -1 })).rejects.toMatchObject({ code: "parameter_invalid", status: 400 });
 });
 
+test("an answer that no node gave to this request is an error", async () => {
+  await client.put("moved", 1);
+  const gateway = await listen(
+    createServer(({ url }, answer) => {
+      const [, status, ...path] = url!.split("/");
+      const location = `${endpoints[0]}/${path.join("/")}`;
+      answer.writeHead(Number(status), { location, "x-correlation-id": "7" }).end('{"code":"not_found"}');
+    }),
+  );
+  // Like `httpsFetch`, it follows no redirect.
+  const direct: typeof fetch = (url, init) => fetch(url, { ...init, redirect: "manual" });
+  for (const status of [200, 300, 308, 404]) {
+    const foreign = new Client(`${gateway}/${status}`, { fetch: direct });
+    const error = { code: `http_${status}`, outcome: status < 308 ? "unknown" : "not_applied" };
+    await expect(foreign.get("moved")).rejects.toMatchObject(error);
+    await expect(foreign.delete("moved")).rejects.toMatchObject(error);
+    await expect(foreign.keys().next()).rejects.toMatchObject(error);
+  }
+  await expect(new Client(`${gateway}/303`).delete("moved")).rejects.toMatchObject({ code: "http_200" });
+  expect(await new Client(`${gateway}/308`).delete("moved")).toBe(true);
+});
+
 async function listen(server: ReturnType<typeof createSilent>): Promise<string> {
   servers.push(server);
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));

@@ -82,3 +82,8 @@ test("records of the Python client are read, and stored in the same form", () =>
   expect(Object.values(visits)).toContainEqual([1, 1]);
   expect(name).toEqual({ at: expect.any(Number), value: "ö" });
 });
+
+test("a field may have the name of an inherited one", () => {
+  const [merge, value] = [fields({}), { constructor: "Ada", valueOf: 7 }];
+  expect(Object.entries(merge.load(merge.dump(undefined, value as any)))).toEqual(Object.entries(value));
+});

@@ -6,11 +6,14 @@
 from . import merges
 from ._answers import Conflict, Key, QuorateError, Record, Unavailable, Written
 from ._client import AsyncClient, Client
+from ._values import Blob, ExactNumber
 
 __all__ = [
     "AsyncClient",
+    "Blob",
     "Client",
     "Conflict",
+    "ExactNumber",
     "Key",
     "QuorateError",
     "Record",

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import base64
-import json
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal, NamedTuple, Union
 from urllib.parse import unquote_to_bytes
 
 import httpx
+
+from ._values import decode, from_json, from_stored
 
 Key = Union[str, bytes]
 """Text, or bytes that are not UTF-8."""
@@ -76,28 +76,19 @@ class Conflict(QuorateError):
         self.record = record
 
 
-def encode(value: Any, content_type: str) -> tuple[str, bytes]:
-    """The content type and the body that store a value: bytes as they are, all else as JSON."""
-    if isinstance(value, bytes):
-        return content_type, value
-    text = json.dumps(value, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
-    return "application/json", text.encode()
-
-
 def record(key: Key, answer: httpx.Response) -> Record:
     """What the answer to a read, or to a write that was refused, says about the key."""
     headers = answer.headers
     if answer.status_code == 200:
-        is_json = headers.get("content-type", "").startswith("application/json")
-        value = answer.json() if is_json else answer.content
+        value = decode(headers.get("content-type", ""), answer.content)
         expires = [_time(headers.get("x-quorate-expires"))]
         return Record(key, [value], headers["x-quorate-clock"], headers["etag"], expires)
-    return listed(key, _body(answer), headers.get("etag", ""))
+    return listed(key, from_json(answer.content), headers.get("etag", ""))
 
 
 def listed(key: Key, fields: dict[str, Any], etag: str = "") -> Record:
     """The record that is written as JSON with these fields."""
-    values = [_value(value) for value in fields.get("value", [])]
+    values = [from_stored(value) for value in fields.get("value", [])]
     expires = [_time(text) for text in fields.get("expires", [None] * len(values))]
     return Record(key, values, fields.get("clock", ""), etag, expires)
 
@@ -108,35 +99,32 @@ def listed_key(name: str | dict[str, str]) -> Key:
 
 
 def error(key: Key, answer: httpx.Response) -> QuorateError | None:
-    """The exception for an answer that is an error. An absent key is none."""
-    if answer.status_code < 400:
+    """The exception for an answer that is an error, or that no node gave. An absent key is none."""
+    status = answer.status_code
+    # A proxy or another server may answer anything. Only a node counts acknowledgements, or lists keys.
+    is_result = "x-quorate-acks" in answer.headers or answer.content.startswith(b'{"keys":[')
+    if is_result and status in (200, 201, 300, 404):
         return None
-    status, body = answer.status_code, _body(answer)
-    if body.get("code") == "not_found":
-        return None
-    message = body.get("message", f"HTTP status {status} {answer.reason_phrase}")
+    if is_result and status in (409, 412):
+        body = from_json(answer.content)
+        return Conflict(body["message"], body["code"], body["outcome"], status, record(key, answer))
+    body = _error_body(answer)
+    message = body.get("message", f"No node gave this answer: HTTP {status} {answer.reason_phrase}")
+    if "location" in answer.headers:
+        message += f". It redirects to {answer.headers['location']}: use the address of a node as the endpoint"
     code = body.get("code", f"http_{status}")
-    outcome: Outcome = body.get("outcome", "unknown" if status >= 500 else "not_applied")
-    if status in (409, 412):
-        return Conflict(message, code, outcome, status, record(key, answer))
+    outcome: Outcome = body.get("outcome", "not_applied" if status // 100 == 4 or status in (307, 308) else "unknown")
     kind = Unavailable if status in (502, 503, 504) else QuorateError
     return kind(message, code, outcome, status)
 
 
-def _body(answer: httpx.Response) -> dict[str, Any]:
-    """The fields of an answer; none if something other than a node wrote it."""
+def _error_body(answer: httpx.Response) -> dict[str, Any]:
+    """The fields of an error; none if something other than a node wrote it."""
     try:
         body = answer.json()
     except ValueError:
         return {}
-    return body if isinstance(body, dict) else {}
-
-
-def _value(value: Any) -> Any:
-    """A value in a list of values, where those that are not JSON are written in base64."""
-    if isinstance(value, dict) and value.keys() == {"type", "base64"}:
-        return base64.b64decode(value["base64"])
-    return value
+    return body if isinstance(body, dict) and "outcome" in body else {}
 
 
 def _time(text: str | None) -> datetime | None:

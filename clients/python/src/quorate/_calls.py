@@ -11,13 +11,14 @@ import time
 import uuid
 from collections.abc import Callable, Generator
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar, Union
+from typing import Any, Generic, TypeVar, Union, cast
 from urllib.parse import quote
 
 import httpx
 
 from . import _answers
 from ._answers import Conflict, Key, Outcome, QuorateError, Record, Unavailable, Written
+from ._values import Blob, encode, from_json, to_json
 from .merges import MergeLike, merge_of
 
 T = TypeVar("T")
@@ -126,7 +127,7 @@ class Call:
         clock: str | None = None,
         if_match: str | None = None,
         ttl: int | None = None,
-        content_type: str = "application/octet-stream",
+        content_type: str | None = None,
     ) -> Steps[Written]:
         """Write a value: bytes as they are, with their `content_type`, and everything else as JSON.
 
@@ -134,14 +135,14 @@ class Call:
         what others wrote since as a conflict. With the `if_match` of a record's `etag` it raises `Conflict` if the
         key has other values by now. `ttl` is the number of seconds until the value expires.
         """
-        content_type, body = _answers.encode(value, content_type)
+        content_type, body = encode(value, content_type)
         headers = {"content-type": content_type, **_conditions(clock, if_match)}
         answer = yield from self._send("PUT", key, headers, body, ttl=ttl)
         written = answer.json()
         return Written(written["clock"], written.get("siblings", 1), answer.headers.get("etag", ""))
 
     def create(
-        self, key: Key, value: Any, *, ttl: int | None = None, content_type: str = "application/octet-stream"
+        self, key: Key, value: Any, *, ttl: int | None = None, content_type: str | None = None
     ) -> Steps[Written]:
         """Write a value if the key has none; otherwise raise `Conflict`."""
         return self.put(key, value, if_match="", ttl=ttl, content_type=content_type)
@@ -221,7 +222,7 @@ class Call:
     def _list(self, prefix: Key, more: str, read: Callable[[dict[str, Any]], T], after: str = "") -> Steps[Page[T]]:
         self._ends = time.monotonic() + self._options.deadline  # each page has its own
         answer = yield from self._send("GET", None, query=f"prefix={quote(prefix, safe='')}{after}{more}")
-        page = answer.json()
+        page = from_json(answer.content)
         following = None
         if "next" in page:
             after = f"&after={quote(_answers.listed_key(page['next']), safe='')}"
@@ -318,15 +319,22 @@ def _conditions(clock: str | None, if_match: str | None) -> dict[str, str]:
 def _only(record: Record) -> Any:
     """The value of a key, None if there is none. Equal values are no conflict."""
     first, *others = record.values or [None]
-    if any(other != first for other in others):
+    if any(_sent(other) != _sent(first) for other in others):
         message = f"{record.key!r} has {len(record.values)} values that were written at the same moment; give a merge"
         raise Conflict(message, "conflict", "not_applied", 300, record)
     return first
 
 
+def _sent(value: Any) -> object:
+    """What decides whether two values are equal. For Python, `True` equals 1."""
+    return encode(value, None) if isinstance(value, bytes) else to_json(value, sort=True)
+
+
 def _changed(change: Callable[[V], V], value: V) -> V:
-    """The changed value."""
+    """The changed value. Changed bytes keep their content type."""
     new = change(value)
     if new is None:
         raise TypeError("the function that changes the value returned None; it must return the new value")
+    if isinstance(value, Blob) and type(new) is bytes:
+        return cast(V, Blob(new, value.content_type))
     return new

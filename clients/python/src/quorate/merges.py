@@ -11,12 +11,13 @@ from __future__ import annotations
 
 import copy
 import functools
-import json
 import os
 import secrets
 import time
 from collections.abc import Callable, Iterable
 from typing import Any, Generic, TypeVar, Union
+
+from ._values import to_json
 
 V = TypeVar("V")
 
@@ -56,7 +57,7 @@ def merge_of(merge: MergeLike[V]) -> Merge[V]:
 
 def _text(value: Any) -> str:
     """Give all JSON values one order, the same for every client."""
-    return json.dumps(value, sort_keys=True, ensure_ascii=False, separators=(",", ":"))
+    return to_json(value, sort=True)
 
 
 class _Union(Merge[set[Any]]):
@@ -67,7 +68,11 @@ class _Union(Merge[set[Any]]):
         return set(stored or ())
 
     def dump(self, stored: list[Any] | None, value: Iterable[Any]) -> list[Any]:
-        return self.join(list(value), [])
+        elements = list(value)
+        for element in elements:
+            if isinstance(element, (tuple, list, dict)):  # `load` could not put it into a set again
+                raise TypeError(f"the elements of a union must be strings or numbers, got {element!r}")
+        return self.join(elements, [])
 
 
 class _Counter(Merge[int]):
