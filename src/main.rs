@@ -8,5 +8,8 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    // The allocator gives each thread its own pages. As huge pages of 2 MiB, they would make the
+    // memory grow with the cores. If the kernel refuses the call, only that saving is lost.
+    let _changed = rustix::thread::disable_transparent_huge_pages(true);
     quorate::cli::run(quorate::cli::Cli::read())
 }

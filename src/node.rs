@@ -315,6 +315,10 @@ fn open_store(config: &Config, log: &Logger) -> Result<Store, NodeError> {
                     "file.path" => %config.data_dir.display());
             }
             let mut engine = FjallEngine::open(&directory.records())?;
+            for (from, to) in engine.moved_aside() {
+                warn!(log, "a file of another program was moved out of the store";
+                    "file.path" => %from.display(), "quorate.kept" => %to.display());
+            }
             if seeks_others(config) && is_unused_cluster(&engine)? {
                 drop(engine);
                 directory.begin_anew(&config.name)?;

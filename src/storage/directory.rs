@@ -35,8 +35,19 @@ const FORMAT: &str = "format";
 const RECORDS: &str = "records";
 const LEFT: &str = "left";
 const COPY: &str = "copy";
-/// The root directory of a new file system contains this entry.
-const LOST_AND_FOUND: &str = "lost+found";
+/// How the names begin that file systems, file servers and file managers put into an empty directory.
+const LITTER: [&str; 10] = [
+    "lost+found",
+    ".nfs",
+    ".snap",
+    ".zfs",
+    "@eaDir",
+    ".DS_Store",
+    "._",
+    "Thumbs.db",
+    ".keep",
+    ".gitkeep",
+];
 const FORMAT_PREFIX: &str = "quorate data directory, format ";
 const FORMAT_VERSION: u32 = 1;
 
@@ -131,19 +142,18 @@ fn io_error(doing: &str, path: &Path) -> impl FnOnce(io::Error) -> DirectoryErro
     move |why| DirectoryError(format!("cannot {doing} {}: {why}", path.display()))
 }
 
-/// A directory without a format file may hold only the remains of an interrupted set-up.
+/// A directory without a format file may hold only [`LITTER`] and the remains of an interrupted
+/// set-up.
 fn refuse_foreign(path: &Path) -> Result<(), DirectoryError> {
     if read_if_there(&path.join(FORMAT))?.is_some() {
         return Ok(());
     }
-    let mut ours: Vec<String> = [LOCK, NODE, FORMAT, LOST_AND_FOUND]
-        .map(str::to_owned)
-        .into();
+    let mut ours: Vec<String> = [LOCK, NODE, FORMAT].map(str::to_owned).into();
     ours.extend([NODE, FORMAT].map(|name| format!("{name}.new")));
     for entry in std::fs::read_dir(path).map_err(io_error("list", path))? {
         let name = entry.map_err(io_error("list", path))?.file_name();
         let found = name.to_string_lossy().into_owned();
-        if !ours.contains(&found) {
+        if !ours.contains(&found) && !LITTER.iter().any(|litter| found.starts_with(litter)) {
             return Err(DirectoryError(format!(
                 "{} is not a quorate data directory: it holds {found:?}; give --data-dir an empty \
                 or new directory",
@@ -368,8 +378,19 @@ mod tests {
         std::fs::write(dir.path().join(LOCK), "process 1").unwrap();
         std::fs::write(dir.path().join(NODE), "n1\n").unwrap();
         std::fs::write(dir.path().join("format.new"), "quo").unwrap();
-        std::fs::create_dir(dir.path().join(LOST_AND_FOUND)).unwrap();
         assert!(open(&dir, "n1").is_ok());
+    }
+
+    #[test]
+    fn a_directory_counts_as_empty_with_the_entries_that_file_systems_add() {
+        let dir = TempDir::new().unwrap();
+        for folder in ["lost+found", ".snapshot"] {
+            std::fs::create_dir(dir.path().join(folder)).unwrap();
+        }
+        for file in [".nfs0001", ".DS_Store"] {
+            std::fs::write(dir.path().join(file), "").unwrap();
+        }
+        open(&dir, "n1").unwrap();
     }
 
     #[test]

@@ -7,10 +7,12 @@
 mod ahead;
 mod compaction;
 mod failure;
+mod foreign;
 mod journal;
 mod layout;
 mod merge;
 mod opened;
+mod pinning;
 mod row_cache;
 mod space;
 mod torn;
@@ -44,6 +46,7 @@ pub struct FjallEngine {
     /// Locked for writing only while the database reopens; `None` until that succeeds.
     opened: RwLock<Option<Opened>>,
     compaction: Mutex<Compaction>,
+    moved_aside: Vec<(PathBuf, PathBuf)>,
 }
 
 impl FjallEngine {
@@ -54,12 +57,19 @@ impl FjallEngine {
     /// is no space to create it; [`EngineError::Broken`] if it cannot be read or created.
     pub fn open(path: &Path) -> Result<Self, EngineError> {
         let is_full = path.exists() && space::free(path).map_err(from_io)?.free < space::RESERVE;
+        let moved_aside = foreign::move_aside(path)?;
         Ok(Self {
             path: path.to_owned(),
             reserve: AtomicU64::new(space::RESERVE),
             opened: RwLock::new(Some(open(path, is_full)?)),
             compaction: Mutex::default(),
+            moved_aside,
         })
+    }
+
+    /// The old and the new path of each foreign file that [`Self::open`] has moved out of the way.
+    pub fn moved_aside(&self) -> &[(PathBuf, PathBuf)] {
+        &self.moved_aside
     }
 
     /// Checks the space before writing, since only then is a refused batch certainly not applied.
@@ -116,6 +126,7 @@ impl FjallEngine {
         let mut opened = self.opened.write().unwrap_or_else(PoisonError::into_inner);
         drop(opened.take());
         await_closed(&self.path)?;
+        foreign::move_aside(&self.path)?;
         *opened = Some(open(&self.path, no_workers)?);
         Ok(())
     }

@@ -81,8 +81,9 @@ pub(super) fn all(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut journals = Vec::new();
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "jnl") {
-            journals.push((number(&path), path));
+        let is_journal = path.extension().is_some_and(|extension| extension == "jnl");
+        if let Some(number) = number(&path).filter(|_| is_journal) {
+            journals.push((number, path));
         }
     }
     journals.sort();

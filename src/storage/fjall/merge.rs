@@ -14,6 +14,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use fjall::{AbstractTree, Keyspace};
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 
+use super::foreign::is_table;
+
 /// Some releases kept an index of expiry times under this key prefix. Nothing reads it.
 const OLD_INDEX: [u8; 2] = [u8::MAX; 2];
 
@@ -76,7 +78,8 @@ impl FullMerge {
             (tree.iter_tables()).any(|table| table.path.file_name() == file.file_name())
         };
         let new = now.difference(before);
-        Some(new.filter(|file| !is_used(file)).cloned().collect())
+        let written = new.filter(|file| is_table(file) && !is_used(file));
+        Some(written.cloned().collect())
     }
 
     fn check(&mut self) -> io::Result<()> {
@@ -184,6 +187,7 @@ mod tests {
         flush(records, 0);
         let own = records.path().join("tables/999");
         std::fs::write(&own, "").unwrap();
+        std::fs::write(own.with_file_name(".nfs0001"), "").unwrap();
         assert_eq!(merge.written(), Some(vec![own]));
         records.insert("k", "value").unwrap();
         records.tree.rotate_memtable();

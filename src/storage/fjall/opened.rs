@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
-use fjall::{AbstractTree, Database, Error, Keyspace, KeyspaceCreateOptions, PersistMode};
+use fjall::{AbstractTree, Database, Error, Keyspace, PersistMode};
 
 use super::ahead::{CHUNK, Preallocator, SPARE};
 use super::failure::{from_io, listen};
 use super::row_cache::RowCache;
-use super::{merge, space};
+use super::{merge, pinning, space};
 use crate::mutant::Mutant;
 use crate::storage::{EngineError, Mutation, Sync, keys};
 
@@ -28,7 +28,7 @@ const HINTS_MEMTABLE: u64 = 4 * MIB;
 const META_MEMTABLE: u64 = MIB;
 /// The minimum uncompressed size of a table's block.
 const BLOCK: u64 = 4096;
-/// Blocks kept in memory for reads; the operating system's own cache comes on top.
+/// Blocks of records kept in memory for reads; the operating system's own cache comes on top.
 const BLOCK_CACHE: u64 = 16 * MIB;
 /// Above this total size of journals, memtables are flushed so that old journals can be removed.
 /// This bounds the replay at the next start.
@@ -69,15 +69,27 @@ pub(super) struct Opened {
 
 impl Opened {
     pub(super) fn open(folder: &Path, no_workers: bool) -> Result<Self, EngineError> {
+        Self::with_cache(folder, no_workers, BLOCK_CACHE)
+    }
+
+    pub(super) fn with_cache(
+        folder: &Path,
+        no_workers: bool,
+        cache_bytes: u64,
+    ) -> Result<Self, EngineError> {
         listen();
+        // On a full disk, this waits for a later start.
+        if !no_workers {
+            pinning::pin_existing(folder).map_err(Error::from)?;
+        }
         let database = Database::builder(folder)
-            .cache_size(BLOCK_CACHE)
+            .cache_size(cache_bytes)
             .max_journaling_size(JOURNALS)
             .worker_threads_unchecked(if no_workers { 0 } else { WORKERS })
             .max_cached_files(Some(crate::limits::open_tables()))
             .with_compaction_filter_factories(Arc::new(merge::filter_of))
             .open()?;
-        let sized = |bytes| move || KeyspaceCreateOptions::default().max_memtable_size(bytes);
+        let sized = |bytes| move || pinning::pinned().max_memtable_size(bytes);
         let records = database.keyspace("records", sized(RECORDS_MEMTABLE))?;
         let hints = database.keyspace("hints", sized(HINTS_MEMTABLE))?;
         let meta = database.keyspace("meta", sized(META_MEMTABLE))?;
