@@ -118,7 +118,8 @@ impl ClockCodec {
         self.cluster
     }
 
-    /// The token for a client that has seen these writes of this key.
+    /// The token for a client that has seen these writes of this key. If it would be too long for
+    /// [`decode`](Self::decode), it covers only a part of them.
     ///
     /// # Panics
     /// If the codec was made without a secret.
@@ -130,7 +131,13 @@ impl ClockCodec {
         text.extend_from_slice(MAC_OPENS.as_bytes());
         text.extend_from_slice(&mac);
         text.extend_from_slice(MAC_CLOSES.as_bytes());
-        STANDARD.encode(text)
+        let token = STANDARD.encode(text);
+        if token.len() <= MAX_TOKEN_BYTES {
+            return token;
+        }
+        let mut shorter = clock.clone();
+        shorter.shorten(clock.seen.entries() / 2, &[]);
+        self.encode(key, &shorter)
     }
 
     /// Verifies a token for this key, and returns its clock.

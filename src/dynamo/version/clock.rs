@@ -1,10 +1,17 @@
 //! A client's causal context for a key, and the writes in it that may have been tried twice.
 
 use super::state::trim;
-use super::{Context, Reason, Remembered, RequestId, State};
+use super::{Context, Dot, Reason, Remembered, RequestId, State};
 
 /// The most requests that a clock names, so that it stays short enough for a client to send.
 const MAX_REQUESTS: usize = 16;
+
+/// The most entries of a clock, unless its key has more concurrent values.
+///
+/// A record's context has no such limit: it gains an actor with a lost disk, a new owner, a write
+/// that a fallback applies, or a crash that may have lost writes. A clock then leaves out writes
+/// that were replaced already. The record still covers them, so a merge removes any stale copy.
+const MAX_ENTRIES: usize = 256;
 
 /// A client's causal context for one key.
 ///
@@ -36,7 +43,23 @@ impl Clock {
             Reason::Retried => false,
             Reason::Doubtful => true,
         }));
+        clock.limit(state);
         clock
+    }
+
+    /// Limits its entries, and keeps those that cover the siblings of the state.
+    pub(super) fn limit(&mut self, state: &State) {
+        if self.seen.entries() > MAX_ENTRIES {
+            let siblings: Vec<Dot> = state.siblings.iter().map(|s| s.dot).collect();
+            self.shorten(MAX_ENTRIES, &siblings);
+        }
+    }
+
+    /// Leaves out entries beyond `most`, except those that cover the `needed` writes. A clock that
+    /// covers less replaces less, so no write is lost by that.
+    pub fn shorten(&mut self, most: usize, needed: &[Dot]) {
+        self.seen = self.seen.shortened(most, needed);
+        self.remembered.retain(|named| self.seen.covers(named.dot));
     }
 
     /// Names the requests of more of its writes.

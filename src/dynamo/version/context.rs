@@ -1,5 +1,7 @@
 //! An exact set of dots: a version vector and a cloud of single dots beyond it.
 
+use std::cmp::Reverse;
+
 use super::{Actor, Dot};
 
 /// A set of writes: for each vector entry all of `1..=n`, and beside them the dots of the cloud.
@@ -23,7 +25,7 @@ impl Context {
     #[must_use]
     pub fn from_parts(mut vector: Vec<(Actor, u64)>, cloud: Vec<Dot>) -> Self {
         // Each actor's highest entry comes first, and stays.
-        vector.sort_unstable_by_key(|&(actor, n)| (actor, std::cmp::Reverse(n)));
+        vector.sort_unstable_by_key(|&(actor, n)| (actor, Reverse(n)));
         vector.dedup_by_key(|entry| entry.0);
         vector.retain(|entry| entry.1 > 0);
         let mut out = Self { vector, cloud };
@@ -113,6 +115,36 @@ impl Context {
             self.vector.iter().map(entry).collect(),
             cloud.copied().collect(),
         )
+    }
+
+    /// The number of entries: those of the vector and the dots of the cloud.
+    #[must_use]
+    pub fn entries(&self) -> usize {
+        self.vector.len() + self.cloud.len()
+    }
+
+    /// A subset with `most` entries, or with more if it takes more to cover the `needed` dots. It
+    /// prefers the vector, and the entries that are probably the latest.
+    pub(super) fn shortened(&self, most: usize, needed: &[Dot]) -> Self {
+        let vector = self.vector.iter().map(|&(actor, n)| {
+            let is_needed = needed.iter().any(|dot| dot.actor == actor && dot.n <= n);
+            (is_needed, true, Dot { actor, n })
+        });
+        let cloud = (self.cloud.iter()).map(|dot| (needed.contains(dot), false, *dot));
+        let mut entries: Vec<(bool, bool, Dot)> = vector.chain(cloud).collect();
+        entries.sort_by_key(|&(is_needed, is_vector, dot)| {
+            Reverse((is_needed, is_vector, dot.actor.epoch, dot.n))
+        });
+        let needed = entries.partition_point(|&(is_needed, ..)| is_needed);
+        let (mut vector, mut cloud) = (Vec::new(), Vec::new());
+        for (_, is_vector, dot) in entries.into_iter().take(most.max(needed)) {
+            if is_vector {
+                vector.push((dot.actor, dot.n));
+            } else {
+                cloud.push(dot);
+            }
+        }
+        Self::from_parts(vector, cloud)
     }
 
     fn vector_of(&self, actor: Actor) -> u64 {

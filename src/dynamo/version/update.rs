@@ -155,6 +155,7 @@ pub fn decide(
     answer.seen.add(dot);
     answer.name(own_in_doubt(mint, dot).as_slice());
     answer.keep_latest_requests();
+    answer.limit(&state);
     Ok(Decided {
         state,
         minted: Some(actor),
@@ -221,6 +222,7 @@ fn replay(
     let carried: Vec<&Remembered> = carried.filter(|r| answer.seen.covers(r.dot)).collect();
     answer.name(carried);
     answer.keep_latest_requests();
+    answer.limit(&state);
     Ok(Decided {
         state,
         minted,

@@ -1,5 +1,7 @@
 //! Clocks come back as they were given, and nothing else does.
 
+mod length;
+
 use bytes::Bytes;
 use proptest::prelude::*;
 

@@ -1,0 +1,106 @@
+//! A node accepts every clock that it hands out, whatever the history of the key.
+
+use super::*;
+use crate::dynamo::version::{Body, Bounds, Decided, Mint, State, WriteKind, decide, sync};
+
+/// More actors than fit a token.
+const MANY: u64 = 600;
+
+/// The clock after its way to a client and back.
+#[track_caller]
+fn returned(clock: &Clock) -> Clock {
+    let token = codec().encode(&key("k"), clock);
+    codec().decode(&key("k"), &token).unwrap()
+}
+
+/// A write by this actor. Each has a request of its own, which is remembered.
+fn write(state: &State, by: Actor, kind: WriteKind, seen: &Clock) -> Decided {
+    let n = state.context.highest(by);
+    let mint = Mint {
+        kind,
+        seen: returned(seen),
+        exact: false,
+        body: Body::of((kind == WriteKind::Put).then(|| "1".into()), None),
+        request: RequestId {
+            id: u128::from(by.incarnation.0) << 64 | u128::from(n),
+            fingerprint: 0,
+        },
+        remember: Some(Reason::Keyed),
+        merged: None,
+    };
+    decide(state, Some(by), &mint, Bounds::NONE, || by).unwrap()
+}
+
+/// A state that is empty, but for the context of many replaced writes.
+fn with_long_history() -> State {
+    let vector = (1..=MANY).map(|n| (actor(n, n << 16), 1000));
+    State {
+        context: Context::from_parts(vector.collect(), Vec::new()),
+        ..State::default()
+    }
+}
+
+/// A crash, a lost disk, a new owner and a fallback all continue a record under a new actor.
+#[test]
+fn a_key_can_be_read_and_replaced_however_many_actors_have_written_it() {
+    let mut state = with_long_history();
+    // Actors that rank below and above all others.
+    for (n, epoch) in (MANY + 1..).zip([1, u64::MAX, 2, 3]) {
+        let read = Clock::of(&state);
+        let written = write(&state, actor(n, epoch), WriteKind::Put, &read);
+        assert_eq!(written.state.siblings.len(), 1);
+        assert!(returned(&written.answer).seen.covers(written.dot));
+        assert!(written.state.context.covers_all(&state.context));
+        state = written.state;
+    }
+}
+
+#[test]
+fn p7_a_value_that_a_short_clock_leaves_out_does_not_come_back() {
+    let (first, second, third) = (actor(MANY + 1, 1), actor(MANY + 2, 1), actor(MANY + 3, 1));
+    let old = write(
+        &with_long_history(),
+        first,
+        WriteKind::Put,
+        &Clock::default(),
+    );
+    let current = write(&old.state, second, WriteKind::Put, &old.answer).state;
+    let read = Clock::of(&current);
+    assert!(!read.seen.covers(old.dot));
+    // A replica that has missed the second write applies the delete.
+    let deleted = write(&old.state, third, WriteKind::Delete, &read).state;
+    assert!(!sync(&sync(&deleted, &current), &old.state).is_live());
+}
+
+/// Each writer's dots have gaps, so each is an entry of its own.
+#[test]
+fn the_clocks_of_two_writers_that_never_read_stop_growing() {
+    let (mut state, mut clocks) = (State::default(), [Clock::default(), Clock::default()]);
+    for _ in 0..300 {
+        for clock in &mut clocks {
+            let written = write(&state, actor(1, 1), WriteKind::Put, clock);
+            (state, *clock) = (written.state, written.answer);
+        }
+        assert_eq!(state.siblings.len(), 2);
+    }
+    assert_eq!(clocks.map(|clock| clock.seen.entries()), [256, 256]);
+}
+
+/// Merges have no limit on the number of values.
+#[test]
+fn more_concurrent_values_than_a_token_can_name_are_merged_in_steps() {
+    let blind = |n| {
+        let by = actor(n, n << 16);
+        write(&State::default(), by, WriteKind::Put, &Clock::default()).state
+    };
+    let mut state = State::default();
+    for one in (1..=MANY).map(blind) {
+        state.context.join(&one.context);
+        state.siblings.extend(one.siblings);
+    }
+    for _ in 0..2 {
+        let read = Clock::of(&state);
+        state = write(&state, actor(MANY + 1, 1), WriteKind::Put, &read).state;
+    }
+    assert!(state.siblings.len() <= 2, "{}", state.siblings.len());
+}
