@@ -3,6 +3,7 @@
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;
 
+use crate::dynamo::membership::lifecycle::NO_ZONE;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Addresses;
 use crate::limits::{HINT_BYTES, IN_FLIGHT, QUARANTINE_SECONDS, TOMBSTONE_GRACE_SECONDS};
@@ -30,7 +31,7 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
     let (seeds, founding) = seeds(&settings, peer)?;
     let (replicas, read_quorum, write_quorum) = quorums(&settings)?;
     let drain_delay = drain_delay(&settings);
-    let zone = settings.zone.as_deref().unwrap_or("default");
+    let zone = settings.zone.as_deref().unwrap_or(NO_ZONE);
     let trust = trust::check(&settings, &listeners, &mut notices)?;
     let log_format = settings.log_format.unwrap_or_default();
     if log_format == LogFormat::Off && settings.log_file.is_none() {

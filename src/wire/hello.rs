@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::peer::{EXACT, EXPIRY, LISTS, LIVES, PROTOCOL_MINOR, SPARES, STREAMS, TLS};
-use crate::dynamo::membership::lifecycle::{Copied, FoundRefusal, Hello, Refusal};
+use crate::dynamo::membership::lifecycle::{Copied, FoundRefusal, Hello, PeerAddresses, Refusal};
 use crate::dynamo::membership::rollback_detection::Boot;
 
 /// The version and capabilities of a node's program.
@@ -74,6 +74,9 @@ pub enum HelloReply {
         /// Its store was rolled back, and it has lost its promises about the next ring.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         forgetful: bool,
+        /// The addresses of the members that it has recently heard from. Version 0.1.0 omits them.
+        #[serde(default, skip_serializing_if = "PeerAddresses::is_empty")]
+        addresses: PeerAddresses,
     },
     /// The greeting is refused.
     Refused(Refusal),
@@ -155,6 +158,7 @@ mod tests {
             program: None,
             boot: None,
             forgetful: false,
+            addresses: PeerAddresses::new(),
         };
         let bytes = golden(include_str!("../../tests/golden/hello-reply-v1.hex"));
         assert_eq!(rmp_serde::from_slice::<HelloReply>(&bytes).unwrap(), reply);

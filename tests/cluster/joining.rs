@@ -389,3 +389,31 @@ fn a_node_of_another_cluster_does_not_join_this_one() {
     let log = is_refused(&mut there.nodes[0]);
     assert!(log.contains("cluster"), "{log}");
 }
+
+#[test]
+fn two_nodes_with_new_addresses_and_old_seeds_find_each_other_via_the_third() {
+    let mut cluster = Cluster::start(3);
+    for node in &mut cluster.nodes {
+        node.stop();
+    }
+    for node in &mut cluster.nodes[1..] {
+        node.peer = free_address();
+    }
+    cluster.spawn_all();
+    let reaches_all = |node: &Node| {
+        let all = format!("{}?mode=strict&quorum=3", node.url("absent"));
+        Client::new().try_get(&all).is_some_and(|a| a.status == 404)
+    };
+    eventually(Duration::from_secs(40), "each node reaches all", || {
+        cluster.nodes.iter().all(reaches_all)
+    });
+}
+
+/// With huge pages, the memory of a node grows with the cores of its machine.
+#[test]
+fn a_node_uses_no_transparent_huge_pages() {
+    let cluster = Cluster::start(1);
+    let status = format!("/proc/{}/status", cluster.nodes[0].pid());
+    let status = std::fs::read_to_string(status).unwrap();
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+}

@@ -114,6 +114,7 @@ impl Lifecycle {
             program: Some(Program::own()),
             boot: Some(self.rollback.own()),
             forgetful: self.node.view.load().forgetful,
+            addresses: self.life.addresses_heard(),
         }
     }
 
@@ -266,6 +267,7 @@ impl Handler<Greeted> for Lifecycle {
                 program,
                 boot,
                 forgetful,
+                addresses,
             }) => {
                 if !self.recognises(address, &hello.from, boot) {
                     return;
@@ -280,6 +282,7 @@ impl Handler<Greeted> for Lifecycle {
                 let renew = self.rollback.on_verdict(by, greeted.boot, rolled_back);
                 self.on_verdict(renew, heard, ctx);
                 self.handle_event(LifecycleEvent::Heard(hello), ctx);
+                self.handle_event(LifecycleEvent::AddressesReported(addresses), ctx);
             }
             Ok(HelloReply::Refused(why)) => self.refused_by(address, why, ctx),
             Err(_already_logged) => {}

@@ -72,6 +72,7 @@ impl LifecycleMachine {
                 known.push(member);
             }
         }
+        known.extend(self.members_elsewhere());
         known.retain(|k| k.id != self.me.member.id);
         known
     }

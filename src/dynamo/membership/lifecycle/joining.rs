@@ -1,10 +1,15 @@
 //! A node's steps in an existing ring: join, pull its new partitions, and finish the move.
 
+use std::collections::BTreeSet;
+
 use super::hello::{NodeState, Refusal, same_node};
 use super::limits::{DISCOVERY_TIME, GAINERS_FIRST, JOIN_ORDER_WAIT, pause};
 use super::{Effect, LifecycleMachine};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Change, Departed, Member, MemberChange, Ring};
+
+/// The zone of a node that was given none.
+pub const NO_ZONE: &str = "default";
 
 impl LifecycleMachine {
     /// A member that owns nothing yet is PENDING. A serving member stays READY while it gains
@@ -56,7 +61,8 @@ impl LifecycleMachine {
         let me = self.me.member.clone();
         let recovers = ring.member(&me.id).is_some();
         let waits = ring.is_moving() && !recovers;
-        if self.join_cancelled || self.is_staged() && !self.me.auto_commit {
+        let commits = self.me.auto_commit && !self.is_alone_in_zone_by_mistake();
+        if self.join_cancelled || self.is_staged() && !commits {
             return None;
         }
         if waits || !self.is_my_turn(ring) {
@@ -75,11 +81,21 @@ impl LifecycleMachine {
             return None;
         }
         self.asked = true;
-        Some(if self.me.auto_commit {
+        Some(if commits {
             Change::Join(me)
         } else {
             Change::Stage(MemberChange::Join(me))
         })
+    }
+
+    /// Whether this node would own every partition only because some nodes have a zone and others
+    /// have none. While there are at most N zones, each holds a replica of every partition.
+    pub(super) fn is_alone_in_zone_by_mistake(&self) -> bool {
+        let Some(ring) = &self.ring else { return false };
+        let mut zones: BTreeSet<&str> = ring.members.iter().map(|m| m.zone.as_str()).collect();
+        let is_alone = zones.insert(&self.me.member.zone);
+        let is_mixed = is_alone && zones.contains(NO_ZONE);
+        is_mixed && zones.len() <= ring.replicas && ring.members.len() >= ring.replicas
     }
 
     /// Whether the ring's staged changes make this node a member.
@@ -238,6 +254,48 @@ mod tests {
         let reverted = after(&[stage, Change::Revert(None)]);
         joiner.handle(LifecycleEvent::RingChanged(reverted));
         waits(&joiner, "start it again");
+    }
+
+    #[test]
+    fn a_join_is_left_to_an_operator_if_a_missing_zone_would_give_the_node_every_partition() {
+        let none = NO_ZONE;
+        let rows: [(&[&str], &str, bool); 8] = [
+            (&[none; 4], "a", true),
+            (&[none; 3], "a", true),
+            (&["a", "a", "b", "b"], none, true),
+            (&[none, none, none, "a"], "b", true),
+            (&[none; 4], none, false),
+            // It gets its share.
+            (&["a", "b", "c"], none, false),
+            // Every node owns everything anyway.
+            (&[none; 2], "a", false),
+            // A third zone is meant to hold a replica of everything.
+            (&["a", "a", "b", "b"], "c", false),
+        ];
+        for (zones, own, is_staged) in rows {
+            let mut old = ring(&OLD[..zones.len()]);
+            for (member, zone) in old.members.iter_mut().zip(zones) {
+                member.zone = (*zone).to_owned();
+            }
+            let mut joiner = life("n5", Arc::new(old.clone()));
+            (joiner.me.auto_commit, joiner.me.member.zone) = (true, own.to_owned());
+            let me = joiner.me.member.clone();
+            let change = if is_staged {
+                Change::Stage(MemberChange::Join(me))
+            } else {
+                Change::Join(me)
+            };
+            let next = Arc::new(plan(Some(&old), &change).unwrap());
+            let proposed = Effect::Propose { epoch: 2, change };
+            assert!(tick(&mut joiner, 2).contains(&proposed), "{zones:?} {own}");
+            if is_staged {
+                joiner.handle(LifecycleEvent::RingChanged(next));
+                joiner.handle(LifecycleEvent::ProposalEnded(Ok(())));
+                let proposes = |effect: &Effect| matches!(effect, Effect::Propose { .. });
+                assert!(!tick(&mut joiner, 9).iter().any(proposes));
+                waits(&joiner, "quorate cluster zone");
+            }
+        }
     }
 
     #[test]

@@ -11,6 +11,10 @@ pub(super) const IDLE_HELLO_EVERY: Duration = Duration::from_secs(5);
 /// How long a greeting counts as a sign that its sender is running.
 pub(super) const HELLO_LIFETIME: Duration = Duration::from_secs(3);
 
+/// How long a member's address is passed on and greeted after the last sign of it. An idle member
+/// may miss a round of greetings within this time.
+pub(super) const ADDRESS_LIFETIME: Duration = Duration::from_secs(12);
+
 /// How long a node that has seeds looks for a ring before it founds one.
 pub(super) const DISCOVERY_TIME: Duration = Duration::from_secs(1);
 

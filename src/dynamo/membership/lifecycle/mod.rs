@@ -5,6 +5,7 @@
 //! rests on durable state: a [`Founding`] that its members have promised, or a ring epoch that a
 //! majority has accepted.
 
+mod addresses;
 mod claims;
 mod founding;
 mod greeting;
@@ -20,8 +21,10 @@ mod sim;
 #[cfg(test)]
 mod tests;
 
+pub use addresses::PeerAddresses;
 pub use claims::{Answerer, Claimant, Copied};
 pub use hello::{FoundRefusal, Founding, Hello, NO_MEMBER, NodeState, Refusal, RingStamp};
+pub use joining::NO_ZONE;
 pub use seeds::{Expect, SeedOutcome};
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +56,7 @@ pub struct Me {
     pub cluster: ClusterId,
     /// Whether its store is empty. Only then may it claim a member's name after a lost disk.
     pub fresh: bool,
-    /// Whether it joins at once. Otherwise its join is staged, and an operator commits it.
+    /// Whether it joins at once, if its zone fits. Otherwise its join is staged, and an operator commits it.
     pub auto_commit: bool,
 }
 
@@ -69,6 +72,8 @@ pub enum LifecycleEvent {
     },
     /// A node has greeted, and was admitted, or has answered a greeting.
     Heard(Box<Hello>),
+    /// A node has answered a greeting with the addresses of the members that it hears from.
+    AddressesReported(PeerAddresses),
     /// A node has refused this one's greeting.
     Refused(Refusal),
     /// The addresses of each seed; none if its name is unknown.
@@ -138,7 +143,7 @@ impl Permission {
 pub enum Effect {
     /// Send [`LifecycleMachine::hello`] to every seed and to these nodes, and report each answer.
     SayHello {
-        /// The members, and recently seen NEW nodes.
+        /// The members, at each address where they may be, and recently seen NEW nodes.
         known: Vec<Member>,
     },
     /// Fetch another node's ring. The ring keeper takes only newer rings of its own cluster.
@@ -188,6 +193,8 @@ pub struct LifecycleMachine {
     ring: Option<Arc<Ring>>,
     promise: FoundingPromise,
     seen: Neighbours,
+    /// Reported addresses of members that differ from the ring's, and the time of the last report.
+    elsewhere: BTreeMap<(NodeId, String), Duration>,
     seeds: SeedOutcomes,
     state: NodeState,
     draining: bool,
@@ -231,6 +238,7 @@ impl LifecycleMachine {
             ring: None,
             promise: FoundingPromise::from_disk(founding),
             seen: Neighbours::default(),
+            elsewhere: BTreeMap::new(),
             seeds: SeedOutcomes::default(),
             state: NodeState::New,
             draining: false,
@@ -267,6 +275,7 @@ impl LifecycleMachine {
         match event {
             LifecycleEvent::Tick { now, dice } => self.tick(now, dice, &mut out),
             LifecycleEvent::Heard(hello) => self.heard(*hello, &mut out),
+            LifecycleEvent::AddressesReported(reported) => self.addresses_reported(reported),
             LifecycleEvent::Refused(refusal) => self.refused(refusal, &mut out),
             LifecycleEvent::SeedsFound(seeds) => {
                 self.seeds.found(seeds, &self.me.member.addresses.peer);

@@ -20,6 +20,10 @@ impl LifecycleMachine {
             NodeState::New if self.join_cancelled => {
                 "its join was reverted or cancelled: to have it join after all, start it again"
             }
+            NodeState::New if self.is_staged() && self.is_alone_in_zone_by_mistake() => {
+                "its join is staged, and would give it every partition, because only some nodes \
+                have a zone: give each node one with --zone or quorate cluster zone, then commit"
+            }
             NodeState::New if self.is_staged() => {
                 "its join is staged: quorate cluster plan, then commit"
             }
