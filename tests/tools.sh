@@ -100,7 +100,7 @@ get_consul_template() {
 		"$go" install github.com/hashicorp/consul-template@v0.42.1
 }
 
-# The first release, for the tests of an upgrade. It is built from the history with the dependencies
+# A release, for the tests of an upgrade. It is built from the history with the dependencies
 # that are compiled here anyway, which takes a minute or two; under a name of its own, so that
 # nothing of this project's own build is replaced.
 release=78c1cc9cbf55d53ff4b9844a0fcebbdbc1b693db
@@ -108,13 +108,14 @@ history() {
 	git -c safe.directory="$(pwd)" "$@"
 }
 
-get_quorate_0_1_0() {
-	source=$tools/quorate-0.1.0
-	history cat-file -e "$release" || {
-		echo "this clone lacks the first release: run git fetch --unshallow" >&2 && exit 1
+# NAME COMMIT
+get_release() {
+	source=$tools/$1
+	history cat-file -e "$2" || {
+		echo "this clone lacks commit $2: run git fetch --unshallow" >&2 && exit 1
 	}
 	mkdir -p "$source"
-	history archive "$release" | tar -x -C "$source"
+	history archive "$2" | tar -x -C "$source"
 	sed -i 's/^\(name\|default-run\) = "quorate"$/\1 = "quorate-released"/' \
 		"$source/Cargo.toml" "$source/Cargo.lock"
 	printf '\n[lib]\nname = "quorate"\n' >>"$source/Cargo.toml"
@@ -124,7 +125,7 @@ get_quorate_0_1_0() {
 	built=${CARGO_TARGET_DIR:-target}
 	CARGO_INCREMENTAL=0 cargo test --quiet --no-run --locked --manifest-path "$source/Cargo.toml" \
 		--config 'profile.dev.package.quorate-released.opt-level=0' --target-dir "$built" --test nothing
-	mv "$built/debug/quorate-released" "$tools/bin/quorate-0.1.0"
+	mv "$built/debug/quorate-released" "$tools/bin/$1"
 }
 
 need() {
@@ -138,7 +139,8 @@ need() {
 	dockerd) get_dockerd ;;
 	docker-compose) get_docker_compose ;;
 	busybox) get_busybox ;;
-	quorate-0.1.0) get_quorate_0_1_0 ;;
+	quorate-0.1.0) get_release "$1" "$release" ;;
+	quorate-7710563) get_release "$1" 77105639605e38b2b673e034a4db4139389425c7 ;;
 	*) echo "no such tool: $1" >&2 && exit 2 ;;
 	esac
 	[ -x "$tools/bin/$1" ] || { echo "$1 is not in target/tools/bin after all" >&2 && exit 1; }

@@ -1,10 +1,15 @@
 #!/bin/sh
-# Makes cluster-0.1.0.tgz anew with the first release, `tests/tools.sh quorate-0.1.0`: the data
-# directories of three nodes that have been through a good deal and were killed. Nobody else listens
-# at their addresses, so that who starts them elsewhere disturbs nobody.
+# Makes cluster-RELEASE.tgz with that release: the data directories of three nodes that have been
+# through many changes and were killed. Nothing else listens at their addresses, so a test that
+# starts them elsewhere disturbs no other node.
+#
+#   tests/golden/cluster.sh 0.1.0      the first release, commit 78c1cc9
+#   tests/golden/cluster.sh 7710563    the second one, which also calls itself 0.1.0
 set -eu
 cd "$(dirname "$0")/../.."
-program=$(pwd)/target/tools/bin/quorate-0.1.0 archive=$(pwd)/tests/golden/cluster-0.1.0.tgz
+release=${1:?usage: $0 0.1.0|7710563}
+tests/tools.sh "quorate-$release"
+program=$(pwd)/target/tools/bin/quorate-$release archive=$(pwd)/tests/golden/cluster-$release.tgz
 work=$(mktemp -d)
 cd "$work"
 trap 'cat ./*.pid 2>/dev/null | xargs -r kill -9; true; rm -rf "$work"' EXIT
@@ -38,7 +43,7 @@ call() {
 		sed 's/.*"clock":"\([^"]*\)".*/\1/'
 }
 
-# Keys of these numbers; tests/membership/released.rs knows what is left of them.
+# Keys of these numbers; tests/cluster/membership/released.rs knows what is left of them.
 write() {
 	for i in $(seq "$1" "$2"); do
 		clock=$(call POST 1 "key$i" "{\"value\":\"first$i\"}")
@@ -65,6 +70,38 @@ status() {
 	curl -s "127.1.78.$1:8081/status"
 }
 
+# Crashes n1 until the release refuses the clock of the key `long`.
+long_clock() {
+	until [ "$(call GET 1 long '' | wc -c)" -gt 16500 ]; do
+		end 1 KILL
+		start 1 --durability interval
+		ready 1
+		call PUT 1 'long?clock=latest' '{"value":"last"}' >/dev/null
+	done
+	end 1 TERM
+	start 1
+	ready 1 2 3
+}
+
+# Writes what the second release added, under keys that begin with PREFIX.
+added() {
+	url=127.1.78.1:8080
+	printf '\211PNG\000\377' | curl -sf -T - -H 'content-type: image/png' "$url/kv/$1-photo"
+	curl -sf -X PUT -H 'content-type: text/plain' -d 'plain text' "$url/kv/$1-text"
+	call POST 1 "$1-lasting?ttl=3000000000" '{"value":"lasting"}'
+	curl -sf "$url/v1/$1-lasting" >"answers/$1-lasting"
+	call POST 1 "$1-once" '{"value":"first"}' | tr -d '\n' >"answers/$1-once"
+	curl -sf -X PUT -H 'content-type: application/json' -H "idempotency-key: $1" \
+		-d "{\"value\":\"once\",\"clock\":\"$(cat "answers/$1-once")\"}" "$url/v1/$1-once"
+	call PUT 1 "$1-once?clock=latest" '{"value":"later"}'
+	call POST 1 "$1-brief?ttl=2" '{"value":"brief"}'
+}
+
+is_first() {
+	[ "$release" = 0.1.0 ]
+}
+
+mkdir answers
 printf '{"value":"%s"}' "$(head -c 500000 /dev/zero | tr '\0' x)" >large
 for n in 1 2 3; do start $n --tombstone-grace 1; done
 ready 1 2 3
@@ -102,6 +139,12 @@ for n in 1 2 3; do
 	ready 1 2 3
 done
 write 0 59
+if ! is_first; then
+	long_clock
+	"$program" expiry set session/ --default 36000d --admin 127.1.78.1:8081
+	added table >/dev/null
+	large 41 80
+fi
 large 1 20
 for n in 1 2 3; do
 	until written_out "n$n/records/keyspaces/1"; do sleep 0.1; done
@@ -117,7 +160,8 @@ until written_out n1/records/keyspaces/2 || written_out n2/records/keyspaces/2; 
 write 60 119
 curl -sf 127.1.78.1:8080/v1/key1 | sed 's/.*"clock":"\([^"]*\)".*/\1/' | tr -d '\n' >clock
 until status 1 | grep -q '"hints":{"n3"' || status 2 | grep -q '"hints":{"n3"'; do sleep 0.1; done
+is_first || added journal >/dev/null
 end 1 KILL
 end 2 KILL
-tar -czSf "$archive" n1 n2 n3 clock
+tar -czSf "$archive" --owner=0 --group=0 n1 n2 n3 clock answers
 ls -l "$archive"

@@ -1,20 +1,18 @@
-//! Every later release must read all data that the first release wrote. The archive, made by
-//! `tests/golden/cluster.sh`, holds the data directories of three nodes of that release. They
+//! Every build must read all data that a release wrote. Each archive, made by
+//! `tests/golden/cluster.sh`, holds the data directories of three nodes of one release. They
 //! contain records and deletes in tables, others only in journals, and hints for `n3`.
 
 use std::collections::BTreeSet;
 use std::process::Command;
+use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
+use crate::support::http::escaped;
 use crate::support::keys::{Told, are_there};
-use crate::support::{Client, Cluster};
+use crate::support::{Client, Cluster, eventually};
 
-const ARCHIVE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/tests/golden/cluster-0.1.0.tgz"
-);
-/// The number of keys in the archive.
+/// The number of keys in an archive.
 const KEYS: usize = 120;
 /// The key whose clock the archive holds, as it was returned to a client.
 const WITH_CLOCK: &str = "key1";
@@ -36,25 +34,99 @@ fn left() -> Told {
         .collect()
 }
 
-#[test]
-fn a_killed_cluster_of_the_first_release_goes_on_with_all_that_it_held() {
+/// A file that the archive has beside the data directories.
+fn stored(cluster: &Cluster, name: &str) -> String {
+    std::fs::read_to_string(cluster.dir.path().join(name)).expect("a file of the archive")
+}
+
+/// Starts the cluster of a release, and checks the records that all archives have.
+fn started_whole(release: &str) -> Cluster {
     let mut cluster = Cluster::prepare(3, &[]);
+    let root = env!("CARGO_MANIFEST_DIR");
+    let archive = format!("{root}/tests/golden/cluster-{release}.tgz");
     let mut tar = Command::new("tar");
-    tar.args(["-xzSf", ARCHIVE, "-C"]).arg(cluster.dir.path());
+    tar.args(["-xzSf", &archive, "-C"]).arg(cluster.dir.path());
     assert!(tar.status().expect("tar, which every Debian has").success());
-    let clock = cluster.dir.path().join("clock");
-    let clock = std::fs::read_to_string(clock).expect("a clock");
-    cluster.spawn_all();
+    let client = Client::new();
+    cluster.nodes[0].spawn();
+    let status = format!("http://{}/status", cluster.nodes[0].admin);
+    eventually(Duration::from_mins(1), "n1 has hints for n3", || {
+        let status = client.try_get(&status);
+        status.is_some_and(|status| status.body.contains(r#""hints":{"n3""#))
+    });
+    cluster.spawn_dead();
     cluster.wait_ready();
     are_there(&cluster, &left());
-    let client = Client::new();
     for (i, node) in (0..KEYS).filter(|i| is_deleted(*i)).zip((0..3).cycle()) {
         let url = cluster.nodes[node].url(&format!("key{i}"));
         let read = client.get(&format!("{url}?mode=strict"));
         assert_eq!(read.status, 404, "key{i} was deleted: {read:?}");
     }
+    let clock = stored(&cluster, "clock");
     let put = client.put(&cluster.nodes[2].url(WITH_CLOCK), &json!("next"), &clock);
     assert_eq!(put.status, 200, "{put:?}");
     let read = client.get(&cluster.nodes[1].url(WITH_CLOCK));
     assert_eq!(read.values(), [json!("next")], "{read:?}");
+    cluster
+}
+
+#[test]
+fn a_killed_cluster_of_the_first_release_goes_on_with_all_that_it_held() {
+    started_whole("0.1.0");
+}
+
+#[test]
+fn a_killed_cluster_of_release_7710563_goes_on_with_all_that_it_held() {
+    let cluster = started_whole("7710563");
+    for place in ["table", "journal"] {
+        has_what_the_second_release_added(&cluster, place);
+    }
+    let (client, session) = (Client::new(), cluster.nodes[2].url("session%2F1"));
+    assert_eq!(client.post(&session, &json!(1)).status, 201);
+    let read = client.get(&session);
+    assert!(read.json()["expires"][0].is_string(), "no rule: {read:?}");
+    accepts_the_clocks_of_a_key_that_has_seen_many_crashes(&cluster);
+}
+
+fn has_what_the_second_release_added(cluster: &Cluster, place: &str) {
+    let (client, node) = (Client::new(), &cluster.nodes[2]);
+    let get = |name: &str| client.get(&node.url(&format!("{place}-{name}?mode=strict")));
+    let photo = json!({"type": "image/png", "base64": "iVBORwD/"});
+    assert_eq!(get("photo").values(), [photo]);
+    let text = client.get(&format!("http://{}/kv/{place}-text", node.client));
+    assert_eq!(
+        (text.header("content-type"), &*text.body),
+        ("text/plain", "plain text")
+    );
+    let before = stored(cluster, &format!("answers/{place}-lasting"));
+    let before: Value = serde_json::from_str(&before).expect("an answer");
+    assert!(before["expires"][0].is_string());
+    for field in ["value", "expires"] {
+        assert_eq!(get("lasting").json()[field], before[field]);
+    }
+    assert_eq!(get("brief").status, 404);
+    // The retry of a write that was replaced since.
+    let clock = stored(cluster, &format!("answers/{place}-once"));
+    let key = format!("{place}-once");
+    let retry = node.put_once(&client, &key, &json!("once"), &clock, place);
+    assert_eq!(retry.status, 200, "{retry:?}");
+    assert_eq!(get("once").values(), [json!("later")]);
+}
+
+/// The release itself refused them as too long. They return in a body, a header and a query.
+fn accepts_the_clocks_of_a_key_that_has_seen_many_crashes(cluster: &Cluster) {
+    let (client, url) = (Client::new(), cluster.nodes[1].url("long"));
+    let read = client.get(&url);
+    assert_eq!(read.values(), [json!("last")]);
+    let put = client.put(&url, &json!("next"), &read.clock());
+    assert_eq!(put.status, 200, "{put:?}");
+    let plain = format!("http://{}/kv/long", cluster.nodes[2].client);
+    let read = client.get(&plain);
+    assert_eq!(read.json(), json!("next"));
+    let header = [("x-quorate-clock", read.header("x-quorate-clock"))];
+    let put = client.put_with(&plain, &json!(1), "", &header);
+    assert_eq!(put.json()["siblings"], 1, "{put:?}");
+    let deleted = client.delete(&format!("{url}?clock={}", escaped(&put.clock())));
+    assert_eq!(deleted.status, 200, "{deleted:?}");
+    assert_eq!(client.get(&url).status, 404);
 }
