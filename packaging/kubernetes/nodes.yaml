@@ -6,8 +6,16 @@ metadata:
 spec:
   serviceName: quorate-nodes
   # `replicas` is not here: `kubectl scale` sets it, and applying this again deletes no node.
-  # The first three found the cluster together. Updates restart one node at a time all the same.
+  # The first three found the cluster together, and no node is ready before a majority runs.
   podManagementPolicy: Parallel
+  # restart.sh updates the pods. With `Parallel`, a rolling update would go on while another pod is
+  # down, and many versions of Kubernetes would ignore `minReadySeconds`.
+  updateStrategy:
+    type: OnDelete
+    # Removes the default from a StatefulSet that was made with rolling updates.
+    rollingUpdate: null
+  # The cluster's DNS may give the other nodes a pod's old address for 30 s.
+  minReadySeconds: 35
   selector:
     matchLabels: { app.kubernetes.io/name: quorate }
   template:
@@ -35,11 +43,14 @@ spec:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
+          # A tainted machine, such as one of the control plane, does not count as one that has none.
+          nodeTaintsPolicy: Honor
           labelSelector: &nodes
             matchLabels: { app.kubernetes.io/name: quorate }
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
+          nodeTaintsPolicy: Honor
           labelSelector: *nodes
       containers:
         - name: quorate

@@ -24,8 +24,11 @@ import yaml
 
 HERE = Path(__file__).resolve().parent
 WORK = Path("/mnt")
-VERSIONS = ("1.25", "1.31", "1.37")
+VERSIONS = ("1.26", "1.31", "1.37")
 KEYS = 100
+# The DNS of Kubernetes caches a name for this many seconds by default.
+STALE_NAMES = 30
+IS_REAL_TIME = bool(os.environ.get("REAL_TIME"))
 # Whatever proxy the machine has is not for pods.
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -48,23 +51,32 @@ mount -o remount,bind,ro "$root"
 exec chroot --userspec="$user" --groups= "$root" "$@"
 """
 
+# `kubectl` for scripts: hands its words to this program, and prints the answer.
+KUBECTL = """#!/bin/sh
+echo "$*" >/mnt/question
+read -r code answer </mnt/answer
+echo "$answer"
+exit "$code"
+"""
+
 
 def ok(what):
     print("ok:", what)
 
 
 def fail(what):
-    for log in sorted(WORK.glob("*.log")):
-        print(f"--- {log.name}", *log.read_text().splitlines()[-8:], sep="\n", file=sys.stderr)
+    # For the `kubectl` of a script, that script decides whether the test fails.
+    if threading.current_thread() is threading.main_thread():
+        for log in sorted(WORK.glob("*.log")):
+            print(f"--- {log.name}", *log.read_text().splitlines()[-8:], sep="\n", file=sys.stderr)
     sys.exit(f"FAILED: {what}")
 
 
-def eventually(what, seconds, condition):
-    end = time.monotonic() + seconds
-    while not condition():
-        if time.monotonic() > end:
-            fail(f"{what}: not within {seconds} s")
-        time.sleep(0.1)
+def shell(line: str) -> int:
+    """Runs a command of the user; gives its exit code."""
+    with open(WORK / "user.log", "a") as log:
+        env = os.environ | {"PATH": f"{WORK}:{os.environ['PATH']}"}
+        return subprocess.run(["sh", "-euc", line], env=env, stdout=log, stderr=log).returncode
 
 
 def manifests():
@@ -82,6 +94,7 @@ class Pod:
         self.volume = WORK / "volumes" / f"data-{self.name}"
         self.root = WORK / "containers" / f"{self.name}-{address}"
         self.wanted = True
+        self.ready_since: float | None = None
         self.make_volume()
         self.make_root()
         self.keeper = threading.Thread(target=self.keep, daemon=True)
@@ -153,6 +166,11 @@ class Pod:
         except OSError:
             return False
 
+    def is_available(self, min_ready: int) -> bool:
+        """Whether it has been ready for `minReadySeconds`."""
+        self.ready_since = (self.ready_since or time.monotonic()) if self.is_ready() else None
+        return self.ready_since is not None and time.monotonic() - self.ready_since >= min_ready
+
     def delete(self):
         """Ends the pod within its time."""
         self.wanted = False
@@ -177,14 +195,28 @@ class Kubernetes:
         stateful_set = next(doc for doc in manifests() if doc["kind"] == "StatefulSet")
         self.service = stateful_set["spec"]["serviceName"]
         self.spec = stateful_set["spec"]["template"]["spec"]
+        self.min_ready = stateful_set["spec"]["minReadySeconds"] if IS_REAL_TIME else 0
+        # The seconds after which `kubectl wait` gives up.
+        self.patience = 60 + self.min_ready
         self.pods = []
+        self.names: dict[str, str] = {}
         self.addresses = 10
+        self.released: Path | None = None
 
     def start_pod(self, number):
         self.addresses += 1
         pod = Pod(number, f"127.0.0.{self.addresses}", self.spec)
+        is_stale = IS_REAL_TIME and number < len(self.pods)
         self.pods[number:number + 1] = [pod]
-        names = "".join(f"{pod.address} {pod.name}.{self.service}\n" for pod in self.pods)
+        if is_stale:
+            threading.Timer(STALE_NAMES, self.publish, [pod]).start()
+        else:
+            self.publish(pod)
+
+    def publish(self, pod: Pod) -> None:
+        """Lets the name of the pod resolve to its address."""
+        self.names[pod.name] = pod.address
+        names = "".join(f"{at} {name}.{self.service}\n" for name, at in self.names.items())
         (WORK / "hosts").write_text(f"127.0.0.1 localhost\n{names}")
 
     def scale(self, replicas):
@@ -194,14 +226,22 @@ class Kubernetes:
             pod.delete()
         del self.pods[replicas:]
 
-    def reschedule(self, number):
-        """Ends a pod in good order, and starts it elsewhere."""
-        self.pods[number].delete()
-        self.start_pod(number)
-        self.roll_out()
+    def wait(self, available: int) -> None:
+        end = time.monotonic() + self.patience
+        while sum(pod.is_available(self.min_ready) for pod in self.pods) != available:
+            if time.monotonic() > end:
+                fail(f"{available} pods are not available within {self.patience} s")
+            time.sleep(0.1)
 
-    def roll_out(self):
-        eventually("all pods are ready", 60, lambda: all(pod.is_ready() for pod in self.pods))
+    def serve_scripts(self) -> None:
+        """Answers the `kubectl` that scripts call."""
+        while True:
+            words = (WORK / "question").read_text().split()
+            try:
+                answer = f"0 {self.kubectl(*words) or ''}"
+            except SystemExit as why:
+                answer = f"1 {why}"
+            (WORK / "answer").write_text(f"{answer}\n")
 
     def kubectl(self, *words):
         match words:
@@ -216,8 +256,12 @@ class Kubernetes:
                 self.scale(len(self.pods) or 1)
             case ["scale", "statefulset/quorate", replicas]:
                 self.scale(int(replicas.removeprefix("--replicas=")))
-            case ["rollout", "status", "statefulset/quorate"]:
-                self.roll_out()
+            case ["get", "statefulset/quorate", "-o", "jsonpath={.spec.replicas}"]:
+                return len(self.pods)
+            case ["get", "pod", name, "-o", "name"]:
+                return next(f"pod/{pod.name}" for pod in self.pods if pod.name == name)
+            case ["wait", "statefulset/quorate", condition, "--timeout=15m"]:
+                self.wait(int(condition.removeprefix("--for=jsonpath={.status.availableReplicas}=")))
             case ["exec", "-it", *rest]:
                 return self.kubectl("exec", *rest)
             case ["exec", pod, "--", "quorate", *_]:
@@ -230,7 +274,9 @@ class Kubernetes:
             case ["delete", "pod", name]:
                 number = int(name.removeprefix("quorate-"))
                 self.pods[number].delete()
-                shutil.rmtree(self.released)
+                if self.released:
+                    shutil.rmtree(self.released)
+                    self.released = None
                 self.start_pod(number)
             case _:
                 fail(f"this test does not know: kubectl {shlex.join(words)}")
@@ -241,11 +287,8 @@ class Kubernetes:
         for line in re.search(rf"^## {heading}$.*?^```sh$(.*?)^```$", text, re.M | re.S)[1].split("\n"):
             if line.startswith("kubectl "):
                 self.kubectl(*shlex.split(line)[1:])
-            else:
-                with open(WORK / "user.log", "a") as log:
-                    path = {"PATH": f"{WORK}:{os.environ['PATH']}"}
-                    if subprocess.run(["sh", "-euc", line], env=os.environ | path, stderr=log).returncode:
-                        fail(line)
+            elif shell(line):
+                fail(line)
 
     def members(self):
         rows = json.loads(self.kubectl("exec", "quorate-0", "--", "quorate", "members", "-o", "json"))
@@ -305,16 +348,54 @@ def check_schemas():
         ok(f"{doc['kind']} {doc['metadata']['name']} is valid for Kubernetes {', '.join(VERSIONS)}")
 
 
+def check_settings() -> None:
+    """The settings that only a control plane acts on."""
+    spec = next(doc for doc in manifests() if doc["kind"] == "StatefulSet")["spec"]
+    if spec.get("minReadySeconds", 0) <= STALE_NAMES:
+        fail("a pod counts as available while its name may be stale")
+    if spec.get("updateStrategy", {}).get("type") != "OnDelete":
+        fail("Kubernetes restarts pods by itself, even while another one is down")
+    spread = spec["template"]["spec"]["topologySpreadConstraints"]
+    if any(rule.get("nodeTaintsPolicy") != "Honor" for rule in spread):
+        fail("pods are spread over machines that cannot run them")
+    ok("updates wait for names and for pods, and tainted machines do not count")
+
+
+def check_update(kubernetes: Kubernetes, client: Client) -> None:
+    before = set(kubernetes.pods)
+    client.write_during(kubernetes.follow, "Update")
+    if before & set(kubernetes.pods):
+        fail("the update has left out a pod")
+    if len(client.acknowledged) != client.asked:
+        fail(f"{client.asked - len(client.acknowledged)} of {client.asked} writes have failed")
+    client.check("all pods are updated while clients write")
+
+    before = set(kubernetes.pods)
+    kubernetes.pods[0].crash()
+    patience, kubernetes.patience = kubernetes.patience, 1
+    if shell("./restart.sh") == 0 or before != set(kubernetes.pods):
+        fail("an update goes on while a pod is down")
+    kubernetes.patience = patience
+    ok("an update restarts no pod while another one is down")
+
+
 def main(binary):
     check_schemas()
+    check_settings()
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     subprocess.run(["mount", "-t", "tmpfs", "tmpfs", WORK], check=True)
     shutil.copy(binary, WORK / "quorate")
     (WORK / "hosts").touch()
     (WORK / "user").mkdir()
     os.chdir(WORK / "user")
+    shutil.copy(HERE / "restart.sh", ".")
+    (WORK / "kubectl").write_text(KUBECTL)
+    (WORK / "kubectl").chmod(0o755)
+    os.mkfifo(WORK / "question")
+    os.mkfifo(WORK / "answer")
 
     kubernetes = Kubernetes()
+    threading.Thread(target=kubernetes.serve_scripts, daemon=True).start()
     kubernetes.follow("Start")
     if kubernetes.members() != dict.fromkeys(("quorate-0", "quorate-1", "quorate-2"), "READY"):
         fail(f"the members are {kubernetes.members()}")
@@ -326,11 +407,9 @@ def main(binary):
         fail("the cluster refuses writes")
     client.check("the cluster takes requests")
 
-    client.write_during(kubernetes.reschedule, 1)
-    client.check("a pod comes back on another machine while clients write")
-    kubernetes.pods[2].crash()
-    kubernetes.start_pod(2)
-    kubernetes.roll_out()
+    check_update(kubernetes, client)
+    kubernetes.start_pod(0)
+    kubernetes.wait(3)
     client.check("a pod comes back after its machine was lost")
     kubernetes.follow("A volume is lost")
     client.check("a pod with a new volume gets its data from the others")

@@ -4,6 +4,7 @@
 #   packaging/kubernetes/test.sh BINARY
 #
 # PYTHON names an interpreter that has the packages of requirements.txt, if python3 has not.
+# REAL_TIME=1 keeps the names of pods stale for 30 s, and honours minReadySeconds.
 set -eu
 [ $# -eq 1 ] || {
 	echo "usage: $0 BINARY" >&2
@@ -17,5 +18,6 @@ python=${PYTHON:-python3}
 	exit 1
 }
 # All pods end with the first process, and nobody else sees what they mount and where they listen.
-exec timeout -s KILL 120 unshare --mount --pid --fork --kill-child --mount-proc --net \
+[ -n "${REAL_TIME:-}" ] && seconds=900 || seconds=180
+exec timeout -s KILL $seconds unshare --mount --pid --fork --kill-child --mount-proc --net \
 	"$python" -u pods.py "$binary"
