@@ -291,8 +291,8 @@ mod tests {
             if is_staged {
                 joiner.handle(LifecycleEvent::RingChanged(next));
                 joiner.handle(LifecycleEvent::ProposalEnded(Ok(())));
-                let proposes = |effect: &Effect| matches!(effect, Effect::Propose { .. });
-                assert!(!tick(&mut joiner, 9).iter().any(proposes));
+                let is_proposal = |effect: &Effect| matches!(effect, Effect::Propose { .. });
+                assert!(!tick(&mut joiner, 9).iter().any(is_proposal));
                 waits(&joiner, "quorate cluster zone");
             }
         }
