@@ -20,13 +20,18 @@ pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
     hang_up: Signal,
+    /// Whether the process was started with SIGHUP ignored, as `nohup` does.
+    outlives_terminal: bool,
     files: Vec<Arc<dyn Look>>,
     file_checks: Interval,
 }
 
 impl Signals {
     pub(super) fn listen(config: &Config) -> io::Result<Self> {
+        // A handler replaces the inherited disposition, so that is read first.
+        let outlives_terminal = is_hang_up_ignored();
         Ok(Self {
+            outlives_terminal,
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
             hang_up: signal(SignalKind::hangup())?,
@@ -36,7 +41,7 @@ impl Signals {
     }
 
     /// Waits for a signal to stop. SIGHUP reopens the log file. Without a log file it means that
-    /// the terminal has closed, and stops the node.
+    /// the terminal has closed, and stops the node unless it runs under `nohup`.
     pub(super) async fn end(&mut self, logs: &LogControl, log: &Logger) {
         loop {
             tokio::select! {
@@ -48,7 +53,11 @@ impl Signals {
                     continue;
                 }
             }
-            let Some(path) = logs.file() else { return };
+            let path = match logs.file() {
+                Some(path) => path,
+                None if self.outlives_terminal => continue,
+                None => return,
+            };
             match logs.reopen() {
                 Ok(()) => info!(log, "log file reopened";
                     "event.action" => "log-reopened"),
@@ -72,4 +81,12 @@ impl Signals {
             }
         }
     }
+}
+
+fn is_hang_up_ignored() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = ignored.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
+    // SIGHUP is signal 1, and has the lowest bit.
+    ignored.is_some_and(|mask| mask & 1 == 1)
 }

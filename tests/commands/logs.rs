@@ -320,10 +320,31 @@ fn a_hang_up_goes_on_in_a_new_file_and_without_a_file_ends_the_node() {
     assert_eq!(actions(&all, "log-reopened").len(), 1);
 
     cluster.nodes[0].extra.clear();
+    // The tests themselves may run under `nohup`.
+    cluster.nodes[0].before = ["env", "--default-signal=HUP"].map(str::to_owned).into();
     cluster.spawn_all();
     cluster.wait_ready();
     cluster.nodes[0].signal(Signal::HUP);
     assert!(cluster.nodes[0].wait_exit(SOON).success());
+}
+
+#[test]
+fn a_node_under_nohup_outlives_its_terminal() {
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&secret, "a".repeat(32)).unwrap();
+    let mut cluster = Cluster::prepare(1, &["--secret-file", secret.path().to_str().unwrap()]);
+    cluster.nodes[0].before = vec!["nohup".to_owned()];
+    cluster.spawn_all();
+    cluster.wait_ready();
+    let node = &cluster.nodes[0];
+    node.signal(Signal::HUP);
+    // The node handles the signal before it has checked this file twice.
+    std::fs::write(&secret, "a".repeat(32) + "\n").unwrap();
+    let logged = |action| node.log_text().contains(action);
+    eventually(SOON, "the node reacts", || {
+        logged("\"reloaded\"") || logged("\"draining\"")
+    });
+    assert!(node.is_ready());
 }
 
 #[test]
