@@ -149,6 +149,11 @@ async fn encrypted(
                         with --ca-file";
             io::Error::other(hint)
         }
+        // The library has no variant of its own for this error.
+        Some(other) if other.to_string().contains("CaUsedAsEndEntity") => io::Error::other(
+            "its certificate is that of an authority, and is not trusted here: name that very \
+             certificate with --ca-file",
+        ),
         Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
             io::Error::other("it does not speak HTTPS there: use the address without https://")
         }

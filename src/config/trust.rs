@@ -4,12 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use rustls::ServerConfig;
-
 use super::address::HostPort;
 use super::address::Listener;
 use super::{ConfigError, Settings};
-use crate::security::certificate;
+use crate::security::certificate::{self, ServerCertificate};
 use crate::security::peers::ClusterKeys;
 use crate::security::secret::{self, Secret};
 use crate::security::tokens::Tokens;
@@ -30,9 +28,9 @@ pub struct Trust {
     /// Client tokens; `None` allows everything.
     pub clients: Option<Arc<Watched<Tokens>>>,
     /// TLS for the client listener; `None` for plain HTTP.
-    pub client_tls: Option<Arc<Watched<ServerConfig>>>,
+    pub client_tls: Option<Arc<Watched<ServerCertificate>>>,
     /// TLS for the admin listener; `None` for plain HTTP.
-    pub admin_tls: Option<Arc<Watched<ServerConfig>>>,
+    pub admin_tls: Option<Arc<Watched<ServerCertificate>>>,
     /// Names under which browsers may reach the listeners, beside those that are advertised.
     pub hosts: Vec<String>,
 }
@@ -59,8 +57,10 @@ pub(super) fn check(
     let [client, admin, _] = listeners;
     let operators = settings.admin_token_file.clone().map(|file| {
         let flag = "--admin-token-file";
-        notices.extend(secret::is_open(flag, &file));
-        watched([file], move |[file]| Tokens::read_of_operators(flag, file))
+        notices.extend(secret::is_open(flag, &file).filter(|_| Tokens::is_bare(&file)));
+        watched(flag, [file], move |[file]| {
+            Tokens::read_of_operators(flag, file)
+        })
     });
     if operators.is_none() && !admin.listen.ip().is_loopback() {
         return Err(ConfigError(format!(
@@ -70,7 +70,7 @@ pub(super) fn check(
     }
     let clients = settings.client_tokens_file.clone().map(|file| {
         let flag = "--client-tokens-file";
-        watched([file], move |[file]| Tokens::read(flag, file))
+        watched(flag, [file], move |[file]| Tokens::read(flag, file))
     });
     if clients.is_none() && !client.listen.ip().is_loopback() {
         notices.push(format!(
@@ -83,7 +83,7 @@ pub(super) fn check(
     let for_operators = ["--admin-tls-cert", "--admin-tls-key"];
     let hosts = settings.allowed_hosts.iter().flatten();
     let hosts = hosts.map(|host| host.trim().to_ascii_lowercase());
-    Ok(Trust {
+    let trust = Trust {
         cluster: cluster(settings, listeners, notices)?,
         operators: operators.transpose()?,
         clients: clients.transpose()?,
@@ -98,14 +98,18 @@ pub(super) fn check(
             notices,
         )?,
         hosts: hosts.filter(|host| !host.is_empty()).collect(),
-    })
+    };
+    let reports = trust.files().into_iter().filter_map(|file| file.report());
+    notices.extend(reports.flat_map(|report| report.problems));
+    Ok(trust)
 }
 
 fn watched<T, const N: usize>(
+    flag: &'static str,
     files: [PathBuf; N],
     read: impl Fn(&[PathBuf; N]) -> Result<T, String> + Send + Sync + 'static,
 ) -> Result<Arc<Watched<T>>, ConfigError> {
-    Watched::open(files, read).map_err(ConfigError)
+    Watched::open(flag, files, read).map_err(ConfigError)
 }
 
 /// Loads the secrets. Without a file it uses the development secret, but only if no other machine
@@ -121,7 +125,7 @@ fn cluster(
             let keys = ClusterKeys::new(secret::read_lines(SECRET_FLAG, file)?);
             keys.map_err(|why| why.to_string())
         };
-        let keys = watched([file.clone()], read)?;
+        let keys = watched(SECRET_FLAG, [file.clone()], read)?;
         notices.extend(secret::is_short(SECRET_FLAG, &file, keys.now().secrets()));
         return Ok(keys);
     }
@@ -148,7 +152,7 @@ fn tls(
     flags: [&'static str; 2],
     files: [&Option<PathBuf>; 2],
     notices: &mut Vec<String>,
-) -> Result<Option<Arc<Watched<ServerConfig>>>, ConfigError> {
+) -> Result<Option<Arc<Watched<ServerCertificate>>>, ConfigError> {
     let [certificate, key] = match files {
         [None, None] => return Ok(None),
         [Some(certificate), Some(key)] => [certificate.clone(), key.clone()],
@@ -161,13 +165,13 @@ fn tls(
     };
     notices.extend(secret::is_open(flags[1], &key));
     // An expired certificate does not stop the node, since its peers need its data.
-    notices.extend(certificate::check_time(flags[0], &certificate).err());
     let is_new = AtomicBool::new(false);
     let read = move |[certificate, key]: &[PathBuf; 2]| {
+        let read = certificate::read(flags, [certificate, key])?;
         if is_new.swap(true, Relaxed) {
-            certificate::check_time(flags[0], certificate)?;
+            read.check_time(flags[0], certificate)?;
         }
-        certificate::read(flags, [certificate, key])
+        Ok(read)
     };
-    watched([certificate, key], read).map(Some)
+    watched(flags[0], [certificate, key], read).map(Some)
 }

@@ -18,10 +18,6 @@ const EVICTED: u64 = u64::MAX - 2;
 /// Microseconds until a busy connection is considered for eviction again.
 const RECHECK: u64 = 100_000;
 
-/// Marks the requests of a TLS connection that has passed the checks of its listener.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct OverTls;
-
 /// The connections of one listener, across all worker threads.
 #[derive(Debug)]
 pub struct Connections {

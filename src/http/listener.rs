@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 use super::api_error::{ApiError, Code};
 use super::body::announces_too_much;
-use super::connections::{ConnectionPermit, Connections, OverTls};
+use super::connections::{ConnectionPermit, Connections};
 use super::correlation::answer_with_id;
 use super::exchange::{Exchanges, serve};
 use super::peer_api::stream::{Upgrade, serve_stream};
@@ -89,8 +89,8 @@ where
             .local_addr(address)
             .on_connect_ext(|stream: &TimedStream<Stream>, data| {
                 data.insert(Exchanges::new(stream.activity()));
-                if stream.inner().is_tls() {
-                    data.insert(OverTls);
+                if let Some(key) = stream.inner().peer_key() {
+                    data.insert(key);
                 }
             })
             .expect(fn_service(move |request: Request| async move {

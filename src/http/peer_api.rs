@@ -18,7 +18,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::body;
-use super::connections::OverTls;
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::cluster_query::{ClusterQuery, RunQuery};
 use crate::actors::handles::node_statistics;
@@ -38,7 +37,7 @@ use crate::actors::view::replica::ReplicaKeys;
 use crate::actors::view::ring_view::InstallRing;
 use crate::dynamo::quorum::Fault;
 use crate::limits::MAX_PEER_MESSAGE_BYTES;
-use crate::security::peers::life_name;
+use crate::security::peers::{PeerKey, life_name};
 use crate::wire::peer::{BATCH_PATH, Batch, FROM_HEADER, KEYS_PATH, PROTOCOL};
 use crate::wire::ring::decode_ring;
 
@@ -64,8 +63,7 @@ async fn nothing_here() -> HttpResponse {
 async fn serve(request: HttpRequest, payload: web::Payload) -> Result<HttpResponse, Error> {
     let node = request.app_data::<web::Data<PeerHandle>>();
     let node = node.ok_or_else(|| CallRefusal::from(GoingDown))?;
-    let is_proved = request.conn_data::<OverTls>().is_some();
-    check(node, request.head(), is_proved)?;
+    check(node, request.head(), request.conn_data())?;
     let (headers, limit) = (request.headers(), MAX_PEER_MESSAGE_BYTES);
     let body = body::read(headers, payload, limit, BODY_TIMEOUT).await?;
     Ok(dispatch(node, &request, body).await?)
@@ -145,6 +143,16 @@ impl ResponseError for CallRefusal {
     fn status_code(&self) -> StatusCode {
         self.0
     }
+
+    fn error_response(&self) -> HttpResponse {
+        let mut answer = HttpResponse::build(self.0);
+        // The caller may have a valid secret by now, which only a new handshake can prove.
+        if self.0 == StatusCode::UNAUTHORIZED {
+            answer.force_close();
+        }
+        let answer = answer.content_type("text/plain; charset=utf-8");
+        answer.body(self.1.clone())
+    }
 }
 
 impl From<GoingDown> for CallRefusal {
@@ -201,8 +209,13 @@ fn header<'a>(request: &'a RequestHead, name: &str) -> Option<&'a str> {
 }
 
 /// Refuses callers without the secret, or of another protocol or cluster. An unknown process with a
-/// member's name may make only the calls that introduce it.
-fn check(node: &PeerHandle, request: &RequestHead, is_proved: bool) -> Result<(), CallRefusal> {
+/// member's name may make only the calls that introduce it. The key of a TLS connection is
+/// checked for each call, since its secret may have been removed after the handshake.
+fn check(
+    node: &PeerHandle,
+    request: &RequestHead,
+    key: Option<&PeerKey>,
+) -> Result<(), CallRefusal> {
     const OPEN: [&str; 5] = [
         "/peer/v1/hello",
         LIFE_PATH,
@@ -211,7 +224,11 @@ fn check(node: &PeerHandle, request: &RequestHead, is_proved: bool) -> Result<()
         "/peer/v1/ring/get",
     ];
     let header = |name| header(request, name);
-    if !is_proved && !node.proof.accepts(header(PROOF_HEADER).unwrap_or_default()) {
+    let is_proved = match key {
+        Some(key) => node.proof.accepts_key(key),
+        None => node.proof.accepts(header(PROOF_HEADER).unwrap_or_default()),
+    };
+    if !is_proved {
         return Err(CallRefusal(StatusCode::UNAUTHORIZED, NO_SECRET.to_owned()));
     }
     let theirs = header(PROTOCOL_HEADER).unwrap_or("none");

@@ -178,6 +178,12 @@ catalogue! {
         "Records found with a wrong checksum";
     MENDED Counter "quorate_records_mended" []
         "Of these, the ones repaired from other owners";
+    RELOAD_FAILED Gauge "quorate_credentials_reload_failed" ["setting"]
+        "1 while a file of secrets, tokens or certificates cannot be reloaded, else 0";
+    CERTIFICATE_EXPIRY Gauge "quorate_certificate_expiry_timestamp_seconds" ["setting"]
+        "When the certificate in use expires, in seconds since 1970";
+    CERTIFICATE_EXPIRING Gauge "quorate_certificate_expiring" ["setting"]
+        "1 if it expires soon or has expired, else 0";
     LOG_LOST Counter "quorate_log_lines_lost" []
         "Log lines that could not be written, or for which there was no room";
     QUEUE_DEPTH Gauge "quorate_queue_depth" ["queue"]

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use actix::Addr;
 use actix_server::ServerBuilder;
 use actix_web::{App, web};
-use rustls::ServerConfig;
 use slog::{Logger, warn};
 
 use super::client_worker::ClientWorker;
@@ -26,6 +25,7 @@ use crate::http::listener::listen;
 use crate::http::{admin_api, client_api, console_api, peer_api};
 use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES, open_files};
 use crate::metrics::requests::RequestCounts;
+use crate::security::certificate::ServerCertificate;
 use crate::security::entrance::{Entrance, RefusalLog};
 use crate::security::watched::Watched;
 
@@ -71,6 +71,7 @@ impl Node {
             access: admin_access(config),
             requests,
             connections: clients.clone(),
+            credentials: config.trust.files(),
         };
         let (peer, streams) = (self.peer_handle(), Some(self.peer_handle()));
         let peer = move || {
@@ -168,7 +169,7 @@ impl Node {
     }
 }
 
-fn entrance(certificate: Option<&Arc<Watched<ServerConfig>>>) -> Entrance {
+fn entrance(certificate: Option<&Arc<Watched<ServerCertificate>>>) -> Entrance {
     certificate.map_or(Entrance::Plain, |certificate| {
         Entrance::Certified(certificate.clone())
     })

@@ -3,30 +3,61 @@
 use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig,
     SignatureScheme,
 };
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
+use x509_cert::ext::pkix::SubjectAltName;
 
 use super::provider;
+use super::report::Credential;
+use super::validity::Validity;
 use crate::clock::stamp;
+
+/// The certificate of a listener.
+#[derive(Debug)]
+pub struct ServerCertificate {
+    pub(super) config: Arc<ServerConfig>,
+    /// `None` if the certificate has a form that only the TLS library understands.
+    validity: Option<Validity>,
+}
+
+impl ServerCertificate {
+    /// Refuses a certificate that has expired or is not valid yet.
+    ///
+    /// # Errors
+    /// A message that names the problem, the flag and the file.
+    pub fn check_time(&self, flag: &str, file: &Path) -> Result<(), String> {
+        let checked = self.validity.map_or(Ok(()), |valid| valid.check(stamp()));
+        checked.map_err(|why| format!("{flag} {}: {why}", file.display()))
+    }
+}
+
+impl Credential for ServerCertificate {
+    fn validity(&self) -> Option<Validity> {
+        self.validity
+    }
+}
 
 /// Reads a certificate chain and its private key.
 ///
 /// # Errors
 /// A message that names the problem, the flag and the file.
-pub fn read(flags: [&str; 2], [chain, key]: [&Path; 2]) -> Result<ServerConfig, String> {
+pub fn read(flags: [&str; 2], [chain, key]: [&Path; 2]) -> Result<ServerCertificate, String> {
     let [of_chain, of_key] = flags;
     let refused = |why: &dyn Display| format!("{of_key} {}: {why}", key.display());
     let certificates = certificates(of_chain, chain)?;
+    let own = certificates.first();
+    let own = own.and_then(|own| Certificate::from_der(own).ok());
     let pem = std::fs::read(key).map_err(|why| refused(&why))?;
     let private = PrivateKeyDer::from_pem_slice(&pem).map_err(|_none| {
         refused(&"there is no private key in it: it must be PEM, not encrypted")
@@ -44,26 +75,24 @@ pub fn read(flags: [&str; 2], [chain, key]: [&Path; 2]) -> Result<ServerConfig, 
             refused(&why)
         })?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(config)
+    Ok(ServerCertificate {
+        config: Arc::new(config),
+        validity: own.as_ref().map(Validity::of),
+    })
 }
 
-/// A client configuration that trusts the authorities in this file, or else those of the system.
+/// A client configuration that trusts the certificates in this file, or else those of the system.
 ///
 /// # Errors
 /// What is wrong with the file.
 pub fn trusting(flag: &str, authorities: Option<&Path>) -> Result<Arc<ClientConfig>, String> {
-    let mut roots = RootCertStore::empty();
-    let certificates = match authorities {
+    let listed = match authorities {
         Some(file) => certificates(flag, file)?,
         None => rustls_native_certs::load_native_certs().certs,
     };
-    roots.add_parsable_certificates(certificates);
-    let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(|why| why.to_string())?;
-    Ok(Arc::new(
-        builder.with_root_certificates(roots).with_no_client_auth(),
-    ))
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(listed.iter().cloned());
+    client(Trusted::Authorities { listed, roots })
 }
 
 /// A client configuration that trusts only the certificate in this file, under any host name.
@@ -74,36 +103,80 @@ pub fn pinned(flag: &str, file: &Path) -> Result<Arc<ClientConfig>, String> {
     let known = certificates(flag, file)?.into_iter().next();
     let known =
         known.ok_or_else(|| format!("{flag} {}: there is no certificate", file.display()))?;
+    client(Trusted::Only(known))
+}
+
+fn client(trusted: Trusted) -> Result<Arc<ClientConfig>, String> {
     let algorithms = provider().signature_verification_algorithms;
     let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()
         .map_err(|why| why.to_string())?;
-    let verifier = Arc::new(Pinned { known, algorithms });
+    let verifier = Arc::new(ServerVerifier {
+        trusted,
+        algorithms,
+    });
     let builder = builder
         .dangerous()
         .with_custom_certificate_verifier(verifier);
     Ok(Arc::new(builder.with_no_client_auth()))
 }
 
+/// The certificates that a client accepts.
 #[derive(Debug)]
-struct Pinned {
-    known: CertificateDer<'static>,
+enum Trusted {
+    Only(CertificateDer<'static>),
+    /// The listed certificates, and those that they have signed.
+    Authorities {
+        listed: Vec<CertificateDer<'static>>,
+        roots: RootCertStore,
+    },
+}
+
+#[derive(Debug)]
+struct ServerVerifier {
+    trusted: Trusted,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for Pinned {
+/// Checks the time and the name of a certificate that is itself trusted. `openssl req -x509` marks
+/// its certificates as authorities, and the check of a chain refuses those for a server.
+fn check_listed(shown: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), Error> {
+    let certificate = Certificate::from_der(shown).or(Err(CertificateError::BadEncoding))?;
+    let in_time = Validity::of(&certificate).check(stamp());
+    in_time.map_err(Error::General)?;
+    // As in curl, the common name counts only if there are no alternative names.
+    let fields = certificate.tbs_certificate();
+    if let Ok(None) = fields.get_extension::<SubjectAltName>()
+        && let Ok(Some(common)) = fields.subject().common_name()
+        && common.value().eq_ignore_ascii_case(&name.to_str())
+    {
+        return Ok(());
+    }
+    verify_server_name(&ParsedCertificate::try_from(shown)?, name)
+}
+
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         shown: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
         _ocsp: &[u8],
-        _now: UnixTime,
+        now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if *shown == self.known {
-            return Ok(ServerCertVerified::assertion());
+        match &self.trusted {
+            Trusted::Only(known) if known == shown => {}
+            Trusted::Only(_) => return Err(CertificateError::ApplicationVerificationFailure.into()),
+            Trusted::Authorities { listed, .. } if listed.iter().any(|known| known == shown) => {
+                check_listed(shown, name)?;
+            }
+            Trusted::Authorities { roots, .. } => {
+                let (own, all) = (ParsedCertificate::try_from(shown)?, self.algorithms.all);
+                verify_server_cert_signed_by_trust_anchor(&own, roots, intermediates, now, all)?;
+                verify_server_name(&own, name)?;
+            }
         }
-        Err(CertificateError::ApplicationVerificationFailure.into())
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -138,30 +211,4 @@ fn certificates(flag: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>,
         return Err(refused(&"there is no certificate in it: it must be PEM"));
     }
     Ok(certificates)
-}
-
-/// Refuses a certificate that has expired or is not valid yet.
-///
-/// # Errors
-/// A message that names the problem, the flag and the file.
-pub fn check_time(flag: &str, file: &Path) -> Result<(), String> {
-    let refused = |why: &dyn Display| format!("{flag} {}: {why}", file.display());
-    let certificates = certificates(flag, file)?;
-    let own = certificates.first().map(|own| Certificate::from_der(own));
-    let Some(own) = own.transpose().map_err(|why| refused(&why))? else {
-        return Ok(());
-    };
-    let validity = own.tbs_certificate().validity();
-    let now = Duration::from_millis(stamp().0);
-    if now > validity.not_after.to_unix_duration() {
-        let end = validity.not_after;
-        return Err(refused(&format!("the certificate has expired on {end}")));
-    }
-    if now < validity.not_before.to_unix_duration() {
-        let start = validity.not_before;
-        return Err(refused(&format!(
-            "the certificate is not valid before {start}"
-        )));
-    }
-    Ok(())
 }

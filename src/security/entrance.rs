@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use actix_rt::net::TcpStream;
-use rustls::ServerConfig;
 use slog::{Logger, warn};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
+use super::certificate::ServerCertificate;
 use super::peers::PeerIdentity;
 use super::stream::Stream;
 use super::watched::Watched;
@@ -45,7 +45,7 @@ pub enum Entrance {
     /// No handshake.
     Plain,
     /// TLS with a certificate.
-    Certified(Arc<Watched<ServerConfig>>),
+    Certified(Arc<Watched<ServerCertificate>>),
     /// Mutual authentication of nodes.
     Peers(PeerIdentity, RefusalLog),
 }
@@ -86,7 +86,9 @@ impl Entrance {
     pub async fn admit(&self, tcp: TcpStream) -> io::Result<Stream> {
         let (config, for_plain) = match self {
             Self::Plain => (None, None),
-            Self::Certified(certificate) => (Some(certificate.now()), Some(WANTS_HTTPS)),
+            Self::Certified(certificate) => {
+                (Some(certificate.now().config.clone()), Some(WANTS_HTTPS))
+            }
             Self::Peers(identity, _) => {
                 let is_sealed = identity.is_sealed();
                 (identity.server(), is_sealed.then_some(WANTS_TLS))

@@ -9,9 +9,11 @@ use rustls::crypto::CryptoProvider;
 pub mod certificate;
 pub mod entrance;
 pub mod peers;
+pub mod report;
 pub mod secret;
 pub mod stream;
 pub mod tokens;
+pub mod validity;
 pub mod watched;
 
 /// The cryptography behind TLS.

@@ -27,6 +27,7 @@ use sha2::Sha256;
 use subtle::ConstantTimeEq;
 
 use super::provider;
+use super::report::Credential;
 use super::secret::Secret;
 use super::watched::Watched;
 use crate::dynamo::node_id::NodeId;
@@ -47,8 +48,19 @@ pub struct ClusterKeys {
     /// The proof of each secret, for calls without TLS.
     proofs: Vec<Arc<str>>,
     /// `None` without a secret.
-    tls: Option<(Arc<ServerConfig>, Arc<ClientConfig>)>,
+    tls: Option<PeerTls>,
 }
+
+/// Both sides of a connection between nodes, and the public keys that they accept.
+struct PeerTls {
+    server: Arc<ServerConfig>,
+    client: Arc<ClientConfig>,
+    known: Arc<KnownKeys>,
+}
+
+/// The public key with which the other side of a connection has authenticated.
+#[derive(Debug, Clone)]
+pub struct PeerKey(pub(super) CertificateDer<'static>);
 
 /// This node's credentials, and its checks of other nodes. Clones share the keys.
 #[derive(Clone)]
@@ -95,6 +107,8 @@ impl ClusterKeys {
         &self.secrets
     }
 }
+
+impl Credential for ClusterKeys {}
 
 impl PeerIdentity {
     /// The identity of nodes with these keys.
@@ -156,16 +170,24 @@ impl PeerIdentity {
                 .fold(false, |any, proof| any | is_it(proof))
     }
 
+    /// Whether the secret behind the key of an open connection is still accepted.
+    #[must_use]
+    pub fn accepts_key(&self, PeerKey(key): &PeerKey) -> bool {
+        let keys = self.keys.now();
+        let tls = keys.tls.as_ref();
+        tls.is_some_and(|tls| tls.known.check(key).is_ok())
+    }
+
     /// The TLS configuration of the peer listener; `None` without TLS.
     #[must_use]
     pub fn server(&self) -> Option<Arc<ServerConfig>> {
-        Some(self.keys().tls.as_ref()?.0.clone())
+        Some(self.keys().tls.as_ref()?.server.clone())
     }
 
     /// The TLS configuration for calls to other nodes; `None` without TLS.
     #[must_use]
     pub fn client(&self) -> Option<Arc<ClientConfig>> {
-        Some(self.keys().tls.as_ref()?.1.clone())
+        Some(self.keys().tls.as_ref()?.client.clone())
     }
 
     /// Whether calls without TLS are refused.
@@ -199,7 +221,7 @@ fn proof(secret: &[u8]) -> String {
     hex(&mac.finalize().into_bytes())
 }
 
-fn tls(secrets: &[Secret]) -> Result<(Arc<ServerConfig>, Arc<ClientConfig>), Error> {
+fn tls(secrets: &[Secret]) -> Result<PeerTls, Error> {
     let pairs = secrets.iter().map(|secret| key_pair(secret.expose()));
     let pairs: Vec<_> = pairs.collect::<Result<_, _>>()?;
     let own = pairs
@@ -222,11 +244,15 @@ fn tls(secrets: &[Secret]) -> Result<(Arc<ServerConfig>, Arc<ClientConfig>), Err
     let mut client = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&version::TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(known)
+        .with_custom_certificate_verifier(known.clone())
         .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(own)));
     client.resumption = Resumption::disabled();
     client.enable_sni = false;
-    Ok((Arc::new(server), Arc::new(client)))
+    Ok(PeerTls {
+        server: Arc::new(server),
+        client: Arc::new(client),
+        known,
+    })
 }
 
 fn key_pair(secret: &[u8]) -> Result<Arc<CertifiedKey>, Error> {

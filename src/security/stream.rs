@@ -8,6 +8,8 @@ use actix_rt::net::{ActixStream, Ready, TcpStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
+use super::peers::PeerKey;
+
 /// A connection.
 #[derive(Debug)]
 pub enum Stream {
@@ -18,10 +20,12 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// Whether it is encrypted.
+    /// The key with which the other side has authenticated, if it has.
     #[must_use]
-    pub fn is_tls(&self) -> bool {
-        matches!(self, Self::Tls(_))
+    pub fn peer_key(&self) -> Option<PeerKey> {
+        let Self::Tls(tls) = self else { return None };
+        let shown = tls.get_ref().1.peer_certificates()?;
+        shown.first().cloned().map(PeerKey)
     }
 
     fn tcp(&self) -> &TcpStream {

@@ -15,6 +15,7 @@ use clap::ValueEnum;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
+use super::report::Credential;
 use super::secret;
 use crate::text::{self, hex, percent_decoded, percent_encoded};
 
@@ -35,7 +36,7 @@ pub enum Grant {
     Metrics,
     /// See the cluster: status, ring, metrics, console
     Status,
-    /// Change the cluster and its nodes
+    /// See and change the cluster and its nodes
     Operate,
 }
 
@@ -50,7 +51,7 @@ pub struct Caller {
     prefixes: Vec<Vec<u8>>,
 }
 
-/// All callers of a listener.
+/// All callers of a listener. A file without tokens admits nobody.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tokens(Vec<Arc<Caller>>);
 
@@ -70,12 +71,18 @@ impl Tokens {
     /// # Errors
     /// As [`read`](Self::read).
     pub fn read_of_operators(flag: &str, path: &Path) -> Result<Self, String> {
-        let text = text::read(path).unwrap_or_default();
-        if text.split_whitespace().count() > 1 {
+        if !Self::is_bare(path) {
             return Self::read(flag, path);
         }
         let token = secret::read_one(flag, path)?;
         Ok(Self::of_operator(token.expose()))
+    }
+
+    /// Whether the file holds a token itself, and not hashes. A comment is no token.
+    #[must_use]
+    pub fn is_bare(path: &Path) -> bool {
+        let text = text::read(path).unwrap_or_default();
+        text.split_whitespace().count() == 1 && !text.trim_start().starts_with('#')
     }
 
     /// One token, which allows everything.
@@ -108,9 +115,6 @@ impl Tokens {
             }
             callers.push((line, caller));
         }
-        if callers.is_empty() {
-            return Err("there is no token in it: make one with quorate token new".to_owned());
-        }
         let callers = callers.into_iter().map(|(_, caller)| Arc::new(caller));
         Ok(Self(callers.collect()))
     }
@@ -126,6 +130,13 @@ impl Tokens {
             }
         }
         found
+    }
+}
+
+impl Credential for Tokens {
+    fn problem(&self) -> Option<String> {
+        let why = "there is no token in it, so nobody is admitted: make one with quorate token new";
+        self.0.is_empty().then(|| why.to_owned())
     }
 }
 
@@ -152,11 +163,7 @@ impl Caller {
     /// Whether the caller has this grant, for any prefix.
     #[must_use]
     pub fn has(&self, grant: Grant) -> bool {
-        // The status grant includes metrics.
-        let also = (grant == Grant::Metrics).then_some(Grant::Status);
-        self.grants
-            .iter()
-            .any(|has| *has == grant || Some(*has) == also)
+        self.grants.iter().any(|has| has.includes(grant))
     }
 
     /// Whether the caller has this grant for the key.
@@ -247,6 +254,15 @@ impl fmt::Debug for Caller {
 }
 
 impl Grant {
+    /// A change of the cluster begins with reading its plan, and the status shows the metrics.
+    fn includes(self, other: Self) -> bool {
+        self == other
+            || matches!(
+                (self, other),
+                (Self::Operate, Self::Status) | (Self::Operate | Self::Status, Self::Metrics)
+            )
+    }
+
     /// The grant's name in a token file.
     #[must_use]
     pub fn as_str(self) -> &'static str {
@@ -306,8 +322,6 @@ mod tests {
     #[test]
     fn a_broken_line_is_named_with_what_is_wrong() {
         let rows = [
-            (String::new(), "no token in it"),
-            ("# nobody\n".to_owned(), "no token in it"),
             (
                 format!("a {HASH} read *\n\na {HASH} write *"),
                 "line 3: the name a is used in line 1",
@@ -333,6 +347,19 @@ mod tests {
         for (text, want) in rows {
             let refused = Tokens::parse(&text).unwrap_err();
             assert!(refused.contains(want), "{text}: {refused}");
+        }
+    }
+
+    #[test]
+    fn a_file_without_tokens_admits_nobody() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for text in ["", "\n", "# nobody\n", "####################\n"] {
+            std::fs::write(&file, text).unwrap();
+            for read in [Tokens::read, Tokens::read_of_operators] {
+                let tokens = read("--f", file.path()).unwrap();
+                assert!(tokens.find(text.trim().as_bytes()).is_none(), "{text}");
+                assert!(tokens.problem().is_some(), "{text}");
+            }
         }
     }
 

@@ -1,44 +1,53 @@
-//! A value that is reloaded when its file changes. If the new content is invalid, the old value
-//! stays.
+//! A value that is reloaded when its file changes. If the reload fails, the old value stays, and the
+//! reload is retried until it succeeds.
 
 use std::fs::metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 
+use super::report::{Credential, FileReport};
+
 /// A value that was read from files.
 pub struct Watched<T> {
+    /// The flag that names the first file.
+    flag: &'static str,
     files: Vec<PathBuf>,
     read: Box<Read<T>>,
     now: ArcSwap<T>,
-    stamps: Mutex<Stamps>,
+    reloads: Mutex<Reloads>,
 }
 
 type Read<T> = dyn Fn() -> Result<T, String> + Send + Sync;
 
 /// A file's change time, inode and length, to detect a change without reading it. `None` if it is
-/// missing.
+/// missing. The modification time would not do, since `cp -p` and `rsync` set it.
 type Stamp = Option<(i64, i64, u64, u64)>;
 
 #[derive(Default)]
-struct Stamps {
+struct Reloads {
     /// The stamps at the last read.
     read: Vec<Stamp>,
     /// The stamps at the last check.
     seen: Vec<Stamp>,
+    /// Why the last read failed.
+    error: Option<String>,
 }
 
 /// Any [`Watched`], whatever its value.
 pub trait Look: Send + Sync {
-    /// Reloads the files if they have changed and were stable since the last check, so that a
-    /// partly written file is not read. Returns the first file's name, or `None` if nothing was
-    /// read.
+    /// Reloads the files if they have changed or the last reload failed. They must have been stable
+    /// since the last check, so that a partly written file is not read. Returns the first file's
+    /// name, or `None` if nothing was read or the same error occurred again.
     ///
     /// # Errors
-    /// Why the new content is invalid.
+    /// Why the reload failed.
     fn look(&self) -> Option<Result<String, String>>;
+
+    /// The state of the files; `None` for a constant value.
+    fn report(&self) -> Option<FileReport>;
 }
 
 impl<T> Watched<T> {
@@ -47,18 +56,21 @@ impl<T> Watched<T> {
     /// # Errors
     /// Those of `read`.
     pub fn open<const N: usize>(
+        flag: &'static str,
         files: [PathBuf; N],
         read: impl Fn(&[PathBuf; N]) -> Result<T, String> + Send + Sync + 'static,
     ) -> Result<Arc<Self>, String> {
         let stamps = stamps(&files);
         let first = read(&files)?;
         Ok(Arc::new(Self {
+            flag,
             files: files.to_vec(),
             read: Box::new(move || read(&files)),
             now: ArcSwap::from_pointee(first),
-            stamps: Mutex::new(Stamps {
+            reloads: Mutex::new(Reloads {
                 read: stamps.clone(),
                 seen: stamps,
+                error: None,
             }),
         }))
     }
@@ -66,10 +78,11 @@ impl<T> Watched<T> {
     /// A constant value without a file.
     pub fn fixed(value: T) -> Arc<Self> {
         Arc::new(Self {
+            flag: "",
             files: Vec::new(),
             read: Box::new(|| Err("no file says this".to_owned())),
             now: ArcSwap::from_pointee(value),
-            stamps: Mutex::default(),
+            reloads: Mutex::default(),
         })
     }
 
@@ -77,24 +90,39 @@ impl<T> Watched<T> {
     pub fn now(&self) -> Arc<T> {
         self.now.load_full()
     }
+
+    fn name(&self) -> Option<String> {
+        self.files.first().map(|file| file.display().to_string())
+    }
+
+    fn reloads(&self) -> MutexGuard<'_, Reloads> {
+        self.reloads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
-impl<T: Send + Sync> Look for Watched<T> {
+impl<T: Credential + Send + Sync> Look for Watched<T> {
     fn look(&self) -> Option<Result<String, String>> {
         let now = stamps(&self.files);
-        let mut stamps = self.stamps.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_unchanged = stamps.seen == now;
-        stamps.seen.clone_from(&now);
-        if !is_unchanged || stamps.read == now {
+        let mut reloads = self.reloads();
+        let is_stable = reloads.seen == now;
+        let is_changed = reloads.read != now;
+        reloads.seen.clone_from(&now);
+        if !is_stable || !is_changed && reloads.error.is_none() {
             return None;
         }
-        stamps.read = now;
-        drop(stamps);
-        let name = self.files.first().map(|file| file.display().to_string());
-        Some((self.read)().map(|new| {
-            self.now.store(Arc::new(new));
-            name.unwrap_or_default()
-        }))
+        reloads.read = now;
+        // Reports must not wait for a slow file system.
+        drop(reloads);
+        let outcome = (self.read)().map(|new| self.now.store(Arc::new(new)));
+        let error = outcome.clone().err();
+        let before = std::mem::replace(&mut self.reloads().error, error.clone());
+        let is_news = is_changed || before != error;
+        is_news.then(|| outcome.map(|()| self.name().unwrap_or_default()))
+    }
+
+    fn report(&self) -> Option<FileReport> {
+        let error = self.reloads().error.clone();
+        Some(FileReport::of(self.flag, self.name()?, &*self.now(), error))
     }
 }
 
@@ -107,7 +135,7 @@ impl<T> std::fmt::Debug for Watched<T> {
 fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
     let stamp = |file| {
         let of = metadata(file).ok()?;
-        Some((of.mtime(), of.mtime_nsec(), of.ino(), of.len()))
+        Some((of.ctime(), of.ctime_nsec(), of.ino(), of.len()))
     };
     files.iter().map(stamp).collect()
 }
@@ -115,20 +143,24 @@ fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
     use super::*;
+
+    impl Credential for u32 {}
+
+    fn number([file]: &[PathBuf; 1]) -> Result<u32, String> {
+        let text = fs::read_to_string(file).map_err(|why| why.to_string())?;
+        text.parse::<u32>().map_err(|why| why.to_string())
+    }
 
     #[test]
     fn a_changed_file_is_read_once_it_rests_and_kept_as_it_was_if_it_is_wrong() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("number");
-        let number = |[file]: &[PathBuf; 1]| {
-            let text = fs::read_to_string(file).map_err(|why| why.to_string())?;
-            text.parse::<u32>().map_err(|why| why.to_string())
-        };
-        assert!(Watched::open([file.clone()], number).is_err());
+        assert!(Watched::open("--n", [file.clone()], number).is_err());
         fs::write(&file, "1").unwrap();
-        let watched = Watched::open([file.clone()], number).unwrap();
+        let watched = Watched::open("--n", [file.clone()], number).unwrap();
         assert!(watched.look().is_none());
         let steps = [("22", 22, true), ("none", 22, false), ("333", 333, true)];
         for (text, then, is_used) in steps {
@@ -142,5 +174,27 @@ mod tests {
         assert!(watched.look().is_none());
         assert!(watched.look().is_some_and(|read| read.is_err()));
         assert_eq!(*watched.now(), 333);
+    }
+
+    #[test]
+    fn a_failed_reload_is_reported_and_retried_although_the_file_stays_the_same() {
+        static IS_READABLE: AtomicBool = AtomicBool::new(true);
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("number");
+        fs::write(&file, "1").unwrap();
+        let read = |files: &[PathBuf; 1]| {
+            let number = number(files).ok().filter(|_| IS_READABLE.load(Relaxed));
+            number.ok_or_else(|| "denied".to_owned())
+        };
+        let watched = Watched::open("--n", [file.clone()], read).unwrap();
+        IS_READABLE.store(false, Relaxed);
+        fs::write(&file, "22").unwrap();
+        let looks = [(); 3].map(|()| watched.look());
+        assert_eq!(looks, [None, Some(Err("denied".to_owned())), None]);
+        assert!(watched.report().unwrap().reload_failed);
+        IS_READABLE.store(true, Relaxed);
+        assert!(watched.look().is_some_and(|read| read.is_ok()));
+        assert_eq!(*watched.now(), 22);
+        assert!(!watched.report().unwrap().reload_failed);
     }
 }

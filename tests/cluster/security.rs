@@ -6,6 +6,8 @@
     reason = "a failure here fails the test"
 )]
 
+mod revocation;
+
 use std::fs::write;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -238,6 +240,26 @@ fn a_caller_without_the_secret_is_refused_before_it_says_anything_and_both_sides
         waiting.contains("secret")
     });
     assert_eq!(logged(node, refusal), 1, "once");
+}
+
+#[test]
+fn the_grant_to_operate_suffices_to_commit_a_join() {
+    let dir = tempfile::tempdir().unwrap();
+    let [tokens, token] = ["tokens", "token"].map(|name| dir.path().join(name));
+    let [tokens, token] = [tokens.to_str().unwrap(), token.to_str().unwrap()];
+    let made = quorate(&["token", "new", "ops", "--operate", "--file", tokens]);
+    write(token, made.stdout).unwrap();
+    let flags = ["--admin-token-file", tokens, "--auto-commit", "false"];
+    let mut cluster = Cluster::prepare(1, &flags);
+    cluster.spawn_all();
+    cluster.nodes[0].wait_ready(SOON);
+    cluster.add().spawn();
+    eventually(SOON, "the join is committed", || {
+        let commit = ["cluster", "commit", "--token-file", token];
+        let (code, _, said) = cluster.nodes[0].command_line(&commit);
+        assert_ne!(code, 5, "{said}");
+        code == 0
+    });
 }
 
 /// A node that requires HTTPS and tokens, and the files that it watches.

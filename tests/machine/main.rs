@@ -1,6 +1,7 @@
 //! Tests that need root or external programs: network partitions, full disks, traced system calls,
 //! Consul and Prometheus.
 
+mod credentials;
 mod discovery;
 mod disk_full;
 mod monitoring;

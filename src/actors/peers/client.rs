@@ -1,10 +1,12 @@
 //! The client for other nodes: HTTP over TLS, by which both sides prove that they share a secret.
 //! Each worker thread has its own, since connections belong to their thread.
 
+use std::cell::RefCell;
 use std::fmt;
 use std::io;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::net::TcpStream;
@@ -30,7 +32,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::ClusterId;
 use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::mutant::Mutant;
-use crate::security::peers::{PeerIdentity, life_name};
+use crate::security::peers::{ClusterKeys, PeerIdentity, life_name};
 use crate::security::stream::Stream;
 use crate::wire::peer::{BATCH_PATH, FROM_HEADER, PROTOCOL};
 
@@ -82,9 +84,15 @@ impl<'a> To<'a> {
 /// Calls other nodes.
 #[derive(Clone)]
 pub struct PeerClient {
-    client: awc::Client,
     proof: PeerIdentity,
-    streams: Rc<StreamPool>,
+    pool: Rc<RefCell<Rc<PeerPool>>>,
+}
+
+/// The connections and streams that were opened since the secrets last changed.
+struct PeerPool {
+    keys: Arc<ClusterKeys>,
+    client: awc::Client,
+    streams: StreamPool,
 }
 
 /// Why a call has no answer.
@@ -139,10 +147,8 @@ impl fmt::Debug for PeerClient {
     }
 }
 
-impl PeerClient {
-    /// Makes the client of this thread.
-    #[must_use]
-    pub fn new(proof: PeerIdentity) -> Self {
+impl PeerPool {
+    fn new(proof: &PeerIdentity) -> Rc<Self> {
         let (tcp, identity) = (names::connector(), proof.clone());
         let connect = move |request: Target| {
             let (tcp, identity) = (tcp.clone(), identity.clone());
@@ -159,11 +165,30 @@ impl PeerClient {
             .disable_timeout()
             .no_default_headers()
             .finish();
-        Self {
+        Rc::new(Self {
+            keys: proof.keys(),
             client,
-            proof,
-            streams: Rc::default(),
+            streams: StreamPool::default(),
+        })
+    }
+}
+
+impl PeerClient {
+    /// Makes the client of this thread.
+    #[must_use]
+    pub fn new(proof: PeerIdentity) -> Self {
+        let pool = Rc::new(RefCell::new(PeerPool::new(&proof)));
+        Self { proof, pool }
+    }
+
+    /// The connections for the next call. After a change of the secrets both sides authenticate
+    /// again, so nothing is sent to a node that has only a removed secret. Calls in flight finish.
+    fn pool(&self) -> Rc<PeerPool> {
+        let mut pool = self.pool.borrow_mut();
+        if !Arc::ptr_eq(&pool.keys, &self.proof.keys()) {
+            *pool = PeerPool::new(&self.proof);
         }
+        pool.clone()
     }
 
     /// Posts a message and returns the answer's body. If the connection breaks, it is posted once
@@ -198,7 +223,7 @@ impl PeerClient {
         to: To<'_>,
         deadline: Instant,
     ) -> Result<Bytes, PeerClientError> {
-        let mut call = self.client.post(format!("http://{address}{path}"));
+        let mut call = self.pool().client.post(format!("http://{address}{path}"));
         for header in self.headers(address, to) {
             call = call.insert_header(header);
         }
@@ -217,11 +242,9 @@ impl PeerClient {
         (cluster, node): (Option<ClusterId>, &NodeId),
         deadline: Instant,
     ) -> Result<Bytes, PeerClientError> {
-        let streamed = timely(
-            deadline,
-            self.streams.exchange(node, address, batch.clone()),
-        )
-        .await;
+        let pool = self.pool();
+        let streamed = pool.streams.exchange(node, address, batch.clone());
+        let streamed = timely(deadline, streamed).await;
         match streamed.or(Err(PeerClientError::TimedOut))? {
             Streamed::Reply(reply) => return Ok(reply),
             Streamed::Broken => return Err(PeerClientError::Broken),
@@ -231,12 +254,12 @@ impl PeerClient {
         let reply = self
             .post_once(address, BATCH_PATH, batch, to, deadline)
             .await?;
-        let mut upgrade = self.client.ws(format!("ws://{address}{BATCH_PATH}"));
+        let mut upgrade = pool.client.ws(format!("ws://{address}{BATCH_PATH}"));
         for (name, value) in self.headers(address, to) {
             upgrade = upgrade.header(name, value);
         }
-        let (streams, node, address) = (self.streams.clone(), node.clone(), address.to_owned());
-        actix::spawn(async move { streams.open(node, address, upgrade).await });
+        let (node, address) = (node.clone(), address.to_owned());
+        actix::spawn(async move { pool.streams.open(node, address, upgrade).await });
         Ok(reply)
     }
 

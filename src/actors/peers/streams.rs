@@ -17,8 +17,7 @@ use tokio::time::{Instant, timeout};
 use crate::dynamo::node_id::NodeId;
 use crate::limits::MAX_PEER_MESSAGE_BYTES;
 
-/// A stream is replaced after this time: before a listener closes it as idle, and so that a secret that
-/// was withdrawn goes out of use.
+/// A stream is replaced after this time, before a listener closes it as idle.
 const LIFETIME: Duration = Duration::from_secs(15);
 /// The timeout for the upgrade of a connection, and the pause after a failed one.
 const OPEN_TIME: Duration = Duration::from_secs(1);

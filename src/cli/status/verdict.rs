@@ -13,7 +13,7 @@ pub(super) fn of(status: &Value) -> Vec<String> {
     let silent = silent.map(|member| unreachable_member(&cell(member.get("name")), &node));
     let clocks = members.iter().filter_map(|member| clock(member, &node));
     let mut wrong = own_problems(status, &node);
-    wrong.extend(silent.chain(clocks));
+    wrong.extend(silent.chain(kept_tombstones(status, &node)).chain(clocks));
     let verdict = if wrong.is_empty() {
         "All well"
     } else {
@@ -45,6 +45,18 @@ fn unreachable_member(name: &str, node: &str) -> String {
         "{name} does not answer {node}: start it again. If it is gone for good: \
          quorate cluster replace {name} NEW, or quorate cluster forget {name}"
     )
+}
+
+/// Tombstones are removed only with the consent of every member.
+fn kept_tombstones(status: &Value, node: &str) -> Option<String> {
+    let count = number(status, "tombstones");
+    let is_blocked = !list(status, "members").iter().all(is_reachable);
+    is_blocked.then(|| {
+        format!(
+            "while a member does not answer, all nodes keep the tombstones of deleted and expired \
+             keys; {node} has {count}"
+        )
+    })
 }
 
 /// A warning if the member's clock differs by a second or more.
@@ -87,6 +99,9 @@ fn own_problems(status: &Value, node: &str) -> Vec<String> {
             "damaged records of {node}: {damaged}; they are replaced once their other owners answer"
         ));
     }
+    let files = at(status, "/credentials").as_object().into_iter().flatten();
+    let problems = files.flat_map(|(_, file)| list(file, "problems"));
+    wrong.extend(problems.map(|problem| format!("on {node}, {}", cell(Some(problem)))));
     wrong
 }
 
@@ -160,13 +175,6 @@ mod tests {
         assert_eq!(of(&three()), [well]);
         let rows = [
             (
-                "/members/2/reachable",
-                json!(false),
-                "Not all well: 2 of 3 nodes ready",
-                "- n3 does not answer n1: start it again. If it is gone for good: \
-                 quorate cluster replace n3 NEW, or quorate cluster forget n3",
-            ),
-            (
                 "/members/1/state",
                 json!("LEAVING"),
                 "All well: 2 of 3 nodes ready",
@@ -222,6 +230,21 @@ mod tests {
             assert_eq!((lines.len(), lines[0].as_str()), (2, verdict), "{lines:?}");
             assert!(lines[1].starts_with(line), "{lines:?}");
         }
+    }
+
+    #[test]
+    fn a_dead_member_is_named_with_the_tombstones_that_it_keeps() {
+        let mut status = three();
+        status["members"][2]["reachable"] = json!(false);
+        status["tombstones"] = json!(12);
+        let lines = [
+            "Not all well: 2 of 3 nodes ready",
+            "- n3 does not answer n1: start it again. If it is gone for good: \
+             quorate cluster replace n3 NEW, or quorate cluster forget n3",
+            "- while a member does not answer, all nodes keep the tombstones of deleted and \
+             expired keys; n1 has 12",
+        ];
+        assert_eq!(of(&status), lines);
     }
 
     #[test]

@@ -18,10 +18,12 @@ fn tokens() -> Arc<Watched<Tokens>> {
         caller.unwrap().to_string()
     };
     let without = |left_out: &Grant| {
-        // Whoever sees the status sees the metrics.
-        let is_other = |grant: &&Grant| {
-            *grant != left_out && !(*left_out == Grant::Metrics && **grant == Grant::Status)
+        let including = match left_out {
+            Grant::Metrics => &[Grant::Status, Grant::Operate][..],
+            Grant::Status => &[Grant::Operate],
+            Grant::Read | Grant::Write | Grant::Operate => &[],
         };
+        let is_other = |grant: &&Grant| *grant != left_out && !including.contains(grant);
         let others: Vec<Grant> = all.iter().filter(is_other).copied().collect();
         line(&format!("no-{}", left_out.as_str()), &others, &["cart/"])
     };
@@ -31,7 +33,7 @@ fn tokens() -> Arc<Watched<Tokens>> {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("tokens");
     std::fs::write(&file, lines.join("\n")).unwrap();
-    Watched::open([file], |[file]| Tokens::read("--tokens", file)).unwrap()
+    Watched::open("--tokens", [file], |[file]| Tokens::read("--tokens", file)).unwrap()
 }
 
 fn access(audience: Audience, tokens: Option<Arc<Watched<Tokens>>>) -> Access {

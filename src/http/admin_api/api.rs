@@ -18,6 +18,7 @@ use crate::http::body;
 use crate::http::connections::Connections;
 use crate::limits::Limits;
 use crate::metrics::requests::RequestCounts;
+use crate::security::watched::Look;
 
 /// The size limit of a body. The longest valid request has about 200 bytes.
 const BODY_BYTES: usize = 4096;
@@ -39,6 +40,8 @@ pub struct AdminApi {
     pub requests: Arc<RequestCounts>,
     /// The connections of the client listener.
     pub connections: Arc<Connections>,
+    /// The node's files of secrets, tokens and certificates.
+    pub credentials: Vec<Arc<dyn Look>>,
 }
 
 pub(in crate::http) type Api = web::Data<AdminApi>;

@@ -8,6 +8,7 @@ use crate::actors::replication::anti_entropy::EntropyStatus;
 use crate::actors::replication::reaper::ReapingStatus;
 use crate::actors::store::store_keeper::StoreStatus;
 use crate::actors::view::health::Health;
+use crate::clock::stamp;
 use crate::dynamo::key::Partition;
 use crate::dynamo::membership::lifecycle::NodeState;
 use crate::http::api_error::ApiError;
@@ -31,6 +32,7 @@ pub(super) async fn metrics(api: Api) -> Result<HttpResponse, ApiError> {
     repair(&mut page, &node.entropy().await?, &node.reaping().await?);
     ring(&mut page, &api);
     members(&mut page, node);
+    credentials(&mut page, &api);
     // Background work.
     for (kind, shown) in node.background.status().await? {
         page.count(is::BACKGROUND_DONE, &[kind], shown.done_bytes);
@@ -204,6 +206,18 @@ fn peer(page: &mut MetricsPage, name: &str, health: &Health) {
         }
         let shown = calls.durations(*kind);
         page.durations(is::REPLICA_DURATION, &[name, kind.as_str()], &shown);
+    }
+}
+
+fn credentials(page: &mut MetricsPage, api: &Api) {
+    for report in api.credentials.iter().filter_map(|file| file.report()) {
+        let setting = [report.setting];
+        page.flag(is::RELOAD_FAILED, &setting, report.reload_failed);
+        if let Some(validity) = report.validity {
+            page.count(is::CERTIFICATE_EXPIRY, &setting, validity.end.0 / 1000);
+            let is_expiring = validity.is_expiring(stamp());
+            page.flag(is::CERTIFICATE_EXPIRING, &setting, is_expiring);
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use actix_web::HttpResponse;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::api::{AdminApi, Api, names};
 use crate::dynamo::node_id::NodeId;
@@ -56,9 +56,25 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         "background": node.background.status().await?,
         "log": {"level": node.logs.level().as_str(), "lost": node.logs.lost()},
         "limits": api.limits,
+        "credentials": credentials(&api),
     });
     extend(&mut shown, more);
     Ok(line(&shown))
+}
+
+/// The state of each file of secrets, tokens or certificates, by its setting.
+fn credentials(api: &AdminApi) -> Map<String, Value> {
+    let reports = api.credentials.iter().filter_map(|file| file.report());
+    let shown = reports.map(|report| {
+        let shown = json!({
+            "file": report.file,
+            "reload_failed": report.reload_failed,
+            "expires": report.validity.map(|validity| validity.end.to_string()),
+            "problems": report.problems,
+        });
+        (report.setting.to_owned(), shown)
+    });
+    shown.collect()
 }
 
 /// The node's identity, state and ring.

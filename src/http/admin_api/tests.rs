@@ -77,6 +77,7 @@ pub(super) fn api_of(node: &FakeNode, token: Option<&[u8]>) -> AdminApi {
         },
         requests: Arc::default(),
         connections: Connections::at_most(1),
+        credentials: Vec::new(),
     }
 }
 

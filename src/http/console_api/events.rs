@@ -1,5 +1,6 @@
 //! `/events`: this node's events, as server-sent events.
 
+use std::future::ready;
 use std::time::Duration;
 
 use actix::Addr;
@@ -11,6 +12,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::timeout;
 
 use crate::actors::handles::watcher::{ConsoleEvent, SubscribeToEvents, Subscription, Watcher};
+use crate::http::access::Access;
 use crate::http::api_error::{ApiError, Code};
 use crate::http::request_parts::parameter;
 
@@ -21,6 +23,7 @@ const KEEP_ALIVE: &str = ":\n\n";
 pub(super) async fn events(
     request: HttpRequest,
     watcher: web::Data<Addr<Watcher>>,
+    access: web::Data<Access>,
 ) -> Result<HttpResponse, ApiError> {
     // The number of the last event that the client has seen.
     let after = request.uri().query().map_or(Ok(0), |query| {
@@ -35,6 +38,8 @@ pub(super) async fn events(
     let later = unfold(coming, async |mut coming| {
         Some((next(&mut coming).await?, coming))
     });
+    // The stream ends once its token is revoked.
+    let later = later.take_while(move |_| ready(access.check(&request).is_ok()));
     let blocks = iter([first]).chain(later);
     let body = blocks.map(|block| Ok::<_, std::io::Error>(Bytes::from(block)));
     Ok(HttpResponse::Ok()

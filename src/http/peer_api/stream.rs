@@ -33,8 +33,8 @@ pub(in crate::http) async fn serve_stream(
     stopping: impl Future<Output = ()>,
 ) -> Result<(), ProtocolError> {
     let (head, activity) = (request.head(), http.io_ref().activity());
-    let is_proved = http.io_ref().inner().is_tls();
-    let answer = match (check(node, head, is_proved), ws::handshake(head)) {
+    let key = http.io_ref().inner().peer_key();
+    let answer = match (check(node, head, key.as_ref()), ws::handshake(head)) {
         _ if request.path() != BATCH_PATH => Response::not_found().drop_body(),
         (Err(refusal), _) => Response::new(refusal.0).drop_body(),
         (Ok(()), Ok(mut accept)) => accept.finish().drop_body(),
@@ -59,7 +59,8 @@ pub(in crate::http) async fn serve_stream(
             return Ok(());
         };
         let is_evicted = activity.serving();
-        let batch = check(node, head, is_proved).and_then(|()| admitted_batch(node, head, &body));
+        let batch =
+            check(node, head, key.as_ref()).and_then(|()| admitted_batch(node, head, &body));
         let (Ok(batch), false) = (batch, is_evicted) else {
             break;
         };

@@ -1,0 +1,52 @@
+//! The state of a file of credentials, as the status, the metrics and `doctor` show it.
+
+use super::validity::Validity;
+use crate::clock::stamp;
+
+/// The content of a watched file.
+pub trait Credential {
+    /// What is wrong with the content, although it is in use.
+    fn problem(&self) -> Option<String> {
+        self.validity()?.problem(stamp())
+    }
+
+    /// The period in which the content is valid, if it has one.
+    fn validity(&self) -> Option<Validity> {
+        None
+    }
+}
+
+/// The state of one file.
+#[derive(Debug)]
+pub struct FileReport {
+    /// The flag that names the file, without its dashes.
+    pub setting: &'static str,
+    /// Its path.
+    pub file: String,
+    /// Whether an earlier content is in use, because the last reload failed.
+    pub reload_failed: bool,
+    /// The validity of the certificate in use.
+    pub validity: Option<Validity>,
+    /// What an operator has to correct. Each text names the flag and the file.
+    pub problems: Vec<String>,
+}
+
+impl FileReport {
+    pub(super) fn of(
+        flag: &'static str,
+        file: String,
+        content: &impl Credential,
+        error: Option<String>,
+    ) -> Self {
+        let reload_failed = error.is_some();
+        let error = error.map(|why| format!("{why}; the previous content stays in use"));
+        let problem = content.problem().map(|why| format!("{flag} {file}: {why}"));
+        Self {
+            setting: flag.trim_start_matches('-'),
+            file,
+            reload_failed,
+            validity: content.validity(),
+            problems: error.into_iter().chain(problem).collect(),
+        }
+    }
+}

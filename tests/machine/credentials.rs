@@ -1,0 +1,144 @@
+//! Certificates and tokens as operators handle them: made by `openssl`, owned by the wrong user, or
+//! installed before their time.
+
+#![expect(
+    clippy::indexing_slicing,
+    clippy::unwrap_used,
+    reason = "a failure here fails the test"
+)]
+
+use std::fs::{rename, write};
+use std::os::unix::fs::chown;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use crate::support::{Client, Cluster, Node, eventually};
+
+const SOON: Duration = Duration::from_secs(20);
+const FOR_THIS_MACHINE: &str = "-subj /CN=node -addext subjectAltName=IP:127.0.0.1";
+
+/// Runs a command line in a directory, and returns its standard output.
+fn run(dir: &Path, line: &str) -> String {
+    let mut shell = Command::new("sh");
+    shell.env("QUORATE", env!("CARGO_BIN_EXE_quorate"));
+    let output = shell.current_dir(dir).args(["-c", line]).output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Makes a self-signed certificate for a day, which begins at this offset from now.
+fn certify(dir: &Path, offset: &str, names: &str) {
+    let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem";
+    let openssl = format!("openssl req -x509 -days 1 {key} -out cert.pem {names}");
+    run(dir, &format!("faketime -f {offset} {openssl}"));
+}
+
+/// Starts the only node of a cluster with the certificate in its directory.
+fn serve_https(cluster: &mut Cluster) {
+    for (flag, file) in [("--tls-cert", "cert.pem"), ("--tls-key", "key.pem")] {
+        let file = cluster.dir.path().join(file).display().to_string();
+        cluster.nodes[0].extra.extend([flag.to_owned(), file]);
+    }
+    cluster.spawn_all();
+    let node = &cluster.nodes[0];
+    eventually(SOON, "the node is ready", || {
+        summary(node).contains("1 of 1 nodes ready")
+    });
+}
+
+fn summary(node: &Node) -> String {
+    node.command_line(&["status", "-o", "table"]).1
+}
+
+fn await_summary(node: &Node, text: &str) {
+    eventually(SOON, text, || summary(node).contains(text));
+}
+
+fn has_metric(node: &Node, line: &str) -> bool {
+    let page = Client::new().get(&format!("http://{}/metrics", node.admin));
+    page.body.lines().any(|shown| shown == line)
+}
+
+#[test]
+fn a_self_signed_certificate_is_trusted_by_itself_under_its_name_and_in_its_time() {
+    let other_name = "-subj /CN=127.0.0.1 -addext subjectAltName=DNS:other";
+    let rows = [
+        ("+0", FOR_THIS_MACHINE, "not_found"),
+        ("+0", "-subj /CN=127.0.0.1", "not_found"),
+        ("+0", "-subj /CN=other", "not valid for name"),
+        ("+0", other_name, "not valid for name"),
+        ("-2d", FOR_THIS_MACHINE, "has expired on"),
+    ];
+    for (offset, names, want) in rows {
+        let mut cluster = Cluster::prepare(1, &["--replicas", "1"]);
+        let dir = cluster.dir.path().to_owned();
+        certify(&dir, "+0", names);
+        rename(dir.join("cert.pem"), dir.join("other.pem")).unwrap();
+        certify(&dir, offset, names);
+        serve_https(&mut cluster);
+        let get = |authority: &str| {
+            let at = &cluster.nodes[0].client;
+            let get = format!("\"$QUORATE\" get k --endpoints https://{at} --ca-file {authority}");
+            run(&dir, &format!("! {get} 2>&1"))
+        };
+        let (own, other) = (get("cert.pem"), get("other.pem"));
+        assert!(own.contains(want), "{names}: {own}");
+        let refusal = if offset == "+0" {
+            "--ca-file"
+        } else {
+            "expired"
+        };
+        assert!(other.contains(refusal), "{names}: {other}");
+    }
+}
+
+#[test]
+fn a_certificate_is_reported_before_it_expires_and_its_successor_is_used_once_it_is_valid() {
+    let mut cluster = Cluster::prepare(1, &["--replicas", "1"]);
+    certify(cluster.dir.path(), "-23h", FOR_THIS_MACHINE);
+    serve_https(&mut cluster);
+    let node = &cluster.nodes[0];
+    let expiring = |is: u8| format!("quorate_certificate_expiring{{setting=\"tls-cert\"}} {is}");
+    await_summary(node, "cert.pem: the certificate expires on");
+    assert!(has_metric(node, &expiring(1)));
+    certify(cluster.dir.path(), "+5", FOR_THIS_MACHINE);
+    eventually(SOON, "the new certificate is refused", || {
+        node.log_text().contains("is not valid before")
+    });
+    await_summary(node, "All well");
+    assert!(has_metric(node, &expiring(0)));
+}
+
+#[test]
+fn a_file_that_the_node_could_not_read_is_reported_and_used_after_chown() {
+    let mut cluster = Cluster::prepare(1, &["--replicas", "1"]);
+    let dir = cluster.dir.path().to_owned();
+    let (tokens, next) = (dir.join("tokens"), dir.join("next"));
+    let old = run(&dir, "\"$QUORATE\" token new a --read '*' --file tokens");
+    run(&dir, "\"$QUORATE\" token new b --read '*' --file next");
+    write(dir.join("old"), old).unwrap();
+    let node = &mut cluster.nodes[0];
+    // Without these capabilities, root reads only its own files.
+    let rights = ["--bounding-set", "--inh-caps"].map(|set| format!("{set}=-all"));
+    node.before.push("setpriv".to_owned());
+    node.before.extend(rights);
+    let flag = "--client-tokens-file".to_owned();
+    node.extra.extend([flag, tokens.display().to_string()]);
+    node.spawn();
+    node.wait_ready(SOON);
+    chown(&next, Some(65_534), None).unwrap();
+    rename(next, &tokens).unwrap();
+    let metric = "quorate_credentials_reload_failed{setting=\"client-tokens-file\"}";
+    eventually(SOON, "the reload fails", || {
+        node.log_text().contains("Permission denied")
+    });
+    assert!(summary(node).contains("tokens: Permission denied"));
+    assert!(has_metric(node, &format!("{metric} 1")));
+    chown(&tokens, Some(0), None).unwrap();
+    await_summary(node, "All well");
+    assert!(has_metric(node, &format!("{metric} 0")));
+    let get = format!("get k --endpoints {} --token-file old", node.client);
+    let refused = run(&dir, &format!("! \"$QUORATE\" {get} 2>&1"));
+    assert!(refused.contains("401"), "{refused}");
+}
