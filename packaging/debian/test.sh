@@ -75,11 +75,16 @@ set_in_unit() {
 	sed -n "s/^$1=//p" $unit
 }
 
-# Starts the node as the unit does: the same command line as the same user, without any rights.
-start() {
+# Becomes a command of the unit: the same command line as the same user, without any rights.
+exec_of_unit() {
 	# shellcheck disable=SC2046
-	setpriv --reuid "$(set_in_unit User)" --regid "$(set_in_unit Group)" --clear-groups \
-		--no-new-privs --bounding-set=-all env -i $(set_in_unit ExecStart) >/tmp/log 2>&1 &
+	exec setpriv --reuid "$(set_in_unit User)" --regid "$(set_in_unit Group)" --init-groups \
+		--no-new-privs --bounding-set=-all env -i $(set_in_unit "$1")
+}
+
+start() {
+	(exec_of_unit ExecCondition) || fail "the unit's condition refuses the start"
+	exec_of_unit ExecStart >/tmp/log 2>&1 &
 	node=$!
 	tries=0
 	until quorate health >/dev/null 2>&1; do
@@ -127,6 +132,35 @@ examples_are_settings() {
 	timeout --preserve-status 2 quorate server --config /tmp/all.toml --data-dir /tmp/all --drain-delay 0
 }
 
+# For systemd, exit code 1 of the condition means: do not start, and do not try again.
+stays_stopped_after_leaving() {
+	touch /var/lib/quorate/left
+	code=0
+	(exec_of_unit ExecCondition) || code=$?
+	rm /var/lib/quorate/left
+	[ $code -eq 1 ]
+}
+
+doctor_objects_to() {
+	! quorate doctor --config $config >/tmp/findings && grep "$1: Permission denied" /tmp/findings
+}
+
+# Root makes a token as the configuration says, and the service uses it.
+tokens() {
+	file=/etc/quorate/client-tokens
+	token=$(umask 077 && quorate token new reader --read '*' --file $file 2>/dev/null)
+	sed -i 's/^#client-tokens-file/client-tokens-file/' $config
+	check "the doctor accepts a new token file" quorate doctor --config $config
+	start
+	check "the node accepts the token" curl -sSf -u "reader:$token" http://127.0.0.1:8080/kv/greeting
+	stop
+	chgrp root $file
+	check "the doctor finds a file that only root can read" doctor_objects_to $file
+	adduser --quiet quorate root
+	check "the doctor knows the other groups of the service" quorate doctor --config $config
+	sed -i 's/^client-tokens-file/#&/' $config
+}
+
 inside() {
 	check "installs" dpkg -i /packages/first.deb
 	check "the program is there" has 755 root:root /usr/bin/quorate
@@ -138,6 +172,8 @@ inside() {
 	check "the unit is valid" systemd-analyze verify $unit
 	check "the unit is enabled" test -L /etc/systemd/system/multi-user.target.wants/quorate.service
 	check "the unit gives few rights" systemd-analyze security --offline=yes --threshold=20 $unit
+	check "the unit allows any number of starts" test "$(set_in_unit StartLimitIntervalSec)" = 0
+	check "a node that has left stays stopped" stays_stopped_after_leaving
 	check "all examples in the configuration are settings" examples_are_settings
 
 	check "the doctor has no complaint" quorate doctor --config $config
@@ -164,6 +200,8 @@ inside() {
 	start
 	check "the data is there again" holds_value
 	stop
+
+	tokens
 
 	check "purges" dpkg -P quorate
 	grep -q 'kept in /var/lib/quorate' /tmp/said || fail "purging does not say where the data is"

@@ -1,6 +1,8 @@
 //! `quorate doctor`: checks the machine and the network of a node, and says what to change. The
 //! node may be running or stopped.
 
+mod node_user;
+
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -51,8 +53,9 @@ type Finding = Result<String, String>;
 
 /// Runs all checks. Fails if any of them finds a problem.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let config = Config::load(args.node)?;
+    let config = Config::load(args.node.clone())?;
     let mut findings: Vec<Finding> = vec![Ok("the settings go together".to_owned())];
+    findings.extend(node_user::can_read(args.node, &config.data_dir));
     match running_node(&config).await {
         Some(finding) => findings.push(finding),
         None => findings.extend(ports(&config)),

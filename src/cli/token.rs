@@ -1,14 +1,18 @@
 //! `quorate token`.
 
-use std::fs::OpenOptions;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::{File, OpenOptions, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use super::failure::CliError;
 use crate::client::random_token;
 use crate::security::tokens::{Caller, Grant, Tokens};
 use crate::terminal::{Streams, line};
+use crate::text::percent_decoded;
+
+/// The bit in a directory's mode by which new files get the directory's group.
+const SET_GROUP_ID: u32 = 0o2000;
 
 /// The subcommands of `quorate token`.
 #[derive(Debug, clap::Subcommand)]
@@ -35,10 +39,11 @@ pub(super) struct New {
     /// May see the cluster: status, ring, metrics, console; for --admin-token-file
     #[arg(long)]
     status: bool,
-    /// May change the cluster and its nodes; for --admin-token-file
+    /// May see and change the cluster and its nodes; for --admin-token-file
     #[arg(long)]
     operate: bool,
-    /// What the keys begin with that it may read or write; '*' for every key
+    /// What the keys begin with that it may read or write, as in a URL (%20 for a space); '*' for
+    /// every key
     prefixes: Vec<String>,
     /// The file of --client-tokens-file or --admin-token-file; made if it is not there. Running nodes
     /// take the token within a second [default: print the line]
@@ -60,7 +65,8 @@ pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), CliError>
     let grants = grants.map(|(_, grant)| grant).collect();
     let prefixes = args.prefixes.iter().map(|prefix| match &prefix[..] {
         "*" => Vec::new(),
-        prefix => prefix.as_bytes().to_vec(),
+        // A text that is no valid encoding, such as `100%`, stands for itself.
+        prefix => percent_decoded(prefix).unwrap_or_else(|| prefix.as_bytes().to_vec()),
     });
     let caller = Caller::new(&args.name, token.as_bytes(), grants, prefixes.collect());
     let caller = caller.map_err(CliError::Trust)?;
@@ -86,7 +92,7 @@ pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), CliError>
 fn add(path: &Path, caller: &Caller) -> Result<(), CliError> {
     let file_error = CliError::file(path);
     let existing = match crate::text::read(path) {
-        Err(why) if why.kind() == std::io::ErrorKind::NotFound => String::new(),
+        Err(why) if why.kind() == io::ErrorKind::NotFound => String::new(),
         existing => existing.map_err(file_error)?,
     };
     let break_before = if existing.is_empty() || existing.ends_with('\n') {
@@ -97,10 +103,20 @@ fn add(path: &Path, caller: &Caller) -> Result<(), CliError> {
     let added = format!("{break_before}{caller}\n");
     let whole = [&existing[..], &added].concat();
     Tokens::parse(&whole).map_err(|why| CliError::Trust(format!("{}: {why}", path.display())))?;
+    let written = open(path).and_then(|mut file| file.write_all(added.as_bytes()));
+    written.map_err(file_error)
+}
+
+/// Opens the file for appending. A new file is private, unless its directory is set up to share
+/// files with a group, as that of the Debian package is with the service.
+fn open(path: &Path) -> io::Result<File> {
+    let is_new = !path.exists();
     let mut options = OpenOptions::new();
-    let file = options.create(true).append(true).mode(0o600).open(path);
-    file.and_then(|mut file| file.write_all(added.as_bytes()))
-        .map_err(file_error)
+    let file = options.create(true).append(true).mode(0o600).open(path)?;
+    if is_new && path.with_file_name(".").metadata()?.mode() & SET_GROUP_ID != 0 {
+        file.set_permissions(Permissions::from_mode(0o640))?;
+    }
+    Ok(file)
 }
 
 #[cfg(test)]
@@ -133,12 +149,17 @@ mod tests {
     fn a_new_token_is_known_by_the_file_and_grants_what_was_said() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("tokens");
-        let shop = made(&file, &["shop", "--read", "--write", "cart/", "a b"]).unwrap();
+        let words = ["shop", "--read", "--write", "a b", "c%20d", "e%2520", "9%"];
+        let shop = made(&file, &words).unwrap();
+        assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
         std::fs::write(&file, std::fs::read_to_string(&file).unwrap().trim()).unwrap();
         let scraper = made(&file, &["scraper", "--metrics"]).unwrap();
         let tokens = Tokens::read("--f", &file).unwrap();
         let shop = tokens.find(shop.as_bytes()).unwrap();
-        assert!(shop.may(Grant::Write, b"a b/1") && !shop.may(Grant::Read, b"b"));
+        for key in ["a b/1", "c d/1", "e%20", "9%"] {
+            assert!(shop.may(Grant::Write, key.as_bytes()), "{key}");
+        }
+        assert!(!shop.may(Grant::Read, b"b") && !shop.may(Grant::Read, b"c%20d"));
         assert!(tokens.find(scraper.as_bytes()).unwrap().has(Grant::Metrics));
         let before = std::fs::read(&file).unwrap();
         let rows: [(&[&str], &str); 4] = [
