@@ -22,9 +22,13 @@ use crate::support::{Client, Cluster, eventually, free_address};
 
 const FOLDER: &str = "docker/monitoring";
 const PATIENCE: Duration = Duration::from_secs(30);
+/// Not the shipped name, since the rules and the dashboard must work with any.
+const JOB: &str = "stores";
 /// Metrics that are not always exposed, for example only while hints are held or reaping is
 /// blocked.
-const SOMETIMES: [&str; 5] = [
+const SOMETIMES: [&str; 7] = [
+    "quorate_certificate_expiry_timestamp_seconds",
+    "quorate_certificate_expiring",
     "quorate_hints_pending",
     "quorate_hints_bytes",
     "quorate_hints_oldest_seconds",
@@ -93,6 +97,7 @@ impl Prometheus {
         let path = "    metrics_path: /metrics\n";
         let config = read(&shipped("prometheus.yml"))
             .replace(path, &format!("{path}{more}"))
+            .replace("job_name: quorate", &format!("job_name: {JOB}"))
             .replace("/secrets/admin.token", token.to_str().unwrap())
             .replace(
                 "/etc/prometheus/targets.yml",
@@ -199,6 +204,10 @@ fn prometheus_scrapes_over_tls_with_a_token_that_allows_nothing_else() {
     let token = dir.path().join("token");
     let prometheus = Prometheus::start_with(dir.path(), &admins, &token, &more);
     prometheus.comes_to("sum(up)", 3.0);
+    // The start of the year 2090.
+    let expiry = "min(quorate_certificate_expiry_timestamp_seconds{setting=\"admin-tls-cert\"})";
+    prometheus.comes_to(expiry, 3_786_912_000.0);
+    prometheus.comes_to("sum(quorate_certificate_expiring)", 0.0);
     let status = ["status", "--admin", &format!("https://{}", admins[0])];
     let how = ["--ca-file", &file("ca.pem"), "--token-file", &file("token")];
     let mut refused = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -289,11 +298,13 @@ fn faults_are_counted(prometheus: &Prometheus, cluster: &mut Cluster) {
 
 fn every_question_of_the_dashboard_is_understood(prometheus: &Prometheus) {
     for question in questions() {
-        let question = question.replace("$instance", ".*");
+        assert!(question.contains("job=\"$job\""), "{question}");
+        let question = question.replace("$instance", ".*").replace("$job", JOB);
         assert!(!question.contains('$'), "another variable: {question}");
         assert_eq!(prometheus.takes(&question), Ok(()), "{question}");
     }
     assert!(prometheus.takes("sum(").is_err());
+    prometheus.comes_to(&questions()[0].replace("$job", JOB), 3.0);
 }
 
 fn everything_is_scraped(prometheus: &Prometheus) {
@@ -334,12 +345,13 @@ fn rules_work(prometheus: &Prometheus) {
             .iter()
             .flat_map(|g| g["rules"].as_array().unwrap())
             .collect();
-        rules.len() == 20 && rules.iter().all(|rule| rule["health"] == "ok")
+        rules.len() == 23 && rules.iter().all(|rule| rule["health"] == "ok")
     });
     prometheus.comes_to(
         "count(operation:quorate_coordinator_operations:rate1m)",
         5.0,
     );
+    prometheus.comes_to("sum(quorate:up)", 3.0);
 }
 
 /// Every name under which Prometheus sees a Quorate metric.
@@ -364,12 +376,25 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
     ours.filter(|word| !word.contains(':')).collect()
 }
 
+fn dashboard() -> Value {
+    serde_json::from_str(&read(&shipped("grafana/dashboards/quorate.json"))).unwrap()
+}
+
+#[test]
+fn the_dashboard_uses_the_data_source_that_the_user_selects() {
+    let dashboard = dashboard();
+    let variable = &dashboard["templating"]["list"][0];
+    assert_eq!([&variable["name"], &variable["type"]], ["datasource"; 2]);
+    let text = dashboard.to_string();
+    let selected = r#""datasource":{"type":"prometheus","uid":"${datasource}"}"#;
+    let all = text.matches(r#""datasource":"#).count();
+    assert_eq!(text.matches(selected).count(), all);
+}
+
 /// Every expression of the Grafana dashboard.
 fn questions() -> Vec<String> {
-    let dashboard: Value =
-        serde_json::from_str(&read(&shipped("grafana/dashboards/quorate.json"))).unwrap();
     let mut expressions = Vec::new();
-    for panel in dashboard["panels"].as_array().unwrap() {
+    for panel in dashboard()["panels"].as_array().unwrap() {
         for target in panel["targets"].as_array().into_iter().flatten() {
             expressions.push(target["expr"].as_str().unwrap().to_owned());
         }

@@ -3,7 +3,7 @@ groups:
   - name: quorate
     rules:
       - alert: QuorateNodeDown
-        expr: up{job="quorate"} == 0
+        expr: quorate:up == 0
         for: 1m
         labels:
           severity: warning
@@ -12,7 +12,7 @@ groups:
           description: "The node, its host or the way to it is down. Writes for it are kept as hints on the others; see quorate_hints_pending."
 
       - alert: QuorateManyNodesDown
-        expr: count(up{job="quorate"} == 0) >= 2
+        expr: count(quorate:up == 0) >= 2
         for: 30s
         labels:
           severity: critical
@@ -135,3 +135,21 @@ groups:
         annotations:
           summary: "Nodes are at different epochs of the ring"
           description: "A node that is cut off learns of a newer ring with the first message it gets."
+
+      - alert: QuorateReloadFails
+        expr: quorate_credentials_reload_failed == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot reload --{{ $labels.setting }}"
+          description: "The previous content stays in use, including any token or secret that was removed from the file. quorate status gives the reason."
+
+      - alert: QuorateCertificateExpires
+        expr: quorate_certificate_expiry_timestamp_seconds - time() and quorate_certificate_expiring == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "--{{ $labels.setting }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "Clients refuse an expired certificate. Replace the certificate and its key; the node reloads them."

@@ -3,6 +3,10 @@ groups:
   - name: quorate-recorded
     interval: 15s
     rules:
+      # Whether each node is scraped. A node is a target of the job "quorate", or a target of any other
+      # job that has served Quorate's metrics within the last day.
+      - record: quorate:up
+        expr: up{job="quorate"} or (up and on (job, instance) last_over_time(quorate_build_info[1d]))
       - record: instance_operation:quorate_coordinator_operations:rate1m
         expr: sum by (instance, operation) (rate(quorate_coordinator_operations_total[1m]))
       - record: operation:quorate_coordinator_operations:rate1m

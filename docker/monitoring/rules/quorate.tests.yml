@@ -3,6 +3,7 @@ rule_files:
   - quorate.rules.yml
   - quorate.alerts.yml
 evaluation_interval: 15s
+group_eval_order: [quorate-recorded, quorate]
 
 tests:
   - name: rates, percentiles and the share of failures
@@ -104,6 +105,64 @@ tests:
             exp_annotations:
               summary: "2 nodes are not scraped"
               description: "With N=3 and W=2, two nodes that are away cost keys their quorum of owners; sloppy writes still go to fallbacks if there are other nodes."
+
+  - name: a node goes in a job of another name, which scrapes other programs too
+    interval: 15s
+    input_series:
+      - series: 'up{job="pods",instance="a:1"}'
+        values: '1x4 0x120'
+      - series: 'quorate_build_info{job="pods",instance="a:1"}'
+        values: '1x4 stale'
+      - series: 'up{job="pods",instance="other:1"}'
+        values: '1x4 0x120'
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: QuorateNodeDown
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              job: pods
+              instance: a:1
+            exp_annotations:
+              summary: "a:1 is not scraped"
+              description: "The node, its host or the way to it is down. Writes for it are kept as hints on the others; see quorate_hints_pending."
+      - eval_time: 30m
+        alertname: QuorateManyNodesDown
+
+  - name: a file cannot be reloaded, and a certificate is about to expire
+    interval: 15s
+    input_series:
+      - series: 'quorate_credentials_reload_failed{instance="a:1",setting="client-tokens-file"}'
+        values: '0x8 1x32'
+      - series: 'quorate_certificate_expiry_timestamp_seconds{instance="a:1",setting="tls-cert"}'
+        values: '7500x40'
+      - series: 'quorate_certificate_expiring{instance="a:1",setting="tls-cert"}'
+        values: '0x8 1x32'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: QuorateReloadFails
+      - eval_time: 2m
+        alertname: QuorateCertificateExpires
+      - eval_time: 5m
+        alertname: QuorateReloadFails
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: a:1
+              setting: client-tokens-file
+            exp_annotations:
+              summary: "a:1 cannot reload --client-tokens-file"
+              description: "The previous content stays in use, including any token or secret that was removed from the file. quorate status gives the reason."
+      - eval_time: 5m
+        alertname: QuorateCertificateExpires
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a:1
+              setting: tls-cert
+            exp_annotations:
+              summary: "--tls-cert of a:1 expires in 2h 0m 0s"
+              description: "Clients refuse an expired certificate. Replace the certificate and its key; the node reloads them."
 
   - name: one node alone that misses a member is not worth a page, two are
     interval: 15s
