@@ -47,6 +47,10 @@ pub enum Mutant {
     ExpiryTakesAll,
     /// A list shows what one node says of a key.
     FirstNodeLists,
+    /// A node takes its own clock for the cluster's time.
+    OwnClockIsTheTime,
+    /// The first receiver that has a partition ends the reads of its previous owners.
+    FirstReceiverEndsReads,
 }
 
 /// Selects the mutant. It lacks the prefix of a node's settings, because tests remove such
@@ -57,7 +61,7 @@ pub const VARIABLE: &str = "MUTANT_OF_QUORATE";
 impl Mutant {
     /// Every one.
     #[cfg(feature = "mutants")]
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 23] = [
         Self::NoSyncBeforeAck,
         Self::EngineIgnoresSync,
         Self::LastWriteWins,
@@ -79,6 +83,8 @@ impl Mutant {
         Self::ExpiredIsShown,
         Self::ExpiryTakesAll,
         Self::FirstNodeLists,
+        Self::OwnClockIsTheTime,
+        Self::FirstReceiverEndsReads,
     ];
 
     /// Its name in [`VARIABLE`].
@@ -107,6 +113,8 @@ impl Mutant {
             Self::ExpiredIsShown => "expired-is-shown",
             Self::ExpiryTakesAll => "expiry-takes-all",
             Self::FirstNodeLists => "first-node-lists",
+            Self::OwnClockIsTheTime => "own-clock-is-the-time",
+            Self::FirstReceiverEndsReads => "first-receiver-ends-reads",
         }
     }
 

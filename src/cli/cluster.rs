@@ -245,9 +245,15 @@ async fn until_committed(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result
 
 /// Waits until no partition moves and all departing nodes have exited.
 async fn until_at_rest(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let mut last = String::new();
+    let (mut last, mut farewell) = (String::new(), None);
     loop {
-        let shown = admin.get("/cluster/transfers", streams).await?;
+        let shown = match (admin.get("/cluster/transfers", streams).await, farewell) {
+            (Err(_), Some(farewell)) => {
+                return Ok(admin.output.report(&farewell, show::at_rest, streams)?);
+            }
+            (shown, _) => shown?,
+        };
+        farewell = after_exit(&shown);
         if list(&shown, "parting").is_empty() && shown.get("moving") == Some(&json!(0)) {
             return Ok(admin.output.report(&shown, show::at_rest, streams)?);
         }
@@ -258,6 +264,15 @@ async fn until_at_rest(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result<(
         }
         sleep(POLL_EVERY).await;
     }
+}
+
+/// The state after the answering node has exited, if it has left and the move is over.
+fn after_exit(shown: &Value) -> Option<Value> {
+    let mut after = shown.clone();
+    let parting = after.get_mut("parting")?.as_array_mut()?;
+    let own = parting.iter().position(|n| Some(n) == shown.get("node"))?;
+    parting.remove(own);
+    (shown.get("moving") == Some(&json!(0))).then_some(after)
 }
 
 fn rejoin(

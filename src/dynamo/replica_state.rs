@@ -3,7 +3,7 @@
 //! | state | owner? | serves reads | takes writes | meaning |
 //! |---|---|---|---|---|
 //! | `Absent` | no | no | no | no records here |
-//! | `Held`: `Outdated` | yes, or about to be | no | no | the records come from an earlier time and go first |
+//! | `Held`: `Outdated` | yes, or about to be | no | only as hints | the records come from an earlier time and go first |
 //! | `Held`: `Filling` | yes, or about to be | no | yes | the records are being pulled from the other owners |
 //! | `Held`: `Own` | yes | yes | yes | the normal case |
 //! | `Held`: `Complete` | yes, or about to be | yes | yes | in a move: enough of its owners were pulled from |

@@ -42,6 +42,7 @@ use world::World;
 pub(crate) const TWO_RINGS: &str = "an epoch has one ring";
 pub(crate) const UNVERIFIED: &str = "owners go when the new ones are verified";
 pub(crate) const STALE_READ: &str = "no quorum misses what was acknowledged";
+pub(crate) const UNAVAILABLE: &str = "a read succeeds while all nodes are up";
 pub(crate) const NEVER_ENDS: &str = "once failures stop a change ends";
 pub(crate) const NO_WAY_BACK: &str = "without its new node a change can be cancelled";
 pub(crate) const NEEDS_GIVER: &str = "a dead giver blocks nothing";
@@ -85,6 +86,8 @@ pub(crate) enum Fault {
     HoldsToItsFlips,
     /// A receiver insists on pulling from every old owner.
     PullsFromAll,
+    /// A receiver makes the old owners flip without waiting for the other receivers.
+    FlipsAlone,
 }
 
 #[derive(Clone)]
@@ -218,6 +221,16 @@ fn a_replaced_receiver() -> Scenario {
     }
 }
 
+/// The third node has begun to leave, so both others pull. Modelled message by message.
+fn two_receivers() -> Scenario {
+    Scenario {
+        first: || ring_after(&[Change::Stage(leave()), Change::Commit(vec![leave()])]),
+        key_moves_by: leave,
+        crashes: 0,
+        ..a_replacement_and_a_write()
+    }
+}
+
 /// Returns the violated properties, if any. Explores all states and stops at the first violation.
 fn broken(scenario: Scenario) -> Vec<&'static str> {
     let ends = scenario.ends;
@@ -328,6 +341,16 @@ fn no_read_misses_a_write_while_a_replacement_goes_its_way() {
         };
         assert_eq!(broken(under_way), [""; 0]);
     }
+}
+
+#[test]
+fn p9_every_read_is_answered_while_two_nodes_receive_the_same_partitions() {
+    assert_eq!(broken(two_receivers()), [""; 0]);
+    let hasty = Scenario {
+        fault: Fault::FlipsAlone,
+        ..two_receivers()
+    };
+    assert_eq!(broken(hasty), [UNAVAILABLE]);
 }
 
 /// An operator cancels when all partitions of the fourth node may have flipped. A write follows.

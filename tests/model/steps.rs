@@ -304,32 +304,44 @@ impl World {
         state.attempts.sort_unstable();
     }
 
-    /// Whether a read could be answered only by nodes that lack the acknowledged write. A
-    /// coordinator asks the incoming owners only after an owner has reported that it has flipped.
+    /// Whether a read could be answered only by nodes that lack the acknowledged write.
     fn is_stale(&self, state: &State) -> bool {
+        let mut rings = rings(state).into_iter();
+        rings.any(|ring| self.is_read_without(state, ring, state.has))
+    }
+
+    /// Whether a read succeeds if all nodes answer. Nodes with different rings first exchange them.
+    pub(crate) fn is_available(&self, state: &State) -> bool {
+        match rings(state)[..] {
+            [ring] => self.is_read_without(state, ring, 0),
+            _ => true,
+        }
+    }
+
+    /// Whether a read under this ring succeeds without the records of the `unheard` nodes. A
+    /// coordinator asks the incoming owners only after an owner has reported that it has flipped.
+    fn is_read_without(&self, state: &State, ring: u8, unheard: Bits) -> bool {
         let mut tables = self.tables();
-        rings(state).into_iter().any(|ring| {
-            let key = tables.facts(ring).key;
-            let mut says = |incoming: bool| {
-                [0, 1, 2, 3].map(|node: u8| {
-                    let it = state.nodes[usize::from(node)];
-                    if it.ring != ring {
-                        return Says::Nothing;
-                    }
-                    let set = usize::from(incoming && key.incoming & 1 << node != 0);
-                    let admitted = tables.admits(node, it.ring, it.verified, it.flips);
-                    match admitted.reads[set] {
-                        Ok(()) if state.has & 1 << node == 0 => Says::Blind,
-                        Err(Refusal::Flipped) => Says::Flipped,
-                        _ => Says::Nothing,
-                    }
-                })
-            };
-            let before = says(false);
-            let after = before.contains(&Says::Flipped).then(|| says(true));
-            tables.is_answered(ring, false, before)
-                || after.is_some_and(|after| tables.is_answered(ring, true, after))
-        })
+        let key = tables.facts(ring).key;
+        let mut says = |incoming: bool| {
+            [0, 1, 2, 3].map(|node: u8| {
+                let it = state.nodes[usize::from(node)];
+                if it.ring != ring {
+                    return Says::Nothing;
+                }
+                let set = usize::from(incoming && key.incoming & 1 << node != 0);
+                let admitted = tables.admits(node, it.ring, it.verified, it.flips);
+                match admitted.reads[set] {
+                    Ok(()) if unheard & 1 << node == 0 => Says::Blind,
+                    Err(Refusal::Flipped) => Says::Flipped,
+                    _ => Says::Nothing,
+                }
+            })
+        };
+        let before = says(false);
+        let after = before.contains(&Says::Flipped).then(|| says(true));
+        tables.is_answered(ring, false, before)
+            || after.is_some_and(|after| tables.is_answered(ring, true, after))
     }
 }
 

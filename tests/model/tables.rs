@@ -103,6 +103,8 @@ pub(crate) struct Facts {
     pub(crate) is_moving: bool,
     pub(crate) voters: Bits,
     pub(crate) gainers: Bits,
+    /// For each node, the other receivers that it waits for before it makes an owner flip.
+    pub(crate) awaited: [Bits; 4],
     pub(crate) rows: Vec<Row>,
     /// The row of the key that is written.
     pub(crate) key: Row,
@@ -420,9 +422,15 @@ fn facts(ring: &Ring, key: Partition) -> Facts {
         is_moving: ring.is_moving(),
         voters: bits(ring.voters().map(|m| &m.id)),
         gainers: rows.iter().fold(0, |all, row| all | row.gained_by),
+        awaited: [0, 1, 2, 3].map(|node| awaited(ring, &id(node))),
         rows,
         key: row(key),
     }
+}
+
+fn awaited(ring: &Ring, node: &NodeId) -> Bits {
+    let rows = ring.gains(node).map(|partition| ring.placement(partition));
+    rows.fold(0, |all, row| all | bits(row.awaited_by(node)))
 }
 
 /// Runs a lifecycle from this ring for a few simulated seconds with these reports, and returns the

@@ -12,7 +12,7 @@ use super::calm;
 use super::tables::{Bits, Facts, Rank, Tables, WRITE, each, id};
 use super::{
     Fault, MOVE_ENDS, NEEDS_GIVER, NEVER_ENDS, NO_WAY_BACK, STALE_READ, Scenario, TWO_RINGS,
-    UNVERIFIED, Wish,
+    UNAVAILABLE, UNVERIFIED, Wish,
 };
 
 /// The number of epochs that the model records.
@@ -230,6 +230,9 @@ impl World {
                 .iter()
                 .filter(|row| row.gained_by & 1 << node != 0);
             let owners = gained.fold(0, |all, row| all | row.owners);
+            if it.verified && !self.may_flip(state, node, living) {
+                continue;
+            }
             if self.scenario.coarse && living == ALL && !it.done {
                 out.push(Action::Bring { node });
                 continue;
@@ -252,6 +255,17 @@ impl World {
             let all = there().filter(tells);
             out.extend(all.map(|(from, _)| Action::Hear { node, from }));
         }
+    }
+
+    /// Whether the other receivers of the node's partitions report that they have them.
+    pub(crate) fn may_flip(&self, state: &State, node: u8, living: Bits) -> bool {
+        let it = state.nodes[usize::from(node)];
+        let has_them = |other: u8| {
+            let theirs = state.nodes[usize::from(other)];
+            living & 1 << other != 0 && theirs.ring == it.ring && theirs.verified
+        };
+        self.scenario.fault == Fault::FlipsAlone
+            || each(self.facts(&it).awaited[usize::from(node)]).all(has_them)
     }
 
     /// Whether a crash would erase any of the node's state.
@@ -438,6 +452,7 @@ impl Model for World {
             Property::always(STALE_READ, |_, s: &State| {
                 s.broken != Some(Broken::StaleRead)
             }),
+            Property::always(UNAVAILABLE, Self::is_available),
             Property::always(NEVER_ENDS, calm::ends),
             Property::always(NO_WAY_BACK, calm::can_go_back),
             Property::always(NEEDS_GIVER, calm::needs_no_giver),

@@ -1,8 +1,9 @@
-//! The receiving side of a move. It copies the partitions that this node gains, and then asks their
-//! previous owners to refuse reads. Every step can be repeated, so a restarted node resumes the
-//! work.
+//! The receiving side of a move. It copies the partitions that this node gains. Once all receivers
+//! of a partition have it, it asks the previous owners to refuse reads. Every step can be repeated,
+//! so a restarted node resumes the work.
 
 mod progress;
+mod receivers;
 mod slots;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use slog::{debug, info, warn};
 use tokio::time::{Instant, sleep};
 
 use self::progress::{Reported, TransferBoard};
+use self::receivers::Receivers;
 use self::slots::Slots;
 use crate::actors::replication::transfer_receiver::{
     CALL_TIME, PartitionTransfer, Passes, TransferError, TransferProgress,
@@ -27,7 +29,7 @@ use crate::actors::requests::action_log::nanos;
 use crate::actors::ring::lifecycle::{StartTransfers, TransfersDone};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::ring_keeper::Flip;
-use crate::actors::store::store_keeper::Clear;
+use crate::actors::store::store_keeper::{Clear, Settle};
 use crate::dynamo::key::{PARTITIONS, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::ReplicaEvent;
@@ -123,7 +125,7 @@ async fn gain_all(
     gains: Vec<Partition>,
     (board, slots): (&Addr<Handoff>, &Slots),
 ) -> bool {
-    // The store refuses writes to a partition until its old copy is gone.
+    // The store holds back the writes to a partition until its old copy is gone.
     for partition in gains.iter().copied() {
         if let Err(error) = discard_old_copy(node, partition).await {
             warn!(node.log, "an old copy was not discarded";
@@ -132,7 +134,7 @@ async fn gain_all(
     }
     info!(node.log, "partition transfers started"; "event.action" => "move-begun",
         "quorate.ring.epoch" => ring.epoch, "quorate.partitions" => gains.len());
-    let started = Instant::now();
+    let (started, receivers) = (Instant::now(), &Receivers::new(ring.gainers()));
     let transfers = stream::iter(gains).map(|partition| async move {
         let report = |progress| {
             board.do_send(Reported {
@@ -146,7 +148,7 @@ async fn gain_all(
             partition,
             report: &report,
         };
-        gain(&transfer, slots).await
+        gain(&transfer, slots, receivers).await
     });
     let transfers = transfers.buffer_unordered(usize::from(PARTITIONS));
     let is_complete = transfers.all(std::future::ready).await;
@@ -158,13 +160,13 @@ async fn gain_all(
 
 /// Retries until this node has the partition and its previous owners refuse reads. Returns `false`
 /// if the ring changes first. The slot is released between attempts.
-async fn gain(transfer: &PartitionTransfer<'_>, slots: &Slots) -> bool {
+async fn gain(transfer: &PartitionTransfer<'_>, slots: &Slots, receivers: &Receivers) -> bool {
     let mut passes = Passes::new();
     while transfer.node.view.load().epoch() == transfer.ring.epoch {
         let Some(slot) = slots.take().await else {
             return false;
         };
-        let gained = gain_once(transfer, &mut passes).await;
+        let gained = gain_once(transfer, &mut passes, receivers).await;
         slots.give_back(slot);
         match gained {
             Ok(true) => {
@@ -184,10 +186,11 @@ async fn gain(transfer: &PartitionTransfer<'_>, slots: &Slots) -> bool {
     false
 }
 
-/// One attempt. Returns `false` if too few owners answer.
+/// One attempt. Returns `false` if it has to wait for other nodes.
 async fn gain_once(
     transfer: &PartitionTransfer<'_>,
     passes: &mut Passes,
+    receivers: &Receivers,
 ) -> Result<bool, TransferError> {
     let (node, partition) = (transfer.node, transfer.partition);
     if discard_old_copy(node, partition).await? {
@@ -195,11 +198,30 @@ async fn gain_once(
         passes.clear();
     }
     let is_complete = node.view.load().is_complete(partition);
-    if !is_complete && !transfer.pull(passes, ReplicaEvent::Pulled).await? {
-        return Ok(false);
+    if !is_complete {
+        if holds_back_writes(node).await {
+            let reason = "its old copies to be discarded".to_owned();
+            (transfer.report)(TransferProgress::WaitsFor(reason));
+            return Ok(false);
+        }
+        if !transfer.pull(passes, ReplicaEvent::Pulled).await? {
+            return Ok(false);
+        }
     }
     (transfer.report)(TransferProgress::At(TransferStage::Verified));
+    let lacking = receivers.lacking(transfer).await;
+    if !lacking.is_empty() {
+        let reason = format!("{} to have the partition too", lacking.join(", "));
+        (transfer.report)(TransferProgress::WaitsFor(reason));
+        return Ok(false);
+    }
     Ok(end_reads(transfer, passes).await)
+}
+
+/// Whether writes that this node acknowledged beside an old copy have yet to reach its records.
+async fn holds_back_writes(node: &NodeContext) -> bool {
+    // A commit that began before the old copy was gone may still add one.
+    node.store.send(Settle).await.is_err() || node.records.hint_targets().contains(&node.me())
 }
 
 /// Removes the records of an earlier ownership before the first pull. Returns whether there were

@@ -164,7 +164,11 @@ impl Delivery {
             return Ok(true);
         }
         let ring = view.ring.as_ref().ok_or(Fault::RingBehind)?;
-        let placement = ring.placement(key.hash().partition());
+        let partition = key.hash().partition();
+        if *target == view.me && view.has_old_copy(partition) {
+            return Ok(false);
+        }
+        let placement = ring.placement(partition);
         let waits = placement.involves(target) && !self.is_reachable_member(view, target);
         let receivers: Vec<&NodeId> = if waits && !stays(ring, &view.me) {
             // A node that leaves cannot wait for the target, so all other owners get the hint.
@@ -178,8 +182,9 @@ impl Delivery {
                 return Ok(false);
             }
             // The new owners may have pulled from the target already, so they get the hint as well.
+            // A write that this node held back for itself was sent to them by its coordinator.
             let incoming = placement.incoming.iter().flatten();
-            let others = incoming.filter(|id| *id != target);
+            let others = incoming.filter(|id| *id != target && *target != view.me);
             std::iter::once(target).chain(others).collect()
         } else {
             placement.writers().collect()

@@ -85,12 +85,15 @@ fn node_list(shown: &Value, field: &str, text: &str, out: &mut dyn Write) -> io:
 
 /// Lists all partitions that the plan puts at risk.
 pub(super) fn partition_warnings(plan: &Value, out: &mut dyn Write) -> io::Result<()> {
+    let (wanted, after) = (number(plan, "replicas"), number(plan, "replicas_after"));
+    let short = if after < wanted {
+        format!("left with {after} of {wanted} replicas until more members join")
+    } else {
+        "left with fewer replicas until they have moved".to_owned()
+    };
     for (field, text) in [
         ("zones_violated", "with fewer zones than there could be"),
-        (
-            "under_replicated",
-            "left with fewer replicas until they have moved",
-        ),
+        ("under_replicated", short.as_str()),
         (
             "below_read_quorum",
             "left with fewer replicas than a read needs until they have moved",
@@ -211,7 +214,9 @@ pub(super) fn transfers(shown: &Value, streams: &mut Streams<'_>) -> io::Result<
 /// Prints the last line of `--wait`.
 pub(super) fn at_rest(shown: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     let epoch = number(shown, "epoch");
-    writeln!(streams.data, "done; epoch {epoch} is at rest")
+    writeln!(streams.data, "done; epoch {epoch} is at rest")?;
+    let unsure = "these have left too, and may still hand over hints; ask a member: ";
+    node_list(shown, "parting", unsure, streams.data)
 }
 
 /// The progress of a move, in one line.

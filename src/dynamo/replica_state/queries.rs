@@ -95,6 +95,13 @@ impl View {
         is_sent || (self.has_old_copy(partition) && !self.owns(partition))
     }
 
+    /// Whether this node gains the partition and has yet to discard an old copy of it. It then keeps
+    /// writes as hints for itself, so that they need not wait.
+    #[must_use]
+    pub fn holds_back_writes(&self, partition: Partition) -> bool {
+        self.has_old_copy(partition) && !self.owns(partition) && self.trusts_its_hints()
+    }
+
     /// Whether hints may be delivered and added. After a possible rollback they may hold values
     /// whose tombstones were reaped.
     #[must_use]

@@ -1,7 +1,8 @@
 //! The conditions of a move: when a new owner has the whole partition, when the previous owners no
 //! longer serve it, and how long recorded progress stays valid.
 
-use super::{Placement, Ring};
+use super::{NodeId, Placement, Ring};
+use crate::mutant::Mutant;
 
 /// Counts the previous owners whose records a node has pulled. A previous owner counts itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -18,6 +19,14 @@ impl Placement {
     #[must_use]
     pub fn is_whole_with(&self, replicas: usize, write: usize, pulls: Pulls) -> bool {
         pulls.whole >= self.whole_from(replicas, write) || pulls.from == self.owners.len()
+    }
+
+    /// The other receivers that must have the partition before `me` ends the reads of the old
+    /// owners. Until then the new owners may be too few to answer in their place.
+    pub fn awaited_by<'a>(&'a self, me: &'a NodeId) -> impl Iterator<Item = &'a NodeId> {
+        let waits = !Mutant::FirstReceiverEndsReads.is_chosen();
+        let incoming = self.incoming.iter().flatten();
+        incoming.filter(move |id| waits && *id != me && self.is_gained_by(id))
     }
 
     /// Whether enough old owners refuse reads that the rest cannot form a quorum of `read`.

@@ -13,7 +13,8 @@ pub struct Outline {
     pub loads: Vec<Load>,
     /// Partitions that will have fewer distinct zones among their owners than there could be.
     pub crowded: Vec<Partition>,
-    /// Partitions left with fewer owners that hold data than before, until they have moved.
+    /// Partitions left with fewer owners that hold data than before: until they have moved, or
+    /// for good if too few members stay.
     pub short: Vec<Partition>,
 }
 
@@ -48,11 +49,16 @@ impl Outline {
                 .map(|p| (p, next.placement(p).owners.clone()))
                 .collect(),
         };
+        let for_a_while = left_below(before, next, usize::MAX, |_| true);
+        let is_short = |p: &Partition| {
+            for_a_while.contains(p)
+                || next.placement(*p).future_owners().len() < before.placement(*p).owners.len()
+        };
         Self {
             moving: next.moving(),
             loads: names.into_iter().map(load).collect(),
             crowded: next.crowded().collect(),
-            short: left_below(before, next, usize::MAX, |_| true),
+            short: Partition::all().filter(is_short).collect(),
         }
     }
 }

@@ -247,6 +247,7 @@ async fn transfers(api: Api) -> Answer {
     let view = api.node.view();
     let ring = view.ring.as_deref();
     Ok(line(&json!({
+        "node": view.me.as_str(),
         "epoch": view.epoch(),
         "moving": ring.map_or(0, Ring::moving),
         "transfers": ring.map_or_else(Vec::new, |ring| every_transfer(ring, &all)),

@@ -13,6 +13,7 @@ mod in_vain;
 mod old_copies;
 mod operators;
 mod released;
+mod several;
 mod steering;
 
 use std::collections::BTreeSet;

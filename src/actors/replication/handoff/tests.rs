@@ -1,5 +1,6 @@
 //! Moves between the parts of real nodes in memory, over real sockets.
 
+mod several;
 mod shown;
 
 use std::sync::Arc;

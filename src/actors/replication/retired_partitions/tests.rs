@@ -177,7 +177,8 @@ async fn p7_an_old_copy_is_discarded_before_its_partition_is_owned_again() {
     assert_eq!(try_write(a, OwnerSet::Incoming).await, Err(Fault::NotOwner));
     a.install(back.clone()).await;
     assert_eq!(a.view.load().retired().count(), 0);
-    assert_eq!(try_write(a, OwnerSet::Incoming).await, Err(Fault::NotReady));
+    assert_eq!(try_write(a, OwnerSet::Incoming).await, Ok(()));
+    assert_eq!(a.state(&key("new")), None, "it is held back as a hint");
     let partition = key("k0").hash().partition();
     let changed = |partition, event| CopyChanged {
         epoch: back.epoch,

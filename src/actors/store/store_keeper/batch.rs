@@ -136,12 +136,17 @@ impl<'a> GroupCommit<'a> {
         self.meta.push(Mutation::Meta(name, value));
     }
 
-    /// Merges a state, into the record or, as a fallback, into the hint.
+    /// Merges a state into the record, or into a hint: as a fallback, or beside an old copy.
     ///
     /// # Errors
     /// [`EngineError`] when the engine failed; then the batch must not be committed.
     pub(super) fn write(&mut self, write: &ReplicaWrite) -> Result<PendingReply<()>, EngineError> {
-        let admitted = self.admit(&write.key, &write.context, View::admit_write);
+        let admitted = match self.admit(&write.key, &write.context, View::admit_write) {
+            Err(Fault::NotReady) if self.view.holds_back_writes(write.key.hash().partition()) => {
+                Ok(Destination::Hint(self.view.me.clone()))
+            }
+            admitted => admitted,
+        };
         self.on_entry(&write.key, admitted, |batch, entry| {
             CrashPoint::Received.pass();
             entry.check_undamaged()?;

@@ -172,6 +172,8 @@ fn effects(api: &AdminApi, (ring, next): (&Ring, &Ring), burdens: &Answers<Burde
         "seconds": seconds.unwrap_or(0),
         "zones_violated": numbers(&outline.crowded),
         "under_replicated": numbers(&outline.short),
+        "replicas": next.replicas,
+        "replicas_after": next.replicas.min(outline.loads.iter().filter(|l| l.after > 0).count()),
         "below_read_quorum": numbers(&below(api.read_quorum)),
         "lost": numbers(&below(1)),
         "silent": silent.collect::<Vec<_>>(),
