@@ -6,6 +6,8 @@ use std::str::FromStr;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 const MILLIS_PER_DAY: u64 = 86_400_000;
+/// The wall clock has jumped if it gains or loses more than this on the monotonic clock.
+const JUMP_MILLIS: u128 = 500;
 
 /// The monotonic time, for measuring durations.
 #[must_use]
@@ -22,6 +24,34 @@ pub fn monotonic() -> Instant {
 pub fn stamp() -> Stamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     Stamp(since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX)))
+}
+
+/// Both clocks at one moment.
+#[derive(Debug, Clone, Copy)]
+pub struct Reading {
+    /// The wall-clock time.
+    pub wall: Stamp,
+    /// The monotonic time.
+    pub monotonic: Instant,
+}
+
+/// Reads both clocks.
+#[must_use]
+pub fn reading() -> Reading {
+    Reading {
+        wall: stamp(),
+        monotonic: monotonic(),
+    }
+}
+
+impl Reading {
+    /// Whether the wall clock was set since an earlier reading, or the machine was suspended.
+    #[must_use]
+    pub fn has_jumped_since(self, earlier: Self) -> bool {
+        let passed = self.monotonic.saturating_duration_since(earlier.monotonic);
+        let expected = u128::from(earlier.wall.0) + passed.as_millis();
+        expected.abs_diff(self.wall.0.into()) > JUMP_MILLIS
+    }
 }
 
 /// The text is not a timestamp in the format of [`Stamp`].

@@ -43,6 +43,7 @@ use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::store_keeper::{self, StoreKeeper, StoreParts};
 use crate::actors::view::background::Background;
+use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifePublisher;
 use crate::actors::view::ring_view::{RingPublisher, RingView, View};
@@ -223,7 +224,7 @@ impl Node {
         let publisher = RingPublisher::new(first_view(config, &past));
         let view = publisher.view();
         let records = LocalRecords::new(engine.clone(), named(log, "local_reader"));
-        let health = HealthBoard::default();
+        let health = HealthBoard::new(ClusterTime::unknown());
         let parts = (view.clone(), health.clone(), identity, config.hint_bytes);
         let store = start_store(&engine, &records, parts, log)?;
         let (control, background) = (Arbiter::new(), low_priority_thread());
@@ -232,7 +233,7 @@ impl Node {
         let life = LifePublisher::default();
         let (ready, is_ready) = watch::channel(Readiness::New);
         let shared = Shared {
-            scanner: start_scanner(&records, &view),
+            scanner: start_scanner(&records, &view, &health),
             view,
             life: life.view(),
             health,
@@ -377,8 +378,12 @@ fn start_ring_keeper(
     Ok(RingKeeper::start_in_arbiter(&thread.handle(), |_| keeper))
 }
 
-fn start_scanner(records: &LocalRecords, view: &RingView) -> Addr<KeyScanner> {
-    let scanner = KeyScanner::new(records.clone(), view.clone());
+fn start_scanner(
+    records: &LocalRecords,
+    view: &RingView,
+    health: &HealthBoard,
+) -> Addr<KeyScanner> {
+    let scanner = KeyScanner::new(records.clone(), view.clone(), health.time().clone());
     KeyScanner::start_in_arbiter(&Arbiter::new().handle(), |_| scanner)
 }
 

@@ -189,9 +189,21 @@ impl<'a> Survey<'a> {
         (1..order.len()).find(suffices).unwrap_or(order.len())
     }
 
-    /// Notes the reply of a node.
-    pub fn add(&mut self, node: NodeId, reply: KeyReply) {
+    /// Notes the reply of a node. A second reply counts only for the partitions that the node has
+    /// received since its first one.
+    pub fn add(&mut self, node: NodeId, mut reply: KeyReply) {
+        if let Some((_, first)) = self.replies.iter().find(|(id, _)| *id == node) {
+            let roles = reply.roles.iter().zip(&first.roles);
+            reply.roles = roles.map(|(now, was)| now & !was & SERVES_NEXT).collect();
+            reply.with_hints = false;
+        }
         self.replies.push((node, reply));
+    }
+
+    /// Whether the node has replied.
+    #[must_use]
+    pub fn has_replied(&self, node: &NodeId) -> bool {
+        self.replies.iter().any(|(id, _)| id == node)
     }
 
     /// Notes that a node does not answer.

@@ -16,6 +16,7 @@ pub mod quorum;
 pub mod reaping;
 pub mod replica_state;
 pub mod ring;
+pub mod time;
 pub mod version;
 
 /// The seeds that a test runs: some in a quick run, all in `make soak` and `make mutants`.

@@ -230,6 +230,9 @@ impl ClientApi {
             Failure::DeadlineExceeded(applied) => Code::DeadlineExceeded.after(applied),
             Failure::Overloaded => Code::Overloaded.into(),
             Failure::NotServing => ApiError::not_ready(self.node.readiness()),
+            Failure::TimeUnknown => Code::NotReady
+                .saying(TIME_UNKNOWN.to_owned())
+                .with("reason", "time_unknown"),
             Failure::StorageFull(applied) => Code::StorageFull.after(applied),
             Failure::MemberTooOld(member) => Code::MemberTooOld
                 .about(&member)
@@ -287,6 +290,10 @@ fn is_of_operation(code: Code) -> bool {
             | Code::MemberTooOld
     )
 }
+
+/// The refusal of a request that involves an expiry.
+const TIME_UNKNOWN: &str = "This request involves an expiry, and too few other nodes confirm this \
+    node's clock. Try another node; quorate status shows the clocks";
 
 /// The hint for a client that writes a GET's list of values back unchanged.
 const WRAPPED_HINT: &str = "The value is now a list that holds the former one. A GET answers \

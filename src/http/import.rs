@@ -21,7 +21,6 @@ use super::request_parts::{
 use super::timestamp;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Failure, Options, Write};
-use crate::clock::stamp;
 use crate::dynamo::key::Key;
 use crate::dynamo::version::{Body, Clock, Condition, Context, State, WriteKind};
 use crate::limits::{IMPORT_AT_ONCE, IMPORT_LINES, Limits};
@@ -112,14 +111,21 @@ impl Import {
         refusal: impl Fn(Failure) -> ApiError,
     ) -> ImportReport {
         let deadline = Instant::now() + limits.write_deadline;
-        let one = async |key: &Key, turn: u64, values: &[Body]| {
+        let one = async |key: &Key, turn: u64, mut values: Vec<Body>| {
             if !self.may(Grant::Write, key) {
                 return Err(Code::Forbidden.into());
             }
             if Instant::now() >= deadline {
                 return Err(Code::DeadlineExceeded.into());
             }
-            let written = timeout_at(deadline, self.write(node, key, turn, values)).await;
+            if values.iter().any(|value| value.expires().is_some()) {
+                let now = node.time().wait().await;
+                drop_expired(
+                    &mut values,
+                    now.ok_or_else(|| refusal(Failure::TimeUnknown))?,
+                )?;
+            }
+            let written = timeout_at(deadline, self.write(node, key, turn, &values)).await;
             written.or(Err(Code::DeadlineExceeded))?.map_err(&refusal)
         };
         let (mut by_key, mut outcomes) = (HashMap::<Key, Vec<_>>::new(), Vec::new());
@@ -136,7 +142,7 @@ impl Import {
         let written = stream::iter(by_key).map(|(key, lines)| async move {
             let mut outcomes = Vec::new();
             for (turn, (number, values)) in (0..).zip(lines) {
-                outcomes.push((number, one(&key, turn, &values).await));
+                outcomes.push((number, one(&key, turn, values).await));
             }
             outcomes
         });
@@ -228,6 +234,7 @@ impl Import {
             clock,
             condition,
             body: body.clone(),
+            ttl: None,
             request,
             // Remembering the request would make each record 50% larger.
             remember: false,
@@ -236,21 +243,36 @@ impl Import {
     }
 }
 
-/// The key of a line, and its values that have not expired.
+fn invalid(why: impl std::fmt::Display) -> ApiError {
+    Code::BodyInvalid.saying(format!("no record: {why}"))
+}
+
+/// Removes the values that have expired, and refuses one that lasts too long.
+fn drop_expired(values: &mut Vec<Body>, now: u64) -> Result<(), ApiError> {
+    if values
+        .iter()
+        .any(|value| value.expires() > Some(now + LONGEST_TTL * 1000))
+    {
+        return Err(invalid("expires is over a hundred years away"));
+    }
+    values.retain(|value| !value.is_over(now));
+    Ok(())
+}
+
+/// The key of a line, and its values.
 fn record(line: &Bytes, limits: &Limits) -> Result<(Key, Vec<Body>), ApiError> {
-    let invalid = |why: String| Code::BodyInvalid.saying(format!("no record: {why}"));
     // The line and its list of values add two levels of nesting.
     body::check_depth(line, limits.body_depth + 2)?;
-    std::str::from_utf8(line).map_err(|_no_text| invalid("save the text as UTF-8".to_owned()))?;
+    std::str::from_utf8(line).map_err(|_no_text| invalid("save the text as UTF-8"))?;
     let record = ExportLine::checked(line).map_err(|why| match &why {
         BadLine::UnknownField(name) => {
             Code::FieldUnknown.about(format_args!("{}; {why}", excerpt(name.as_bytes())))
         }
-        BadLine::Shape(_) | BadLine::Expiries => invalid(why.to_string()),
+        BadLine::Shape(_) | BadLine::Expiries => invalid(why),
     })?;
     let key = record.key.bytes().ok_or(Code::KeyInvalid)?;
-    let key = key_of(key, || invalid("the key is empty".to_owned()))?;
-    let (now, mut values) = (stamp().0, Vec::new());
+    let key = key_of(key, || invalid("the key is empty"))?;
+    let mut values = Vec::new();
     for (value, expires) in record.values() {
         if value.get().len() > limits.value_bytes {
             return Err(Code::ValueTooLarge.into());
@@ -264,13 +286,8 @@ fn record(line: &Bytes, limits: &Limits) -> Result<(Key, Vec<Body>), ApiError> {
                 "expires must be like 2030-01-01T00:00:00Z, got \"{got}\""
             ))
         })?;
-        if expires > Some(now + LONGEST_TTL * 1000) {
-            return Err(invalid("expires is over a hundred years away".to_owned()));
-        }
-        if expires.is_none_or(|end| end > now) {
-            let value = line.slice_ref(value.get().as_bytes());
-            values.push(Body::of(Some(value), expires));
-        }
+        let value = line.slice_ref(value.get().as_bytes());
+        values.push(Body::of(Some(value), expires));
     }
     Ok((key, values))
 }

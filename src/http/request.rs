@@ -19,7 +19,6 @@ use super::request_parts::{
     LONGEST_TTL, default_options, idempotency_key, key, key_below, parameters, positive, request_id,
 };
 use crate::actors::requests::request::{List, Options, Read, Write};
-use crate::clock::stamp;
 use crate::dynamo::version::{Body, Clock, Condition, WriteKind};
 use crate::limits::Limits;
 
@@ -109,7 +108,8 @@ pub(super) async fn receive(
             request_id(id, kind, (value, clock.as_deref(), query.ttl))
         }),
         remember: true,
-        body: Body::of(value, query.ttl.map(|ttl| stamp().0 + ttl * 1000)),
+        body: Body::of(value, None),
+        ttl: query.ttl,
         options,
     };
     let token = clock.filter(|clock| ![LATEST, NONE].contains(&&**clock));

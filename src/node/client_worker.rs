@@ -33,5 +33,6 @@ impl ClientWorker {
         let (clocks, is_ready) = (shared.clocks.clone(), shared.is_ready.clone());
         NodeHandle::new(read, write, admission.recipient(), clocks, is_ready)
             .with_life(shared.life.clone())
+            .with_time(shared.health.time().clone())
     }
 }

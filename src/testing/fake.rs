@@ -160,6 +160,11 @@ impl Stage {
         self.publisher.publish(view.under(Arc::new(ring), 1));
     }
 
+    /// Puts another node's view in force.
+    pub(crate) fn show(&self, view: View) {
+        self.publisher.publish(view);
+    }
+
     /// This node has flipped all that moves.
     pub(crate) fn flip(&self) {
         let mut view = View::clone(&self.router.view());
@@ -316,6 +321,7 @@ pub(crate) fn a_write(kind: WriteKind) -> Write {
             WriteKind::Create | WriteKind::Put => Body::Value(Bytes::from_static(b"\"new\"")),
             WriteKind::Delete => Body::Tombstone,
         },
+        ttl: None,
         request: None,
         remember: true,
         options: options(),

@@ -27,6 +27,7 @@ use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::store_keeper::{StoreKeeper, StoreParts};
 use crate::actors::view::background::tests::background;
+use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifePublisher;
 use crate::actors::view::replica::{ReplicaContext, ReplicaWrite};
@@ -241,7 +242,12 @@ impl FakeNode {
             view: self.view.clone(),
             life: LifePublisher::default().view(),
             records: self.records.clone(),
-            scanner: KeyScanner::new(self.records.clone(), self.view.clone()).start(),
+            scanner: KeyScanner::new(
+                self.records.clone(),
+                self.view.clone(),
+                ClusterTime::default(),
+            )
+            .start(),
             store: self.store.clone(),
             transfer_source: TransferSource(self.context()).start(),
             ring_keeper: self.ring_keeper.clone(),

@@ -1,6 +1,7 @@
-//! Tests that need root or external programs: network partitions, full disks, traced system calls,
+//! Tests that need root or external programs: network partitions, full disks, wrong clocks, traced system calls,
 //! Consul and Prometheus.
 
+mod clocks;
 mod credentials;
 mod discovery;
 mod disk_full;

@@ -86,7 +86,7 @@ fn holds(kind: FieldKind, value: &Value) -> bool {
         FieldKind::Date => value.as_str().is_some_and(is_stamp),
         FieldKind::Text | FieldKind::Keyword => is_word(value),
         FieldKind::Keywords => value.as_array().is_some_and(|all| all.iter().all(is_word)),
-        FieldKind::Long => value.as_u64().is_some_and(|n| i64::try_from(n).is_ok()),
+        FieldKind::Long => value.is_i64(),
         FieldKind::Boolean => value.is_boolean(),
     }
 }

@@ -1,4 +1,5 @@
 //! Pings every other member once a second, so that an idle node knows which ones are reachable.
+//! The answers carry the members' clocks, from which the cluster's time follows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +10,11 @@ use slog::{Logger, info, warn};
 use crate::actors::peers::client::{PeerClient, To};
 use crate::actors::view::health::{Health, HealthBoard, HealthChange};
 use crate::actors::view::ring_view::RingView;
-use crate::clock::stamp;
+use crate::clock::{Reading, reading, stamp};
 use crate::dynamo::health::Reachability;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{ClusterId, Member};
+use crate::dynamo::time::{correction, lead};
 
 /// The path of a probe.
 pub const PING_PATH: &str = "/peer/v1/ping";
@@ -35,6 +37,8 @@ pub struct Prober {
     view: RingView,
     health: HealthBoard,
     client: PeerClient,
+    /// This node's clocks at the last review.
+    reviewed: Reading,
     log: Logger,
 }
 
@@ -46,6 +50,7 @@ impl Prober {
             view,
             health,
             client,
+            reviewed: reading(),
             log,
         }
     }
@@ -65,10 +70,31 @@ impl Prober {
         }
     }
 
-    /// Marks the nodes that the ring says to avoid.
-    fn mark_avoided(&self) {
+    /// Publishes the cluster's time. Probes at once if a request needs the time and it is unknown.
+    fn correct_time(&mut self) {
+        let (view, now) = (self.view.load(), reading());
+        let has_jumped = now.has_jumped_since(std::mem::replace(&mut self.reviewed, now));
+        let Some(ring) = &view.ring else { return };
+        let others = ring.members.iter().filter(|member| member.id != view.me);
+        let others: Vec<_> = others.map(|member| self.health.of(&member.id)).collect();
+        if has_jumped {
+            for health in &others {
+                health.forget_clock();
+            }
+        }
+        let leads: Vec<_> = others.iter().map(|health| health.clock_lead()).collect();
+        let (time, correction) = (self.health.time(), correction(&leads));
+        time.correct(correction, now);
+        if time.take_missed() && correction.is_none() {
+            self.probe_all();
+        }
+    }
+
+    /// Marks the nodes that the ring says to avoid, and forgets those that it no longer has.
+    fn follow_ring(&self) {
         let view = self.view.load();
         let Some(ring) = &view.ring else { return };
+        self.health.forget_others(|id| ring.member(id).is_some());
         for member in ring.members.iter().filter(|member| member.id != view.me) {
             let (health, avoided) = (self.health.of(&member.id), ring.is_down(&member.id));
             if health.is_avoided() != avoided {
@@ -80,8 +106,9 @@ impl Prober {
     }
 
     /// Logs changes of health. No other code does, so each is logged once.
-    fn review(&self) {
-        self.mark_avoided();
+    fn review(&mut self) {
+        self.follow_ring();
+        self.correct_time();
         for HealthChange { node, before, now } in self.health.review() {
             let latency = self.health.of(&node).latency();
             let latency_ms = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX);
@@ -127,7 +154,7 @@ async fn probe(
 ) {
     let (peer, attempt) = (&member.addresses.peer, health.probe());
     let to = To::node(Some(cluster), &member.id);
-    let asked = stamp().0;
+    let asked = reading();
     let answer = client.post(peer, PING_PATH, TIME.to_vec(), to, PROBE_TIME);
     match answer.await {
         Ok(reply) => {
@@ -135,15 +162,13 @@ async fn probe(
             let (losses, time) = reply.split_once('\n').unwrap_or((&reply, ""));
             health.note_losses(losses == HAS_LOSSES);
             attempt.answered();
-            if let Ok(theirs) = time.parse::<u64>() {
-                // The node read its clock about halfway through the call.
-                let ours = asked.midpoint(stamp().0);
-                note_clock(
-                    &health,
-                    theirs.wrapping_sub(ours).cast_signed(),
-                    &member.id,
-                    &log,
-                );
+            // A stall of this node, or a jump of its clock, would pass for a difference.
+            let answered = reading();
+            let is_exact = !answered.has_jumped_since(asked)
+                && answered.monotonic.duration_since(asked.monotonic) <= PROBE_TIME;
+            if let (Ok(theirs), true) = (time.parse(), is_exact) {
+                let lead_ms = lead(asked.wall.0, theirs, answered.wall.0);
+                note_clock(&health, lead_ms, &member.id, &log);
             }
         }
         Err(error) => error.report(attempt),
@@ -163,8 +188,8 @@ fn note_clock(health: &Health, lead_ms: i64, node: &NodeId, log: &Logger) {
         info!(log, "the clock of a member agrees with this node's again";
             "event.action" => "clock-agrees");
     } else {
-        warn!(log, "the clock of a member differs from this node's: values expire at another moment \
-            there, and log lines are out of order; see that both are synchronised";
+        warn!(log, "the clock of a member differs from this node's: log lines are out of \
+            order, and a second wrong clock would make values expire early; synchronise both";
             "event.action" => "clock-differs");
     }
 }

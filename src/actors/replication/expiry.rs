@@ -120,12 +120,12 @@ impl Expiry {
         Ok(done.len())
     }
 
-    /// Whether it is this node's turn, and most owners agree that the value has expired.
+    /// Whether the value has expired by the cluster's time, and it is this node's turn. A removal
+    /// is final, so the clocks of most owners must confirm it.
     fn is_due(&self, ring: &Ring, partition: Partition, expires: u64) -> bool {
-        let now = stamp().0;
-        if now < expires {
+        let Some(now) = self.0.health.time().now().filter(|now| *now >= expires) else {
             return false;
-        }
+        };
         let (me, owners) = (self.0.me(), &ring.placement(partition).owners);
         let Some(place) = owners.iter().position(|owner| *owner == me) else {
             return false;
@@ -139,7 +139,7 @@ impl Expiry {
         });
         let leads: Vec<Option<i64>> = leads.collect();
         let before = leads.iter().take(place).flatten().count() as u64;
-        now - expires >= TURN_MS * before && most_say_over(expires, now, &leads)
+        now - expires >= TURN_MS * before && most_say_over(expires, stamp().0, &leads)
     }
 
     /// An owner that misses the change gets it through anti-entropy.

@@ -212,7 +212,6 @@ impl Handler<Read> for Admission {
         let (began, background) = (Instant::now(), self.background.clone());
         let deadline = began + self.deadlines.read;
         let ends = AnswerTo::new(move |answer| {
-            let answer = answer.map(ReadAnswer::without_expired);
             let took = began.elapsed();
             permit.release(Operation::Get, &answer, took);
             if counts_as_served(&answer) {

@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::actors::requests::request::{
     Applied, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer,
 };
+use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::life_view::{LifePublisher, LifeView};
 use crate::wire::clock::ClockCodec;
 
@@ -30,6 +31,7 @@ pub struct NodeHandle {
     clocks: Arc<ArcSwapOption<ClockCodec>>,
     readiness: watch::Receiver<Readiness>,
     life: LifeView,
+    time: ClusterTime,
     started: Instant,
 }
 
@@ -82,6 +84,7 @@ impl NodeHandle {
             clocks,
             readiness,
             life: LifePublisher::default().view(),
+            time: ClusterTime::default(),
             started: Instant::now(),
         }
     }
@@ -90,6 +93,18 @@ impl NodeHandle {
     #[must_use]
     pub fn with_life(self, life: LifeView) -> Self {
         Self { life, ..self }
+    }
+
+    /// Replaces this node's own clock by the cluster's time.
+    #[must_use]
+    pub fn with_time(self, time: ClusterTime) -> Self {
+        Self { time, ..self }
+    }
+
+    /// The time by which values expire.
+    #[must_use]
+    pub fn time(&self) -> &ClusterTime {
+        &self.time
     }
 
     /// Returns when the node is ready, or its time to start has passed.

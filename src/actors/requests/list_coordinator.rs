@@ -20,7 +20,6 @@ use crate::actors::requests::request::{
 };
 use crate::actors::view::replica::ReplicaKeys;
 use crate::actors::view::timely::timely;
-use crate::clock::stamp;
 use crate::dynamo::key::Key;
 use crate::dynamo::listing::{Candidate, KeyCall, KeyFound, KeyRange, KeyReply, Survey, last_of};
 use crate::dynamo::node_id::NodeId;
@@ -152,7 +151,14 @@ impl ListCoordinator {
             .map(|id| self.keys(id, self.call(ring.epoch, range)));
         let mut asked: FuturesUnordered<_> = first.collect();
         let mut hedge = Instant::now() + 2 * HEDGE_AFTER;
+        let mut receivers = ring.gainers();
         while let Some(shortfall) = survey.shortfall() {
+            if asked.is_empty() && others.is_empty() {
+                // A receiver may have replied just before a handover that later replies show.
+                let again = std::mem::take(&mut receivers).into_iter();
+                let again = again.filter(|id| survey.has_replied(id)).cloned();
+                asked.extend(again.map(|id| self.keys(id, self.call(ring.epoch, range))));
+            }
             let answer = tokio::select! {
                 answer = asked.next() => answer,
                 () = sleep_until(hedge), if !others.is_empty() => None,
@@ -241,8 +247,8 @@ impl ListCoordinator {
     async fn found(&self, candidate: &Candidate) -> Result<Option<Listed>, Failure> {
         let with_values = self.list.with_values && candidate.prefix.is_none();
         let key = candidate.key.clone();
-        let now = stamp().0;
-        let is_over = |found: &&KeyFound| found.expiries.iter().flatten().any(|end| *end <= now);
+        let has_passed = |end: &u64| self.router.time().now().is_none_or(|now| *end <= now);
+        let is_over = |found: &&KeyFound| found.expiries.iter().flatten().any(has_passed);
         let agreed = candidate.agreed.as_ref().filter(|_| !with_values);
         if let Some(agreed) = agreed.filter(|agreed| !is_over(agreed)) {
             return Ok(Some(Listed {
@@ -253,7 +259,7 @@ impl ListCoordinator {
                 state: None,
             }));
         }
-        let state = self.value(&key).await?.without_expired().state;
+        let state = self.value(&key).await?.state;
         let live = state.live();
         let (siblings, bytes) = (live.len(), live.iter().map(|(_, v)| v.len() as u64).sum());
         Ok((siblings > 0).then(|| Listed {

@@ -36,6 +36,8 @@ pub struct ReadCoordinator {
     key: Key,
     /// Whether the result is written back to a quorum before the answer.
     writes_back: bool,
+    /// Whether expired values are hidden. A write needs the state as the owners hold it.
+    hides_expired: bool,
     needed: usize,
     /// The number of replies that suffices if no more are available.
     least: usize,
@@ -72,6 +74,7 @@ impl ReadCoordinator {
             router,
             key: read.key,
             writes_back: strict,
+            hides_expired: true,
             needed,
             least: needed,
             deadline,
@@ -102,6 +105,7 @@ impl ReadCoordinator {
         let (needed, least) = (router.read_quorum(None), read.options.quorum);
         Self {
             writes_back: false,
+            hides_expired: false,
             needed,
             least: least.unwrap_or(needed),
             ..Self::new(router, read, deadline, reply)
@@ -294,16 +298,16 @@ impl ReadCoordinator {
         self.stop_when_done(ctx);
     }
 
-    /// After a refusal about the ring, switches to a newer ring or to the other owner set. Returns
-    /// whether a retry makes sense.
+    /// Switches to a newer ring, or after a refusal about the ring to the other owner set. Returns
+    /// whether a retry makes sense. Owners that have left do not refuse: they are unreachable.
     fn find_other_owners(&mut self) -> bool {
-        let about_the_ring = self.faults().any(Fault::is_about_the_ring);
+        let newer = self.router.view();
+        let is_newer = newer.epoch() > self.view.epoch();
+        let about_the_ring = is_newer || self.faults().any(Fault::is_about_the_ring);
         if !about_the_ring || self.restarts >= MAX_RESTARTS {
             return false;
         }
         self.restarts += 1;
-        let newer = self.router.view();
-        let is_newer = newer.epoch() > self.view.epoch();
         let moving = newer.is_moving(self.key.hash().partition());
         self.set = match self.set {
             OwnerSet::Current if moving && !is_newer => OwnerSet::Incoming,
@@ -325,8 +329,18 @@ impl ReadCoordinator {
     }
 
     fn answer(&mut self, answer: Result<ReadAnswer, Failure>) {
-        if let Some(reply) = self.reply.take() {
-            reply.send(answer);
+        let Some(reply) = self.reply.take() else {
+            return;
+        };
+        match answer {
+            Ok(found) if self.hides_expired && found.state.has_ends() => {
+                let time = self.router.time().clone();
+                actix::spawn(async move {
+                    let now = time.wait().await.ok_or(Failure::TimeUnknown);
+                    reply.send(now.map(|now| found.without_expired(now)));
+                });
+            }
+            answer => reply.send(answer),
         }
     }
 }

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::request::Options;
 use crate::actors::view::background::Background;
+use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifeView;
 use crate::actors::view::replica::Replica;
@@ -106,6 +107,12 @@ impl ReplicaRouter {
     #[must_use]
     pub fn view(&self) -> Arc<View> {
         self.0.view.load()
+    }
+
+    /// The time by which values expire.
+    #[must_use]
+    pub fn time(&self) -> &ClusterTime {
+        self.0.shared.health.time()
     }
 
     /// The replica on a node.

@@ -7,7 +7,6 @@ use actix::Message;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::clock::stamp;
 use crate::dynamo::key::Key;
 use crate::dynamo::listing::{KeyRange, Page};
 use crate::dynamo::node_id::NodeId;
@@ -54,6 +53,8 @@ pub struct Write {
     pub condition: Condition,
     /// The raw JSON value; a tombstone exactly for a delete.
     pub body: Body,
+    /// The value's lifetime in seconds, from the moment at which the write is coordinated.
+    pub ttl: Option<u64>,
     /// From the `Idempotency-Key`, if it has one.
     pub request: Option<RequestId>,
     /// Whether a retry of that request is still recognised after its value has been replaced.
@@ -72,23 +73,20 @@ pub struct ReadAnswer {
 }
 
 impl Write {
-    /// Applies the ring's expiry rule for the key.
+    /// When the value expires if it is written at `now`, by its own wish and the ring's rule.
     #[must_use]
-    pub fn with_expiry_rule(mut self, ring: &Arc<Ring>) -> Self {
-        let wanted = self.body.expires();
-        let expires = ring.expiry_of(self.key.as_bytes(), stamp().0, wanted);
-        if expires != wanted {
-            self.body = Body::of(self.body.value().cloned(), expires);
-        }
-        self
+    pub fn expiry(&self, ring: &Ring, now: u64) -> Option<u64> {
+        self.body.value()?;
+        let wanted = self.ttl.map(|ttl| now + ttl * 1000).or(self.body.expires());
+        ring.expiry_of(self.key.as_bytes(), now, wanted)
     }
 }
 
 impl ReadAnswer {
     /// Hides the expired values.
     #[must_use]
-    pub fn without_expired(mut self) -> Self {
-        if let Cow::Owned(shown) = self.state.at(stamp().0) {
+    pub fn without_expired(mut self, now: u64) -> Self {
+        if let Cow::Owned(shown) = self.state.at(now) {
             self.state = shown;
         }
         self
@@ -195,6 +193,8 @@ pub enum Failure {
     Overloaded,
     /// This node is not, or no longer, a serving member of a ring.
     NotServing,
+    /// The request depends on an expiry, and this node does not know the cluster's time.
+    TimeUnknown,
     /// The disks of too many owners are full.
     StorageFull(Applied),
     /// This member's version lacks a capability that the request needs.
@@ -228,7 +228,7 @@ impl Failure {
             Self::QuorumNotMet(..) => "quorum_not_met",
             Self::DeadlineExceeded(_) => "deadline_exceeded",
             Self::Overloaded => "overloaded",
-            Self::NotServing => "not_ready",
+            Self::NotServing | Self::TimeUnknown => "not_ready",
             Self::StorageFull(_) => "storage_full",
             Self::MemberTooOld(_) => "member_too_old",
         }
@@ -246,7 +246,7 @@ impl Failure {
             Self::QuorumNotMet(..) => Outcome::QuorumNotMet,
             Self::DeadlineExceeded(_) => Outcome::DeadlineExceeded,
             Self::Overloaded => Outcome::Overloaded,
-            Self::NotServing => Outcome::NotServing,
+            Self::NotServing | Self::TimeUnknown => Outcome::NotServing,
             Self::StorageFull(_) => Outcome::StorageFull,
             Self::MemberTooOld(_) => Outcome::MemberTooOld,
         }
@@ -266,6 +266,7 @@ impl Failure {
             | Self::RequestReused
             | Self::Overloaded
             | Self::NotServing
+            | Self::TimeUnknown
             | Self::MemberTooOld(_) => Applied::No,
         }
     }

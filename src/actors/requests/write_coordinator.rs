@@ -8,6 +8,7 @@
 mod ahead;
 mod answer;
 mod hints;
+mod prepare;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -18,25 +19,19 @@ use std::time::Duration;
 use actix::prelude::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, WrapFuture};
 use bytes::Bytes;
 use slog::{debug, warn};
-use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use self::ahead::OwnMint;
 use self::target::ReplicaTarget;
-use crate::actors::requests::read_coordinator::ReadCoordinator;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
-use crate::actors::requests::request::{
-    AnswerTo, Applied, Failure, Read, ReadAnswer, Write, WriteAnswer,
-};
+use crate::actors::requests::request::{AnswerTo, Applied, Failure, Write, WriteAnswer};
 use crate::actors::view::replica::{MintReply, Minted, ReplicaMint, ReplicaWrite};
 use crate::actors::view::ring_view::View;
 use crate::actors::view::timely::timely;
-use crate::clock::stamp;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Decision, Fault, WriteQuorum};
 use crate::dynamo::ring::{Placement, Ring};
 use crate::dynamo::version::{Clock, Condition, Mint, Reason, RequestId, State, WriteKind};
-use crate::wire::peer::{EXACT, EXPIRY};
 use crate::wire::state::decode_state;
 
 /// The most changes of the ring that one write follows.
@@ -57,6 +52,8 @@ pub struct WriteCoordinator {
     log: RequestLog,
     view: Arc<View>,
     ring_changes: u32,
+    /// The cluster's time by which the write is judged; 0 while nothing that it meets expires.
+    now: u64,
     /// The result of the read before the write, if there was one.
     first_read: Option<(State, Acks)>,
     /// Owners that may mint, the preferred one last.
@@ -90,7 +87,6 @@ impl WriteCoordinator {
         let log = router.request_log(&write.options);
         let request = write.request.unwrap_or(anonymous);
         let needed = router.write_quorum(write.options.quorum);
-        let write = view.ring.iter().fold(write, Write::with_expiry_rule);
         let nowhere = Placement {
             owners: Vec::new(),
             incoming: None,
@@ -105,6 +101,7 @@ impl WriteCoordinator {
             log,
             view,
             ring_changes: 0,
+            now: 0,
             first_read: None,
             untried: Vec::new(),
             last_resort: Vec::new(),
@@ -116,66 +113,6 @@ impl WriteCoordinator {
             owners_until: deadline,
             open: 0,
         }
-    }
-
-    /// Only a plain put with a clock needs no quorum read. An `Idempotency-Key` needs one to find
-    /// an earlier attempt.
-    fn reads_first(&self) -> bool {
-        let Write {
-            kind,
-            clock,
-            condition,
-            request,
-            ..
-        } = &self.write;
-        let is_plain = *kind == WriteKind::Put && *condition == Condition::Any && clock.is_some();
-        !is_plain || request.is_some()
-    }
-
-    fn is_exact(&self) -> bool {
-        matches!(self.write.condition, Condition::Exactly(_))
-    }
-
-    fn read_first(&self, ctx: &mut Context<Self>) {
-        let (sender, seen) = oneshot::channel();
-        let read = Read {
-            key: self.write.key.clone(),
-            options: self.write.options.clone(),
-        };
-        ReadCoordinator::for_write(self.router.clone(), read, self.deadline, sender).start();
-        let arrived = seen.into_actor(self).map(|seen, act, ctx| match seen {
-            Ok(Ok(seen)) => act.read_outcome(seen, ctx),
-            Ok(Err(failure)) => act.fail(failure, ctx),
-            Err(_gone) => act.fail(Failure::NotServing, ctx),
-        });
-        ctx.spawn(arrived);
-    }
-
-    fn read_outcome(&mut self, seen: ReadAnswer, ctx: &mut Context<Self>) {
-        let known = |clock: &Option<Clock>| {
-            let mut clock = clock.iter();
-            clock.all(|clock| seen.state.context.covers_all(&clock.seen))
-        };
-        let retried = seen.state.written_by(self.request.id).is_some();
-        let shown = seen.state.at(stamp().0);
-        let refused = match self.write.kind {
-            _ if retried => None,
-            _ if !self.write.condition.holds(&shown) => {
-                Some(Failure::ConditionFailed(shown.into_owned(), seen.acks))
-            }
-            WriteKind::Create if shown.is_live() => {
-                Some(Failure::AlreadyExists(shown.into_owned(), seen.acks))
-            }
-            WriteKind::Delete if !shown.is_live() && known(&self.write.clock) => {
-                Some(Failure::NotFound(Clock::of(&seen.state), seen.acks))
-            }
-            WriteKind::Create | WriteKind::Put | WriteKind::Delete => None,
-        };
-        if let Some(failure) = refused {
-            return self.fail(failure, ctx);
-        }
-        self.first_read = Some((seen.state, seen.acks));
-        self.plan_mint(ctx);
     }
 
     /// Starts, or starts over under a newer ring, at the first owner that is likely to answer.
@@ -253,7 +190,7 @@ impl WriteCoordinator {
             (WriteKind::Delete, None, Some(merged)) => Clock::from(merged.context.clone()),
             (WriteKind::Put, None, Some(merged)) => Clock::of(merged),
             // A create covers the expired values.
-            (WriteKind::Create, None, Some(merged)) => Clock::from(merged.expired(stamp().0)),
+            (WriteKind::Create, None, Some(merged)) => Clock::from(merged.expired(self.now)),
             _ => Clock::default(),
         };
         Mint {
@@ -305,7 +242,8 @@ impl WriteCoordinator {
                 self.refused(&state, Failure::TooManySiblings, ctx);
             }
             Ok(MintReply::RequestReused) => self.fail(Failure::RequestReused, ctx),
-            Err(fault) if fault.is_about_the_ring() && self.follow_ring() => self.plan_mint(ctx),
+            // An owner that has left does not refuse: it is unreachable.
+            Err(fault) if !fault.may_have_applied() && self.follow_ring() => self.plan_mint(ctx),
             Err(fault) => {
                 debug!(self.log.open(), "a mint failed"; "quorate.peer" => %minter.node,
                     "quorate.fault" => ?fault);
@@ -329,7 +267,10 @@ impl WriteCoordinator {
         let acks = self.first_read.as_ref().map(|(_, acks)| *acks);
         let acks = acks.unwrap_or_default();
         match decode_state(state) {
-            Ok(state) => self.fail(failure(state.at(stamp().0).into_owned(), acks), ctx),
+            Ok(state) => {
+                let now = self.router.time().now().unwrap_or(self.now);
+                self.fail(failure(state.at(now).into_owned(), acks), ctx);
+            }
             Err(error) => {
                 warn!(self.log.open(), "invalid record state from the writing owner";
                     "error.message" => %error);
@@ -396,8 +337,9 @@ impl WriteCoordinator {
             return early.push((target.clone(), outcome));
         }
         self.open -= 1;
-        let stale = outcome.is_err_and(Fault::is_about_the_ring);
-        if stale && self.reply.is_some() && self.view.epoch() == epoch && self.follow_ring() {
+        let may_be_stale = outcome.is_err();
+        if may_be_stale && self.reply.is_some() && self.view.epoch() == epoch && self.follow_ring()
+        {
             return self.replicate_again(ctx);
         }
         if self.view.epoch() != epoch {
@@ -467,18 +409,7 @@ impl Actor for WriteCoordinator {
             act.answer(Err(Failure::DeadlineExceeded(applied)));
             ctx.stop();
         });
-        let needs = [
-            self.is_exact().then_some(EXACT),
-            self.write.body.expires().map(|_| EXPIRY),
-        ];
-        let mut needs = needs.into_iter().flatten();
-        if let Some(member) = needs.find_map(|capability| self.router.lacks(capability)) {
-            self.fail(Failure::MemberTooOld(member), ctx);
-        } else if self.reads_first() {
-            self.read_first(ctx);
-        } else {
-            self.plan_mint(ctx);
-        }
+        self.begin(ctx);
     }
 
     fn stopped(&mut self, _ctx: &mut Self::Context) {

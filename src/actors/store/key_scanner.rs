@@ -15,9 +15,9 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::actors::store::local_reader::LocalRecords;
+use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::replica::ReplicaKeys;
 use crate::actors::view::ring_view::RingView;
-use crate::clock::stamp;
 use crate::dynamo::key::{Key, PARTITIONS, Partition};
 use crate::dynamo::listing::{KeyFound, KeyRange, KeyReply, SERVES, SERVES_NEXT, last_of};
 use crate::dynamo::quorum::Fault;
@@ -40,13 +40,14 @@ const SAMPLE: u64 = 2000;
 pub struct KeyScanner {
     records: LocalRecords,
     view: RingView,
+    time: ClusterTime,
 }
 
 /// The scan for one page: a merge of all partitions.
 struct Scan<'a> {
     records: &'a LocalRecords,
     range: KeyRange,
-    /// The present, in milliseconds since 1970.
+    /// The cluster's time. If it is unknown, this is 0, and the coordinator hides what has expired.
     now: u64,
     /// The number of live keys in the first read of each source.
     share: usize,
@@ -67,8 +68,12 @@ struct KeyCursor {
 impl KeyScanner {
     /// Lists these records, under the ring in force.
     #[must_use]
-    pub fn new(records: LocalRecords, view: RingView) -> Self {
-        Self { records, view }
+    pub fn new(records: LocalRecords, view: RingView, time: ClusterTime) -> Self {
+        Self {
+            records,
+            view,
+            time,
+        }
     }
 }
 
@@ -100,7 +105,7 @@ impl Handler<ReplicaKeys> for KeyScanner {
         let scan = Scan {
             records: &self.records,
             range: call.range,
-            now: stamp().0,
+            now: self.time.now().unwrap_or(0),
             share: mean + mean.isqrt() + 2,
         };
         if call.estimate {

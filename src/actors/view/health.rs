@@ -9,6 +9,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::time::Instant;
 
+use crate::actors::view::cluster_time::ClusterTime;
 use crate::dynamo::health::{Call, Detector, Reachability, review};
 use crate::dynamo::node_id::NodeId;
 use crate::metrics::calls::{CallCounts, CallKind, CallOutcome};
@@ -182,6 +183,11 @@ impl Health {
         Some(before).filter(|lead| *lead != UNKNOWN)
     }
 
+    /// Forgets how far its clock is ahead.
+    pub fn forget_clock(&self) {
+        self.note_clock(UNKNOWN);
+    }
+
     /// The smoothed time of recent answers; zero before the first.
     #[must_use]
     pub fn latency(&self) -> Duration {
@@ -261,6 +267,7 @@ struct HealthTable {
     began: Instant,
     nodes: ArcSwap<BTreeMap<NodeId, Arc<Health>>>,
     last: Mutex<Last>,
+    time: ClusterTime,
 }
 
 /// The result of the last review.
@@ -272,6 +279,14 @@ struct Last {
 
 impl Default for HealthBoard {
     fn default() -> Self {
+        Self::new(ClusterTime::default())
+    }
+}
+
+impl HealthBoard {
+    /// An empty board. The members' clocks correct `time`.
+    #[must_use]
+    pub fn new(time: ClusterTime) -> Self {
         let began = Instant::now();
         Self(Arc::new(HealthTable {
             began,
@@ -280,11 +295,27 @@ impl Default for HealthBoard {
                 at: began,
                 conditions: BTreeMap::new(),
             }),
+            time,
         }))
     }
-}
 
-impl HealthBoard {
+    /// The cluster's time.
+    #[must_use]
+    pub fn time(&self) -> &ClusterTime {
+        &self.0.time
+    }
+
+    /// Forgets the failures and clocks of former members. A new node may take the name of one.
+    pub fn forget_others(&self, is_member: impl Fn(&NodeId) -> bool) {
+        let nodes = self.0.nodes.load();
+        let mut last = self.0.last.lock().unwrap_or_else(PoisonError::into_inner);
+        for (id, node) in nodes.iter().filter(|(id, _)| !is_member(id)) {
+            node.update(|detector, _| *detector = Detector::default());
+            node.forget_clock();
+            last.conditions.remove(id);
+        }
+    }
+
     /// The entry of a node, made when first asked for.
     #[must_use]
     pub fn of(&self, node: &NodeId) -> Arc<Health> {
@@ -390,6 +421,24 @@ mod tests {
         ];
         assert_eq!(told, expected);
         assert!(!silent.is_reachable() && well.is_preferred());
+    }
+
+    #[actix::test]
+    async fn p9_a_node_that_takes_the_name_of_a_dead_member_starts_as_reachable() {
+        let board = HealthBoard::default();
+        let (member, former) = (board.of(&id("b")), board.of(&id("c")));
+        for node in [&member, &former] {
+            node.failed();
+            node.note_clock(7);
+        }
+        assert_eq!(board.review().len(), 2);
+        board.forget_others(|node| *node == id("b"));
+        assert_eq!(
+            (member.is_reachable(), member.clock_lead()),
+            (false, Some(7))
+        );
+        assert_eq!((former.is_preferred(), former.clock_lead()), (true, None));
+        assert_eq!(board.review(), []);
     }
 
     #[actix::test]

@@ -49,10 +49,16 @@ impl State {
         self.siblings.iter().filter_map(|s| s.body.expires())
     }
 
+    /// Whether any value expires.
+    #[must_use]
+    pub fn has_ends(&self) -> bool {
+        self.ends().next().is_some()
+    }
+
     /// The expiry time of each [`live`](Self::live) value; empty if none expires.
     #[must_use]
     pub fn expiries(&self) -> Vec<Option<u64>> {
-        if self.siblings.iter().all(|s| s.body.expires().is_none()) {
+        if !self.has_ends() {
             return Vec::new();
         }
         let live = self.live();

@@ -63,7 +63,8 @@ impl Body {
         self.value().map_or(0, Bytes::len)
     }
 
-    pub(super) fn is_over(&self, now: u64) -> bool {
+    /// Whether the value has expired at `now`.
+    pub fn is_over(&self, now: u64) -> bool {
         self.expires().is_some_and(|expires| expires <= now)
     }
 }

@@ -31,6 +31,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         "incarnation": store.incarnation,
         "boot": store.boot,
         "members": members(&api, ring),
+        "clock_correction_ms": node.health.time().correction(),
         "queues": {
             "client": {"depth": depth, "capacity": capacity},
             "connections": {"depth": open, "capacity": most},

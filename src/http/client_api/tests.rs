@@ -81,6 +81,7 @@ async fn every_failure_has_one_name_for_clients_and_logs() {
         Failure::DeadlineExceeded(Applied::Unknown),
         Failure::Overloaded,
         Failure::NotServing,
+        Failure::TimeUnknown,
         Failure::StorageFull(Applied::Unknown),
         Failure::MemberTooOld(id("b")),
     ];

@@ -6,7 +6,7 @@ use tokio::time::pause;
 use super::*;
 use crate::actors::view::life_view::Life;
 use crate::dynamo::key::PARTITIONS;
-use crate::dynamo::listing::{KeyFound, SERVES};
+use crate::dynamo::listing::{FLIPPED, KeyFound, SERVES, SERVES_NEXT};
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::replica_state::tests::{id, ring};
 use crate::testing::fake::{Answer, Stage, held, in_time, member, options, settle};
@@ -290,5 +290,25 @@ async fn a_member_of_an_older_version_is_named_and_nobody_is_asked() {
             other => panic!("another end: {other:?}"),
         }
     }
+    stage.assert_quiet();
+}
+
+#[actix::test]
+async fn p9_a_receiver_that_replied_before_the_handover_is_asked_again() {
+    pause();
+    let mut stage = three();
+    let mut moving = ring(&["b"], Some(&["a"]));
+    moving.members = ["a", "b"].map(|name| member(name, "peer:1")).into();
+    stage.publish(moving);
+    let page = start(&stage, all());
+    let with_role = |role| {
+        let roles = vec![role; usize::from(PARTITIONS)].into();
+        told(&[], None).map(|reply| KeyReply { roles, ..reply })
+    };
+    for (node, role) in [("a", 0), ("b", FLIPPED), ("a", SERVES_NEXT)] {
+        let (_, answer) = asked(&mut stage, node).await;
+        answer.send(with_role(role)).unwrap();
+    }
+    assert_eq!(page.await.unwrap().unwrap(), ListAnswer::default());
     stage.assert_quiet();
 }

@@ -5,6 +5,7 @@ mod read_first;
 mod sloppy;
 
 use actix::Addr;
+use tokio::sync::oneshot;
 use tokio::time::pause;
 
 use super::*;
@@ -421,4 +422,23 @@ async fn without_a_ring_nothing_is_sent() {
     assert!(has_stopped(&coordinator).await);
     stage.publish(ring(&["a"], None));
     stage.assert_quiet();
+}
+
+#[actix::test]
+async fn p9_a_write_to_owners_that_have_left_follows_the_newer_ring() {
+    pause();
+    let mut stage = Stage::new(&["b"], None);
+    let (_, outcome) = start(&stage, put());
+    let (_, _, from_b) = stage.mint().await;
+    stage.move_on(&["c", "d"], None);
+    from_b.send(Err(Fault::Unreachable)).unwrap();
+    let (_, mint, from_c) = stage.mint().await;
+    from_c.send(Ok(minted(&State::default(), &mint))).unwrap();
+    let (_, _, from_d) = stage.write().await;
+    stage.move_on(&["e"], None);
+    from_d.send(Err(Fault::Unreachable)).unwrap();
+    let (node, write, from_e) = stage.write().await;
+    assert_eq!((node.as_str(), write.context.epoch), ("e", 7));
+    from_e.send(Ok(())).unwrap();
+    assert!(outcome.await.unwrap().is_ok());
 }

@@ -40,7 +40,11 @@ fn call(range: KeyRange, limit: usize) -> ReplicaKeys {
 }
 
 fn ask(node: &FakeNode, asked: ReplicaKeys) -> Result<KeyReply, Fault> {
-    let mut scanner = KeyScanner::new(node.records.clone(), node.view.clone());
+    let mut scanner = KeyScanner::new(
+        node.records.clone(),
+        node.view.clone(),
+        ClusterTime::default(),
+    );
     scanner.handle(asked, &mut Context::new())
 }
 

@@ -7,9 +7,9 @@ use serde_json::Value;
 use super::batch::{GroupCommit, Stop};
 use super::store::StagedRecord;
 use crate::actors::view::replica::{MintReply, Minted};
-use crate::clock::stamp;
+use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::{
-    Actor, Body, Bounds, Decided, Mint, Moment, Reason, Refused, State, decide,
+    Actor, Body, Bounds, Decided, Mint, Moment, Reason, Refused, State, WriteKind, decide,
 };
 use crate::limits::{SIBLINGS_BYTES, SIBLINGS_MAX};
 use crate::wire::state::encode_state;
@@ -27,16 +27,22 @@ const LATE_AFTER: Duration = Duration::from_millis(375);
 const _: () =
     assert!(LATE_AFTER.as_millis() * Reason::Late.most() as u128 >= NOTICED_AFTER.as_millis());
 
-/// The limits of a record, and the present time.
-fn bounds() -> Bounds {
-    Bounds {
-        values: SIBLINGS_MAX,
-        bytes: SIBLINGS_BYTES,
-        now: stamp().0,
-    }
-}
-
 impl GroupCommit<'_> {
+    /// The limits of a record, and the cluster's time. A node that does not know the time leaves a
+    /// write that depends on it to the next owner.
+    fn bounds(&self, record: &State, mint: &Mint) -> Result<Bounds, Fault> {
+        let has_ends = record.has_ends() || mint.merged.as_deref().is_some_and(State::has_ends);
+        let now = match has_ends.then(|| self.store.health.time().now()) {
+            Some(None) if mint.kind != WriteKind::Put || mint.exact => return Err(Fault::NotReady),
+            now => now.flatten().unwrap_or(0),
+        };
+        Ok(Bounds {
+            values: SIBLINGS_MAX,
+            bytes: SIBLINGS_BYTES,
+            now,
+        })
+    }
+
     pub(super) fn mint_on(
         &mut self,
         entry: &mut StagedRecord,
@@ -44,6 +50,7 @@ impl GroupCommit<'_> {
         remote: bool,
     ) -> Result<MintReply, Stop> {
         entry.check_undamaged()?;
+        let bounds = self.bounds(&entry.state, mint)?;
         let merged = mint.merged.as_ref().map(|merged| &merged.context);
         for heard in merged.into_iter().chain([&mint.seen.seen]) {
             self.store.renew_after_rollback(entry, heard)?;
@@ -58,7 +65,7 @@ impl GroupCommit<'_> {
             Actor { incarnation, epoch }
         };
         Ok(
-            match decide(&entry.state, current, mint, bounds(), open_epoch) {
+            match decide(&entry.state, current, mint, bounds, open_epoch) {
                 Ok(mut decided) => {
                     if mint.remember == Some(Reason::Keyed) {
                         self.store.keyed.add(mint.request.id, now);
@@ -75,7 +82,7 @@ impl GroupCommit<'_> {
                         let is_unconfirmed = |id| unconfirmed.of(id).is_some();
                         decided.state.remember_afar(mint.request.id, is_unconfirmed);
                     }
-                    MintReply::Minted(minted(entry, decided, wraps))
+                    MintReply::Minted(minted(entry, decided, wraps, bounds.now))
                 }
                 Err(Refused::AlreadyExists(s)) => MintReply::AlreadyExists(encode_state(&s)),
                 Err(Refused::NothingToDelete(s)) => MintReply::NothingToDelete(encode_state(&s)),
@@ -128,12 +135,12 @@ fn wraps(body: &Body, state: &State) -> bool {
     live.is_some() && live.map(Value::Array) == body.value().and_then(|value| parsed(value))
 }
 
-fn minted(entry: &mut StagedRecord, decided: Decided, wraps: bool) -> Minted {
+fn minted(entry: &mut StagedRecord, decided: Decided, wraps: bool, now: u64) -> Minted {
     entry.set_state(decided.state, decided.minted);
     Minted {
         state: entry.encode().1.clone(),
         answer: decided.answer,
-        siblings: entry.state.at(stamp().0).live().len(),
+        siblings: entry.state.at(now).live().len(),
         wraps,
     }
 }

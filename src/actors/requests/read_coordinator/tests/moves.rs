@@ -175,3 +175,17 @@ async fn a_read_before_the_flip_repairs_the_owner_to_be_beside_those_that_were_b
         stage.assert_quiet();
     }
 }
+
+#[actix::test]
+async fn p9_a_read_of_owners_that_have_left_follows_the_newer_ring() {
+    pause();
+    let mut stage = Stage::new(&["b"], None);
+    let (_, outcome) = start(&stage);
+    let (_, _, from_b) = stage.read().await;
+    stage.move_on(&["c"], None);
+    from_b.send(Err(Fault::Unreachable)).unwrap();
+    let (node, read, from_c) = stage.read().await;
+    assert_eq!((node.as_str(), read.context.epoch), ("c", 6));
+    from_c.send(Ok(held(&[7]))).unwrap();
+    assert_eq!(outcome.await.unwrap().unwrap().state, state(&[7]));
+}
