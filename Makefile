@@ -79,7 +79,7 @@ faults: rust
 
 # Half an hour of mixed faults under all workloads; SEED=n repeats a run.
 MINUTES = 30
-NEMESIS = kill,pause,partition,wipe,clock,join,leave,replace,forget,kill-during-write,kill-during-move,partition-during-move
+NEMESIS = kill,pause,partition,wipe,clock,join,leave,replace,forget,reshape,kill-during-write,kill-during-move,partition-during-move
 soak: tools
 	cargo test --features components,extra --test model forgets
 	cargo build --release

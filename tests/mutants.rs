@@ -43,7 +43,7 @@ enum Ended {
 }
 
 /// Each mutant, the rule that it breaks, and the tests that must detect it.
-const RULES: [(Mutant, &str, &[Test]); 21] = [
+const RULES: [(Mutant, &str, &[Test]); 23] = [
     (
         Mutant::NoSyncBeforeAck,
         "P1: W nodes have synced before the 2xx",
@@ -231,6 +231,31 @@ const RULES: [(Mutant, &str, &[Test]); 21] = [
         &[lib(
             "dynamo::listing::tests::all_pages_together_show_what_was_always_there_and_nothing_that_never_was",
         )],
+    ),
+    (
+        Mutant::OwnClockIsTheTime,
+        "P12: one wrong clock shortens and hides nothing",
+        &[
+            lib("dynamo::time::tests::p12_every_node_finds_the_time_of_the_correct_clocks"),
+            (
+                "commands",
+                "verify::p12_p1_p2_p3_p4_p6_p7_hold_while_clocks_jump_and_links_are_slow_or_lossy",
+            ),
+        ],
+    ),
+    (
+        Mutant::FirstReceiverEndsReads,
+        "P9: a change of members fails no request",
+        &[
+            (
+                "model",
+                "p9_every_read_is_answered_while_two_nodes_receive_the_same_partitions",
+            ),
+            (
+                "commands",
+                "verify::p9_no_request_fails_while_several_nodes_join_or_leave_in_one_commit",
+            ),
+        ],
     ),
 ];
 

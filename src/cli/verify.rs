@@ -115,19 +115,10 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
 }
 
 impl Args {
-    fn options(mut self, seed: u64) -> Result<VerifyOptions, CliError> {
-        let faults = self.faults()?;
-        if faults.contains(&FaultKind::Clock) {
-            // A node whose clock is a day off would hide the expiring values of W6.
-            self.workloads.retain(|workload| *workload != Workload::W6);
-        }
-        if self.workloads.is_empty() {
-            let why = "--workloads w6 goes with no fault that changes clocks";
-            return Err(CliError::Usage(why));
-        }
+    fn options(self, seed: u64) -> Result<VerifyOptions, CliError> {
         Ok(VerifyOptions {
             command: self.command(seed),
-            faults,
+            faults: self.faults()?,
             seed,
             time: self.time(),
             credentials: self

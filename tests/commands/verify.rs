@@ -309,6 +309,20 @@ fn p9_p1_p2_p3_p4_p6_p7_p8_hold_while_nodes_join_leave_are_replaced_and_forgotte
     }
 }
 
+/// From three nodes to six and back, each time with a slow receiver.
+#[test]
+fn p9_no_request_fails_while_several_nodes_join_or_leave_in_one_commit() {
+    let dir = tempfile::tempdir().unwrap();
+    let words = "--nodes 3 --nemesis reshape --seconds 20 --settle 1 --seed 1";
+    let said = run(words, dir.path());
+    assert_eq!(said["verdict"], "ok", "{said}");
+    assert!(
+        said["counts"]["faults"]["reshape"].as_u64() >= Some(2),
+        "{said}"
+    );
+    assert_eq!(said["counts"]["while_all_up"], said["counts"]["operations"]);
+}
+
 /// The combination that has lost writes in other systems: membership changes, crashes and
 /// partitions. The sending, receiving or proposing node is killed during a change, and links are
 /// cut during other changes.
@@ -342,7 +356,7 @@ fn shared_by_faketime() -> BTreeSet<std::ffi::OsString> {
         .collect()
 }
 
-/// Shifting a node's wall clock by a day affects only its log (P12). Slow links and dropped
+/// A wall clock that is a day off affects only its node's log, and no expiry (P12). Slow links and dropped
 /// connections have no greater effect. Needs libfaketime.
 #[cfg(feature = "components")]
 #[test]

@@ -42,6 +42,21 @@ struct AnswerBody {
     outcome: String,
 }
 
+/// A page of a list with values.
+#[derive(Deserialize)]
+pub(super) struct ListedPage {
+    pub(super) keys: Vec<ListedKey>,
+    pub(super) next: Option<String>,
+}
+
+/// One key of such a page.
+#[derive(Deserialize)]
+pub(super) struct ListedKey {
+    pub(super) key: String,
+    pub(super) value: Vec<Box<RawValue>>,
+    clock: Option<String>,
+}
+
 /// Asks once. [`Broken::Connect`] means that nothing was sent.
 pub(super) async fn ask(client: &mut Client, request: &Request) -> Result<client::Answer, Broken> {
     let connected = timeout(CONNECT_TIME, client.connect()).await;
@@ -65,6 +80,22 @@ pub(super) async fn get_json<T: DeserializeOwned>(endpoint: &str, path: &str) ->
 }
 
 impl ObservedAnswer {
+    /// Interprets the first page of the keys that begin with `key` as a read of that key.
+    pub(super) fn of_page(key: &str, body: &[u8]) -> Self {
+        let mut answer = Self {
+            text: "200".to_owned(),
+            ..Self::default()
+        };
+        let page = serde_json::from_slice::<ListedPage>(body).ok();
+        // An empty page that is not the last one may end before the key.
+        if let Some(page) = page.filter(|page| !page.keys.is_empty() || page.next.is_none()) {
+            let found = page.keys.into_iter().find(|listed| listed.key == key);
+            let (values, token) = found.map(|it| (it.value, it.clock)).unwrap_or_default();
+            (answer.result, answer.values, answer.token) = (ClientOutcome::Ok, Some(values), token);
+        }
+        answer
+    }
+
     /// Interprets an answer or a connection error.
     pub(super) fn of(op: ClientAction, reply: Result<client::Answer, Broken>) -> Self {
         let reply = match reply {
@@ -180,6 +211,32 @@ mod tests {
                 values,
                 "{op:?} {status} {body}"
             );
+        }
+    }
+
+    #[test]
+    fn a_page_shows_the_values_of_its_first_key_or_that_there_are_none() {
+        let rows = [
+            (
+                r#"{"keys":[{"key":"k1","value":[1,2],"clock":"c"}]}"#,
+                Some(2),
+            ),
+            (
+                r#"{"keys":[{"key":"k10","value":[1],"clock":"c"}],"next":"k10"}"#,
+                Some(0),
+            ),
+            (r#"{"keys":[]}"#, Some(0)),
+            (r#"{"keys":[],"next":"k1"}"#, None),
+        ];
+        for (page, values) in rows {
+            let answer = ObservedAnswer::of_page("k1", page.as_bytes());
+            assert_eq!(
+                answer.result == ClientOutcome::Ok,
+                values.is_some(),
+                "{page}"
+            );
+            assert_eq!(answer.token.is_some(), values == Some(2), "{page}");
+            assert_eq!(answer.values.map(|shown| shown.len()), values, "{page}");
         }
     }
 

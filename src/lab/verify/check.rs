@@ -60,6 +60,7 @@ pub(super) fn check(history: &History) -> Result<CheckReport, Error> {
         during::check(&key, &mut findings);
         finals::check(&key, &mut findings);
     }
+    during::check_served(history, &mut findings);
     finals::check_whole(history, &mut findings);
     let violations = findings.into_violations();
     let counts = RunCounts::of(history);

@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::final_reads::converge;
 use super::history::RecordedFault;
 use super::members::MembershipChange;
-use super::move_fault::{inject, link_names};
-use super::operator::{Operator, status};
+use super::move_fault::{inject, link_names, throttle};
+use super::operator::{Operator, are_all_up, describe, status, until_agreed};
 use super::recorder::Recorder;
 use super::schedule::{FaultKind, InjectedFault, ScheduledFault};
 use crate::lab::Error;
@@ -23,6 +23,9 @@ const STORM_EVERY: Duration = Duration::from_millis(400);
 
 /// How often the nodes are asked whether all is repaired.
 const ASK_EVERY: Duration = Duration::from_millis(200);
+
+/// The transfer rate of the slow receiver of a reshape, in bytes a second.
+const SLOW_RATE: u64 = 100_000;
 
 /// No fault begins later than this after the planned end of the last one.
 const OVERTIME: Duration = Duration::from_mins(5);
@@ -44,8 +47,8 @@ struct ActiveFault {
     began: Instant,
     /// The relay's count of disturbed reads when the fault began.
     disturbed: u64,
-    /// Drives the fault's membership change, if it has one.
-    operator: Option<Operator>,
+    /// One for each of the fault's membership changes.
+    operators: Vec<Operator>,
 }
 
 impl Faults<'_, '_> {
@@ -91,6 +94,9 @@ impl Faults<'_, '_> {
             fault,
             InjectedFault::Wipe(_) | InjectedFault::Change(MembershipChange::Forget(_), _)
         );
+        let were_up = self.recorder.borrow().are_all_up();
+        let are_up = fault.is_harmless() && (were_up || are_all_up(self.cluster).await);
+        self.recorder.borrow_mut().set_all_up(are_up);
         let (kind, target) = (kind.name(), target(self.cluster, &fault));
         let (from, until) = (step.from.as_secs_f32(), step.until.as_secs_f32());
         let stderr = &mut self.streams.stderr;
@@ -100,7 +106,7 @@ impl Faults<'_, '_> {
             record: self.recorder.borrow_mut().fault_begins(kind, target),
             began: Instant::now(),
             disturbed: self.cluster.disturbed(),
-            operator: None,
+            operators: Vec::new(),
         };
         active.inject(self.cluster).await?;
         Ok(active)
@@ -108,10 +114,13 @@ impl Faults<'_, '_> {
 
     async fn end(&mut self, mut active: ActiveFault) -> Result<Option<String>, Error> {
         self.cluster.check()?;
-        let stuck = match active.operator.take() {
-            Some(operator) => operator.until_over(self.cluster).await?,
-            None => None,
-        };
+        if let InjectedFault::Reshape(changes) = &active.fault {
+            throttle(self.cluster, slow_receiver(self.cluster, changes), None).await;
+        }
+        let mut stuck = None;
+        while let Some(operator) = active.operators.pop().filter(|_| stuck.is_none()) {
+            stuck = operator.until_over(self.cluster).await?;
+        }
         active.record.had_effect &= stuck.is_none() && active.repair(self.cluster)?;
         self.recorder.borrow_mut().fault_ends(active.record);
         Ok(stuck)
@@ -187,7 +196,17 @@ fn target(cluster: &Cluster, fault: &InjectedFault) -> String {
             let names: Vec<&str> = both.map(|node| cluster.name(node)).collect();
             names.join(" ")
         }
+        InjectedFault::Reshape(changes) => {
+            let changes = changes.iter().map(|change| describe(cluster, *change));
+            changes.collect::<Vec<_>>().join(", ")
+        }
     }
+}
+
+/// The first joining node, or else the first member that stays.
+fn slow_receiver(cluster: &Cluster, changes: &[MembershipChange]) -> usize {
+    let joining = changes.iter().find_map(|change| change.joining());
+    joining.or(cluster.members().first().copied()).unwrap_or(0)
 }
 
 impl ActiveFault {
@@ -219,11 +238,19 @@ impl ActiveFault {
             InjectedFault::Change(change, middle) => {
                 let mut operator = Operator::begin(cluster, *change, middle.is_some())?;
                 let had_effect = match middle {
-                    None => operator.until_agreed(cluster).await?,
+                    None => until_agreed(std::slice::from_mut(&mut operator), cluster).await?,
                     Some(fault) => inject(cluster, &mut operator, fault, &mut self.record).await?,
                 };
-                self.operator = Some(operator);
+                self.operators.push(operator);
                 had_effect
+            }
+            InjectedFault::Reshape(changes) => {
+                for change in changes {
+                    self.operators
+                        .push(Operator::begin(cluster, *change, true)?);
+                }
+                throttle(cluster, slow_receiver(cluster, changes), Some(SLOW_RATE)).await;
+                until_agreed(&mut self.operators, cluster).await?
             }
         };
         Ok(())
@@ -249,7 +276,9 @@ impl ActiveFault {
                 Ok(cluster.disturbed() > self.disturbed)
             }
             // The operator has waited for the end of a change.
-            InjectedFault::RestartStorm | InjectedFault::Change(..) => Ok(true),
+            InjectedFault::RestartStorm | InjectedFault::Change(..) | InjectedFault::Reshape(_) => {
+                Ok(true)
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep};
 
-use super::answer::ask_json;
+use super::answer::{ListedPage, ask_json};
 use super::history::{ClientOutcome, Convergence, Operation, RunPhase, micros};
 use super::recorder::{Recorder, perform};
 use crate::client::connection::segment;
@@ -37,19 +37,6 @@ const AFTER_FAILURE: Duration = Duration::from_millis(200);
 #[derive(Deserialize)]
 struct KeyOwners {
     owners: Vec<String>,
-}
-
-/// A page of a list.
-#[derive(Deserialize)]
-struct ListedPage {
-    keys: Vec<ListedKey>,
-    next: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct ListedKey {
-    key: String,
-    value: Vec<Box<RawValue>>,
 }
 
 /// The values of each key.

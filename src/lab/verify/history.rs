@@ -17,6 +17,7 @@ pub(super) enum HistoryLine {
     Fault(RecordedFault),
     Convergence(Convergence),
     Rest(Rest),
+    AllUp(AllUp),
 }
 
 /// The parameters of a run.
@@ -43,6 +44,9 @@ pub(super) struct Operation {
     /// Whether only owners were to serve.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) strict: bool,
+    /// Whether the key was read by a list.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) listed: bool,
     /// The name of the written value, unique within the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) value: Option<String>,
@@ -146,6 +150,14 @@ pub(super) struct Rest {
     pub(super) restless: Vec<String>,
 }
 
+/// A period in which every node ran and reached every other one. Members may have changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct AllUp {
+    /// When it began, in microseconds.
+    pub(super) from: u64,
+    pub(super) until: u64,
+}
+
 /// The whole history of a run, in any order. Missing parts were not observed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct History {
@@ -154,6 +166,7 @@ pub(super) struct History {
     pub(super) faults: Vec<RecordedFault>,
     pub(super) convergence: Option<Convergence>,
     pub(super) rest: Option<Rest>,
+    pub(super) all_up: Vec<AllUp>,
 }
 
 impl History {
@@ -164,7 +177,14 @@ impl History {
             HistoryLine::Fault(fault) => self.faults.push(fault),
             HistoryLine::Convergence(convergence) => self.convergence = Some(convergence),
             HistoryLine::Rest(rest) => self.rest = Some(rest),
+            HistoryLine::AllUp(period) => self.all_up.push(period),
         }
+    }
+
+    /// Whether every node was up during the whole operation.
+    pub(super) fn were_all_up(&self, during: &Operation) -> bool {
+        let mut periods = self.all_up.iter();
+        periods.any(|up| up.from <= during.invoked && during.completed <= up.until)
     }
 
     /// Parses and adds a line. `number` is its line number, for errors.
@@ -184,6 +204,11 @@ impl Operation {
     /// Whether it is a read that was answered.
     pub(super) fn is_read(&self) -> bool {
         self.op == ClientAction::Get && self.result == ClientOutcome::Ok
+    }
+
+    /// Whether a node served it: with a success, or with a refusal of the request itself.
+    pub(super) fn was_served(&self) -> bool {
+        self.result == ClientOutcome::Ok || self.answer.starts_with(['2', '4'])
     }
 
     /// Whether it is one of the final reads, answered or not.
@@ -217,7 +242,8 @@ mod tests {
 {"line":"op","id":2,"session":2,"endpoint":"127.0.0.1:1","phase":"final1","key":"k","op":"GET","strict":true,"invoked":30,"completed":40,"result":"info","answer":"no answer in time"}
 {"line":"fault","kind":"kill","target":"n1","from":1,"until":2,"bit":true}
 {"line":"convergence","after":5,"differing":["k"]}
-{"line":"rest","after":6,"restless":["leave n2"]}"#;
+{"line":"rest","after":6,"restless":["leave n2"]}
+{"line":"all_up","from":0,"until":1}"#;
 
     #[test]
     fn a_history_is_read_as_it_was_written() {
@@ -230,6 +256,7 @@ mod tests {
         written.extend(history.faults.iter().cloned().map(HistoryLine::Fault));
         written.extend(history.convergence.clone().map(HistoryLine::Convergence));
         written.extend(history.rest.clone().map(HistoryLine::Rest));
+        written.extend(history.all_up.iter().copied().map(HistoryLine::AllUp));
         let text = written
             .iter()
             .map(|line| serde_json::to_string(line).unwrap());

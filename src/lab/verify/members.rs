@@ -151,6 +151,27 @@ impl Members {
         change.unwrap_or_else(|| self.leave(random))
     }
 
+    /// Several changes for one commit. A cluster that is not larger than at first takes all spare
+    /// nodes. A larger one shrinks, to `least` members at the most, and may take a node as well.
+    pub(super) fn several(&mut self, least: usize, random: &mut Random) -> Vec<MembershipChange> {
+        if self.inside.len() <= self.founders {
+            return std::iter::from_fn(|| self.join()).collect();
+        }
+        let has_spare = self.may_grow();
+        let surplus = self.inside.len().saturating_sub(least);
+        let leaves = (surplus - random.below(2).min(surplus)).max(1);
+        let mut changes: Vec<_> = (0..leaves).map(|_| self.leave(random)).collect();
+        if has_spare {
+            changes.extend(self.join());
+        }
+        changes
+    }
+
+    /// The fewest members with which the cluster can bear further faults.
+    pub(super) fn safe_size(&self) -> usize {
+        (self.founders - 1).max(REPLICAS)
+    }
+
     fn enter(&mut self) -> Option<usize> {
         let new = self.may_grow().then(|| self.outside.remove(0))?;
         self.inside.push(new);

@@ -31,7 +31,7 @@ use crate::text;
 use check::Verdict;
 use faults::Faults;
 use history::{History, HistoryLine, Rest, Run, RunPhase, micros};
-use operator::{OVER_WITHIN, still_moving};
+use operator::{OVER_WITHIN, are_all_up, still_moving};
 use recorder::Recorder;
 pub(crate) use schedule::FaultKind;
 use session::Sessions;
@@ -152,6 +152,8 @@ async fn with_faults(
     let spares = schedule::spares(kinds);
     let mut cluster = Cluster::start(nodes, spares, relayed, dir, &options.flags).await?;
     let (endpoints, over) = (cluster.endpoints(), Cell::new(false));
+    let are_up = are_all_up(&cluster).await;
+    recorder.borrow_mut().set_all_up(are_up);
     let failing = async {
         let faults = Faults {
             cluster: &mut cluster,
@@ -165,6 +167,7 @@ async fn with_faults(
     };
     let working = Sessions::run(options, &endpoints, &over, recorder);
     let ((), stuck) = tokio::join!(working, failing);
+    recorder.borrow_mut().set_all_up(false);
     let stuck = stuck?;
     if kinds.iter().any(|kind| kind.changes_members()) {
         writeln!(streams.stderr, "waiting until nothing moves")?;

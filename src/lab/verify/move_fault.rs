@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::answer::get_json;
 use super::history::RecordedFault;
 use super::members::{ChangeStage, MembershipChange, MoveFault, MoveRole};
-use super::operator::{OVER_WITHIN, Operator, commit, send};
+use super::operator::{OVER_WITHIN, Operator, commit, describe, send};
 use crate::lab::Error;
 use crate::lab::harness::Cluster;
 use crate::lab::harness::relay::Treatment;
@@ -88,15 +88,28 @@ async fn slow_down(cluster: &Cluster, operator: &Operator, slow: bool) {
     } else {
         json!({"at_once": 4, "bytes_s": null})
     };
-    let deadline = Instant::now() + LIMITED_WITHIN;
     // Each node separately, since a new one may not reach the others yet.
     let joining = operator.change.joining();
     for node in cluster.running().into_iter().chain(joining) {
-        let admin = cluster.admin(node);
-        while !send(&admin, "PUT", "/cluster/transfers", &limits).await && Instant::now() < deadline
-        {
-            sleep(POLL_EVERY).await;
-        }
+        set(&cluster.admin(node), "/cluster/transfers", &limits).await;
+    }
+}
+
+/// Limits the transfers of one node to this many bytes a second, or lifts the limit.
+pub(super) async fn throttle(cluster: &Cluster, node: usize, rate: Option<u64>) {
+    set(
+        &cluster.admin(node),
+        "/background",
+        &json!({"transfers": rate}),
+    )
+    .await;
+}
+
+/// Puts a setting, with retries while the node starts.
+async fn set(admin: &str, path: &str, setting: &Value) {
+    let deadline = Instant::now() + LIMITED_WITHIN;
+    while !send(admin, "PUT", path, setting).await && Instant::now() < deadline {
+        sleep(POLL_EVERY).await;
     }
 }
 
@@ -142,7 +155,7 @@ async fn during_commit(
         "{}, the {} of {}, {} ms after it was asked for{}",
         cluster.name(node),
         role.name(),
-        operator.describe(cluster),
+        describe(cluster, operator.change),
         fault.after.as_millis(),
         if is_agreed { " and agreed" } else { "" }
     );
@@ -192,7 +205,7 @@ async fn during_move(
         hit.join(" and "),
         left(all).count(),
         all.len(),
-        operator.describe(cluster)
+        describe(cluster, operator.change)
     );
     record.role = killed.map(|(role, _)| role);
     // An automatic move has no request that a fault could hit.

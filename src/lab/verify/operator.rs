@@ -51,6 +51,7 @@ pub(super) struct RingStatus {
 #[derive(Debug, Deserialize)]
 struct ListedMember {
     name: String,
+    reachable: bool,
 }
 
 impl Operator {
@@ -78,19 +79,6 @@ impl Operator {
         })
     }
 
-    /// The change as it appears in the list of staged changes.
-    pub(super) fn describe(&self, cluster: &Cluster) -> String {
-        let name = |node| cluster.name(node);
-        match self.change {
-            MembershipChange::Join(new) => format!("join {}", name(new)),
-            MembershipChange::Leave(old) => format!("leave {}", name(old)),
-            MembershipChange::Replace { old, new } => {
-                format!("replace {} {}", name(old), name(new))
-            }
-            MembershipChange::Forget(old) => format!("forget {}", name(old)),
-        }
-    }
-
     /// The member to contact next.
     pub(super) fn contact(&self, cluster: &Cluster) -> Option<usize> {
         let running = cluster.running();
@@ -113,7 +101,7 @@ impl Operator {
 
     /// Whether nothing is left but to commit it.
     pub(super) fn is_staged(&self, cluster: &Cluster, status: &Status) -> bool {
-        status.ring.moving == 0 && status.ring.staged.contains(&self.describe(cluster))
+        status.ring.moving == 0 && status.ring.staged.contains(&describe(cluster, self.change))
     }
 
     /// Requests the next step: staging or commit.
@@ -146,22 +134,6 @@ impl Operator {
         self.turn += usize::from(!done);
     }
 
-    /// Drives the change until partitions move or have moved. Returns `false` on a timeout.
-    pub(super) async fn until_agreed(&mut self, cluster: &mut Cluster) -> Result<bool, Error> {
-        let deadline = Instant::now() + AGREED_WITHIN;
-        while Instant::now() < deadline {
-            cluster.check()?;
-            if let Some(status) = self.poll_status(cluster).await {
-                if status.ring.moving > 0 || self.is_over(cluster, &status) {
-                    return Ok(true);
-                }
-                self.advance(cluster, &status).await;
-            }
-            sleep(ASK_EVERY).await;
-        }
-        Ok(false)
-    }
-
     /// Waits until the change is over and the departed node has exited. On a timeout, returns the
     /// unfinished step.
     pub(super) async fn until_over(
@@ -191,7 +163,7 @@ impl Operator {
             }
             sleep(ASK_EVERY).await;
         }
-        let what = self.describe(cluster);
+        let what = describe(cluster, self.change);
         Ok(Some(if is_over {
             format!("{what}: who left has not ended")
         } else {
@@ -199,6 +171,51 @@ impl Operator {
             format!("{what}: {moving} partitions are moving in epoch {epoch}")
         }))
     }
+}
+
+/// The change as it appears in the list of staged changes.
+pub(super) fn describe(cluster: &Cluster, change: MembershipChange) -> String {
+    let name = |node| cluster.name(node);
+    match change {
+        MembershipChange::Join(new) => format!("join {}", name(new)),
+        MembershipChange::Leave(old) => format!("leave {}", name(old)),
+        MembershipChange::Replace { old, new } => {
+            format!("replace {} {}", name(old), name(new))
+        }
+        MembershipChange::Forget(old) => format!("forget {}", name(old)),
+    }
+}
+
+/// Stages all changes and commits them together. Returns `true` once partitions move or have moved,
+/// and `false` on a timeout.
+pub(super) async fn until_agreed(
+    operators: &mut [Operator],
+    cluster: &mut Cluster,
+) -> Result<bool, Error> {
+    let deadline = Instant::now() + AGREED_WITHIN;
+    let mut turn = 0;
+    while let Some(operator) = operators
+        .get_mut(turn)
+        .filter(|_| Instant::now() < deadline)
+    {
+        cluster.check()?;
+        sleep(ASK_EVERY).await;
+        let Some(status) = operator.poll_status(cluster).await else {
+            continue;
+        };
+        if status.ring.moving > 0 || operator.is_over(cluster, &status) {
+            return Ok(true);
+        }
+        // If every change is staged, the first operator commits.
+        let unstaged = operators
+            .iter()
+            .position(|it| !it.is_staged(cluster, &status));
+        turn = unstaged.unwrap_or(0);
+        if let Some(operator) = operators.get_mut(turn) {
+            operator.advance(cluster, &status).await;
+        }
+    }
+    Ok(false)
 }
 
 /// Commits the plan as shown. Returns whether that succeeded.
@@ -220,6 +237,17 @@ pub(super) async fn send(admin: &str, method: &'static str, path: &str, body: &V
 /// Fetches a node's status.
 pub(super) async fn status(admin: &str) -> Option<Status> {
     get_json(admin, "/status").await
+}
+
+/// Whether every member is ready and reaches every other one.
+pub(super) async fn are_all_up(cluster: &Cluster) -> bool {
+    for (_, admin) in cluster.admins() {
+        let status = status(&admin).await;
+        if !status.is_some_and(|status| status.members.iter().all(|member| member.reachable)) {
+            return false;
+        }
+    }
+    cluster.not_ready().await.is_empty()
 }
 
 /// Waits until all members have the same epoch and no partition moves. On a timeout, describes what

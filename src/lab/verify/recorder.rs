@@ -14,7 +14,8 @@ use tokio::time::Instant;
 
 use super::answer::{ObservedAnswer, ask};
 use super::history::{
-    ClientAction, ClientOutcome, History, HistoryLine, Operation, RecordedFault, RunPhase, micros,
+    AllUp, ClientAction, ClientOutcome, History, HistoryLine, Operation, RecordedFault, RunPhase,
+    micros,
 };
 use crate::client::connection::segment;
 use crate::client::{Client, Request};
@@ -35,6 +36,8 @@ pub(super) struct Recorder {
     next: u64,
     /// The number of active faults.
     faults: usize,
+    /// Since when every node is known to be up.
+    all_up_since: Option<u64>,
     /// The hash of each written value, by name. Answers must match it.
     written: HashMap<String, u64>,
 }
@@ -56,16 +59,27 @@ pub(super) async fn perform(
     operation.endpoint.clone_from(&client.endpoint);
     let mode = if operation.strict { "&mode=strict" } else { "" };
     let ttl = operation.ttl.map(|seconds| format!("&ttl={seconds}"));
-    let query = [mode, &ttl.unwrap_or_default()]
-        .concat()
-        .replacen('&', "?", 1);
+    let (query, key) = (
+        [mode, &ttl.unwrap_or_default()].concat(),
+        segment(&operation.key),
+    );
+    let path = if operation.listed {
+        format!("/v1/?values=true&limit=1&prefix={key}{query}")
+    } else {
+        format!("/v1/{key}{}", query.replacen('&', "?", 1))
+    };
     let request = Request {
         method: operation.op.method(),
-        path: format!("/v1/{}{query}", segment(&operation.key)),
+        path,
         fields: format!("x-correlation-id: verify-{}\r\n", operation.id),
         body,
     };
-    let answer = ObservedAnswer::of(operation.op, ask(client, &request).await);
+    let answer = match ask(client, &request).await {
+        Ok(page) if operation.listed && page.status == 200 => {
+            ObservedAnswer::of_page(&operation.key, &page.body)
+        }
+        reply => ObservedAnswer::of(operation.op, reply),
+    };
     let id = operation.id;
     recorder.borrow_mut().ends(operation, &answer);
     (id, answer)
@@ -84,6 +98,7 @@ impl Recorder {
             begin: Instant::now(),
             next: 0,
             faults: 0,
+            all_up_since: None,
             written: HashMap::new(),
         })
     }
@@ -155,6 +170,21 @@ impl Recorder {
             operation.token = None;
         }
         self.history.add(line);
+    }
+
+    /// Whether every node is known to be up.
+    pub(super) fn are_all_up(&self) -> bool {
+        self.all_up_since.is_some()
+    }
+
+    /// Begins or ends a period in which every node is up.
+    pub(super) fn set_all_up(&mut self, are_up: bool) {
+        let now = self.now();
+        if are_up {
+            self.all_up_since.get_or_insert(now);
+        } else if let Some(from) = self.all_up_since.take() {
+            self.record(HistoryLine::AllUp(AllUp { from, until: now }));
+        }
     }
 
     /// A fault of this kind begins.

@@ -21,6 +21,12 @@ const CALM_MS: (usize, usize) = (1_500, 4_000);
 /// The spare nodes of a run with membership changes.
 const SPARES: u16 = 2;
 
+/// The spare nodes if several join at once: enough to replace all owners of a partition.
+const RESHAPE_SPARES: u16 = 3;
+
+/// The fewest members of a run in which only the members change.
+const LEAST_MEMBERS: usize = 2;
+
 /// What can be done to a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum FaultKind {
@@ -59,6 +65,8 @@ pub(crate) enum FaultKind {
     PartitionDuringMove,
     /// One node dies at a step of a write, at another step each time, and is started again later
     KillDuringWrite,
+    /// Several nodes join or leave in one commit, and one of the receivers is slow
+    Reshape,
 }
 
 /// One fault. Nodes are given by index.
@@ -75,6 +83,19 @@ pub(super) enum InjectedFault {
     Links(Vec<(usize, usize)>, Treatment),
     /// Members change, and perhaps something fails in the middle of it.
     Change(MembershipChange, Option<MoveFault>),
+    /// Several changes in one commit.
+    Reshape(Vec<MembershipChange>),
+}
+
+impl InjectedFault {
+    /// Whether every node and link stays up.
+    pub(super) fn is_harmless(&self) -> bool {
+        if let Self::Change(change, middle) = self {
+            middle.is_none() && !matches!(change, MembershipChange::Forget(_))
+        } else {
+            matches!(self, Self::Reshape(_))
+        }
+    }
 }
 
 /// A fault and its time, from the start of the run.
@@ -114,7 +135,7 @@ impl FaultKind {
     pub(super) fn changes_members(self) -> bool {
         matches!(
             self,
-            Self::Join | Self::Leave | Self::Replace | Self::Forget
+            Self::Join | Self::Leave | Self::Replace | Self::Forget | Self::Reshape
         ) || self.interrupts_change()
     }
 
@@ -133,6 +154,9 @@ impl FaultKind {
 
 /// How many nodes there are beside those that found the cluster.
 pub(super) fn spares(kinds: &[FaultKind]) -> u16 {
+    if kinds.contains(&FaultKind::Reshape) {
+        return RESHAPE_SPARES;
+    }
     let changes = kinds.iter().any(|kind| kind.changes_members());
     if changes { SPARES } else { 0 }
 }
@@ -162,6 +186,7 @@ pub(super) fn schedule(
         let Some(kind) = kind else { break };
         let before = members.inside.clone();
         let (kind, fault) = match make_room(kind, &mut members, &mut random) {
+            None if kind == FaultKind::Reshape => (kind, reshape(kinds, &mut members, &mut random)),
             Some((other, room)) => {
                 // The kind is scheduled again after the preparing change.
                 first.push(kind);
@@ -175,9 +200,10 @@ pub(super) fn schedule(
             | InjectedFault::Pause(node)
             | InjectedFault::Wipe(node)
             | InjectedFault::Clock(node, _) => Some(node),
-            InjectedFault::RestartStorm | InjectedFault::Links(..) | InjectedFault::Change(..) => {
-                None
-            }
+            InjectedFault::RestartStorm
+            | InjectedFault::Links(..)
+            | InjectedFault::Change(..)
+            | InjectedFault::Reshape(_) => None,
         };
         out.push(ScheduledFault {
             from,
@@ -218,8 +244,19 @@ fn make_room(
     if shrinks && !members.may_shrink() {
         return members.join().map(|join| (FaultKind::Join, join));
     }
-    let full = kind.changes_members() && !shrinks && !members.may_grow();
+    let grows = kind.changes_members() && !shrinks && kind != FaultKind::Reshape;
+    let full = grows && !members.may_grow();
     full.then(|| (FaultKind::Leave, members.leave(random)))
+}
+
+/// Several changes at once. Other kinds of faults need enough members to bear them.
+fn reshape(kinds: &[FaultKind], members: &mut Members, random: &mut Random) -> InjectedFault {
+    let least = if kinds.len() == 1 {
+        LEAST_MEMBERS
+    } else {
+        members.safe_size()
+    };
+    InjectedFault::Reshape(members.several(least, random))
 }
 
 /// Picks a fault on a member, or a membership change.
@@ -395,6 +432,31 @@ mod tests {
         }
     }
 
+    /// Applies one commit. No node takes part twice.
+    fn apply(inside: &mut BTreeSet<usize>, changes: &[MembershipChange]) {
+        let before = inside.clone();
+        for new in changes.iter().filter_map(|change| change.joining()) {
+            assert!(inside.insert(new), "{changes:?}");
+        }
+        for old in changes.iter().filter_map(|change| change.departing()) {
+            assert!(before.contains(&old) && inside.remove(&old), "{changes:?}");
+        }
+    }
+
+    #[test]
+    fn three_nodes_are_reshaped_to_six_and_down_to_two() {
+        let (mut inside, mut sizes) = ((0..3).collect(), Vec::new());
+        for step in schedule(&[FaultKind::Reshape], 3, 1, 2 * MINUTE) {
+            let InjectedFault::Reshape(changes) = &step.fault else {
+                panic!("{step:?}");
+            };
+            apply(&mut inside, changes);
+            sizes.push(inside.len());
+        }
+        assert_eq!(sizes[0], 6);
+        assert_eq!(BTreeSet::from_iter(sizes), BTreeSet::from([2, 3, 6]));
+    }
+
     /// Faults hit only members, and only non-members join.
     #[test]
     fn only_members_are_hit_and_only_others_join() {
@@ -417,14 +479,11 @@ mod tests {
                     InjectedFault::Change(change, fault) => {
                         changes += 1;
                         struck += usize::from(fault.is_some());
-                        assert!(change.joining().is_none_or(|n| inside.insert(n)), "{seed}");
-                        assert!(
-                            change.departing().is_none_or(|n| inside.remove(&n)),
-                            "{seed}"
-                        );
-                        assert!((4..=7).contains(&inside.len()), "{seed}: {inside:?}");
+                        apply(&mut inside, &[*change]);
                     }
+                    InjectedFault::Reshape(several) => apply(&mut inside, several),
                 }
+                assert!((4..=8).contains(&inside.len()), "{seed}: {inside:?}");
             }
         }
         assert!(struck > 400 && changes > struck, "{struck} of {changes}");

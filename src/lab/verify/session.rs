@@ -191,6 +191,7 @@ impl Session<'_> {
             key: key.to_owned(),
             op,
             strict: self.strict,
+            listed: op == ClientAction::Get && self.workload.lists(&mut self.random),
             value: value.as_ref().map(|(name, _)| name.clone()),
             ttl: self.workload.ttl().filter(|_| value.is_some()),
             clock: with.as_ref().map(|seen| seen.op),

@@ -28,6 +28,9 @@ pub(crate) enum Workload {
 /// For how many seconds a value of W6 lasts.
 const SESSION_SECONDS: u64 = 3;
 
+/// One read of W2 and W6 in this many is a list, which costs as much as many reads.
+const LIST_EVERY: usize = 8;
+
 /// A session's next operation on a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NextOperation {
@@ -69,6 +72,11 @@ impl Workload {
         } else {
             turn
         }
+    }
+
+    /// Whether the next read is made by a list.
+    pub(super) fn lists(self, random: &mut Random) -> bool {
+        matches!(self, Self::W2 | Self::W6) && random.below(LIST_EVERY) == 0
     }
 
     /// The lifetime of its values in seconds; `None` if they do not expire.

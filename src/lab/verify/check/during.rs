@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::history::{ClientAction, ClientOutcome, Operation};
+use super::super::history::{ClientAction, ClientOutcome, History, Operation};
 use super::key::{KeyHistory, had_expired};
 use super::violation::{Breach, Findings, describe, shows};
 
@@ -18,6 +18,17 @@ pub(super) fn check(key: &KeyHistory<'_>, findings: &mut Findings) {
             if let Some(before) = last_of_session.insert(read.session, read) {
                 forgotten(key, before, read, findings);
             }
+        }
+    }
+}
+
+/// Finds the requests that failed while every node was up.
+pub(super) fn check_served(history: &History, findings: &mut Findings) {
+    for failed in history.operations.iter().filter(|o| !o.was_served()) {
+        if history.were_all_up(failed) {
+            findings.note(Breach::Unavailable, failed, ("", None), || {
+                format!("every node was up, and {} failed", describe(failed))
+            });
         }
     }
 }

@@ -39,6 +39,7 @@ impl Script {
             key: "k".to_owned(),
             op,
             strict: true,
+            listed: false,
             value: None,
             ttl: None,
             clock: None,

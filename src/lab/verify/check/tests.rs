@@ -3,7 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::super::history::{ClientAction, ClientOutcome, Convergence, Operation, RunPhase};
+use super::super::history::{AllUp, ClientAction, ClientOutcome, Convergence, Operation, RunPhase};
 use super::model::{self, Script};
 use super::violation::Breach;
 use super::*;
@@ -451,5 +451,29 @@ proptest! {
             let found = report.violations.iter().any(|v| v.kind == Breach::Lost && v.value == *lost);
             prop_assert!(found, "{lost} was taken away: {:#?}", report.violations);
         }
+    }
+}
+
+#[test]
+fn a_request_may_fail_only_while_a_node_or_a_link_is_down() {
+    // The failed request lasts from 20 to 25.
+    let rows = [
+        ("503 quorum_not_met", 0, 99, true),
+        ("no answer in time", 20, 25, true),
+        ("409 already_exists", 0, 99, false),
+        ("503 quorum_not_met", 21, 99, false),
+        ("503 quorum_not_met", 0, 24, false),
+    ];
+    for (answer, from, until, is_breach) in rows {
+        let mut script = Script::default();
+        put(&mut script, "a", None);
+        put_as(&mut script, "b", None, ClientOutcome::Fail);
+        script.history.operations[1].answer = answer.to_owned();
+        script.finals(&["a"]);
+        script.history.all_up.push(AllUp { from, until });
+        let found = check(&script.history).unwrap().violations;
+        let found: Vec<Breach> = found.iter().map(|violation| violation.kind).collect();
+        let expected = Vec::from_iter(is_breach.then_some(Breach::Unavailable));
+        assert_eq!(found, expected, "{answer}, {from} to {until}");
     }
 }

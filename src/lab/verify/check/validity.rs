@@ -25,6 +25,8 @@ pub(crate) struct RunCounts {
     pub(crate) in_faults: usize,
     /// Operations during faults whose result is known.
     pub(crate) determinate_in_faults: usize,
+    /// Operations while every node was up, of which none may fail.
+    pub(crate) while_all_up: usize,
     /// Creates, puts and deletes.
     pub(crate) acked_writes: usize,
     /// Reads that were answered.
@@ -43,6 +45,7 @@ impl RunCounts {
         };
         for operation in &history.operations {
             out.add(operation);
+            out.while_all_up += usize::from(history.were_all_up(operation));
         }
         for fault in history.faults.iter().filter(|f| f.had_effect) {
             *out.faults.entry(fault.kind.clone()).or_default() += 1;

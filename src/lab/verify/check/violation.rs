@@ -34,6 +34,8 @@ pub(super) enum Breach {
     NonMonotonic,
     /// A change of members that never ends.
     Stuck,
+    /// A request that failed while every node was up.
+    Unavailable,
 }
 
 impl Breach {
@@ -52,6 +54,7 @@ impl Breach {
             Self::Stale => ("STALE", "P4"),
             Self::NonMonotonic => ("NON-MONOTONIC", "P4"),
             Self::Stuck => ("STUCK", "P9"),
+            Self::Unavailable => ("UNAVAILABLE", "P9"),
         }
     }
 }
@@ -177,6 +180,8 @@ pub(super) fn describe(operation: &Operation) -> String {
     } = operation;
     let verb = match op {
         ClientAction::Get if operation.is_final() => "final GET",
+        ClientAction::Get if operation.listed && operation.strict => "strict list",
+        ClientAction::Get if operation.listed => "list",
         ClientAction::Get if operation.strict => "strict GET",
         ClientAction::Get | ClientAction::Post | ClientAction::Put | ClientAction::Delete => {
             op.method()
