@@ -94,7 +94,7 @@ fields! {
     "quorate.hints.pending" Long "hints kept for other nodes",
     "quorate.incarnation" Keyword "the node's identity in the dots of its writes",
     "quorate.incarnation_old" Keyword "the previous incarnation",
-    "quorate.kept" Keyword "where the data of a node that left is kept",
+    "quorate.kept" Keyword "where files that were moved aside are kept, such as the data of a node that left",
     "quorate.key.hash" Keyword "the key's place on the ring, 16 hexadecimal digits",
     "quorate.key.name" Keyword "the key itself; only with `--log-keys yes`",
     "quorate.keys.count" Long "how many keys",
