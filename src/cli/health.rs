@@ -120,6 +120,7 @@ mod tests {
                 status: 503,
                 body: body.as_bytes().to_vec(),
                 acks: None,
+                etag: None,
             };
             assert_eq!(refusal(&answer).to_string(), want);
         }

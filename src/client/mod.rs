@@ -38,6 +38,8 @@ pub(crate) struct Answer {
     pub(crate) body: Vec<u8>,
     /// Which replicas acknowledged it, as in `home=2,hinted=0`.
     pub(crate) acks: Option<String>,
+    /// The `ETag` of the key's values, with its quotes.
+    pub(crate) etag: Option<String>,
 }
 
 /// A client's token, and the certificates that it trusts.
@@ -155,6 +157,7 @@ impl Client {
             status: response.status,
             body: response.body.to_vec(),
             acks: header(response.head, "x-quorate-acks").map(str::to_owned),
+            etag: header(response.head, "etag").map(str::to_owned),
         };
         if !response.close {
             self.connection = Some(connection);

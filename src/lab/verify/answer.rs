@@ -30,6 +30,7 @@ pub(super) struct ObservedAnswer {
     pub(super) values: Option<Vec<Box<RawValue>>>,
     /// The clock.
     pub(super) token: Option<String>,
+    pub(super) etag: Option<String>,
 }
 
 /// The fields of any body.
@@ -124,13 +125,15 @@ impl ObservedAnswer {
             _ if body.outcome == "not_applied" => ClientOutcome::Fail,
             _ => ClientOutcome::Info,
         };
-        let shows = absent || status == 409 || (op == ClientAction::Get && status == 200);
+        let shows =
+            absent || matches!(status, 409 | 412) || (op == ClientAction::Get && status == 200);
         Self {
             text: format!("{status} {}", body.code).trim_end().to_owned(),
             result,
             hinted: reply.acks.as_deref().and_then(hinted),
             values: (shows && body.clock.is_some()).then_some(body.value),
             token: body.clock,
+            etag: reply.etag,
         }
     }
 }
@@ -150,6 +153,7 @@ mod tests {
     const ABSENT: &str = r#"{"code":"not_found","outcome":"not_applied","clock":"c"}"#;
     const EXISTS: &str =
         r#"{"code":"already_exists","outcome":"not_applied","value":[1],"clock":"c"}"#;
+    const DIFFERS: &str = r#"{"code":"condition_failed","value":[1],"clock":"c"}"#;
     const UNMET: &str = r#"{"code":"quorum_not_met","outcome":"unknown"}"#;
     const BUSY: &str = r#"{"code":"overloaded","outcome":"not_applied"}"#;
 
@@ -193,6 +197,13 @@ mod tests {
                 ClientOutcome::Fail,
                 None,
             ),
+            (
+                ClientAction::Put,
+                412,
+                DIFFERS,
+                ClientOutcome::Fail,
+                Some(1),
+            ),
             (ClientAction::Put, 503, UNMET, ClientOutcome::Info, None),
             (ClientAction::Put, 503, BUSY, ClientOutcome::Fail, None),
             (ClientAction::Put, 502, "<html>", ClientOutcome::Info, None),
@@ -202,6 +213,7 @@ mod tests {
             let reply = client::Answer {
                 status,
                 acks: None,
+                etag: None,
                 body: body.as_bytes().to_vec(),
             };
             let answer = ObservedAnswer::of(op, Ok(reply));

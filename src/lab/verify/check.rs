@@ -11,6 +11,7 @@ mod finals;
 mod key;
 #[cfg(test)]
 mod model;
+mod order;
 #[cfg(test)]
 mod tests;
 mod validity;
@@ -55,15 +56,16 @@ pub(super) fn check(history: &History) -> Result<CheckReport, Error> {
         by_key.entry(&operation.key).or_default().push(operation);
     }
     let mut findings = Findings::default();
+    let mut counts = RunCounts::of(history);
     for (key, operations) in by_key {
         let key = KeyHistory::new(key, operations)?;
         during::check(&key, &mut findings);
         finals::check(&key, &mut findings);
+        counts.ordered_keys += usize::from(order::check(history, &key, &mut findings));
     }
     during::check_served(history, &mut findings);
     finals::check_whole(history, &mut findings);
     let violations = findings.into_violations();
-    let counts = RunCounts::of(history);
     let void = validity::check(history, &counts);
     let verdict = match (violations.is_empty(), void.is_empty()) {
         (false, _) => Verdict::Violated,

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::answer::{ListedPage, ask_json};
 use super::history::{ClientOutcome, Convergence, Operation, RunPhase, micros};
-use super::recorder::{Recorder, perform};
+use super::recorder::{Payload, Recorder, perform};
 use crate::client::connection::segment;
 use crate::client::{Client, Credentials, Request};
 
@@ -161,7 +161,7 @@ fn common_prefix(keys: &[String]) -> String {
 
 async fn read(client: &mut Client, recorder: &RefCell<Recorder>, operation: Operation) {
     for _ in 0..ATTEMPTS {
-        let (_, answer) = perform(recorder, client, operation.clone(), None).await;
+        let (_, answer) = perform(recorder, client, operation.clone(), Payload::default()).await;
         if answer.result == ClientOutcome::Ok {
             return;
         }

@@ -56,6 +56,12 @@ pub(super) struct Operation {
     /// The operation whose answer carried the clock that was sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) clock: Option<u64>,
+    /// Whether it is a PUT that sent no clock and replaces whatever is there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) latest: bool,
+    /// What the key had to hold for the write to take effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) condition: Option<Expected>,
     pub(super) invoked: u64,
     /// When the answer arrived, or the request failed.
     pub(super) completed: u64,
@@ -71,6 +77,18 @@ pub(super) struct Operation {
     /// The clock of the answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) token: Option<String>,
+}
+
+/// The condition of a write.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Expected {
+    /// `If-None-Match: *`.
+    Absent,
+    /// `If-Match: *`.
+    Present,
+    /// `If-Match` with an `ETag`: the sorted names of the values that it stood for.
+    Values(Vec<String>),
 }
 
 /// The phase of the run in which an operation began.
@@ -240,6 +258,7 @@ mod tests {
     const LINES: &str = r#"{"line":"run","seed":7,"command":"quorate verify --seed 7","faults":["kill"]}
 {"line":"op","id":1,"session":2,"endpoint":"127.0.0.1:1","phase":"calm","key":"k","op":"PUT","value":"a","clock":0,"invoked":10,"completed":20,"result":"ok","answer":"200","hinted":1,"token":"eyJ2"}
 {"line":"op","id":2,"session":2,"endpoint":"127.0.0.1:1","phase":"final1","key":"k","op":"GET","strict":true,"invoked":30,"completed":40,"result":"info","answer":"no answer in time"}
+{"line":"op","id":3,"session":2,"endpoint":"127.0.0.1:1","phase":"calm","key":"k","op":"PUT","value":"b","latest":true,"condition":{"values":["a"]},"invoked":21,"completed":22,"result":"fail","answer":"412 condition_failed","values":[]}
 {"line":"fault","kind":"kill","target":"n1","from":1,"until":2,"bit":true}
 {"line":"convergence","after":5,"differing":["k"]}
 {"line":"rest","after":6,"restless":["leave n2"]}

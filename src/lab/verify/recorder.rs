@@ -14,8 +14,8 @@ use tokio::time::Instant;
 
 use super::answer::{ObservedAnswer, ask};
 use super::history::{
-    AllUp, ClientAction, ClientOutcome, History, HistoryLine, Operation, RecordedFault, RunPhase,
-    micros,
+    AllUp, ClientAction, ClientOutcome, Expected, History, HistoryLine, Operation, RecordedFault,
+    RunPhase, micros,
 };
 use crate::client::connection::segment;
 use crate::client::{Client, Request};
@@ -48,19 +48,34 @@ struct Named {
     w: String,
 }
 
+/// The parts of a request that the history does not keep.
+#[derive(Default)]
+pub(super) struct Payload {
+    pub(super) body: Option<Vec<u8>>,
+    /// The `ETag` of the values that the condition names.
+    pub(super) etag: String,
+}
+
 /// Performs and records an operation. Returns its id and its answer.
 pub(super) async fn perform(
     recorder: &RefCell<Recorder>,
     client: &mut Client,
     mut operation: Operation,
-    body: Option<Vec<u8>>,
+    Payload { body, etag }: Payload,
 ) -> (u64, ObservedAnswer) {
     recorder.borrow_mut().begins(&mut operation);
     operation.endpoint.clone_from(&client.endpoint);
     let mode = if operation.strict { "&mode=strict" } else { "" };
     let ttl = operation.ttl.map(|seconds| format!("&ttl={seconds}"));
+    let (latest, condition) = match operation.condition {
+        None if operation.latest => ("&clock=latest", String::new()),
+        None => ("", String::new()),
+        Some(Expected::Absent) => ("", "if-none-match: *\r\n".to_owned()),
+        Some(Expected::Present) => ("", "if-match: *\r\n".to_owned()),
+        Some(Expected::Values(_)) => ("", format!("if-match: {etag}\r\n")),
+    };
     let (query, key) = (
-        [mode, &ttl.unwrap_or_default()].concat(),
+        [mode, latest, &ttl.unwrap_or_default()].concat(),
         segment(&operation.key),
     );
     let path = if operation.listed {
@@ -71,7 +86,7 @@ pub(super) async fn perform(
     let request = Request {
         method: operation.op.method(),
         path,
-        fields: format!("x-correlation-id: verify-{}\r\n", operation.id),
+        fields: format!("x-correlation-id: verify-{}\r\n{condition}", operation.id),
         body,
     };
     let answer = match ask(client, &request).await {

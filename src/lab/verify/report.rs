@@ -63,6 +63,9 @@ pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History)
         n.strict_reads,
         n.final_reads
     )?;
+    if n.ordered_keys > 0 {
+        writeln!(out, "{} keys compared with a single server", n.ordered_keys)?;
+    }
     if !n.faults.is_empty() {
         let each = n.faults.iter().map(|(fault, n)| format!("{n} × {fault}"));
         writeln!(out, "faults: {}", each.collect::<Vec<_>>().join(", "))?;

@@ -10,14 +10,18 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::VerifyOptions;
-use super::history::{ClientAction, ClientOutcome, Operation};
-use super::recorder::{Recorder, perform};
+use super::history::{ClientAction, ClientOutcome, Expected, Operation, micros};
+use super::recorder::{Payload, Recorder, perform};
 use super::workload::{Keys, NextOperation, Workload};
 use crate::client::{Client, write_body};
 use crate::lab::random::Random;
 
 /// The range of a client's pause between operations, in milliseconds.
 const PAUSE_MS: (usize, usize) = (5, 60);
+
+/// The clients of W7 begin their turns together, at multiples of this many microseconds. So even a
+/// few of them race, without more load than other clients cause.
+const BEAT_MICROS: u64 = 40_000;
 
 /// The pause after a failed operation.
 const AFTER_FAILURE: Duration = Duration::from_millis(200);
@@ -40,6 +44,39 @@ struct LastRead {
     op: u64,
     token: String,
     values: Vec<Value>,
+    etag: Option<String>,
+}
+
+/// What a write says about the values that it replaces.
+enum Basis {
+    /// No clock and no condition.
+    Nothing,
+    /// The clock of an answer.
+    Clock(LastRead),
+    /// A condition, and its `ETag` if it names values.
+    Condition(Expected, String),
+}
+
+impl Basis {
+    fn clock_of(seen: Option<LastRead>) -> Self {
+        seen.map_or(Self::Nothing, Self::Clock)
+    }
+
+    fn expecting(expected: Expected) -> Self {
+        Self::Condition(expected, String::new())
+    }
+}
+
+/// The write with the `ETag` of an answer. Without one, a PUT that expects no value.
+fn if_unchanged(op: ClientAction, seen: Option<LastRead>) -> (ClientAction, Basis) {
+    let seen = seen.filter(|seen| !seen.values.is_empty());
+    let Some((etag, values)) = seen.and_then(|seen| Some((seen.etag?, seen.values))) else {
+        return (ClientAction::Put, Basis::expecting(Expected::Absent));
+    };
+    let names = values.iter().filter_map(|value| value.get("w")?.as_str());
+    let mut names: Vec<String> = names.map(str::to_owned).collect();
+    names.sort_unstable();
+    (op, Basis::Condition(Expected::Values(names), etag))
 }
 
 /// One client.
@@ -113,7 +150,7 @@ impl Session<'_> {
         let shared = self.shared;
         self.connect_to(self.number as usize);
         while shared.begin.elapsed() < shared.options.time || !shared.faults_over.get() {
-            sleep(self.random.millis(PAUSE_MS)).await;
+            sleep(self.pause()).await;
             // Clients leave a node that is no longer a member.
             let is_gone = !shared.endpoints.borrow().contains(&self.client.endpoint);
             if is_gone || self.changes_nodes() && self.random.below(4) == 0 {
@@ -121,6 +158,13 @@ impl Session<'_> {
             }
             self.turn().await;
         }
+    }
+
+    fn pause(&mut self) -> Duration {
+        if self.workload != Workload::W7 {
+            return self.random.millis(PAUSE_MS);
+        }
+        Duration::from_micros(BEAT_MICROS - micros(self.shared.begin.elapsed()) % BEAT_MICROS)
     }
 
     /// Every second client moves between nodes. The others stay with one node, even if it fails.
@@ -144,18 +188,30 @@ impl Session<'_> {
     async fn turn(&mut self) {
         let (turn, key) = self.choose();
         let known = self.seen.get(&key).cloned();
-        let (op, with) = match turn {
-            NextOperation::Read => (ClientAction::Get, None),
-            NextOperation::Merge => match self.perform(ClientAction::Get, &key, None).await {
-                Some(seen) => (ClientAction::Put, Some(seen)),
+        let (op, basis) = match turn {
+            NextOperation::Read => (ClientAction::Get, Basis::Nothing),
+            NextOperation::Merge => match self.read(&key).await {
+                Some(seen) => (ClientAction::Put, Basis::Clock(seen)),
                 None => return,
             },
-            NextOperation::Write => (ClientAction::Put, known),
-            NextOperation::Create => (ClientAction::Post, None),
-            NextOperation::DeleteSeen => (ClientAction::Delete, known),
-            NextOperation::Delete => (ClientAction::Delete, None),
+            NextOperation::Write => (ClientAction::Put, Basis::clock_of(known)),
+            NextOperation::Create => (ClientAction::Post, Basis::Nothing),
+            NextOperation::DeleteSeen => (ClientAction::Delete, Basis::clock_of(known)),
+            NextOperation::Delete => (ClientAction::Delete, Basis::Nothing),
+            NextOperation::Replace => (ClientAction::Put, Basis::Nothing),
+            NextOperation::PutIfAbsent => (ClientAction::Put, Basis::expecting(Expected::Absent)),
+            NextOperation::IfPresent(op) => (op, Basis::expecting(Expected::Present)),
+            NextOperation::IfSeen(op) => if_unchanged(op, known),
+            NextOperation::IfRead(op) => match self.read(&key).await {
+                Some(seen) => if_unchanged(op, Some(seen)),
+                None => return,
+            },
         };
-        self.perform(op, &key, with).await;
+        self.perform(op, &key, basis).await;
+    }
+
+    async fn read(&mut self, key: &str) -> Option<LastRead> {
+        self.perform(ClientAction::Get, key, Basis::Nothing).await
     }
 
     fn choose(&mut self) -> (NextOperation, String) {
@@ -176,12 +232,12 @@ impl Session<'_> {
     }
 
     /// Performs one operation, and returns its answer, if any.
-    async fn perform(
-        &mut self,
-        op: ClientAction,
-        key: &str,
-        with: Option<LastRead>,
-    ) -> Option<LastRead> {
+    async fn perform(&mut self, op: ClientAction, key: &str, basis: Basis) -> Option<LastRead> {
+        let (with, condition, etag) = match basis {
+            Basis::Nothing => (None, None, String::new()),
+            Basis::Clock(seen) => (Some(seen), None, String::new()),
+            Basis::Condition(expected, etag) => (None, Some(expected), etag),
+        };
         let value = match op {
             ClientAction::Post | ClientAction::Put => Some(self.new_value(with.as_ref())),
             ClientAction::Get | ClientAction::Delete => None,
@@ -190,16 +246,19 @@ impl Session<'_> {
             session: self.number,
             key: key.to_owned(),
             op,
-            strict: self.strict,
+            strict: self.strict || (self.workload == Workload::W7 && op == ClientAction::Get),
             listed: op == ClientAction::Get && self.workload.lists(&mut self.random),
             value: value.as_ref().map(|(name, _)| name.clone()),
             ttl: self.workload.ttl().filter(|_| value.is_some()),
             clock: with.as_ref().map(|seen| seen.op),
+            latest: op == ClientAction::Put && with.is_none(),
+            condition,
             ..Operation::default()
         };
         let text = value.as_ref().map(|(_, value)| value.to_string());
         let body = write_body(text.as_deref(), with.as_ref().map(|seen| &*seen.token));
-        let (id, answer) = perform(self.shared.recorder, &mut self.client, operation, body).await;
+        let (recorder, payload) = (self.shared.recorder, Payload { body, etag });
+        let (id, answer) = perform(recorder, &mut self.client, operation, payload).await;
         if answer.result != ClientOutcome::Ok && answer.token.is_none() {
             if self.changes_nodes() {
                 self.change_node();
@@ -218,6 +277,7 @@ impl Session<'_> {
             op: id,
             token: answer.token?,
             values,
+            etag: answer.etag,
         };
         self.seen.insert(key.to_owned(), seen.clone());
         Some(seen)

@@ -1,4 +1,4 @@
-//! Six workloads, each exposing a different way to lose data. Pure.
+//! Seven workloads, each exposing a different way to lose data. Pure.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,7 @@ use clap::ValueEnum;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::history::ClientAction;
 use crate::lab::random::Random;
 
 /// One way to use keys.
@@ -23,6 +24,8 @@ pub(crate) enum Workload {
     W5,
     /// Sessions: values that expire after some seconds, unless they are renewed
     W6,
+    /// Races of writes without a clock, with and without conditions
+    W7,
 }
 
 /// For how many seconds a value of W6 lasts.
@@ -44,6 +47,16 @@ pub(super) enum NextOperation {
     DeleteSeen,
     /// Deletes whatever is there.
     Delete,
+    /// Replaces whatever is there.
+    Replace,
+    /// Writes if the key has no value.
+    PutIfAbsent,
+    /// Writes or deletes if the key has a value.
+    IfPresent(ClientAction),
+    /// Writes or deletes with its last `ETag`, however old.
+    IfSeen(ClientAction),
+    /// Reads it, and writes or deletes with the `ETag` of the answer.
+    IfRead(ClientAction),
 }
 
 impl Workload {
@@ -52,7 +65,7 @@ impl Workload {
         let roll = random.below(100);
         let turn = match (self, roll) {
             (Self::W1, 0..25)
-            | (Self::W2 | Self::W3, 0..20)
+            | (Self::W2 | Self::W3 | Self::W7, 0..20)
             | (Self::W4, 0..10)
             | (Self::W5, 50..)
             | (Self::W6, 0..50) => NextOperation::Read,
@@ -62,9 +75,19 @@ impl Workload {
             | (Self::W4, 10..60)
             | (Self::W6, 50..70) => NextOperation::Merge,
             (Self::W1, 55..) | (Self::W4, 60..) => NextOperation::Write,
-            (Self::W3, 35..65) | (Self::W5, 0..50) | (Self::W6, 70..) => NextOperation::Create,
+            (Self::W3, 35..65) | (Self::W5, 0..50) | (Self::W6, 70..) | (Self::W7, 20..28) => {
+                NextOperation::Create
+            }
             (Self::W3, 65..85) => NextOperation::DeleteSeen,
-            (Self::W3, 85..) => NextOperation::Delete,
+            (Self::W3, 85..) | (Self::W7, 28..35) => NextOperation::Delete,
+            (Self::W7, 35..47) => NextOperation::Replace,
+            (Self::W7, 47..55) => NextOperation::PutIfAbsent,
+            (Self::W7, 55..63) => NextOperation::IfPresent(ClientAction::Put),
+            (Self::W7, 63..67) => NextOperation::IfPresent(ClientAction::Delete),
+            (Self::W7, 67..73) => NextOperation::IfSeen(ClientAction::Put),
+            (Self::W7, 73..76) => NextOperation::IfSeen(ClientAction::Delete),
+            (Self::W7, 76..92) => NextOperation::IfRead(ClientAction::Put),
+            (Self::W7, 92..) => NextOperation::IfRead(ClientAction::Delete),
         };
         let needs_clock = matches!(turn, NextOperation::Write | NextOperation::DeleteSeen);
         if needs_clock && !has_seen {
@@ -101,7 +124,7 @@ impl Workload {
                 let most = seen.iter().filter_map(|v| v.get("n")?.as_u64()).max();
                 json!({"w": name, "n": most.unwrap_or(0) + 1})
             }
-            Self::W3 | Self::W6 => json!({"w": name}),
+            Self::W3 | Self::W6 | Self::W7 => json!({"w": name}),
             Self::W4 => json!({"w": name, "counts": count(session, seen)}),
             Self::W5 => json!({"w": name, "pad": "x".repeat(100 + name.len() * 37)}),
         }

@@ -1,11 +1,12 @@
 //! One key's operations, and what each write is known to have covered: rule 1 of the check.
 //!
 //! A write covers what its clock had seen: the values of the answer that carried the clock, and
-//! whatever those covered, transitively.
+//! whatever those covered, transitively. A write with an `ETag` covers that tag's values likewise.
+//! What else a write without a clock covered is not known: it only excuses missing values.
 
 use std::collections::HashMap;
 
-use super::super::history::{ClientAction, ClientOutcome, Operation};
+use super::super::history::{ClientAction, ClientOutcome, Expected, Operation};
 use super::bits::Bits;
 use crate::lab::Error;
 
@@ -31,6 +32,16 @@ pub(super) fn had_expired(write: &Operation, read: &Operation) -> bool {
         .ttl
         .map(|ttl| write.completed + ttl * 1_000_000 + CLOCKS_MICROS);
     write.is_acked() && ends.is_some_and(|ends| ends < read.invoked)
+}
+
+/// A write without a clock may cover any write invoked before this time: its completion, or any
+/// time if its outcome is unknown.
+fn horizon(write: &Operation) -> u64 {
+    match write.result {
+        ClientOutcome::Ok => write.completed,
+        ClientOutcome::Info => u64::MAX,
+        ClientOutcome::Fail => 0,
+    }
 }
 
 impl<'a> KeyHistory<'a> {
@@ -70,10 +81,7 @@ impl<'a> KeyHistory<'a> {
 
     /// The writes of the values that an answer showed.
     pub(super) fn shown(&self, operation: &Operation) -> Bits {
-        let values = operation.values.iter().flatten();
-        values
-            .filter_map(|value| self.by_value.get(value.as_str()).copied())
-            .collect()
+        self.writers(operation.values.as_deref().unwrap_or_default())
     }
 
     pub(super) fn covers(&self, write: usize, other: usize) -> bool {
@@ -94,7 +102,32 @@ impl<'a> KeyHistory<'a> {
                 out.join(reach);
             }
         }
+        self.add_replaced_without_clock(&mut out, read);
         out
+    }
+
+    /// Adds all that the PUTs without a clock among the explained writes may have covered before
+    /// the read ended, transitively.
+    fn add_replaced_without_clock(&self, explained: &mut Bits, read: &Operation) {
+        let reach = |write: &Operation| {
+            let counts = write.latest && write.invoked < read.completed;
+            if counts { horizon(write) } else { 0 }
+        };
+        let reaches = self.among(explained).map(|(_, write)| reach(write));
+        let mut until = reaches.max().unwrap_or(0);
+        for (place, (write, _)) in self.writes.iter().enumerate() {
+            if write.invoked >= until {
+                break;
+            }
+            explained.insert(place);
+            until = until.max(reach(write));
+        }
+    }
+
+    /// The writes of these values.
+    fn writers(&self, values: &[String]) -> Bits {
+        let places = values.iter().map(|value| self.by_value.get(value.as_str()));
+        places.flatten().copied().collect()
     }
 
     /// The first acknowledged write for which `is_such` holds and that covers the given one.
@@ -145,18 +178,25 @@ impl<'a> KeyHistory<'a> {
         let operations = self.operations.iter();
         let sources: HashMap<u64, &Operation> = operations.map(|o| (o.id, *o)).collect();
         for at in 0..self.writes.len() {
-            let write = self.writes.get(at).map(|(write, _)| *write);
-            let Some((id, clock)) = write.and_then(|w| Some((w.id, w.clock?))) else {
+            let Some(&(write, _)) = self.writes.get(at) else {
                 continue;
             };
-            let source = sources.get(&clock).ok_or_else(|| {
-                Error::History(format!(
-                    "operation {id} uses the clock of operation {clock}, which is none of its key"
-                ))
-            })?;
-            let mut seen = self.shown(source);
-            if source.is_acked() {
-                seen.join(&self.places(|write| write.id == clock));
+            let mut seen = Bits::default();
+            if let Some(Expected::Values(values)) = &write.condition {
+                seen = self.writers(values);
+            }
+            if let Some(clock) = write.clock {
+                let id = write.id;
+                let source = sources.get(&clock).ok_or_else(|| {
+                    Error::History(format!(
+                        "operation {id} uses the clock of operation {clock}, which is none of its \
+                         key"
+                    ))
+                })?;
+                seen.join(&self.shown(source));
+                if source.is_acked() {
+                    seen.join(&self.places(|write| write.id == clock));
+                }
             }
             let covered = self.known_with(seen);
             if let Some((_, covers)) = self.writes.get_mut(at) {
@@ -166,8 +206,7 @@ impl<'a> KeyHistory<'a> {
         Ok(())
     }
 
-    /// A delete without a clock may cover any write invoked before it completed; if it is not known
-    /// to have completed, any write at all.
+    /// Computes what each delete may have covered.
     fn collect_deletes(&mut self) {
         for (delete, covers) in &self.writes {
             if delete.op != ClientAction::Delete || delete.result == ClientOutcome::Fail {
@@ -175,8 +214,7 @@ impl<'a> KeyHistory<'a> {
             }
             let mut reach = covers.clone();
             if delete.clock.is_none() {
-                let is_open = delete.result == ClientOutcome::Info;
-                reach.join(&self.places(|w| is_open || w.invoked < delete.completed));
+                reach.join(&self.places(|w| w.invoked < horizon(delete)));
             }
             self.deletes.push((delete, reach));
         }

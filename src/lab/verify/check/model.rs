@@ -43,6 +43,8 @@ impl Script {
             value: None,
             ttl: None,
             clock: None,
+            latest: false,
+            condition: None,
             invoked: self.now,
             completed: self.now + 5,
             result: ClientOutcome::Ok,

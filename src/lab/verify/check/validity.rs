@@ -32,6 +32,8 @@ pub(crate) struct RunCounts {
     /// Reads that were answered.
     pub(crate) strict_reads: usize,
     pub(crate) final_reads: usize,
+    /// Keys whose history was compared with that of a single server.
+    pub(crate) ordered_keys: usize,
     /// Faults that had an effect, by kind.
     pub(crate) faults: BTreeMap<String, usize>,
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Serialize, Serializer};
 
-use super::super::history::{ClientAction, Operation};
+use super::super::history::{ClientAction, Expected, Operation};
 
 /// How a promise was broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +36,8 @@ pub(super) enum Breach {
     Stuck,
     /// A request that failed while every node was up.
     Unavailable,
+    /// Writes without a clock and strict reads that no single server could have answered so.
+    Unordered,
 }
 
 impl Breach {
@@ -55,6 +57,7 @@ impl Breach {
             Self::NonMonotonic => ("NON-MONOTONIC", "P4"),
             Self::Stuck => ("STUCK", "P9"),
             Self::Unavailable => ("UNAVAILABLE", "P9"),
+            Self::Unordered => ("UNORDERED", "P14"),
         }
     }
 }
@@ -143,12 +146,23 @@ impl Findings {
 
     /// Records a violation that belongs to no single operation.
     pub(super) fn note_whole(&mut self, kind: Breach, key: &str, text: String) {
+        self.note_among(kind, key, Vec::new(), text);
+    }
+
+    /// Records a violation that these operations show together.
+    pub(super) fn note_among(
+        &mut self,
+        kind: Breach,
+        key: &str,
+        operations: Vec<u64>,
+        text: String,
+    ) {
         let violation = Violation {
             kind,
             key: key.to_owned(),
             value: String::new(),
             text,
-            operations: Vec::new(),
+            operations,
             clock: None,
             answers: 0,
         };
@@ -190,8 +204,14 @@ pub(super) fn describe(operation: &Operation) -> String {
     let (from, until) = (seconds(operation.invoked), seconds(operation.completed));
     let clock = operation.clock;
     let clock = clock.map(|clock| format!(", with the clock of operation {clock}"));
+    let condition = match &operation.condition {
+        None => String::new(),
+        Some(Expected::Absent) => " if absent".to_owned(),
+        Some(Expected::Present) => " if present".to_owned(),
+        Some(Expected::Values(values)) => format!(" if it has {}", values.join(", ")),
+    };
     format!(
-        "operation {id} ({verb} at {endpoint} by session {session}, {from} to {until} s: \
+        "operation {id} ({verb}{condition} at {endpoint} by session {session}, {from} to {until} s: \
          {answer}{})",
         clock.unwrap_or_default()
     )
