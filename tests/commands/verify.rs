@@ -257,6 +257,15 @@ fn p1_p2_p3_p4_p6_p7_hold_while_nodes_are_killed_and_paused() {
     assert_eq!(said["violations"][0]["key"], *key, "{said}");
 }
 
+#[test]
+fn p14_writes_without_a_clock_have_one_order_while_nothing_fails() {
+    let dir = tempfile::tempdir().unwrap();
+    let words = "--nemesis none --workloads w7 --seconds 8 --settle 1 --seed 1";
+    let said = run(words, dir.path());
+    assert_eq!(said["verdict"], "ok", "{said}");
+    assert!(said["counts"]["ordered_keys"].as_u64() > Some(0), "{said}");
+}
+
 /// Replicas must be equal within a minute of the last fault, tombstones included. The final reads,
 /// taken 20 s apart, must be equal too.
 #[test]
