@@ -51,6 +51,12 @@ pub enum Mutant {
     OwnClockIsTheTime,
     /// The first receiver that has a partition ends the reads of its previous owners.
     FirstReceiverEndsReads,
+    /// A condition is judged by the read before the write alone.
+    OwnerIgnoresCondition,
+    /// A delayed attempt of a write without a clock replaces every value.
+    LateAttemptReplaces,
+    /// A refusal is answered before the state that it judged is at a quorum.
+    RefusalDoesNotWait,
 }
 
 /// Selects the mutant. It lacks the prefix of a node's settings, because tests remove such
@@ -61,7 +67,7 @@ pub const VARIABLE: &str = "MUTANT_OF_QUORATE";
 impl Mutant {
     /// Every one.
     #[cfg(feature = "mutants")]
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 26] = [
         Self::NoSyncBeforeAck,
         Self::EngineIgnoresSync,
         Self::LastWriteWins,
@@ -85,6 +91,9 @@ impl Mutant {
         Self::FirstNodeLists,
         Self::OwnClockIsTheTime,
         Self::FirstReceiverEndsReads,
+        Self::OwnerIgnoresCondition,
+        Self::LateAttemptReplaces,
+        Self::RefusalDoesNotWait,
     ];
 
     /// Its name in [`VARIABLE`].
@@ -115,6 +124,9 @@ impl Mutant {
             Self::FirstNodeLists => "first-node-lists",
             Self::OwnClockIsTheTime => "own-clock-is-the-time",
             Self::FirstReceiverEndsReads => "first-receiver-ends-reads",
+            Self::OwnerIgnoresCondition => "owner-ignores-condition",
+            Self::LateAttemptReplaces => "late-attempt-replaces",
+            Self::RefusalDoesNotWait => "refusal-does-not-wait",
         }
     }
 

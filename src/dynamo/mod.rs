@@ -3,6 +3,7 @@
 //! Laws and tables test each module, so its inside can change freely. Hashes, digests and
 //! serialized fields are stored and sent, and must stay as they are.
 
+pub mod coordinator;
 pub mod entropy;
 pub mod health;
 pub mod key;

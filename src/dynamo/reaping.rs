@@ -261,6 +261,7 @@ mod tests {
             kind,
             seen: seen.clone(),
             exact: false,
+            terms: crate::dynamo::version::Terms::default(),
             body,
             request: RequestId {
                 id: 1,

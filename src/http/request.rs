@@ -26,7 +26,7 @@ use crate::limits::Limits;
 const NO_CLOCK_HINT: &str = "GET the key, and send the clock of the answer along, so that \
     nobody's write is lost. To write over what is there now: \"clock\":\"latest\"";
 
-/// Stands for the clock of a quorum read made now.
+/// Stands for every value that the key has when the write is decided.
 const LATEST: &str = "latest";
 /// Stands for an empty clock: the write adds a sibling and replaces nothing.
 const NONE: &str = "none";

@@ -4,7 +4,6 @@
 //! would mean 256 memtables. A batch becomes visible only when its journal entry is as durable as
 //! the commit requested. Hints have a keyspace of their own, with the target's name in front.
 
-mod ahead;
 mod compaction;
 mod failure;
 mod foreign;
@@ -13,6 +12,7 @@ mod layout;
 mod merge;
 mod opened;
 mod pinning;
+mod preallocation;
 mod row_cache;
 mod space;
 mod torn;
@@ -313,7 +313,7 @@ impl Engine for FjallEngine {
         drop(current);
         let is_full = space::free(&self.path).map_err(from_io)?.free < self.reserve();
         if stopped {
-            if let Some(journal) = ahead::newest(&self.path).map_err(from_io)? {
+            if let Some(journal) = preallocation::newest(&self.path).map_err(from_io)? {
                 torn::rewrite(&journal).map_err(from_io)?;
             }
         } else if !no_workers || is_full {

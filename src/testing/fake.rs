@@ -39,6 +39,7 @@ pub(crate) type Answer<T> = oneshot::Sender<Result<T, Fault>>;
 
 /// What a replica was asked.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "tests match on the messages")]
 pub(crate) enum Asked {
     Read(ReplicaRead, Answer<ReadReply>),
     Write(ReplicaWrite, Answer<()>),
@@ -262,6 +263,13 @@ impl Stage {
             (node, Asked::Keys(asked, answer)) => (node, asked, answer),
             other => panic!("not for keys: {other:?}"),
         }
+    }
+
+    /// Takes all pending calls, and returns the nodes that were asked to mint.
+    pub(crate) fn minters(&mut self) -> Vec<String> {
+        let asked = std::iter::from_fn(|| self.asked.try_recv().ok());
+        let mints = asked.filter(|(_, asked)| matches!(asked, Asked::Mint(..)));
+        mints.map(|(node, _)| node.to_string()).collect()
     }
 
     /// Asserts that no further replica call is pending.

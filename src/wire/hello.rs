@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::peer::{EXACT, EXPIRY, LISTS, LIVES, PROTOCOL_MINOR, SPARES, STREAMS, TLS};
+use super::peer::{EXACT, EXPIRY, LISTS, LIVES, PROTOCOL_MINOR, SPARES, STREAMS, TERMS, TLS};
 use crate::dynamo::membership::lifecycle::{Copied, FoundRefusal, Hello, PeerAddresses, Refusal};
 use crate::dynamo::membership::rollback_detection::Boot;
 
@@ -26,7 +26,7 @@ impl Program {
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             minor: PROTOCOL_MINOR,
-            capabilities: [SPARES, LIVES, TLS, LISTS, EXACT, EXPIRY, STREAMS]
+            capabilities: [SPARES, LIVES, TLS, LISTS, EXACT, EXPIRY, STREAMS, TERMS]
                 .map(str::to_owned)
                 .to_vec(),
         }

@@ -9,12 +9,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::pack::Malformed;
-use super::state::StateError;
+use super::state::{StateError, decode_state, encode_state};
 use super::trace::TraceId;
+use crate::dynamo::coordinator::MintOutcome;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::{Clock, Mint};
+pub use crate::dynamo::version::Minted;
+use crate::dynamo::version::{Mint, Refused};
 
 /// Major version of the peer protocol; a node refuses peers of another one.
 pub const PROTOCOL: &str = "1";
@@ -38,6 +40,8 @@ pub const EXACT: &str = "exact";
 pub const EXPIRY: &str = "expiry";
 /// Takes batches over a WebSocket at [`BATCH_PATH`].
 pub const STREAMS: &str = "stream";
+/// Judges the [`Terms`](crate::dynamo::version::Terms) of a write.
+pub const TERMS: &str = "terms";
 /// Where a node takes batches.
 pub const BATCH_PATH: &str = "/peer/v1/batch";
 /// Where a node lists its keys.
@@ -111,7 +115,7 @@ pub enum MintReply {
     /// It is decided, and may be sent to other replicas. The minter does not count for the quorum until
     /// it has acknowledged the state as they do.
     Unsynced(Minted),
-    /// A create found a live value; the encoded state.
+    /// A create found a live value, or the write's condition failed; the encoded state.
     AlreadyExists(Bytes),
     /// A delete found nothing; the encoded state.
     NothingToDelete(Bytes),
@@ -121,17 +125,35 @@ pub enum MintReply {
     RequestReused,
 }
 
-/// A write that its minter has decided.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Minted {
-    /// The record's new state, encoded, for the other owners.
-    pub state: Bytes,
-    /// The clock of the answer.
-    pub answer: Clock,
-    /// Live values in the new state.
-    pub siblings: usize,
-    /// Whether the new value is the list of the previous values, as a read shows it.
-    pub wraps: bool,
+impl From<&Refused> for MintReply {
+    fn from(refused: &Refused) -> Self {
+        match refused {
+            Refused::AlreadyExists(state) => Self::AlreadyExists(encode_state(state)),
+            Refused::NothingToDelete(state) => Self::NothingToDelete(encode_state(state)),
+            Refused::TooManySiblings(state) => Self::TooManySiblings(encode_state(state)),
+            Refused::RequestReused => Self::RequestReused,
+        }
+    }
+}
+
+impl MintReply {
+    /// The reply as its coordinator needs it, with the state of a refusal decoded.
+    pub fn decoded(self) -> Result<MintOutcome, StateError> {
+        let (refusal, encoded): (fn(_) -> _, _) = match self {
+            Self::Minted(minted) => return Ok(MintOutcome::Synced(minted)),
+            Self::Unsynced(minted) => return Ok(MintOutcome::Unsynced(minted)),
+            Self::RequestReused => {
+                return Ok(MintOutcome::Refused(Refused::RequestReused, Bytes::new()));
+            }
+            Self::AlreadyExists(state) => (Refused::AlreadyExists, state),
+            Self::NothingToDelete(state) => (Refused::NothingToDelete, state),
+            Self::TooManySiblings(state) => (Refused::TooManySiblings, state),
+        };
+        Ok(MintOutcome::Refused(
+            refusal(decode_state(&encoded)?),
+            encoded,
+        ))
+    }
 }
 
 /// Why bytes are not a message.

@@ -1,6 +1,7 @@
 //! A real client listener in front of a single replica. The replica keeps its records in a map and
 //! uses the product's decision logic.
 
+use quorate::dynamo::version::Terms;
 use std::collections::HashMap;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -171,7 +172,7 @@ impl Handler<Read> for OneReplica {
         fail_if_told_to(&read.key)?;
         let record = self.records.get(&read.key);
         let state = record.map(|(state, _)| state.clone()).unwrap_or_default();
-        Ok(ReadAnswer { state, acks: ACKS })
+        Ok(ReadAnswer::of(state, ACKS))
     }
 }
 
@@ -198,6 +199,7 @@ impl Handler<Write> for OneReplica {
             kind: write.kind,
             seen: write.clock.clone().unwrap_or_else(now),
             exact: false,
+            terms: Terms::default(),
             body: write.body.clone(),
             request: write.request.unwrap_or(anonymous),
             remember: write

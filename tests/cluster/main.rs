@@ -4,6 +4,7 @@ mod connections;
 mod everyday;
 mod joining;
 mod membership;
+mod order;
 mod quorums;
 mod security;
 #[path = "../support/mod.rs"]

@@ -6,6 +6,7 @@
 //! state that has left the node that minted it counts as acknowledged. There are two crashes. The
 //! record starts near the limit on actors.
 
+use quorate::dynamo::version::Terms;
 use std::collections::BTreeSet;
 
 use quorate::dynamo::node_id::Incarnation;
@@ -124,6 +125,7 @@ impl Syncs {
             kind: WriteKind::Put,
             seen,
             exact: false,
+            terms: Terms::default(),
             body: Body::Value("1".into()),
             request: RequestId { id, fingerprint: 0 },
             remember: None,

@@ -39,6 +39,8 @@ pub struct Prober {
     client: PeerClient,
     /// This node's clocks at the last review.
     reviewed: Reading,
+    /// The ring's epoch at the last review.
+    epoch: u64,
     log: Logger,
 }
 
@@ -47,6 +49,7 @@ impl Prober {
     #[must_use]
     pub fn new(view: RingView, health: HealthBoard, client: PeerClient, log: Logger) -> Self {
         Self {
+            epoch: view.load().epoch(),
             view,
             health,
             client,
@@ -70,7 +73,8 @@ impl Prober {
         }
     }
 
-    /// Publishes the cluster's time. Probes at once if a request needs the time and it is unknown.
+    /// Publishes the cluster's time. While it is unknown, probes at once if a request needs it or
+    /// the ring is new.
     fn correct_time(&mut self) {
         let (view, now) = (self.view.load(), reading());
         let has_jumped = now.has_jumped_since(std::mem::replace(&mut self.reviewed, now));
@@ -85,7 +89,8 @@ impl Prober {
         let leads: Vec<_> = others.iter().map(|health| health.clock_lead()).collect();
         let (time, correction) = (self.health.time(), correction(&leads));
         time.correct(correction, now);
-        if time.take_missed() && correction.is_none() {
+        let is_new = std::mem::replace(&mut self.epoch, ring.epoch) != ring.epoch;
+        if (time.take_missed() || is_new) && correction.is_none() {
             self.probe_all();
         }
     }

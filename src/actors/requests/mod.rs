@@ -6,6 +6,7 @@
 pub mod action_log;
 pub mod admission;
 pub mod handle;
+mod knowledge;
 pub mod list_coordinator;
 pub mod read_coordinator;
 pub mod read_counts;

@@ -171,20 +171,16 @@ impl ReplicaRouter {
         self.0.shared.health.of(node).is_avoided()
     }
 
-    /// The reachable nodes in the order of the ring, then the others: an order that all
-    /// coordinators share, so that they meet at one node.
-    #[must_use]
-    pub fn in_ring_order(&self, nodes: &[NodeId]) -> Vec<NodeId> {
-        let me = &self.view().me;
-        ranked(nodes, |id| {
-            id != me && !self.0.shared.health.of(id).is_reachable()
-        })
-    }
-
     /// Whether the node is believed to be reachable. This node always is.
     #[must_use]
     pub fn reaches(&self, node: &NodeId) -> bool {
         *node == self.view().me || self.0.shared.health.of(node).is_reachable()
+    }
+
+    /// Whether the node is known to have the capability. This node has all.
+    #[must_use]
+    pub fn can(&self, node: &NodeId, capability: &str) -> bool {
+        *node == self.view().me || self.0.shared.life.load().has(node, capability)
     }
 
     /// A member that is known to lack the capability, if there is one.

@@ -1,17 +1,14 @@
 //! Client requests and their answers: the contract between `http` and the coordinators.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use actix::Message;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+pub use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer};
 use crate::dynamo::key::Key;
 use crate::dynamo::listing::{KeyRange, Page};
-use crate::dynamo::node_id::NodeId;
-use crate::dynamo::quorum::{Acks, Shortfall};
-use crate::dynamo::ring::Ring;
 use crate::dynamo::version::{Body, Clock, Condition, RequestId, State, WriteKind};
 use crate::metrics::operations::Outcome;
 use crate::wire::trace::TraceId;
@@ -47,7 +44,7 @@ pub struct Write {
     pub key: Key,
     /// The kind of write.
     pub kind: WriteKind,
-    /// The client's clock. Without one, a put or a delete replaces what a quorum read sees.
+    /// The client's clock. Without one, a put or a delete replaces every value.
     pub clock: Option<Clock>,
     /// The precondition.
     pub condition: Condition,
@@ -61,51 +58,6 @@ pub struct Write {
     pub remember: bool,
     /// The request's options.
     pub options: Options,
-}
-
-/// A read that met its quorum. A state without live values is a 404, with its clock.
-#[derive(Debug, Clone)]
-pub struct ReadAnswer {
-    /// The merged state of the replies.
-    pub state: State,
-    /// The replicas that answered.
-    pub acks: Acks,
-}
-
-impl Write {
-    /// When the value expires if it is written at `now`, by its own wish and the ring's rule.
-    #[must_use]
-    pub fn expiry(&self, ring: &Ring, now: u64) -> Option<u64> {
-        self.body.value()?;
-        let wanted = self.ttl.map(|ttl| now + ttl * 1000).or(self.body.expires());
-        ring.expiry_of(self.key.as_bytes(), now, wanted)
-    }
-}
-
-impl ReadAnswer {
-    /// Hides the expired values.
-    #[must_use]
-    pub fn without_expired(mut self, now: u64) -> Self {
-        if let Cow::Owned(shown) = self.state.at(now) {
-            self.state = shown;
-        }
-        self
-    }
-}
-
-/// A write that met its quorum.
-#[derive(Debug, Clone)]
-pub struct WriteAnswer {
-    /// Covers the client's clock and this write.
-    pub clock: Clock,
-    /// Live values a read would now show, as far as the minter knows.
-    pub siblings: usize,
-    /// Whether the new value is the list of the previous values.
-    pub wraps: bool,
-    /// The [`State::tag`] of the new value, if it is the only one.
-    pub tag: Option<u64>,
-    /// The replicas that acknowledged.
-    pub acks: Acks,
 }
 
 /// A client's request for a page of keys.
@@ -163,77 +115,7 @@ impl<T: 'static> From<oneshot::Sender<Result<T, Failure>>> for AnswerTo<T> {
     }
 }
 
-/// Whether a failed write may become visible later.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Applied {
-    /// It never will.
-    No,
-    /// It may, at most once and never in part.
-    Unknown,
-}
-
-/// Why a request failed.
-#[derive(Debug, Clone)]
-pub enum Failure {
-    /// A create found a live value: the state a read would show.
-    AlreadyExists(State, Acks),
-    /// The precondition does not hold; the state a read would show.
-    ConditionFailed(State, Acks),
-    /// A delete found no value; the record's clock.
-    NotFound(Clock, Acks),
-    /// The siblings would be too many, or too long together: the state to merge.
-    TooManySiblings(State, Acks),
-    /// The `Idempotency-Key` was used for a different request.
-    RequestReused,
-    /// Too few replicas agreed.
-    QuorumNotMet(Shortfall, Applied),
-    /// The deadline passed.
-    DeadlineExceeded(Applied),
-    /// This node has as many requests in flight as it allows; nothing was sent.
-    Overloaded,
-    /// This node is not, or no longer, a serving member of a ring.
-    NotServing,
-    /// The request depends on an expiry, and this node does not know the cluster's time.
-    TimeUnknown,
-    /// The disks of too many owners are full.
-    StorageFull(Applied),
-    /// This member's version lacks a capability that the request needs.
-    MemberTooOld(NodeId),
-}
-
 impl Failure {
-    /// Removes the values, for a client that may not read them. The clock stays, so that it can
-    /// overwrite them.
-    #[must_use]
-    pub fn without_values(self) -> Self {
-        let mut failure = self;
-        if let Self::AlreadyExists(state, _)
-        | Self::ConditionFailed(state, _)
-        | Self::TooManySiblings(state, _) = &mut failure
-        {
-            state.siblings.clear();
-        }
-        failure
-    }
-
-    /// The stable error code.
-    #[must_use]
-    pub fn code(&self) -> &'static str {
-        match self {
-            Self::AlreadyExists(..) => "already_exists",
-            Self::ConditionFailed(..) => "condition_failed",
-            Self::NotFound(..) => "not_found",
-            Self::TooManySiblings(..) => "too_many_siblings",
-            Self::RequestReused => "idempotency_key_reused",
-            Self::QuorumNotMet(..) => "quorum_not_met",
-            Self::DeadlineExceeded(_) => "deadline_exceeded",
-            Self::Overloaded => "overloaded",
-            Self::NotServing | Self::TimeUnknown => "not_ready",
-            Self::StorageFull(_) => "storage_full",
-            Self::MemberTooOld(_) => "member_too_old",
-        }
-    }
-
     /// The outcome for the metrics.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
@@ -249,25 +131,6 @@ impl Failure {
             Self::NotServing | Self::TimeUnknown => Outcome::NotServing,
             Self::StorageFull(_) => Outcome::StorageFull,
             Self::MemberTooOld(_) => Outcome::MemberTooOld,
-        }
-    }
-
-    /// Whether the request may still become visible.
-    #[must_use]
-    pub fn applied(&self) -> Applied {
-        match self {
-            Self::QuorumNotMet(_, applied)
-            | Self::DeadlineExceeded(applied)
-            | Self::StorageFull(applied) => *applied,
-            Self::AlreadyExists(..)
-            | Self::ConditionFailed(..)
-            | Self::NotFound(..)
-            | Self::TooManySiblings(..)
-            | Self::RequestReused
-            | Self::Overloaded
-            | Self::NotServing
-            | Self::TimeUnknown
-            | Self::MemberTooOld(_) => Applied::No,
         }
     }
 }

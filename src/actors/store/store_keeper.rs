@@ -9,7 +9,6 @@ mod expiry;
 mod messages;
 mod minting;
 mod reap;
-mod request_times;
 mod shrinkage;
 mod status;
 mod store;
@@ -40,6 +39,7 @@ use crate::actors::view::ring_view::RingView;
 use crate::dynamo::merkle::Tree;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::version::RequestMemory;
 use crate::storage::{
     Counts, Durability, Engine, EngineError, EpochLease, HintSum, HintTally, Identity,
     IdentityError,
@@ -50,7 +50,6 @@ pub use messages::{
     Apply, CloseStore, CountOn, DropHints, HintStatus, NoteCluster, NoteClusterError, Recover,
     RenewIncarnation, SaveMeta, Settle, StoreOp,
 };
-use request_times::RequestTimes;
 use shrinkage::Shrinkage;
 use store::{Store, Times};
 use work::Work;
@@ -143,9 +142,8 @@ impl StoreKeeper {
                 hints: HintTally::default(),
                 hinted_since: BTreeMap::new(),
                 hint_limit: parts.hint_bytes,
-                unconfirmed: RequestTimes::default(),
-                keyed: RequestTimes::default(),
-                heard: RequestTimes::default(),
+                requests: RequestMemory::default(),
+                started: Instant::now(),
                 health: parts.health,
                 has_written: false,
                 random: parts.random,
@@ -327,7 +325,7 @@ impl Handler<Apply> for StoreKeeper {
     type Result = Deferred<Vec<Result<Done, Fault>>>;
 
     fn handle(&mut self, batch: Apply, ctx: &mut Context<Self>) -> Self::Result {
-        self.store.unconfirmed.forget(&batch.heard);
+        self.store.requests.confirm(&batch.heard);
         self.queue(|reply| Work::Batch(batch.ops, reply), ctx)
     }
 }

@@ -275,7 +275,9 @@ impl ReadQuorum {
         &self.faults
     }
 
-    fn differs(&self) -> bool {
+    /// Whether an owner has replied with less than the merged state.
+    #[must_use]
+    pub fn differs(&self) -> bool {
         let merged = self.merged.as_ref();
         self.replies.iter().any(|(_, state)| merged != Some(state))
     }

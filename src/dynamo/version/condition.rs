@@ -1,9 +1,10 @@
-//! The preconditions of a request. Only its coordinator evaluates them.
+//! The preconditions of a request.
 
 use super::State;
 
 /// The precondition of a request. The numbers are values of [`State::tag`].
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Condition {
     /// Anything or nothing.
     #[default]
@@ -21,7 +22,7 @@ pub enum Condition {
 }
 
 impl Condition {
-    /// Whether the condition holds for the result of a quorum read.
+    /// Whether the condition holds for a state as a reader sees it.
     #[must_use]
     pub fn holds(&self, seen: &State) -> bool {
         match self {

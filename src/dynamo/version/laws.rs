@@ -5,7 +5,6 @@
 //! takes one rule away, and then values are lost: so these tests can fail.
 
 use crate::dynamo::seeds;
-use bytes::Bytes;
 
 use super::{
     Actor, Body, Bounds, Clock, Mint, Reason, Refused, RequestId, State, WriteKind, decide, sync,
@@ -149,14 +148,13 @@ impl World {
         merged: Option<&Record>,
     ) -> Result<Option<Token>, Difference> {
         let (id, bit) = (self.writes, 1_u64 << self.writes);
+        let value = (kind != WriteKind::Delete).then(|| id.to_string().into());
         let mint = Mint {
             kind,
             seen: seen.clock.clone(),
             exact: kind == WriteKind::Delete && id % 5 == 0,
-            body: match kind {
-                WriteKind::Delete => Body::Tombstone,
-                WriteKind::Create | WriteKind::Put => Body::Value(Bytes::from(id.to_string())),
-            },
+            terms: super::Terms::default(),
+            body: Body::of(value, None),
             request: RequestId {
                 id: id.into(),
                 fingerprint: 0,

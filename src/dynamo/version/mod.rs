@@ -4,7 +4,6 @@
 //! one writer's serial order on one record; `n` counts its writes to that record without gaps,
 //! which is what lets a vector entry claim "all of 1..n".
 
-mod ahead;
 #[cfg(test)]
 mod algebra;
 mod clock;
@@ -13,22 +12,28 @@ mod context;
 mod expiry;
 #[cfg(test)]
 mod laws;
+mod memory;
+mod request_table;
 mod retries;
 mod state;
 mod sync;
 #[cfg(test)]
 pub(crate) mod tests;
+mod unsynced;
 mod update;
 
-pub use ahead::MOST_ACTORS_AHEAD;
 pub use clock::Clock;
 pub use condition::Condition;
 pub use context::Context;
 pub use expiry::{ONLY_EXPIRED, most_say_over};
+pub use memory::{Occasion, RequestMemory};
 pub use retries::Moment;
 pub use state::{Body, Reason, Remembered, RequestId, Sibling, State, tag_of};
 pub use sync::sync;
-pub use update::{Bounds, Decided, Mint, Refused, WriteKind, decide, is_amnesia};
+pub use unsynced::MOST_ACTORS_AHEAD;
+pub use update::{
+    Bounds, Decided, Mint, Minted, Refused, Terms, WriteKind, decide, is_amnesia, judge,
+};
 
 use super::node_id::Incarnation;
 

@@ -3,6 +3,7 @@
 mod attempts;
 mod clocks;
 
+use crate::dynamo::version::Terms;
 use bytes::Bytes;
 
 use super::{
@@ -56,6 +57,7 @@ fn put(value: &str, seen: &Clock) -> Mint {
         kind: WriteKind::Put,
         seen: seen.clone(),
         exact: false,
+        terms: Terms::default(),
         body: Body::Value(Bytes::copy_from_slice(value.as_bytes())),
         request: RequestId {
             id: value.bytes().fold(0, |id, b| id << 8 | u128::from(b)),

@@ -1,7 +1,10 @@
 //! What one replica, the minter, does with a client's write to one key.
 
+use bytes::Bytes;
+
 use super::{
-    Actor, Body, Clock, Context, Dot, Reason, Remembered, RequestId, Sibling, State, sync,
+    Actor, Body, Clock, Condition, Context, Dot, Reason, Remembered, RequestId, Sibling, State,
+    sync,
 };
 use crate::dynamo::node_id::Incarnation;
 use crate::mutant::Mutant;
@@ -25,8 +28,10 @@ pub struct Mint {
     pub kind: WriteKind,
     /// Every write its client has seen: the clock it sent, or what a quorum read just saw.
     pub seen: Clock,
-    /// Whether to refuse it if there are values beside those that the client has seen.
+    /// Whether to refuse it if there are values beside those that it replaces.
     pub exact: bool,
+    /// What the record must hold, and what else the write replaces.
+    pub terms: Terms,
     /// The new value; [`Body::Tombstone`] for a delete.
     pub body: Body,
     /// The request that asks for it.
@@ -38,6 +43,18 @@ pub struct Mint {
     pub merged: Option<Box<State>>,
 }
 
+/// The part of a write that depends on the record at the moment of its decision. Version 0.1.0
+/// ignores it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Terms {
+    /// The precondition.
+    pub condition: Condition,
+    /// For a write without a clock: it replaces every value if it is decided by this moment of the
+    /// cluster's time. A later attempt replaces only what its coordinator had read, since its
+    /// client may have got an answer meanwhile.
+    pub replaces_until: Option<u64>,
+}
+
 /// The limits on a record's values after a client's write. Merges are unlimited, since their values
 /// were acknowledged already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +63,7 @@ pub struct Bounds {
     pub values: usize,
     /// How many bytes they may have together.
     pub bytes: usize,
-    /// The current time in milliseconds since 1970. Expired values do not count.
+    /// The cluster's time in milliseconds since 1970; 0 if unknown. Expired values do not count.
     pub now: u64,
 }
 
@@ -72,10 +89,23 @@ pub struct Decided {
     pub dot: Dot,
 }
 
+/// The minter's report of an applied write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Minted {
+    /// The record's new state, encoded, for the other owners.
+    pub state: Bytes,
+    /// The clock of the answer.
+    pub answer: Clock,
+    /// Live values in the new state.
+    pub siblings: usize,
+    /// Whether the new value is the list of the previous values, as a read shows it.
+    pub wraps: bool,
+}
+
 /// Why nothing was written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refused {
-    /// A create found a live value, or an exact write one that its client has not seen.
+    /// A create found a live value, or the write's condition does not hold.
     AlreadyExists(State),
     /// A delete found no live value and nothing new in its clock.
     NothingToDelete(State),
@@ -99,35 +129,20 @@ pub fn decide(
     bounds: Bounds,
     open_epoch: impl FnOnce() -> Actor,
 ) -> Result<Decided, Refused> {
-    let mut state = match &mint.merged {
-        Some(merged) => sync(record, merged),
-        None => record.clone(),
-    };
+    let mut state = known(record, mint);
     if let Some(earlier) = state.written_by(mint.request.id) {
         return replay(state, minted, mint, earlier);
     }
-    let mut answer = with_other_attempts(&state, &mint.seen);
-    let (is_live, has_unseen) = {
-        let shown = state.at(bounds.now);
-        let is_unseen = |(sibling, _): &(&Sibling, _)| !answer.seen.covers(sibling.dot);
-        (
-            shown.is_live(),
-            mint.exact && shown.live().iter().any(is_unseen),
-        )
-    };
-    match mint.kind {
-        _ if has_unseen => return Err(Refused::AlreadyExists(state)),
-        WriteKind::Create if is_live => return Err(Refused::AlreadyExists(state)),
-        WriteKind::Delete if !is_live && state.context.covers_all(&mint.seen.seen) => {
-            return Err(Refused::NothingToDelete(state));
-        }
-        WriteKind::Create | WriteKind::Put | WriteKind::Delete => {}
-    }
+    let mut answer = judge(&state, mint, bounds.now)?;
     let seen = &answer.seen;
-    // A tombstone holds no information beyond its dot, which the context keeps. The new sibling
-    // replaces it, so that tombstones never pile up.
-    let survives = |s: &Sibling| s.body.value().is_some() && !seen.covers(s.dot);
-    if mint.kind != WriteKind::Delete && exceeds(bounds, &state, survives, &mint.body) {
+    // A tombstone or an expired value holds no information beyond its dot, which the context keeps.
+    // The new sibling replaces them, so that they never pile up.
+    let survives = |s: &Sibling| {
+        s.body.value().is_some() && !s.body.is_over(bounds.now) && !seen.covers(s.dot)
+    };
+    if mint.kind != WriteKind::Delete
+        && exceeds(bounds, &state.at(bounds.now), survives, &mint.body)
+    {
         return Err(Refused::TooManySiblings(state));
     }
     let in_order = |actor: &Actor| {
@@ -164,6 +179,42 @@ pub fn decide(
     })
 }
 
+/// The record, together with what the read before the write has found.
+pub(super) fn known(record: &State, mint: &Mint) -> State {
+    match &mint.merged {
+        Some(merged) => sync(record, merged),
+        None => record.clone(),
+    }
+}
+
+/// Judges a write against a state, and returns the clock of what it replaces. This is the only
+/// place where conditions, creates and deletes are judged.
+///
+/// # Errors
+/// [`Refused`], with the state.
+pub fn judge(state: &State, mint: &Mint, now: u64) -> Result<Clock, Refused> {
+    let is_in_time =
+        |until: u64| (1..=until).contains(&now) || Mutant::LateAttemptReplaces.is_chosen();
+    let replaced = if mint.terms.replaces_until.is_some_and(is_in_time) {
+        with_other_attempts(state, &Clock::of(state))
+    } else {
+        with_other_attempts(state, &mint.seen)
+    };
+    let shown = state.at(now);
+    let stays = |(sibling, _): &(&Sibling, _)| !replaced.seen.covers(sibling.dot);
+    let fails = !mint.terms.condition.holds(&shown)
+        || mint.exact && shown.live().iter().any(stays)
+        || mint.kind == WriteKind::Create && shown.is_live();
+    if fails {
+        return Err(Refused::AlreadyExists(state.clone()));
+    }
+    let is_idle = || !shown.is_live() && state.context.covers_all(&mint.seen.seen);
+    if mint.kind == WriteKind::Delete && is_idle() {
+        return Err(Refused::NothingToDelete(state.clone()));
+    }
+    Ok(replaced)
+}
+
 /// Whether the new value and the surviving ones exceed the limits. A write that reduces the number
 /// of values passes, as does one that increases neither number nor size. So every merge passes.
 fn exceeds(bounds: Bounds, state: &State, survives: impl Fn(&Sibling) -> bool, new: &Body) -> bool {
@@ -198,7 +249,7 @@ pub fn is_amnesia(
 
 /// Answers a retry of an applied request. Its clock must not cover newer writes that the quorum
 /// read has found, or the client's next put would overwrite them unseen.
-fn replay(
+pub(super) fn replay(
     mut state: State,
     minted: Option<Actor>,
     mint: &Mint,

@@ -13,6 +13,8 @@ mod recorder;
 mod report;
 mod schedule;
 mod session;
+#[cfg(test)]
+mod simulation;
 mod workload;
 
 use std::cell::{Cell, RefCell};
@@ -31,7 +33,7 @@ use crate::text;
 use check::Verdict;
 use faults::Faults;
 use history::{History, HistoryLine, Rest, Run, RunPhase, micros};
-use operator::{OVER_WITHIN, are_all_up, still_moving};
+use operator::{OVER_WITHIN, still_moving, until_all_up};
 use recorder::Recorder;
 pub(crate) use schedule::FaultKind;
 use session::Sessions;
@@ -152,7 +154,7 @@ async fn with_faults(
     let spares = schedule::spares(kinds);
     let mut cluster = Cluster::start(nodes, spares, relayed, dir, &options.flags).await?;
     let (endpoints, over) = (cluster.endpoints(), Cell::new(false));
-    let are_up = are_all_up(&cluster).await;
+    let are_up = until_all_up(&cluster).await;
     recorder.borrow_mut().set_all_up(are_up);
     let failing = async {
         let faults = Faults {

@@ -16,6 +16,9 @@ use crate::lab::harness::Cluster;
 
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
+/// The time allowed for ready nodes to probe each other.
+const UP_WITHIN: Duration = Duration::from_secs(10);
+
 /// The time allowed for a change to be committed, with retries.
 const AGREED_WITHIN: Duration = Duration::from_secs(40);
 
@@ -38,6 +41,7 @@ pub(super) struct Status {
     members: Vec<ListedMember>,
     /// The hints that it holds, by target node.
     pub(super) hints: BTreeMap<String, Value>,
+    clock_correction_ms: Option<i64>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -239,15 +243,30 @@ pub(super) async fn status(admin: &str) -> Option<Status> {
     get_json(admin, "/status").await
 }
 
-/// Whether every member is ready and reaches every other one.
+/// Whether every member is ready, reaches every other one, and knows the time.
 pub(super) async fn are_all_up(cluster: &Cluster) -> bool {
     for (_, admin) in cluster.admins() {
         let status = status(&admin).await;
-        if !status.is_some_and(|status| status.members.iter().all(|member| member.reachable)) {
+        if !status.is_some_and(|status| {
+            status.clock_correction_ms.is_some()
+                && status.members.iter().all(|member| member.reachable)
+        }) {
             return false;
         }
     }
     cluster.not_ready().await.is_empty()
+}
+
+/// Waits until a cluster that has just started is all up. Returns `false` on a timeout.
+pub(super) async fn until_all_up(cluster: &Cluster) -> bool {
+    let deadline = Instant::now() + UP_WITHIN;
+    while Instant::now() < deadline {
+        if are_all_up(cluster).await {
+            return true;
+        }
+        sleep(ASK_EVERY).await;
+    }
+    false
 }
 
 /// Waits until all members have the same epoch and no partition moves. On a timeout, describes what

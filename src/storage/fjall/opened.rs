@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use fjall::{AbstractTree, Database, Error, Keyspace, PersistMode};
 
-use super::ahead::{CHUNK, Preallocator, SPARE};
 use super::failure::{from_io, listen};
+use super::preallocation::{CHUNK, Preallocator, SPARE};
 use super::row_cache::RowCache;
 use super::{merge, pinning, space};
 use crate::mutant::Mutant;

@@ -193,11 +193,13 @@ fn a_journal_is_filled_with_zeros_ahead_of_its_batches() {
         let put = Mutation::Put(partition(), key(n), value.clone());
         engine.commit(vec![put], Sync::Disk).unwrap();
         written += value.len() as u64;
-        let journal = ahead::newest(&dir.path().join("records")).unwrap().unwrap();
+        let journal = preallocation::newest(&dir.path().join("records"))
+            .unwrap()
+            .unwrap();
         let file = File::open(journal).unwrap();
-        least = least.min(ahead::first_hole(&file).unwrap() - written);
+        least = least.min(preallocation::first_hole(&file).unwrap() - written);
     }
-    assert!((1..ahead::CHUNK as u64).contains(&least), "{least}");
+    assert!((1..preallocation::CHUNK as u64).contains(&least), "{least}");
     drop(engine);
     let engine = open(&dir);
     for n in 0..40 {
@@ -216,7 +218,7 @@ fn a_journal_that_is_opened_again_gets_blocks_behind_its_end() {
     let file = File::open(journal).unwrap().metadata().unwrap();
     assert!(file.len() < 4096, "it ends with its last batch");
     assert!(
-        file.blocks() * 512 >= ahead::CHUNK as u64,
+        file.blocks() * 512 >= preallocation::CHUNK as u64,
         "{}",
         file.blocks()
     );
@@ -235,14 +237,23 @@ fn p1_nothing_is_written_over_data_whatever_the_file_system_says_of_holes() {
     let options = || OpenOptions::new().read(true).write(true).clone();
     let file = options().open(&journal).unwrap();
     for from in [0, begins[1], begins[3] - 1] {
-        assert!(ahead::fill_hole(&file, from, 512).is_err(), "at {from}");
+        assert!(
+            preallocation::fill_hole(&file, from, 512).is_err(),
+            "at {from}"
+        );
     }
-    assert_eq!(ahead::fill_hole(&file, begins[3], 512).unwrap(), 512);
+    assert_eq!(
+        preallocation::fill_hole(&file, begins[3], 512).unwrap(),
+        512
+    );
     // All blocks are there, and the end of the last batch is not the end of the file.
     file.write_all_at(&before, 0).unwrap();
     let folder = dir.path().join("records");
-    assert_eq!(ahead::first_hole(&file).unwrap(), before.len() as u64);
-    assert_eq!(ahead::Preallocator::new(&folder).prepare(100), 0);
+    assert_eq!(
+        preallocation::first_hole(&file).unwrap(),
+        before.len() as u64
+    );
+    assert_eq!(preallocation::Preallocator::new(&folder).prepare(100), 0);
     assert_eq!(std::fs::read(&journal).unwrap(), before);
 }
 
@@ -252,7 +263,9 @@ fn a_journal_that_is_written_again_is_what_it_was_and_takes_no_more_space() {
     let engine = open(&dir);
     let put = Mutation::Put(partition(), key(1), vec![b'v'; 9000].into());
     engine.commit(vec![put], Sync::Disk).unwrap();
-    let journal = ahead::newest(&dir.path().join("records")).unwrap().unwrap();
+    let journal = preallocation::newest(&dir.path().join("records"))
+        .unwrap()
+        .unwrap();
     let look = || {
         (
             std::fs::read(&journal).unwrap(),

@@ -1,6 +1,7 @@
 //! Tests that a copied data directory never reuses a dot, whenever the copy is taken. A model with
 //! exact sets of writes must end with the same values as the nodes.
 
+use crate::dynamo::version::Terms;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -84,6 +85,7 @@ impl Node {
             kind: WriteKind::Put,
             seen: clock.clone(),
             exact: false,
+            terms: Terms::default(),
             body: Body::Value(number.to_be_bytes().to_vec().into()),
             request: RequestId {
                 id: number.into(),

@@ -10,7 +10,7 @@ use super::{Action, Batch, BatchReply, Done, MintReply, Minted, Op, PeerMessageE
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
-use crate::dynamo::version::{Body, Clock, Mint, Reason, RequestId, State};
+use crate::dynamo::version::{Body, Clock, Condition, Mint, Reason, RequestId, State, Terms};
 use crate::wire::pack::{Malformed, MapWriter, Unpacker};
 use crate::wire::state::{decode_state, encode_state};
 use crate::wire::trace::TraceId;
@@ -138,6 +138,10 @@ fn write_mint(mut map: MapWriter<'_>, mint: &Mint) {
     map.value("kind", mint.kind);
     map.bytes("seen", Some(encode_clock(&mint.seen)));
     map.flag("exact", mint.exact);
+    if mint.terms.condition != Condition::Any {
+        map.value("condition", &mint.terms.condition);
+    }
+    map.number("replaces_until", mint.terms.replaces_until);
     map.bytes("value", mint.body.value());
     map.number("expires", mint.body.expires());
     map.bytes("request", Some(mint.request.id.to_be_bytes()));
@@ -151,11 +155,14 @@ fn read_mint(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Mint> {
     let (mut kind, mut seen, mut id, mut fingerprint) = (None, None, None, None);
     let (mut value, mut expires, mut merged) = (None, None, None);
     let (mut exact, mut remember, mut doubtful) = (false, false, false);
+    let mut terms = Terms::default();
     input.map(|input, name| {
         match name {
             b"kind" => kind = Some(input.value()?),
             b"seen" => seen = Some(decode_clock(&message.slice_ref(input.bytes()?))?),
             b"exact" => exact = input.flag()?,
+            b"condition" => terms.condition = input.value()?,
+            b"replaces_until" => terms.replaces_until = Some(input.number()?),
             b"value" => value = Some(message.slice_ref(input.bytes()?)),
             b"expires" => expires = Some(input.number()?),
             b"request" => id = input.bytes()?.try_into().ok().map(u128::from_be_bytes),
@@ -171,6 +178,7 @@ fn read_mint(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Mint> {
         kind: kind.ok_or(Malformed)?,
         seen: seen.ok_or(Malformed)?,
         exact,
+        terms,
         body: Body::of(value, expires),
         request: RequestId {
             id: id.ok_or(Malformed)?,

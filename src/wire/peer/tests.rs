@@ -8,6 +8,7 @@ use crate::dynamo::ring::MemberNumber;
 use crate::dynamo::version::{
     Actor, Body, Context, Dot, Reason, Remembered, RequestId, State, WriteKind,
 };
+use crate::dynamo::version::{Clock, Condition, Terms};
 
 fn context() -> Context {
     let actor = Actor {
@@ -51,6 +52,7 @@ fn mint(kind: WriteKind, body: Body, merged: Option<State>) -> Mint {
         kind,
         seen: context().into(),
         exact: merged.is_some(),
+        terms: Terms::default(),
         body,
         request,
         remember: merged.is_some().then_some(Reason::Keyed),
@@ -84,6 +86,10 @@ fn batches_arrive_as_they_were_sent() {
         op(
             Action::Mint(Mint {
                 seen: clock(),
+                terms: Terms {
+                    condition: Condition::Exactly(vec![7, u64::MAX]),
+                    replaces_until: Some(1 << 41),
+                },
                 ..mint(WriteKind::Delete, Body::Tombstone, None)
             }),
             OwnerSet::Current,

@@ -15,7 +15,9 @@ use crate::actors::view::ring_view::{InstallRing, View};
 use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::wire::peer::{Action, BATCH_PATH, Batch, BatchReply, Done, KEYS_PATH, STREAMS};
+use crate::wire::peer::{
+    Action, BATCH_PATH, Batch, BatchReply, Done, KEYS_PATH, MintReply, STREAMS,
+};
 use crate::wire::ring::{decode_ring, encode_ring};
 
 /// The timeout for fetching or pushing a ring during an operation.
@@ -123,7 +125,11 @@ impl PeerParts {
             return Err(PeerClientError::Broken);
         }
         for (op, result) in batch.ops.iter().zip(&mut reply.results) {
-            if is_repeated && result.is_err() && matches!(op.action, Action::Mint(_)) {
+            let is_applied = matches!(
+                result,
+                Ok(Done::Mint(MintReply::Minted(_) | MintReply::Unsynced(_)))
+            );
+            if is_repeated && !is_applied && matches!(op.action, Action::Mint(_)) {
                 *result = Err(Fault::Broken);
             }
         }

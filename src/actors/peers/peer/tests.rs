@@ -1,9 +1,11 @@
 //! A peer against a listener whose answers each test makes. Sockets do not know of paused time, so
 //! it goes on here; every wait is for an event.
 
+mod breaks;
 mod stalls;
 mod streams;
 
+use crate::dynamo::version::Terms;
 use actix::MailboxError;
 use actix::prelude::Addr;
 use bytes::Bytes;
@@ -79,6 +81,7 @@ impl Bench {
             kind: WriteKind::Put,
             seen: Clock::default(),
             exact: false,
+            terms: Terms::default(),
             body: Body::Value(Bytes::from_static(b"1")),
             request: RequestId {
                 id: 1,
@@ -470,30 +473,4 @@ async fn a_node_without_address_or_listener_is_unreachable() {
     let dead = outcome(bench.write("1", PATIENCE)).await;
     assert_eq!(dead, Err(Fault::Unreachable));
     assert!(!bench.health.is_reachable());
-}
-
-#[actix::test]
-async fn p6_a_node_that_dies_before_its_answer_may_have_applied_the_write() {
-    let bench = Bench::new().await;
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut ring = ring_with(&listener.local_addr().unwrap().to_string());
-    ring.epoch = 6;
-    bench.node.install(ring).await;
-    let mint = bench.mint();
-    let (connection, _) = listener.accept().await.unwrap();
-    connection.peek(&mut [0]).await.unwrap();
-    drop((listener, connection));
-    assert_eq!(outcome(mint).await, Err(Fault::Broken));
-}
-
-#[actix::test]
-async fn p6_the_refusal_of_a_second_delivery_says_nothing_about_the_first() {
-    let refused = results(5, vec![Err(Fault::Overloaded)]);
-    for (status, body) in [(409, Vec::new()), (200, refused)] {
-        let mut bench = Bench::new().await;
-        let mint = bench.mint();
-        drop(bench.batch().await);
-        bench.batch().await.1.answer(status, body);
-        assert_eq!(outcome(mint).await, Err(Fault::Broken), "{status}");
-    }
 }

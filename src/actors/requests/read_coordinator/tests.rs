@@ -6,13 +6,15 @@ mod moves;
 mod strict;
 
 use actix::Addr;
-use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::pause;
 
 use super::*;
+use crate::actors::requests::request::Applied;
+use crate::dynamo::coordinator::MAX_RESTARTS;
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::replica_state::tests::{id, ring};
+use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::sync;
 use crate::testing::fake::{Answer, Stage, a_read, has_stopped, held, in_time, settle, state};
 

@@ -1,16 +1,20 @@
 //! One write, step by step, against replicas that answer what each test says.
 
-mod ahead;
+mod order;
 mod read_first;
 mod sloppy;
+mod unsynced;
 
 use actix::Addr;
-use tokio::sync::oneshot;
 use tokio::time::pause;
 
 use super::*;
+use crate::actors::requests::request::Applied;
+use crate::actors::view::replica::MintReply;
+use crate::dynamo::coordinator::MAX_RING_CHANGES;
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::replica_state::tests::ring;
+use crate::dynamo::version::{Reason, State, WriteKind};
 use crate::testing::fake::{Answer, Stage, a_write, has_stopped, in_time, minted, settle};
 
 type Outcome = oneshot::Receiver<Result<WriteAnswer, Failure>>;

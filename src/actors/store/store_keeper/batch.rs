@@ -21,7 +21,7 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::{Reason, Remembered, sync};
+use crate::dynamo::version::{Reason, sync};
 use crate::mutant::Mutant;
 use crate::storage::{Counts, EngineError, HintTally, Mutation, Presence, hint_bytes};
 use crate::wire::state::{decode_state, encode_state};
@@ -119,6 +119,8 @@ impl<'a> GroupCommit<'a> {
         now: Instant,
         operations: usize,
     ) -> Self {
+        // An earlier batch may have been abandoned.
+        store.requests.commit(false);
         Self {
             tally: store.hints.clone(),
             store,
@@ -157,11 +159,8 @@ impl<'a> GroupCommit<'a> {
             })?;
             batch.store.renew_after_rollback(entry, &incoming.context)?;
             if incoming != entry.state {
-                let is_news =
-                    |r: &&Remembered| incoming.holds(r.dot) && !entry.state.context.covers(r.dot);
-                for news in incoming.remembered.iter().filter(is_news) {
-                    batch.store.heard.add(news.request.id, batch.now);
-                }
+                let now = batch.store.age(batch.now);
+                batch.store.requests.hear(&entry.state, &incoming, now);
                 entry.set_state(sync(&entry.state, &incoming), entry.minted);
             }
             Ok(())
@@ -199,7 +198,7 @@ impl<'a> GroupCommit<'a> {
         let admitted = self.admit(&mint.key, &mint.context, View::admit_mint);
         let is_record = matches!(admitted, Ok(Destination::Record));
         self.on_entry(&mint.key, admitted, |batch, entry| {
-            let reply = batch.mint_on(entry, &mint.mint, remote)?;
+            let reply = batch.mint_on((&mint.key, entry), &mint.mint, remote)?;
             CrashPoint::Decided.pass();
             let may_go_ahead = is_record && entry.state.may_go_ahead();
             Ok(if may_go_ahead && let MintReply::Minted(minted) = reply {
@@ -294,6 +293,7 @@ impl<'a> GroupCommit<'a> {
             (false, true) => self.store.commit_synced(changes),
             (false, false) => self.store.commit(changes),
         };
+        self.store.requests.commit(committed.is_ok());
         match committed {
             Ok(()) => {
                 self.store.counts = records.counts;

@@ -1,6 +1,7 @@
 //! Removes expired values with a delete that covers exactly their dots, so that concurrent writes
 //! stay.
 
+use crate::dynamo::version::Terms;
 use actix::{Context, Handler, Message};
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -49,6 +50,7 @@ impl GroupCommit<'_> {
                 kind: WriteKind::Put,
                 seen: Clock::from(over),
                 exact: false,
+                terms: Terms::default(),
                 body: Body::Tombstone,
                 request: RequestId {
                     id: (batch.store.random)().into(),
@@ -57,7 +59,7 @@ impl GroupCommit<'_> {
                 remember: None,
                 merged: None,
             };
-            let reply = batch.mint_on(entry, &mint, false)?;
+            let reply = batch.mint_on((key, entry), &mint, false)?;
             Ok(if let MintReply::Minted(minted) = reply {
                 Some(minted.state)
             } else {

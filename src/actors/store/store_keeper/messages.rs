@@ -14,6 +14,10 @@ use crate::wire::peer::Done;
 
 /// One operation of a peer's batch.
 #[derive(Debug, Clone)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost an allocation for each write"
+)]
 pub enum StoreOp {
     /// Merge a state.
     Write(ReplicaWrite),

@@ -1,138 +1,88 @@
-//! Applies a client's write to its record, and decides whether to remember the request for retries.
-
-use std::time::Duration;
-
-use serde_json::Value;
+//! Applies a client's write to its record.
 
 use super::batch::{GroupCommit, Stop};
 use super::store::StagedRecord;
 use crate::actors::view::replica::{MintReply, Minted};
+use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::{
-    Actor, Body, Bounds, Decided, Mint, Moment, Reason, Refused, State, WriteKind, decide,
+    Actor, Body, Bounds, Condition, Decided, Mint, Occasion, Reason, State, WriteKind,
 };
 use crate::limits::{SIBLINGS_BYTES, SIBLINGS_MAX};
-use crate::wire::state::encode_state;
-
-/// A coordinator confirms the reply to a mint long before this.
-const OVERDUE_AFTER: Duration = Duration::from_secs(1);
-
-/// A dead node is probed within a second and marked unreachable within another one. A busy node
-/// takes somewhat longer.
-const NOTICED_AFTER: Duration = Duration::from_secs(3);
-
-/// A write whose clock covers nothing as recent as this may be a retry after a timeout. A record
-/// remembers enough of those to last until the lost node is noticed.
-const LATE_AFTER: Duration = Duration::from_millis(375);
-const _: () =
-    assert!(LATE_AFTER.as_millis() * Reason::Late.most() as u128 >= NOTICED_AFTER.as_millis());
 
 impl GroupCommit<'_> {
-    /// The limits of a record, and the cluster's time. A node that does not know the time leaves a
-    /// write that depends on it to the next owner.
-    fn bounds(&self, record: &State, mint: &Mint) -> Result<Bounds, Fault> {
-        let has_ends = record.has_ends() || mint.merged.as_deref().is_some_and(State::has_ends);
-        let now = match has_ends.then(|| self.store.health.time().now()) {
-            Some(None) if mint.kind != WriteKind::Put || mint.exact => return Err(Fault::NotReady),
-            now => now.flatten().unwrap_or(0),
-        };
-        Ok(Bounds {
-            values: SIBLINGS_MAX,
-            bytes: SIBLINGS_BYTES,
-            now,
-        })
-    }
-
     pub(super) fn mint_on(
         &mut self,
-        entry: &mut StagedRecord,
+        (key, entry): (&Key, &mut StagedRecord),
         mint: &Mint,
-        remote: bool,
+        is_remote: bool,
     ) -> Result<MintReply, Stop> {
         entry.check_undamaged()?;
-        let bounds = self.bounds(&entry.state, mint)?;
+        let members = self.view.ring.iter().flat_map(|ring| &ring.members);
+        let members = members.filter(|_| mint.remember == Some(Reason::Keyed));
+        let losses = members.filter_map(|member| self.store.health.of(&member.id).lost_since());
+        let occasion = Occasion {
+            key: key.hash(),
+            bounds: self.bounds(&entry.state, mint)?,
+            now: self.store.age(self.now),
+            is_remote,
+            lost_since: losses.max().map(|lost| self.store.age(lost)),
+        };
         let merged = mint.merged.as_ref().map(|merged| &merged.context);
         for heard in merged.into_iter().chain([&mint.seen.seen]) {
             self.store.renew_after_rollback(entry, heard)?;
         }
-        let (incarnation, now) = (self.store.identity.incarnation, self.now);
-        let epoch = self.store.lease_epoch()?;
+        let (incarnation, epoch) = (self.store.identity.incarnation, self.store.lease_epoch()?);
         let current = entry.minted.filter(|a| a.incarnation == incarnation);
         let wraps = wraps(&mint.body, &entry.state);
-        let lease = &mut self.store.lease;
+        let (lease, requests) = (&mut self.store.lease, &mut self.store.requests);
         let open_epoch = || {
             lease.take();
             Actor { incarnation, epoch }
         };
         Ok(
-            match decide(&entry.state, current, mint, bounds, open_epoch) {
-                Ok(mut decided) => {
-                    if mint.remember == Some(Reason::Keyed) {
-                        self.store.keyed.add(mint.request.id, now);
-                        decided.state.remember_late(mint, |id| self.is_recent(id));
-                        self.remember_retries(&mut decided.state, mint);
-                    }
-                    let unconfirmed = &mut self.store.unconfirmed;
-                    let is_overdue = |at| now.saturating_duration_since(at) >= OVERDUE_AFTER;
-                    decided
-                        .state
-                        .doubt(|id| unconfirmed.of(id).is_some_and(is_overdue));
-                    if remote && mint.remember != Some(Reason::Doubtful) {
-                        unconfirmed.add(mint.request.id, now);
-                        let is_unconfirmed = |id| unconfirmed.of(id).is_some();
-                        decided.state.remember_afar(mint.request.id, is_unconfirmed);
-                    }
-                    MintReply::Minted(minted(entry, decided, wraps, bounds.now))
+            match requests.decide((&entry.state, current), mint, occasion, open_epoch) {
+                Ok(decided) => {
+                    MintReply::Minted(minted(entry, decided, wraps, occasion.bounds.now))
                 }
-                Err(Refused::AlreadyExists(s)) => MintReply::AlreadyExists(encode_state(&s)),
-                Err(Refused::NothingToDelete(s)) => MintReply::NothingToDelete(encode_state(&s)),
-                Err(Refused::TooManySiblings(s)) => MintReply::TooManySiblings(encode_state(&s)),
-                Err(Refused::RequestReused) => MintReply::RequestReused,
+                Err(refused) => MintReply::from(&refused),
             },
         )
     }
 
-    /// Whether a keyed write was minted or received here within [`LATE_AFTER`].
-    fn is_recent(&self, id: u128) -> bool {
-        let at = [&self.store.keyed, &self.store.heard].map(|times| times.of(id));
-        let at = at.into_iter().flatten().max();
-        at.is_some_and(|at| self.now.saturating_duration_since(at) < LATE_AFTER)
-    }
-
-    /// An unreachable node may have applied an earlier attempt of this request.
-    fn remember_retries(&self, state: &mut State, mint: &Mint) {
-        let members = self.view.ring.iter().flat_map(|ring| &ring.members);
-        let losses = members.filter_map(|member| self.store.health.of(&member.id).lost_since());
-        let Some(lost) = losses.max() else { return };
-        state.remember_retries(mint, |id| {
-            let at = self.store.keyed.of(id)?;
-            if at >= lost {
-                return Some(Moment::Since);
-            }
-            (lost - at <= NOTICED_AFTER).then_some(Moment::JustBefore)
-        });
+    /// The limits of a record, and the cluster's time. A node that does not know the time leaves a
+    /// write to the next owner if an expiry could decide it.
+    fn bounds(&self, record: &State, mint: &Mint) -> Result<Bounds, Fault> {
+        let has_ends = record.has_ends() || mint.merged.as_deref().is_some_and(State::has_ends);
+        let needs_time = has_ends || mint.terms.replaces_until.is_some();
+        let now = needs_time.then(|| self.store.health.time().now()).flatten();
+        let is_judged =
+            mint.kind != WriteKind::Put || mint.exact || mint.terms.condition != Condition::Any;
+        if has_ends && is_judged && now.is_none() {
+            return Err(Fault::NotReady);
+        }
+        Ok(Bounds {
+            values: SIBLINGS_MAX,
+            bytes: SIBLINGS_BYTES,
+            now: now.unwrap_or(0),
+        })
     }
 }
 
-/// Whether a value equals the list of the current values, as a read shows it. Its writer has then
-/// sent a whole answer back. Nearly all other lists differ within their first bytes.
+/// Whether a value is the list of the current values, as a read shows it, apart from white space.
+/// Its writer has then sent a whole answer back.
 fn wraps(body: &Body, state: &State) -> bool {
-    const ENOUGH: usize = 4;
-    let Some(list) = body.value().and_then(|value| value.strip_prefix(b"[")) else {
+    let list = body.value().and_then(|value| value.strip_prefix(b"["));
+    let Some(list) = list.and_then(|list| list.trim_ascii_end().strip_suffix(b"]")) else {
         return false;
     };
-    let first = state.siblings.iter().find_map(|s| s.body.value());
-    let begins = first.map(|first| first.get(..ENOUGH).unwrap_or(first));
-    if !begins.is_some_and(|begins| list.trim_ascii_start().starts_with(begins)) {
-        return false;
-    }
-    let parsed = |text: &[u8]| serde_json::from_slice::<Value>(text).ok();
-    let live: Option<Vec<Value>> = state
-        .live()
-        .iter()
-        .map(|(_, value)| parsed(value))
-        .collect();
-    live.is_some() && live.map(Value::Array) == body.value().and_then(|value| parsed(value))
+    let (live, is_visible) = (state.live(), |byte: &&u8| !byte.is_ascii_whitespace());
+    let shown = live.iter().flat_map(|(_, value)| b",".iter().chain(*value));
+    !live.is_empty()
+        && shown
+            .skip(1)
+            .filter(is_visible)
+            .eq(list.iter().filter(is_visible))
 }
 
 fn minted(entry: &mut StagedRecord, decided: Decided, wraps: bool, now: u64) -> Minted {

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use slog::{Logger, warn};
 use tokio::time::Instant;
 
-use super::request_times::RequestTimes;
 use crate::actors::store::local_reader::{LocalRecords, Stored};
 use crate::actors::view::health::HealthBoard;
 use crate::clock::monotonic;
@@ -16,7 +15,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::merkle::{Mark, Tree, record_digest};
 use crate::dynamo::node_id::{Incarnation, NodeId};
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Actor, Context, State, is_amnesia};
+use crate::dynamo::version::{Actor, Context, RequestMemory, State, is_amnesia};
 use crate::metrics::histogram::Histogram;
 use crate::mutant::Mutant;
 use crate::storage::{
@@ -38,12 +37,8 @@ pub(super) struct Store {
     pub(super) hinted_since: BTreeMap<NodeId, Instant>,
     /// The size limit of all hints, in bytes.
     pub(super) hint_limit: u64,
-    /// Mints for other nodes whose replies are not confirmed yet.
-    pub(super) unconfirmed: RequestTimes,
-    /// Mints whose requests have an `Idempotency-Key`.
-    pub(super) keyed: RequestTimes,
-    /// When such mints of other nodes arrived here.
-    pub(super) heard: RequestTimes,
+    pub(super) requests: RequestMemory,
+    pub(super) started: Instant,
     pub(super) health: HealthBoard,
     /// Whether records or hints have changed since the boot number last rose.
     pub(super) has_written: bool,
@@ -115,6 +110,11 @@ pub(super) struct StagedRecord {
 }
 
 impl Store {
+    /// The time from the store's start to a moment.
+    pub(super) fn age(&self, at: Instant) -> Duration {
+        at.saturating_duration_since(self.started)
+    }
+
     /// Commits changes of records with the configured durability.
     pub(super) fn commit(&mut self, changes: Vec<Mutation>) -> Result<(), EngineError> {
         match self.identity.durability {

@@ -5,6 +5,7 @@ mod digests;
 mod durability;
 mod fixture;
 mod hints;
+mod order;
 mod retries;
 mod unheard;
 

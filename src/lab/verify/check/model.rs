@@ -1,6 +1,7 @@
 //! Generates correct histories from the product's own causality rules, on three replicas of one
 //! key. Unanswered writes take effect at once, later or never.
 
+use crate::dynamo::version::Terms;
 use bytes::Bytes;
 
 use super::super::history::{ClientAction, ClientOutcome, History, Operation, RunPhase};
@@ -216,6 +217,7 @@ impl Model {
             kind: wish.kind,
             seen,
             exact: false,
+            terms: Terms::default(),
             body,
             request: RequestId {
                 id: wish.id,

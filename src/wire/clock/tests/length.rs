@@ -1,6 +1,7 @@
 //! A node accepts every clock that it hands out, whatever the history of the key.
 
 use super::*;
+use crate::dynamo::version::Terms;
 use crate::dynamo::version::{Body, Bounds, Decided, Mint, State, WriteKind, decide, sync};
 
 /// More actors than fit a token.
@@ -20,6 +21,7 @@ fn write(state: &State, by: Actor, kind: WriteKind, seen: &Clock) -> Decided {
         kind,
         seen: returned(seen),
         exact: false,
+        terms: Terms::default(),
         body: Body::of((kind == WriteKind::Put).then(|| "1".into()), None),
         request: RequestId {
             id: u128::from(by.incarnation.0) << 64 | u128::from(n),

@@ -12,7 +12,7 @@ use crate::testing::fake::{Stage, a_write, has_stopped, held, minted, state};
 use crate::wire::state::{decode_state, encode_state};
 
 /// Answers the first read of a write: the two owners asked first hold these.
-async fn read_first(stage: &mut Stage, a: &[u64], b: &[u64]) {
+pub(super) async fn read_first(stage: &mut Stage, a: &[u64], b: &[u64]) {
     for lives in [a, b] {
         let (_, _, answer) = stage.read().await;
         answer.send(Ok(held(lives))).unwrap();
@@ -32,23 +32,17 @@ async fn done(stage: &mut Stage, outcome: Outcome, record: &State) -> (State, us
 }
 
 #[actix::test]
-async fn a_create_on_a_live_value_is_refused_without_a_mint() {
+async fn a_create_on_a_value_that_a_quorum_holds_is_refused_without_a_mint() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     stage.past_the_tenth();
     let (coordinator, outcome) = start(&stage, a_write(WriteKind::Create));
-    read_first(&mut stage, &[], &[7]).await;
+    read_first(&mut stage, &[7], &[7]).await;
     let Failure::AlreadyExists(seen, acks) = failure(outcome.await.unwrap()) else {
         panic!("not refused for the value")
     };
     assert_eq!((seen, acks.home), (state(&[7]), 2));
     assert!(has_stopped(&coordinator).await);
-    // The owner that lagged is repaired by the first read; nothing is minted.
-    let (node, repair, _) = stage.write().await;
-    assert_eq!(
-        (node.as_str(), repair.state),
-        ("a", encode_state(&state(&[7])))
-    );
     stage.assert_quiet();
 }
 
@@ -63,6 +57,9 @@ async fn a_create_takes_what_the_quorum_saw_to_its_minter_which_may_know_more() 
     assert_eq!(mint.mint.merged, Some(Box::default()));
     let other = encode_state(&state(&[8]));
     answer.send(Ok(MintReply::AlreadyExists(other))).unwrap();
+    for _ in 0..2 {
+        stage.write().await.2.send(Ok(())).unwrap();
+    }
     let refused = failure(outcome.await.unwrap());
     assert!(
         matches!(&refused, Failure::AlreadyExists(seen, acks)
@@ -128,7 +125,7 @@ async fn a_delete_with_news_in_its_clock_is_minted_although_nothing_lives() {
 }
 
 #[actix::test]
-async fn a_delete_without_a_clock_covers_what_the_quorum_sees_and_no_more() {
+async fn a_delete_at_a_minter_that_does_not_know_the_time_covers_only_what_the_quorum_sees() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     stage.past_the_tenth();
@@ -294,6 +291,9 @@ async fn one_sibling_too_many_is_told_with_what_a_quorum_has_to_merge() {
         assert_eq!(mint.mint.merged, Some(Box::new(state(&[1, 2, 3]))));
         assert!(outcome.try_recv().is_err(), "no quorum has answered");
         answer.send(Ok(MintReply::TooManySiblings(again))).unwrap();
+        if !readable {
+            stage.mint().await.2.send(Err(Fault::Damaged)).unwrap();
+        }
         let outcome = outcome.await.unwrap();
         if readable {
             let failed = failure(outcome);

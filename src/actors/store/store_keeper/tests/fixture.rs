@@ -1,5 +1,6 @@
 //! An engine that can be held up, made to fail, and counted; and a keeper on top of it.
 
+use crate::dynamo::version::Terms;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
@@ -248,6 +249,7 @@ pub(super) fn put(text: &str, value: &'static str, seen: Clock) -> ReplicaMint {
             kind: WriteKind::Put,
             seen,
             exact: false,
+            terms: Terms::default(),
             body: Body::Value(Bytes::from(value)),
             request: RequestId { id, fingerprint: 0 },
             remember: None,

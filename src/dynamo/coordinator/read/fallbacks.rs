@@ -1,7 +1,8 @@
 //! Fallbacks in a read. Unless the read is strict, they answer with their hints for unreachable
 //! owners.
 
-use super::ReadCoordinator;
+use super::ReadStep;
+use crate::dynamo::coordinator::Knowledge;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
@@ -50,10 +51,10 @@ impl Fallbacks {
     }
 }
 
-impl ReadCoordinator {
+impl<K: Knowledge> ReadStep<'_, K> {
     /// Inserts a fallback for each unreachable owner, ahead of those owners.
     pub(super) fn insert_fallbacks(&mut self, order: &mut Vec<NodeId>) {
-        let first_absent = order.iter().position(|id| !self.router.reaches(id));
+        let first_absent = order.iter().position(|id| !self.node.reaches(id));
         let Some(first_absent) = first_absent else {
             return;
         };
@@ -66,21 +67,21 @@ impl ReadCoordinator {
 
     /// Queues another fallback for a failed node. It is asked last.
     pub(super) fn replace_failed(&mut self, failed: &NodeId, fault: Fault) {
-        if self.reply.is_none() || fault.is_about_the_ring() {
+        if self.read.is_answered() || fault.is_about_the_ring() {
             return;
         }
-        let fallback = match self.fallbacks.assigned(failed) {
+        let fallback = match self.read.fallbacks.assigned(failed) {
             Some(assigned) => self.assign_fallback(assigned.owner.clone()),
             None => self.assign_first_fallback(failed),
         };
         if let Some(fallback) = fallback {
-            self.unasked.insert(0, fallback);
+            self.read.unasked.insert(0, fallback);
         }
     }
 
     /// A fallback for an owner that has none.
     fn assign_first_fallback(&mut self, owner: &NodeId) -> Option<NodeId> {
-        let mut assigned = self.fallbacks.assigned.iter();
+        let mut assigned = self.read.fallbacks.assigned.iter();
         let has_one = assigned.any(|assigned| assigned.owner == *owner);
         if has_one {
             None
@@ -91,17 +92,17 @@ impl ReadCoordinator {
 
     /// Assigns the next reachable, unused fallback to an owner.
     fn assign_fallback(&mut self, owner: NodeId) -> Option<NodeId> {
-        if self.fallbacks.is_strict {
+        if self.read.fallbacks.is_strict {
             return None;
         }
-        let ring = self.view.ring.as_ref()?;
+        let ring = self.read.view.ring.as_ref()?;
         let number = ring.number_of(&owner)?;
-        let is_new = |id: &NodeId| self.fallbacks.assigned(id).is_none();
-        let fallbacks = ring.fallbacks(self.key.hash().partition());
+        let is_new = |id: &NodeId| self.read.fallbacks.assigned(id).is_none();
+        let fallbacks = ring.fallbacks(self.read.settings.partition);
         let mut new = fallbacks.into_iter().filter(is_new);
-        let node = new.find(|id| self.router.reaches(id))?;
-        self.quorum.add_fallback(&owner);
-        self.fallbacks.assigned.push(AssignedFallback {
+        let node = new.find(|id| self.node.reaches(id))?;
+        self.read.quorum.add_fallback(&owner);
+        self.read.fallbacks.assigned.push(AssignedFallback {
             node: node.clone(),
             owner,
             number,

@@ -1,0 +1,33 @@
+//! Connections that break while a write is under way.
+
+use super::*;
+
+#[actix::test]
+async fn p6_a_node_that_dies_before_its_answer_may_have_applied_the_write() {
+    let bench = Bench::new().await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut ring = ring_with(&listener.local_addr().unwrap().to_string());
+    ring.epoch = 6;
+    bench.node.install(ring).await;
+    let mint = bench.mint();
+    let (connection, _) = listener.accept().await.unwrap();
+    connection.peek(&mut [0]).await.unwrap();
+    drop((listener, connection));
+    assert_eq!(outcome(mint).await, Err(Fault::Broken));
+}
+
+#[actix::test]
+async fn p6_the_refusal_of_a_second_delivery_says_nothing_about_the_first() {
+    let refused = results(5, vec![Err(Fault::Overloaded)]);
+    let judged = results(
+        5,
+        vec![Ok(Done::Mint(MintReply::AlreadyExists(Bytes::new())))],
+    );
+    for (status, body) in [(409, Vec::new()), (200, refused), (200, judged)] {
+        let mut bench = Bench::new().await;
+        let mint = bench.mint();
+        drop(bench.batch().await);
+        bench.batch().await.1.answer(status, body);
+        assert_eq!(outcome(mint).await, Err(Fault::Broken), "{status}");
+    }
+}

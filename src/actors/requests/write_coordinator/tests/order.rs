@@ -1,0 +1,109 @@
+//! Writes without a clock: where they are decided, and when they are answered (P14).
+
+use super::read_first::read_first;
+use super::*;
+use crate::actors::view::life_view::Life;
+use crate::clock::stamp;
+use crate::dynamo::replica_state::tests::id;
+use crate::dynamo::version::Condition;
+use crate::testing::fake::state;
+use crate::wire::hello::Program;
+use crate::wire::state::encode_state;
+
+/// Three owners, of which `b` is the first. It runs this program, or is not known to.
+fn led_by_b(is_current: bool) -> Stage {
+    let stage = Stage::new(&["b", "a", "c"], None);
+    stage.past_the_tenth();
+    let mut life = Life::clone(&stage.life.view().load());
+    life.programs.insert(id("b"), is_current.then(Program::own));
+    stage.life.publish(life);
+    stage
+}
+
+fn without_clock(kind: WriteKind, condition: Condition) -> Write {
+    Write {
+        clock: None,
+        condition,
+        ..a_write(kind)
+    }
+}
+
+#[actix::test]
+async fn p14_the_first_owner_judges_the_condition_and_replaces_what_it_holds() {
+    pause();
+    for kind in [WriteKind::Put, WriteKind::Delete] {
+        let (mut stage, before) = (led_by_b(true), stamp().0);
+        let _started = start(&stage, without_clock(kind, Condition::SomeValue));
+        read_first(&mut stage, &[7], &[7]).await;
+        let (minter, asked, _) = stage.mint().await;
+        let terms = asked.mint.terms;
+        assert_eq!((&*minter, terms.condition), ("b", Condition::SomeValue));
+        let until = terms.replaces_until.unwrap();
+        assert!(
+            (before + 1000..stamp().0 + 1333).contains(&until),
+            "{until}"
+        );
+    }
+}
+
+#[actix::test]
+async fn p14_a_refusal_waits_until_a_quorum_holds_the_state_that_it_judged() {
+    pause();
+    for second in [Ok(()), Err(Fault::Overloaded)] {
+        let (mut stage, judged) = (led_by_b(true), encode_state(&state(&[8])));
+        let (_, mut outcome) = start(&stage, a_write(WriteKind::Create));
+        read_first(&mut stage, &[], &[]).await;
+        let refusal = MintReply::AlreadyExists(judged.clone());
+        stage.mint().await.2.send(Ok(refusal)).unwrap();
+        for reply in [Ok(()), Err(Fault::Overloaded), second] {
+            settle().await;
+            assert!(outcome.try_recv().is_err(), "one owner is no quorum");
+            let (_, write, answer) = stage.write().await;
+            assert_eq!(write.state, judged);
+            answer.send(reply).unwrap();
+        }
+        let failed = failure(outcome.await.unwrap());
+        let code = second.map_or("quorum_not_met", |()| "already_exists");
+        assert_eq!((failed.code(), failed.applied()), (code, Applied::No));
+    }
+}
+
+#[actix::test]
+async fn a_read_whose_replies_differ_refuses_only_for_a_minter_that_judges_no_conditions() {
+    pause();
+    for is_current in [false, true] {
+        let mut stage = led_by_b(is_current);
+        let write = without_clock(WriteKind::Put, Condition::Exactly(vec![1]));
+        let (_, outcome) = start(&stage, write);
+        read_first(&mut stage, &[], &[7]).await;
+        if is_current {
+            // Read repair runs beside the mint.
+            settle().await;
+            assert_eq!(stage.minters(), ["b"]);
+        } else {
+            assert_eq!(failure(outcome.await.unwrap()).code(), "condition_failed");
+        }
+    }
+}
+
+#[actix::test]
+async fn p2_the_answer_waits_until_a_lost_attempt_can_no_longer_replace_newer_values() {
+    pause();
+    let (mut stage, began) = (led_by_b(true), Instant::now());
+    let (_, outcome) = start(&stage, without_clock(WriteKind::Put, Condition::Any));
+    read_first(&mut stage, &[], &[]).await;
+    let (_, first, answer) = stage.mint().await;
+    answer.send(Err(Fault::Broken)).unwrap();
+    let (_, second, answer) = stage.mint().await;
+    answer.send(Ok(minted(&State::default(), &second))).unwrap();
+    for _ in 0..2 {
+        stage.write().await.2.send(Ok(())).unwrap();
+    }
+    assert!(outcome.await.unwrap().is_ok());
+    let waited = Instant::now().checked_duration_since(first.context.deadline);
+    assert!(
+        waited.is_some_and(|more| more.as_millis() < 9),
+        "{:?}",
+        began.elapsed()
+    );
+}

@@ -1,0 +1,67 @@
+//! The coordinators of reads and writes, as state machines: events in, commands out. An actor
+//! carries out the commands of each, and so does the simulation.
+//!
+//! Times are durations since the request began.
+
+mod outcome;
+mod read;
+mod write;
+
+pub use outcome::{Applied, Failure, ReadAnswer, WriteAnswer};
+pub use read::{
+    MAX_RESTARTS, ReadCommand, ReadEvent, ReadMachine, ReadPurpose, ReadSettings, ReplicaCall,
+};
+pub use write::{
+    MAX_RING_CHANGES, MintOutcome, MissedOwner, ReplicaTarget, WriteCommand, WriteEvent,
+    WriteMachine, WriteOperation,
+};
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::key::Partition;
+use super::node_id::NodeId;
+use super::replica_state::View;
+
+/// A kind of write that the first release cannot take part in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteFeature {
+    /// A condition that names the key's values.
+    Exact,
+    /// A value that expires.
+    Expiry,
+}
+
+/// What a coordinator's node knows at the moment of an event.
+pub trait Knowledge {
+    /// The ring in force.
+    fn view(&self) -> Arc<View>;
+    /// The time since the request began.
+    fn elapsed(&self) -> Duration;
+    /// The cluster's time in milliseconds since 1970, if it is known.
+    fn cluster_time(&self) -> Option<u64>;
+    /// Whether the node is believed to be reachable. This node always is.
+    fn reaches(&self, node: &NodeId) -> bool;
+    /// Whether the node answers in normal time.
+    fn prefers(&self, node: &NodeId) -> bool;
+    /// Whether an operator has marked the node down.
+    fn avoids(&self, node: &NodeId) -> bool;
+    /// Whether the node is known to be recovering lost records.
+    fn has_losses(&self, node: &NodeId) -> bool;
+    /// Whether the node is known to judge the conditions of the writes that it decides.
+    fn judges(&self, node: &NodeId) -> bool;
+    /// A member that is known to be too old for the feature, if there is one.
+    fn too_old_for(&self, feature: WriteFeature) -> Option<NodeId>;
+    /// The nodes in the order in which to ask them.
+    fn by_preference(&self, nodes: &[NodeId]) -> Vec<NodeId>;
+    /// The same for a read.
+    fn for_reading(&self, nodes: &[NodeId]) -> Vec<NodeId>;
+    /// Whether the partition is known to be read from its incoming owners.
+    fn reads_incoming(&self, view: &View, partition: Partition) -> bool;
+    /// Whether this read is one of those that ask every owner. Each call draws anew.
+    fn asks_all(&self) -> bool;
+    /// Whether a read may ask an extra replica. If so, the budget for that is charged.
+    fn may_hedge(&self) -> bool;
+    /// How long a read waits before it may ask an extra replica.
+    fn hedge_delay(&self) -> Duration;
+}

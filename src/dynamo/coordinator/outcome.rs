@@ -1,0 +1,145 @@
+//! How a request ends.
+
+use std::borrow::Cow;
+
+use crate::dynamo::node_id::NodeId;
+use crate::dynamo::quorum::{Acks, Shortfall};
+use crate::dynamo::version::{Clock, State};
+
+/// A read that met its quorum. A state without live values is a 404, with its clock.
+#[derive(Debug, Clone)]
+pub struct ReadAnswer {
+    /// The merged state of the replies.
+    pub state: State,
+    /// The replicas that answered.
+    pub acks: Acks,
+    /// Whether the state is known to be at a quorum of owners. Only the read before a write says.
+    pub is_settled: bool,
+}
+
+impl ReadAnswer {
+    /// The answer to a client's read.
+    #[must_use]
+    pub fn of(state: State, acks: Acks) -> Self {
+        Self {
+            state,
+            acks,
+            is_settled: false,
+        }
+    }
+
+    /// Hides the expired values.
+    #[must_use]
+    pub fn without_expired(mut self, now: u64) -> Self {
+        if let Cow::Owned(shown) = self.state.at(now) {
+            self.state = shown;
+        }
+        self
+    }
+}
+
+/// A write that met its quorum.
+#[derive(Debug, Clone)]
+pub struct WriteAnswer {
+    /// Covers the client's clock and this write.
+    pub clock: Clock,
+    /// Live values a read would now show, as far as the minter knows.
+    pub siblings: usize,
+    /// Whether the new value is the list of the previous values.
+    pub wraps: bool,
+    /// The [`State::tag`] of the new value, if it is the only one.
+    pub tag: Option<u64>,
+    /// The replicas that acknowledged.
+    pub acks: Acks,
+}
+
+/// Whether a failed write may become visible later.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Applied {
+    /// It never will.
+    No,
+    /// It may, at most once and never in part.
+    Unknown,
+}
+
+/// Why a request failed.
+#[derive(Debug, Clone)]
+pub enum Failure {
+    /// A create found a live value: the state a read would show.
+    AlreadyExists(State, Acks),
+    /// The precondition does not hold; the state a read would show.
+    ConditionFailed(State, Acks),
+    /// A delete found no value; the record's clock.
+    NotFound(Clock, Acks),
+    /// The siblings would be too many, or too long together: the state to merge.
+    TooManySiblings(State, Acks),
+    /// The `Idempotency-Key` was used for a different request.
+    RequestReused,
+    /// Too few replicas agreed.
+    QuorumNotMet(Shortfall, Applied),
+    /// The deadline passed.
+    DeadlineExceeded(Applied),
+    /// This node has as many requests in flight as it allows; nothing was sent.
+    Overloaded,
+    /// This node is not, or no longer, a serving member of a ring.
+    NotServing,
+    /// The request depends on an expiry, and this node does not know the cluster's time.
+    TimeUnknown,
+    /// The disks of too many owners are full.
+    StorageFull(Applied),
+    /// This member's version lacks a capability that the request needs.
+    MemberTooOld(NodeId),
+}
+
+impl Failure {
+    /// Removes the values, for a client that may not read them. The clock stays, so that it can
+    /// overwrite them.
+    #[must_use]
+    pub fn without_values(self) -> Self {
+        let mut failure = self;
+        if let Self::AlreadyExists(state, _)
+        | Self::ConditionFailed(state, _)
+        | Self::TooManySiblings(state, _) = &mut failure
+        {
+            state.siblings.clear();
+        }
+        failure
+    }
+
+    /// The stable error code.
+    #[must_use]
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::AlreadyExists(..) => "already_exists",
+            Self::ConditionFailed(..) => "condition_failed",
+            Self::NotFound(..) => "not_found",
+            Self::TooManySiblings(..) => "too_many_siblings",
+            Self::RequestReused => "idempotency_key_reused",
+            Self::QuorumNotMet(..) => "quorum_not_met",
+            Self::DeadlineExceeded(_) => "deadline_exceeded",
+            Self::Overloaded => "overloaded",
+            Self::NotServing | Self::TimeUnknown => "not_ready",
+            Self::StorageFull(_) => "storage_full",
+            Self::MemberTooOld(_) => "member_too_old",
+        }
+    }
+
+    /// Whether the request may still become visible.
+    #[must_use]
+    pub fn applied(&self) -> Applied {
+        match self {
+            Self::QuorumNotMet(_, applied)
+            | Self::DeadlineExceeded(applied)
+            | Self::StorageFull(applied) => *applied,
+            Self::AlreadyExists(..)
+            | Self::ConditionFailed(..)
+            | Self::NotFound(..)
+            | Self::TooManySiblings(..)
+            | Self::RequestReused
+            | Self::Overloaded
+            | Self::NotServing
+            | Self::TimeUnknown
+            | Self::MemberTooOld(_) => Applied::No,
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! One write, from the client's request to the last replica's reply.
+//!
+//! | phase | waits for | file |
+//! |---|---|---|
+//! | `Timing` | the cluster's time, if an expiry matters and the time is unknown | this one |
+//! | `Reading` | a quorum read, unless the write has a clock and no condition | this one |
+//! | `Deciding` | one owner, which applies or refuses the write | `deciding.rs` |
+//! | `Replicating` | a quorum that holds the new state, or the state that a refusal judged | `replicating.rs` |
+//! | `Draining` | the remaining replicas, after the answer | `replicating.rs` |
+//!
+//! Unless the write is strict, a fallback replaces an owner that is away. A ring that changes in
+//! between is followed.
+
+mod deciding;
+mod messages;
+mod operation;
+mod replicating;
+mod slots;
+
+pub use messages::{MintOutcome, MissedOwner, WriteCommand, WriteEvent};
+pub use operation::WriteOperation;
+pub use slots::ReplicaTarget;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::deciding::Deciding;
+use self::replicating::Replication;
+use super::{Applied, Failure, Knowledge, ReadAnswer, WriteFeature};
+use crate::dynamo::quorum::Shortfall;
+use crate::dynamo::replica_state::View;
+use crate::dynamo::version::{Body, Condition, WriteKind};
+
+/// The most changes of the ring that one write follows.
+pub const MAX_RING_CHANGES: u32 = 8;
+
+/// The coordinator of one write.
+#[derive(Debug)]
+pub struct WriteMachine {
+    progress: WriteProgress,
+    phase: WritePhase,
+}
+
+#[derive(Debug)]
+enum WritePhase {
+    /// With the result of the read, if that came first.
+    Timing(Option<ReadAnswer>),
+    Reading,
+    Deciding(Deciding),
+    Replicating(Replication),
+    Draining(Replication),
+    Done,
+}
+
+/// What a write keeps through all its phases.
+#[derive(Debug)]
+struct WriteProgress {
+    operation: WriteOperation,
+    deadline: Duration,
+    view: Arc<View>,
+    ring_changes: u32,
+    /// The result of the read before the write, if there was one.
+    read: Option<ReadAnswer>,
+    /// Set once an attempt may have been applied unseen: until when it could replace newer values.
+    doubt: Option<Duration>,
+}
+
+/// The handling of one event.
+struct WriteStep<'a, K> {
+    write: &'a mut WriteProgress,
+    node: &'a K,
+    out: &'a mut Vec<WriteCommand>,
+}
+
+impl WriteMachine {
+    /// Begins a write that must be answered by the deadline.
+    pub fn start(
+        operation: WriteOperation,
+        deadline: Duration,
+        node: &impl Knowledge,
+        out: &mut Vec<WriteCommand>,
+    ) -> Self {
+        let mut progress = WriteProgress {
+            operation,
+            deadline,
+            view: node.view(),
+            ring_changes: 0,
+            read: None,
+            doubt: None,
+        };
+        let write = &mut progress;
+        let phase = WriteStep { write, node, out }.begin();
+        Self { progress, phase }
+    }
+
+    /// Whether the write has ended. Further events are ignored.
+    #[must_use]
+    pub fn is_done(&self) -> bool {
+        matches!(self.phase, WritePhase::Done)
+    }
+
+    /// Handles an event, and appends the commands that follow from it.
+    pub fn handle(
+        &mut self,
+        event: WriteEvent,
+        node: &impl Knowledge,
+        out: &mut Vec<WriteCommand>,
+    ) {
+        use WritePhase::{Deciding, Done, Draining, Reading, Replicating, Timing};
+        let write = &mut self.progress;
+        let mut step = WriteStep { write, node, out };
+        self.phase = match (std::mem::replace(&mut self.phase, Done), event) {
+            (Timing(_), WriteEvent::TimeAwaited) if node.cluster_time().is_none() => {
+                step.fail(Failure::TimeUnknown)
+            }
+            (Timing(None), WriteEvent::TimeAwaited) => step.begin(),
+            (Timing(Some(found)), WriteEvent::TimeAwaited)
+            | (Reading, WriteEvent::Read(Ok(found))) => step.after_read(found),
+            (Reading, WriteEvent::Read(Err(failure))) => step.fail(failure),
+            (Timing(_) | Reading, WriteEvent::Deadline) => {
+                step.fail(Failure::DeadlineExceeded(Applied::No))
+            }
+            (Deciding(deciding), event) => step.while_deciding(deciding, event),
+            (Replicating(replication), event) => step.while_replicating(replication, event, false),
+            (Draining(replication), event) => step.while_replicating(replication, event, true),
+            (phase @ (Timing(_) | Reading | Done), _) => phase,
+        };
+    }
+}
+
+impl<K: Knowledge> WriteStep<'_, K> {
+    /// Fixes the value's expiry, and starts the read if the write needs one.
+    fn begin(&mut self) -> WritePhase {
+        let WriteProgress {
+            operation, view, ..
+        } = &mut *self.write;
+        let expiring = view
+            .ring
+            .as_ref()
+            .filter(|ring| operation.expiry(ring, 0).is_some());
+        let exact = operation.is_exact().then_some(WriteFeature::Exact);
+        let mut needs = exact
+            .into_iter()
+            .chain(expiring.map(|_| WriteFeature::Expiry));
+        if let Some(member) = needs.find_map(|feature| self.node.too_old_for(feature)) {
+            return self.fail(Failure::MemberTooOld(member));
+        }
+        if let Some(ring) = expiring {
+            let Some(now) = self.node.cluster_time() else {
+                return self.await_time(None);
+            };
+            operation.body = Body::of(operation.body.value().cloned(), operation.expiry(ring, now));
+        }
+        if operation.reads_first() {
+            self.read()
+        } else {
+            self.plan()
+        }
+    }
+
+    fn await_time(&mut self, found: Option<ReadAnswer>) -> WritePhase {
+        self.out.push(WriteCommand::AwaitTime);
+        WritePhase::Timing(found)
+    }
+
+    fn read(&mut self) -> WritePhase {
+        self.out.push(WriteCommand::Read);
+        WritePhase::Reading
+    }
+
+    fn after_read(&mut self, found: ReadAnswer) -> WritePhase {
+        let operation = &self.write.operation;
+        // A put without a condition replaces values whether they have expired or not.
+        let is_blind = operation.kind == WriteKind::Put && operation.condition == Condition::Any;
+        if !is_blind && found.state.has_ends() && self.node.cluster_time().is_none() {
+            return self.await_time(Some(found));
+        }
+        self.write.read = Some(found);
+        self.plan()
+    }
+
+    /// Switches to a newer ring, and returns whether there was one.
+    fn follow_ring(&mut self) -> bool {
+        let (newer, write) = (self.node.view(), &mut *self.write);
+        if newer.epoch() <= write.view.epoch() || write.ring_changes >= MAX_RING_CHANGES {
+            return false;
+        }
+        write.ring_changes += 1;
+        write.view = newer;
+        true
+    }
+
+    /// Answers with a failure. After an attempt that may have been applied, its outcome is unknown.
+    fn fail(&mut self, failure: Failure) -> WritePhase {
+        let failure = if self.write.doubt.is_none() || failure.applied() == Applied::Unknown {
+            failure
+        } else if let Failure::StorageFull(_) = failure {
+            Failure::StorageFull(Applied::Unknown)
+        } else if let Failure::QuorumNotMet(shortfall, _) = failure {
+            Failure::QuorumNotMet(shortfall, Applied::Unknown)
+        } else {
+            let needed = self.write.operation.needed;
+            Failure::QuorumNotMet(Shortfall { needed, got: 0 }, Applied::Unknown)
+        };
+        self.out.push(WriteCommand::Answer(Err(failure)));
+        WritePhase::Done
+    }
+}

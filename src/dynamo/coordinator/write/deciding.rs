@@ -1,0 +1,241 @@
+//! The phase in which one owner decides a write. If that owner fails, the next one is asked.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::replicating::{Replication, Ruling};
+use super::slots::{OwnerSlots, ReplicaTarget};
+use super::{MintOutcome, WriteCommand, WriteEvent, WritePhase, WriteStep};
+use crate::dynamo::coordinator::{Applied, Failure, Knowledge};
+use crate::dynamo::node_id::NodeId;
+use crate::dynamo::quorum::{Decision, Fault};
+use crate::dynamo::version::{Mint, Reason, Refused, Terms, judge};
+use crate::mutant::Mutant;
+
+/// How far two nodes' ideas of the cluster's time may differ.
+const TIME_MARGIN: Duration = Duration::from_millis(100);
+
+/// An attempt that is under way.
+#[derive(Debug)]
+pub(super) struct Deciding {
+    candidates: Minters,
+    minter: ReplicaTarget,
+    /// Until when the attempt could replace values that its coordinator has not read.
+    replaces_until: Duration,
+}
+
+/// The nodes that may still be asked to decide.
+#[derive(Debug)]
+struct Minters {
+    slots: OwnerSlots,
+    /// The reachable owners, the preferred one last.
+    untried: Vec<NodeId>,
+    /// Owners that seem unreachable. They are tried when no fallback is left.
+    last_resort: Vec<NodeId>,
+}
+
+impl Minters {
+    /// Picks a reachable owner, then a fallback, then an owner that seems unreachable.
+    fn next(&mut self, node: &impl Knowledge) -> Option<ReplicaTarget> {
+        if let Some(owner) = self.untried.pop() {
+            return Some(ReplicaTarget::home(owner));
+        }
+        let vacant = self.slots.quorum.vacancy().cloned();
+        let fallback = vacant.and_then(|owner| self.slots.fallback_for(&owner, node));
+        fallback.or_else(|| self.last_resort.pop().map(ReplicaTarget::home))
+    }
+
+    /// One candidate's share of the time. A silent node must not use up that of the others.
+    fn share(&self, left: Duration) -> Duration {
+        let others = self.untried.len() + self.slots.quorum.spare() + self.last_resort.len();
+        left / u32::try_from(others + 1).unwrap_or(u32::MAX)
+    }
+}
+
+impl<K: Knowledge> WriteStep<'_, K> {
+    /// Starts, or starts over under a newer ring, at the first owner that is likely to answer.
+    pub(super) fn plan(&mut self) -> WritePhase {
+        self.write.view = self.node.view();
+        let Some(ring) = self.write.view.ring_to_serve().cloned() else {
+            return self.fail(Failure::NotServing);
+        };
+        let (operation, node) = (&self.write.operation, self.node);
+        let mut slots = OwnerSlots::new(ring, operation, node);
+        let owners = &slots.placement().owners;
+        let order = if operation.is_ordered() {
+            owners.clone()
+        } else {
+            node.by_preference(owners)
+        };
+        let (untried, last_resort): (Vec<_>, Vec<_>) =
+            order.into_iter().rev().partition(|id| node.reaches(id));
+        if !last_resort.is_empty() {
+            slots.find_fallbacks(node);
+        }
+        self.ask_next(Minters {
+            slots,
+            untried,
+            last_resort,
+        })
+    }
+
+    fn ask_next(&mut self, mut candidates: Minters) -> WritePhase {
+        let (node, minter) = (self.node, candidates.next(self.node));
+        let mut mint = self.mint();
+        if let Some(refused) = self.refusal_by_read(&mint, minter.as_ref()) {
+            let failure = self.refusal(refused);
+            return self.fail(failure);
+        }
+        let slots = &candidates.slots;
+        let outlook = if self.write.operation.is_strict {
+            slots.quorum.foresee(|id| node.reaches(id))
+        } else {
+            slots.quorum.decide()
+        };
+        let minter = match (outlook, minter) {
+            (Decision::Failed(shortfall), _) => {
+                return self.fail(slots.failure(shortfall, Applied::No));
+            }
+            (_, None) => return self.fail(slots.failure(slots.quorum.shortfall(), Applied::No)),
+            (_, Some(minter)) => minter,
+        };
+        let now = node.elapsed();
+        let share = candidates.share(self.write.deadline.saturating_sub(now));
+        if self.write.operation.replaces_all() {
+            let lasts = u64::try_from(share.saturating_sub(TIME_MARGIN).as_millis()).unwrap_or(0);
+            mint.terms.replaces_until = node.cluster_time().map(|time| time + lasts);
+        }
+        let replaces_until = mint
+            .terms
+            .replaces_until
+            .map_or(Duration::ZERO, |_| now + share);
+        if Mutant::OwnerIgnoresCondition.is_chosen() {
+            let replaces_until = mint.terms.replaces_until;
+            mint.terms = Terms {
+                replaces_until,
+                ..Terms::default()
+            };
+        }
+        self.out.push(WriteCommand::Mint {
+            target: minter.clone(),
+            epoch: slots.ring.epoch,
+            mint: Box::new(mint),
+            // A quorum of one would gain nothing, and a hint is synced first.
+            is_early: self.write.operation.needed > 1 && *minter.owner() == minter.node,
+            until: now + share,
+        });
+        WritePhase::Deciding(Deciding {
+            candidates,
+            minter,
+            replaces_until,
+        })
+    }
+
+    fn mint(&self) -> Mint {
+        let read = self.write.read.as_ref().map(|found| &found.state);
+        let now = read
+            .filter(|state| state.has_ends())
+            .and_then(|_| self.node.cluster_time());
+        let mut mint = self.write.operation.as_mint(read, now.unwrap_or(0));
+        if self.write.doubt.is_some() {
+            mint.remember = Some(Reason::Doubtful);
+        }
+        mint
+    }
+
+    /// Judges the write against its read, where that may stand for the minter's decision. A state
+    /// that a quorum holds is the key's state for a moment, as in a strict read. And a minter of
+    /// version 0.1.0 judges no conditions.
+    fn refusal_by_read(&self, mint: &Mint, minter: Option<&ReplicaTarget>) -> Option<Refused> {
+        let (found, operation) = (self.write.read.as_ref()?, &self.write.operation);
+        let is_judged_there = minter.is_some_and(|minter| self.node.judges(&minter.node));
+        // The minter remembers more repetitions than the record does.
+        let is_final = found.is_settled && !operation.is_remembered || !operation.is_ordered();
+        let is_repetition = found.state.written_by(mint.request.id).is_some();
+        let is_trusted = is_final || !is_judged_there || Mutant::OwnerIgnoresCondition.is_chosen();
+        if is_repetition || !is_trusted {
+            return None;
+        }
+        let now = found.state.has_ends().then(|| self.node.cluster_time());
+        judge(&found.state, mint, now.flatten().unwrap_or(0)).err()
+    }
+
+    fn refusal(&self, refused: Refused) -> Failure {
+        let acks = self.write.read.as_ref().map(|found| found.acks);
+        let now = self.node.cluster_time().unwrap_or(0);
+        (self.write.operation).refusal(refused, acks.unwrap_or_default(), now)
+    }
+
+    pub(super) fn while_deciding(&mut self, deciding: Deciding, event: WriteEvent) -> WritePhase {
+        let is_own = deciding.minter.node == self.write.view.me;
+        match event {
+            WriteEvent::Decided(Ok(MintOutcome::Synced(minted))) => {
+                let mut slots = deciding.candidates.slots;
+                slots.record(&deciding.minter, Ok(()));
+                self.replicate(Replication::new(slots, Ruling::Applied(minted)))
+            }
+            WriteEvent::Decided(Ok(MintOutcome::Unsynced(minted))) => {
+                let slots = unsynced(deciding);
+                self.replicate(Replication::new(slots, Ruling::Applied(minted)))
+            }
+            WriteEvent::Syncing(minted) if is_own => {
+                let replication = Replication::new(unsynced(deciding), Ruling::Applied(minted));
+                self.replicate(replication.during_own_sync())
+            }
+            WriteEvent::Decided(Ok(MintOutcome::Refused(refused, state))) => {
+                self.refused(deciding.candidates.slots, refused, state)
+            }
+            WriteEvent::Decided(Err(fault)) => self.minter_failed(deciding, fault),
+            // The attempt may yet be applied.
+            WriteEvent::Deadline => self.fail(Failure::DeadlineExceeded(Applied::Unknown)),
+            WriteEvent::Syncing(_)
+            | WriteEvent::TimeAwaited
+            | WriteEvent::Read(_)
+            | WriteEvent::Replicated { .. }
+            | WriteEvent::Woken => WritePhase::Deciding(deciding),
+        }
+    }
+
+    /// A refusal waits until a quorum holds the state that it judged, so that no client is refused
+    /// for a value that later reads do not show.
+    fn refused(&mut self, slots: OwnerSlots, refused: Refused, state: Bytes) -> WritePhase {
+        let waits = match &refused {
+            // The refusal shows the values to merge, which takes a quorum read.
+            Refused::TooManySiblings(_) if self.write.read.is_none() => return self.read(),
+            Refused::AlreadyExists(judged) | Refused::NothingToDelete(judged) => {
+                let mut read = self.write.read.iter();
+                !judged.is_empty() && !read.any(|found| found.is_settled && found.state == *judged)
+            }
+            Refused::TooManySiblings(_) | Refused::RequestReused => false,
+        };
+        let failure = self.refusal(refused);
+        if waits && self.write.doubt.is_none() && !Mutant::RefusalDoesNotWait.is_chosen() {
+            self.replicate(Replication::new(slots, Ruling::Refused(failure, state)))
+        } else {
+            self.fail(failure)
+        }
+    }
+
+    fn minter_failed(&mut self, deciding: Deciding, fault: Fault) -> WritePhase {
+        if fault.may_have_applied() {
+            self.write.doubt = self.write.doubt.max(Some(deciding.replaces_until));
+        } else if self.follow_ring() {
+            // This includes an owner that has left: it does not refuse, it is unreachable.
+            return self.plan();
+        }
+        let mut candidates = deciding.candidates;
+        candidates.slots.find_fallbacks(self.node);
+        candidates.slots.record(&deciding.minter, Err(fault));
+        self.ask_next(candidates)
+    }
+}
+
+/// The quorum of a write that its minter has not synced, and in which the minter does not count.
+fn unsynced(deciding: Deciding) -> OwnerSlots {
+    let mut slots = deciding.candidates.slots;
+    if Mutant::MinterCountsUnsynced.is_chosen() {
+        slots.record(&deciding.minter, Ok(()));
+    }
+    slots
+}

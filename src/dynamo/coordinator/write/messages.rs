@@ -1,0 +1,99 @@
+//! The events and commands of a write's coordinator.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::ReplicaTarget;
+use crate::dynamo::coordinator::{Failure, ReadAnswer, WriteAnswer};
+use crate::dynamo::node_id::NodeId;
+use crate::dynamo::quorum::Fault;
+use crate::dynamo::version::{Mint, Minted, Refused};
+
+/// What happens to a write.
+#[derive(Debug)]
+pub enum WriteEvent {
+    /// The result of [`WriteCommand::AwaitTime`].
+    TimeAwaited,
+    /// The result of [`WriteCommand::Read`].
+    Read(Result<ReadAnswer, Failure>),
+    /// This node's own store has applied the write and still syncs it. Its reply follows.
+    Syncing(Minted),
+    /// The result of [`WriteCommand::Mint`].
+    Decided(Result<MintOutcome, Fault>),
+    /// The result of [`WriteCommand::Replicate`].
+    Replicated {
+        /// The replica.
+        target: ReplicaTarget,
+        /// The epoch under which it was asked.
+        epoch: u64,
+        /// Whether it holds the state durably.
+        outcome: Result<(), Fault>,
+    },
+    /// The result of [`WriteCommand::Wake`].
+    Woken,
+    /// The write's deadline has passed.
+    Deadline,
+}
+
+/// A minter's reply.
+#[derive(Debug)]
+pub enum MintOutcome {
+    /// The write is applied and durable there.
+    Synced(Minted),
+    /// It is applied. The minter counts only once it has acknowledged the state like any replica.
+    Unsynced(Minted),
+    /// It is refused. The bytes are the judged state, encoded.
+    Refused(Refused, Bytes),
+}
+
+/// What a write needs done. Every call must end in its event by its deadline.
+#[derive(Debug)]
+pub enum WriteCommand {
+    /// Wait briefly until the cluster's time is known.
+    AwaitTime,
+    /// Read the key from a quorum.
+    Read,
+    /// Ask a node to decide the write.
+    Mint {
+        /// The node.
+        target: ReplicaTarget,
+        /// The epoch of the ring.
+        epoch: u64,
+        /// The write.
+        mint: Box<Mint>,
+        /// Whether the node may report the new state before its sync.
+        is_early: bool,
+        /// The deadline of the call.
+        until: Duration,
+    },
+    /// Ask a node to merge a state.
+    Replicate {
+        /// The node.
+        target: ReplicaTarget,
+        /// The epoch of the ring.
+        epoch: u64,
+        /// The state, encoded.
+        state: Bytes,
+        /// The deadline of the call.
+        until: Duration,
+    },
+    /// Send [`WriteEvent::Woken`] at this time.
+    Wake(Duration),
+    /// Answer the client. This comes once.
+    Answer(Result<WriteAnswer, Failure>),
+    /// Store a hint for an owner that has missed the write. No event follows.
+    Hint(MissedOwner),
+}
+
+/// An owner that lacks a write. Its hint does not count for the quorum; it brings the owner up to
+/// date within seconds of its return.
+#[derive(Debug)]
+pub struct MissedOwner {
+    /// The owner.
+    pub owner: NodeId,
+    /// The nodes to ask, until one keeps the hint.
+    pub keepers: Vec<NodeId>,
+    /// The state, encoded.
+    pub state: Bytes,
+}

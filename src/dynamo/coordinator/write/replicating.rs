@@ -1,0 +1,280 @@
+//! The phases in which a state goes to all owners: until the answer, and after it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::slots::{OwnerSlots, ReplicaTarget};
+use super::{MintOutcome, MissedOwner, WriteCommand, WriteEvent, WritePhase, WriteStep};
+use crate::dynamo::coordinator::{Applied, Failure, Knowledge, WriteAnswer};
+use crate::dynamo::node_id::NodeId;
+use crate::dynamo::quorum::{Decision, Fault};
+use crate::dynamo::version::{Body, Minted, tag_of};
+
+/// How long reachable owners are awaited although hints would meet the quorum. An owner that returns
+/// may be read before it has its hints, and the other owners must then have the write.
+const OWNERS_FIRST: Duration = Duration::from_millis(500);
+
+/// What the minter has decided.
+#[derive(Debug)]
+pub(super) enum Ruling {
+    Applied(Minted),
+    /// The answer, and the judged state.
+    Refused(Failure, Bytes),
+}
+
+/// A state on its way to the owners.
+#[derive(Debug)]
+pub(super) struct Replication {
+    slots: OwnerSlots,
+    ruling: Ruling,
+    /// While this node's own store syncs: the outcomes of other replicas. They wait, so that a
+    /// client with an answer finds the write on this node.
+    held: Option<Vec<(ReplicaTarget, Result<(), Fault>)>>,
+    /// Until when the owners' own acknowledgements are preferred to hints.
+    owners_until: Duration,
+    /// The number of pending calls.
+    open: usize,
+}
+
+impl Replication {
+    pub(super) fn new(slots: OwnerSlots, ruling: Ruling) -> Self {
+        Self {
+            slots,
+            ruling,
+            held: None,
+            owners_until: Duration::ZERO,
+            open: 0,
+        }
+    }
+
+    /// The same while this node's own store still syncs the state.
+    pub(super) fn during_own_sync(self) -> Self {
+        Self {
+            held: Some(Vec::new()),
+            ..self
+        }
+    }
+
+    fn state(&self) -> &Bytes {
+        match &self.ruling {
+            Ruling::Applied(Minted { state, .. }) | Ruling::Refused(_, state) => state,
+        }
+    }
+
+    /// The outcome of the write if its quorum is not met.
+    fn applied(&self) -> Applied {
+        match self.ruling {
+            Ruling::Applied(_) => Applied::Unknown,
+            Ruling::Refused(..) => Applied::No,
+        }
+    }
+}
+
+impl<K: Knowledge> WriteStep<'_, K> {
+    pub(super) fn replicate(&mut self, mut replication: Replication) -> WritePhase {
+        self.send_to_all(&mut replication);
+        self.conclude(replication, false)
+    }
+
+    pub(super) fn while_replicating(
+        &mut self,
+        mut replication: Replication,
+        event: WriteEvent,
+        is_answered: bool,
+    ) -> WritePhase {
+        match event {
+            WriteEvent::Replicated {
+                target,
+                epoch,
+                outcome,
+            } => match &mut replication.held {
+                Some(held) => held.push((target, outcome)),
+                None => self.count(&mut replication, (&target, epoch), outcome, is_answered),
+            },
+            WriteEvent::Decided(outcome) => {
+                return self.own_sync_ended(replication, outcome.ok(), is_answered);
+            }
+            WriteEvent::Deadline => {
+                if !is_answered {
+                    self.fail(Failure::DeadlineExceeded(replication.applied()));
+                }
+                return self.finish(&replication);
+            }
+            WriteEvent::Woken
+            | WriteEvent::Syncing(_)
+            | WriteEvent::TimeAwaited
+            | WriteEvent::Read(_) => {}
+        }
+        self.conclude(replication, is_answered)
+    }
+
+    /// Counts this node's own store, and then the outcomes that have waited for it. If the store
+    /// does not hold the state, it receives it like any other owner.
+    fn own_sync_ended(
+        &mut self,
+        mut replication: Replication,
+        outcome: Option<MintOutcome>,
+        mut is_answered: bool,
+    ) -> WritePhase {
+        let (me, epoch) = (
+            ReplicaTarget::home(self.write.view.me.clone()),
+            self.write.view.epoch(),
+        );
+        let held = replication.held.take().unwrap_or_default();
+        match (outcome, &replication.ruling) {
+            (Some(MintOutcome::Synced(synced)), Ruling::Applied(sent)) if synced == *sent => {
+                replication.slots.record(&me, Ok(()));
+            }
+            _ => self.send(&mut replication, me),
+        }
+        for (target, outcome) in held {
+            is_answered = is_answered || self.answer_if_decided(&replication);
+            self.count(&mut replication, (&target, epoch), outcome, is_answered);
+        }
+        self.conclude(replication, is_answered)
+    }
+
+    /// Sends the state to every owner that lacks it, old and new, or to a fallback for it.
+    fn send_to_all(&mut self, replication: &mut Replication) {
+        replication.owners_until = self.node.elapsed() + OWNERS_FIRST;
+        let ring = replication.slots.ring.clone();
+        let partition = self.write.operation.key.hash().partition();
+        for owner in ring.placement(partition).writers() {
+            let slots = &mut replication.slots;
+            if slots.quorum.is_filled(owner)
+                || *owner == self.write.view.me && replication.held.is_some()
+            {
+                continue;
+            }
+            let is_silent =
+                (slots.quorum.outcome(owner)).is_some_and(|o| o.is_err_and(Fault::is_silence));
+            let is_away = is_silent || !self.node.reaches(owner);
+            let fallback = is_away.then(|| slots.fallback_for(owner, self.node));
+            let target = fallback
+                .flatten()
+                .unwrap_or_else(|| ReplicaTarget::home(owner.clone()));
+            self.send(replication, target);
+        }
+    }
+
+    /// A replica gets half of the remaining time if a fallback may need the rest.
+    fn send(&mut self, replication: &mut Replication, target: ReplicaTarget) {
+        let mut until = self.write.deadline;
+        if replication.slots.may_fall_back() {
+            until = until.saturating_sub(until.saturating_sub(self.node.elapsed()) / 2);
+        }
+        replication.open += 1;
+        self.out.push(WriteCommand::Replicate {
+            target,
+            epoch: replication.slots.ring.epoch,
+            state: replication.state().clone(),
+            until,
+        });
+    }
+
+    fn count(
+        &mut self,
+        replication: &mut Replication,
+        (target, epoch): (&ReplicaTarget, u64),
+        outcome: Result<(), Fault>,
+        is_answered: bool,
+    ) {
+        replication.open -= 1;
+        if epoch != replication.slots.ring.epoch {
+            // All replicas were asked again under the newer ring. An acknowledgement under the older
+            // one does not count, since reads under the newer one may miss it.
+            return;
+        }
+        let Err(fault) = outcome else {
+            return replication.slots.record(target, outcome);
+        };
+        if !is_answered
+            && self.follow_ring()
+            && let Some(ring) = self.write.view.ring.clone()
+        {
+            // The minter is asked again too, since it must know the new ring.
+            replication.slots = OwnerSlots::new(ring, &self.write.operation, self.node);
+            return self.send_to_all(replication);
+        }
+        // The next fallback replaces the failed node. If none is left, the owner itself is asked,
+        // unless it was tried already.
+        let (slots, owner) = (&mut replication.slots, target.owner());
+        slots.find_fallbacks(self.node);
+        slots.record(target, outcome);
+        if slots.quorum.is_filled(owner) || fault.is_about_the_ring() {
+            return;
+        }
+        let untried = slots.quorum.outcome(owner).is_none();
+        let next = slots.fallback_for(owner, self.node);
+        if let Some(next) = next.or_else(|| untried.then(|| ReplicaTarget::home(owner.clone()))) {
+            self.send(replication, next);
+        }
+    }
+
+    fn conclude(&mut self, replication: Replication, is_answered: bool) -> WritePhase {
+        if !is_answered && !self.answer_if_decided(&replication) {
+            WritePhase::Replicating(replication)
+        } else if replication.open > 0 {
+            WritePhase::Draining(replication)
+        } else {
+            self.finish(&replication)
+        }
+    }
+
+    /// Returns whether it has answered.
+    fn answer_if_decided(&mut self, replication: &Replication) -> bool {
+        let quorum = &replication.slots.quorum;
+        match quorum.decide() {
+            Decision::Wait => return false,
+            Decision::Failed(shortfall) => {
+                self.fail(replication.slots.failure(shortfall, replication.applied()));
+                return true;
+            }
+            Decision::Done => {}
+        }
+        // After its answer, a write must not replace anything. So the answer waits until an earlier
+        // attempt that may still be under way has become harmless.
+        let mut not_before = self.write.doubt.unwrap_or_default();
+        if quorum.may_do_without_hints(|owner| self.node.reaches(owner)) {
+            not_before = not_before.max(replication.owners_until);
+        }
+        if self.node.elapsed() < not_before {
+            self.out.push(WriteCommand::Wake(not_before));
+            return false;
+        }
+        let operation = &self.write.operation;
+        self.out
+            .push(WriteCommand::Answer(match &replication.ruling {
+                Ruling::Refused(failure, _) => Err(failure.clone()),
+                Ruling::Applied(minted) => Ok(WriteAnswer {
+                    clock: minted.answer.clone(),
+                    siblings: minted.siblings,
+                    wraps: minted.wraps,
+                    tag: (minted.siblings == 1 && operation.body != Body::Tombstone)
+                        .then(|| tag_of([operation.request])),
+                    acks: quorum.acks(),
+                }),
+            }));
+        true
+    }
+
+    /// Ends the write, with a hint for each owner that has missed it. Fallbacks are asked to keep it
+    /// first, then this node, then the other owners.
+    fn finish(&mut self, replication: &Replication) -> WritePhase {
+        let (slots, me) = (&replication.slots, &self.write.view.me);
+        let missing = slots.quorum.missing().into_iter();
+        for owner in missing.filter(|_| replication.applied() == Applied::Unknown) {
+            let (owners, fallbacks): (Vec<&NodeId>, Vec<&NodeId>) =
+                (slots.quorum.keepers()).partition(|id| slots.placement().involves(id));
+            let others = owners.into_iter().filter(|id| *id != me);
+            let keepers = fallbacks.into_iter().chain([me]).chain(others);
+            self.out.push(WriteCommand::Hint(MissedOwner {
+                keepers: keepers.filter(|id| **id != owner).cloned().collect(),
+                state: replication.state().clone(),
+                owner,
+            }));
+        }
+        WritePhase::Done
+    }
+}

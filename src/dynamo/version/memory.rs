@@ -1,0 +1,158 @@
+//! What a minter remembers of recent requests, beside what its records remember.
+//!
+//! A coordinator without a reply asks the next owner, and a client or balancer the next node. Both
+//! attempts must count as one write. Times are durations since the node's start.
+
+use std::time::Duration;
+
+use super::request_table::RequestTable;
+use super::update::{known, replay};
+use super::{
+    Actor, Bounds, Decided, Mint, Moment, Reason, Refused, Remembered, State, Terms, WriteKind,
+    decide,
+};
+use crate::dynamo::key::KeyHash;
+
+/// A coordinator confirms the reply to a mint long before this.
+const OVERDUE_AFTER: Duration = Duration::from_secs(1);
+
+/// A dead node is probed within a second and marked unreachable within another one. A busy node
+/// takes somewhat longer.
+const NOTICED_AFTER: Duration = Duration::from_secs(3);
+
+/// A write whose clock covers nothing as recent as this may be a retry after a timeout. A record
+/// remembers enough of those to last until the lost node is noticed.
+const LATE_AFTER: Duration = Duration::from_millis(375);
+const _: () =
+    assert!(LATE_AFTER.as_millis() * Reason::Late.most() as u128 >= NOTICED_AFTER.as_millis());
+
+/// The size of a table: a minute of a thousand requests a second.
+const MAX_REQUESTS: usize = 1 << 16;
+/// The size of the table for batches that are sent twice, which happens within a second.
+const MAX_RESENT: usize = 1 << 13;
+
+/// The circumstances of one mint.
+#[derive(Debug, Clone, Copy)]
+pub struct Occasion {
+    /// The key.
+    pub key: KeyHash,
+    /// The limits of the record, and the cluster's time.
+    pub bounds: Bounds,
+    /// The node's own time.
+    pub now: Duration,
+    /// Whether the coordinator is another node. The reply may then be lost.
+    pub is_remote: bool,
+    /// When the latest of the unreachable members was lost, if there is one.
+    pub lost_since: Option<Duration>,
+}
+
+/// The requests that one node has minted or received lately.
+#[derive(Debug, Default)]
+pub struct RequestMemory {
+    /// Mints for other nodes whose replies are not confirmed yet.
+    unconfirmed: RequestTable<Duration, MAX_REQUESTS>,
+    /// Mints whose requests have an `Idempotency-Key`.
+    keyed: RequestTable<Duration, MAX_REQUESTS>,
+    /// When such mints of other nodes arrived here.
+    heard: RequestTable<Duration, MAX_REQUESTS>,
+    /// Stored writes with an `Idempotency-Key` that would replace newer values, or be refused, if
+    /// they were decided again.
+    repeatable: RequestTable<Remembered, MAX_REQUESTS>,
+    /// The same without such a key. Only a connection that breaks repeats them.
+    resendable: RequestTable<Remembered, MAX_RESENT>,
+    /// The entries for those two tables that wait for their commit.
+    uncommitted: Vec<(u128, Remembered)>,
+}
+
+impl RequestMemory {
+    /// Like [`decide`], but also recognises retries that the record has forgotten, and makes the
+    /// record remember the requests that may come again.
+    ///
+    /// # Errors
+    /// [`Refused`], and then nothing has changed.
+    pub fn decide(
+        &mut self,
+        (record, minted): (&State, Option<Actor>),
+        mint: &Mint,
+        at: Occasion,
+        open_epoch: impl FnOnce() -> Actor,
+    ) -> Result<Decided, Refused> {
+        // Requests for different keys may share an id.
+        let (id, place) = (
+            mint.request.id,
+            mint.request.id ^ u128::from(at.key.as_u64()),
+        );
+        let earlier = self.repeatable.of(place).or(self.resendable.of(place));
+        let mut decided = match earlier.filter(|earlier| record.context.covers(earlier.dot)) {
+            Some(earlier) => replay(known(record, mint), minted, mint, earlier),
+            None => decide(record, minted, mint, at.bounds, open_epoch),
+        }?;
+        let is_keyed = mint.remember == Some(Reason::Keyed);
+        let depends_on_record = mint.kind == WriteKind::Create || mint.terms != Terms::default();
+        if depends_on_record && (is_keyed || at.is_remote) {
+            let (dot, request) = (decided.dot, mint.request);
+            let reason = mint.remember.unwrap_or(Reason::Afar);
+            self.uncommitted.push((
+                place,
+                Remembered {
+                    dot,
+                    reason,
+                    request,
+                },
+            ));
+        }
+        let state = &mut decided.state;
+        if is_keyed {
+            self.keyed.add(id, at.now);
+            state.remember_late(mint, |id| self.is_recent(id, at.now));
+            if let Some(lost) = at.lost_since {
+                state.remember_retries(mint, |id| self.moment(id, lost));
+            }
+        }
+        let is_overdue = |since| at.now.saturating_sub(since) >= OVERDUE_AFTER;
+        state.doubt(|id| self.unconfirmed.of(id).is_some_and(is_overdue));
+        if at.is_remote && mint.remember != Some(Reason::Doubtful) {
+            self.unconfirmed.add(id, at.now);
+            state.remember_afar(id, |id| self.unconfirmed.of(id).is_some());
+        }
+        Ok(decided)
+    }
+
+    /// Ends a commit of the writes that were decided since the last one.
+    pub fn commit(&mut self, is_stored: bool) {
+        for (place, write) in self.uncommitted.drain(..).filter(|_| is_stored) {
+            if write.reason == Reason::Keyed {
+                self.repeatable.add(place, write);
+            } else {
+                self.resendable.add(place, write);
+            }
+        }
+    }
+
+    /// Notes the remembered requests that another node's state brings to a record.
+    pub fn hear(&mut self, record: &State, incoming: &State, now: Duration) {
+        let is_news = |r: &&Remembered| incoming.holds(r.dot) && !record.context.covers(r.dot);
+        for news in incoming.remembered.iter().filter(is_news) {
+            self.heard.add(news.request.id, now);
+        }
+    }
+
+    /// Notes that the replies to these mints have reached their coordinators.
+    pub fn confirm(&mut self, ids: &[u128]) {
+        self.unconfirmed.forget(ids);
+    }
+
+    /// Whether a keyed write was minted or received here within [`LATE_AFTER`].
+    fn is_recent(&self, id: u128, now: Duration) -> bool {
+        let at = self.keyed.of(id).max(self.heard.of(id));
+        at.is_some_and(|at| now.saturating_sub(at) < LATE_AFTER)
+    }
+
+    /// When a keyed write was minted, relative to the loss of a node that may have applied it too.
+    fn moment(&self, id: u128, lost: Duration) -> Option<Moment> {
+        match lost.checked_sub(self.keyed.of(id)?) {
+            None | Some(Duration::ZERO) => Some(Moment::Since),
+            Some(before) => (before <= NOTICED_AFTER).then_some(Moment::JustBefore),
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Writes without a clock that race at different nodes of a healthy cluster (P14).
+
+#![expect(clippy::unwrap_used, reason = "a failure here fails the test")]
+
+use std::sync::Barrier;
+use std::time::Duration;
+
+use crate::support::connection::Connection;
+use crate::support::{Answer, Cluster, eventually};
+
+/// A method, the header lines, and the body.
+type Request<'a> = (&'a str, &'a str, &'a str);
+
+/// Three nodes that have compared their clocks.
+fn three() -> Cluster {
+    let cluster = Cluster::start(3);
+    eventually(Duration::from_secs(30), "all know the time", || {
+        let mut statuses = cluster.running().map(crate::support::Node::status);
+        statuses.all(|status| status.get("clock_correction_ms").unwrap().is_i64())
+    });
+    cluster
+}
+
+fn connections(cluster: &Cluster) -> Vec<Connection> {
+    cluster
+        .nodes
+        .iter()
+        .map(|node| Connection::to(&node.client))
+        .collect()
+}
+
+fn send(to: &mut Connection, key: &str, (method, lines, body): Request<'_>) -> Answer {
+    to.call(&format!("{method} /kv/{key}"), lines, body)
+        .unwrap()
+}
+
+/// Sends the requests at the same moment, each to another node. Returns their statuses.
+fn race(nodes: &mut [Connection], key: &str, requests: [Request<'_>; 2]) -> Vec<u16> {
+    let start = &Barrier::new(requests.len());
+    std::thread::scope(|scope| {
+        let clients = nodes.iter_mut().zip(requests).map(|(node, request)| {
+            scope.spawn(move || {
+                start.wait();
+                send(node, key, request).status
+            })
+        });
+        let clients: Vec<_> = clients.collect();
+        clients
+            .into_iter()
+            .map(|client| client.join().unwrap())
+            .collect()
+    })
+}
+
+#[test]
+fn p14_racing_writes_take_effect_one_at_a_time() {
+    let cluster = three();
+    let mut nodes = connections(&cluster);
+    let (read, delete) = (("GET", "", ""), ("DELETE", "", ""));
+    for round in 0..100 {
+        nodes.rotate_left(1);
+        let key = &format!("session{round}");
+        let write = |nodes: &mut [Connection]| send(&mut nodes[2], key, ("PUT", "", "old"));
+
+        let same = &format!("if-match: {}\r\n", write(&mut nodes).header("etag"));
+        let statuses = race(
+            &mut nodes,
+            key,
+            [("DELETE", same, ""), ("PUT", same, "new")],
+        );
+        let then = send(&mut nodes[2], key, read).status;
+        assert!(
+            matches!((&statuses[..], then), ([200, 412], 404) | ([412, 200], 200)),
+            "{statuses:?}, then {then}"
+        );
+
+        write(&mut nodes);
+        let statuses = race(&mut nodes, key, [delete, ("PUT", "if-match: *\r\n", "new")]);
+        assert!(matches!(statuses[..], [200, 200 | 412]), "{statuses:?}");
+        assert_eq!(send(&mut nodes[2], key, read).status, 404, "a logout wins");
+
+        let statuses = race(&mut nodes, key, [("PUT", "", "a"), ("PUT", "", "b")]);
+        assert_eq!(statuses, [200, 200]);
+        assert_eq!(send(&mut nodes[2], key, read).status, 200, "no conflict");
+    }
+}
+
+#[test]
+fn p2_a_request_that_is_repeated_after_twelve_others_destroys_nothing() {
+    let cluster = three();
+    let mut nodes = connections(&cluster);
+    for key in (0..20).map(|n| format!("key{n}")) {
+        for n in (0..=12).chain([0]) {
+            nodes.rotate_left(1);
+            let (name, value) = (format!("idempotency-key: write{n}\r\n"), n.to_string());
+            assert_eq!(
+                send(&mut nodes[0], &key, ("PUT", &name, &value)).status,
+                200
+            );
+        }
+        assert_eq!(send(&mut nodes[0], &key, ("GET", "", "")).body, "12");
+    }
+}
+
+#[test]
+fn many_clients_that_write_long_values_to_one_key_all_succeed() {
+    let (cluster, value) = (three(), &"x".repeat(700_000));
+    std::thread::scope(|scope| {
+        for node in cluster.nodes.iter().cycle().take(24) {
+            scope.spawn(move || {
+                let mut node = Connection::to(&node.client);
+                for _ in 0..4 {
+                    let answer = send(&mut node, "hot", ("PUT", "", value));
+                    assert_eq!(answer.status, 200, "{answer:?}");
+                }
+            });
+        }
+    });
+}
