@@ -82,6 +82,7 @@ MINUTES = 30
 NEMESIS = kill,pause,partition,wipe,clock,join,leave,replace,forget,reshape,kill-during-write,kill-during-move,partition-during-move
 soak: tools
 	cargo test --features components,extra --test model forgets
+	cargo test --features components,extra --lib simulation
 	cargo build --release
 	./target/release/quorate verify --nodes 5 --minutes $(MINUTES) \
 		--nemesis $(NEMESIS) $(if $(SEED),--seed $(SEED))

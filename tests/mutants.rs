@@ -43,7 +43,7 @@ enum Ended {
 }
 
 /// Each mutant, the rule that it breaks, and the tests that must detect it.
-const RULES: [(Mutant, &str, &[Test]); 23] = [
+const RULES: [(Mutant, &str, &[Test]); 26] = [
     (
         Mutant::NoSyncBeforeAck,
         "P1: W nodes have synced before the 2xx",
@@ -110,10 +110,10 @@ const RULES: [(Mutant, &str, &[Test]); 23] = [
         "P1: W nodes have synced before the 2xx",
         &[
             lib(
-                "actors::requests::write_coordinator::tests::ahead::a_minter_counts_only_once_it_has_synced",
+                "actors::requests::write_coordinator::tests::unsynced::a_minter_counts_only_once_it_has_synced",
             ),
             lib(
-                "actors::requests::write_coordinator::tests::ahead::a_remote_minter_that_replied_before_its_sync_counts_like_any_owner",
+                "actors::requests::write_coordinator::tests::unsynced::a_remote_minter_that_replied_before_its_sync_counts_like_any_owner",
             ),
         ],
     ),
@@ -257,8 +257,28 @@ const RULES: [(Mutant, &str, &[Test]); 23] = [
             ),
         ],
     ),
+    (
+        Mutant::OwnerIgnoresCondition,
+        "P14: of two racing conditional writes one is refused",
+        &[ONE_ORDER],
+    ),
+    (
+        Mutant::LateAttemptReplaces,
+        "P2: a delayed attempt replaces no newer value",
+        &[lib(
+            "actors::store::store_keeper::tests::order::p2_a_late_attempt_replaces_nothing_that_its_coordinator_had_not_read",
+        )],
+    ),
+    (
+        Mutant::RefusalDoesNotWait,
+        "P14: no client is refused for a value that later reads do not show",
+        &[ONE_ORDER],
+    ),
 ];
 
+const ONE_ORDER: Test = lib(
+    "lab::verify::simulation::p14_without_faults_writes_without_a_clock_take_effect_as_on_a_single_server",
+);
 const SYNCED: Test = (
     "machine",
     "syncs::p1_two_nodes_have_synced_a_write_before_it_is_acknowledged",

@@ -1,0 +1,159 @@
+//! Calls between nodes, and the faults of nodes and links.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::{FOUNDERS, NAMES, Simulation, Then};
+use crate::dynamo::quorum::Fault;
+
+/// The time allowed for a call of background work.
+const CALL_TIME: Duration = Duration::from_secs(1);
+
+/// Takes the outcome of a call.
+pub(super) type Outcome<T> = Then<Result<T, Fault>>;
+
+impl Simulation {
+    /// Runs `work` at another node, and `then` with its outcome, exactly once unless the caller
+    /// crashes. A call that has failed may still arrive. Returns whether the call is sent twice, as after a broken connection.
+    pub(super) fn call<T: 'static>(
+        &mut self,
+        (from, to): (usize, usize),
+        until: Duration,
+        work: impl Fn(&mut Self, Outcome<T>) + Clone + 'static,
+        then: impl FnOnce(&mut Self, Result<T, Fault>) + 'static,
+    ) -> bool {
+        let (life, then) = (self.nodes[from].life, Rc::new(Cell::new(Some(then))));
+        let end = move |simulation: &mut Self, outcome: Result<T, Fault>| {
+            if let Some(then) = then.take().filter(|_| simulation.nodes[from].life == life) {
+                let is_silent = outcome.as_ref().is_err_and(|fault| fault.is_silence());
+                simulation.nodes[from].suspects[to] = is_silent && from != to;
+                then(simulation, outcome);
+            }
+        };
+        let fails = |fault| {
+            let end = end.clone();
+            move |simulation: &mut Self| end(simulation, Err(fault))
+        };
+        self.at(until, fails(Fault::TimedOut));
+        if from == to {
+            self.at(self.now, move |simulation| {
+                if simulation.nodes[to].life == life {
+                    work(simulation, Box::new(end));
+                }
+            });
+            return false;
+        }
+        if !self.nodes[to].is_up {
+            self.within(1, fails(Fault::Unreachable));
+            return false;
+        }
+        let is_broken = self.strikes(3);
+        if is_broken {
+            self.within(5, fails(Fault::Broken));
+        }
+        let arrives = move |simulation: &mut Self| {
+            simulation.share_ring(from, to);
+            let replies = move |simulation: &mut Self, outcome| {
+                simulation.send((to, from), false, move |simulation| {
+                    simulation.share_ring(to, from);
+                    end(simulation, outcome);
+                });
+            };
+            work(simulation, Box::new(replies));
+        };
+        let is_repeated = self.strikes(1);
+        if is_repeated {
+            self.send((from, to), true, arrives.clone());
+        }
+        self.send((from, to), is_broken, arrives);
+        is_repeated
+    }
+
+    /// Makes the same call of background work to several nodes, and then hands on all outcomes.
+    pub(super) fn call_all<T: 'static>(
+        &mut self,
+        (from, to): (usize, &[usize]),
+        work: impl Fn(&mut Self, usize, Outcome<T>) + Clone + 'static,
+        then: impl FnOnce(&mut Self, Vec<Result<T, Fault>>) + 'static,
+    ) {
+        let (count, gathered) = (to.len(), Rc::new(Cell::new(Some((Vec::new(), then)))));
+        for &to in to {
+            let (work, gathered) = (work.clone(), gathered.clone());
+            let work = move |simulation: &mut Self, reply| work(simulation, to, reply);
+            self.call(
+                (from, to),
+                self.now + CALL_TIME,
+                work,
+                move |simulation, outcome| {
+                    let (mut outcomes, then) = gathered.take().unwrap();
+                    outcomes.push(outcome);
+                    if outcomes.len() == count {
+                        then(simulation, outcomes);
+                    } else {
+                        gathered.set(Some((outcomes, then)));
+                    }
+                },
+            );
+        }
+    }
+
+    /// Sends a message. It is lost if its link is cut, or its receiver is down when it arrives.
+    fn send(
+        &mut self,
+        link: (usize, usize),
+        is_late: bool,
+        arrives: impl FnOnce(&mut Self) + 'static,
+    ) {
+        if self.cuts.contains(&link) || self.strikes(1) {
+            return;
+        }
+        let millis = if is_late || self.strikes(2) { 3000 } else { 3 };
+        let life = self.nodes[link.1].life;
+        self.within(millis, move |simulation| {
+            let receiver = &simulation.nodes[link.1];
+            if receiver.is_up && receiver.life == life {
+                arrives(simulation);
+            }
+        });
+    }
+
+    /// Whether both nodes run and hear each other.
+    pub(super) fn are_linked(&self, a: usize, b: usize) -> bool {
+        let is_cut = self.cuts.contains(&(a, b)) || self.cuts.contains(&(b, a));
+        self.nodes[a].is_up && self.nodes[b].is_up && !is_cut
+    }
+
+    /// Plans some crashes and cuts for the first seconds.
+    pub(super) fn plan_faults(&mut self) {
+        for _ in 0..self.random.below(5) {
+            let node = self.random.below(NAMES.len());
+            self.within(4000, move |simulation| simulation.crash(node));
+        }
+        for _ in 0..self.random.below(3) {
+            self.within(4000, Self::cut);
+        }
+    }
+
+    /// Ends a node's process, with all that it has not synced. It starts again soon.
+    pub(super) fn crash(&mut self, node: usize) {
+        self.nodes[node].crash();
+        self.within(1500, move |simulation| simulation.nodes[node].is_up = true);
+    }
+
+    /// Cuts one or two nodes off for a while, in one direction or both.
+    fn cut(&mut self) {
+        let side = [(); 2].map(|()| self.random.below(FOUNDERS));
+        let is_one_way = self.random.below(3) == 0;
+        for (a, b) in side
+            .into_iter()
+            .flat_map(|a| (0..NAMES.len()).map(move |b| (a, b)))
+        {
+            if !side.contains(&b) {
+                self.cuts.push((a, b));
+                self.cuts.extend((!is_one_way).then_some((b, a)));
+            }
+        }
+        self.within(3000, |simulation| simulation.cuts.clear());
+    }
+}
