@@ -53,7 +53,7 @@ impl Simulation {
             if self.nodes[node].view.epoch() == RINGS[1].epoch && self.random.below(2) == 0 {
                 (0..KEYS.len()).for_each(|key| self.receive(node, key));
                 if self.is_handed_over() {
-                    self.nodes[node].install(&RINGS[2]);
+                    self.nodes[node].install(&RINGS[self.last_ring]);
                 }
             }
         }

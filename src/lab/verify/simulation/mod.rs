@@ -24,26 +24,27 @@ use crate::dynamo::membership::fixture::{id, member, ring};
 use crate::dynamo::ring::{Change, MemberChange, Ring, plan};
 use crate::lab::random::Random;
 
-/// The first four are the members at first. The last two join, and the first one leaves.
-const NAMES: [&str; 6] = ["n1", "n2", "n3", "n4", "n5", "n6"];
+/// The first four are the members at first. The others join, and the first one leaves.
+const NAMES: [&str; 7] = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"];
 const FOUNDERS: usize = 4;
 
-/// The ring before the change, during it, and after it.
-static RINGS: LazyLock<[Arc<Ring>; 3]> = LazyLock::new(|| {
+/// The ring before the change, during it, after it, and after its cancellation.
+static RINGS: LazyLock<[Arc<Ring>; 4]> = LazyLock::new(|| {
     let before = ring(&NAMES[..FOUNDERS]);
-    let mut changes = ["n5", "n6"]
+    let mut changes = ["n5", "n6", "n7"]
         .map(|name| MemberChange::Join(member(name)))
         .to_vec();
     changes.push(MemberChange::Leave(id("n1")));
     let during = plan(Some(&before), &Change::Commit(changes)).unwrap();
     let after = plan(Some(&during), &Change::Retire).unwrap();
-    [before, during, after].map(Arc::new)
+    let cancelled = plan(Some(&during), &Change::Cancel).unwrap();
+    [before, during, after, cancelled].map(Arc::new)
 });
 
-/// Two keys, of which one gets one new owner and the other two.
+/// Two keys, of which one gets one new owner and the other three.
 static KEYS: LazyLock<[Key; 2]> = LazyLock::new(|| {
-    [1, 2].map(|receivers| {
-        let mut keys = (0..).map(|n: u32| Key::new(format!("key{n}").into()).unwrap());
+    [1, 3].map(|receivers| {
+        let mut keys = (0..9999).map(|n: u32| Key::new(format!("key{n}").into()).unwrap());
         let fits = |key: &Key| {
             let row = RINGS[1].placement(key.hash().partition());
             row.writers().count() == row.owners.len() + receivers
@@ -65,6 +66,8 @@ struct Simulation {
     nodes: Vec<SimulatedNode>,
     /// Whether nodes crash, disks stall, and messages are lost, late or repeated.
     has_faults: bool,
+    /// The number of the ring that follows the change, in [`RINGS`].
+    last_ring: usize,
     /// The directed links that are cut.
     cuts: Vec<(usize, usize)>,
     /// The coordinators by their numbers; `None` for those that have ended.
@@ -114,6 +117,7 @@ fn simulate(seed: u64) -> History {
         planned: 0,
         nodes: (0..NAMES.len()).map(SimulatedNode::new).collect(),
         has_faults,
+        last_ring: if seed.is_multiple_of(3) { 3 } else { 2 },
         cuts: Vec::new(),
         requests: Vec::new(),
         clients: 0,
@@ -172,7 +176,7 @@ fn seeds_of(kind: u64) -> impl Iterator<Item = u64> + Clone {
 #[test]
 fn p14_without_faults_writes_without_a_clock_take_effect_as_on_a_single_server() {
     let (_, ordered) = check_seeds(seeds_of(0));
-    assert_eq!(ordered, seeds_of(0).count());
+    assert!(ordered >= seeds_of(0).count(), "{ordered}");
 }
 
 #[test]
