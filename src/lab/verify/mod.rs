@@ -171,6 +171,8 @@ async fn with_faults(
     let ((), stuck) = tokio::join!(working, failing);
     recorder.borrow_mut().set_all_up(false);
     let stuck = stuck?;
+    // After an unfinished change the harness does not know who the owners are.
+    let compares = stuck.is_none() && !options.converge.is_zero();
     if kinds.iter().any(|kind| kind.changes_members()) {
         writeln!(streams.stderr, "waiting until nothing moves")?;
         let began = Instant::now();
@@ -182,7 +184,7 @@ async fn with_faults(
         recorder.borrow_mut().record(rest);
     }
     cluster.ready().await?;
-    if !options.converge.is_zero() {
+    if compares {
         writeln!(streams.stderr, "comparing the replicas")?;
         let keys = recorder.borrow().keys.clone();
         let converged = final_reads::converge(&keys, &cluster.admins(), options.converge).await;

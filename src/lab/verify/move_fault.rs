@@ -80,6 +80,12 @@ async fn transfers(cluster: &Cluster, operator: &Operator) -> Vec<ListedTransfer
     all.map_or_else(Vec::new, |all: Transfers| all.transfers)
 }
 
+/// The number of transfers of the present change that have ended.
+pub(super) async fn flipped(cluster: &Cluster, operator: &Operator) -> usize {
+    let all = transfers(cluster, operator).await;
+    all.len() - left(&all).count()
+}
+
 /// Limits all nodes to one transfer at a time, so that a fault can hit the move; or lifts the
 /// limit.
 async fn slow_down(cluster: &Cluster, operator: &Operator, slow: bool) {

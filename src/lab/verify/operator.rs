@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::answer::{ask_json, get_json};
 use super::members::MembershipChange;
+use super::move_fault::flipped;
 use crate::client::{Client, Request};
 use crate::lab::Error;
 use crate::lab::harness::Cluster;
@@ -22,7 +23,7 @@ const UP_WITHIN: Duration = Duration::from_secs(10);
 /// The time allowed for a change to be committed, with retries.
 const AGREED_WITHIN: Duration = Duration::from_secs(40);
 
-/// The time allowed for a change to finish after the last fault.
+/// The time allowed for a change to finish after the last fault, or to hand over a partition.
 pub(super) const OVER_WITHIN: Duration = Duration::from_mins(1);
 
 /// Drives one membership change.
@@ -56,6 +57,37 @@ pub(super) struct RingStatus {
 struct ListedMember {
     name: String,
     reachable: bool,
+}
+
+/// Tells a slow change from a stuck one. Transfers give way to clients, so on a busy machine a
+/// change may take any time.
+struct Patience {
+    until: Instant,
+    flipped: usize,
+}
+
+impl Patience {
+    fn new() -> Self {
+        Self {
+            until: Instant::now() + OVER_WITHIN,
+            flipped: 0,
+        }
+    }
+
+    /// Whether to wait on. When the time is up, it begins anew if more partitions have flipped.
+    async fn lasts(&mut self, flipped: impl Future<Output = usize>) -> bool {
+        if Instant::now() >= self.until {
+            let flipped = flipped.await;
+            if flipped <= self.flipped {
+                return false;
+            }
+            *self = Self {
+                flipped,
+                ..Self::new()
+            };
+        }
+        true
+    }
 }
 
 impl Operator {
@@ -144,9 +176,9 @@ impl Operator {
         mut self,
         cluster: &mut Cluster,
     ) -> Result<Option<String>, Error> {
-        let deadline = Instant::now() + OVER_WITHIN;
+        let mut patience = Patience::new();
         let (mut last, mut is_over) = (Status::default(), false);
-        while Instant::now() < deadline {
+        while patience.lasts(flipped(cluster, &self)).await {
             cluster.check()?;
             if let Some(status) = self.poll_status(cluster).await {
                 is_over = self.is_over(cluster, &status);
@@ -292,5 +324,22 @@ pub(super) async fn still_moving(cluster: &Cluster, within: Duration) -> Vec<Str
             return out;
         }
         sleep(ASK_EVERY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_is_stuck_only_when_no_more_partitions_flip() {
+        let mut patience = Patience::new();
+        assert!(patience.lasts(ready(0)).await);
+        for (flipped, lasts) in [(7, true), (8, true), (8, false)] {
+            sleep(OVER_WITHIN).await;
+            assert_eq!(patience.lasts(ready(flipped)).await, lasts, "{flipped}");
+        }
     }
 }
