@@ -53,6 +53,19 @@ pub(super) struct New {
 
 /// Makes a token.
 pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    if args.prefixes.iter().any(String::is_empty) {
+        // Most likely a variable of the shell that is not set.
+        return Err(CliError::Usage(
+            "a prefix is empty: write '*' for every key",
+        ));
+    }
+    let is_pattern = |prefix: &&String| prefix.len() > 1 && prefix.ends_with('*');
+    for prefix in args.prefixes.iter().filter(is_pattern) {
+        writeln!(
+            streams.stderr,
+            "the * in {prefix} is part of the prefix, not a wildcard"
+        )?;
+    }
     let token = random_token()?;
     let wanted = [
         (args.read, Grant::Read),
@@ -162,9 +175,10 @@ mod tests {
         assert!(!shop.may(Grant::Read, b"b") && !shop.may(Grant::Read, b"c%20d"));
         assert!(tokens.find(scraper.as_bytes()).unwrap().has(Grant::Metrics));
         let before = std::fs::read(&file).unwrap();
-        let rows: [(&[&str], &str); 4] = [
+        let rows: [(&[&str], &str); 5] = [
             (&["shop", "--read", "*"], "the name shop is used in line 1"),
             (&["a", "--read"], "need a key prefix"),
+            (&["a", "--read", "b", ""], "a prefix is empty"),
             (&["a"], "it grants nothing"),
             (&["a/b", "--metrics"], "is no name"),
         ];

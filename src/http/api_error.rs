@@ -54,7 +54,7 @@ macro_rules! codes {
 
 codes! {
     NoSuchResource NOT_FOUND "no_such_resource" "There is nothing at this path"
-    Unauthorized UNAUTHORIZED "unauthorized" "A token is needed"
+    Unauthorized UNAUTHORIZED "unauthorized" "A valid token is needed"
     Forbidden FORBIDDEN "forbidden" "The token does not grant this"
     OriginRefused FORBIDDEN "origin_refused"
         "This is answered only to this node's own page, opened at one of its addresses"

@@ -5,7 +5,8 @@
 //! prometheus  sha256:60303ae2…  metrics
 //! ```
 //!
-//! A key prefix is written as in a URL (`%20` for a space), and `*` is every key.
+//! A key prefix is written as in a URL (`%20` for a space), and `*` is every key. A `#` begins a
+//! comment at the start of a line, or as a word of its own.
 
 use std::fmt;
 use std::path::Path;
@@ -186,7 +187,8 @@ impl Caller {
     }
 
     fn parse(line: &str) -> Result<Self, String> {
-        let mut words = line.split_whitespace();
+        let words = line.split_whitespace();
+        let mut words = words.take_while(|word| word.bytes().any(|byte| byte != b'#'));
         let name = words.next().unwrap_or_default();
         let digest = words.next().and_then(digest).ok_or(
             "after the name comes sha256: and the 64 hex digits of the token's hash, as quorate \
@@ -298,7 +300,7 @@ mod tests {
     fn a_file_names_callers_and_what_they_may_do() {
         let other = "SHA256:60303AE22B998861BCE3B28F33EEC1BE758A213C86C93C076DBE9F558C11C752";
         let text = format!(
-            "# the shop\r\n\r\n shop\t{HASH}  read,Write cart/ a%20b\r\nscraper {other} metrics"
+            "# the shop\r\n\r\n shop\t{HASH}  read,Write cart/ a%20b #x # for me\r\nscraper {other} metrics"
         );
         let tokens = Tokens::parse(&text).unwrap();
         assert!(tokens.find(b"another").is_none());
@@ -308,6 +310,8 @@ mod tests {
             (Grant::Read, "cart/1", true),
             (Grant::Write, "cart/", true),
             (Grant::Read, "a b", true),
+            (Grant::Read, "#x", true),
+            (Grant::Read, "forecast", false),
             (Grant::Read, "cart", false),
             (Grant::Read, "session/1", false),
         ];
