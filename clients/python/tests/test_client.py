@@ -56,6 +56,18 @@ def test_a_condition_holds_for_the_values_that_were_read(client: Client) -> None
     assert client.get("conditional") == 3
 
 
+def test_values_without_an_etag_are_not_taken_for_an_absent_key(client: Client) -> None:
+    start = client.put("untagged", 1)
+    [listed] = client.records("untagged")
+    client.put("untagged", 2, clock=start.clock)
+    in_conflict = client.put("untagged", 3, clock=start.clock)
+    client.delete("untagged")
+    for etag in (listed.etag, in_conflict.etag):
+        with pytest.raises(ValueError, match="no etag"):
+            client.put("untagged", 4, if_match=etag)
+    assert client.get("untagged") is None
+
+
 def test_a_conflict_stays_until_it_is_merged(client: Client) -> None:
     start = client.put("conflict", ["milk"])
     client.put("conflict", ["milk", "eggs"], clock=start.clock)

@@ -62,6 +62,16 @@ def test_bytes_keep_their_content_type(client: Client) -> None:
     assert (copy, copy.content_type) == (b"<p>Hello", "text/html")
 
 
+def test_a_content_type_is_kept_or_refused_at_once(client: Client) -> None:
+    client.put("typed", b"a", content_type=" text/plain\n")
+    with pytest.raises(ValueError, match="not a content type"):
+        client.put("typed", b"b", content_type="text/\nplain")
+    with pytest.raises(TypeError, match="only bytes"):
+        client.put("typed", "<p>", content_type="text/html")
+    value = client.get("typed")
+    assert (value, value.content_type) == (b"a", "text/plain")
+
+
 @pytest.mark.parametrize("pair", [(True, 1), (Blob(b"1", "a/b"), Blob(b"1", "c/d"))])
 def test_values_that_only_python_calls_equal_are_a_conflict(client: Client, pair: tuple[Any, Any]) -> None:
     clock = client.put("alike", "start").clock

@@ -6,7 +6,7 @@ export interface Found<T = any> {
   values: T[];
   /** Says which writes this shows. A `put` with it replaces exactly these. */
   clock: string;
-  /** Names the values, for `ifMatch`. Empty if there are none, and in lists. */
+  /** Names the values, for `ifMatch`. Empty if there are none. A record of a list has none: `read` it. */
   etag: string;
   /** When each value expires; null for one that stays. */
   expires: (Date | null)[];
@@ -63,9 +63,12 @@ export function foundIn(answer: Answer): Found {
   };
 }
 
+/** The `etag` of a listed record. An empty one would say that the key is absent. */
+export const NO_TAG = "unknown";
+
 /** Reads a record as lists and conflicts have it. */
 export function listed({ value = [], clock, expires }: { value?: any[]; clock: string; expires?: string[] }): Found {
-  return { values: value.map(fromStored), clock, etag: "", expires: value.map((_, i) => time(expires?.[i])) };
+  return { values: value.map(fromStored), clock, etag: NO_TAG, expires: value.map((_, i) => time(expires?.[i])) };
 }
 
 /** Whether a node has carried out the request. A proxy or another server may answer anything. */

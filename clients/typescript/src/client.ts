@@ -1,4 +1,4 @@
-import { foundIn, jsonIn, listed, QuorateError, type Answer, type Found } from "./answers.js";
+import { foundIn, jsonIn, listed, NO_TAG, QuorateError, type Answer, type Found } from "./answers.js";
 import { mergeOf, randomId, type Merge, type MergeFunction } from "./merges.js";
 import { Nodes, wait, type CallOptions, type ClientOptions, type Request } from "./nodes.js";
 import { encode } from "./values.js";
@@ -23,7 +23,7 @@ export interface Written {
   clock: string;
   /** How many values the key has now. More than one is a conflict. */
   siblings: number;
-  /** Names the value, for `ifMatch`. Empty in a conflict. */
+  /** Names the value, for `ifMatch`. Empty in a conflict, and then no use for `ifMatch`: `read` the key. */
   etag: string;
 }
 
@@ -152,6 +152,7 @@ export class Client {
   }
 
   #write(request: Omit<Request, "path">, key: Key, options: WriteOptions & Conditions): Promise<Answer> {
+    if (options.ifMatch === NO_TAG) throw new TypeError("A listed record has no etag: read the key, or use the clock");
     const headers = {
       ...request.headers,
       "x-quorate-clock": options.clock,

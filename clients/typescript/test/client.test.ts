@@ -64,6 +64,15 @@ test("conditions, deletes and creates", async () => {
   await expect(client.put("plan", "newer", { ifMatch: absent.etag })).rejects.toMatchObject({ status: 412 });
 });
 
+test("a listed record is not taken for an absent key", async () => {
+  await client.put("untagged", 1);
+  let ifMatch = "";
+  for await (const { etag } of client.records("untagged")) ifMatch = etag;
+  await client.delete("untagged");
+  await expect(client.put("untagged", 2, { ifMatch })).rejects.toThrow("has no etag");
+  expect(await client.get("untagged")).toBeUndefined();
+});
+
 test("values expire", async () => {
   await client.put("hint", "stays a while", { ttl: 100 });
   const { expires } = await client.read("hint");

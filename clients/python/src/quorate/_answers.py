@@ -17,6 +17,10 @@ Key = Union[str, bytes]
 Outcome = Literal["not_applied", "unknown"]
 
 
+class UnknownTag(str):
+    """The empty `etag` of values that came without one. Unlike that of an absent key, it is no condition."""
+
+
 @dataclass(frozen=True)
 class Record:
     """What a key holds."""
@@ -27,7 +31,7 @@ class Record:
     clock: str = field(repr=False)
     """Says which writes this record shows. A `put` with it replaces exactly these."""
     etag: str
-    """Names the values, for `if_match`. Empty if the key is absent, and in lists."""
+    """Names the values, for `if_match`. Empty if the key is absent. A record of a list has none: `read` it."""
     expires: list[datetime | None]
     """When each value expires; None for one that stays."""
 
@@ -90,7 +94,7 @@ def listed(key: Key, fields: dict[str, Any], etag: str = "") -> Record:
     """The record that is written as JSON with these fields."""
     values = [from_stored(value) for value in fields.get("value", [])]
     expires = [_time(text) for text in fields.get("expires", [None] * len(values))]
-    return Record(key, values, fields.get("clock", ""), etag, expires)
+    return Record(key, values, fields.get("clock", ""), etag or (UnknownTag() if values else ""), expires)
 
 
 def listed_key(name: str | dict[str, str]) -> Key:

@@ -17,7 +17,7 @@ from urllib.parse import quote
 import httpx
 
 from . import _answers
-from ._answers import Conflict, Key, Outcome, QuorateError, Record, Unavailable, Written
+from ._answers import Conflict, Key, Outcome, QuorateError, Record, Unavailable, UnknownTag, Written
 from ._values import Blob, encode, from_json, to_json
 from .merges import MergeLike, merge_of
 
@@ -139,7 +139,7 @@ class Call:
         headers = {"content-type": content_type, **_conditions(clock, if_match)}
         answer = yield from self._send("PUT", key, headers, body, ttl=ttl)
         written = answer.json()
-        return Written(written["clock"], written.get("siblings", 1), answer.headers.get("etag", ""))
+        return Written(written["clock"], written.get("siblings", 1), answer.headers.get("etag", UnknownTag()))
 
     def create(
         self, key: Key, value: Any, *, ttl: int | None = None, content_type: str | None = None
@@ -311,6 +311,8 @@ def _segment(key: Key) -> str:
 def _conditions(clock: str | None, if_match: str | None) -> dict[str, str]:
     """The headers that say what a write may replace."""
     headers = {} if clock is None else {"x-quorate-clock": clock}
+    if isinstance(if_match, UnknownTag):
+        raise ValueError("a listed record and a write into a conflict have no etag: `read` the key, or use the clock")
     if if_match is not None:
         headers.update({"if-match": if_match} if if_match else {"if-none-match": "*"})
     return headers

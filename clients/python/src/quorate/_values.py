@@ -46,7 +46,12 @@ class ExactNumber(float):
 def encode(value: Any, content_type: str | None) -> tuple[str, bytes]:
     """The content type and the body that store a value: bytes as they are, all else as JSON."""
     if isinstance(value, bytes):
-        return content_type or (value.content_type if isinstance(value, Blob) else UNKNOWN), bytes(value)
+        content_type = (content_type or (value.content_type if isinstance(value, Blob) else UNKNOWN)).strip()
+        if not _MEDIA_TYPE.fullmatch(content_type):
+            raise ValueError(f"{content_type!r} is not a content type such as 'text/plain'")
+        return content_type, bytes(value)
+    if content_type and not _JSON_TYPE.fullmatch(content_type):
+        raise TypeError(f"only bytes can be stored as {content_type}: encode the value first")
     return JSON, to_json(value).encode()
 
 
