@@ -283,7 +283,7 @@ fn record(line: &Bytes, limits: &Limits) -> Result<(Key, Vec<Body>), ApiError> {
         let expires = expires.map_err(|text| {
             let got = excerpt(text.as_bytes());
             invalid(format!(
-                "expires must be like 2030-01-01T00:00:00Z, got \"{got}\""
+                "expires must be a time from 1970 on, like 2030-01-01T00:00:00Z, got \"{got}\""
             ))
         })?;
         let value = line.slice_ref(value.get().as_bytes());
