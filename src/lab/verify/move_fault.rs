@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::answer::get_json;
 use super::history::RecordedFault;
 use super::members::{ChangeStage, MembershipChange, MoveFault, MoveRole};
-use super::operator::{OVER_WITHIN, Operator, commit, describe, send};
+use super::operator::{
+    ListedTransfer, OVER_WITHIN, Operator, commit, describe, left, send, transfers,
+};
 use crate::lab::Error;
 use crate::lab::harness::Cluster;
 use crate::lab::harness::relay::Treatment;
@@ -18,20 +18,6 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// The time allowed for setting the transfer limit of a new node.
 const LIMITED_WITHIN: Duration = Duration::from_secs(20);
-
-/// One member's report of the transfers.
-#[derive(Debug, Deserialize)]
-struct Transfers {
-    transfers: Vec<ListedTransfer>,
-}
-
-/// One partition on its way.
-#[derive(Debug, Deserialize)]
-struct ListedTransfer {
-    from: Option<String>,
-    to: String,
-    step: String,
-}
 
 /// Drives a change to the fault's stage, injects the fault, heals it, and records its target.
 /// Returns `false` if the fault missed the change.
@@ -72,20 +58,6 @@ pub(super) async fn inject(
     Ok(had_effect)
 }
 
-async fn transfers(cluster: &Cluster, operator: &Operator) -> Vec<ListedTransfer> {
-    let Some(contact) = operator.contact(cluster) else {
-        return Vec::new();
-    };
-    let all = get_json(&cluster.admin(contact), "/cluster/transfers").await;
-    all.map_or_else(Vec::new, |all: Transfers| all.transfers)
-}
-
-/// The number of transfers of the present change that have ended.
-pub(super) async fn flipped(cluster: &Cluster, operator: &Operator) -> usize {
-    let all = transfers(cluster, operator).await;
-    all.len() - left(&all).count()
-}
-
 /// Limits all nodes to one transfer at a time, so that a fault can hit the move; or lifts the
 /// limit.
 async fn slow_down(cluster: &Cluster, operator: &Operator, slow: bool) {
@@ -117,11 +89,6 @@ async fn set(admin: &str, path: &str, setting: &Value) {
     while !send(admin, "PUT", path, setting).await && Instant::now() < deadline {
         sleep(POLL_EVERY).await;
     }
-}
-
-/// The partitions that have not flipped yet.
-fn left(all: &[ListedTransfer]) -> impl Iterator<Item = &ListedTransfer> {
-    all.iter().filter(|t| t.step != "flipped")
 }
 
 /// Whether the move has reached this stage. `most` tracks the highest count of unflipped

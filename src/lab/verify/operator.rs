@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep};
 
 use super::answer::{ask_json, get_json};
 use super::members::MembershipChange;
-use super::move_fault::flipped;
 use crate::client::{Client, Request};
 use crate::lab::Error;
 use crate::lab::harness::Cluster;
@@ -57,6 +56,20 @@ pub(super) struct RingStatus {
 struct ListedMember {
     name: String,
     reachable: bool,
+}
+
+/// One member's report of the transfers.
+#[derive(Debug, Deserialize)]
+struct Transfers {
+    transfers: Vec<ListedTransfer>,
+}
+
+/// One partition on its way.
+#[derive(Debug, Deserialize)]
+pub(super) struct ListedTransfer {
+    pub(super) from: Option<String>,
+    pub(super) to: String,
+    pub(super) step: String,
 }
 
 /// Tells a slow change from a stuck one. Transfers give way to clients, so on a busy machine a
@@ -268,6 +281,26 @@ pub(super) async fn send(admin: &str, method: &'static str, path: &str, body: &V
     let request = Request::json(method, path, Some(body));
     let answer: Option<IgnoredAny> = ask_json(&mut Client::new(admin), &request).await;
     answer.is_some()
+}
+
+/// The transfers of the present change, as the operator's contact knows them.
+pub(super) async fn transfers(cluster: &Cluster, operator: &Operator) -> Vec<ListedTransfer> {
+    let Some(contact) = operator.contact(cluster) else {
+        return Vec::new();
+    };
+    let all = get_json(&cluster.admin(contact), "/cluster/transfers").await;
+    all.map_or_else(Vec::new, |all: Transfers| all.transfers)
+}
+
+/// The partitions that have not flipped yet.
+pub(super) fn left(all: &[ListedTransfer]) -> impl Iterator<Item = &ListedTransfer> {
+    all.iter().filter(|t| t.step != "flipped")
+}
+
+/// The number of transfers of the present change that have ended.
+async fn flipped(cluster: &Cluster, operator: &Operator) -> usize {
+    let all = transfers(cluster, operator).await;
+    all.len() - left(&all).count()
 }
 
 /// Fetches a node's status.
