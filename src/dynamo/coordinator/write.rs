@@ -3,7 +3,7 @@
 //! | phase | waits for | file |
 //! |---|---|---|
 //! | `Timing` | the cluster's time, if an expiry matters and the time is unknown | this one |
-//! | `Reading` | a quorum read, unless the write has a clock and no condition | this one |
+//! | `Reading` | a quorum read, except for a put with a clock, no condition and no retry | this one |
 //! | `Deciding` | one owner, which applies or refuses the write | `deciding.rs` |
 //! | `Replicating` | a quorum that holds the new state, or the state that a refusal judged | `replicating.rs` |
 //! | `Draining` | the remaining replicas, after the answer | `replicating.rs` |
