@@ -2,7 +2,7 @@
 
 use crate::dynamo::key::fnv1a64;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::{Addresses, Change, ClusterId, Member, Ring, plan};
+use crate::dynamo::ring::{Addresses, Change, ClusterId, Level, Member, Ring, plan};
 
 pub(crate) fn id(name: &str) -> NodeId {
     NodeId::new(name).unwrap()
@@ -36,7 +36,7 @@ pub(crate) fn ring(names: &[&str]) -> Ring {
         replicas: 3,
         members: names.iter().map(|n| member(n)).collect(),
     };
-    plan(None, &found).unwrap()
+    plan(None, &found).unwrap().at_level(Level::Operations)
 }
 
 /// Numbers that look random and depend on the seed alone (splitmix64).

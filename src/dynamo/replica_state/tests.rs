@@ -3,7 +3,7 @@
 use super::*;
 use crate::dynamo::key::PARTITIONS;
 use crate::dynamo::membership::fixture;
-use crate::dynamo::ring::{ClusterId, Departed, Departure, MemberNumber, MembershipState};
+use crate::dynamo::ring::{ClusterId, Departed, Departure, Level, MemberNumber, MembershipState};
 
 pub(crate) fn id(name: &str) -> NodeId {
     NodeId::new(name).unwrap()
@@ -31,6 +31,7 @@ pub(crate) fn ring(owners: &[&str], incoming: Option<&[&str]>) -> Ring {
         placements: vec![placement; usize::from(PARTITIONS)],
         membership: MembershipState::default(),
     }
+    .at_level(Level::Operations)
 }
 
 /// The partitions of which something is so.

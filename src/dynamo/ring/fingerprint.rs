@@ -50,7 +50,12 @@ impl Feed {
     /// Adds nothing for states that the first version can express too: a join, a move, a ring at
     /// rest.
     fn membership(&mut self, state: &MembershipState) {
-        // Without rules nothing is hashed, which matches versions that lack them.
+        // The first level and an empty list of rules are not hashed, which matches versions that
+        // lack them.
+        if !state.level.is_plain() {
+            self.number(u64::MAX);
+            self.number(state.level as u64);
+        }
         if !state.expiry.is_empty() {
             self.count(state.expiry.len());
         }

@@ -1,11 +1,11 @@
 //! The ring's state besides the owners: staged changes, the current move, avoided nodes, expiry
-//! rules and former members.
+//! rules, former members and the feature level.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Departure, ExpiryRule, Member, MemberChange, Ring};
+use super::{Departure, ExpiryRule, Level, Member, MemberChange, Ring};
 use crate::dynamo::node_id::NodeId;
 
 /// Changes that may be staged at the same time.
@@ -37,6 +37,9 @@ pub struct MembershipState {
     /// first versions lack it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub committed: Option<u64>,
+    /// The feature level. It never falls.
+    #[serde(skip_serializing_if = "Level::is_plain")]
+    pub level: Level,
 }
 
 /// A change whose partitions are moving.

@@ -5,6 +5,7 @@ mod balance;
 mod change;
 mod expiry;
 mod fingerprint;
+mod level;
 mod membership_state;
 mod moves;
 mod outline;
@@ -16,6 +17,7 @@ mod tests;
 
 pub use change::{Change, Departure, MemberChange, PlanError};
 pub use expiry::{ExpiryRule, MAX_EXPIRY_RULES};
+pub use level::Level;
 pub use membership_state::{Departed, MAX_DEPARTED, MAX_STAGED, MembershipState, UnderWay};
 pub use moves::Pulls;
 pub use outline::{Load, Outline, left_below};
