@@ -17,7 +17,7 @@ pub(super) struct Args {
     /// What is measured; mixed is as many reads as writes
     #[arg(long, value_enum, default_value_t = BenchOp::Mixed)]
     op: BenchOp,
-    /// Connections, spread over all endpoints; each has keys of its own, so that no two conflict
+    /// Connections, spread over all endpoints; each has keys of its own, unless --op says otherwise
     #[arg(long, default_value = "64")]
     connections: NonZeroUsize,
     /// How long, after half a second that is not counted
@@ -32,6 +32,9 @@ pub(super) struct Args {
     /// How many keys, bench-00000000 and on; all are written before anything is measured
     #[arg(long, default_value = "10000")]
     keys: NonZeroUsize,
+    /// How many members the set of --op insert has
+    #[arg(long, default_value = "1000")]
+    members: NonZeroUsize,
     /// Operations a second over all connections, due at even times: a latency counts from when its
     /// operation was due, by a clock of one millisecond [default: as many as will go]
     #[arg(long)]
@@ -54,6 +57,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         value_size: args.value_size,
         ttl: args.ttl,
         keys: args.keys,
+        members: args.members,
         rate: args.rate,
     };
     let report = bench::run(options, streams.stderr).await?;
@@ -61,5 +65,5 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         Format::Json => line(streams.data, &serde_json::to_vec(&report)?)?,
         Format::Table => report.table(args.timeline, streams.data)?,
     }
-    Ok(())
+    Ok(report.check()?)
 }

@@ -49,6 +49,11 @@ pub(crate) enum Error {
     Directory(#[from] DirectoryError),
     #[error("no operation succeeded: are there nodes at --endpoints?")]
     NothingMeasured,
+    #[error(
+        "{0} additions got a sum that another one had got: this is expected only if the counter's \
+        first owner changed or failed, or another program lowered the counter"
+    )]
+    RepeatedSums(u64),
     #[error("interrupted: nothing was checked")]
     Interrupted,
     /// A recorded history that cannot be checked.

@@ -39,6 +39,8 @@ pub(crate) struct BenchOptions {
     /// For how many seconds a value lasts.
     pub(crate) ttl: Option<u64>,
     pub(crate) keys: NonZeroUsize,
+    /// The size of the set into which members are inserted.
+    pub(crate) members: NonZeroUsize,
     /// Operations a second over all connections; `None` for as many as will go.
     pub(crate) rate: Option<NonZeroU32>,
 }
@@ -54,6 +56,23 @@ pub(crate) enum BenchOp {
     Mixed,
     /// Pages of 100 keys
     List,
+    /// Writes at /kv/, without a clock; connections share keys if there are fewer of those
+    Kv,
+    /// Additions to one counter, bench-counter; fails unless all sums differ
+    Add,
+    /// Insertions into one set, bench-set, of members that it has: its size stays the same
+    Insert,
+}
+
+impl BenchOp {
+    /// The key that all connections change, if there is only one.
+    fn only_key(self) -> Option<&'static str> {
+        match self {
+            Self::Add => Some("bench-counter"),
+            Self::Insert => Some("bench-set"),
+            Self::Put | Self::Get | Self::Mixed | Self::List | Self::Kv => None,
+        }
+    }
 }
 
 /// Writes every key once, and then measures.
@@ -61,14 +80,16 @@ pub(crate) async fn run(
     options: BenchOptions,
     chatter: &mut dyn Write,
 ) -> Result<BenchReport, Error> {
-    if options.connections > options.keys {
+    let only_key = options.op.only_key();
+    if options.connections > options.keys && only_key.is_none() && options.op != BenchOp::Kv {
         return Err(Error::Usage("--keys must be at least --connections"));
     }
     if options.value_size < MIN_VALUE_BYTES {
         return Err(Error::Usage("--value-size must be at least 2"));
     }
     let (options, tally) = (Rc::new(options), Rc::new(RefCell::new(Tally::default())));
-    writeln!(chatter, "writing {} keys", options.keys)?;
+    let keys = only_key.map_or(options.keys.get(), |_| 1);
+    writeln!(chatter, "writing {keys} keys")?;
     let mut preloading = JoinSet::new();
     for place in 0..options.connections.get() {
         let worker = Worker::new(Rc::clone(&options), place, Rc::clone(&tally));
@@ -80,7 +101,9 @@ pub(crate) async fn run(
         writeln!(chatter, "preload: {count} × {what}")?;
     }
     let unreached = failed.get(worker::CANNOT_CONNECT).copied();
-    if unreached.is_some_and(|n| n >= options.keys.get() as u64) {
+    // A set that was not filled would be measured at the wrong size.
+    let is_unfilled = options.op == BenchOp::Insert && !failed.is_empty();
+    if is_unfilled || only_key.is_none() && unreached.is_some_and(|n| n >= keys as u64) {
         return Err(Error::NothingMeasured);
     }
     let begin = Instant::now() + WARM_UP;

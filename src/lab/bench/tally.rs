@@ -8,6 +8,7 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 
 use super::BenchOp;
+use crate::lab::Error;
 use crate::terminal::table;
 
 /// Latencies are kept in microseconds, up to an hour, to three digits.
@@ -19,8 +20,13 @@ const SECOND_DIGITS: u8 = 2;
 
 /// Everything that is counted while a benchmark runs.
 pub(super) struct Tally {
-    put: Histogram<u64>,
-    get: Histogram<u64>,
+    writes: Histogram<u64>,
+    /// The name of the writes in the report. A run has only one kind.
+    write_name: &'static str,
+    reads: Histogram<u64>,
+    /// The sums that additions have returned: one bit for each, in words of 64.
+    sums: BTreeMap<i64, u64>,
+    repeated_sums: u64,
     errors: BTreeMap<String, u64>,
     unsent: u64,
     done: u64,
@@ -39,6 +45,9 @@ pub(crate) struct BenchReport {
     errors: BTreeMap<String, u64>,
     /// Due in time and never sent, because their connection was still busy at the end.
     unsent: u64,
+    /// Additions that got the same sum as an earlier one; absent if there were no additions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    repeated_sums: Option<u64>,
     /// Of each kind of operation.
     latencies: Vec<Latencies>,
     /// Second by second, both kinds together, by when an operation was due.
@@ -74,8 +83,11 @@ fn histogram(digits: u8) -> Histogram<u64> {
 impl Default for Tally {
     fn default() -> Self {
         Self {
-            put: histogram(DIGITS),
-            get: histogram(DIGITS),
+            writes: histogram(DIGITS),
+            write_name: "put",
+            reads: histogram(DIGITS),
+            sums: BTreeMap::new(),
+            repeated_sums: 0,
             errors: BTreeMap::new(),
             unsent: 0,
             done: 0,
@@ -88,13 +100,29 @@ impl Tally {
     /// Records a success. `due` is measured from the start.
     pub(super) fn success(&mut self, op: BenchOp, due: Duration, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
-        let histogram = match op {
-            BenchOp::Put => &mut self.put,
-            BenchOp::Get | BenchOp::Mixed | BenchOp::List => &mut self.get,
+        let write_name = match op {
+            BenchOp::Put | BenchOp::Kv => Some("put"),
+            BenchOp::Add => Some("add"),
+            BenchOp::Insert => Some("insert"),
+            BenchOp::Get | BenchOp::Mixed | BenchOp::List => None,
+        };
+        let histogram = match write_name {
+            Some(name) => {
+                self.write_name = name;
+                &mut self.writes
+            }
+            None => &mut self.reads,
         };
         histogram.saturating_record(micros);
         self.done += 1;
         self.second(due).0.saturating_record(micros);
+    }
+
+    /// Records the result of an addition.
+    pub(super) fn sum(&mut self, sum: i64) {
+        let (word, bit) = (self.sums.entry(sum >> 6).or_default(), 1 << (sum & 63));
+        self.repeated_sums += u64::from(*word & bit != 0);
+        *word |= bit;
     }
 
     /// Records a failure. During warm-up it belongs to no second.
@@ -140,7 +168,7 @@ impl Tally {
             failed: Some(*failed),
             ..Latencies::of(of)
         };
-        let ops = [("put", &self.put), ("get", &self.get)];
+        let ops = [(self.write_name, &self.writes), ("get", &self.reads)];
         let measured = ops.into_iter().filter(|(_, of)| !of.is_empty());
         let seconds = over.as_secs_f64();
         BenchReport {
@@ -150,6 +178,7 @@ impl Tally {
             failed: self.errors.values().sum(),
             errors: self.errors.clone(),
             unsent: self.unsent,
+            repeated_sums: (!self.sums.is_empty()).then_some(self.repeated_sums),
             latencies: measured.map(of_op).collect(),
             timeline: self.seconds.iter().enumerate().map(of_second).collect(),
         }
@@ -199,6 +228,14 @@ fn as_float(number: u64) -> f64 {
 }
 
 impl BenchReport {
+    /// Fails if two additions got the same sum.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        match self.repeated_sums {
+            None | Some(0) => Ok(()),
+            Some(count) => Err(Error::RepeatedSums(count)),
+        }
+    }
+
     /// Writes it for people, every second for itself if that is wanted.
     pub(crate) fn table(&self, timeline: bool, out: &mut dyn Write) -> io::Result<()> {
         let (rate, seconds) = (self.per_second, self.seconds);
@@ -210,6 +247,9 @@ impl BenchReport {
         }
         if self.unsent > 0 {
             writeln!(out, "{} were due and never sent", self.unsent)?;
+        }
+        if self.repeated_sums == Some(0) {
+            writeln!(out, "all sums differ")?;
         }
         if timeline {
             let head = ["SECOND", "COUNT", "FAILED", "P50 MS", "P99 MS", "MAX MS"];
@@ -275,6 +315,23 @@ mod tests {
         ] {
             assert!(text.contains(part), "{text}");
         }
+    }
+
+    #[test]
+    fn a_sum_that_comes_twice_fails_the_check() {
+        let mut tally = Tally::default();
+        for sum in (-200..200).chain([i64::MIN, i64::MAX]) {
+            tally.sum(sum);
+        }
+        tally.report(Duration::from_secs(1)).check().unwrap();
+        for sum in [-1, 64, i64::MAX] {
+            tally.sum(sum);
+        }
+        let checked = tally.report(Duration::from_secs(1)).check();
+        assert!(
+            matches!(checked, Err(Error::RepeatedSums(3))),
+            "{checked:?}"
+        );
     }
 
     #[test]

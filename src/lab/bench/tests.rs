@@ -20,6 +20,7 @@ fn options(op: BenchOp, connections: usize, keys: usize) -> BenchOptions {
         value_size: 50,
         ttl: None,
         keys: NonZeroUsize::new(keys).unwrap(),
+        members: NonZeroUsize::MIN,
         rate: None,
     }
 }

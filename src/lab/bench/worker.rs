@@ -1,12 +1,15 @@
 //! One connection of a benchmark, and the keys that only it writes: the clock of a key's last
-//! answer is then always the newest, and no siblings pile up.
+//! answer is then always the newest, and no siblings pile up. Only writes without a clock
+//! share keys.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::tally::Tally;
@@ -52,15 +55,30 @@ struct BenchAnswer<'a> {
     siblings: u64,
 }
 
+/// The answer to an addition.
+#[derive(Deserialize)]
+struct SumAnswer {
+    value: [i64; 1],
+}
+
 impl Worker {
     pub(super) fn new(options: Rc<BenchOptions>, place: usize, tally: Rc<RefCell<Tally>>) -> Self {
-        let slot = |n: usize| BenchKey {
-            path: format!("/v1/bench-{n:08}"),
+        let route = if options.op == BenchOp::Kv {
+            "kv"
+        } else {
+            "v1"
+        };
+        let slot = |key: &str| BenchKey {
+            path: format!("/{route}/{key}"),
             clock: String::new(),
         };
         let of = options.connections.get();
+        let own = (place % options.keys..options.keys.get()).step_by(of);
         Self {
-            slots: (place..options.keys.get()).step_by(of).map(slot).collect(),
+            slots: match options.op.only_key() {
+                Some(key) => vec![slot(key)],
+                None => own.map(|n| slot(&format!("bench-{n:08}"))).collect(),
+            },
             client: Client::new(endpoint(&options, place)).with(&options.credentials),
             failures: 0,
             every: (options.rate).map(|rate| Duration::from_secs(1) * int(of) / rate.get()),
@@ -74,7 +92,13 @@ impl Worker {
     /// Writes every key once.
     pub(super) async fn preload(mut self) -> Self {
         for at in 0..self.slots.len() {
-            if let Err(error) = self.put(at).await {
+            let written = match self.options.op {
+                BenchOp::Put | BenchOp::Get | BenchOp::Mixed | BenchOp::List => self.put(at).await,
+                BenchOp::Kv => self.put_plain(at).await,
+                BenchOp::Insert if self.place == 0 => self.fill_set().await,
+                BenchOp::Add | BenchOp::Insert => break,
+            };
+            if let Err(error) = written {
                 self.tally.borrow_mut().error(None, error);
             }
         }
@@ -114,15 +138,20 @@ impl Worker {
 
     async fn operate(&mut self, from: Instant, begin: Instant) {
         let at = self.random.below(self.slots.len());
-        let op = match self.options.op {
-            BenchOp::Mixed if self.random.next() & 1 == 0 => BenchOp::Put,
-            BenchOp::Mixed => BenchOp::Get,
-            op @ (BenchOp::Put | BenchOp::Get | BenchOp::List) => op,
-        };
+        let mut op = self.options.op;
+        if op == BenchOp::Mixed && self.random.next() & 1 == 0 {
+            op = BenchOp::Put;
+        }
         let result = match op {
             BenchOp::Put => self.put(at).await,
             BenchOp::Get | BenchOp::Mixed => self.get(at).await,
             BenchOp::List => self.list(at).await,
+            BenchOp::Kv => self.put_plain(at).await,
+            BenchOp::Add => self.add().await,
+            BenchOp::Insert => {
+                let member = self.random.below(self.options.members.get());
+                self.insert(member..member + 1).await
+            }
         };
         let due = from.checked_duration_since(begin);
         let mut tally = self.tally.borrow_mut();
@@ -178,6 +207,56 @@ impl Worker {
         }
     }
 
+    async fn put_plain(&mut self, at: usize) -> Result<Duration, String> {
+        let mut body = Vec::new();
+        self.random.json_string(self.options.value_size, &mut body);
+        let request = self.request(at, "PUT", Some(body));
+        self.ask(&request).await.and_then(accepted)?;
+        Ok(Duration::ZERO)
+    }
+
+    async fn add(&mut self) -> Result<Duration, String> {
+        let answer = self.change(&json!({"add": 1})).await?;
+        let SumAnswer { value: [sum] } =
+            serde_json::from_slice(&answer.body).map_err(|_no_sum| "no sum in the answer")?;
+        self.tally.borrow_mut().sum(sum);
+        Ok(Duration::ZERO)
+    }
+
+    /// Replaces the set of an earlier run by one of the size to measure.
+    async fn fill_set(&mut self) -> Result<Duration, String> {
+        let deleted = self.ask(&self.request(0, "DELETE", None)).await?;
+        if deleted.status != 404 {
+            accepted(deleted)?;
+        }
+        self.insert(0..self.options.members.get()).await
+    }
+
+    async fn insert(&mut self, numbers: Range<usize>) -> Result<Duration, String> {
+        let members: Vec<String> = numbers.map(|n| format!("member-{n:08}")).collect();
+        self.change(&json!({"insert": members})).await?;
+        Ok(Duration::ZERO)
+    }
+
+    /// Changes the only key.
+    async fn change(&mut self, change: &Value) -> Result<Answer, String> {
+        let request = self.request(0, "PATCH", Some(change.to_string().into_bytes()));
+        self.ask(&request).await.and_then(accepted)
+    }
+
+    fn request(&self, at: usize, method: &'static str, body: Option<Vec<u8>>) -> Request {
+        let path = self.slots.get(at).map_or("", |slot| slot.path.as_str());
+        Request {
+            method,
+            path: match self.options.ttl.filter(|_| body.is_some()) {
+                Some(seconds) => format!("{path}?ttl={seconds}"),
+                None => path.to_owned(),
+            },
+            fields: String::new(),
+            body,
+        }
+    }
+
     /// One request. Afterwards the slot has the answer's clock, or none if a write may have been
     /// done whose clock we do not have.
     async fn exchange(
@@ -191,17 +270,7 @@ impl Worker {
         if body.is_some() {
             slot.clock.clear();
         }
-        let ttl = self.options.ttl.filter(|_| body.is_some());
-        let request = Request {
-            method,
-            path: match ttl {
-                Some(seconds) => format!("{}?ttl={seconds}", slot.path),
-                None => slot.path.clone(),
-            },
-            fields: String::new(),
-            body,
-        };
-        let answer = self.ask(&request).await?;
+        let answer = self.ask(&self.request(at, method, body)).await?;
         let slot = self.slots.get_mut(at).ok_or(NO_CLOCK)?;
         if matches!(answer.status, 200 | 404) {
             let seen: BenchAnswer<'_> =
@@ -225,6 +294,15 @@ impl Worker {
         self.client = Client::new(next).with(&self.options.credentials);
         sleep(AFTER_FAILURE).await;
         Err(describe(&broken).to_owned())
+    }
+}
+
+/// Turns an error answer into its status.
+fn accepted(answer: Answer) -> Result<Answer, String> {
+    if answer.is_success() {
+        Ok(answer)
+    } else {
+        Err(answer.status.to_string())
     }
 }
 
