@@ -20,6 +20,6 @@ until grep -qs 'http://127.0.0.1:8080' "$work/said"; do
 	sleep 1
 done
 echo "the cluster runs after $SECONDS s"
-section Start | sed -n 's/^\$ //p' | bash -e 2>/dev/null | tail -n 1 | grep -x world
-commands "Use it" | bash -e | tail -n 1 | grep -x "{'milk'}"
+section Start | sed -n 's/^\$ //p' | bash -e 2>/dev/null | grep '^world{"value":\[1\],"type":"counter"'
+commands "Use it" | bash -e | tail -n 1 | grep -x "{'milk': 2}"
 echo "the application has run after $SECONDS s"

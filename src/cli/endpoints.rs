@@ -153,6 +153,11 @@ impl Answer {
         self.status == 503 && self.error_body().outcome == "not_applied"
     }
 
+    /// Whether the request failed, and may have had an effect. A proxy's error does not say.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.status >= 500 && self.error_body().outcome != "not_applied"
+    }
+
     /// Parses the body of an error. A proxy may send a body in another format.
     fn error_body(&self) -> ErrorBody {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| ErrorBody {
@@ -165,7 +170,8 @@ impl Answer {
 /// Tries the endpoints in order until one answers. A retryable refusal is returned only if no other
 /// node gives a better answer.
 ///
-/// A write that is sent to a second node must carry an `Idempotency-Key`.
+/// A write that is sent to a second node must carry an `Idempotency-Key`. A change that may have
+/// reached a node is not sent again.
 pub(super) async fn ask(
     endpoints: &[String],
     (credentials, timeout): (&Credentials, Duration),
@@ -186,6 +192,10 @@ pub(super) async fn ask(
             Ok(answer) => return Ok(answer),
             Err(broken) => {
                 if request.method != "GET" && !matches!(broken, Broken::Connect(_)) {
+                    if !request.is_repeatable() {
+                        let why = CliError::Unreachable(vec![(endpoint.clone(), broken)]);
+                        return Err(CliError::InDoubt(Box::new(why)));
+                    }
                     // Another node's refusal says nothing about this attempt.
                     writeln!(stderr, "{endpoint} may have done it without answering")?;
                 }
@@ -323,6 +333,22 @@ mod tests {
             let noted = String::from_utf8(stderr).unwrap();
             assert_eq!(noted.contains("may have done it"), is_in_doubt, "{noted}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_change_goes_on_if_an_endpoint_accepts_no_connection_in_time() {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let full = socket.listen(0).unwrap();
+        let address = full.local_addr().unwrap();
+        // Once its queue is full, a listener ignores further connections.
+        let connect = || std::net::TcpStream::connect_timeout(&address, PAUSE / 4).ok();
+        let _queued: Vec<_> = std::iter::from_fn(connect).collect();
+        let change = Request::json("PATCH", "/v1/k", Some(&serde_json::json!({"add": 1})));
+        let endpoints = [address.to_string(), server(OK)];
+        let how = (&Credentials::default(), Duration::from_secs(2));
+        let answer = ask(&endpoints, how, &change, &mut Vec::new()).await;
+        assert_eq!(answer.unwrap().status, 200);
     }
 
     #[tokio::test]

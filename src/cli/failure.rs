@@ -41,6 +41,14 @@ pub(super) enum CliError {
         /// Whether the request may have taken effect, or may still do so.
         may_appear: bool,
     },
+    /// A change failed, and may have been applied.
+    #[error(
+        "{0}. The outcome of the change is unknown, so it was not sent again: read the key with \
+        quorate get before you repeat it"
+    )]
+    InDoubt(Box<CliError>),
+    #[error("the node is older than this command: upgrade it")]
+    NodeTooOld,
     /// `get --one` found siblings.
     #[error(
         "the key has {0} values in conflict: quorate get without --one shows them and how they are \
@@ -119,6 +127,7 @@ impl CliError {
             Self::Config(_)
             | Self::Trust(_)
             | Self::Usage(_)
+            | Self::NodeTooOld
             | Self::Clock(_)
             | Self::Lab(lab::Error::Usage(_)) => 2,
             Self::Refused { status, code, .. } => match (status, code.as_str()) {
@@ -127,6 +136,7 @@ impl CliError {
                 (401, _) | (403, "forbidden") => 5,
                 _ => 1,
             },
+            Self::InDoubt(why) => why.exit_code(),
             Self::Conflict(_) => 6,
             Self::Node(_)
             | Self::Log(_)

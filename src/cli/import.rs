@@ -272,11 +272,7 @@ async fn send(
         let answer = client.ask(&request).await?;
         let mut report: ImportReport = match answer.status {
             200 => serde_json::from_slice(&answer.body)?,
-            405 => {
-                return Err(CliError::Usage(
-                    "the node is older than this command: upgrade it",
-                ));
-            }
+            405 => return Err(CliError::NodeTooOld),
             _ => return Err(answer.refusal()),
         };
         let mut again = Vec::new();

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::failure::CliError;
 use super::pages::{RangeArgs, encoded};
+use super::records::type_names;
 use crate::terminal::{OutputArgs, Progress, Streams, line, table, with_head};
 use crate::wire::export::KeyName;
 
@@ -24,6 +25,9 @@ pub(super) struct Args {
     /// Only keys with several values in conflict
     #[arg(long)]
     conflicts: bool,
+    /// Print the type and a tab before each key: plain, counter, set or map
+    #[arg(long, conflicts_with_all = ["count", "largest"])]
+    types: bool,
     /// Only the N keys with the longest values, and their bytes
     #[arg(long, value_name = "N", conflicts_with = "count")]
     largest: Option<usize>,
@@ -42,6 +46,10 @@ struct KeyRow {
     expires: Vec<Option<String>>,
     key: KeyName,
     siblings: u64,
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    kind: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    types: Vec<Option<String>>,
 }
 
 /// The totals so far.
@@ -125,6 +133,10 @@ impl Args {
             } else if !self.count && self.output.is_json() {
                 line(streams.data, &serde_json::to_vec(&key)?)?;
             } else if !self.count {
+                if self.types {
+                    let names = type_names(key.kind.as_deref(), &key.types);
+                    write!(streams.data, "{names}\t")?;
+                }
                 line(streams.data, found.name(&key).as_bytes())?;
             }
         }

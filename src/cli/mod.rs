@@ -5,6 +5,7 @@
 
 mod admin;
 mod bench;
+mod changes;
 mod clock;
 mod cluster;
 mod doctor;
@@ -25,6 +26,7 @@ mod ring;
 mod server;
 mod status;
 mod token;
+mod value_argument;
 mod verify;
 
 use std::ffi::OsString;
@@ -55,13 +57,17 @@ const EXIT_CODES: &str = "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 quo
     5 unauthorised, 6 several values where --one was wanted";
 
 /// The groups of subcommands in the help, in the order of a new user's needs.
-const TASKS: [(&str, &[&str]); 5] = [
+const TASKS: [(&str, &[&str]); 6] = [
     ("Run", &["dev", "server", "doctor"]),
     (
         "Read and write",
         &[
             "get", "create", "put", "delete", "keys", "expiry", "export", "import",
         ],
+    ),
+    (
+        "Change a value",
+        &["add", "insert", "remove", "field", "renew"],
     ),
     (
         "Look after a cluster",
@@ -94,6 +100,8 @@ enum Verb {
     Put(records::Put),
     /// Delete a key
     Delete(records::Delete),
+    #[command(flatten)]
+    Change(changes::Verb),
     /// List keys, one a line
     Keys(keys::Args),
     /// Write records to a file, one a line
@@ -229,6 +237,7 @@ fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
         Verb::Create(args) => block_on(records::create(args, streams)),
         Verb::Put(args) => block_on(records::put(args, streams)),
         Verb::Delete(args) => block_on(records::delete(args, streams)),
+        Verb::Change(verb) => block_on(changes::run(verb, streams)),
         Verb::Keys(args) => block_on(keys::run(args, streams)),
         Verb::Export(args) => block_on(export::run(args, streams)),
         Verb::Import(args) => block_on(import::run(args, streams)),

@@ -1,20 +1,21 @@
 //! The verbs on one key: `quorate get`, `create`, `put` and `delete`.
 
-use std::io::Read;
+use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::num::NonZeroU32;
 
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use super::endpoints::{EndpointArgs, ask};
 use super::failure::CliError;
+use super::value_argument::value;
 use crate::client::connection::segment;
 use crate::client::{Answer, Request, write_body};
 use crate::terminal::{OutputArgs, Streams, line, printable};
-use crate::text::{decoded, hex};
+use crate::text::hex;
 
 /// The arguments of `get`.
 #[derive(Debug, clap::Args)]
@@ -74,7 +75,7 @@ pub(super) struct Delete {
 
 /// The arguments that all commands on one key share.
 #[derive(Debug, Clone, clap::Args)]
-struct RecordArgs {
+pub(super) struct RecordArgs {
     /// Which record
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     key: String,
@@ -106,10 +107,19 @@ enum Mode {
 
 /// The body of a read, or of an error that includes the record.
 #[derive(Debug, Deserialize)]
-struct RecordBody {
+pub(super) struct RecordBody {
     /// Every concurrent value.
     #[serde(default)]
-    value: Vec<Box<RawValue>>,
+    pub(super) value: Vec<Box<RawValue>>,
+    /// The type of a single counter, set or map.
+    #[serde(rename = "type")]
+    kind: Option<String>,
+    /// The type of each value in a conflict; null for a plain value.
+    #[serde(default)]
+    types: Vec<Option<String>>,
+    /// The fields of a map that have concurrent values.
+    #[serde(default)]
+    conflicts: BTreeMap<String, Vec<Box<RawValue>>>,
     /// The clock that covers exactly these values.
     clock: String,
     /// The expiry time of each value, if any of them expires.
@@ -126,35 +136,16 @@ struct Written {
     siblings: u64,
 }
 
-/// Prints each value as one line of JSON, or the whole answer with `-o json`. The clock and a hint
-/// on merging siblings go to standard error.
+/// Reads a key, and prints its values.
 pub(super) async fn get(args: Get, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let answer = args.record.ask("GET", None, None, streams).await?;
+    let answer = args.record.read(streams).await?;
     args.record.show_refusal(&answer, streams)?;
     let found: RecordBody = serde_json::from_slice(&answer.body)?;
     let values = found.value.len();
     if args.one && values > 1 {
         return Err(CliError::Conflict(values));
     }
-    if args.record.output.is_json() {
-        return Ok(line(streams.data, &answer.body)?);
-    }
-    for value in &found.value {
-        line(streams.data, one_line(value.get()).as_bytes())?;
-    }
-    streams.data.flush()?;
-    if values > 1 {
-        writeln!(
-            streams.stderr,
-            "{values} values are in conflict, one a line; to merge them, write the one that replaces \
-             them: quorate put KEY VALUE --clock CLOCK"
-        )?;
-    }
-    writeln!(streams.stderr, "clock: {}", found.clock)?;
-    for expires in found.expires.iter().flatten() {
-        writeln!(streams.stderr, "expires: {}", printable(expires))?;
-    }
-    show_acks(&answer, streams)
+    args.record.show_values(&found, &answer, streams)
 }
 
 /// Creates a key, and prints the clock. If the key exists, prints its values.
@@ -185,9 +176,9 @@ pub(super) async fn put(args: Put, streams: &mut Streams<'_>) -> Result<(), CliE
     args.record.show_write(&answer.await?, streams)
 }
 
-/// Reads the key's clock. A missing key has one too.
+/// The clock that replaces what the key has now. A missing key has one too.
 async fn current_clock(record: &RecordArgs, streams: &mut Streams<'_>) -> Result<String, CliError> {
-    let answer = record.ask("GET", None, None, streams).await?;
+    let answer = record.read(streams).await?;
     if answer.status != 404 {
         record.show_refusal(&answer, streams)?;
     }
@@ -198,13 +189,22 @@ async fn current_clock(record: &RecordArgs, streams: &mut Streams<'_>) -> Result
             "the key has {n} siblings: this value replaces them all"
         )?;
     }
-    Ok(found.clock)
+    // The clock of a counter, set or map is a condition, which a busy key would always fail.
+    let is_typed = found.kind.is_some() || !found.types.is_empty();
+    Ok(if is_typed {
+        "latest".to_owned()
+    } else {
+        found.clock
+    })
 }
 
 /// Deletes a key; prints the clock.
 pub(super) async fn delete(args: Delete, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let body = write_body(None, args.clock.as_deref());
-    let answer = args.record.ask("DELETE", body, None, streams).await?;
+    let answer = args
+        .record
+        .ask("DELETE", body, None::<u64>, streams)
+        .await?;
     args.record.show_write(&answer, streams)
 }
 
@@ -218,20 +218,24 @@ impl QuorumArgs {
 }
 
 impl RecordArgs {
-    /// Sends a request for the key, and returns any answer, also an error. Each write has an
-    /// idempotency key, so that a retry is applied once.
-    async fn ask(
+    async fn read(&self, streams: &mut Streams<'_>) -> Result<Answer, CliError> {
+        self.ask("GET", None, None::<u64>, streams).await
+    }
+
+    /// Sends a request for the key, and returns any answer, also an error. A write that may be
+    /// retried has an idempotency key, so that it is applied once.
+    pub(super) async fn ask(
         &self,
         method: &'static str,
         body: Option<Vec<u8>>,
-        ttl: Option<u64>,
+        ttl: Option<impl Display>,
         streams: &mut Streams<'_>,
     ) -> Result<Answer, CliError> {
         let request = Request {
             method,
             path: self.path(ttl),
             fields: match method {
-                "GET" => String::new(),
+                "GET" | "PATCH" => String::new(),
                 _ => idempotency_key()?,
             },
             body,
@@ -241,11 +245,53 @@ impl RecordArgs {
         ask(&self.at.endpoints, how, &request, streams.stderr).await
     }
 
-    fn path(&self, ttl: Option<u64>) -> String {
+    fn path(&self, ttl: Option<impl Display>) -> String {
         let ttl = ttl.map(|ttl| format!("ttl={ttl}"));
         let query: Vec<String> = self.quorum.parameters().chain(ttl).collect();
         let mark = if query.is_empty() { "" } else { "?" };
         format!("/v1/{}{mark}{}", segment(&self.key), query.join("&"))
+    }
+
+    /// Prints each value as one line of JSON, or the whole answer with `-o json`. The type, the
+    /// clock and hints on conflicts go to standard error.
+    pub(super) fn show_values(
+        &self,
+        found: &RecordBody,
+        answer: &Answer,
+        streams: &mut Streams<'_>,
+    ) -> Result<(), CliError> {
+        if self.output.is_json() {
+            return Ok(line(streams.data, &answer.body)?);
+        }
+        for value in &found.value {
+            line(streams.data, one_line(value.get()).as_bytes())?;
+        }
+        streams.data.flush()?;
+        if let values @ 2.. = found.value.len() {
+            writeln!(
+                streams.stderr,
+                "{values} values are in conflict, one a line; to merge them, write the one that \
+                 replaces them: quorate put KEY VALUE --clock CLOCK"
+            )?;
+        }
+        for (name, values) in &found.conflicts {
+            let values: Vec<String> = values.iter().map(|one| one_line(one.get())).collect();
+            writeln!(
+                streams.stderr,
+                "the field {name:?} has concurrent values, and the latest is shown: {}; to choose \
+                 one: quorate field set KEY NAME VALUE",
+                values.join(", ")
+            )?;
+        }
+        if found.kind.is_some() || !found.types.is_empty() {
+            let names = type_names(found.kind.as_deref(), &found.types);
+            writeln!(streams.stderr, "type: {names}")?;
+        }
+        writeln!(streams.stderr, "clock: {}", found.clock)?;
+        for expires in found.expires.iter().flatten() {
+            writeln!(streams.stderr, "expires: {}", printable(expires))?;
+        }
+        show_acks(answer, streams)
     }
 
     /// Prints the new clock to standard output, and the details to standard error.
@@ -267,7 +313,11 @@ impl RecordArgs {
     }
 
     /// Fails if the answer is an error. With `-o json`, prints its body first.
-    fn show_refusal(&self, answer: &Answer, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    pub(super) fn show_refusal(
+        &self,
+        answer: &Answer,
+        streams: &mut Streams<'_>,
+    ) -> Result<(), CliError> {
         if answer.is_success() {
             return Ok(());
         }
@@ -277,6 +327,16 @@ impl RecordArgs {
         }
         Err(answer.refusal())
     }
+}
+
+/// Names the `type` of an answer, or its `types` in the order of its values.
+pub(super) fn type_names(kind: Option<&str>, types: &[Option<String>]) -> String {
+    let name = |kind: Option<&str>| printable(kind.unwrap_or("plain"));
+    if types.is_empty() {
+        return name(kind);
+    }
+    let names: Vec<String> = types.iter().map(|kind| name(kind.as_deref())).collect();
+    names.join(",")
 }
 
 /// Parses a time of at least one second, into seconds.
@@ -314,37 +374,6 @@ fn show_acks(answer: &Answer, streams: &mut Streams<'_>) -> Result<(), CliError>
 /// Puts JSON on one line. This is safe because a line break in JSON is always white space.
 pub(super) fn one_line(json: &str) -> String {
     json.replace(['\n', '\r'], " ")
-}
-
-/// Parses a value argument; `-` reads standard input. Text that is not JSON becomes a JSON string,
-/// with a warning if it looks like JSON.
-fn value(argument: &str, streams: &mut Streams<'_>) -> Result<Box<RawValue>, CliError> {
-    let mut text = argument.to_owned();
-    if argument == "-" {
-        let mut bytes = Vec::new();
-        std::io::stdin().lock().read_to_end(&mut bytes)?;
-        text = decoded(&bytes)?;
-        if text.is_empty() {
-            return Err(CliError::Usage(
-                "standard input is empty: an empty text is written as '\"\"'",
-            ));
-        }
-    }
-    let text = text.strip_suffix('\n').unwrap_or(&text);
-    if text.trim_start().starts_with(['{', '[', '"'])
-        && let Err(why) = serde_json::from_str::<IgnoredAny>(text)
-    {
-        writeln!(
-            streams.stderr,
-            "the value looks like JSON, but is not ({why}): it is written as a text"
-        )?;
-    }
-    Ok(json_or_string(text)?)
-}
-
-fn json_or_string(text: &str) -> Result<Box<RawValue>, serde_json::Error> {
-    RawValue::from_string(text.to_owned())
-        .or_else(|_not_json| serde_json::value::to_raw_value(text))
 }
 
 #[cfg(test)]
@@ -398,51 +427,6 @@ mod tests {
         for (args, want) in rows {
             let line = Line::try_parse_from([&["get"], args].concat()).unwrap();
             assert_eq!(line.record.path(line.expiry.ttl), want);
-        }
-    }
-
-    #[test]
-    fn a_value_is_json_if_it_can_be_and_a_string_otherwise() {
-        let rows = [
-            ("7", "7"),
-            (" {\"b\":1, \"a\":1e400} ", "{\"b\":1, \"a\":1e400}"),
-            ("\"x\"", "\"x\""),
-            ("null", "null"),
-            ("Luke Skywalker", "\"Luke Skywalker\""),
-            ("", "\"\""),
-            ("nul", "\"nul\""),
-            ("1 2", "\"1 2\""),
-            ("1\u{a0}", "\"1\u{a0}\""),
-            ("line\nbreak", "\"line\\nbreak\""),
-        ];
-        for (text, want) in rows {
-            assert_eq!(json_or_string(text).unwrap().get(), want, "{text:?}");
-        }
-    }
-
-    #[test]
-    fn what_looks_like_json_and_is_none_is_told() {
-        let rows = [
-            ("{\"a\":1", Some("line 1 column 6")),
-            ("{\n\"a\" 1}", Some("line 2 column 5")),
-            ("[1,]", Some("line 1 column 4")),
-            ("\"a\" and b", Some("line 1 column 5")),
-            ("{\"a\":1}", None),
-            (" [1]\n", None),
-            ("\"{\"", None),
-            ("plain text", None),
-        ];
-        for (text, note) in rows {
-            let (mut data, mut stderr) = (Vec::new(), Vec::new());
-            let mut streams = Streams {
-                data: &mut data,
-                stderr: &mut stderr,
-                is_terminal: false,
-            };
-            assert!(value(text, &mut streams).is_ok());
-            let said = String::from_utf8(stderr).unwrap();
-            assert_eq!(said.is_empty(), note.is_none(), "{text}: {said}");
-            assert!(said.contains(note.unwrap_or_default()), "{text}: {said}");
         }
     }
 

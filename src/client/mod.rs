@@ -3,6 +3,7 @@
 pub(crate) mod connection;
 pub(crate) mod response;
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,13 +11,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rustls::ClientConfig;
 use serde_json::Value;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use connection::{Broken, Connection, write_request};
 use response::header;
 
 /// The prefix of an endpoint that uses TLS.
 pub(crate) const HTTPS: &str = "https://";
+
+/// The body of a PATCH that only changes the key's lifetime.
+pub(crate) const RENEWAL: &str = "{}";
 
 /// A request to a node.
 #[derive(Debug, Clone, Default)]
@@ -75,6 +79,12 @@ impl Request {
             ..Self::get(path)
         }
     }
+
+    /// Whether it may be sent again when its outcome is unknown. A change could be applied twice,
+    /// even under an `Idempotency-Key`.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        self.method != "PATCH" || self.body.as_deref() == Some(RENEWAL.as_bytes())
+    }
 }
 
 /// The body of a write or delete, if it has one. The value is JSON text, and is sent unchanged.
@@ -132,12 +142,14 @@ impl Client {
         request: &Request,
         time: Duration,
     ) -> Result<Answer, Broken> {
-        let exchange = timeout(time, self.exchange(request)).await;
+        let deadline = Instant::now() + time;
+        let connected = timeout_at(deadline, self.connect()).await;
+        connected.unwrap_or_else(|_| Err(Broken::Connect(io::ErrorKind::TimedOut.into())))?;
+        let exchange = timeout_at(deadline, self.exchange(request)).await;
         exchange.unwrap_or(Err(Broken::TimedOut))
     }
 
     async fn exchange(&mut self, request: &Request) -> Result<Answer, Broken> {
-        self.connect().await?;
         // The connection is put back only on success, so an error or a timeout drops it.
         let Some(mut connection) = self.connection.take() else {
             return Err(Broken::Closed);
