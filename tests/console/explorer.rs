@@ -21,7 +21,7 @@ pub(crate) fn conflict(cluster: &Cluster, key: &str, values: [&Value; 2]) {
     assert_eq!(seen.len(), 2, "{seen:?}");
 }
 
-fn look_for(browser: &Browser, key: &str) {
+pub(crate) fn look_for(browser: &Browser, key: &str) {
     browser.eval("document.getElementById('key').value = ''");
     browser.click("#key");
     browser.write(key);
@@ -135,7 +135,7 @@ fn by_hand(browser: &Browser, cluster: &Cluster) {
     browser.click("#merged");
     browser.write("[1, 2");
     browser.click(".merge .strong");
-    browser.wait("document.querySelector('.merge [role=alert]').innerText.includes('not JSON')");
+    browser.wait("document.getElementById('refused').innerText.includes('not JSON')");
     browser.click("#merged");
     browser.eval("document.getElementById('merged').value = ''");
     browser.write("[1, 2, 18446744073709551617]");

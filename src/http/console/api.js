@@ -28,7 +28,7 @@ export const escaped = (name) => (typeof name === "string" ? encodeURIComponent(
 export async function ask(path, request = {}, milliseconds = 10000) {
   const response = await fetch(path, {
     ...request,
-    headers: headers(request.body ? { "content-type": "application/json" } : {}),
+    headers: headers({ ...(request.body && { "content-type": "application/json" }), ...request.headers }),
     signal: AbortSignal.timeout(milliseconds),
     cache: "no-store",
   });
@@ -37,14 +37,6 @@ export async function ask(path, request = {}, milliseconds = 10000) {
 }
 
 export const get = async (path, milliseconds = 5000) => JSON.parse(await ask(path, {}, milliseconds));
-
-// `value` is JSON text. It is not parsed, since JavaScript would round large numbers.
-export async function write(method, path, value, clock) {
-  const fields = [];
-  if (value !== null) fields.push('"value":' + value);
-  if (clock) fields.push('"clock":' + JSON.stringify(clock));
-  return JSON.parse(await ask(path, { method, body: "{" + fields.join(",") + "}" }));
-}
 
 // Server-sent events, parsed here because EventSource cannot send a token.
 export async function stream(path, tell, signal) {

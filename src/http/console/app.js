@@ -21,8 +21,8 @@ const colour = (name) => {
   if (!numbers.has(name)) numbers.set(name, numbers.size % COLOURS);
   return numbers.get(name);
 };
-const explorer = new Explorer(colour);
-new Keys((key) => explorer.open(key));
+const explorer = new Explorer(colour, () => keys.refresh());
+const keys = new Keys((key) => explorer.open(key), () => explorer.segment() ?? "");
 const events = new Events();
 const changes = new Changes(colour);
 

@@ -24,6 +24,20 @@ export const draw = (tag, attributes = {}, ...children) =>
 
 export const replace = (element, ...children) => element.replaceChildren(...children.flat());
 
+// A row of controls. Enter in one of its fields presses its first submit button.
+export const controls = (submit, ...children) => make("form", {
+  class: "line",
+  onsubmit: (event) => {
+    event.preventDefault();
+    submit();
+  },
+}, ...children);
+
+export const button = (text, onclick, attributes = {}) => make("button", { type: "button", onclick, ...attributes }, text);
+
+export const textField = (id, attributes) =>
+  make("input", { id, type: "text", autocomplete: "off", autocapitalize: "off", spellcheck: "false", ...attributes });
+
 // Sets the text only if it has changed, so that a screen reader does not repeat it.
 export function say(element, text) {
   if (element.textContent !== text) element.textContent = text;

@@ -9,36 +9,45 @@ const AT_ONCE = 100;
 const shown = (name) => visible(typeof name === "string" ? name : name.encoded);
 
 export class Keys {
-  constructor(open) {
+  // `typed` returns the percent-encoded text of the key field.
+  constructor(open, typed) {
     this.open = open;
     this.place = byId("keys");
     byId("browse").addEventListener("click", () => {
-      if (this.place.childElementCount > 0) replace(this.place);
-      else this.enter("");
+      const prefix = typed().replace(/%2f/g, "%2F");
+      if (this.place.childElementCount > 0 && prefix === this.prefix) replace(this.place);
+      else this.enter(prefix);
     });
   }
 
   async enter(prefix) {
+    this.prefix = prefix;
     this.list = make("ul", { class: "names" });
     this.note = make("p", { class: "note", role: "status" });
-    const list = this.list;
-    const again = () => {
-      replace(list);
-      if (list === this.list) this.more(prefix, null);
-    };
-    replace(this.place, this.way(prefix), list, this.note, copies(prefix, again));
+    replace(this.place, this.way(prefix), this.list, this.note, copies(prefix, () => this.refresh()));
     await this.more(prefix, null);
     this.place.querySelector(".names button, nav button")?.focus();
   }
 
+  // Lists the open prefix anew.
+  refresh() {
+    if (this.place.childElementCount === 0) return;
+    const old = this.list;
+    this.list = make("ul", { class: "names" });
+    old.replaceWith(this.list);
+    this.more(this.prefix, null);
+  }
+
   // The breadcrumbs of a prefix.
   way(prefix) {
-    const parts = prefix.split("%2F").slice(0, -1);
+    const parts = prefix.split("%2F");
+    const begun = parts.pop();
     const steps = parts.map((part, at) => {
       const to = parts.slice(0, at + 1).join("%2F") + "%2F";
       return this.step(visible(name(part)) + "/", () => this.enter(to));
     });
-    return make("nav", { "aria-label": "Prefix" }, this.step("All keys", () => this.enter("")), steps);
+    return make("nav", { "aria-label": "Prefix" }, this.step("All keys", () => this.enter("")), steps,
+      begun === "" ? null : this.step(visible(name(begun)) + "…", () => this.enter(prefix)));
   }
 
   step(text, onclick) {
@@ -56,13 +65,14 @@ export class Keys {
     }
     // The user has opened another prefix in the meantime.
     if (list !== this.list) return undefined;
-    const rest = (whole) => shown(whole).slice(visible(name(prefix)).length);
+    const folder = visible(name(prefix.match(/^(.*%2F)?/)[0]));
+    const rest = (whole) => (shown(whole).startsWith(folder) ? shown(whole).slice(folder.length) : shown(whole));
     list.append(...page.prefixes.map((one) =>
       make("li", {}, this.step(rest(one), () => this.enter(escaped(one))))));
     list.append(...page.keys.map((one) =>
       make("li", {}, this.step(rest(one.key) || shown(one.key), () => this.open(one.key)),
         make("span", { class: one.siblings > 1 ? "busy-text" : "quiet" },
-          one.siblings > 1 ? `${one.siblings} values in conflict` : bytes(one.bytes)))));
+          one.siblings > 1 ? `${one.siblings} values in conflict` : (one.type ? one.type + " · " : "") + bytes(one.bytes)))));
     const next = page.next === undefined ? null
       : make("button", { type: "button", onclick: () => this.more(prefix, page.next) }, "More");
     return replace(this.note, next ?? (list.childElementCount === 0 ? "No keys." : ""));

@@ -5,9 +5,11 @@ import { make, visible } from "./dom.js";
 const SHOWN = 4000;
 const IN_A_LINE = 60;
 
+const TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s{}[\],:"]+/gs;
+
 // Builds the tree from the text, since parsing would round large numbers.
 function tree(json) {
-  const tokens = json.match(/"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/gsu);
+  const tokens = json.match(TOKENS);
   let at = 0;
   const next = () => tokens[at++];
   const comma = () => (tokens[at] === "," ? next() : "");
@@ -23,6 +25,22 @@ function tree(json) {
   return make("div", { class: "tree", dir: "ltr" }, node(""));
 }
 
+// The fields of a JSON object, each a name and its value as text.
+export function fields(json) {
+  const all = [];
+  let [depth, name, start] = [0, null, 0];
+  for (const { 0: token, index } of json.matchAll(TOKENS)) {
+    if (depth === 1 && name === null && token.startsWith('"')) name = JSON.parse(token);
+    else if (depth === 1 && token === ":") start = index + 1;
+    else if (depth === 1 && name !== null && ",}".includes(token)) {
+      all.push([name, json.slice(start, index).trim()]);
+      name = null;
+    }
+    depth += "{[".includes(token) - "}]".includes(token);
+  }
+  return all;
+}
+
 // Reads the form in which `/kv/` stores a value that is not JSON; null for any other value.
 export function typed(text) {
   if (!text.trimStart().startsWith("{")) return null;
@@ -36,13 +54,43 @@ export function typed(text) {
   }
 }
 
+// The bytes of a value as text; null unless they are UTF-8 without control characters.
+function decoded({ type, bytes }) {
+  if (/charset=(?!"?utf-?8)/i.test(type)) return null;
+  try {
+    const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(Uint8Array.from(bytes, (c) => c.charCodeAt(0)));
+    return /[\0-\b\v\f\x0e-\x1f]/.test(text) ? null : text;
+  } catch {
+    return null;
+  }
+}
+
+// The JSON that stands for a text with this media type.
+export function textValue(text, type = "text/plain; charset=utf-8") {
+  const bytes = Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte));
+  return JSON.stringify({ type, base64: btoa(bytes.join("")) });
+}
+
+// A string or a text value for a text box: its `text`, and how to `store` an edited one in the same form. Null for any other value.
+export function editable(json) {
+  const plain = typed(json);
+  const text = plain !== null ? decoded(plain) : json.trimStart().startsWith('"') ? JSON.parse(json) : null;
+  if (text === null) return null;
+  // A text box turns every line end into LF.
+  const end = text.includes("\r") ? "\r\n" : "\n";
+  const inBox = text.replace(/\r\n?/g, "\n");
+  if (inBox.replaceAll("\n", end) !== text) return null;
+  const encode = (edited) => (plain === null ? JSON.stringify(edited) : textValue(edited, plain.type));
+  return { text: inBox, store: (edited) => encode(edited.replaceAll("\n", end)) };
+}
+
 export function element(one) {
-  const plain = one.cut ? null : typed(one.text);
+  const plain = one.cut || one.type ? null : typed(one.text);
   if (plain !== null && /^image\/[a-z0-9.+-]+$/i.test(plain.type)) {
     return make("img", { alt: "The value, a picture", src: `data:${plain.type};base64,${plain.base64}` });
   }
   let text = one.text;
-  if (plain !== null && /^text\//i.test(plain.type)) {
+  if (plain !== null && (/^text\//i.test(plain.type) || decoded(plain) !== null)) {
     text = new TextDecoder().decode(Uint8Array.from(plain.bytes, (c) => c.charCodeAt(0)));
   } else if (!one.cut && text.length > IN_A_LINE && text.length <= SHOWN) {
     return tree(text);

@@ -12,14 +12,16 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const PAGE: (&str, &str) = ("/", include_str!("../console/index.html"));
 
 /// The files of the page, by their paths.
-const ASSETS: [(&str, &str); 15] = [
+const ASSETS: [(&str, &str); 19] = [
     ("/console/style.css", include_str!("../console/style.css")),
     ("/console/icon.svg", include_str!("../console/icon.svg")),
     ("/console/app.js", include_str!("../console/app.js")),
     ("/console/api.js", include_str!("../console/api.js")),
     ("/console/changes.js", include_str!("../console/changes.js")),
+    ("/console/confirm.js", include_str!("../console/confirm.js")),
     ("/console/copies.js", include_str!("../console/copies.js")),
     ("/console/dom.js", include_str!("../console/dom.js")),
+    ("/console/editors.js", include_str!("../console/editors.js")),
     ("/console/events.js", include_str!("../console/events.js")),
     (
         "/console/explorer.js",
@@ -28,7 +30,9 @@ const ASSETS: [(&str, &str); 15] = [
     ("/console/figures.js", include_str!("../console/figures.js")),
     ("/console/keys.js", include_str!("../console/keys.js")),
     ("/console/members.js", include_str!("../console/members.js")),
+    ("/console/record.js", include_str!("../console/record.js")),
     ("/console/ring.js", include_str!("../console/ring.js")),
+    ("/console/types.js", include_str!("../console/types.js")),
     ("/console/values.js", include_str!("../console/values.js")),
     ("/console/zones.js", include_str!("../console/zones.js")),
 ];

@@ -1,0 +1,85 @@
+// The writes to the key that the explorer shows. Values stay JSON text, since JavaScript would round large numbers.
+
+import { ask, get, Refused } from "./api.js";
+import { sure } from "./confirm.js";
+import { make, say } from "./dom.js";
+
+export class OpenKey {
+  // `read` is the result that is shown. `written` is called after each write.
+  constructor(segment, name, read, written) {
+    Object.assign(this, { segment, name, written, values: read.siblings, clock: read.clock });
+    this.alert = make("p", { id: "refused", class: "note bad-text", role: "alert" });
+  }
+
+  // The seconds until the last of these values expires; empty if one of them never does.
+  secondsLeft(values = this.values) {
+    const seconds = Math.ceil((Math.max(...values.map((one) => Date.parse(one.expires))) - Date.now()) / 1000);
+    return Number.isNaN(seconds) ? "" : Math.max(1, seconds);
+  }
+
+  // Makes a handler that shows the error of `action`. It is ignored while another one runs, so a double click writes once.
+  handler(action) {
+    return async () => {
+      if (this.isBusy) return;
+      this.isBusy = true;
+      say(this.alert, "");
+      try {
+        await action();
+      } catch (error) {
+        say(this.alert, error.message);
+      }
+      this.isBusy = false;
+    };
+  }
+
+  async send(method, body, { ttl = "", headers } = {}) {
+    if (/^(\.|%2e){1,2}$/i.test(this.segment)) {
+      throw new Error("A browser cannot write this key, because it treats . and .. as parts of a path. Use the quorate command.");
+    }
+    const query = ttl === "" ? "" : "?ttl=" + encodeURIComponent(ttl);
+    await this.write(`/v1/${this.segment}${query}`, method, body, headers);
+    await this.written();
+  }
+
+  // Sends one write. Its error says whether it may have had an effect.
+  async write(path, method, body, headers) {
+    // The browser itself repeats a request if a reused connection breaks.
+    const once = { "idempotency-key": crypto.getRandomValues(new BigUint64Array(2)).join("-") };
+    try {
+      return await ask(path, { method, body, headers: { ...once, ...headers } });
+    } catch (error) {
+      const hadNoEffect = error instanceof Refused && (error.status < 500 || error.answer?.outcome === "not_applied");
+      throw new Error(hadNoEffect ? "Not written: " + error.message
+        : `The outcome is unknown: ${error.message}. Look at the key before you repeat this.`);
+    }
+  }
+
+  // Changes a counter, set or map, unless the key has been deleted in the meantime.
+  change(body) {
+    return this.send("PATCH", body, { headers: { "if-match": "*" } });
+  }
+
+  // Replaces exactly the values shown. A plain value written in the meantime stays as a sibling.
+  async replace(json, ttl, question, shown, verb) {
+    if (await sure(question, shown, verb)) await this.send("PUT", `{"value":${json},"clock":"${this.clock}"}`, { ttl });
+  }
+
+  async keep(one) {
+    const others = this.values.length - 1;
+    const question = `Keep this value, and drop ${others === 1 ? "the other one" : `the other ${others}`}?`;
+    if (!one.type) return this.replace(one.text, this.secondsLeft(), question, one.text, "Keep");
+    if (!(await sure(question, one.text, "Keep"))) return undefined;
+    // Only an import writes a whole counter, set or map. It takes no condition, so the key is compared first.
+    const { read } = await get("/explore?key=" + this.segment);
+    if (JSON.stringify(read.siblings) !== JSON.stringify(this.values)) throw new Error("Not written: the key has changed. Look at it again.");
+    const rest = JSON.stringify({ key: { encoded: this.segment }, type: one.type, expires: [one.expires] });
+    const line = `{"value":[${one.text.replace(/[\r\n]/g, " ")}],${rest.slice(1)}`;
+    const [failed] = JSON.parse(await this.write("/v1/?import=replace", "POST", line)).failed;
+    if (failed) throw new Error(`${failed.message}. Look at the key before you repeat this.`);
+    return this.written();
+  }
+
+  async delete() {
+    if (await sure("Delete this key?", this.name, "Delete")) await this.send("DELETE", JSON.stringify({ clock: this.clock }));
+  }
+}
