@@ -228,9 +228,9 @@ impl Node {
         let parts = (view.clone(), health.clone(), identity, config.hint_bytes);
         let store = start_store(&engine, &records, parts, log)?;
         let (control, background) = (Arbiter::new(), low_priority_thread());
-        let ring_keeper = start_ring_keeper(&control, &*engine, &identity, publisher, &store, log)?;
-        let (exit, refused) = mpsc::channel(1);
-        let life = LifePublisher::default();
+        let stored = (&*engine, directory.as_ref());
+        let ring_keeper = start_ring_keeper(&control, stored, &identity, publisher, &store, log)?;
+        let (life, (exit, refused)) = (LifePublisher::default(), mpsc::channel(1));
         let (ready, is_ready) = watch::channel(Readiness::New);
         let shared = Shared {
             scanner: start_scanner(&records, &view, &health),
@@ -366,15 +366,20 @@ fn start_store(
 
 fn start_ring_keeper(
     thread: &Arbiter,
-    engine: &dyn Engine,
+    (engine, directory): (&dyn Engine, Option<&DataDirectory>),
     identity: &Identity,
     publisher: RingPublisher,
     store: &Addr<StoreKeeper>,
     log: &Logger,
-) -> Result<Addr<RingKeeper>, RestoreError> {
+) -> Result<Addr<RingKeeper>, NodeError> {
     let (cluster, data_id) = (identity.cluster, identity.data_id);
     let (store, log) = (store.clone(), named(log, "ring_keeper"));
+    let view = publisher.view();
     let keeper = RingKeeper::restore(engine, cluster, publisher, data_id, store, log)?;
+    let marker = directory.map(DataDirectory::marker).unwrap_or_default();
+    // The records may have been restored into a directory of an earlier format.
+    marker.mark(view.load().level())?;
+    let keeper = keeper.with_marker(marker);
     Ok(RingKeeper::start_in_arbiter(&thread.handle(), |_| keeper))
 }
 

@@ -4,7 +4,7 @@
 # started: packages of another suite are unpacked, never installed.
 #
 #   tests/tools.sh [NAME…]     consul nginx-1.22 nginx-1.31 consul-template dockerd docker-compose
-#                              busybox quorate-0.1.0; all by default
+#                              busybox quorate-0.1.0 quorate-7710563; all by default
 set -eu
 cd "$(dirname "$0")/.."
 mkdir -p target/tools/bin
@@ -149,7 +149,7 @@ need() {
 if [ $# -eq 0 ]; then
 	set -- consul nginx-1.22 nginx-1.31 consul-template dockerd docker-compose busybox
 	# Without the history the tests that need it fail, and say what to do.
-	! history cat-file -e "$release" 2>/dev/null || set -- "$@" quorate-0.1.0
+	! history cat-file -e "$release" 2>/dev/null || set -- "$@" quorate-0.1.0 quorate-7710563
 fi
 for tool in "$@"; do
 	need "$tool"

@@ -35,7 +35,7 @@ fn as_json(summary: &[String], status: &Value) -> serde_json::Result<Vec<u8>> {
 }
 
 /// These rows come first. The others follow in order of name.
-const FIRST: [&str; 5] = ["node", "state", "waiting_for", "ring.", "members"];
+const FIRST: [&str; 6] = ["node", "state", "waiting_for", "ring.", "members", "level."];
 
 /// One row for each leaf of the JSON, named by its path.
 fn rows(status: &Value) -> Vec<Vec<String>> {

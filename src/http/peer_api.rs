@@ -24,7 +24,7 @@ use crate::actors::handles::node_statistics;
 use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::peers::call::LIFE_PATH;
 use crate::actors::peers::client::{
-    CLUSTER_HEADER, LIFE_HEADER, NO_SECRET, PROOF_HEADER, PROTOCOL_HEADER, TO_HEADER,
+    CLUSTER_HEADER, LEVEL_HEADER, LIFE_HEADER, NO_SECRET, PROOF_HEADER, PROTOCOL_HEADER, TO_HEADER,
 };
 use crate::actors::peers::prober::{PING_PATH, pong};
 use crate::actors::replication::anti_entropy::{AnswerKeys, AnswerLeaves, AnswerRoots, AnswerSync};
@@ -36,10 +36,13 @@ use crate::actors::view::life_view::GoingDown;
 use crate::actors::view::replica::ReplicaKeys;
 use crate::actors::view::ring_view::InstallRing;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::ring::Level;
 use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::security::peers::{PeerKey, life_name};
-use crate::wire::peer::{BATCH_PATH, Batch, FROM_HEADER, KEYS_PATH, PROTOCOL};
+use crate::wire::peer::{BATCH_PATH, Batch, FROM_HEADER, KEYS_PATH, PROTOCOL, PROTOCOL_RAISED};
 use crate::wire::ring::decode_ring;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Long enough for the largest message.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -208,8 +211,8 @@ fn header<'a>(request: &'a RequestHead, name: &str) -> Option<&'a str> {
     value.and_then(|value| value.to_str().ok())
 }
 
-/// Refuses callers without the secret, or of another protocol or cluster. An unknown process with a
-/// member's name may make only the calls that introduce it. The key of a TLS connection is
+/// Refuses callers without the secret, or of another protocol, cluster or level. An unknown process
+/// with a member's name may make only the calls that introduce it. The key of a TLS connection is
 /// checked for each call, since its secret may have been removed after the handshake.
 fn check(
     node: &PeerHandle,
@@ -231,17 +234,9 @@ fn check(
     if !is_proved {
         return Err(CallRefusal(StatusCode::UNAUTHORIZED, NO_SECRET.to_owned()));
     }
-    let theirs = header(PROTOCOL_HEADER).unwrap_or("none");
-    if theirs != PROTOCOL {
-        let version = env!("CARGO_PKG_VERSION");
-        let message = format!(
-            "this node runs quorate {version}, which speaks version {PROTOCOL} of the peer \
-            protocol, and the caller version {theirs}: they cannot work together"
-        );
-        return Err(CallRefusal(StatusCode::UPGRADE_REQUIRED, message));
-    }
     let misdirected = |message| Err(CallRefusal(StatusCode::MISDIRECTED_REQUEST, message));
     let view = node.view.load();
+    check_protocol(request)?;
     if let Some(wanted) = header(TO_HEADER).filter(|wanted| *wanted != view.me.as_str()) {
         return misdirected(format!("this node is {}, not {wanted}", view.me));
     }
@@ -251,6 +246,7 @@ fn check(
     {
         return misdirected(format!("this node belongs to cluster {ours}"));
     }
+    check_level(request, view.level())?;
     let life = header(LIFE_HEADER).and_then(|life| u64::from_str_radix(life, 16).ok());
     match header(FROM_HEADER).filter(|_| !OPEN.contains(&request.uri.path())) {
         Some(from) if !node.recognises(from, life) => Err(conflict(
@@ -258,4 +254,29 @@ fn check(
         )),
         Some(_) | None => Ok(()),
     }
+}
+
+fn check_protocol(request: &RequestHead) -> Result<(), CallRefusal> {
+    let theirs = header(request, PROTOCOL_HEADER).unwrap_or("none");
+    if [PROTOCOL, PROTOCOL_RAISED].contains(&theirs) {
+        return Ok(());
+    }
+    let message = format!(
+        "this node runs quorate {VERSION}, which speaks versions {PROTOCOL} and {PROTOCOL_RAISED} \
+        of the peer protocol, and the caller version {theirs}: they cannot work together"
+    );
+    Err(CallRefusal(StatusCode::UPGRADE_REQUIRED, message))
+}
+
+/// A caller below the ring's level would drop the parts of a record that it does not know.
+fn check_level(request: &RequestHead, level: Level) -> Result<(), CallRefusal> {
+    let reads = header(request, LEVEL_HEADER).and_then(|number| number.parse::<u8>().ok());
+    if reads.unwrap_or_default() >= level.number() {
+        return Ok(());
+    }
+    let message = format!(
+        "the cluster is at feature level \"{level}\", whose records the caller cannot read: \
+        upgrade the caller to quorate {VERSION} or later"
+    );
+    Err(CallRefusal(StatusCode::UPGRADE_REQUIRED, message))
 }

@@ -111,6 +111,7 @@ fields! {
     "quorate.result" Keyword "`ok`, or the code of the answer's error",
     "quorate.ring.epoch" Long "the ring's epoch",
     "quorate.ring.hash" Keyword "the ring's hash",
+    "quorate.ring.level" Keyword "a feature level: `plain` or `operations`",
     "quorate.ring.members" Long "how many nodes the ring has",
     "quorate.ring.reachable" Long "how many of them this node reaches, itself included",
     "quorate.ring.refused_hash" Keyword "the hash of a ring that was refused",

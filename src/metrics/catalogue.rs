@@ -138,6 +138,10 @@ catalogue! {
         "Partitions whose deletes could not be forgotten in the last sweep";
     EPOCH Gauge "quorate_ring_epoch" []
         "The epoch of the ring in force; 0 before there is one";
+    LEVEL Gauge "quorate_ring_level" []
+        "The feature level of the ring: 0 is plain, 1 is operations";
+    LEVEL_HELD_BACK Gauge "quorate_ring_level_held_back" ["peer"]
+        "1 for a member that keeps the feature level from rising";
     PARTITIONS Gauge "quorate_partitions" ["role"]
         "Partitions by this node's part in them: owner, incoming (it gains them), outgoing (it loses them), recovering (it lost their records)";
     MOVING Gauge "quorate_ring_moving_partitions" []

@@ -82,12 +82,17 @@ impl Shared {
         A::start_in_arbiter(&thread.handle(), move |_| make(shared.context(logger)))
     }
 
+    /// A client for other nodes on the calling thread.
+    fn peers(&self) -> PeerClient {
+        PeerClient::new(self.proof.clone()).under(self.view.clone())
+    }
+
     /// The context of a background actor on the calling thread.
     fn context(self, logger: &'static str) -> NodeContext {
         NodeContext {
+            peers: self.peers(),
             view: self.view,
             life: self.life,
-            peers: PeerClient::new(self.proof),
             health: self.health,
             records: self.records,
             store: self.store,
@@ -155,7 +160,7 @@ impl Shared {
     /// The console's dependencies on the calling thread.
     pub(super) fn console(&self, watcher: Addr<Watcher>) -> ConsoleApi {
         ConsoleApi {
-            client: PeerClient::new(self.proof.clone()),
+            client: self.peers(),
             router: self.router("console"),
             watcher,
         }
@@ -174,7 +179,7 @@ impl Shared {
         let parts = PeerParts {
             life: self.life.clone(),
             view: self.view.clone(),
-            client: PeerClient::new(self.proof.clone()),
+            client: self.peers(),
             ring_keeper: self.ring_keeper.clone().recipient(),
             log: log.clone(),
         };

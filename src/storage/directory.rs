@@ -12,10 +12,12 @@
 //! ```
 
 mod decommissioned;
+mod format;
 mod separation;
 mod unused;
 
 pub use decommissioned::Readmission;
+pub use format::FormatMarker;
 pub use separation::{Separation, SeparationError};
 pub use unused::{META_ACCEPTOR, META_FOUNDING, META_RING, is_unused_cluster};
 
@@ -27,6 +29,7 @@ use std::path::{Path, PathBuf};
 use super::engine::ADVICE;
 use super::fjall::is_full;
 use crate::dynamo::node_id::NodeId;
+use crate::dynamo::ring::Level;
 use crate::storage::Place;
 
 const LOCK: &str = "LOCK";
@@ -48,8 +51,6 @@ const LITTER: [&str; 10] = [
     ".keep",
     ".gitkeep",
 ];
-const FORMAT_PREFIX: &str = "quorate data directory, format ";
-const FORMAT_VERSION: u32 = 1;
 
 /// A data directory, locked until this value is dropped.
 #[derive(Debug)]
@@ -86,7 +87,7 @@ impl DataDirectory {
         refuse_foreign(path)?;
         let lock = take_lock(path, node, pid)?;
         match read_if_there(&path.join(FORMAT))? {
-            Some(format) => check_format(path, &format)?,
+            Some(text) => drop(format::check(path, &text)?),
             None => set_up(path, node)?,
         }
         let decommissioned = check_node(path, node)?;
@@ -199,7 +200,7 @@ fn write_over(file: &File, text: &str) -> io::Result<()> {
 }
 
 fn set_up(path: &Path, node: &NodeId) -> Result<(), DirectoryError> {
-    let format = format!("{FORMAT_PREFIX}{FORMAT_VERSION}\n");
+    let format = format::text(Level::Plain);
     for (name, text) in [(NODE, format!("{node}\n")), (FORMAT, format)] {
         let at = path.join(name);
         write_whole(&at, &text)?;
@@ -243,19 +244,6 @@ fn remove_if_there(at: &Path) -> Result<(), DirectoryError> {
         std::fs::remove_file(at).map_err(io_error("remove", at))?;
     }
     Ok(())
-}
-
-fn check_format(path: &Path, text: &str) -> Result<(), DirectoryError> {
-    let number = text.trim_end().strip_prefix(FORMAT_PREFIX);
-    match number.and_then(|digits| digits.parse().ok()) {
-        Some(FORMAT_VERSION) => Ok(()),
-        Some(found) if found > FORMAT_VERSION => Err(DirectoryError(format!(
-            "data directory {} has format {found}, and this version of quorate reads format \
-            {FORMAT_VERSION}; start a newer version",
-            path.display()
-        ))),
-        Some(_) | None => Err(DirectoryError::damaged(&path.join(FORMAT))),
-    }
 }
 
 /// Checks that the directory belongs to this node, or takes over an unused one. Returns the new
@@ -354,7 +342,7 @@ mod tests {
         let dir = TempDir::new().unwrap();
         drop(open(&dir, "n1").unwrap());
         let rows = [
-            ("quorate data directory, format 2\n", "has format 2"),
+            ("quorate data directory, format 3\n", "has format 3"),
             ("quorate data directory, format x\n", "damaged"),
             ("", "damaged"),
         ];

@@ -19,8 +19,8 @@ mod place;
 pub use crate::config::Durability;
 pub use counts::{Counts, Presence};
 pub use directory::{
-    DataDirectory, DirectoryError, META_ACCEPTOR, META_FOUNDING, META_RING, Readmission,
-    Separation, SeparationError, is_unused_cluster,
+    DataDirectory, DirectoryError, FormatMarker, META_ACCEPTOR, META_FOUNDING, META_RING,
+    Readmission, Separation, SeparationError, is_unused_cluster,
 };
 pub use engine::{Disk, Engine, EngineError, Entry, KeySource, Mutation, Space, Sync, Visitor};
 pub use fjall::{FjallEngine, free_space};

@@ -95,7 +95,7 @@ pub enum FoundReply {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dynamo::membership::lifecycle::{NodeState, RingStamp};
+    use crate::dynamo::membership::lifecycle::{LevelReport, NodeState, RingStamp};
     use crate::dynamo::node_id::NodeId;
     use crate::dynamo::ring::{Addresses, ClusterId, Member};
     use crate::wire::state::tests::golden;
@@ -127,6 +127,7 @@ mod tests {
             pulled: Some(5),
             news: vec![member("c", 0x0102_0304_0506_0708)],
             fresh: false,
+            level: LevelReport::default(),
         }
     }
 

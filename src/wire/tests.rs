@@ -104,6 +104,7 @@ fn founding() -> Founding {
         cluster: ClusterId(7),
         replicas: 3,
         members: vec![member("n1"), member("n2")],
+        level: crate::dynamo::ring::Level::Plain,
     }
 }
 
@@ -253,6 +254,7 @@ fn greetings_and_foundings_are_frozen() {
             pulled: None,
             news: vec![member("n2")],
             fresh: true,
+            level: crate::dynamo::membership::lifecycle::LevelReport::default(),
         };
         frozen.is(&format!("hello-{state}"), &hello);
     }

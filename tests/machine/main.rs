@@ -1,10 +1,11 @@
 //! Tests that need root or external programs: network partitions, full disks, wrong clocks, traced system calls,
-//! Consul and Prometheus.
+//! Consul, Prometheus and earlier releases.
 
 mod clocks;
 mod credentials;
 mod discovery;
 mod disk_full;
+mod levels;
 mod monitoring;
 mod partitions;
 #[path = "../support/mod.rs"]

@@ -467,6 +467,7 @@ fn wanted(node: u8, ring: &Arc<Ring>, done: bool, heard: Bits) -> Option<Change>
             pulled: Some(epoch),
             news: Vec::new(),
             fresh: false,
+            level: quorate::dynamo::membership::lifecycle::LevelReport::default(),
         };
         effects.extend(life.handle(LifecycleEvent::Heard(Box::new(hello))));
     }

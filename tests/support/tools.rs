@@ -17,6 +17,12 @@ pub fn released() -> PathBuf {
     installed("bin/quorate-0.1.0", by)
 }
 
+/// The program of the second release, commit 7710563.
+pub fn second_release() -> PathBuf {
+    let by = "git fetch --unshallow; tests/tools.sh quorate-7710563";
+    installed("bin/quorate-7710563", by)
+}
+
 /// The path of a file that the project installs. It does not depend on cargo's build directory. If
 /// the file is missing, fails the test and names the command that installs it.
 pub fn installed(path: &str, by: &str) -> PathBuf {

@@ -25,16 +25,17 @@ use tokio_rustls::TlsConnector;
 
 use super::streams::{StreamPool, Streamed};
 use crate::actors::view::health::Attempt;
+use crate::actors::view::ring_view::RingView;
 use crate::actors::view::timely::timely;
 use crate::discovery::names;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::ring::ClusterId;
+use crate::dynamo::ring::{ClusterId, Level};
 use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::mutant::Mutant;
 use crate::security::peers::{ClusterKeys, PeerIdentity, life_name};
 use crate::security::stream::Stream;
-use crate::wire::peer::{BATCH_PATH, FROM_HEADER, PROTOCOL};
+use crate::wire::peer::{BATCH_PATH, FROM_HEADER, PROTOCOL, PROTOCOL_RAISED};
 
 /// The connector's input.
 type Target = ConnectInfo<Uri>;
@@ -46,6 +47,8 @@ pub const CLUSTER_HEADER: &str = "x-quorate-cluster";
 pub const TO_HEADER: &str = "x-quorate-to";
 /// Names the version of the peer protocol.
 pub const PROTOCOL_HEADER: &str = "x-quorate-protocol";
+/// The number of the highest feature level that the caller reads.
+pub const LEVEL_HEADER: &str = "x-quorate-level";
 /// Identifies the calling process, to distinguish two processes with the same node name.
 pub const LIFE_HEADER: &str = "x-quorate-life";
 /// Proves knowledge of the cluster's secret to a node of version 0.1.0.
@@ -85,6 +88,7 @@ impl<'a> To<'a> {
 #[derive(Clone)]
 pub struct PeerClient {
     proof: PeerIdentity,
+    view: Option<RingView>,
     pool: Rc<RefCell<Rc<PeerPool>>>,
 }
 
@@ -178,7 +182,15 @@ impl PeerClient {
     #[must_use]
     pub fn new(proof: PeerIdentity) -> Self {
         let pool = Rc::new(RefCell::new(PeerPool::new(&proof)));
-        Self { proof, pool }
+        let view = None;
+        Self { proof, view, pool }
+    }
+
+    /// Makes the calls follow the feature level of the node's ring.
+    #[must_use]
+    pub fn under(self, view: RingView) -> Self {
+        let view = Some(view);
+        Self { view, ..self }
     }
 
     /// The connections for the next call. After a change of the secrets both sides authenticate
@@ -264,9 +276,15 @@ impl PeerClient {
     }
 
     fn headers(&self, address: &str, to: To<'_>) -> impl Iterator<Item = (&'static str, String)> {
+        let level = self.view.as_ref().map(|view| view.load().level());
+        let protocol = match level.unwrap_or_default() {
+            Level::Plain => PROTOCOL,
+            Level::Operations => PROTOCOL_RAISED,
+        };
         let headers = [
             ("host", Some(address.to_owned())),
-            (PROTOCOL_HEADER, Some(PROTOCOL.to_owned())),
+            (PROTOCOL_HEADER, Some(protocol.to_owned())),
+            (LEVEL_HEADER, Some(Level::NEWEST.number().to_string())),
             (
                 PROOF_HEADER,
                 self.proof.proof().map(|proof| proof.to_string()),

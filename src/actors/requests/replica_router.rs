@@ -177,10 +177,22 @@ impl ReplicaRouter {
         *node == self.view().me || self.0.shared.health.of(node).is_reachable()
     }
 
-    /// Whether the node is known to have the capability. This node has all.
+    /// Whether the node is known to have the capability. This node has all, and above the first
+    /// level every member has.
     #[must_use]
     pub fn can(&self, node: &NodeId, capability: &str) -> bool {
-        *node == self.view().me || self.0.shared.life.load().has(node, capability)
+        let view = self.view();
+        !view.level().is_plain()
+            || *node == view.me
+            || self.0.shared.life.load().has(node, capability)
+    }
+
+    /// A node that keeps the ring below its newest level; this one while the rise is being voted on.
+    #[must_use]
+    pub fn holding_level_back(&self) -> NodeId {
+        let life = self.0.shared.life.load();
+        let first = life.holding_level_back.first().cloned();
+        first.unwrap_or_else(|| self.view().me.clone())
     }
 
     /// A member that is known to lack the capability, if there is one.

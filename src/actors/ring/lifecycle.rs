@@ -4,6 +4,7 @@
 mod changes;
 mod greetings;
 mod membership_calls;
+mod programs;
 mod waiting;
 
 pub use changes::ProposeChange;
@@ -22,13 +23,14 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use self::programs::KnownPrograms;
 use self::waiting::WaitLog;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::proposal::{Ballots, propose};
 use crate::actors::ring::ring_keeper::{RingChanged, Vouched};
 use crate::actors::ring::rollback_detection::RollbackDetector;
 use crate::actors::store::store_keeper::SaveMeta;
-use crate::actors::view::life_view::LifePublisher;
+use crate::actors::view::life_view::{Life, LifePublisher};
 use crate::discovery::{PeersFound, Permitted};
 use crate::dynamo::membership::lifecycle::{
     Copied, Effect, FoundRefusal, Founding, LifecycleEvent, LifecycleMachine, Me, Permission,
@@ -37,9 +39,9 @@ use crate::dynamo::membership::lifecycle::{
 use crate::dynamo::membership::promise::Loss;
 use crate::dynamo::membership::rollback_detection::Boot;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::{Change, Member, Ring, plan};
+use crate::dynamo::ring::{Change, Level, Member, Ring, plan};
 use crate::storage::{Engine, EngineError, META_FOUNDING};
-use crate::wire::hello::{FoundReply, HelloCall, HelloReply, Program};
+use crate::wire::hello::{FoundReply, HelloCall, HelloReply};
 
 /// The tick of the state machine.
 const TICK: Duration = Duration::from_millis(100);
@@ -76,7 +78,7 @@ pub struct Lifecycle {
     ballots: Ballots,
     founder: Option<oneshot::Sender<FoundReply>>,
     rollback: RollbackDetector,
-    programs: BTreeMap<NodeId, Option<Program>>,
+    programs: KnownPrograms,
     /// The known process number of each other node.
     processes: BTreeMap<NodeId, u64>,
     /// The effects to carry out when the actor starts.
@@ -134,6 +136,7 @@ struct ProposalEnded(Result<(), Loss>);
 pub struct StoredLifecycle {
     founding: Option<Founding>,
     rollback: RollbackDetector,
+    programs: KnownPrograms,
 }
 
 impl StoredLifecycle {
@@ -145,6 +148,7 @@ impl StoredLifecycle {
         Ok(Self {
             founding: engine.note(META_FOUNDING)?,
             rollback: RollbackDetector::restore(engine, own, log)?,
+            programs: KnownPrograms::restore(engine)?,
         })
     }
 
@@ -173,6 +177,14 @@ impl Lifecycle {
             Some((member.id.clone(), last.life))
         });
         let processes = processes.collect();
+        let mut programs = past.programs;
+        if let Some(ring) = &ring {
+            programs.under(ring, &member.id);
+        }
+        publisher.publish(Life {
+            programs: programs.all(),
+            ..Life::clone(&publisher.view().load())
+        });
         let (mut life, mut first) = LifecycleMachine::start(me, ring.clone(), past.founding);
         first.extend(life.handle(LifecycleEvent::Permitted(parts.permitted)));
         let seeds = PeersFound::at(&parts.seeds).0;
@@ -191,7 +203,7 @@ impl Lifecycle {
             ballots: Ballots::default(),
             founder: None,
             rollback: past.rollback,
-            programs: BTreeMap::new(),
+            programs,
             processes,
             first,
         }
@@ -247,7 +259,8 @@ impl Lifecycle {
                     debug!(self.node.log, "the founder does not wait for its answer");
                 }
             }
-            Effect::InstallFirstRing(change) => self.install_first(&change),
+            Effect::InstallFirstRing(change, level) => self.install_first(&change, level),
+            Effect::MarkDirectory(level) => self.mark_directory(level, ctx),
             Effect::Propose { epoch, change } => self.propose(epoch, change, ctx),
             Effect::StartTransfers { epoch } => {
                 self.transfers = Some(StartTransfers { epoch });
@@ -304,10 +317,10 @@ impl Lifecycle {
         }
     }
 
-    fn install_first(&self, change: &Change) {
+    fn install_first(&self, change: &Change, level: Level) {
         match plan(None, change) {
             Ok(ring) => {
-                let node = self.node.clone();
+                let (node, ring) = (self.node.clone(), ring.at_level(level));
                 actix::spawn(async move { membership_calls::install(&node, ring).await });
             }
             Err(why) => error!(self.node.log, "no first ring"; "error.message" => ?why),
@@ -400,6 +413,7 @@ impl Handler<RingChanged> for Lifecycle {
 
     fn handle(&mut self, RingChanged(ring): RingChanged, ctx: &mut Self::Context) {
         self.ring = Some(ring.clone());
+        self.programs.under(&ring, &self.me.id);
         // Reported first: the ring may make this node a member whose records are lost.
         self.report_recovery(ctx);
         self.handle_event(LifecycleEvent::RingChanged(ring), ctx);

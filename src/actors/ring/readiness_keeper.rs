@@ -212,6 +212,7 @@ mod tests {
                 state,
                 waiting: None,
                 programs: std::collections::BTreeMap::new(),
+                holding_level_back: Vec::new(),
                 vouched_by: None,
                 processes: std::collections::BTreeMap::new(),
             });

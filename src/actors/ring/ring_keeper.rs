@@ -1,12 +1,14 @@
 //! The only actor that replaces the ring. It also keeps the Paxos promises for the next epoch, and
 //! this node's state of each partition. Every change is durable before it is answered or published.
 
+mod marking;
 mod reaping;
 mod replicas;
 #[cfg(test)]
 mod tests;
 mod vote_suspension;
 
+pub use marking::MarkDirectory;
 pub use reaping::Forgetting;
 pub use replicas::{BeginRecovery, CopyChanged, Flip};
 pub use vote_suspension::EpochHeard;
@@ -23,8 +25,8 @@ use crate::actors::store::store_keeper::{DiscardHints, SaveMeta, StoreKeeper};
 use crate::actors::view::ring_view::{InstallRing, KeeperError, RingPublisher, View};
 use crate::dynamo::membership::promise::{AcceptReply, Acceptor, PredictReply, VoteSuspension};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::{Addresses, ClusterId, Member, Ring};
-use crate::storage::{Engine, EngineError, META_ACCEPTOR, META_RING};
+use crate::dynamo::ring::{Addresses, ClusterId, Level, Member, Ring};
+use crate::storage::{Engine, EngineError, FormatMarker, META_ACCEPTOR, META_RING};
 use crate::wire::membership::VoteCall;
 use crate::wire::ring::{RingError, decode_ring, encode_ring};
 
@@ -40,6 +42,7 @@ pub struct RingKeeper {
     /// The store's cluster, which may be known without a ring.
     cluster: Option<ClusterId>,
     store: Addr<StoreKeeper>,
+    marker: FormatMarker,
     subscribers: Vec<Recipient<RingChanged>>,
     log: Logger,
 }
@@ -122,6 +125,7 @@ impl RingKeeper {
             data_id,
             cluster,
             store,
+            marker: FormatMarker::default(),
             subscribers: Vec::new(),
             log,
         })
@@ -137,18 +141,24 @@ impl RingKeeper {
         notes: Notes,
         done: impl FnOnce(&mut Self) -> R + 'static,
     ) -> Reply<R> {
-        self.stored_after(false, notes, done)
+        self.stored_after(false, Level::Plain, notes, done)
     }
 
-    /// Like [`Self::stored`]. With `discard_hints`, all hints are discarded before the write.
+    /// Like [`Self::stored`]. With `discard_hints`, all hints are discarded before the write. The
+    /// data directory is marked first if `level` is above the ring's.
     fn stored_after<R: 'static>(
         &self,
         discard_hints: bool,
+        level: Level,
         notes: Notes,
         done: impl FnOnce(&mut Self) -> R + 'static,
     ) -> Reply<R> {
         let store = self.store.clone();
+        let marking = (level > self.view().level()).then(|| self.marking(level));
         let storing = async move {
+            if let Some(marking) = marking {
+                marking.await.ok()?;
+            }
             if discard_hints {
                 store.send(DiscardHints).await.ok()?.ok()?;
             }
@@ -188,7 +198,7 @@ impl RingKeeper {
         self.publisher.publish(view);
         info!(self.log, "ring changed"; "event.action" => "ring-changed",
             "quorate.ring.epoch" => ring.epoch, "quorate.ring.hash" => %ring.hash(),
-            "quorate.ring.members" => ring.members.len());
+            "quorate.ring.members" => ring.members.len(), "quorate.ring.level" => %ring.level());
         if ring.members.len() < ring.replicas {
             warn!(self.log, "under-replicated: the ring has fewer members than a key has replicas";
                 "quorate.ring.members" => ring.members.len(),
@@ -255,6 +265,10 @@ impl Handler<InstallRing> for RingKeeper {
             if current.epoch >= ring.epoch {
                 return ready(Ok(current.epoch));
             }
+            // Members that were restored from backups may have made it. They raise the level again.
+            if ring.level() < current.level() {
+                return ready(Err(KeeperError::LowerLevel));
+            }
         }
         let (before, ring) = (self.view(), Arc::new(ring));
         let mut suspension = self.suspension.clone();
@@ -273,7 +287,7 @@ impl Handler<InstallRing> for RingKeeper {
             before.rolled_back().next().is_some() && view.rolled_back().next().is_none();
         let mut notes = vec![(META_RING, encode_ring(&ring).ok()), replicas::note(&view)];
         notes.extend(suspension.as_ref().map(vote_suspension::note));
-        self.stored_after(hints_are_old, notes, move |act| {
+        self.stored_after(hints_are_old, ring.level(), notes, move |act| {
             act.suspension = suspension;
             act.publish_ring(view, &ring)
         })

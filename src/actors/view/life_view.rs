@@ -16,8 +16,11 @@ pub struct Life {
     pub state: NodeState,
     /// Its reason for waiting; `None` when it is READY or leaving.
     pub waiting: Option<String>,
-    /// The program of each node greeted since the start; `None` for the first minor version.
+    /// The program of each node that has greeted since the start, or ran the first release before
+    /// it; `None` for the first minor version.
     pub programs: BTreeMap<NodeId, Option<Program>>,
+    /// The nodes that keep the feature level from rising.
+    pub holding_level_back: Vec<NodeId>,
     /// The nodes that have seen no later start of this node; `None` on its first start.
     pub vouched_by: Option<BTreeSet<NodeId>>,
     /// The process number that this node knows for each other node.
@@ -60,6 +63,7 @@ impl Default for LifePublisher {
             state: NodeState::New,
             waiting: None,
             programs: BTreeMap::new(),
+            holding_level_back: Vec::new(),
             vouched_by: None,
             processes: BTreeMap::new(),
         })))

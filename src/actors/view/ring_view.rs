@@ -73,6 +73,9 @@ pub enum KeeperError {
     /// The ring is another cluster's.
     #[error("the ring belongs to another cluster")]
     OtherCluster,
+    /// The ring has a lower feature level than the one in force.
+    #[error("this node's ring has a higher feature level")]
+    LowerLevel,
     /// Another ring is in force at the same epoch, which should never be decided twice.
     #[error("this node has another ring at epoch {epoch}")]
     OtherRing {

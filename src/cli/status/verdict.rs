@@ -125,6 +125,16 @@ fn in_progress(status: &Value) -> Vec<String> {
             "requests are steered round {name}, until quorate cluster up {name}"
         ));
     }
+    let holders = list(at(status, "/level"), "held_back_by").iter();
+    let holders: Vec<String> = holders.map(|name| cell(Some(name))).collect();
+    if !holders.is_empty() {
+        lines.push(format!(
+            "the feature level is {}, so PATCH is refused; it rises once these nodes run this \
+             release and answer: {}",
+            cell(status.pointer("/level/name")),
+            holders.join(", ")
+        ));
+    }
     lines
 }
 
@@ -145,6 +155,7 @@ mod tests {
             "state": "READY",
             "waiting_for": null,
             "ring": {"moving": 0, "staged": [], "down": [], "under_replicated": false},
+            "level": {"name": "plain", "held_back_by": []},
             "members": members,
             "store": {"damaged": 2, "mended": 2},
             "disk": {"space": "ample"},
@@ -215,6 +226,13 @@ mod tests {
                 json!(["leave n2"]),
                 well,
                 "- staged: leave n2; see quorate cluster plan",
+            ),
+            (
+                "/level/held_back_by",
+                json!(["n2", "n3"]),
+                well,
+                "- the feature level is plain, so PATCH is refused; it rises once these nodes run \
+                 this release and answer: n2, n3",
             ),
             (
                 "/ring/down",

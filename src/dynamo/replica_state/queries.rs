@@ -8,7 +8,7 @@ use crate::dynamo::listing::{FLIPPED, SERVES, SERVES_NEXT};
 use crate::dynamo::membership::lifecycle::NodeState;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::ring::{Departure, OwnerSet, Ring};
+use crate::dynamo::ring::{Departure, Level, OwnerSet, Ring};
 
 impl View {
     /// This node's state as operators see it. A leaving node is LEAVING although it still serves.
@@ -136,6 +136,12 @@ impl View {
             (OwnerSet::Fallback(number), Some(ring)) => ring.numbered(number).map(|m| &m.id),
             (OwnerSet::Fallback(_), None) | (OwnerSet::Current | OwnerSet::Incoming, _) => None,
         }
+    }
+
+    /// The ring's feature level; the first one before there is a ring.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        self.ring.as_ref().map_or(Level::Plain, |ring| ring.level())
     }
 
     /// The ring's epoch; 0 before there is one.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterId, ExpiryRule, Member, at_least_one};
+use super::{ClusterId, ExpiryRule, Level, Member, at_least_one};
 use crate::dynamo::node_id::NodeId;
 
 /// One committed step from a ring to the next.
@@ -42,6 +42,8 @@ pub enum Change {
     },
     /// Sets the rule for the keys with a prefix, or removes it if it is empty. Nothing moves.
     Expiry(ExpiryRule),
+    /// Raises the feature level. Nothing moves.
+    Raise(Level),
 }
 
 /// One change of the members, or of a member's share.

@@ -54,7 +54,7 @@ impl Feed {
         // lack them.
         if !state.level.is_plain() {
             self.number(u64::MAX);
-            self.number(state.level as u64);
+            self.number(state.level.number().into());
         }
         if !state.expiry.is_empty() {
             self.count(state.expiry.len());

@@ -19,10 +19,28 @@ pub enum Level {
 }
 
 impl Level {
+    /// The highest level that this program reads.
+    pub const NEWEST: Self = Self::Operations;
+
+    /// Its place among the levels, from 0.
+    #[must_use]
+    pub const fn number(self) -> u8 {
+        self as u8
+    }
+
     /// Whether it is the first level, which stored forms and messages leave out.
     #[must_use]
     pub fn is_plain(&self) -> bool {
         *self == Self::Plain
+    }
+}
+
+impl std::fmt::Display for Level {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Plain => "plain",
+            Self::Operations => "operations",
+        })
     }
 }
 
@@ -38,5 +56,33 @@ impl Ring {
     pub fn at_level(mut self, level: Level) -> Self {
         self.membership.level = level;
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dynamo::membership::fixture::{id, join, member, ring};
+    use crate::dynamo::ring::{Change, Member, PlanError, plan};
+
+    #[test]
+    fn the_level_rises_once_and_no_change_lowers_it() {
+        let plain = ring(&["a", "b", "c"]).at_level(Level::Plain);
+        let moving = plan(Some(&plain), &join("d")).unwrap();
+        let mut ring = plan(Some(&moving), &Change::Raise(Level::Operations)).unwrap();
+        assert_ne!(ring.hash(), ring.clone().at_level(Level::Plain).hash());
+        let recover = Change::Recover(Member {
+            data_id: 5,
+            ..member("b")
+        });
+        for change in [Change::Cancel, recover, join("e"), Change::Retire] {
+            ring = plan(Some(&ring), &change).unwrap();
+            assert_eq!(ring.level(), Level::Operations, "{change:?}");
+        }
+        for level in [Level::Plain, Level::Operations] {
+            let again = plan(Some(&ring), &Change::Raise(level));
+            assert_eq!(again, Err(PlanError::NothingToChange));
+        }
+        assert_eq!(ring.separated(&id("copy")).level(), Level::Operations);
     }
 }

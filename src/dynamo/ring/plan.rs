@@ -4,7 +4,7 @@ use super::balance::rebalance;
 use super::membership_state::{Departed, MAX_DEPARTED, MAX_STAGED, UnderWay};
 use super::roster::{Roster, add};
 use super::{
-    Change, ClusterId, Departure, ExpiryRule, MAX_EXPIRY_RULES, Member, MemberChange,
+    Change, ClusterId, Departure, ExpiryRule, Level, MAX_EXPIRY_RULES, Member, MemberChange,
     MembershipState, Placement, PlanError, Ring,
 };
 use crate::dynamo::node_id::NodeId;
@@ -32,6 +32,7 @@ pub fn plan(previous: Option<&Ring>, change: &Change) -> Result<Ring, PlanError>
         Change::Revert(node) => revert(ring()?, node.as_ref()),
         Change::Steer { node, down } => steer(ring()?, node, *down),
         Change::Expiry(rule) => expire(ring()?, rule),
+        Change::Raise(level) => raise(ring()?, *level),
     }
 }
 
@@ -262,6 +263,13 @@ fn expire(ring: &Ring, rule: &ExpiryRule) -> Result<Ring, PlanError> {
         return Err(PlanError::NothingToChange);
     }
     Ok(next)
+}
+
+fn raise(ring: &Ring, level: Level) -> Result<Ring, PlanError> {
+    if level <= ring.level() {
+        return Err(PlanError::NothingToChange);
+    }
+    Ok(next(ring).at_level(level))
 }
 
 fn next(ring: &Ring) -> Ring {

@@ -142,6 +142,11 @@ fn ring(page: &mut MetricsPage, api: &Api) {
     }
     page.count(is::EPOCH, &[], view.epoch());
     let Some(ring) = &view.ring else { return };
+    page.count(is::LEVEL, &[], ring.level().number().into());
+    for member in &ring.members {
+        let holds = life.holding_level_back.contains(&member.id);
+        page.flag(is::LEVEL_HELD_BACK, &[member.id.as_str()], holds);
+    }
     let (mut owner, mut incoming, mut outgoing, mut recovering) = (0, 0, 0, 0);
     let (mut moving, mut under_replicated) = (0, 0);
     for partition in Partition::all() {

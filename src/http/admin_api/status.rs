@@ -31,6 +31,10 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         "incarnation": store.incarnation,
         "boot": store.boot,
         "members": members(&api, ring),
+        "level": {
+            "name": ring.map(Ring::level),
+            "held_back_by": names(&node.life().holding_level_back),
+        },
         "clock_correction_ms": node.health.time().correction(),
         "queues": {
             "client": {"depth": depth, "capacity": capacity},

@@ -44,7 +44,7 @@ async fn every_call_shows_the_proof_the_protocol_and_the_cluster() {
     let proof = proof().proof().unwrap();
     let (ours, other) = ("0000000000000001", "0000000000000002");
     let all = |status| vec![status; PATHS.len()];
-    let rows: [(&str, Headers<'_>, u16); 7] = [
+    let rows: [(&str, Headers<'_>, u16); 8] = [
         ("nothing", &[], 401),
         ("no proof", &[(PROTOCOL_HEADER, PROTOCOL)], 401),
         (
@@ -56,6 +56,11 @@ async fn every_call_shows_the_proof_the_protocol_and_the_cluster() {
         (
             "wrong protocol",
             &[(PROOF_HEADER, &*proof), (PROTOCOL_HEADER, "0")],
+            426,
+        ),
+        (
+            "an older release",
+            &[(PROOF_HEADER, &*proof), (PROTOCOL_HEADER, PROTOCOL)],
             426,
         ),
         (
@@ -83,6 +88,7 @@ async fn every_call_shows_the_proof_the_protocol_and_the_cluster() {
     let known = [
         (PROOF_HEADER, &*proof),
         (PROTOCOL_HEADER, PROTOCOL),
+        (LEVEL_HEADER, "1"),
         (CLUSTER_HEADER, ours),
         (TO_HEADER, "a"),
     ];
@@ -99,7 +105,7 @@ async fn every_call_shows_the_proof_the_protocol_and_the_cluster() {
     for noise in [b"\xc1".as_slice(), b"", b"{}"] {
         assert_eq!(statuses(&known, noise).await, expected, "{noise:?}");
     }
-    let newcomer = &known[..2];
+    let newcomer = &known[..3];
     assert_eq!(
         statuses(newcomer, b"\xc1").await,
         expected,
@@ -111,7 +117,7 @@ async fn every_call_shows_the_proof_the_protocol_and_the_cluster() {
 async fn greeted(protocol: &str, body: Bytes) -> (u16, Bytes) {
     let node = FakeNode::new("a");
     let at = [("a", "127.0.0.1:1"), ("b", "127.0.0.1:2")];
-    let mut ring = ring_of(&at, &["a", "b"], None);
+    let mut ring = ring_of(&at, &["a", "b"], None).at_level(Level::Plain);
     ring.members[1].data_id = 2;
     node.install(ring).await;
     let node = web::Data::new(node.peer_handle());
@@ -138,14 +144,14 @@ async fn a_node_of_the_minor_version_before_is_greeted_back() {
 #[actix::test]
 async fn a_node_of_another_major_version_is_told_that_they_cannot_work_together() {
     let body = golden(include_str!("../../../tests/golden/hello-call-v1.hex"));
-    let (status, answer) = greeted("2", body).await;
+    let (status, answer) = greeted("3", body).await;
     let text = String::from_utf8(answer.to_vec()).unwrap();
     assert_eq!(status, 426, "{text}");
     let ours = format!("runs quorate {}", env!("CARGO_PKG_VERSION"));
     for part in [
         ours.as_str(),
-        "version 1 of",
-        "the caller version 2",
+        "versions 1 and 2 of",
+        "the caller version 3",
         "cannot work together",
     ] {
         assert!(text.contains(part), "no {part:?} in {text}");

@@ -104,7 +104,8 @@ impl Lifecycle {
             return HelloReply::Refused(refusal);
         }
         let rolled_back = self.rollback.note(data_id, boot, store);
-        self.programs.insert(hello.from.id.clone(), call.program);
+        self.programs
+            .note(hello.from.id.clone(), call.program, store);
         self.processes.insert(hello.from.id.clone(), boot.life);
         self.announce(&hello.from);
         self.handle_event(LifecycleEvent::Heard(Box::new(hello)), ctx);
@@ -273,7 +274,7 @@ impl Handler<Greeted> for Lifecycle {
                     return;
                 }
                 let by = hello.from.id.clone();
-                self.programs.insert(by.clone(), program);
+                self.programs.note(by.clone(), program, &self.node.store);
                 let heard = hello.ring.map(|ring| EpochHeard {
                     from: by.clone(),
                     epoch: ring.epoch,

@@ -1,4 +1,4 @@
-//! The lifecycle's calls to other nodes: greetings, rings and founding promises. Each call runs as
+//! The lifecycle's calls: greetings, rings, founding promises and marks. Each call runs as
 //! a task and reports its outcome to the actor.
 
 use actix::prelude::{ActorFutureExt, AsyncContext, Context, WrapFuture};
@@ -8,10 +8,11 @@ use super::greetings::Greeted;
 use super::{EffectOutcome, HELLO_TIME, Lifecycle};
 use crate::actors::peers::client::{PeerClientError, To};
 use crate::actors::ring::node_context::NodeContext;
+use crate::actors::ring::ring_keeper::MarkDirectory;
 use crate::actors::store::store_keeper::CountOn;
 use crate::actors::view::ring_view::InstallRing;
 use crate::dynamo::membership::lifecycle::{Founding, LifecycleEvent};
-use crate::dynamo::ring::{Member, Ring};
+use crate::dynamo::ring::{Level, Member, Ring};
 use crate::wire::hello::{FoundReply, HelloCall, Program};
 use crate::wire::ring::decode_ring;
 
@@ -72,6 +73,16 @@ impl Lifecycle {
                     "error.message" => %error),
             }
         });
+    }
+
+    /// The ring keeper logs a failure, and the state machine asks again.
+    pub(super) fn mark_directory(&self, level: Level, ctx: &mut Context<Self>) {
+        let marking = self.node.ring_keeper.send(MarkDirectory(level));
+        ctx.spawn(marking.into_actor(self).map(move |marked, act, ctx| {
+            if matches!(marked, Ok(Ok(()))) {
+                act.handle_event(LifecycleEvent::Marked(level), ctx);
+            }
+        }));
     }
 
     pub(super) fn ask_to_found(&self, founding: &Founding, node: Member, ctx: &mut Context<Self>) {

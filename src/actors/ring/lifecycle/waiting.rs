@@ -72,7 +72,8 @@ impl Lifecycle {
         let life = Life {
             state: self.life.state(),
             waiting: self.life.waiting_for(),
-            programs: self.programs.clone(),
+            programs: self.programs.all(),
+            holding_level_back: self.life.holding_level_back(),
             vouched_by: self.rollback.vouched_by(),
             processes: self.processes.clone(),
         };
@@ -133,6 +134,7 @@ mod tests {
                 state,
                 waiting: Some(waiting.to_owned()),
                 programs: BTreeMap::new(),
+                holding_level_back: Vec::new(),
                 vouched_by: None,
                 processes: BTreeMap::new(),
             };

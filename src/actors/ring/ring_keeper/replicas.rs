@@ -269,7 +269,7 @@ impl Handler<BeginRecovery> for RingKeeper {
         let notes: Notes = vec![super::vote_suspension::note(&suspension), note(&view)];
         // Without a rolled-back partition nothing marks the hints as old, so they are discarded now.
         let hints_are_old = view.rolled_back().next().is_none();
-        self.stored_after(hints_are_old, notes, move |act| {
+        self.stored_after(hints_are_old, self.view().level(), notes, move |act| {
             act.suspension = Some(suspension);
             act.publisher.publish(view);
         })

@@ -223,7 +223,12 @@ async fn only_a_newer_ring_of_the_same_cluster_is_put_in_force() {
         epoch: 4,
         ..still()
     };
+    let lower = Ring {
+        epoch: 9,
+        ..still().at_level(crate::dynamo::ring::Level::Plain)
+    };
     let rows = [
+        ("of a lower level", lower, Err(KeeperError::LowerLevel)),
         ("another cluster's", other, Err(KeeperError::OtherCluster)),
         ("older", older, Ok(5)),
         ("the same", moving(), Ok(5)),

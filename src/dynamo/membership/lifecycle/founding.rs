@@ -155,7 +155,8 @@ impl LifecycleMachine {
         if visible.len() >= expect && self.may_found(&visible) {
             self.keep(self.first_founding(visible), out);
         } else if let Some(next) = self.promise.revised(self.now, me, visible, expect) {
-            self.keep(next, out);
+            let level = self.first_level(&next.members);
+            self.keep(Founding { level, ..next }, out);
         }
         self.complete(out);
         let of = self.promise.missing(&self.me.member);
@@ -185,6 +186,7 @@ impl LifecycleMachine {
             attempt: 1,
             cluster: self.me.cluster,
             replicas: self.me.replicas,
+            level: self.first_level(&members),
             members,
         }
     }
@@ -202,7 +204,7 @@ impl LifecycleMachine {
 
     fn complete(&mut self, out: &mut Vec<Effect>) {
         if let Some(done) = self.promise.complete(&self.me.member) {
-            out.push(Effect::InstallFirstRing(done.change()));
+            out.push(Effect::InstallFirstRing(done.change(), done.level));
         }
     }
 
@@ -241,7 +243,8 @@ impl LifecycleMachine {
 mod tests {
     use super::*;
     use crate::dynamo::membership::fixture::{id, member};
-    use crate::dynamo::membership::lifecycle::NodeState;
+    use crate::dynamo::membership::lifecycle::{LevelReport, NodeState};
+    use crate::dynamo::ring::Level;
 
     /// A founding by the first of the names; its cluster follows from the founder's.
     fn by(names: &[&str], attempt: u64) -> Founding {
@@ -252,6 +255,7 @@ mod tests {
             cluster: ClusterId(founder.data_id),
             replicas: 3,
             members: names.iter().map(|n| member(n)).collect(),
+            level: Level::Plain,
         }
     }
 
@@ -264,6 +268,7 @@ mod tests {
             pulled: None,
             news: Vec::new(),
             fresh: false,
+            level: LevelReport::default(),
         }
     }
 

@@ -20,6 +20,7 @@ impl LifecycleMachine {
             pulled: self.pulled,
             news: self.seen.new_nodes(self.now),
             fresh: self.me.fresh,
+            level: self.level_report(),
         }
     }
 
@@ -36,6 +37,7 @@ impl LifecycleMachine {
             let at = self.me.member.addresses.peer.clone();
             return Err(Refusal::OtherCluster { at, cluster });
         }
+        self.note_release(hello);
         if let Some(gone) = self.gone(from) {
             return Err(Refusal::departed(gone));
         }

@@ -4,8 +4,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::raising::LevelReport;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::{Change, ClusterId, Departed, Departure, Member};
+use crate::dynamo::ring::{Change, ClusterId, Departed, Departure, Level, Member};
 
 /// The refusal for a removed node.
 pub const NO_MEMBER: &str = "its data directory is no member's any more";
@@ -62,6 +63,9 @@ pub struct Hello {
     /// Its store holds no record: if its name is taken, it may be that member with a lost disk.
     #[serde(default)]
     pub fresh: bool,
+    /// Its support for feature levels.
+    #[serde(default, skip_serializing_if = "LevelReport::is_absent")]
+    pub level: LevelReport,
 }
 
 /// Why a greeting is refused.
@@ -205,6 +209,9 @@ pub struct Founding {
     pub replicas: usize,
     /// The first members, by name.
     pub members: Vec<Member>,
+    /// The feature level that all of them read.
+    #[serde(default, skip_serializing_if = "Level::is_plain")]
+    pub level: Level,
 }
 
 /// Why a node does not promise a founding.

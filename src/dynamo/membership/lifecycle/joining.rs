@@ -6,7 +6,7 @@ use super::hello::{NodeState, Refusal, same_node};
 use super::limits::{DISCOVERY_TIME, GAINERS_FIRST, JOIN_ORDER_WAIT, pause};
 use super::{Effect, LifecycleMachine};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::{Change, Departed, Member, MemberChange, Ring};
+use crate::dynamo::ring::{Change, Departed, Level, Member, MemberChange, Ring};
 
 /// The zone of a node that was given none.
 pub const NO_ZONE: &str = "default";
@@ -38,15 +38,17 @@ impl LifecycleMachine {
         self.ring.as_ref().is_some_and(|r| r.is_moving())
     }
 
-    /// The next step towards READY, and towards a ring at rest.
+    /// The next step towards READY, and towards a ring at rest at the newest level.
     pub(super) fn follow(&mut self, ring: &Ring, out: &mut Vec<Effect>) {
         if self.proposing || self.now < self.not_before || self.departure().is_some() {
             return;
         }
-        let change = if self.is_member() {
-            self.may_retire(ring).then_some(Change::Retire)
-        } else {
+        let change = if !self.is_member() {
             self.joining_change(ring, out)
+        } else if self.may_retire(ring) {
+            Some(Change::Retire)
+        } else {
+            self.may_raise(ring).then_some(Change::Raise(Level::NEWEST))
         };
         if let Some(change) = change {
             self.proposing = true;
@@ -158,7 +160,7 @@ impl LifecycleMachine {
 }
 
 /// The nodes that become members by the staged changes.
-fn staged_joiners(ring: &Ring) -> impl Iterator<Item = &Member> {
+pub(super) fn staged_joiners(ring: &Ring) -> impl Iterator<Item = &Member> {
     ring.membership
         .staged
         .iter()

@@ -40,6 +40,9 @@ pub(super) const JOIN_ORDER_WAIT: Duration = Duration::from_secs(10);
 /// How long the other members wait for the gaining members to end a move.
 pub(super) const GAINERS_FIRST: Duration = Duration::from_secs(3);
 
+/// The pause after an attempt to mark the data directory.
+pub(super) const MARK_AGAIN: Duration = Duration::from_secs(5);
+
 /// A random wait: between a fifth of a second and 1.2 seconds.
 pub(super) fn pause(dice: u64) -> Duration {
     Duration::from_millis(200 + dice % 1000)

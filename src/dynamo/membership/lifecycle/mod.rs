@@ -13,6 +13,7 @@ mod hello;
 mod joining;
 mod limits;
 mod neighbours;
+mod raising;
 mod seeds;
 mod waiting;
 
@@ -25,6 +26,7 @@ pub use addresses::PeerAddresses;
 pub use claims::{Answerer, Claimant, Copied};
 pub use hello::{FoundRefusal, Founding, Hello, NO_MEMBER, NodeState, Refusal, RingStamp};
 pub use joining::NO_ZONE;
+pub use raising::LevelReport;
 pub use seeds::{Expect, SeedOutcome};
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,12 +35,13 @@ use std::time::Duration;
 
 use super::promise::Loss;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::{Change, ClusterId, Departure, Member, PlanError, Ring};
+use crate::dynamo::ring::{Change, ClusterId, Departure, Level, Member, PlanError, Ring};
 use claims::Claims;
 use founding::FoundingPromise;
 use hello::same_node;
 use limits::{HELLO_EVERY, IDLE_HELLO_EVERY, pause};
 use neighbours::Neighbours;
+use raising::Raising;
 use seeds::SeedOutcomes;
 
 /// A node's own identity and settings.
@@ -109,6 +112,8 @@ pub enum LifecycleEvent {
     KeepsForOthers(bool),
     /// The number of owned partitions that must be recovered after the loss of the store.
     Recovering(usize),
+    /// The data directory is marked for this level.
+    Marked(Level),
     /// Discovery changes the node's permission to found or join.
     Permitted(Permission),
     /// The operator stops this node.
@@ -162,8 +167,10 @@ pub enum Effect {
     },
     /// Answer the founder that has just asked.
     AnswerFounder(Result<(), FoundRefusal>),
-    /// All have promised: make this the first ring.
-    InstallFirstRing(Change),
+    /// All have promised: make this the first ring, at this level.
+    InstallFirstRing(Change, Level),
+    /// Mark the data directory for this level, and report if that has succeeded.
+    MarkDirectory(Level),
     /// Propose a change, for this epoch only: if the ring has moved on, the proposal has ended.
     Propose {
         /// The epoch that the change makes.
@@ -223,6 +230,7 @@ pub struct LifecycleMachine {
     holds_hints: bool,
     /// Since when the move under way could end.
     retirable_since: Option<Duration>,
+    raising: Raising,
 }
 
 impl LifecycleMachine {
@@ -258,6 +266,7 @@ impl LifecycleMachine {
             join_cancelled: false,
             holds_hints: true,
             retirable_since: None,
+            raising: Raising::default(),
         };
         let effects = ring.map_or_else(Vec::new, |r| life.handle(LifecycleEvent::RingChanged(r)));
         (life, effects)
@@ -291,6 +300,7 @@ impl LifecycleMachine {
             LifecycleEvent::ProposalEnded(end) => self.proposal_ended(end, &mut out),
             LifecycleEvent::TransfersDone { epoch } => self.pulled = self.pulled.max(Some(epoch)),
             LifecycleEvent::Recovering(partitions) => self.recovering = partitions,
+            LifecycleEvent::Marked(level) => self.raising.marked = level,
             LifecycleEvent::Permitted(permission) => self.permitted = permission,
             LifecycleEvent::KeepsForOthers(keeps) => self.holds_hints = keeps,
             LifecycleEvent::Drain => self.draining = true,
@@ -323,7 +333,10 @@ impl LifecycleMachine {
             return;
         }
         match self.ring.clone() {
-            Some(ring) => self.follow(&ring, out),
+            Some(ring) => {
+                self.prepare_level(&ring, out);
+                self.follow(&ring, out);
+            }
             None => self.found(now >= self.next_hello, out),
         }
         if now >= self.next_hello {

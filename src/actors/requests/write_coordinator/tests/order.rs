@@ -5,6 +5,7 @@ use super::*;
 use crate::actors::view::life_view::Life;
 use crate::clock::stamp;
 use crate::dynamo::replica_state::tests::id;
+use crate::dynamo::ring::Level;
 use crate::dynamo::version::Condition;
 use crate::testing::fake::state;
 use crate::wire::hello::Program;
@@ -13,6 +14,7 @@ use crate::wire::state::encode_state;
 /// Three owners, of which `b` is the first. It runs this program, or is not known to.
 fn led_by_b(is_current: bool) -> Stage {
     let stage = Stage::new(&["b", "a", "c"], None);
+    stage.publish(ring(&["b", "a", "c"], None).at_level(Level::Plain));
     stage.past_the_tenth();
     let mut life = Life::clone(&stage.life.view().load());
     life.programs.insert(id("b"), is_current.then(Program::own));

@@ -17,7 +17,7 @@ use crate::dynamo::key::Partition;
 use crate::dynamo::membership::fixture::{Dice, member};
 use crate::dynamo::membership::promise::{Acceptor, Ballot, Loss, Proposer};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::{Change, ClusterId, Member, Ring, plan};
+use crate::dynamo::ring::{Change, ClusterId, Level, Member, Ring, plan};
 
 use network::{Body, Letter};
 
@@ -30,6 +30,7 @@ pub(super) struct Host {
     ring: Option<Arc<Ring>>,
     founding: Option<Founding>,
     acceptor: Acceptor,
+    marked: Level,
     process: Option<Process>,
 }
 
@@ -107,6 +108,7 @@ impl Sim {
             ring: None,
             founding: None,
             acceptor: Acceptor::default(),
+            marked: Level::Plain,
             process: None,
         };
         self.hosts.insert(own, host);
@@ -359,9 +361,13 @@ impl Sim {
                     let (to, attempt) = asker.unwrap();
                     self.send(at, to, &Body::FoundBack(attempt, answer));
                 }
-                Effect::InstallFirstRing(change) => {
-                    let ring = plan(None, &change).unwrap();
+                Effect::InstallFirstRing(change, level) => {
+                    let ring = plan(None, &change).unwrap().at_level(level);
                     self.install(at, Arc::new(ring));
+                }
+                Effect::MarkDirectory(level) => {
+                    host.marked = level;
+                    self.tell(at, LifecycleEvent::Marked(level), None);
                 }
                 Effect::Propose { epoch, change } => self.propose(at, epoch, change),
                 Effect::StartTransfers { .. } => {
@@ -396,7 +402,8 @@ impl Sim {
         self.tell(at, LifecycleEvent::RingChanged(ring), None);
     }
 
-    /// One ring an epoch, and none that retires a move before every gainer has pulled.
+    /// One ring an epoch, and none that retires a move before every gainer has pulled. The level
+    /// never falls, and rises only when every directory is marked.
     fn check(&mut self, ring: &Arc<Ring>) {
         let known = self.rings.entry(ring.epoch).or_insert(Arc::clone(ring));
         assert_eq!(
@@ -408,6 +415,10 @@ impl Sim {
         let Some(before) = self.rings.get(&(ring.epoch - 1)) else {
             return;
         };
+        if ring.level() != before.level() {
+            assert!(ring.level() > before.level());
+            assert!(self.hosts.values().all(|host| host.marked == ring.level()));
+        }
         for p in Partition::all() {
             let (was, is) = (before.placement(p), ring.placement(p));
             let retired = was.incoming.as_ref() == Some(&is.owners) && is.incoming.is_none();

@@ -1,0 +1,176 @@
+//! The feature level in clusters with the real programs of earlier releases.
+
+#![allow(
+    clippy::indexing_slicing,
+    clippy::unwrap_used,
+    reason = "a failure here fails the test"
+)]
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::support::keys::{are_there, store};
+use crate::support::tools::{released, second_release};
+use crate::support::{Client, Cluster, Node, copy_tree, eventually};
+
+const TIME: Duration = Duration::from_mins(1);
+
+fn this_build() -> PathBuf {
+    env!("CARGO_BIN_EXE_quorate").into()
+}
+
+fn started(programs: [&Path; 3]) -> Cluster {
+    let mut cluster = Cluster::prepare(3, &[]);
+    for (node, program) in cluster.nodes.iter_mut().zip(programs) {
+        node.program = program.to_owned();
+    }
+    cluster.spawn_all();
+    cluster.wait_ready();
+    cluster
+}
+
+/// Stops the node if it runs, and starts this program on its data directory.
+fn start_as(node: &mut Node, program: &Path) {
+    if node.runs() {
+        assert!(node.stop().success());
+    }
+    node.program = program.to_owned();
+    node.spawn();
+}
+
+fn switch(cluster: &mut Cluster, n: usize, program: &Path) {
+    start_as(&mut cluster.nodes[n], program);
+    cluster.nodes[n].wait_ready(TIME);
+}
+
+fn is_marked(node: &Node) -> bool {
+    let format = std::fs::read_to_string(node.data.join("format")).unwrap();
+    format.ends_with("format 2\n")
+}
+
+fn comes_to(node: &Node, level: &str, held_back_by: &[&str]) {
+    let expected = json!({"name": level, "held_back_by": held_back_by});
+    let what = format!("{} shows {expected}", node.name);
+    eventually(TIME, &what, || node.status()["level"] == expected);
+}
+
+fn has_metric(node: &Node, line: &str) -> bool {
+    let page = Client::new().get(&format!("http://{}/metrics", node.admin));
+    page.body.lines().any(|shown| shown == line)
+}
+
+fn comes_to_log(node: &Node, text: &str) {
+    let what = format!("{} logs {text:?}", node.name);
+    eventually(TIME, &what, || node.log_text().contains(text));
+}
+
+#[test]
+fn the_level_rises_after_the_last_upgrade_and_only_then_is_there_no_way_back() {
+    let (old, new) = (second_release(), this_build());
+    let mut cluster = started([&old, &old, &old]);
+    let told = store(&cluster, 30);
+    switch(&mut cluster, 0, &new);
+    switch(&mut cluster, 1, &new);
+    let n1 = &cluster.nodes[0];
+    comes_to(n1, "plain", &["n3"]);
+    assert!(has_metric(n1, "quorate_ring_level 0"));
+    assert!(has_metric(n1, r#"quorate_ring_level_held_back{peer="n2"} 0"#));
+    assert!(has_metric(n1, r#"quorate_ring_level_held_back{peer="n3"} 1"#));
+    let (_, shown, _) = n1.command_line(&["status"]);
+    assert!(shown.contains("this release and answer: n3"), "{shown}");
+
+    switch(&mut cluster, 1, &old);
+    assert!(cluster.nodes[2].stop().success());
+    let backup = cluster.dir.path().join("backup");
+    copy_tree(&cluster.nodes[2].data, &backup);
+    switch(&mut cluster, 2, &new);
+    comes_to(&cluster.nodes[0], "plain", &["n2"]);
+    assert!(!cluster.nodes.iter().any(is_marked));
+
+    switch(&mut cluster, 1, &new);
+    for node in &cluster.nodes {
+        comes_to(node, "operations", &[]);
+        assert!(is_marked(node) && has_metric(node, "quorate_ring_level 1"));
+    }
+    assert!(cluster.nodes[2].stop().success());
+    for program in [released(), old] {
+        cluster.nodes[2].program = program;
+        let refused = cluster.nodes[2].command().output().unwrap();
+        let said = String::from_utf8([refused.stdout, refused.stderr].concat()).unwrap();
+        assert!(!refused.status.success(), "{said}");
+        assert!(said.contains("has format 2"), "{said}");
+    }
+    restores_a_backup_from_before_the_upgrade(&mut cluster, &backup);
+    are_there(&cluster, &told);
+}
+
+/// The old program can open it, but no call passes in either direction.
+fn restores_a_backup_from_before_the_upgrade(cluster: &mut Cluster, backup: &Path) {
+    let n3 = &mut cluster.nodes[2];
+    std::fs::remove_dir_all(&n3.data).unwrap();
+    copy_tree(backup, &n3.data);
+    start_as(n3, &second_release());
+    comes_to_log(n3, "upgrade the caller to quorate");
+    comes_to_log(&cluster.nodes[0], "the caller version 2");
+    let to_all = cluster.nodes[0].url("all?quorum=3");
+    assert_eq!(Client::new().post(&to_all, &json!(1)).status, 503);
+    assert_eq!(cluster.nodes[2].status()["ring"]["epoch"], 1);
+
+    switch(cluster, 2, &this_build());
+    comes_to(&cluster.nodes[2], "operations", &[]);
+    assert!(is_marked(&cluster.nodes[2]));
+    cluster.wait_ready();
+}
+
+#[test]
+fn a_new_cluster_begins_at_the_level_and_only_this_release_may_join_it() {
+    let mut cluster = Cluster::start(2);
+    for node in &cluster.nodes {
+        let status = node.status();
+        assert_eq!(status["level"]["name"], "operations");
+        assert_eq!(status["ring"]["epoch"], 1);
+        assert!(is_marked(node));
+    }
+    let joiner = cluster.add();
+    start_as(joiner, &second_release());
+    comes_to_log(joiner, "upgrade the caller to quorate");
+    assert_eq!(joiner.status()["ring"], json!(null));
+    switch(&mut cluster, 2, &this_build());
+    assert!(is_marked(&cluster.nodes[2]));
+}
+
+/// The status of a write with an expiry at n1, and the member that it blames.
+fn expiring_write(cluster: &Cluster) -> (u16, String) {
+    let answer = Client::new().post(&cluster.nodes[0].url("k?ttl=60"), &json!(1));
+    let member = answer.json()["member"].as_str().map(str::to_owned);
+    (answer.status, member.unwrap_or_default())
+}
+
+#[test]
+fn a_restarted_node_remembers_that_a_member_which_is_down_cannot_keep_an_expiry() {
+    let new = this_build();
+    let mut cluster = started([&new, &new, &released()]);
+    comes_to(&cluster.nodes[0], "plain", &["n3"]);
+    assert!(cluster.nodes[2].stop().success());
+    switch(&mut cluster, 0, &new);
+    assert_eq!(expiring_write(&cluster), (501, "n3".to_owned()));
+}
+
+#[test]
+fn a_member_that_is_down_during_an_upgrade_is_taken_to_run_the_previous_release() {
+    let rows = [(released(), 501, "n3"), (second_release(), 201, "")];
+    std::thread::scope(|scope| {
+        for (old, status, member) in rows {
+            scope.spawn(move || {
+                let mut cluster = started([&old, &old, &old]);
+                assert!(cluster.nodes[2].stop().success());
+                switch(&mut cluster, 1, &this_build());
+                switch(&mut cluster, 0, &this_build());
+                comes_to(&cluster.nodes[0], "plain", &["n3"]);
+                assert_eq!(expiring_write(&cluster), (status, member.to_owned()));
+            });
+        }
+    });
+}
