@@ -11,6 +11,7 @@ pub mod cli;
 mod client;
 pub mod clock;
 pub mod config;
+pub mod connections;
 pub mod crash_point;
 pub mod discovery;
 pub mod dynamo;

@@ -1,5 +1,6 @@
-//! Authorization for the client and admin listeners. Every request passes here first. With tokens,
-//! a path that is not in the table is denied, so a new route needs a row.
+//! Finds the token of a request to the client or admin listener, and the grant that its path needs;
+//! `security::tokens` judges them. Every request passes here first. With tokens, a path that is not
+//! in the table is denied, so a new route needs a row.
 //!
 //! Without tokens, any caller that reaches a listener may use it. On loopback that must not include
 //! web pages in a local browser. So unknown host names are refused (DNS rebinding), and so are
@@ -122,12 +123,8 @@ impl Access {
         };
         // An invalid key is refused later, with its own error.
         let key = key.and_then(percent_decoded).filter(|key| !key.is_empty());
-        if !key.map_or(caller.has(grant), |key| caller.may(grant, &key)) {
-            let (name, grant) = (&caller.name, grant.as_str());
-            return Err(
-                Code::Forbidden.saying(format!("The token of {name} does not grant {grant} here"))
-            );
-        }
+        let allowed = caller.authorize(grant, key.as_deref());
+        allowed.map_err(|refused| Code::Forbidden.saying(refused.to_string()))?;
         request.extensions_mut().insert(caller.clone());
         Ok(())
     }
@@ -202,8 +199,7 @@ fn caller<'a>(tokens: &'a Tokens, authorization: Option<&str>) -> Option<&'a Arc
     let pair = pair.filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
     let colon = pair.iter().position(|byte| *byte == b':')?;
     let (user, token) = (pair.get(..colon)?, pair.get(colon + 1..)?);
-    let caller = tokens.find(token);
-    caller.filter(|caller| caller.name.as_bytes() == user)
+    tokens.find_named(user, token)
 }
 
 /// A header that is not text matches no host name and no token.

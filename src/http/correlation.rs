@@ -2,7 +2,6 @@
 //! authorizes it, counts it, and keeps caches from reusing its answer unchecked.
 
 use std::future::ready;
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::pin::pin;
 
 use actix_web::body::MessageBody;
@@ -18,8 +17,7 @@ use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::metrics::requests::RequestCounts;
 use crate::wire::trace::TraceId;
 
-/// Identifies a request across nodes and logs. The client's own id is used if it has 1 to 64 of
-/// `A–Z a–z 0–9 . _ -`. Otherwise a new one is generated.
+/// Carries the [`TraceId`] of a request and of its answer.
 static CORRELATION_ID: HeaderName = HeaderName::from_static("x-correlation-id");
 
 /// Assigns the correlation id, authorizes the request, adds the id to the answer, and counts the
@@ -86,9 +84,7 @@ fn set_header(headers: &mut HeaderMap, trace: TraceId) {
 fn given_or_new(headers: &HeaderMap) -> TraceId {
     let mut given = headers.get_all(&CORRELATION_ID);
     let only = given.next().filter(|_| given.next().is_none());
-    let taken = only.and_then(TraceId::new);
-    // Unique enough for searching logs. It need not be secret.
-    taken.unwrap_or_else(|| TraceId::from(RandomState::new().build_hasher().finish()))
+    TraceId::given_or_new(only.map(HeaderValue::as_bytes))
 }
 
 /// Makes an immediately ready future yield once. actix-http parses further buffered requests only

@@ -13,7 +13,7 @@ use actix_service::Service;
 use actix_web::web::Bytes;
 use futures_util::stream::{Stream, StreamExt, poll_fn, unfold};
 
-use super::connections::Activity;
+use crate::connections::Activity;
 
 /// The state that the requests of one connection share.
 pub(super) struct Exchanges {

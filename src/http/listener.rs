@@ -3,13 +3,10 @@
 
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use actix_http::body::{BoxBody, MessageBody};
 use actix_http::{HttpMessage, HttpService, KeepAlive, Request, Response};
-use actix_rt::net::TcpStream;
 use actix_server::ServerBuilder;
 use actix_service::{
     IntoServiceFactory, Service, ServiceFactory, ServiceFactoryExt, apply_fn_factory, fn_service,
@@ -17,16 +14,14 @@ use actix_service::{
 };
 use actix_web::dev::AppConfig;
 use actix_web::{Error, ResponseError};
-use tokio::time::timeout;
 
 use super::api_error::{ApiError, Code};
 use super::body::announces_too_much;
-use super::connections::{ConnectionPermit, Connections};
 use super::correlation::answer_with_id;
 use super::exchange::{Exchanges, serve};
 use super::peer_api::stream::{Upgrade, serve_stream};
-use super::timed_stream::TimedStream;
 use crate::actors::handles::peer_handle::PeerHandle;
+use crate::connections::{Connections, TimedStream, accept};
 use crate::limits::Limits;
 use crate::security::entrance::Entrance;
 use crate::security::stream::Stream;
@@ -105,23 +100,6 @@ where
             .map_err(actix_http::error::DispatchError::Io)
             .and_then(http)
     })
-}
-
-/// Prepares a new connection for its first request, if it has a permit.
-async fn accept(
-    stream: TcpStream,
-    permit: Option<ConnectionPermit>,
-    entrance: Entrance,
-    (handshake_timeout, exchange_timeout): (Duration, Duration),
-) -> io::Result<(TimedStream<Stream>, Option<SocketAddr>)> {
-    let permit = permit.ok_or(io::ErrorKind::ConnectionRefused)?;
-    stream.set_nodelay(true)?;
-    let peer = stream.peer_addr().ok();
-    let stream = tokio::select! {
-        admitted = timeout(handshake_timeout, entrance.admit(stream)) => admitted??,
-        () = permit.evicted() => return Err(io::ErrorKind::ConnectionAborted.into()),
-    };
-    Ok((TimedStream::new(stream, permit, exchange_timeout), peer))
 }
 
 /// Answers `Expect: 100-continue`.

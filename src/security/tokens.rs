@@ -52,6 +52,14 @@ pub struct Caller {
     prefixes: Vec<Vec<u8>>,
 }
 
+/// A caller lacks a grant.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("The token of {name} does not grant {} here", grant.as_str())]
+pub struct NotGranted {
+    name: Arc<str>,
+    grant: Grant,
+}
+
 /// All callers of a listener. A file without tokens admits nobody.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tokens(Vec<Arc<Caller>>);
@@ -132,6 +140,13 @@ impl Tokens {
         }
         found
     }
+
+    /// Finds the owner of a token, if it has this name.
+    #[must_use]
+    pub fn find_named(&self, name: &[u8], token: &[u8]) -> Option<&Arc<Caller>> {
+        self.find(token)
+            .filter(|caller| caller.name.as_bytes() == name)
+    }
 }
 
 impl Credential for Tokens {
@@ -171,6 +186,15 @@ impl Caller {
     #[must_use]
     pub fn may(&self, grant: Grant, key: &[u8]) -> bool {
         self.has(grant) && self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// Checks that the caller has the grant for the key, or for any prefix if there is no key.
+    pub fn authorize(&self, grant: Grant, key: Option<&[u8]>) -> Result<(), NotGranted> {
+        if key.map_or_else(|| self.has(grant), |key| self.may(grant, key)) {
+            return Ok(());
+        }
+        let name = self.name.clone();
+        Err(NotGranted { name, grant })
     }
 
     /// The readable prefixes within `asked`: sorted, and not overlapping.

@@ -1,6 +1,7 @@
 //! The id that follows a request through every node and log line. Nothing is decided by it.
 
 use std::fmt;
+use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::Write as _;
 
 /// Longest id.
@@ -23,6 +24,14 @@ impl TraceId {
         text.get_mut(..id.len())?.copy_from_slice(id);
         let length = u8::try_from(id.len()).ok()?;
         (length > 0 && id.iter().all(is_plain)).then_some(Self { text, length })
+    }
+
+    /// The id of a request: the client's own if that is valid, and otherwise a new one.
+    #[must_use]
+    pub fn given_or_new(given: Option<&[u8]>) -> Self {
+        // Unique enough for searching logs. It need not be secret.
+        let new = || Self::from(RandomState::new().build_hasher().finish());
+        given.and_then(Self::new).unwrap_or_else(new)
     }
 
     /// The id as text.

@@ -16,6 +16,7 @@ use quorate::actors::requests::handle::{NodeHandle, Readiness};
 use quorate::actors::requests::request::{
     Applied, Failure, List, ListAnswer, Listed, Read, ReadAnswer, Write, WriteAnswer,
 };
+use quorate::connections::Connections;
 use quorate::dynamo::key::Key;
 use quorate::dynamo::node_id::{Incarnation, NodeId};
 use quorate::dynamo::quorum::{Acks, Shortfall};
@@ -25,7 +26,6 @@ use quorate::dynamo::version::{
 };
 use quorate::http::access::{Access, Audience};
 use quorate::http::client_api::{self, ClientApi};
-use quorate::http::connections::Connections;
 use quorate::http::listener::listen;
 use quorate::limits::Limits;
 use quorate::security::entrance::Entrance;

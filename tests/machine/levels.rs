@@ -76,8 +76,14 @@ fn the_level_rises_after_the_last_upgrade_and_only_then_is_there_no_way_back() {
     let n1 = &cluster.nodes[0];
     comes_to(n1, "plain", &["n3"]);
     assert!(has_metric(n1, "quorate_ring_level 0"));
-    assert!(has_metric(n1, r#"quorate_ring_level_held_back{peer="n2"} 0"#));
-    assert!(has_metric(n1, r#"quorate_ring_level_held_back{peer="n3"} 1"#));
+    assert!(has_metric(
+        n1,
+        r#"quorate_ring_level_held_back{peer="n2"} 0"#
+    ));
+    assert!(has_metric(
+        n1,
+        r#"quorate_ring_level_held_back{peer="n3"} 1"#
+    ));
     let (_, shown, _) = n1.command_line(&["status"]);
     assert!(shown.contains("this release and answer: n3"), "{shown}");
 

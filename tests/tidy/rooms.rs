@@ -54,6 +54,11 @@ const ROOMS: &[Room] = &[
         never: &["actix", "actix_web", "awc", "fjall"],
     },
     Room {
+        name: "connections",
+        may: &["security"],
+        never: &ASYNC,
+    },
+    Room {
         name: "text",
         may: &[],
         never: &ASYNC,
@@ -82,7 +87,16 @@ const ROOMS: &[Room] = &[
     Room {
         name: "http",
         may: &[
-            "dynamo", "wire", "actors", "limits", "clock", "logging", "metrics", "security", "text",
+            "dynamo",
+            "wire",
+            "actors",
+            "limits",
+            "clock",
+            "logging",
+            "metrics",
+            "security",
+            "text",
+            "connections",
         ],
         never: &["fjall"],
     },

@@ -10,12 +10,12 @@ use serde::de::DeserializeOwned;
 
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::requests::handle::Readiness;
+use crate::connections::Connections;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
 use crate::http::access::Access;
 use crate::http::api_error::ApiError;
 use crate::http::body;
-use crate::http::connections::Connections;
 use crate::limits::Limits;
 use crate::metrics::requests::RequestCounts;
 use crate::security::watched::Look;

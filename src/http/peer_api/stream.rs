@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::{admitted_batch, check};
 use crate::actors::handles::peer_handle::PeerHandle;
-use crate::http::timed_stream::TimedStream;
+use crate::connections::TimedStream;
 use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::security::stream::Stream;
 use crate::wire::peer::BATCH_PATH;

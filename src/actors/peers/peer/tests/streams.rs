@@ -9,7 +9,7 @@ use super::*;
 use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::peers::client::{PROTOCOL_HEADER, PeerClientError};
 use crate::actors::view::life_view::Life;
-use crate::http::connections::Connections;
+use crate::connections::Connections;
 use crate::http::listener::listen;
 use crate::http::peer_api;
 use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES};

@@ -1,5 +1,5 @@
-//! A connection with a timeout for slow clients. actix-http limits only the first head and the idle
-//! time. This also limits later heads, bodies and answers that trickle.
+//! A connection with a timeout for slow clients. It limits every request and every answer that
+//! trickles, but not the idle time between them.
 
 use std::io;
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::connections::{Activity, ConnectionPermit};
+use super::limit::{Activity, ConnectionPermit};
 
 /// Fails with `TimedOut` if a read is not followed by a write in time, or the client does not take
 /// written data. Fails with `ConnectionAborted` if it is evicted while idle.
@@ -40,11 +40,13 @@ impl<T> TimedStream<T> {
         }
     }
 
-    pub(super) fn inner(&self) -> &T {
+    /// The connection itself.
+    pub fn inner(&self) -> &T {
         &self.inner
     }
 
-    pub(super) fn activity(&self) -> Arc<Activity> {
+    /// Where the protocol notes that a request begins and is answered.
+    pub fn activity(&self) -> Arc<Activity> {
         self.permit.activity.clone()
     }
 
@@ -109,7 +111,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for TimedStream<T> {
         written
     }
 
-    /// The framework flushes when it has nothing left to write.
+    /// The protocol flushes when it has nothing left to write.
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.stalled = None;
@@ -128,7 +130,7 @@ mod tests {
     use tokio::time::{advance, timeout};
 
     use super::*;
-    use crate::http::connections::Connections;
+    use crate::connections::limit::Connections;
 
     const LIMIT: Duration = Duration::from_secs(30);
     const SECOND: Duration = Duration::from_secs(1);

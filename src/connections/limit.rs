@@ -32,7 +32,7 @@ type Open = BTreeMap<(u64, usize), Arc<Activity>>;
 
 /// The state of one connection, shared between threads.
 #[derive(Debug)]
-pub(super) struct Activity {
+pub struct Activity {
     start: Instant,
     state: AtomicU64,
     /// The time in its key in [`Open`]. It is written under that lock.
@@ -129,12 +129,12 @@ impl ConnectionPermit {
 impl Activity {
     /// Marks the start of a request. Returns whether the connection was evicted, which makes this
     /// its last request.
-    pub(super) fn serving(&self) -> bool {
+    pub fn serving(&self) -> bool {
         self.state.swap(SERVING, Relaxed) == EVICTED
     }
 
     /// Marks that the answer is about to be written.
-    pub(super) fn answering(&self) {
+    pub fn answering(&self) {
         self.state.store(ANSWERING, Relaxed);
     }
 

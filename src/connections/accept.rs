@@ -1,0 +1,30 @@
+//! Takes a new connection through its handshake.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::limit::ConnectionPermit;
+use super::timed_stream::TimedStream;
+use crate::security::entrance::Entrance;
+use crate::security::stream::Stream;
+
+/// Prepares a new connection for its first request, if it has a permit.
+pub async fn accept(
+    stream: TcpStream,
+    permit: Option<ConnectionPermit>,
+    entrance: Entrance,
+    (handshake_timeout, exchange_timeout): (Duration, Duration),
+) -> io::Result<(TimedStream<Stream>, Option<SocketAddr>)> {
+    let permit = permit.ok_or(io::ErrorKind::ConnectionRefused)?;
+    stream.set_nodelay(true)?;
+    let peer = stream.peer_addr().ok();
+    let stream = tokio::select! {
+        admitted = timeout(handshake_timeout, entrance.admit(stream)) => admitted??,
+        () = permit.evicted() => return Err(io::ErrorKind::ConnectionAborted.into()),
+    };
+    Ok((TimedStream::new(stream, permit, exchange_timeout), peer))
+}

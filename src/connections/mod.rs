@@ -1,0 +1,10 @@
+//! The connections of a listener, whatever protocol it speaks: how many may be open, which one ends
+//! to make room, and how long a client may take.
+
+mod accept;
+mod limit;
+mod timed_stream;
+
+pub use accept::accept;
+pub use limit::{Activity, ConnectionPermit, Connections};
+pub use timed_stream::TimedStream;
