@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::edges::register;
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
-use crate::support::{Client, eventually};
+use crate::support::{Client, eventually, free_address};
 
 const SOON: Duration = Duration::from_secs(20);
 /// More requests than nginx needs to exclude a failing node.
@@ -161,5 +161,44 @@ fn a_refusal_after_an_attempt_that_may_be_stored_has_an_unknown_outcome() {
         };
         let seen = (answer.status, answer.json());
         assert_eq!(seen, (attempts[0], said(outcome)), "{attempts:?}");
+    }
+}
+
+/// A second attempt could count an addition twice.
+#[test]
+fn a_patch_goes_to_another_node_only_if_none_has_received_it() {
+    let consul = Consul::start();
+    // The status of every answer to a PATCH, and their number. 0 closes the connection.
+    let script = Arc::new(Mutex::new((200, 0)));
+    for name in ["n1", "n2"] {
+        let script = script.clone();
+        node(&consul, name, move |head| {
+            let (status, received) = &mut *script.lock().unwrap();
+            *received += usize::from(head.starts_with("PATCH"));
+            let status = if head.starts_with("GET") {
+                200
+            } else {
+                *status
+            };
+            (status > 0).then(|| (status, json!({"outcome": "the node's"})))
+        });
+    }
+    register(&consul, "dead", &free_address());
+    for nginx in ["nginx-1.22", "nginx-1.31"] {
+        let balancer = Balancer::start(nginx, &consul);
+        let (client, url) = (Client::new(), balancer.url("/v1/key"));
+        eventually(SOON, "nginx has all nodes", || {
+            balancer.rotation().len() == 3 && client.get(&url).status == 200
+        });
+        let answered = [200, 200, 200, 409, 503, 504].map(|status| (status, status, "the node's"));
+        // After four of these nginx avoids every node, and takes its second list of them.
+        let broken = [(0, 504, "unknown"); 6];
+        for (given, status, outcome) in answered.into_iter().chain(broken) {
+            *script.lock().unwrap() = (given, 0);
+            let answer = client.patch(&url, &json!({"add": 1}));
+            let received = script.lock().unwrap().1;
+            let seen = (answer.status, &answer.json()["outcome"], received);
+            assert_eq!(seen, (status, &json!(outcome), 1), "{nginx}: {given}");
+        }
     }
 }

@@ -79,6 +79,14 @@ impl Client {
         }
     }
 
+    pub fn patch(&self, url: &str, change: &Value) -> Answer {
+        let request = self.0.patch(url).content_type("application/json");
+        match request.send(change.to_string()) {
+            Ok(answer) => Answer::of(answer),
+            Err(error) => panic!("PATCH {url}: {error}"),
+        }
+    }
+
     pub fn delete(&self, url: &str) -> Answer {
         self.try_delete(url)
             .unwrap_or_else(|| panic!("DELETE {url}: no answer"))
