@@ -1,13 +1,16 @@
-//! A rolling upgrade from the first release to this build.
+//! A rolling upgrade from each of the first two releases to this build.
 
-use std::path::PathBuf;
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
-use crate::support::load::Load;
-use crate::support::tools::released;
+use crate::support::load::{Load, Stop};
+use crate::support::tools::{released, second_release, this_build};
 use crate::support::{Client, Cluster, Node, eventually};
 use crate::{SOON, USERS, after_requests, assert_unnoticed, await_rotation};
 
@@ -51,38 +54,114 @@ fn what_the_first_release_cannot_keep_is_refused_until_its_last_node_is_upgraded
     });
 }
 
-/// Upgrades a cluster. One node is temporarily rolled back, as a cautious operator might do.
-fn upgraded(secret: Option<&str>) -> Cluster {
-    let (old, new) = (released(), PathBuf::from(env!("CARGO_BIN_EXE_quorate")));
-    let consul = Consul::start();
-    let mut cluster = Cluster::prepare_in(&consul, 3);
-    let file = cluster.dir.path().join("secret");
-    std::fs::write(&file, secret.unwrap_or_default()).unwrap();
-    for node in &mut cluster.nodes {
-        node.program.clone_from(&old);
-        let flag = ["--cluster-secret-file", file.to_str().unwrap()].map(str::to_owned);
-        node.extra
-            .extend(flag.into_iter().filter(|_| secret.is_some()));
+#[test]
+fn an_upgrade_from_the_second_release_under_verify_fails_no_request_and_raises_the_level() {
+    let mut upgrade = Upgrade::from(&second_release(), None);
+    let (address, new) = (upgrade.balancer.address.clone(), this_build());
+    let history = upgrade.cluster.dir.path().join("history.jsonl");
+    let (load, is_over) = (Load::at(&address), AtomicBool::new(false));
+    thread::scope(|scope| {
+        let _stop = Stop(&is_over);
+        scope.spawn(|| {
+            while !is_over.load(Ordering::SeqCst) {
+                verify(&address, &history);
+            }
+        });
+        load.during(1, || {
+            upgrade.switch(0, &new, &load);
+            upgrade.switch(1, &new, &load);
+            upgrade.switch(2, &new, &load);
+            upgrade.reaches_the_level(&load);
+        });
+    });
+    load.check(&address);
+}
+
+/// Runs the history checker for some seconds. It must find no violation and no failed request.
+fn verify(address: &str, history: &Path) {
+    let mut command = Command::new(this_build());
+    command.args(["verify", "--endpoints", address, "--sessions", "9"]);
+    command.args(["--workloads", "w7,w1,w2,w3,w4,w5,w6"]);
+    command.args(["--seconds", "8", "--settle", "0.1", "--history"]);
+    let ended = command.arg(history).output().unwrap();
+    assert!(ended.status.success(), "{ended:?}");
+    for line in std::fs::read_to_string(history).unwrap().lines() {
+        let line: Value = serde_json::from_str(line).unwrap();
+        let is_decided = |answer: &str| {
+            let mut decided = ["20", "404", "409", "412"].into_iter();
+            decided.any(|status| answer.starts_with(status))
+        };
+        assert!(line["answer"].as_str().is_none_or(is_decided), "{line}");
     }
-    cluster.spawn_all();
-    cluster.wait_ready();
-    let balancer = Balancer::start("nginx-1.31", &consul);
-    await_rotation(&balancer, &cluster);
-    let load = Load::at(&balancer.address);
+}
+
+/// Upgrades a cluster of the first release. One node is temporarily rolled back, as a cautious
+/// operator might do.
+fn upgraded(secret: Option<&str>) -> Cluster {
+    let (old, new) = (released(), this_build());
+    let mut upgrade = Upgrade::from(&old, secret);
+    let load = Load::at(&upgrade.balancer.address);
     load.during(USERS, || {
         for (n, program) in [(0, &new), (1, &new), (1, &old), (1, &new), (2, &new)] {
-            let node: &mut Node = &mut cluster.nodes[n];
-            assert!(node.stop().success());
-            node.program.clone_from(program);
-            node.spawn();
-            cluster.wait_ready();
-            await_rotation(&balancer, &cluster);
-            after_requests(&load, 100);
-            assert_unnoticed(&load, &format!("n{} runs {}", n + 1, program.display()));
+            upgrade.switch(n, program, &load);
         }
+        upgrade.reaches_the_level(&load);
     });
-    for node in &cluster.nodes {
+    for node in &upgrade.cluster.nodes {
         load.check(&node.client);
     }
-    cluster
+    upgrade.cluster
+}
+
+/// Three nodes behind the balancer.
+struct Upgrade {
+    balancer: Balancer,
+    cluster: Cluster,
+    _consul: Consul,
+}
+
+impl Upgrade {
+    fn from(old: &Path, secret: Option<&str>) -> Self {
+        let consul = Consul::start();
+        let mut cluster = Cluster::prepare_in(&consul, 3);
+        let file = cluster.dir.path().join("secret");
+        std::fs::write(&file, secret.unwrap_or_default()).unwrap();
+        for node in &mut cluster.nodes {
+            node.program = old.to_owned();
+            let flag = ["--cluster-secret-file", file.to_str().unwrap()].map(str::to_owned);
+            node.extra
+                .extend(flag.into_iter().filter(|_| secret.is_some()));
+        }
+        cluster.spawn_all();
+        cluster.wait_ready();
+        let balancer = Balancer::start("nginx-1.31", &consul);
+        await_rotation(&balancer, &cluster);
+        Self {
+            balancer,
+            cluster,
+            _consul: consul,
+        }
+    }
+
+    /// Restarts a node with another program.
+    fn switch(&mut self, n: usize, program: &Path, load: &Load) {
+        let node = &mut self.cluster.nodes[n];
+        assert!(node.stop().success());
+        node.program = program.to_owned();
+        node.spawn();
+        self.cluster.wait_ready();
+        await_rotation(&self.balancer, &self.cluster);
+        after_requests(load, 100);
+        assert_unnoticed(load, &format!("n{} runs {}", n + 1, program.display()));
+    }
+
+    fn reaches_the_level(&self, load: &Load) {
+        for node in &self.cluster.nodes {
+            eventually(SOON, "the level has risen", || {
+                node.status()["level"]["name"] == "operations"
+            });
+        }
+        after_requests(load, 100);
+        assert_unnoticed(load, "the level rises");
+    }
 }

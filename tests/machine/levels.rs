@@ -6,20 +6,16 @@
     reason = "a failure here fails the test"
 )]
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
 
 use crate::support::keys::{are_there, store};
-use crate::support::tools::{released, second_release};
+use crate::support::tools::{released, second_release, this_build};
 use crate::support::{Client, Cluster, Node, copy_tree, eventually};
 
 const TIME: Duration = Duration::from_mins(1);
-
-fn this_build() -> PathBuf {
-    env!("CARGO_BIN_EXE_quorate").into()
-}
 
 fn started(programs: [&Path; 3]) -> Cluster {
     let mut cluster = Cluster::prepare(3, &[]);

@@ -11,6 +11,11 @@ pub fn tool(name: &str) -> PathBuf {
     installed(&format!("bin/{name}"), &by)
 }
 
+/// The program under test.
+pub fn this_build() -> PathBuf {
+    env!("CARGO_BIN_EXE_quorate").into()
+}
+
 /// The program of the first release, which is built from the git history.
 pub fn released() -> PathBuf {
     let by = "git fetch --unshallow; tests/tools.sh quorate-0.1.0";
