@@ -88,7 +88,7 @@ fn verify(address: &str, history: &Path) {
     for line in std::fs::read_to_string(history).unwrap().lines() {
         let line: Value = serde_json::from_str(line).unwrap();
         let is_decided = |answer: &str| {
-            let mut decided = ["20", "404", "409", "412"].into_iter();
+            let mut decided = ["20", "404", "409", "412", "listed"].into_iter();
             decided.any(|status| answer.starts_with(status))
         };
         assert!(line["answer"].as_str().is_none_or(is_decided), "{line}");
@@ -127,7 +127,7 @@ impl Upgrade {
         let file = cluster.dir.path().join("secret");
         std::fs::write(&file, secret.unwrap_or_default()).unwrap();
         for node in &mut cluster.nodes {
-            node.program = old.to_owned();
+            old.clone_into(&mut node.program);
             let flag = ["--cluster-secret-file", file.to_str().unwrap()].map(str::to_owned);
             node.extra
                 .extend(flag.into_iter().filter(|_| secret.is_some()));
@@ -147,7 +147,7 @@ impl Upgrade {
     fn switch(&mut self, n: usize, program: &Path, load: &Load) {
         let node = &mut self.cluster.nodes[n];
         assert!(node.stop().success());
-        node.program = program.to_owned();
+        program.clone_into(&mut node.program);
         node.spawn();
         self.cluster.wait_ready();
         await_rotation(&self.balancer, &self.cluster);

@@ -20,7 +20,7 @@ const TIME: Duration = Duration::from_mins(1);
 fn started(programs: [&Path; 3]) -> Cluster {
     let mut cluster = Cluster::prepare(3, &[]);
     for (node, program) in cluster.nodes.iter_mut().zip(programs) {
-        node.program = program.to_owned();
+        program.clone_into(&mut node.program);
     }
     cluster.spawn_all();
     cluster.wait_ready();
@@ -32,7 +32,7 @@ fn start_as(node: &mut Node, program: &Path) {
     if node.runs() {
         assert!(node.stop().success());
     }
-    node.program = program.to_owned();
+    program.clone_into(&mut node.program);
     node.spawn();
 }
 

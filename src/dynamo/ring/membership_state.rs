@@ -148,6 +148,21 @@ impl Ring {
         staged.clone()
     }
 
+    /// The nodes that become members by the staged changes.
+    pub fn staged_joiners(&self) -> impl Iterator<Item = &Member> {
+        self.membership
+            .staged
+            .iter()
+            .filter_map(|change| match change {
+                MemberChange::Join(new) | MemberChange::Replace { new, .. } => Some(new),
+                MemberChange::Leave(_)
+                | MemberChange::Forget(_)
+                | MemberChange::Weight { .. }
+                | MemberChange::Zone { .. }
+                | MemberChange::Spare(_) => None,
+            })
+    }
+
     /// The members that have something to pull in the move under way.
     #[must_use]
     pub fn gainers(&self) -> BTreeSet<&NodeId> {

@@ -16,7 +16,7 @@ use crate::logging::LogLevel;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Level {
+pub(super) struct WantedLogLevel {
     level: String,
 }
 
@@ -24,7 +24,7 @@ pub(super) async fn log_level(api: Api) -> HttpResponse {
     line(&json!({"level": api.node.logs.level().as_str()}))
 }
 
-pub(super) async fn set_log_level(api: Api, Json(wanted): Json<Level>) -> Answer {
+pub(super) async fn set_log_level(api: Api, Json(wanted): Json<WantedLogLevel>) -> Answer {
     let level = LogLevel::parse(&wanted.level).ok_or(Code::LevelUnknown)?;
     api.node.set_log_level(level);
     Ok(log_level(api).await)

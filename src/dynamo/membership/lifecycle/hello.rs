@@ -4,7 +4,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::raising::LevelReport;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Change, ClusterId, Departed, Departure, Level, Member};
 
@@ -66,6 +65,32 @@ pub struct Hello {
     /// Its support for feature levels.
     #[serde(default, skip_serializing_if = "LevelReport::is_absent")]
     pub level: LevelReport,
+}
+
+/// A node's support for levels. They are [numbers](Level::number), because a later release may
+/// report a level that this one does not know.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LevelReport {
+    /// The highest level that its program reads.
+    pub reads: u8,
+    /// Programs below this level refuse its data directory.
+    pub marked: u8,
+}
+
+impl LevelReport {
+    /// Whether it is that of a release without levels.
+    #[must_use]
+    pub fn is_absent(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn reads_newest(self) -> bool {
+        self.reads >= Level::NEWEST.number()
+    }
+
+    pub(super) fn is_marked(self) -> bool {
+        self.marked >= Level::NEWEST.number()
+    }
 }
 
 /// Why a greeting is refused.

@@ -102,7 +102,7 @@ impl LifecycleMachine {
 
     /// Whether the ring's staged changes make this node a member.
     pub(super) fn is_staged(&self) -> bool {
-        let mut staged = self.ring.iter().flat_map(|ring| staged_joiners(ring));
+        let mut staged = self.ring.iter().flat_map(|ring| ring.staged_joiners());
         staged.any(|new| same_node(new, &self.me.member))
     }
 
@@ -150,28 +150,13 @@ impl LifecycleMachine {
             return false;
         }
         let has_been =
-            |id| ring.member(id).is_some() || staged_joiners(ring).any(|new| new.id == *id);
+            |id| ring.member(id).is_some() || ring.staged_joiners().any(|new| new.id == *id);
         if before.all(has_been) {
             return true;
         }
         let since = *self.deferring_since.get_or_insert(self.now);
         self.now.saturating_sub(since) >= JOIN_ORDER_WAIT
     }
-}
-
-/// The nodes that become members by the staged changes.
-pub(super) fn staged_joiners(ring: &Ring) -> impl Iterator<Item = &Member> {
-    ring.membership
-        .staged
-        .iter()
-        .filter_map(|change| match change {
-            MemberChange::Join(new) | MemberChange::Replace { new, .. } => Some(new),
-            MemberChange::Leave(_)
-            | MemberChange::Forget(_)
-            | MemberChange::Weight { .. }
-            | MemberChange::Zone { .. }
-            | MemberChange::Spare(_) => None,
-        })
 }
 
 fn owns_any(ring: &Ring, id: &NodeId) -> bool {

@@ -24,9 +24,10 @@ mod tests;
 
 pub use addresses::PeerAddresses;
 pub use claims::{Answerer, Claimant, Copied};
-pub use hello::{FoundRefusal, Founding, Hello, NO_MEMBER, NodeState, Refusal, RingStamp};
+pub use hello::{
+    FoundRefusal, Founding, Hello, LevelReport, NO_MEMBER, NodeState, Refusal, RingStamp,
+};
 pub use joining::NO_ZONE;
-pub use raising::LevelReport;
 pub use seeds::{Expect, SeedOutcome};
 
 use std::collections::{BTreeMap, BTreeSet};

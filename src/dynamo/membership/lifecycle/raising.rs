@@ -7,40 +7,11 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use super::hello::{Hello, same_node};
-use super::joining::staged_joiners;
+use super::hello::{Hello, LevelReport, same_node};
 use super::limits::{HELLO_LIFETIME, MARK_AGAIN};
 use super::{Effect, LifecycleMachine};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Level, Member, Ring};
-
-/// A node's support for levels. They are [numbers](Level::number), because a later release may
-/// report a level that this one does not know.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LevelReport {
-    /// The highest level that its program reads.
-    pub reads: u8,
-    /// Programs below this level refuse its data directory.
-    pub marked: u8,
-}
-
-impl LevelReport {
-    /// Whether it is that of a release without levels.
-    #[must_use]
-    pub fn is_absent(&self) -> bool {
-        *self == Self::default()
-    }
-
-    fn reads_newest(self) -> bool {
-        self.reads >= Level::NEWEST.number()
-    }
-
-    fn is_marked(self) -> bool {
-        self.marked >= Level::NEWEST.number()
-    }
-}
 
 /// This node's progress towards the newest level.
 #[derive(Debug, Default)]
@@ -159,7 +130,7 @@ impl LifecycleMachine {
 
 /// The members, and the nodes that are staged to join, that match.
 fn concerned(ring: &Ring, matches: impl Fn(&Member) -> bool) -> Vec<NodeId> {
-    let nodes = ring.members.iter().chain(staged_joiners(ring));
+    let nodes = ring.members.iter().chain(ring.staged_joiners());
     nodes.filter(|m| matches(m)).map(|m| m.id.clone()).collect()
 }
 
