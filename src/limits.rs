@@ -23,8 +23,17 @@ pub const SIBLINGS_MAX: usize = 100;
 /// largest size.
 pub const SIBLINGS_BYTES: usize = 4 * VALUE_BYTES;
 
-/// Longest value, as raw JSON.
-const VALUE_BYTES: usize = 1024 * 1024;
+/// Longest value: its JSON, its bytes, or the JSON of a set or a map.
+pub const VALUE_BYTES: usize = 1024 * 1024;
+
+/// The most members of a set, or fields of a map, after a change that adds some. Merges are exempt.
+pub const ENTRIES_MAX: usize = 10_000;
+
+/// The longest media type. Proxies and clients limit the size of an answer's headers.
+pub const MEDIA_BYTES: usize = 1024;
+
+/// The longest lifetime in seconds: a hundred years.
+pub const LONGEST_TTL: u64 = 36_525 * 86_400;
 
 /// The default limit of concurrent client operations.
 pub const IN_FLIGHT: u32 = 1024;
@@ -80,8 +89,10 @@ const OPEN_TABLES: usize = 900;
 pub struct Limits {
     /// Longest key, after percent-decoding.
     pub key_bytes: usize,
-    /// Longest value, as raw JSON.
+    /// Longest value: its JSON, or its bytes.
     pub value_bytes: usize,
+    /// The most members of a set, or fields of a map.
+    pub entries_max: usize,
     /// Longest clock token that is accepted.
     pub clock_bytes: usize,
     /// Deepest nesting of a request body.
@@ -138,6 +149,7 @@ impl Default for Limits {
         Self {
             key_bytes: MAX_KEY_BYTES,
             value_bytes: VALUE_BYTES,
+            entries_max: ENTRIES_MAX,
             clock_bytes: MAX_TOKEN_BYTES,
             body_depth: 128,
             siblings_warn: SIBLINGS_WARN,
@@ -163,9 +175,9 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Longest request body of the client API.
+    /// Longest request body of the client API. It holds the longest value in base64.
     pub fn body_bytes(&self) -> usize {
-        self.value_bytes + self.clock_bytes + BODY_SLACK_BYTES
+        self.value_bytes.div_ceil(3) * 4 + self.clock_bytes + BODY_SLACK_BYTES
     }
 
     /// Derives the connection limits from the limit of open files. Half are for clients. The rest

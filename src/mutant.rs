@@ -57,6 +57,20 @@ pub enum Mutant {
     LateAttemptReplaces,
     /// A refusal is answered before the state that it judged is at a quorum.
     RefusalDoesNotWait,
+    /// A change whose attempt may have been applied is tried again at the next owner.
+    ChangeTriedTwice,
+    /// The removal of a share leaves no offset.
+    NoOffsets,
+    /// A removal leaves what other actors have written.
+    RemovalKeepsMember,
+    /// A merge drops entries that only the second state has.
+    MergeDropsEntries,
+    /// A renewal writes the values again.
+    RenewalRewrites,
+    /// Of concurrent ends the earliest counts.
+    EarlierEndWins,
+    /// Expired values are removed without a read of the other owners.
+    ExpiryWithoutRead,
 }
 
 /// Selects the mutant. It lacks the prefix of a node's settings, because tests remove such
@@ -67,7 +81,7 @@ pub const VARIABLE: &str = "MUTANT_OF_QUORATE";
 impl Mutant {
     /// Every one.
     #[cfg(feature = "mutants")]
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 33] = [
         Self::NoSyncBeforeAck,
         Self::EngineIgnoresSync,
         Self::LastWriteWins,
@@ -94,6 +108,13 @@ impl Mutant {
         Self::OwnerIgnoresCondition,
         Self::LateAttemptReplaces,
         Self::RefusalDoesNotWait,
+        Self::ChangeTriedTwice,
+        Self::NoOffsets,
+        Self::RemovalKeepsMember,
+        Self::MergeDropsEntries,
+        Self::RenewalRewrites,
+        Self::EarlierEndWins,
+        Self::ExpiryWithoutRead,
     ];
 
     /// Its name in [`VARIABLE`].
@@ -127,6 +148,13 @@ impl Mutant {
             Self::OwnerIgnoresCondition => "owner-ignores-condition",
             Self::LateAttemptReplaces => "late-attempt-replaces",
             Self::RefusalDoesNotWait => "refusal-does-not-wait",
+            Self::ChangeTriedTwice => "change-tried-twice",
+            Self::NoOffsets => "no-offsets",
+            Self::RemovalKeepsMember => "removal-keeps-member",
+            Self::MergeDropsEntries => "merge-drops-entries",
+            Self::RenewalRewrites => "renewal-rewrites",
+            Self::EarlierEndWins => "earlier-end-wins",
+            Self::ExpiryWithoutRead => "expiry-without-read",
         }
     }
 

@@ -248,7 +248,11 @@ async fn send_chunk(
 /// its result decides whether the others are sent.
 fn split(record: &ExportLine<'_>) -> Option<Vec<Vec<u8>>> {
     let mut values = record.values();
-    values.sort_by_key(|(_, expires)| expires.as_deref().map(|end| Reverse(timestamp::parse(end))));
+    values.sort_by_key(|one| {
+        one.expires
+            .as_deref()
+            .map(|end| Reverse(timestamp::parse(end)))
+    });
     let alone = |value| serde_json::to_vec(&ExportLine::new(record.key.clone(), vec![value])).ok();
     values.into_iter().map(alone).collect()
 }

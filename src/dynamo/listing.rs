@@ -15,6 +15,7 @@ use super::key::{Key, KeyHash, MAX_KEY_BYTES, Partition};
 use super::node_id::NodeId;
 use super::quorum::Shortfall;
 use super::ring::Ring;
+use super::version::ValueType;
 use crate::mutant::Mutant;
 
 /// The node serves reads of a partition as one of its owners.
@@ -87,6 +88,9 @@ pub struct KeyFound {
     /// The expiry time of each value; empty if none expires.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub expiries: Vec<Option<u64>>,
+    /// The type of each value; empty if all are plain.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub types: Vec<Option<ValueType>>,
 }
 
 /// A key that may have a value.

@@ -11,7 +11,8 @@ use serde_json::Value;
 
 use crate::clock::Stamp;
 use crate::dynamo::quorum::Acks;
-use crate::dynamo::version::State;
+use crate::dynamo::version::{State, ValueType};
+use crate::wire::value::{conflicts, json, write_all};
 
 /// The header that tells how many replicas have acknowledged an answer.
 pub(super) const ACKS: &str = "x-quorate-acks";
@@ -48,22 +49,30 @@ impl Object {
         self
     }
 
-    /// Adds `value` and `expires` for the live values of a record.
+    /// Adds `value` for the values of a record, and what else there is to say of them.
     pub(super) fn with_values(mut self, state: &State) -> Self {
-        let live = state.live();
+        let values = state.values();
         self.name("value");
-        self.0
-            .reserve(live.iter().map(|(_, value)| value.len() + 1).sum());
-        let mut separator = b'[';
-        for (_, value) in &live {
-            self.0.push(separator);
+        write_all(&mut self.0, *b"[]", values.iter(), |out, value| {
             // A plain value keeps the white space around it, such as the last line break of a file.
-            self.0.extend_from_slice(value.trim_ascii());
-            separator = b',';
+            out.extend_from_slice(json(value.shape).trim_ascii());
+        });
+        self = self.with_types(&state.types());
+        if let Some(fields) = conflicts(&state.entries) {
+            self.name("conflicts");
+            self.0.extend_from_slice(&fields);
         }
-        let end: &[u8] = if live.is_empty() { b"[]" } else { b"]" };
-        self.0.extend_from_slice(end);
-        self.with_expiries(live.iter().map(|(sibling, _)| sibling.body.expires()))
+        self.with_expiries(values.iter().map(|value| value.expires))
+    }
+
+    /// Adds the `type` of a counter, a set or a map, or the `types` of a conflict that has one.
+    pub(super) fn with_types(self, types: &[Option<ValueType>]) -> Self {
+        let name = |of: &Option<ValueType>| of.map(ValueType::as_str);
+        match types {
+            [] => self,
+            [only] => self.with("type", name(only)),
+            all => self.with("types", all.iter().map(name).collect::<Value>()),
+        }
     }
 
     /// Adds `expires`, the expiry time of each value, if any value has one.
@@ -166,6 +175,7 @@ mod tests {
             context: Context::from_parts(Vec::new(), siblings.iter().map(|s| s.dot).collect()),
             siblings,
             remembered: Vec::new(),
+            ..State::default()
         };
         let siblings = vec![
             sibling(1, Body::Expiring(Bytes::from_static(b"1"), 7)),

@@ -14,7 +14,8 @@ use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::request::Applied;
 use crate::actors::view::life_view::GoingDown;
 use crate::dynamo::quorum::Acks;
-use crate::dynamo::version::State;
+use crate::dynamo::version::{State, Unfit, ValueType};
+use crate::wire::value::TooLong;
 
 /// The most bytes of a client's input that an error repeats.
 const EXCERPT_BYTES: usize = 32;
@@ -81,7 +82,7 @@ codes! {
     LevelUnknown BAD_REQUEST "level_unknown"
         "A level is one of error, warn, info, debug, trace"
     ValueRequired BAD_REQUEST "value_required" "No value specified"
-    ValueTooLarge PAYLOAD_TOO_LARGE "value_too_large" "The value is too large"
+    ValueTooLarge PAYLOAD_TOO_LARGE "value_too_large" "The value is larger than 1 MiB"
     ClockRequired BAD_REQUEST "clock_required" "No version specified"
     ClockInvalid BAD_REQUEST "clock_invalid" "Invalid version specified"
     IdempotencyKeyReused BAD_REQUEST "idempotency_key_reused"
@@ -92,6 +93,10 @@ codes! {
         "The key does not have the values that this request is for"
     TooManySiblings CONFLICT "too_many_siblings"
         "The key has too many or too long values: merge them, and PUT one with this clock"
+    WrongType CONFLICT "wrong_type" "The change is for another type than the key has"
+    Overflow CONFLICT "overflow" "The sum would not fit into a signed 64-bit number"
+    TooManyEntries CONFLICT "too_many_entries"
+        "A set or a map holds at most 10000 members or fields, and 1 MiB: spread them over several keys"
     QuorumNotMet SERVICE_UNAVAILABLE "quorum_not_met" "Too few replicas agreed"
     DeadlineExceeded GATEWAY_TIMEOUT "deadline_exceeded" "The replicas did not answer in time"
     Overloaded SERVICE_UNAVAILABLE "overloaded"
@@ -228,6 +233,32 @@ impl From<serde_json::Error> for ApiError {
         Code::BodyInvalid.saying(format!(
             "The body is not one JSON object as it is wanted here: see line {line}, column {column}"
         ))
+    }
+}
+
+impl From<TooLong> for ApiError {
+    fn from(TooLong: TooLong) -> Self {
+        Code::ValueTooLarge.into()
+    }
+}
+
+impl From<Unfit> for ApiError {
+    fn from(why: Unfit) -> Self {
+        match why {
+            Unfit::WrongType { has, wanted } => {
+                let has = has.map_or("plain value", ValueType::as_str);
+                Code::WrongType.saying(format!(
+                    "The key holds a {has}, and this change is for a {}. Delete the key first, or use another",
+                    wanted.as_str()
+                ))
+            }
+            Unfit::NoNumber(field) => Code::WrongType.saying(format!(
+                "The field \"{}\" holds a value that is not a whole number, so nothing can be added to it",
+                excerpt(field.as_bytes())
+            )),
+            Unfit::Overflow => Code::Overflow.into(),
+            Unfit::TooManyEntries => Code::TooManyEntries.into(),
+        }
     }
 }
 

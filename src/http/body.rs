@@ -129,7 +129,7 @@ pub(super) fn fields(
     json: &[u8],
     is_known: impl Fn(&str) -> bool,
 ) -> Result<Vec<(String, &RawValue)>, ApiError> {
-    let Fields(fields) = serde_json::from_slice(json)?;
+    let Fields::<FIELDS>(fields) = serde_json::from_slice(json)?;
     for (i, (name, _)) in fields.iter().enumerate() {
         if !is_known(name) {
             return Err(Code::FieldUnknown.about(excerpt(name.as_bytes())));
@@ -141,28 +141,34 @@ pub(super) fn fields(
     Ok(fields)
 }
 
-/// The first [`FIELDS`] fields of an object.
-struct Fields<'a>(Vec<(String, &'a RawValue)>);
+/// All fields of a JSON object, repeated ones too; `None` if it is not an object.
+pub(super) fn all_fields(json: &RawValue) -> Option<Vec<(String, &RawValue)>> {
+    let Fields::<{ usize::MAX }>(fields) = serde_json::from_str(json.get()).ok()?;
+    Some(fields)
+}
 
-impl<'de> Deserialize<'de> for Fields<'de> {
+/// The first fields of an object.
+struct Fields<'a, const MOST: usize>(Vec<(String, &'a RawValue)>);
+
+impl<'de, const MOST: usize> Deserialize<'de> for Fields<'de, MOST> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(Collect)
     }
 }
 
-struct Collect;
+struct Collect<const MOST: usize>;
 
-impl<'de> Visitor<'de> for Collect {
-    type Value = Fields<'de>;
+impl<'de, const MOST: usize> Visitor<'de> for Collect<MOST> {
+    type Value = Fields<'de, MOST>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields<'de>, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut fields = Vec::new();
         while let Some(field) = map.next_entry()? {
-            if fields.len() < FIELDS {
+            if fields.len() < MOST {
                 fields.push(field);
             }
         }

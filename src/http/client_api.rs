@@ -23,7 +23,7 @@ use super::listing;
 use super::plain;
 use super::request::{self, KeyRequest};
 use crate::actors::requests::handle::{NodeHandle, Readiness};
-use crate::actors::requests::request::{Failure, List, Read, Write};
+use crate::actors::requests::request::{Failure, List, Read, ReadAnswer, Write};
 use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::version::{Clock, Condition, State, WriteKind};
 use crate::limits::Limits;
@@ -106,7 +106,7 @@ impl ClientApi {
         match asked {
             KeyRequest::List(list) => self.list(list, &clocks).await,
             KeyRequest::Import(import) => {
-                let refusal = |failure| self.refusal(failure, |_| String::new());
+                let refusal = |failure| self.refusal(failure, true, |_| String::new());
                 Ok(line(
                     &Box::pin(import.run(&self.node, &self.limits, refusal)).await,
                 ))
@@ -114,10 +114,11 @@ impl ClientApi {
             KeyRequest::Read(read, wanted) => self.read(read, &wanted, request, &clocks).await,
             KeyRequest::Write(mut write, clock) => {
                 if let Some(token) = clock {
-                    let clock = clocks.decode(&write.key, &token);
-                    write.clock = Some(clock.map_err(|error| Code::ClockInvalid.about(error))?);
+                    let clock = clocks.decode(&write.operation.key, &token);
+                    write.operation.clock =
+                        Some(clock.map_err(|error| Code::ClockInvalid.about(error))?);
                 }
-                let key = write.key.as_bytes();
+                let key = write.operation.key.as_bytes();
                 let caller = caller_of(request);
                 let may_read = caller.is_none_or(|caller| caller.may(Grant::Read, key));
                 self.write(write, &clocks, may_read).await
@@ -129,7 +130,7 @@ impl ClientApi {
         let with_prefixes = !list.range.delimiter.is_empty();
         let page = self.node.list(list).await;
         // None of the failures of a list shows a clock.
-        let page = page.map_err(|failure| self.refusal(failure, |_| String::new()))?;
+        let page = page.map_err(|failure| self.refusal(failure, true, |_| String::new()))?;
         let body = listing::shown(&page, with_prefixes, clocks).finish();
         let mut answer = HttpResponse::Ok();
         Ok(answer.content_type("application/json").body(body))
@@ -144,15 +145,15 @@ impl ClientApi {
     ) -> Result<HttpResponse, ApiError> {
         let key = read.key.clone();
         let answer = self.node.read(read).await;
-        let answer =
-            answer.map_err(|failure| self.refusal(failure, |clock| clocks.encode(&key, clock)))?;
+        let answer = answer
+            .map_err(|failure| self.refusal(failure, true, |clock| clocks.encode(&key, clock)))?;
         let clock = clocks.encode(&key, &Clock::of(&answer.state));
         if !answer.state.is_live() {
             return Err(not_found(clock, answer.acks));
         }
         if !wanted.holds(&answer.state) {
             let failure = Failure::ConditionFailed(answer.state, answer.acks);
-            return Err(self.refusal(failure, |_| clock.clone()));
+            return Err(self.refusal(failure, true, |_| clock.clone()));
         }
         let tag = answer.state.tag();
         if condition::is_known(request.headers(), tag) {
@@ -166,28 +167,33 @@ impl ClientApi {
         Ok(found.body(body.with_clock(&clock).finish()))
     }
 
-    /// A refusal includes the conflicting values only if the caller may read them.
+    /// The answer includes values only if the caller may read them.
     async fn write(
         &self,
         write: Write,
         clocks: &ClockCodec,
         may_read: bool,
     ) -> Result<HttpResponse, ApiError> {
-        let (key, kind) = (write.key.clone(), write.kind);
-        let answer = self.node.write(write).await;
-        let answer = answer.map_err(|failure| {
-            let failure = if may_read {
-                failure
-            } else {
-                failure.without_values()
-            };
-            self.refusal(failure, |clock| clocks.encode(&key, clock))
-        })?;
+        let (key, kind) = (write.operation.key.clone(), write.operation.kind);
+        let refusal = |failure| self.refusal(failure, may_read, |clock| clocks.encode(&key, clock));
         let (status, message) = match kind {
             WriteKind::Create => (StatusCode::CREATED, "Created"),
             WriteKind::Put => (StatusCode::OK, "Updated"),
             WriteKind::Delete => (StatusCode::OK, "Deleted"),
+            WriteKind::Change => {
+                let ReadAnswer { state, acks, .. } =
+                    self.node.change(write).await.map_err(refusal)?;
+                let body = if may_read {
+                    Object::default().with_values(&state)
+                } else {
+                    Object::default().with("message", "Changed")
+                };
+                let body = body.with_clock(&clocks.encode(&key, &Clock::of(&state)));
+                let tag = (may_read && state.is_live()).then(|| state.tag());
+                return Ok(quorum_answer(StatusCode::OK, acks, tag).body(body.finish()));
+            }
         };
+        let answer = self.node.write(write).await.map_err(refusal)?;
         let body = Object::default().with("message", message);
         let mut body = body.with_clock(&clocks.encode(&key, &answer.clock));
         if kind == WriteKind::Put {
@@ -206,11 +212,18 @@ impl ClientApi {
         clocks.ok_or_else(|| ApiError::not_ready(self.node.readiness()))
     }
 
-    fn refusal(&self, failure: Failure, encode: impl Fn(&Clock) -> String) -> ApiError {
+    /// A caller that may not read the values gets their clock, so that it can overwrite them.
+    fn refusal(
+        &self,
+        failure: Failure,
+        may_read: bool,
+        encode: impl Fn(&Clock) -> String,
+    ) -> ApiError {
         let with_values = |code: Code, state: &State, acks| {
             let clock = encode(&Clock::of(state));
-            let error = ApiError::from(code).with_values(state).with("clock", clock);
-            error.with_acks(acks)
+            let hidden = State::default();
+            let error = ApiError::from(code).with_values(if may_read { state } else { &hidden });
+            error.with("clock", clock).with_acks(acks)
         };
         match failure {
             Failure::AlreadyExists(state, acks) => with_values(Code::AlreadyExists, &state, acks),
@@ -221,6 +234,7 @@ impl ClientApi {
                 with_values(Code::TooManySiblings, &state, acks)
             }
             Failure::NotFound(seen, acks) => not_found(encode(&seen), acks),
+            Failure::Unfit(why, acks) => ApiError::from(why).with_acks(acks),
             Failure::RequestReused => Code::IdempotencyKeyReused.into(),
             Failure::QuorumNotMet(Shortfall { needed, got }, applied) => {
                 let message = format!("Too few replicas agreed: {got} of {needed}");
@@ -282,6 +296,9 @@ fn is_of_operation(code: Code) -> bool {
             | Code::AlreadyExists
             | Code::ConditionFailed
             | Code::TooManySiblings
+            | Code::WrongType
+            | Code::Overflow
+            | Code::TooManyEntries
             | Code::QuorumNotMet
             | Code::DeadlineExceeded
             | Code::Overloaded

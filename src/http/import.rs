@@ -1,7 +1,8 @@
 //! `POST /v1/?import=MODE`: writes lines of an export. Each value is an ordinary write with its own
 //! coordinator and quorum. A value that is already stored is not written again.
 
-use std::cmp::Reverse;
+mod line;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -12,21 +13,20 @@ use actix_web::web::Bytes;
 use futures_util::stream::{self, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
+use self::line::{Making, NewValue, Step, drop_expired, has_exactly, may_merge, missing, record};
 use super::access::caller_of;
 use super::api_error::{ApiError, Code, excerpt};
 use super::body;
-use super::request_parts::{
-    LONGEST_TTL, default_options, idempotency_key, key_of, parameters, request_id,
-};
-use super::timestamp;
+use super::request_parts::{default_options, idempotency_key, parameters};
 use crate::actors::requests::handle::NodeHandle;
-use crate::actors::requests::request::{Failure, Options, Write};
+use crate::actors::requests::request::{Failure, Options, Write, WriteOperation};
 use crate::dynamo::key::Key;
-use crate::dynamo::version::{Body, Clock, Condition, Context, State, WriteKind};
+use crate::dynamo::version::{Change, Clock, Condition, OtherValues, State, WriteKind};
 use crate::limits::{IMPORT_AT_ONCE, IMPORT_LINES, Limits};
 use crate::security::tokens::{Caller, Grant};
 use crate::text::without_mark;
-use crate::wire::export::{BadLine, Existing, ExportLine, FailedLine, ImportReport, Imported};
+use crate::wire::export::{Existing, FailedLine, ImportReport, Imported};
+use crate::wire::request_id::AskedWrite;
 
 /// One request may use the node's limit of operations in flight, divided by this.
 const SHARE: usize = 8;
@@ -38,8 +38,9 @@ const LINES: [&str; 3] = [
     "application/jsonl",
 ];
 
-/// A value of a line, and the number of its write among the request's writes of its key.
-type Step<'a> = (u64, &'a Body);
+/// The refusal of a line that cannot be merged with what its key holds.
+const NO_MERGE: &str = "The key holds other values, and counters and maps cannot be merged with them. \
+    Import the line with keep or replace";
 
 /// One request's lines, and how to write them.
 #[derive(Debug)]
@@ -111,22 +112,27 @@ impl Import {
         refusal: impl Fn(Failure) -> ApiError,
     ) -> ImportReport {
         let deadline = Instant::now() + limits.write_deadline;
-        let one = async |key: &Key, turn: u64, mut values: Vec<Body>| {
+        let one = async |key: &Key, turn: u64, mut values: Vec<NewValue>| {
             if !self.may(Grant::Write, key) {
                 return Err(Code::Forbidden.into());
             }
             if Instant::now() >= deadline {
                 return Err(Code::DeadlineExceeded.into());
             }
-            if values.iter().any(|value| value.expires().is_some()) {
+            if values.iter().any(|value| value.expires.is_some()) {
                 let now = node.time().wait().await;
                 drop_expired(
                     &mut values,
                     now.ok_or_else(|| refusal(Failure::TimeUnknown))?,
                 )?;
             }
-            let written = timeout_at(deadline, self.write(node, key, turn, &values)).await;
-            written.or(Err(Code::DeadlineExceeded))?.map_err(&refusal)
+            let written = timeout_at(deadline, self.write(node, (key, turn), &values)).await;
+            written.or(Err(Code::DeadlineExceeded))?.map_err(|failure| {
+                if matches!(failure, Failure::AlreadyExists(..)) {
+                    return Code::AlreadyExists.saying(NO_MERGE.to_owned());
+                }
+                refusal(failure)
+            })
         };
         let (mut by_key, mut outcomes) = (HashMap::<Key, Vec<_>>::new(), Vec::new());
         for (number, line) in (1..).zip(&self.lines).filter(|(_, line)| !line.is_empty()) {
@@ -172,9 +178,8 @@ impl Import {
     async fn write(
         &self,
         node: &NodeHandle,
-        key: &Key,
-        turn: u64,
-        values: &[Body],
+        (key, turn): (&Key, u64),
+        values: &[NewValue],
     ) -> Result<Imported, Failure> {
         let Some(first) = values.first() else {
             return Ok(Imported::Unchanged);
@@ -183,22 +188,28 @@ impl Import {
         let beside = || steps().skip(1).map(|step| (step, Clock::default()));
         let (imported, puts) = match node.write(self.step(key, (turn << 32, first), None)).await {
             Ok(_) => (Imported::Created, beside().collect()),
-            Err(Failure::ConditionFailed(mut stored_state, _)) => {
-                if !self.may(Grant::Read, key) {
-                    // The outcome must not reveal whether a guessed value is the stored one.
-                    stored_state.siblings.clear();
-                }
+            Err(Failure::ConditionFailed(stored, acks)) => {
+                // The outcome must not reveal whether a guessed value is the stored one.
+                let hidden = State::default();
+                let shown = if self.may(Grant::Read, key) {
+                    &stored
+                } else {
+                    &hidden
+                };
                 match self.existing {
-                    _ if has_exactly(&stored_state, values) => (Imported::Unchanged, Vec::new()),
+                    _ if has_exactly(shown, values) => (Imported::Unchanged, Vec::new()),
                     Existing::Keep => (Imported::Kept, Vec::new()),
-                    Existing::Merge => match missing(&stored_state, steps().collect()) {
+                    Existing::Merge if !may_merge(&stored, values) => {
+                        return Err(Failure::AlreadyExists(hidden, acks));
+                    }
+                    Existing::Merge => match missing(shown, steps().collect()) {
                         puts if puts.is_empty() => (Imported::Unchanged, puts),
                         puts => (Imported::Merged, puts),
                     },
                     Existing::Replace => {
                         // Only the first put replaces anything. In a retry its clock covers the
                         // earlier puts too.
-                        let over = steps().zip([Clock::of(&stored_state)]);
+                        let over = steps().zip([Clock::of(&stored)]);
                         (Imported::Replaced, over.chain(beside()).collect())
                     }
                 }
@@ -211,125 +222,58 @@ impl Import {
         Ok(imported)
     }
 
-    /// A put with this clock. Without a clock, the write requires that the key has no value. Its id
-    /// is the same in every retry of the request.
-    fn step(&self, key: &Key, (number, body): Step<'_>, clock: Option<Clock>) -> Write {
-        let (kind, condition) = match (&clock, self.existing) {
-            (Some(_), _) => (WriteKind::Put, Condition::Any),
-            // A race may end in a conflict here, so the nearest owner decides instead of the first one.
-            (None, Existing::Merge) => (WriteKind::Put, Condition::NoValue),
-            (None, Existing::Keep | Existing::Replace) => (WriteKind::Create, Condition::NoValue),
+    /// A write that replaces what this clock covers. Without a clock, it requires that the key has no
+    /// value. Its id is the same in every retry of the request.
+    fn step(&self, key: &Key, (number, value): Step<'_>, clock: Option<Clock>) -> Write {
+        // A race may end in a conflict in a merge, so the nearest owner decides instead of the first one.
+        let is_put = clock.is_some() || self.existing == Existing::Merge;
+        let kind = if is_put {
+            WriteKind::Put
+        } else {
+            WriteKind::Create
         };
-        let asked = (body.value().map(|value| &value[..]), None, body.expires());
-        let request = self.id.map(|id| {
-            let mut request = request_id(id, kind, asked);
+        let is_create = clock.is_none();
+        let mut operation = match &value.making {
+            Making::Whole(body) => WriteOperation {
+                clock,
+                ..WriteOperation::new(key.clone(), kind, body.until(value.expires))
+            },
+            Making::Edit(edit) => {
+                let replaces = clock.is_some_and(|clock| !clock.seen.is_empty());
+                WriteOperation::of_change(
+                    key.clone(),
+                    Change {
+                        edit: Some(edit.clone()),
+                        expires: value.expires,
+                        renews: replaces,
+                        others: if replaces {
+                            OtherValues::Go
+                        } else {
+                            OtherValues::Stay
+                        },
+                    },
+                )
+            }
+        };
+        if is_create {
+            operation.condition = Condition::NoValue;
+        }
+        operation.request = self.id.map(|id| {
+            let asked = AskedWrite {
+                kind: operation.kind,
+                json: &value.json,
+                clock: None,
+                ttl: value.expires,
+            };
+            let mut request = asked.identified(id);
             // Two lines may have the same key, and two values may be equal.
             request.id ^= u128::from(request.fingerprint ^ key.hash().as_u64()) << 64;
             request.id ^= u128::from(number);
             request
         });
-        Write {
-            key: key.clone(),
-            kind,
-            clock,
-            condition,
-            body: body.clone(),
-            ttl: None,
-            request,
-            // Remembering the request would make each record 50% larger.
-            remember: false,
-            options: self.options.clone(),
-        }
+        // Remembering the request would make each record 50% larger.
+        operation.remember = false;
+        let options = self.options.clone();
+        Write { operation, options }
     }
-}
-
-fn invalid(why: impl std::fmt::Display) -> ApiError {
-    Code::BodyInvalid.saying(format!("no record: {why}"))
-}
-
-/// Removes the values that have expired, and refuses one that lasts too long.
-fn drop_expired(values: &mut Vec<Body>, now: u64) -> Result<(), ApiError> {
-    if values
-        .iter()
-        .any(|value| value.expires() > Some(now + LONGEST_TTL * 1000))
-    {
-        return Err(invalid("expires is over a hundred years away"));
-    }
-    values.retain(|value| !value.is_over(now));
-    Ok(())
-}
-
-/// The key of a line, and its values.
-fn record(line: &Bytes, limits: &Limits) -> Result<(Key, Vec<Body>), ApiError> {
-    // The line and its list of values add two levels of nesting.
-    body::check_depth(line, limits.body_depth + 2)?;
-    std::str::from_utf8(line).map_err(|_no_text| invalid("save the text as UTF-8"))?;
-    let record = ExportLine::checked(line).map_err(|why| match &why {
-        BadLine::UnknownField(name) => {
-            Code::FieldUnknown.about(format_args!("{}; {why}", excerpt(name.as_bytes())))
-        }
-        BadLine::Shape(_) | BadLine::Expiries => invalid(why),
-    })?;
-    let key = record.key.bytes().ok_or(Code::KeyInvalid)?;
-    let key = key_of(key, || invalid("the key is empty"))?;
-    let mut values = Vec::new();
-    for (value, expires) in record.values() {
-        if value.get().len() > limits.value_bytes {
-            return Err(Code::ValueTooLarge.into());
-        }
-        let expires = expires
-            .map(|text| timestamp::parse(&text).ok_or(text))
-            .transpose();
-        let expires = expires.map_err(|text| {
-            let got = excerpt(text.as_bytes());
-            invalid(format!(
-                "expires must be a time from 1970 on, like 2030-01-01T00:00:00Z, got \"{got}\""
-            ))
-        })?;
-        let value = line.slice_ref(value.get().as_bytes());
-        values.push(Body::of(Some(value), expires));
-    }
-    Ok((key, values))
-}
-
-/// A value as an export shows it, with spaces for line breaks, and the end of its life.
-fn exported(body: &Body) -> (Vec<u8>, u64) {
-    let flat = |byte: &u8| if b"\r\n".contains(byte) { b' ' } else { *byte };
-    let value = body.value().map(|value| value.trim_ascii());
-    let value = value.unwrap_or_default().iter().map(flat).collect();
-    (value, body.expires().unwrap_or(u64::MAX))
-}
-
-/// Whether a record has these values with these expiry times, and no others.
-fn has_exactly(stored_state: &State, values: &[Body]) -> bool {
-    let live = stored_state.live();
-    let mut stored: Vec<_> = live.iter().map(|(one, _)| exported(&one.body)).collect();
-    let mut wanted: Vec<_> = values.iter().map(exported).collect();
-    stored.sort_unstable();
-    wanted.sort_unstable();
-    stored == wanted
-}
-
-/// The values that a record lacks, or would lose too early, each with the clock for its put. That
-/// clock covers only the equal value that expires earlier.
-fn missing<'a>(stored_state: &State, mut steps: Vec<Step<'a>>) -> Vec<(Step<'a>, Clock)> {
-    let live = stored_state.live();
-    let unmatched = live.iter().map(|(one, _)| (exported(&one.body), one.dot));
-    let mut unmatched: Vec<_> = unmatched.collect();
-    // Equal values are paired in the order of their lifetimes, the longest first.
-    unmatched.sort_by_key(|((_, end), _)| Reverse(*end));
-    steps.sort_by_key(|(_, body)| body.expires().map(Reverse));
-    let put = |step: Step<'a>| {
-        let (value, end) = exported(step.1);
-        let equal = unmatched
-            .iter()
-            .position(|((stored, _), _)| *stored == value);
-        let replaced = match equal.map(|at| unmatched.remove(at)) {
-            Some(((_, stored_end), _)) if stored_end >= end => return None,
-            Some((_, dot)) => vec![dot],
-            None => Vec::new(),
-        };
-        Some((step, Context::from_parts(Vec::new(), replaced).into()))
-    };
-    steps.into_iter().filter_map(put).collect()
 }

@@ -104,7 +104,9 @@ pub(super) fn shown(page: &ListAnswer, with_prefixes: bool, clocks: &ClockCodec)
             .with("siblings", listed.siblings)
             .with("bytes", listed.bytes);
         match &listed.state {
-            None => shown.with_expiries(listed.expiries.iter().copied()),
+            None => shown
+                .with_types(&listed.types)
+                .with_expiries(listed.expiries.iter().copied()),
             Some(state) => {
                 let clock = clocks.encode(&listed.key, &Clock::of(state));
                 shown.with_values(state).with_clock(&clock)

@@ -8,6 +8,7 @@ pub mod admin_api;
 mod answer;
 pub mod api_error;
 mod body;
+mod change;
 pub mod client_api;
 mod condition;
 pub mod console_api;

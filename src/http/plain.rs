@@ -1,29 +1,20 @@
 //! `/kv/{key}`: the body is the value, of any type, and the key is the rest of the path.
-//!
-//! Records hold JSON. Any other value is stored as an object with its media type and base64 bytes,
-//! as `/v1/` shows it. Every object of exactly this form is such a value, so merges, copies and
-//! imports need no special case. `clients/stored-values.json` has the cases of this rule, for the
-//! server, the console and the clients.
-
-use std::collections::BTreeMap;
 
 use actix_web::http::StatusCode;
 use actix_web::http::header::{
     CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, HeaderValue, X_CONTENT_TYPE_OPTIONS,
 };
 use actix_web::{HttpResponse, HttpResponseBuilder};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::answer::Object;
 use super::api_error::{ApiError, Code, excerpt};
 use super::body;
 use crate::clock::Stamp;
-use crate::dynamo::version::State;
-use crate::limits::Limits;
+use crate::dynamo::version::{Body, Shape, State};
+use crate::limits::{Limits, MEDIA_BYTES};
+use crate::wire::value::{self, is_media};
 
 /// The path prefix of plain values.
 pub(super) const PATH: &str = "/kv/";
@@ -33,41 +24,17 @@ pub(super) const CLOCK: &str = "x-quorate-clock";
 /// The header for a value's expiry time. `Expires` would let caches keep the value until then,
 /// although it may change.
 const EXPIRES: &str = "x-quorate-expires";
+/// The header for the type of a counter, a set or a map.
+const TYPE: &str = "x-quorate-type";
 
 const JSON: &str = "application/json";
 const UNKNOWN: &str = "application/octet-stream";
-/// The longest media type. Proxies and clients limit the size of an answer's headers.
-const MEDIA_BYTES: usize = 1024;
 
-/// The stored form of a value that is not JSON.
-#[derive(Serialize)]
-struct Typed<'a> {
-    #[serde(rename = "type")]
-    media: &'a str,
-    base64: String,
-}
-
-/// The fields of [`Typed`]. Parsing any other object ends at its first other field.
-#[derive(PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum TypedField {
-    Type,
-    Base64,
-}
-
-/// Converts a body to the JSON value that a record stores.
-pub(super) fn stored(
-    headers: &HeaderMap,
-    body: &Bytes,
-    limits: &Limits,
-) -> Result<Bytes, ApiError> {
+/// Converts a body to the value that a record stores.
+pub(super) fn stored(headers: &HeaderMap, body: &Bytes, limits: &Limits) -> Result<Body, ApiError> {
     body::check_encoding(headers)?;
-    let media = declared(headers)?;
-    let wrapped = |media| {
-        let base64 = STANDARD.encode(body);
-        serde_json::to_vec(&Typed { media, base64 }).map(Bytes::from)
-    };
-    let value = if body::is_json(media) {
+    let mut media = declared(headers)?;
+    if body::is_json(media) {
         body::check_depth(body, limits.body_depth)?;
         serde_json::from_slice::<&RawValue>(body).map_err(|error| {
             let (line, column) = (error.line().max(1), error.column().max(1));
@@ -75,18 +42,16 @@ pub(super) fn stored(
                 "The body is not JSON, as its content type says: see line {line}, column {column}"
             ))
         })?;
-        // JSON that has the stored form by chance would come back as other bytes.
-        match typed(body) {
-            Some(_) => wrapped(JSON)?,
-            None => body.clone(),
+        // JSON that has the longer form of bytes by chance would come back as those bytes.
+        if value::unwrapped(body).is_none() {
+            return Ok(value::of_json(body.clone())?);
         }
-    } else {
-        wrapped(media)?
-    };
-    if value.len() > limits.value_bytes {
-        return Err(Code::ValueTooLarge.into());
+        media = JSON;
     }
-    Ok(value)
+    Ok(value::of_bytes(
+        Bytes::copy_from_slice(media.as_bytes()),
+        body.clone(),
+    )?)
 }
 
 /// The media type of a request's body.
@@ -106,26 +71,22 @@ fn declared(headers: &HeaderMap) -> Result<&str, ApiError> {
     )))
 }
 
-/// Whether the text has a slash, and passes through a header unchanged.
-fn is_media(text: &str) -> bool {
-    let is_printable = |byte| matches!(byte, b'\t' | b' '..=b'~');
-    let fits = text.len() <= MEDIA_BYTES && text.bytes().all(is_printable);
-    fits && text.contains('/') && text.trim_ascii() == text
-}
-
 /// Answers with the only value, or with all of them and the clock that covers them.
 pub(super) fn answer(mut found: HttpResponseBuilder, state: &State, clock: &str) -> HttpResponse {
     found.insert_header((CLOCK, clock));
-    let [(sibling, value)] = state.live()[..] else {
+    let [value] = state.values()[..] else {
         let body = Object::default().with_values(state).with_clock(clock);
         return found
             .status(StatusCode::MULTIPLE_CHOICES)
             .body(body.finish());
     };
-    if let Some(expires) = sibling.body.expires() {
+    if let Some(expires) = value.expires {
         found.insert_header((EXPIRES, Stamp(expires).to_string()));
     }
-    let (media, value) = shown(value);
+    if let Some(of) = value.shape.value_type() {
+        found.insert_header((TYPE, of.as_str()));
+    }
+    let (media, value) = shown(value.shape);
     found.insert_header((CONTENT_TYPE, media));
     // A stored HTML page must not run scripts with its reader's rights.
     found.insert_header((CONTENT_SECURITY_POLICY, "sandbox"));
@@ -134,18 +95,25 @@ pub(super) fn answer(mut found: HttpResponseBuilder, state: &State, clock: &str)
 }
 
 /// A value as it was written, and its media type.
-fn shown(value: &Bytes) -> (HeaderValue, Bytes) {
-    typed(value).unwrap_or_else(|| (const { HeaderValue::from_static(JSON) }, value.clone()))
-}
-
-/// The media type and the bytes, if the value has their stored form.
-fn typed(value: &[u8]) -> Option<(HeaderValue, Bytes)> {
-    // Of a repeated field the last one counts, as in the parsers of the clients.
-    let fields: BTreeMap<TypedField, &RawValue> = serde_json::from_slice(value).ok()?;
-    let text = |field| serde_json::from_str::<String>(fields.get(&field)?.get()).ok();
-    let media = text(TypedField::Type).filter(|media| is_media(media))?;
-    let bytes = STANDARD.decode(text(TypedField::Base64)?).ok()?;
-    Some((HeaderValue::from_str(&media).ok()?, bytes.into()))
+fn shown(shape: Shape<'_>) -> (HeaderValue, Bytes) {
+    let (media, bytes) = match shape {
+        Shape::Plain(Body::Raw { media, bytes, .. }) => (media.clone(), bytes.clone()),
+        Shape::Plain(_) | Shape::Counter(_) | Shape::Set(_) | Shape::Map(_) => {
+            let json = value::json(shape);
+            let bytes = shape
+                .value_type()
+                .is_none()
+                .then(|| value::unwrapped(&json));
+            bytes
+                .flatten()
+                .unwrap_or((Bytes::from_static(JSON.as_bytes()), json))
+        }
+    };
+    let media = HeaderValue::from_maybe_shared(media);
+    (
+        media.unwrap_or(const { HeaderValue::from_static(UNKNOWN) }),
+        bytes,
+    )
 }
 
 #[cfg(test)]
@@ -155,7 +123,7 @@ mod tests {
     use super::*;
     use crate::dynamo::seeds;
 
-    fn store(media: Option<&str>, body: &[u8]) -> Result<Bytes, Code> {
+    fn store(media: Option<&str>, body: &[u8]) -> Result<Body, Code> {
         let mut request = TestRequest::put();
         if let Some(media) = media {
             request = request.insert_header((CONTENT_TYPE, media));
@@ -166,7 +134,7 @@ mod tests {
 
     #[test]
     fn every_value_comes_back_with_its_type() {
-        // Columns: content type, body, stored value, and the content type of the answer.
+        // Columns: content type, body, the value as JSON, and the content type of the answer.
         let rows: [(Option<&str>, &[u8], &str, &str); 6] = [
             (Some(JSON), b" [1e400]\n", " [1e400]\n", JSON),
             (Some("Application/JSON; charset=utf-8"), b"1", "1", JSON),
@@ -197,8 +165,11 @@ mod tests {
         ];
         for (media, body, want, shown_as) in rows {
             let value = store(media, body).unwrap();
-            assert_eq!(value, want);
-            let (media, bytes) = shown(&value);
+            assert_eq!(value::json(Shape::Plain(&value)), want);
+            // Earlier releases have stored the JSON.
+            let earlier = Body::Value(Bytes::from_static(want.as_bytes()));
+            assert_eq!(shown(Shape::Plain(&earlier)), shown(Shape::Plain(&value)));
+            let (media, bytes) = shown(Shape::Plain(&value));
             assert_eq!((media.to_str().unwrap(), &bytes[..]), (shown_as, body));
         }
     }
@@ -212,18 +183,18 @@ mod tests {
                 .collect();
             let value = store(Some("a/b"), &bytes).unwrap();
             assert_eq!(
-                shown(&value),
+                shown(Shape::Plain(&value)),
                 (HeaderValue::from_static("a/b"), bytes.into())
             );
             // A malformed stored value must not cause a panic.
-            shown(&value.slice(..value.len() - length.min(9)));
+            let json = value::json(Shape::Plain(&value));
+            shown(Shape::Plain(&Body::Value(
+                json.slice(..json.len() - length.min(9)),
+            )));
         }
-        let most = vec![0; Limits::default().value_bytes * 3 / 4];
-        assert_eq!(
-            store(None, &most).map(|value| value.len()),
-            Err(Code::ValueTooLarge)
-        );
-        assert!(store(None, &most[100..]).is_ok());
+        let most = vec![0; Limits::default().value_bytes + 1];
+        assert_eq!(store(None, &most), Err(Code::ValueTooLarge));
+        assert_eq!(store(None, &most[1..]).unwrap().length(), most.len() - 1);
         assert_eq!(
             store(Some("application/json"), b"{\"a\":}"),
             Err(Code::BodyInvalid)

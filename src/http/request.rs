@@ -11,16 +11,20 @@ use serde_json::value::RawValue;
 
 use super::api_error::{ApiError, Code, excerpt};
 use super::body;
+use super::change;
 use super::condition;
 use super::import::{self, Import};
 use super::listing;
 use super::plain;
 use super::request_parts::{
-    LONGEST_TTL, default_options, idempotency_key, key, key_below, parameters, positive, request_id,
+    default_options, idempotency_key, key, key_below, parameters, positive,
 };
-use crate::actors::requests::request::{List, Options, Read, Write};
-use crate::dynamo::version::{Body, Clock, Condition, WriteKind};
-use crate::limits::Limits;
+use crate::actors::requests::request::{List, Options, Read, Write, WriteOperation};
+use crate::dynamo::coordinator::FOREVER;
+use crate::dynamo::version::{Body, Clock, Condition, Shape, WriteKind};
+use crate::limits::{LONGEST_TTL, Limits};
+use crate::wire::request_id::AskedWrite;
+use crate::wire::value;
 
 /// The hint for a put without a clock.
 const NO_CLOCK_HINT: &str = "GET the key, and send the clock of the answer along, so that \
@@ -33,6 +37,10 @@ const NONE: &str = "none";
 
 /// A parsed client request.
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost each write an allocation"
+)]
 pub(super) enum KeyRequest {
     List(List),
     Import(Import),
@@ -63,14 +71,7 @@ pub(super) async fn receive(
         Some(encoded) => key(encoded, || Code::NoSuchResource.into())?,
         None => key_below("/v1/", request.uri().path())?,
     };
-    let kind = match *request.method() {
-        Method::GET | Method::HEAD => None,
-        Method::POST if plain.is_none() => Some(WriteKind::Create),
-        Method::PUT => Some(WriteKind::Put),
-        Method::DELETE => Some(WriteKind::Delete),
-        _ if plain.is_some() => return Err(ApiError::method_not_allowed("GET, HEAD, PUT, DELETE")),
-        _ => return Err(ApiError::method_not_allowed("GET, HEAD, POST, PUT, DELETE")),
-    };
+    let kind = kind_of(request.method(), plain.is_some())?;
     let query = Query::parse(request.uri().query(), kind)?;
     let id = idempotency_key(headers)?;
     let options = Options {
@@ -84,36 +85,63 @@ pub(super) async fn receive(
             condition::of_read(headers)?,
         ));
     };
-    let condition = condition::of_write(headers)?;
-    let (value, clock) = match plain {
-        None => value_and_clock(kind, headers, &body, query.clock, limits)?,
-        Some(_) => plain_value_and_clock(kind, headers, &body, query.clock, limits)?,
+    let (mut operation, clock) = if kind == WriteKind::Change {
+        let change = change::parse(headers, &body, query.ttl.is_some(), limits)?;
+        (WriteOperation::of_change(key, change), None)
+    } else {
+        let parse = if plain.is_some() {
+            plain_value_and_clock
+        } else {
+            value_and_clock
+        };
+        let (value, clock) = parse(kind, headers, &body, query.clock, limits)?;
+        (WriteOperation::new(key, kind, value), clock)
     };
-    let says_what_it_replaces = !matches!(condition, Condition::Any | Condition::Except(_));
+    (operation.condition, operation.ttl) = (condition::of_write(headers)?, query.ttl);
+    let says_what_it_replaces =
+        !matches!(operation.condition, Condition::Any | Condition::Except(_));
     if kind == WriteKind::Put && clock.is_none() && !says_what_it_replaces {
         return Err(ApiError::from(Code::ClockRequired).with("hint", NO_CLOCK_HINT));
     }
-    let write = Write {
-        key,
-        // A put that requires an absent value is handled as a create.
-        kind: if kind == WriteKind::Put && condition == Condition::NoValue {
-            WriteKind::Create
+    // A put that requires an absent value is handled as a create.
+    if kind == WriteKind::Put && operation.condition == Condition::NoValue {
+        operation.kind = WriteKind::Create;
+    }
+    operation.clock = (clock.as_deref() == Some(NONE)).then(Clock::default);
+    operation.request = id.map(|id| {
+        let json = if kind == WriteKind::Change {
+            body
         } else {
-            kind
-        },
-        clock: (clock.as_deref() == Some(NONE)).then(Clock::default),
-        condition,
-        request: id.map(|id| {
-            let value = value.as_deref().map(<[u8]>::trim_ascii);
-            request_id(id, kind, (value, clock.as_deref(), query.ttl))
-        }),
-        remember: true,
-        body: Body::of(value, None),
-        ttl: query.ttl,
-        options,
-    };
+            value::json(Shape::Plain(&operation.body))
+        };
+        let (clock, ttl) = (clock.as_deref(), query.ttl);
+        AskedWrite {
+            kind,
+            json: &json,
+            clock,
+            ttl,
+        }
+        .identified(id)
+    });
     let token = clock.filter(|clock| ![LATEST, NONE].contains(&&**clock));
-    Ok(KeyRequest::Write(write, token))
+    Ok(KeyRequest::Write(Write { operation, options }, token))
+}
+
+/// The kind of write that a method asks for; `None` for a read.
+fn kind_of(method: &Method, is_plain: bool) -> Result<Option<WriteKind>, ApiError> {
+    Ok(match *method {
+        Method::GET | Method::HEAD => None,
+        Method::POST if !is_plain => Some(WriteKind::Create),
+        Method::PUT => Some(WriteKind::Put),
+        Method::PATCH if !is_plain => Some(WriteKind::Change),
+        Method::DELETE => Some(WriteKind::Delete),
+        _ if is_plain => return Err(ApiError::method_not_allowed("GET, HEAD, PUT, DELETE")),
+        _ => {
+            return Err(ApiError::method_not_allowed(
+                "GET, HEAD, POST, PUT, PATCH, DELETE",
+            ));
+        }
+    })
 }
 
 /// Refuses a write of a part, which would otherwise apply to the whole value.
@@ -142,7 +170,10 @@ impl Query {
     fn parse(raw: Option<&str>, kind: Option<WriteKind>) -> Result<Self, ApiError> {
         let mut query = Self::default();
         let may_have_clock = matches!(kind, Some(WriteKind::Put | WriteKind::Delete));
-        let has_value = matches!(kind, Some(WriteKind::Create | WriteKind::Put));
+        let has_value = matches!(
+            kind,
+            Some(WriteKind::Create | WriteKind::Put | WriteKind::Change)
+        );
         for parameter in parameters(raw.unwrap_or_default()) {
             let (name, value) = parameter?;
             let is_repeated = match &name[..] {
@@ -153,6 +184,9 @@ impl Query {
                     let clock = String::from_utf8(value);
                     let clock = clock.map_err(|_no_text| Code::ParameterInvalid.about("clock"))?;
                     query.clock.replace(clock).is_some()
+                }
+                b"ttl" if value == b"none" && kind == Some(WriteKind::Change) => {
+                    query.ttl.replace(FOREVER).is_some()
                 }
                 b"ttl" if has_value => {
                     let ttl = positive("ttl", &value)? as u64;
@@ -179,13 +213,13 @@ fn plain_value_and_clock(
     body: &Bytes,
     in_query: Option<String>,
     limits: &Limits,
-) -> Result<(Option<Bytes>, Option<String>), ApiError> {
+) -> Result<(Body, Option<String>), ApiError> {
     let clock = headers.get(plain::CLOCK).map(HeaderValue::to_str);
     let clock = clock.transpose().or(Err(Code::ClockInvalid))?;
     let clock = clock.map(str::to_owned).or(in_query);
     let value = match kind {
-        WriteKind::Delete => None,
-        WriteKind::Create | WriteKind::Put => Some(plain::stored(headers, body, limits)?),
+        WriteKind::Delete | WriteKind::Change => Body::Tombstone,
+        WriteKind::Create | WriteKind::Put => plain::stored(headers, body, limits)?,
     };
     Ok((value, Some(clock.unwrap_or_else(|| LATEST.to_owned()))))
 }
@@ -197,17 +231,17 @@ fn value_and_clock(
     body: &Bytes,
     in_query: Option<String>,
     limits: &Limits,
-) -> Result<(Option<Bytes>, Option<String>), ApiError> {
+) -> Result<(Body, Option<String>), ApiError> {
     let (known, needs_value): (&[&str], _) = match kind {
         WriteKind::Create => (&["value"], true),
         WriteKind::Put => (&["value", "clock"], true),
-        WriteKind::Delete => (&["clock"], false),
+        WriteKind::Delete | WriteKind::Change => (&["clock"], false),
     };
     if body.is_empty() {
         return if needs_value {
             Err(Code::BodyInvalid.into())
         } else {
-            Ok((None, in_query))
+            Ok((Body::Tombstone, in_query))
         };
     }
     body::check_declared(headers)?;
@@ -224,22 +258,20 @@ fn value_and_clock(
             .map(|(_, raw)| *raw)
     };
     let value = field("value").map(|raw| body.slice_ref(raw.get().as_bytes()));
-    if value.as_ref().is_some_and(|v| v.len() > limits.value_bytes) {
-        return Err(Code::ValueTooLarge.into());
-    }
+    let value = value.map(value::of_json).transpose()?;
     if value.is_none() && needs_value {
         return Err(Code::ValueRequired.into());
     }
     let clock = match (kind, field("clock")) {
         (WriteKind::Put, clock) => clock.filter(|raw| !matches!(raw.get(), "null" | "\"\"")),
-        (WriteKind::Create | WriteKind::Delete, clock) => clock,
+        (WriteKind::Create | WriteKind::Delete | WriteKind::Change, clock) => clock,
     };
     let clock = clock.map(clock_text).transpose()?;
     if clock.is_some() && in_query.is_some() && clock != in_query {
         let why = "the body and the query carry different clocks";
         return Err(Code::ClockInvalid.about(why));
     }
-    Ok((value, clock.or(in_query)))
+    Ok((value.unwrap_or(Body::Tombstone), clock.or(in_query)))
 }
 
 fn clock_text(raw: &RawValue) -> Result<String, ApiError> {

@@ -2,23 +2,19 @@
 
 use actix_web::HttpRequest;
 use actix_web::http::header::{HeaderMap, HeaderName};
-use sha2::{Digest, Sha256};
 
 use super::access::caller_of;
 use super::api_error::{ApiError, Code, excerpt};
 use super::correlation::trace_of;
 use crate::actors::requests::request::Options;
 use crate::dynamo::key::{Key, KeyError};
-use crate::dynamo::version::{RequestId, WriteKind};
 use crate::text::percent_decoded;
+use crate::wire::request_id::id_of;
 
 /// Identifies a request, so that a retry is not applied twice.
 static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 const IDEMPOTENCY_KEY_BYTES: usize = 128;
-
-/// A hundred years, in seconds.
-pub(super) const LONGEST_TTL: u64 = 36_525 * 86_400;
 
 /// The default options of a request, with its correlation id and its user.
 pub(super) fn default_options(request: &HttpRequest) -> Options {
@@ -97,8 +93,7 @@ pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<u128>, ApiEr
             double quotes if it has spaces"
         )));
     }
-    let digest = Sha256::digest(key.as_bytes());
-    Ok(Some(u128::from_be_bytes(leading(&digest))))
+    Ok(Some(id_of(key.as_bytes())))
 }
 
 /// The length of a name without its quotes; `None` if it has a character that is not allowed.
@@ -109,37 +104,4 @@ fn name_length(name: &[u8]) -> Option<usize> {
     };
     let is_allowed = |byte: &u8| byte.is_ascii_graphic() || is_quoted && *byte == b' ';
     name.iter().all(is_allowed).then_some(name.len())
-}
-
-/// Identifies a request by its hashed key and its content, to distinguish a retry from a reused
-/// key.
-pub(super) fn request_id(
-    id: u128,
-    kind: WriteKind,
-    (value, clock, ttl): (Option<&[u8]>, Option<&str>, Option<u64>),
-) -> RequestId {
-    let kind = match kind {
-        WriteKind::Create => "create ",
-        WriteKind::Put => "put ",
-        WriteKind::Delete => "delete ",
-    };
-    // A clock is base64 and holds no NUL byte, so the parts are separated unambiguously.
-    let asked = Sha256::new()
-        .chain_update(kind)
-        .chain_update(clock.unwrap_or_default())
-        .chain_update([0])
-        .chain_update(value.unwrap_or_default());
-    // JSON text holds no NUL byte either.
-    let asked = match ttl {
-        None => asked,
-        Some(ttl) => asked.chain_update([0]).chain_update(ttl.to_be_bytes()),
-    };
-    RequestId {
-        id,
-        fingerprint: u64::from_be_bytes(leading(&asked.finalize())),
-    }
-}
-
-fn leading<const N: usize>(digest: &[u8]) -> [u8; N] {
-    *digest.first_chunk().unwrap_or(&[0; N])
 }

@@ -15,6 +15,8 @@ labels! {
         Delete "delete",
         /// A page of keys.
         List "list",
+        /// A change of a counter, a set or a map, or a renewal.
+        Change "change",
     }
 }
 
@@ -43,6 +45,12 @@ labels! {
         StorageFull "storage_full",
         /// A member's version does not support the operation.
         MemberTooOld "member_too_old",
+        /// A change was for another type than its key or field has.
+        WrongType "wrong_type",
+        /// A sum would not have fitted into 64 bits.
+        Overflow "overflow",
+        /// A set or a map would have been too large.
+        TooManyEntries "too_many_entries",
     }
 }
 
@@ -134,6 +142,9 @@ impl Outcome {
             | Self::ConditionFailed
             | Self::TooManySiblings
             | Self::RequestReused
+            | Self::WrongType
+            | Self::Overflow
+            | Self::TooManyEntries
             | Self::MemberTooOld => false,
             Self::QuorumNotMet
             | Self::DeadlineExceeded

@@ -10,6 +10,7 @@ labels! {
         Head "HEAD",
         Post "POST",
         Put "PUT",
+        Patch "PATCH",
         Delete "DELETE",
         Options "OPTIONS",
         Other "other",

@@ -19,6 +19,7 @@ use crate::actors::view::replica::{
     MintReply, Minted, ReadReply, Replica, ReplicaKeys, ReplicaMint, ReplicaRead, ReplicaWrite,
 };
 use crate::actors::view::ring_view::{RingPublisher, View};
+use crate::dynamo::coordinator::WriteOperation;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::{Incarnation, NodeId};
@@ -27,7 +28,7 @@ use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::ring::{Addresses, Member, Ring};
 use crate::dynamo::version::{
-    Actor as Writer, Body, Bounds, Clock, Condition, Context as Seen, Decided, Dot, RequestId,
+    Actor as Writer, Body, Bounds, Change, Clock, Context as Seen, Decided, Dot, Edit, RequestId,
     Sibling, State, WriteKind, decide,
 };
 use crate::wire::state::encode_state;
@@ -320,18 +321,20 @@ pub(crate) fn a_read() -> Read {
 }
 
 pub(crate) fn a_write(kind: WriteKind) -> Write {
+    let body = match kind {
+        WriteKind::Create | WriteKind::Put => Body::Value(Bytes::from_static(b"\"new\"")),
+        WriteKind::Delete | WriteKind::Change => Body::Tombstone,
+    };
+    let add = Change {
+        edit: Some(Edit::add(1)),
+        ..Change::default()
+    };
     Write {
-        key: key("k"),
-        kind,
-        clock: (kind == WriteKind::Put).then(Clock::default),
-        condition: Condition::Any,
-        body: match kind {
-            WriteKind::Create | WriteKind::Put => Body::Value(Bytes::from_static(b"\"new\"")),
-            WriteKind::Delete => Body::Tombstone,
+        operation: WriteOperation {
+            clock: (kind == WriteKind::Put).then(Clock::default),
+            change: (kind == WriteKind::Change).then(|| Box::new(add)),
+            ..WriteOperation::new(key("k"), kind, body)
         },
-        ttl: None,
-        request: None,
-        remember: true,
         options: options(),
     }
 }
@@ -365,12 +368,14 @@ pub(crate) fn state(lives: &[u64]) -> State {
             id: u128::from(*life) << 32,
             fingerprint: 0,
         },
+        written: 0,
     };
     let vector = lives.iter().map(|life| (dot(*life).actor, 1)).collect();
     State {
         context: Seen::from_parts(vector, Vec::new()),
         siblings: lives.iter().map(sibling).collect(),
         remembered: Vec::new(),
+        ..State::default()
     }
 }
 

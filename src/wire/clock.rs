@@ -76,6 +76,9 @@ pub struct ClockClaims {
     /// The requests of those writes of which there may be another attempt.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<RequestClaim>,
+    /// The `ETag` of the counter, set or map from which the clock was read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub etag: Option<Hex64>,
     /// The hash of the key, 16 hex digits.
     pub key: Hex64,
     /// The cluster's id, 16 hex digits.
@@ -194,6 +197,9 @@ fn claims_text(clock: &Clock, key: &Key, cluster: ClusterId) -> Vec<u8> {
         let text = text.raw(",\"requests\":[");
         text.each(&clock.remembered, ClaimsText::request).raw("]");
     }
+    if let Some(tag) = clock.tag {
+        text.raw(",\"etag\":\"").raw(hex_digits(tag)).raw("\"");
+    }
     text.raw(",\"key\":\"").raw(hex_digits(key.hash().as_u64()));
     text.raw("\",\"cluster\":\"")
         .raw(hex_digits(cluster.0))
@@ -263,6 +269,7 @@ impl ClockClaims {
             })
         };
         Some(Clock {
+            tag: self.etag.map(|Hex64(tag)| tag),
             seen: Context::from_parts(vector.collect(), cloud.collect()),
             remembered: self
                 .requests

@@ -6,10 +6,21 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::dynamo::version::ValueType;
 use crate::text::percent_decoded;
 
 /// The fields of a line, and those that an entry of a list has besides.
-const FIELDS: [&str; 6] = ["key", "value", "expires", "siblings", "bytes", "clock"];
+const FIELDS: [&str; 9] = [
+    "key",
+    "value",
+    "type",
+    "types",
+    "expires",
+    "siblings",
+    "bytes",
+    "clock",
+    "conflicts",
+];
 
 /// A key in JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -34,18 +45,28 @@ impl KeyName {
     }
 }
 
-/// A value, and when it expires.
-pub type LineValue<'a> = (&'a RawValue, Option<Cow<'a, str>>);
+/// One value of a line.
+#[derive(Debug, Clone)]
+pub struct LineValue<'a> {
+    /// The value.
+    pub json: &'a RawValue,
+    /// Its type; `None` for a plain value.
+    pub of: Option<ValueType>,
+    /// When it expires.
+    pub expires: Option<Cow<'a, str>>,
+}
 
 /// Why a line cannot be imported.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadLine {
     #[error(r#"expected {{"key":"…","value":[…]}}, see column {0}"#)]
     Shape(usize),
-    #[error("a line has only the fields key, value and expires")]
+    #[error("a line has only the fields key, value, type, types and expires")]
     UnknownField(String),
     #[error("expires must have one entry for each value, null for one that stays")]
     Expiries,
+    #[error("type is for a line with one value; several need types, with null for a plain one")]
+    Types,
 }
 
 /// One record. An entry of a list with values has these fields too.
@@ -56,6 +77,12 @@ pub struct ExportLine<'a> {
     /// All concurrent values, as they were written.
     #[serde(borrow)]
     value: Vec<&'a RawValue>,
+    /// The type of the only value, if it is a counter, a set or a map.
+    #[serde(default, rename = "type", skip_serializing_if = "Option::is_none")]
+    only_type: Option<ValueType>,
+    /// The type of each value, if there are several and any has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    types: Option<Vec<Option<ValueType>>>,
     /// The expiry time of each value, if any expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires: Option<Vec<Option<Cow<'a, str>>>>,
@@ -64,11 +91,19 @@ pub struct ExportLine<'a> {
 impl<'a> ExportLine<'a> {
     /// Sorts the values, so that equal records give equal lines in every cluster.
     pub fn new(key: KeyName, mut values: Vec<LineValue<'a>>) -> Self {
-        values.sort_by(|a, b| (a.0.get(), &a.1).cmp(&(b.0.get(), &b.1)));
-        let (value, expires): (_, Vec<_>) = values.into_iter().unzip();
+        values.sort_by(|a, b| {
+            (a.json.get(), a.of, &a.expires).cmp(&(b.json.get(), b.of, &b.expires))
+        });
+        let parts = values
+            .into_iter()
+            .map(|one| (one.json, one.of, one.expires));
+        let (value, types, expires): (_, Vec<_>, Vec<_>) = parts.collect();
+        let is_conflict = types.len() > 1;
         Self {
             key,
             value,
+            only_type: types.first().copied().flatten().filter(|_| !is_conflict),
+            types: (is_conflict && types.iter().any(Option::is_some)).then_some(types),
             expires: expires.iter().any(Option::is_some).then_some(expires),
         }
     }
@@ -81,17 +116,28 @@ impl<'a> ExportLine<'a> {
             return Err(BadLine::UnknownField(name));
         }
         let record: Self = serde_json::from_slice(line).map_err(shape)?;
+        let types = record.types.iter().flatten().count() + record.only_type.iter().count();
+        if types != 0 && types != record.value.len()
+            || record.types.is_some() && record.only_type.is_some()
+        {
+            return Err(BadLine::Types);
+        }
         match record.expires.as_ref().map_or(0, Vec::len) {
             entries if entries == 0 || entries == record.value.len() => Ok(record),
             _ => Err(BadLine::Expiries),
         }
     }
 
-    /// Each value, and when it expires.
+    /// Each value.
     pub fn values(&self) -> Vec<LineValue<'a>> {
         let expires = self.expires.iter().flatten().cloned();
         let expires = expires.chain(std::iter::repeat(None));
-        self.value.iter().copied().zip(expires).collect()
+        let types = self.types.iter().flatten().copied();
+        let types = types.chain(std::iter::repeat(self.only_type));
+        let values = self.value.iter().copied().zip(types).zip(expires);
+        values
+            .map(|((json, of), expires)| LineValue { json, of, expires })
+            .collect()
     }
 }
 

@@ -12,11 +12,13 @@ pub mod pack;
 pub mod peer;
 pub mod reaping;
 pub mod record;
+pub mod request_id;
 pub mod ring;
 pub mod state;
 pub mod trace;
 pub mod transfer;
 pub mod transfers;
+pub mod value;
 
 /// CRC-32C over the parts, in order.
 fn checksum<'a>(parts: impl IntoIterator<Item = &'a bytes::Bytes>) -> u32 {

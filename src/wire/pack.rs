@@ -89,6 +89,32 @@ impl<'a> MapWriter<'a> {
     }
 }
 
+/// Appends an array whose parts are known by their places. It is shorter than a map.
+pub(super) struct RowWriter<'a>(&'a mut Vec<u8>);
+
+impl<'a> RowWriter<'a> {
+    /// Begins a row of at most 15 parts.
+    pub(super) fn new(out: &'a mut Vec<u8>, parts: u8) -> Self {
+        out.push(Marker::FixArray(parts).to_u8());
+        Self(out)
+    }
+
+    pub(super) fn number(self, number: u64) -> Self {
+        in_memory(write_uint(self.0, number));
+        self
+    }
+
+    pub(super) fn bytes(self, bytes: &[u8]) -> Self {
+        in_memory(write_bin(self.0, bytes));
+        self
+    }
+
+    pub(super) fn triple(self, numbers: [u64; 3]) -> Self {
+        write_triple(self.0, numbers);
+        self
+    }
+}
+
 pub(super) fn write_triple(out: &mut Vec<u8>, numbers: [u64; 3]) {
     out.push(Marker::FixArray(3).to_u8());
     for number in numbers {
@@ -153,6 +179,11 @@ impl<'a> Unpacker<'a> {
         let marker = [Marker::FixArray(3).to_u8()];
         self.0 = self.0.strip_prefix(&marker).ok_or(Malformed)?;
         Ok([self.number()?, self.number()?, self.number()?])
+    }
+
+    /// Begins a row, and returns the number of its parts.
+    pub(super) fn row(&mut self) -> Result<u32, Malformed> {
+        read_array_len(&mut self.0).or(Err(Malformed))
     }
 
     pub(super) fn bytes(&mut self) -> Result<&'a [u8], Malformed> {

@@ -4,6 +4,8 @@
 mod codec;
 mod size;
 
+pub use size::mint_size;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,7 +18,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
 pub use crate::dynamo::version::Minted;
-use crate::dynamo::version::{Mint, Refused};
+use crate::dynamo::version::{Mint, Refused, Unfit};
 
 /// Major version of the peer protocol; a node refuses peers of another one.
 pub const PROTOCOL: &str = "1";
@@ -81,6 +83,10 @@ pub struct Op {
 
 /// A replica operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost each write an allocation"
+)]
 pub enum Action {
     /// Return the state.
     Read,
@@ -124,6 +130,8 @@ pub enum MintReply {
     NothingToDelete(Bytes),
     /// The siblings would be too many, or too long together; the encoded state.
     TooManySiblings(Bytes),
+    /// A change does not fit the key; the encoded state.
+    Unfit(Unfit, Bytes),
     /// The request's id was used for something else.
     RequestReused,
 }
@@ -134,6 +142,7 @@ impl From<&Refused> for MintReply {
             Refused::AlreadyExists(state) => Self::AlreadyExists(encode_state(state)),
             Refused::NothingToDelete(state) => Self::NothingToDelete(encode_state(state)),
             Refused::TooManySiblings(state) => Self::TooManySiblings(encode_state(state)),
+            Refused::Unfit(why, state) => Self::Unfit(why.clone(), encode_state(state)),
             Refused::RequestReused => Self::RequestReused,
         }
     }
@@ -147,6 +156,12 @@ impl MintReply {
             Self::Unsynced(minted) => return Ok(MintOutcome::Unsynced(minted)),
             Self::RequestReused => {
                 return Ok(MintOutcome::Refused(Refused::RequestReused, Bytes::new()));
+            }
+            Self::Unfit(why, state) => {
+                return Ok(MintOutcome::Refused(
+                    Refused::Unfit(why, decode_state(&state)?),
+                    state,
+                ));
             }
             Self::AlreadyExists(state) => (Refused::AlreadyExists, state),
             Self::NothingToDelete(state) => (Refused::NothingToDelete, state),

@@ -1,7 +1,9 @@
 //! The state of a key as bytes: MessagePack with named fields, so that a newer node may add some.
 //!
 //! Equal states have equal bytes. What is read is checked: the lists are sorted, the counts are
-//! possible, every sibling's dot is in the context. Values are not copied.
+//! possible, every dot is in the context. Values are not copied.
+
+mod entries;
 
 use std::sync::LazyLock;
 
@@ -11,7 +13,7 @@ use memchr::memmem::Finder;
 use super::pack::{Malformed, MapWriter, Unpacker, write_triple};
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::version::{
-    Actor, Body, Context, Dot, Reason, Remembered, RequestId, Sibling, State,
+    Actor, Body, Context, Dot, Entries, Reason, Remembered, RequestId, Sibling, State,
 };
 
 /// No actor writes a record this often; beyond it the sums of the core could overflow.
@@ -32,7 +34,7 @@ pub enum StateError {
     /// A count is zero or larger than any actor reaches.
     #[error("a write is numbered {0}")]
     ImpossibleCount(u64),
-    /// A sibling, or a remembered request, whose write the context does not know.
+    /// A sibling, an entry or a remembered request whose write the context does not know.
     #[error("a write is not in its own context")]
     NotInContext,
 }
@@ -59,6 +61,9 @@ pub fn append_state(out: &mut Vec<u8>, state: &State) {
     if !state.remembered.is_empty() {
         map.list("remembered", &state.remembered, write_remembered);
     }
+    if !state.entries.is_empty() {
+        entries::write(map.map("entries"), &state.entries);
+    }
 }
 
 /// An estimate of the encoded size that errs on the high side.
@@ -66,9 +71,15 @@ pub fn append_state(out: &mut Vec<u8>, state: &State) {
 pub fn size_hint(state: &State) -> usize {
     let context = &state.context;
     let expiry = |body: &Body| if body.expires().is_some() { 20 } else { 0 };
-    let values = (state.siblings.iter()).map(|s| s.body.length() + 96 + expiry(&s.body));
+    let written = |sibling: &Sibling| if sibling.written > 0 { 20 } else { 0 };
+    let media = |body: &Body| body.media().map_or(0, |media| 12 + media.len());
+    let values = (state.siblings.iter())
+        .map(|s| s.body.length() + 96 + expiry(&s.body) + media(&s.body) + written(s));
     let counts = context.vector().len() + context.cloud().len();
-    40 + values.sum::<usize>() + 28 * counts + 72 * state.remembered.len()
+    40 + values.sum::<usize>()
+        + 28 * counts
+        + 72 * state.remembered.len()
+        + entries::size_hint(&state.entries)
 }
 
 /// Whether an encoded state holds only a few tombstones, judged by its field names. For a scan over
@@ -77,6 +88,7 @@ pub fn size_hint(state: &State) -> usize {
 pub fn is_deleted(bytes: &[u8]) -> bool {
     static SIBLINGS: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\xa8siblings"));
     static VALUE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\xa5value"));
+    static ENTRIES: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\xa7entries"));
     const NIL: u8 = 0xc0;
     const SHORT_LIST: u8 = 0x90;
     let behind = |name: &Finder<'_>, at: usize| at + name.needle().len();
@@ -92,7 +104,7 @@ pub fn is_deleted(bytes: &[u8]) -> bool {
         }
         left -= 1;
     }
-    siblings > SHORT_LIST && left == SHORT_LIST
+    siblings > SHORT_LIST && left == SHORT_LIST && ENTRIES.find(list).is_none()
 }
 
 /// Decodes the output of [`encode_state`]. Values are slices of the bytes. Unknown fields are
@@ -103,13 +115,14 @@ pub fn is_deleted(bytes: &[u8]) -> bool {
 pub fn decode_state(bytes: &Bytes) -> Result<State, StateError> {
     let mut input = Unpacker(bytes);
     let (mut vector, mut siblings) = (None, None);
-    let (mut cloud, mut remembered) = (Vec::new(), Vec::new());
+    let (mut cloud, mut remembered, mut entries) = (Vec::new(), Vec::new(), Entries::default());
     input.map(|input, name| {
         match name {
             b"vector" => vector = Some(input.list(|i| read_dot(i).map(|d| (d.actor, d.n)))?),
             b"cloud" => cloud = input.list(read_dot)?,
             b"siblings" => siblings = Some(input.list(|input| read_sibling(input, bytes))?),
             b"remembered" => remembered = input.list(read_remembered)?,
+            b"entries" => entries = entries::read(input, bytes)?,
             _ => input.skip()?,
         }
         Ok::<_, Malformed>(())
@@ -121,6 +134,7 @@ pub fn decode_state(bytes: &Bytes) -> Result<State, StateError> {
         context: context_in(vector.ok_or(Malformed)?, cloud)?,
         siblings: siblings.ok_or(Malformed)?,
         remembered,
+        entries,
     };
     check(&state)?;
     Ok(state)
@@ -139,7 +153,12 @@ fn check(state: &State) -> Result<(), StateError> {
     if crowded || !remembered.is_sorted_by(|a, b| (a.dot, a.reason) < (b.dot, b.reason)) {
         return Err(StateError::NotCanonical("remembered requests"));
     }
-    let siblings = state.siblings.iter().map(|s| s.dot);
+    entries::check(&state.entries)?;
+    let siblings = state
+        .siblings
+        .iter()
+        .map(|s| s.dot)
+        .chain(state.entries.dots());
     let mut dots = siblings.chain(remembered.iter().map(|r| r.dot));
     if !dots.all(|dot| dot.n > 0 && state.context.covers(dot)) {
         return Err(StateError::NotInContext);
@@ -198,16 +217,21 @@ fn write_sibling(out: &mut Vec<u8>, sibling: &Sibling) {
     }
     map.triple("request", request_out(sibling.request));
     map.number("expires", sibling.body.expires());
+    map.bytes("media", sibling.body.media());
+    map.number("written", (sibling.written > 0).then_some(sibling.written));
 }
 
 fn read_sibling(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Sibling, Malformed> {
     let (mut dot, mut value, mut request, mut expires) = (None, None, None, None);
+    let (mut media, mut written) = (None, 0);
     input.map(|input, name| {
         match name {
             b"dot" => dot = Some(read_dot(input)?),
             b"value" => value = Some(input.optional(Unpacker::bytes)?),
             b"request" => request = Some(read_request(input)?),
             b"expires" => expires = input.optional(Unpacker::number)?,
+            b"media" => media = Some(whole.slice_ref(input.bytes()?)),
+            b"written" => written = input.number()?,
             _ => input.skip()?,
         }
         Ok::<_, Malformed>(())
@@ -215,7 +239,8 @@ fn read_sibling(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Sibling, Malf
     let value = value.ok_or(Malformed)?.map(|value| whole.slice_ref(value));
     Ok(Sibling {
         dot: dot.ok_or(Malformed)?,
-        body: Body::of(value, expires),
+        body: Body::of(value, expires).with_media(media),
+        written,
         request: request.ok_or(Malformed)?,
     })
 }

@@ -180,6 +180,7 @@ impl Handler<Write> for OneReplica {
     type Result = Result<WriteAnswer, Failure>;
 
     fn handle(&mut self, write: Write, _: &mut Self::Context) -> Self::Result {
+        let write = write.operation;
         fail_if_told_to(&write.key)?;
         let (record, minted) = self.records.entry(write.key.clone()).or_default();
         self.requests += 1;
@@ -199,7 +200,10 @@ impl Handler<Write> for OneReplica {
             kind: write.kind,
             seen: write.clock.clone().unwrap_or_else(now),
             exact: false,
-            terms: Terms::default(),
+            terms: Terms {
+                change: write.change.clone(),
+                ..Terms::default()
+            },
             body: write.body.clone(),
             request: write.request.unwrap_or(anonymous),
             remember: write
@@ -222,7 +226,8 @@ impl Handler<Write> for OneReplica {
                 *minted = decided.minted;
                 Ok(WriteAnswer {
                     clock: decided.answer,
-                    siblings: record.live().len(),
+                    siblings: record.values().len(),
+                    state: quorate::wire::state::encode_state(record),
                     wraps: false,
                     tag: record.is_live().then(|| record.tag()),
                     acks: ACKS,
@@ -231,6 +236,7 @@ impl Handler<Write> for OneReplica {
             Err(Refused::AlreadyExists(state)) => Err(Failure::AlreadyExists(state, ACKS)),
             Err(Refused::NothingToDelete(state)) => Err(Failure::NotFound(Clock::of(&state), ACKS)),
             Err(Refused::TooManySiblings(state)) => Err(Failure::TooManySiblings(state, ACKS)),
+            Err(Refused::Unfit(why, _)) => Err(Failure::Unfit(why, ACKS)),
             Err(Refused::RequestReused) => Err(Failure::RequestReused),
         }
     }
@@ -260,6 +266,7 @@ impl Handler<List> for OneReplica {
                 siblings: state.live().len(),
                 bytes: 1,
                 state: list.with_values.then(|| state.clone()),
+                types: Vec::new(),
             });
         page.keys = listed.collect();
         let end = page.keys.last().filter(|_| is_cut);

@@ -3,17 +3,19 @@
 //!
 //! A partition is scanned once its first value has expired. The first reachable owner in ring order
 //! removes the values, and sends the result to the others. Each later owner waits longer, and
-//! removes what is left.
+//! removes what is left. Each reads the keys from the other owners first, since it may have missed a
+//! renewal.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::{Actor, AsyncContext, Context, WrapFuture};
 use bytes::Bytes;
+use futures_util::future::join_all;
 use slog::{debug, info};
 use tokio::time::sleep;
 
-use crate::actors::replication::exchange::send_states;
+use crate::actors::replication::exchange::{exchange_states, send_states};
 use crate::actors::ring::node_context::{NodeContext, as_owner};
 use crate::actors::store::store_keeper::RemoveExpired;
 use crate::actors::view::background::WorkKind;
@@ -23,12 +25,16 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
 use crate::dynamo::version::most_say_over;
+use crate::mutant::Mutant;
 use crate::wire::state::decode_state;
 
 /// The pause between two sweeps.
 const PAUSE: Duration = Duration::from_secs(2);
 /// The delay of each owner after the previous one, in milliseconds.
 const TURN_MS: u64 = 300_000;
+/// The delay of the first owner, in milliseconds. By then a renewal that was decided just before the
+/// end has reached its quorum, or has failed.
+const SETTLE_MS: u64 = 5_000;
 /// Records read together.
 const PAGE: usize = 256;
 /// Expired records are collected over pages up to this number, since each removal syncs on every owner.
@@ -94,7 +100,9 @@ impl Expiry {
             after = page.next_after;
             if due.len() >= BATCH || after.is_none() {
                 let (asked, first) = (due.len(), due.iter().map(|(end, _)| *end).min());
-                let done = self.remove(ring, std::mem::take(&mut due)).await?;
+                let done = self
+                    .remove(ring, partition, std::mem::take(&mut due))
+                    .await?;
                 // The store may have refused some.
                 next.note(partition, first.filter(|_| done < asked));
                 *removed += done;
@@ -107,17 +115,54 @@ impl Expiry {
     }
 
     /// Returns the number of changed records.
-    async fn remove(&self, ring: &Ring, due: Vec<(u64, Key)>) -> Result<usize, Fault> {
+    async fn remove(
+        &self,
+        ring: &Ring,
+        partition: Partition,
+        due: Vec<(u64, Key)>,
+    ) -> Result<usize, Fault> {
         if due.is_empty() {
             return Ok(0);
         }
         let cost = COST * due.len() as u64;
         self.0.background.turn(WorkKind::Reaping, cost).await;
+        if !Mutant::ExpiryWithoutRead.is_chosen() {
+            self.learn_renewals(ring, partition, &due).await?;
+        }
         let context = as_owner(ring.epoch, CALL_TIME);
         let done = self.0.store.send(RemoveExpired { due, context }).await;
         let done = done.or(Err(Fault::Broken))??;
         self.send_to_owners(ring, &done).await;
         Ok(done.len())
+    }
+
+    /// Reads the keys from every reachable owner, which must be most of them, and stores the states
+    /// that hold lifetimes.
+    async fn learn_renewals(
+        &self,
+        ring: &Ring,
+        partition: Partition,
+        due: &[(u64, Key)],
+    ) -> Result<(), Fault> {
+        let (node, owners) = (&self.0, &ring.placement(partition).owners);
+        let keys = || due.iter().map(|(_, key)| key);
+        let is_asked = |id: &&NodeId| **id != node.me() && node.health.of(id).is_reachable();
+        let replies = join_all(owners.iter().filter(is_asked).map(|owner| {
+            let records = keys().map(|key| (key.as_bytes().clone(), None)).collect();
+            exchange_states(node, (ring, owner), records, CALL_TIME)
+        }));
+        let replies: Vec<_> = replies.await.into_iter().flatten().collect();
+        if 2 * (replies.len() + 1) <= owners.len() {
+            return Err(Fault::Unreachable);
+        }
+        let states = replies.into_iter().flat_map(|states| keys().zip(states));
+        let has_lifetime = |state: &Bytes| {
+            decode_state(state).is_ok_and(|state| !state.entries.lifetimes.is_empty())
+        };
+        let renewed = states.filter(|(_, state)| state.as_ref().is_some_and(has_lifetime));
+        let renewed = renewed.map(|(key, state)| (key.clone(), state));
+        let merged = node.merge(ring.epoch, renewed.collect(), CALL_TIME).await;
+        merged.map(drop).or(Err(Fault::Broken))
     }
 
     /// Whether the value has expired by the cluster's time, and it is this node's turn. A removal
@@ -139,7 +184,7 @@ impl Expiry {
         });
         let leads: Vec<Option<i64>> = leads.collect();
         let before = leads.iter().take(place).flatten().count() as u64;
-        now - expires >= TURN_MS * before && most_say_over(expires, stamp().0, &leads)
+        now - expires >= SETTLE_MS + TURN_MS * before && most_say_over(expires, stamp().0, &leads)
     }
 
     /// An owner that misses the change gets it through anti-entropy.

@@ -112,12 +112,13 @@ impl ActionLog {
     /// Starts the log entry of a write.
     #[must_use]
     pub fn write(&self, write: &Write) -> Option<LoggedOperation> {
-        let name = match write.kind {
+        let name = match write.operation.kind {
             WriteKind::Create => "set",
             WriteKind::Put => "update",
             WriteKind::Delete => "delete",
+            WriteKind::Change => "change",
         };
-        self.begin(name, &write.key, &write.options)
+        self.begin(name, &write.operation.key, &write.options)
     }
 
     /// Logs the outcome of a list.
@@ -162,7 +163,7 @@ impl LoggedOperation {
     pub fn read_ends(&self, answer: &Result<ReadAnswer, Failure>, took: Duration) {
         let end = match answer {
             Ok(answer) => {
-                let siblings = answer.state.live().len();
+                let siblings = answer.state.values().len();
                 End {
                     outcome: "success",
                     result: if siblings > 0 { "ok" } else { "not_found" },

@@ -106,7 +106,7 @@ trait CountedAnswer {
 
 impl CountedAnswer for ReadAnswer {
     fn count(&self, operation: Operation, counts: &OperationCounts) {
-        let siblings = self.state.live().len();
+        let siblings = self.state.values().len();
         counts.showed(siblings);
         if self.acks.hinted > 0 {
             counts.hinted(operation);
@@ -231,10 +231,11 @@ impl Handler<Write> for Admission {
     type Result = Deferred<Result<WriteAnswer, Failure>>;
 
     fn handle(&mut self, write: Write, _ctx: &mut Self::Context) -> Self::Result {
-        let operation = match write.kind {
+        let operation = match write.operation.kind {
             WriteKind::Create => Operation::Create,
             WriteKind::Put => Operation::Put,
             WriteKind::Delete => Operation::Delete,
+            WriteKind::Change => Operation::Change,
         };
         let action = self.actions.write(&write);
         let permit = match self.take_permit(operation) {

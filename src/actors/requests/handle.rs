@@ -14,6 +14,7 @@ use crate::actors::requests::request::{
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::life_view::{LifePublisher, LifeView};
 use crate::wire::clock::ClockCodec;
+use crate::wire::state::decode_state;
 
 /// Other nodes refuse a restarted node until it has greeted them. Requests wait for that up to this
 /// time after the start, which is within the margin of P6.
@@ -124,7 +125,19 @@ impl NodeHandle {
         self.read.send(read).await.unwrap_or(Err(ABANDONED))
     }
 
-    /// Creates, puts or deletes a key.
+    /// Changes a key, and returns what a read would show after that.
+    ///
+    /// # Errors
+    /// [`Failure`], with what it means for the request.
+    pub async fn change(&self, write: Write) -> Result<ReadAnswer, Failure> {
+        let began = self.time.estimate();
+        let written = self.write(write).await?;
+        let state = decode_state(&written.state).or(Err(ABANDONED))?;
+        // A repetition may find values that have expired.
+        Ok(ReadAnswer::of(state, written.acks).without_expired(began))
+    }
+
+    /// Writes a key.
     ///
     /// # Errors
     /// [`Failure`], with what it means for the request.

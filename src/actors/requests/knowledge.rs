@@ -77,6 +77,7 @@ impl Knowledge for RequestKnowledge {
         self.router.lacks(match feature {
             WriteFeature::Exact => EXACT,
             WriteFeature::Expiry => EXPIRY,
+            WriteFeature::Operations => return Some(self.router.view().me.clone()),
         })
     }
 

@@ -26,6 +26,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
 use crate::wire::peer::LISTS;
+use crate::wire::value::length;
 
 /// The remaining nodes are asked this long after the first reply, or after twice this time without
 /// a reply. Hedging cannot help a page that is slow on every node.
@@ -256,17 +257,22 @@ impl ListCoordinator {
                 siblings: agreed.siblings,
                 bytes: agreed.bytes,
                 expiries: agreed.expiries.clone(),
+                types: agreed.types.clone(),
                 state: None,
             }));
         }
         let state = self.value(&key).await?.state;
-        let live = state.live();
-        let (siblings, bytes) = (live.len(), live.iter().map(|(_, v)| v.len() as u64).sum());
+        let values = state.values();
+        let (siblings, bytes) = (
+            values.len(),
+            values.iter().map(|one| length(one.shape)).sum(),
+        );
         Ok((siblings > 0).then(|| Listed {
             key,
             siblings,
             bytes,
             expiries: state.expiries(),
+            types: state.types(),
             state: with_values.then_some(state),
         }))
     }

@@ -6,10 +6,10 @@ use actix::Message;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-pub use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer};
+pub use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer, WriteOperation};
 use crate::dynamo::key::Key;
 use crate::dynamo::listing::{KeyRange, Page};
-use crate::dynamo::version::{Body, Clock, Condition, RequestId, State, WriteKind};
+use crate::dynamo::version::{State, Unfit, ValueType};
 use crate::metrics::operations::Outcome;
 use crate::wire::trace::TraceId;
 
@@ -36,26 +36,12 @@ pub struct Read {
     pub options: Options,
 }
 
-/// A client's create, put or delete.
+/// A client's write.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<WriteAnswer, Failure>")]
 pub struct Write {
-    /// The key.
-    pub key: Key,
-    /// The kind of write.
-    pub kind: WriteKind,
-    /// The client's clock. Without one, a put or a delete replaces every value.
-    pub clock: Option<Clock>,
-    /// The precondition.
-    pub condition: Condition,
-    /// The raw JSON value; a tombstone exactly for a delete.
-    pub body: Body,
-    /// The value's lifetime in seconds, from the moment at which the write is coordinated.
-    pub ttl: Option<u64>,
-    /// From the `Idempotency-Key`, if it has one.
-    pub request: Option<RequestId>,
-    /// Whether a retry of that request is still recognised after its value has been replaced.
-    pub remember: bool,
+    /// What it does.
+    pub operation: WriteOperation,
     /// The request's options.
     pub options: Options,
 }
@@ -92,6 +78,8 @@ pub struct Listed {
     pub bytes: u64,
     /// The expiry time of each value; empty if none expires.
     pub expiries: Vec<Option<u64>>,
+    /// The type of each value; empty if all are plain.
+    pub types: Vec<Option<ValueType>>,
     /// The values themselves, if they are wanted.
     pub state: Option<State>,
 }
@@ -124,6 +112,9 @@ impl Failure {
             Self::ConditionFailed(..) => Outcome::ConditionFailed,
             Self::NotFound(..) => Outcome::NotFound,
             Self::TooManySiblings(..) => Outcome::TooManySiblings,
+            Self::Unfit(Unfit::WrongType { .. } | Unfit::NoNumber(_), _) => Outcome::WrongType,
+            Self::Unfit(Unfit::Overflow, _) => Outcome::Overflow,
+            Self::Unfit(Unfit::TooManyEntries, _) => Outcome::TooManyEntries,
             Self::RequestReused => Outcome::RequestReused,
             Self::QuorumNotMet(..) => Outcome::QuorumNotMet,
             Self::DeadlineExceeded(_) => Outcome::DeadlineExceeded,

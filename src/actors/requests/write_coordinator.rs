@@ -24,11 +24,13 @@ use crate::actors::view::replica::{Ahead, MintedAhead, ReplicaContext, ReplicaMi
 use crate::actors::view::timely::timely;
 use crate::crash_point::CrashPoint;
 use crate::dynamo::coordinator::{
-    ReplicaTarget, WriteCommand, WriteEvent, WriteMachine, WriteOperation,
+    ReplicaTarget, WriteCommand, WriteEvent, WriteMachine, WriteSettings,
 };
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::ring::Level;
 use crate::dynamo::version::{Mint, RequestId};
 use crate::limits::SIBLINGS_WARN;
+use crate::wire::value::for_earlier_releases;
 
 /// Owns one client's write.
 pub struct WriteCoordinator {
@@ -53,33 +55,28 @@ impl WriteCoordinator {
         deadline: Instant,
         reply: impl Into<AnswerTo<WriteAnswer>>,
     ) -> Self {
-        let operation = WriteOperation {
-            key: write.key.clone(),
-            kind: write.kind,
-            clock: write.clock,
-            condition: write.condition,
-            body: write.body,
-            ttl: write.ttl,
-            request: write.request.unwrap_or(anonymous),
-            may_repeat: write.request.is_some(),
-            is_remembered: write.request.is_some() && write.remember,
-            needed: router.write_quorum(write.options.quorum),
-            is_strict: write.options.strict,
-        };
+        let Write {
+            mut operation,
+            options,
+        } = write;
         let (node, mut commands) = (RequestKnowledge::new(router), Vec::new());
+        let is_early =
+            || (node.router.view().ring.iter()).any(|ring| ring.level() < Level::Operations);
+        if operation.body.media().is_some() && is_early() {
+            operation.body = for_earlier_releases(&operation.body).unwrap_or(operation.body);
+        }
+        let settings = WriteSettings {
+            anonymous,
+            needed: node.router.write_quorum(options.quorum),
+            is_strict: options.strict,
+            deadline: node.since_start(deadline),
+        };
+        let key = operation.key.clone();
         Self {
-            machine: WriteMachine::start(
-                operation,
-                node.since_start(deadline),
-                &node,
-                &mut commands,
-            ),
-            log: node.router.request_log(&write.options),
+            machine: WriteMachine::start(operation, settings, &node, &mut commands),
+            log: node.router.request_log(&options),
             node,
-            read: Read {
-                key: write.key,
-                options: write.options,
-            },
+            read: Read { key, options },
             deadline,
             reply: Some(reply.into()),
             commands,

@@ -23,6 +23,7 @@ use crate::dynamo::listing::{KeyFound, KeyRange, KeyReply, SERVES, SERVES_NEXT, 
 use crate::dynamo::quorum::Fault;
 use crate::storage::KeySource;
 use crate::wire::state::{decode_state, is_deleted};
+use crate::wire::value::length;
 
 /// A scan stops after this fraction of its time. The rest is for the reply and the coordinator's
 /// reads.
@@ -244,13 +245,14 @@ fn summary(encoded: Option<&[u8]>, now: u64) -> KeyFound {
         };
     };
     let state = state.at(now);
-    let live = state.live();
+    let values = state.values();
     KeyFound {
         // Nodes need not agree on the function: a key whose digests differ is read.
         digest: xxh3_64(&encoded),
         expiries: state.expiries(),
-        siblings: live.len(),
-        bytes: live.iter().map(|(_, value)| value.len() as u64).sum(),
+        siblings: values.len(),
+        types: state.types(),
+        bytes: values.iter().map(|one| length(one.shape)).sum(),
         ..none
     }
 }

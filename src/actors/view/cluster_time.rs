@@ -8,7 +8,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use tokio::time::{Instant, sleep};
 
-use crate::clock::{Reading, reading};
+use crate::clock::{Reading, reading, stamp};
 
 /// How long a request waits for the time to become known.
 const WAIT_TIME: Duration = Duration::from_secs(1);
@@ -50,6 +50,14 @@ impl ClusterTime {
             correction: ArcSwapOption::empty(),
             is_missed: AtomicBool::new(false),
         }))
+    }
+
+    /// The time by the last correction, or by this node's clock alone. Nothing may expire by it.
+    #[must_use]
+    pub fn estimate(&self) -> u64 {
+        let correction = self.0.correction.load();
+        let millis = correction.as_ref().map_or(0, |c| c.millis);
+        stamp().0.saturating_add_signed(millis)
     }
 
     /// Milliseconds since 1970; `None` if this node cannot know the time.

@@ -12,8 +12,8 @@ pub use read::{
     MAX_RESTARTS, ReadCommand, ReadEvent, ReadMachine, ReadPurpose, ReadSettings, ReplicaCall,
 };
 pub use write::{
-    MAX_RING_CHANGES, MintOutcome, MissedOwner, ReplicaTarget, WriteCommand, WriteEvent,
-    WriteMachine, WriteOperation,
+    FOREVER, MAX_RING_CHANGES, MintOutcome, MissedOwner, ReplicaTarget, WriteCommand, WriteEvent,
+    WriteMachine, WriteOperation, WriteSettings,
 };
 
 use std::sync::Arc;
@@ -23,13 +23,15 @@ use super::key::Partition;
 use super::node_id::NodeId;
 use super::replica_state::View;
 
-/// A kind of write that the first release cannot take part in.
+/// A kind of write that an earlier release cannot take part in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteFeature {
     /// A condition that names the key's values.
     Exact,
     /// A value that expires.
     Expiry,
+    /// A change, or bytes that are stored as they are.
+    Operations,
 }
 
 /// What a coordinator's node knows at the moment of an event.

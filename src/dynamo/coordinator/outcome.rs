@@ -2,9 +2,11 @@
 
 use std::borrow::Cow;
 
+use bytes::Bytes;
+
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
-use crate::dynamo::version::{Clock, State};
+use crate::dynamo::version::{Clock, State, Unfit};
 
 /// A read that met its quorum. A state without live values is a 404, with its clock.
 #[derive(Debug, Clone)]
@@ -49,6 +51,8 @@ pub struct WriteAnswer {
     pub wraps: bool,
     /// The [`State::tag`] of the new value, if it is the only one.
     pub tag: Option<u64>,
+    /// The record after the write, encoded.
+    pub state: Bytes,
     /// The replicas that acknowledged.
     pub acks: Acks,
 }
@@ -69,10 +73,12 @@ pub enum Failure {
     AlreadyExists(State, Acks),
     /// The precondition does not hold; the state a read would show.
     ConditionFailed(State, Acks),
-    /// A delete found no value; the record's clock.
+    /// A delete or a renewal found no value; the record's clock.
     NotFound(Clock, Acks),
     /// The siblings would be too many, or too long together: the state to merge.
     TooManySiblings(State, Acks),
+    /// A change does not fit the key.
+    Unfit(Unfit, Acks),
     /// The `Idempotency-Key` was used for a different request.
     RequestReused,
     /// Too few replicas agreed.
@@ -92,20 +98,6 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Removes the values, for a client that may not read them. The clock stays, so that it can
-    /// overwrite them.
-    #[must_use]
-    pub fn without_values(self) -> Self {
-        let mut failure = self;
-        if let Self::AlreadyExists(state, _)
-        | Self::ConditionFailed(state, _)
-        | Self::TooManySiblings(state, _) = &mut failure
-        {
-            state.siblings.clear();
-        }
-        failure
-    }
-
     /// The stable error code.
     #[must_use]
     pub fn code(&self) -> &'static str {
@@ -114,6 +106,9 @@ impl Failure {
             Self::ConditionFailed(..) => "condition_failed",
             Self::NotFound(..) => "not_found",
             Self::TooManySiblings(..) => "too_many_siblings",
+            Self::Unfit(Unfit::WrongType { .. } | Unfit::NoNumber(_), _) => "wrong_type",
+            Self::Unfit(Unfit::Overflow, _) => "overflow",
+            Self::Unfit(Unfit::TooManyEntries, _) => "too_many_entries",
             Self::RequestReused => "idempotency_key_reused",
             Self::QuorumNotMet(..) => "quorum_not_met",
             Self::DeadlineExceeded(_) => "deadline_exceeded",
@@ -135,6 +130,7 @@ impl Failure {
             | Self::ConditionFailed(..)
             | Self::NotFound(..)
             | Self::TooManySiblings(..)
+            | Self::Unfit(..)
             | Self::RequestReused
             | Self::Overloaded
             | Self::NotServing

@@ -18,7 +18,7 @@ mod replicating;
 mod slots;
 
 pub use messages::{MintOutcome, MissedOwner, WriteCommand, WriteEvent};
-pub use operation::WriteOperation;
+pub use operation::{FOREVER, WriteOperation};
 pub use slots::ReplicaTarget;
 
 use std::sync::Arc;
@@ -29,10 +29,23 @@ use self::replicating::Replication;
 use super::{Applied, Failure, Knowledge, ReadAnswer, WriteFeature};
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::replica_state::View;
-use crate::dynamo::version::{Body, Condition, WriteKind};
+use crate::dynamo::version::{Condition, RequestId, WriteKind};
 
 /// The most changes of the ring that one write follows.
 pub const MAX_RING_CHANGES: u32 = 8;
+
+/// How a write is coordinated.
+#[derive(Debug, Clone, Copy)]
+pub struct WriteSettings {
+    /// Identifies all attempts of a write that has no id from its client.
+    pub anonymous: RequestId,
+    /// W.
+    pub needed: usize,
+    /// Whether only owners count.
+    pub is_strict: bool,
+    /// When the write must be answered.
+    pub deadline: Duration,
+}
 
 /// The coordinator of one write.
 #[derive(Debug)]
@@ -56,7 +69,7 @@ enum WritePhase {
 #[derive(Debug)]
 struct WriteProgress {
     operation: WriteOperation,
-    deadline: Duration,
+    settings: WriteSettings,
     view: Arc<View>,
     ring_changes: u32,
     /// The result of the read before the write, if there was one.
@@ -73,16 +86,16 @@ struct WriteStep<'a, K> {
 }
 
 impl WriteMachine {
-    /// Begins a write that must be answered by the deadline.
+    /// Begins a write.
     pub fn start(
         operation: WriteOperation,
-        deadline: Duration,
+        settings: WriteSettings,
         node: &impl Knowledge,
         out: &mut Vec<WriteCommand>,
     ) -> Self {
         let mut progress = WriteProgress {
-            operation,
-            deadline,
+            operation: operation.with_clock_as_condition(),
+            settings,
             view: node.view(),
             ring_changes: 0,
             read: None,
@@ -134,6 +147,15 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let WriteProgress {
             operation, view, ..
         } = &mut *self.write;
+        if view
+            .ring
+            .as_ref()
+            .is_some_and(|ring| ring.level() < operation.level())
+        {
+            let member = self.node.too_old_for(WriteFeature::Operations);
+            let member = member.unwrap_or_else(|| view.me.clone());
+            return self.fail(Failure::MemberTooOld(member));
+        }
         let expiring = view
             .ring
             .as_ref()
@@ -149,7 +171,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             let Some(now) = self.node.cluster_time() else {
                 return self.await_time(None);
             };
-            operation.body = Body::of(operation.body.value().cloned(), operation.expiry(ring, now));
+            operation.set_expiry(operation.expiry(ring, now));
         }
         if operation.reads_first() {
             self.read()
@@ -199,7 +221,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         } else if let Failure::QuorumNotMet(shortfall, _) = failure {
             Failure::QuorumNotMet(shortfall, Applied::Unknown)
         } else {
-            let needed = self.write.operation.needed;
+            let needed = self.write.settings.needed;
             Failure::QuorumNotMet(Shortfall { needed, got: 0 }, Applied::Unknown)
         };
         self.out.push(WriteCommand::Answer(Err(failure)));

@@ -126,6 +126,7 @@ impl Model {
                     digest,
                     siblings: 1,
                     bytes: 1,
+                    types: Vec::new(),
                 });
             }
             if (reply.keys.len() == limit || looked == looks) && held.peek().is_some() {

@@ -43,6 +43,7 @@ fn sibling(dot: Dot) -> Sibling {
             _ => Body::Value(Bytes::from(format!("{dot:?}"))),
         },
         request: request(dot),
+        written: 0,
     }
 }
 
@@ -71,6 +72,7 @@ fn state() -> impl Strategy<Value = State> {
                     context: of(&known),
                     siblings: live.into_iter().map(sibling).collect(),
                     remembered: remembered.into_iter().map(remember).collect(),
+                    ..State::default()
                 };
                 state.trim_remembered();
                 state

@@ -24,6 +24,9 @@ pub struct Clock {
     pub seen: Context,
     /// The requests of some of them, sorted by dot.
     pub remembered: Vec<Remembered>,
+    /// The [`State::tag`], if the clock was read from a counter, a set or a map. It is then a
+    /// condition: only a write that knows the entries can remove them exactly.
+    pub tag: Option<u64>,
 }
 
 impl Clock {
@@ -37,6 +40,7 @@ impl Clock {
         };
         let named = state.remembered.iter();
         let mut clock = Self::from(state.context.clone());
+        clock.tag = (!state.entries.items.is_empty()).then(|| state.tag());
         clock.name(named.filter(|r| match r.reason {
             Reason::Keyed | Reason::Late | Reason::Afar => held(r),
             // Only owners need this entry, and they learn it from each other.
@@ -47,11 +51,10 @@ impl Clock {
         clock
     }
 
-    /// Limits its entries, and keeps those that cover the siblings of the state.
+    /// Limits its entries, and keeps those that cover the values of the state.
     pub(super) fn limit(&mut self, state: &State) {
         if self.seen.entries() > MAX_ENTRIES {
-            let siblings: Vec<Dot> = state.siblings.iter().map(|s| s.dot).collect();
-            self.shorten(MAX_ENTRIES, &siblings);
+            self.shorten(MAX_ENTRIES, &state.dots().collect::<Vec<_>>());
         }
     }
 
@@ -92,7 +95,7 @@ impl From<Context> for Clock {
     fn from(seen: Context) -> Self {
         Self {
             seen,
-            remembered: Vec::new(),
+            ..Self::default()
         }
     }
 }

@@ -25,13 +25,25 @@ impl Condition {
     /// Whether the condition holds for a state as a reader sees it.
     #[must_use]
     pub fn holds(&self, seen: &State) -> bool {
+        if seen.is_live() {
+            self.accepts(|| seen.tag())
+        } else {
+            matches!(self, Self::Any | Self::NoValue | Self::Except(_))
+        }
+    }
+
+    /// This condition, and that the key has the values with this tag.
+    #[must_use]
+    pub fn and_exactly(&self, tag: u64) -> Self {
+        Self::Exactly(self.accepts(|| tag).then_some(tag).into_iter().collect())
+    }
+
+    fn accepts(&self, tag: impl FnOnce() -> u64) -> bool {
         match self {
-            Self::Any => true,
-            Self::NoValue => !seen.is_live(),
-            Self::SomeValue => seen.is_live(),
-            Self::Exactly(tags) => seen.is_live() && tags.contains(&seen.tag()),
-            Self::Except(tags) => !seen.is_live() || !tags.contains(&seen.tag()),
-            Self::SomeValueExcept(tags) => seen.is_live() && !tags.contains(&seen.tag()),
+            Self::Any | Self::SomeValue => true,
+            Self::NoValue => false,
+            Self::Exactly(tags) => tags.contains(&tag()),
+            Self::Except(tags) | Self::SomeValueExcept(tags) => !tags.contains(&tag()),
         }
     }
 }

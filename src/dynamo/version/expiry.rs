@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use super::{Body, Context, Sibling, State};
+use super::{Body, Context, Dot, Entries, Sibling, State};
 use crate::mutant::Mutant;
 
 /// The request's fingerprint in a tombstone that covers expired values and no other write.
@@ -16,22 +16,42 @@ impl State {
     pub fn has_only_expired(&self) -> bool {
         let is_of_expiry =
             |s: &Sibling| s.body == Body::Tombstone && s.request.fingerprint == ONLY_EXPIRED;
-        !self.siblings.is_empty() && self.siblings.iter().all(is_of_expiry)
+        !self.siblings.is_empty()
+            && self.siblings.iter().all(is_of_expiry)
+            && self.entries.is_empty()
+    }
+
+    /// When a plain value expires: by its latest renewal, or else by its own end.
+    #[must_use]
+    pub fn end_of(&self, sibling: &Sibling) -> Option<u64> {
+        let renewals = self.entries.lifetimes.iter();
+        let renewals = renewals.filter(|one| one.renewed.contains(&sibling.request.id));
+        let end = latest(renewals.map(|one| one.expires));
+        sibling
+            .body
+            .value()
+            .and(end.unwrap_or(sibling.body.expires()))
+    }
+
+    pub(super) fn is_over(&self, sibling: &Sibling, now: u64) -> bool {
+        self.end_of(sibling).is_some_and(|end| end <= now)
     }
 
     /// The state as a reader sees it at `now`: expired values read as deleted. Never merge the
     /// result, since all owners must hold the same body for a dot.
     #[must_use]
     pub fn at(&self, now: u64) -> Cow<'_, Self> {
-        let has_expired = self.siblings.iter().any(|s| s.body.is_over(now));
-        if !has_expired || Mutant::ExpiredIsShown.is_chosen() {
+        if self.ends().all(|end| end > now) || Mutant::ExpiredIsShown.is_chosen() {
             return Cow::Borrowed(self);
         }
         let mut shown = self.clone();
         for sibling in &mut shown.siblings {
-            if sibling.body.is_over(now) {
+            if self.is_over(sibling, now) {
                 sibling.body = Body::Tombstone;
             }
+        }
+        if self.entries.are_over(now) {
+            shown.entries.items.clear();
         }
         Cow::Owned(shown)
     }
@@ -39,14 +59,23 @@ impl State {
     /// The writes whose values have expired.
     #[must_use]
     pub fn expired(&self, now: u64) -> Context {
-        let is_over = |s: &&Sibling| s.body.is_over(now) || Mutant::ExpiryTakesAll.is_chosen();
-        let over = self.siblings.iter().filter(is_over);
-        Context::from_parts(Vec::new(), over.map(|s| s.dot).collect())
+        let is_over = |s: &&Sibling| self.is_over(s, now) || Mutant::ExpiryTakesAll.is_chosen();
+        let mut over: Vec<Dot> = self
+            .siblings
+            .iter()
+            .filter(is_over)
+            .map(|s| s.dot)
+            .collect();
+        if self.entries.are_over(now) {
+            over.extend(self.entries.dots());
+        }
+        Context::from_parts(Vec::new(), over)
     }
 
     /// The expiry times of all values.
     pub fn ends(&self) -> impl Iterator<Item = u64> + '_ {
-        self.siblings.iter().filter_map(|s| s.body.expires())
+        let plain = self.siblings.iter().filter_map(|s| self.end_of(s));
+        plain.chain(self.entries.expires())
     }
 
     /// Whether any value expires.
@@ -55,16 +84,39 @@ impl State {
         self.ends().next().is_some()
     }
 
-    /// The expiry time of each [`live`](Self::live) value; empty if none expires.
+    /// The expiry time of each of the [`values`](Self::values); empty if none expires.
     #[must_use]
     pub fn expiries(&self) -> Vec<Option<u64>> {
         if !self.has_ends() {
             return Vec::new();
         }
-        let live = self.live();
-        let expiries = live.iter().map(|(sibling, _)| sibling.body.expires());
-        expiries.collect()
+        self.values().iter().map(|value| value.expires).collect()
     }
+}
+
+impl Entries {
+    /// When the items expire, if there are any.
+    pub(super) fn expires(&self) -> Option<u64> {
+        let end = latest(self.lifetimes.iter().map(|one| one.expires));
+        end.flatten().filter(|_| !self.items.is_empty())
+    }
+
+    fn are_over(&self, now: u64) -> bool {
+        self.expires().is_some_and(|end| end <= now)
+    }
+}
+
+/// The latest of some ends, if there are any. An end of `None` is never.
+#[expect(
+    clippy::option_option,
+    reason = "no end differs from one that never comes"
+)]
+pub(super) fn latest(ends: impl IntoIterator<Item = Option<u64>>) -> Option<Option<u64>> {
+    let order = |end: &Option<u64>| end.unwrap_or(u64::MAX);
+    if Mutant::EarlierEndWins.is_chosen() {
+        return ends.into_iter().min_by_key(order);
+    }
+    ends.into_iter().max_by_key(order)
 }
 
 /// Whether a value has expired by the clocks of a majority of its owners. `leads` holds each
@@ -96,6 +148,7 @@ mod tests {
             context: Context::from_parts(Vec::new(), siblings.iter().map(|s| s.dot).collect()),
             siblings,
             remembered: Vec::new(),
+            ..State::default()
         };
         let rows: [(u64, &[Option<u64>], usize); 5] = [
             (0, &[Some(10), None, Some(20)], 0),

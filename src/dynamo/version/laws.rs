@@ -186,7 +186,7 @@ impl World {
         let refuse = match kind {
             _ if mint.exact && is_unseen => true,
             WriteKind::Create => is_live,
-            WriteKind::Put => false,
+            WriteKind::Put | WriteKind::Change => false,
             WriteKind::Delete => !is_live && seen.exact & !exact.known == 0,
         };
         let decided = match (decided, refuse) {

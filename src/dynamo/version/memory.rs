@@ -70,6 +70,10 @@ impl RequestMemory {
     ///
     /// # Errors
     /// [`Refused`], and then nothing has changed.
+    #[expect(
+        clippy::result_large_err,
+        reason = "a refusal is moved once, like a result"
+    )]
     pub fn decide(
         &mut self,
         (record, minted): (&State, Option<Actor>),

@@ -6,15 +6,18 @@
 
 #[cfg(test)]
 mod algebra;
+mod change;
 mod clock;
 mod condition;
 mod context;
+mod entries;
 mod expiry;
 #[cfg(test)]
 mod laws;
 mod memory;
 mod request_table;
 mod retries;
+mod shown;
 mod state;
 mod sync;
 #[cfg(test)]
@@ -22,13 +25,16 @@ pub(crate) mod tests;
 mod unsynced;
 mod update;
 
+pub use change::{Change, Edit, OtherValues, SlotEdit, Unfit};
 pub use clock::Clock;
 pub use condition::Condition;
 pub use context::Context;
+pub use entries::{Content, Entries, Item, Lifetime, MAX_OFFSETS, Offset, Share, Slot, ValueType};
 pub use expiry::{ONLY_EXPIRED, most_say_over};
 pub use memory::{Occasion, RequestMemory};
 pub use retries::Moment;
-pub use state::{Body, Reason, Remembered, RequestId, Sibling, State, tag_of};
+pub use shown::{FieldValue, Shape, ShownValue, tag_of};
+pub use state::{Body, Reason, Remembered, RequestId, Sibling, State};
 pub use sync::sync;
 pub use unsynced::MOST_ACTORS_AHEAD;
 pub use update::{

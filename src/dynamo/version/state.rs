@@ -1,11 +1,8 @@
 //! What replicas hold and exchange for one key.
 
-use std::hash::Hasher;
-
 use bytes::Bytes;
-use fnv::FnvHasher;
 
-use super::{Context, Dot};
+use super::{Context, Dot, Entries};
 
 /// Names a client's request, so that its retries can be recognised. Two attempts of one request
 /// carry the same id; a request without an `Idempotency-Key` gets a random one.
@@ -24,6 +21,15 @@ pub enum Body {
     Value(Bytes),
     /// A value with its expiry time.
     Expiring(Bytes, u64),
+    /// A value that is not JSON.
+    Raw {
+        /// Its media type.
+        media: Bytes,
+        /// The bytes, as the client wrote them.
+        bytes: Bytes,
+        /// Its expiry time.
+        expires: Option<u64>,
+    },
     /// A delete.
     Tombstone,
 }
@@ -39,20 +45,51 @@ impl Body {
         }
     }
 
+    /// The same value as bytes of this media type, if there is one.
+    #[must_use]
+    pub fn with_media(self, media: Option<Bytes>) -> Self {
+        match (media, self.value()) {
+            (Some(media), Some(bytes)) => Self::Raw {
+                media,
+                bytes: bytes.clone(),
+                expires: self.expires(),
+            },
+            (None, _) | (_, None) => self,
+        }
+    }
+
+    /// The same value with another expiry time.
+    #[must_use]
+    pub fn until(&self, expires: Option<u64>) -> Self {
+        Self::of(self.value().cloned(), expires).with_media(self.media().cloned())
+    }
+
+    /// The media type of a value that is not JSON.
+    #[must_use]
+    pub fn media(&self) -> Option<&Bytes> {
+        match self {
+            Self::Raw { media, .. } => Some(media),
+            Self::Value(_) | Self::Expiring(..) | Self::Tombstone => None,
+        }
+    }
+
     /// The value, whether it has expired or not.
     #[must_use]
     pub fn value(&self) -> Option<&Bytes> {
         match self {
-            Self::Value(value) | Self::Expiring(value, _) => Some(value),
+            Self::Value(value) | Self::Expiring(value, _) | Self::Raw { bytes: value, .. } => {
+                Some(value)
+            }
             Self::Tombstone => None,
         }
     }
 
-    /// The expiry time of the value, if it has one.
+    /// The expiry time with which the value was written. A renewal replaces it: see [`State::end_of`].
     #[must_use]
     pub fn expires(&self) -> Option<u64> {
         match self {
             Self::Expiring(_, expires) => Some(*expires),
+            Self::Raw { expires, .. } => *expires,
             Self::Value(_) | Self::Tombstone => None,
         }
     }
@@ -61,11 +98,6 @@ impl Body {
     #[must_use]
     pub fn length(&self) -> usize {
         self.value().map_or(0, Bytes::len)
-    }
-
-    /// Whether the value has expired at `now`.
-    pub fn is_over(&self, now: u64) -> bool {
-        self.expires().is_some_and(|expires| expires <= now)
     }
 }
 
@@ -78,6 +110,8 @@ pub struct Sibling {
     pub body: Body,
     /// The request that made it.
     pub request: RequestId,
+    /// The time of writing, in milliseconds since 1970; 0 if it is not known. It never removes a value.
+    pub written: u64,
 }
 
 /// Why a write is remembered. Each reason has its own limit, so that frequent reasons do not evict
@@ -150,7 +184,7 @@ pub struct Remembered {
 
 /// The state of a key: its causal context and its current versions.
 ///
-/// Siblings and remembered requests are sorted by dot; every sibling's dot is in the context.
+/// Siblings and remembered requests are sorted by dot; every dot is in the context.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct State {
     /// Every write this state knows of.
@@ -159,6 +193,8 @@ pub struct State {
     pub siblings: Vec<Sibling>,
     /// Each actor's last [`Reason::most`] writes for each reason.
     pub remembered: Vec<Remembered>,
+    /// Counters, sets, maps and renewals.
+    pub entries: Entries,
 }
 
 impl State {
@@ -168,7 +204,7 @@ impl State {
         self.context.is_empty()
     }
 
-    /// The live values as a reader sees them, in the order of their dots. Tombstones are left out.
+    /// The plain values as a reader sees them, in the order of their dots. Tombstones are left out.
     /// The attempts of one request appear once, or not at all if one of them was superseded.
     #[must_use]
     pub fn live(&self) -> Vec<(&Sibling, &Bytes)> {
@@ -184,20 +220,6 @@ impl State {
             }
         }
         seen
-    }
-
-    /// Whether a reader would see a value.
-    #[must_use]
-    pub fn is_live(&self) -> bool {
-        self.siblings
-            .iter()
-            .any(|s| s.body.value().is_some() && !self.is_obsolete_attempt(s))
-    }
-
-    /// Identifies the values that a reader sees. Other values have another tag.
-    #[must_use]
-    pub fn tag(&self) -> u64 {
-        tag_of(self.live().iter().map(|(sibling, _)| sibling.request))
     }
 
     /// Whether another attempt of the same request was superseded before this one appeared. This
@@ -273,6 +295,12 @@ impl State {
         }));
     }
 
+    /// The writes that have left siblings or entries.
+    pub(super) fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
+        let siblings = self.siblings.iter().map(|s| s.dot);
+        siblings.chain(self.entries.dots())
+    }
+
     /// Whether this write is one of the siblings.
     #[must_use]
     pub fn holds(&self, dot: Dot) -> bool {
@@ -283,20 +311,6 @@ impl State {
     pub(super) fn trim_remembered(&mut self) {
         trim(&mut self.remembered, Reason::most, |_| {});
     }
-}
-
-/// The tag of the values that these requests wrote. It does not depend on which of their attempts
-/// are known.
-#[must_use]
-pub fn tag_of(requests: impl IntoIterator<Item = RequestId>) -> u64 {
-    let mut requests: Vec<RequestId> = requests.into_iter().collect();
-    requests.sort_unstable();
-    let mut tag = FnvHasher::default();
-    for RequestId { id, fingerprint } in requests {
-        tag.write(&id.to_be_bytes());
-        tag.write(&fingerprint.to_be_bytes());
-    }
-    tag.finish()
 }
 
 fn doubtful(remembered: &Remembered) -> Remembered {

@@ -1,6 +1,6 @@
 //! The only merge there is: reads, repair, hints, handoff and anti-entropy all use it.
 
-use super::State;
+use super::{Entries, State};
 use crate::mutant::Mutant;
 
 /// Merges two states of one key: a sibling stays if both have it, or if one has it and the other
@@ -9,6 +9,7 @@ use crate::mutant::Mutant;
 pub fn sync(a: &State, b: &State) -> State {
     let mut out = State {
         context: a.context.clone(),
+        entries: Entries::merged((&a.entries, &a.context), (&b.entries, &b.context)),
         ..State::default()
     };
     out.context.join(&b.context);

@@ -1,7 +1,11 @@
 //! What a replica decides about one write, case by case.
 
+#![expect(clippy::result_large_err, reason = "the result of `decide`")]
+
 mod attempts;
+mod changes;
 mod clocks;
+mod specified;
 
 use crate::dynamo::version::Terms;
 use bytes::Bytes;
@@ -16,6 +20,7 @@ const BOUNDS: Bounds = Bounds {
     values: 3,
     bytes: 100,
     now: 0,
+    ..Bounds::NONE
 };
 
 /// A node's record of one key.
@@ -40,6 +45,7 @@ pub(crate) fn sibling(n: u64, body: Body) -> Sibling {
             id: n.into(),
             fingerprint: 0,
         },
+        written: 0,
     }
 }
 

@@ -1,10 +1,15 @@
 //! What one replica, the minter, does with a client's write to one key.
 
+#![expect(
+    clippy::result_large_err,
+    reason = "a refusal is moved once, like a result"
+)]
+
 use bytes::Bytes;
 
 use super::{
-    Actor, Body, Clock, Condition, Context, Dot, Reason, Remembered, RequestId, Sibling, State,
-    sync,
+    Actor, Body, Change, Clock, Condition, Context, Dot, OtherValues, Reason, Remembered,
+    RequestId, Sibling, State, Unfit, sync,
 };
 use crate::dynamo::node_id::Incarnation;
 use crate::mutant::Mutant;
@@ -19,6 +24,8 @@ pub enum WriteKind {
     Put,
     /// Replaces the seen values with a tombstone.
     Delete,
+    /// Applies a [`Change`].
+    Change,
 }
 
 /// A client's write on its way to the minter.
@@ -32,7 +39,7 @@ pub struct Mint {
     pub exact: bool,
     /// What the record must hold, and what else the write replaces.
     pub terms: Terms,
-    /// The new value; [`Body::Tombstone`] for a delete.
+    /// The new value; [`Body::Tombstone`] for a delete or a change.
     pub body: Body,
     /// The request that asks for it.
     pub request: RequestId,
@@ -53,6 +60,8 @@ pub struct Terms {
     /// cluster's time. A later attempt replaces only what its coordinator had read, since its
     /// client may have got an answer meanwhile.
     pub replaces_until: Option<u64>,
+    /// What a write of the kind [`WriteKind::Change`] does.
+    pub change: Option<Box<Change>>,
 }
 
 /// The limits on a record's values after a client's write. Merges are unlimited, since their values
@@ -65,6 +74,12 @@ pub struct Bounds {
     pub bytes: usize,
     /// The cluster's time in milliseconds since 1970; 0 if unknown. Expired values do not count.
     pub now: u64,
+    /// How many members or fields there may be.
+    pub entries: usize,
+    /// How many bytes they may have together.
+    pub entry_bytes: usize,
+    /// The time of writing for new values; 0 while members cannot store it.
+    pub written: u64,
 }
 
 impl Bounds {
@@ -73,6 +88,9 @@ impl Bounds {
         values: usize::MAX,
         bytes: usize::MAX,
         now: 0,
+        entries: usize::MAX,
+        entry_bytes: usize::MAX,
+        written: 0,
     };
 }
 
@@ -107,10 +125,12 @@ pub struct Minted {
 pub enum Refused {
     /// A create found a live value, or the write's condition does not hold.
     AlreadyExists(State),
-    /// A delete found no live value and nothing new in its clock.
+    /// A renewal found no live value, or a delete found none and nothing new in its clock.
     NothingToDelete(State),
     /// The values would be too many, or too long together.
     TooManySiblings(State),
+    /// A change does not fit the key.
+    Unfit(Unfit, State),
     /// The request's id was used for something else.
     RequestReused,
 }
@@ -134,17 +154,10 @@ pub fn decide(
         return replay(state, minted, mint, earlier);
     }
     let mut answer = judge(&state, mint, bounds.now)?;
-    let seen = &answer.seen;
-    // A tombstone or an expired value holds no information beyond its dot, which the context keeps.
-    // The new sibling replaces them, so that they never pile up.
-    let survives = |s: &Sibling| {
-        s.body.value().is_some() && !s.body.is_over(bounds.now) && !seen.covers(s.dot)
-    };
-    if mint.kind != WriteKind::Delete
-        && exceeds(bounds, &state.at(bounds.now), survives, &mint.body)
-    {
-        return Err(Refused::TooManySiblings(state));
+    if matches!(mint.kind, WriteKind::Create | WriteKind::Put) {
+        make_room(&state, mint, bounds, &mut answer)?;
     }
+    let seen = &answer.seen;
     let in_order = |actor: &Actor| {
         seen.highest(*actor) <= state.context.highest(*actor)
             || Mutant::EpochNotReopened.is_chosen()
@@ -154,19 +167,27 @@ pub fn decide(
         actor,
         n: state.context.highest(actor) + 1,
     };
-    state.siblings.retain(survives);
-    state.siblings.push(Sibling {
-        dot,
-        body: mint.body.clone(),
-        request: mint.request,
-    });
-    state.siblings.sort_unstable_by_key(|s| s.dot);
+    remove(&mut state, seen, mint.merged.as_deref());
+    if let Some(change) = &mint.terms.change {
+        let applied = change.apply(&mut state, dot, bounds);
+        applied.map_err(|why| Refused::Unfit(why, known(record, mint)))?;
+        state.remember_all(own_in_doubt(mint, dot).into_iter().collect());
+    } else {
+        state.siblings.push(Sibling {
+            dot,
+            body: mint.body.clone(),
+            request: mint.request,
+            written: mint.body.value().map_or(0, |_| bounds.written),
+        });
+        state.siblings.sort_unstable_by_key(|s| s.dot);
+    }
     state.context.join(seen);
     state.context.add(dot);
     state.learn(&answer.remembered);
     if let Some(reason) = mint.remember {
         state.remember(mint.request.id, reason);
     }
+    answer.tag = None;
     answer.seen.add(dot);
     answer.name(own_in_doubt(mint, dot).as_slice());
     answer.keep_latest_requests();
@@ -177,6 +198,39 @@ pub fn decide(
         answer,
         dot,
     })
+}
+
+/// Removes what a write replaces. A tombstone holds nothing beyond its dot, which the context keeps,
+/// so every write replaces it. A lifetime goes with the last value that it is for.
+fn remove(state: &mut State, replaced: &Context, read: Option<&State>) {
+    let State {
+        siblings, entries, ..
+    } = state;
+    siblings.retain(|s| s.body.value().is_some() && !replaced.covers(s.dot));
+    entries.remove(replaced, read.map(|read| &read.entries));
+    if entries.items.is_empty() {
+        let is_there = |id: &u128| siblings.iter().any(|s| s.request.id == *id);
+        (entries.lifetimes).retain(|lifetime| lifetime.renewed.iter().any(is_there));
+    }
+}
+
+/// Checks that the new value fits beside those that stay. Expired values that are in the way are
+/// replaced too, but only after a read: this replica alone may have missed a renewal.
+fn make_room(
+    state: &State,
+    mint: &Mint,
+    bounds: Bounds,
+    replaced: &mut Clock,
+) -> Result<(), Refused> {
+    let is_full =
+        |replaced: &Clock| exceeds(bounds, state, |s| !replaced.seen.covers(s.dot), &mint.body);
+    if mint.merged.is_some() && is_full(replaced) {
+        replaced.seen.join(&state.expired(bounds.now));
+    }
+    if is_full(replaced) {
+        return Err(Refused::TooManySiblings(state.clone()));
+    }
+    Ok(())
 }
 
 /// The record, together with what the read before the write has found.
@@ -195,21 +249,32 @@ pub(super) fn known(record: &State, mint: &Mint) -> State {
 pub fn judge(state: &State, mint: &Mint, now: u64) -> Result<Clock, Refused> {
     let is_in_time =
         |until: u64| (1..=until).contains(&now) || Mutant::LateAttemptReplaces.is_chosen();
-    let replaced = if mint.terms.replaces_until.is_some_and(is_in_time) {
+    let change = mint.terms.change.as_deref();
+    let replaces_all = mint.terms.replaces_until.is_some_and(is_in_time)
+        || change.is_some_and(|change| change.others == OtherValues::Go);
+    let replaced = if replaces_all {
         with_other_attempts(state, &Clock::of(state))
+    } else if change.is_some() {
+        // The end that the change states must not bring back what has expired.
+        with_other_attempts(state, &state.expired(now).into())
     } else {
         with_other_attempts(state, &mint.seen)
     };
     let shown = state.at(now);
-    let stays = |(sibling, _): &(&Sibling, _)| !replaced.seen.covers(sibling.dot);
+    let has_others = || {
+        let plain = shown.live().into_iter().map(|(sibling, _)| sibling.dot);
+        let mut dots = plain.chain(shown.entries.items.iter().map(|item| item.dot));
+        dots.any(|dot| !replaced.seen.covers(dot))
+    };
     let fails = !mint.terms.condition.holds(&shown)
-        || mint.exact && shown.live().iter().any(stays)
+        || mint.exact && has_others()
         || mint.kind == WriteKind::Create && shown.is_live();
     if fails {
         return Err(Refused::AlreadyExists(state.clone()));
     }
     let is_idle = || !shown.is_live() && state.context.covers_all(&mint.seen.seen);
-    if mint.kind == WriteKind::Delete && is_idle() {
+    let is_renewal = change.is_some_and(|change| change.edit.is_none());
+    if (mint.kind == WriteKind::Delete || is_renewal) && is_idle() {
         return Err(Refused::NothingToDelete(state.clone()));
     }
     Ok(replaced)
@@ -263,7 +328,7 @@ pub(super) fn replay(
     }
     let (own, others): (Vec<&Sibling>, Vec<&Sibling>) =
         (state.siblings.iter()).partition(|s| s.request.id == mint.request.id);
-    let newer: Vec<Dot> = others.iter().map(|s| s.dot).collect();
+    let newer: Vec<Dot> = (others.iter().map(|s| s.dot).chain(state.entries.dots())).collect();
     let mut answer = Clock::from(mint.seen.seen.before(&newer));
     for dot in own.iter().map(|s| s.dot).chain([earlier.dot]) {
         answer.seen.add(dot);

@@ -26,7 +26,7 @@ use crate::dynamo::ring::{
 };
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
-use crate::http::request_parts::LONGEST_TTL;
+use crate::limits::LONGEST_TTL;
 use crate::wire::peer::EXPIRY;
 use crate::wire::transfers::{Burden, LimitCall, TransferStage};
 

@@ -9,10 +9,11 @@ use super::api::{Api, names};
 use crate::actors::view::life_view::GoingDown;
 use crate::clock::Stamp;
 use crate::dynamo::key::Partition;
-use crate::dynamo::version::{Actor, Dot, Sibling};
+use crate::dynamo::version::{Actor, Body, Dot, Shape, ShownValue, ValueType};
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 use crate::http::request_parts::key_below;
+use crate::wire::value::json;
 
 #[derive(Serialize)]
 struct RingAnswer<'a> {
@@ -53,16 +54,20 @@ pub(super) async fn home(request: HttpRequest, api: Api) -> Result<HttpResponse,
 }
 
 #[derive(Serialize)]
-struct ReplicaAnswer<'a> {
-    siblings: Vec<SiblingAnswer<'a>>,
+struct ReplicaAnswer {
+    siblings: Vec<SiblingAnswer>,
     context: Value,
 }
 
 #[derive(Serialize)]
-struct SiblingAnswer<'a> {
+struct SiblingAnswer {
     dot: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<&'a RawValue>,
+    value: Option<Box<RawValue>>,
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    of: Option<ValueType>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    written: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     expires: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -78,18 +83,19 @@ pub(super) async fn replica(request: HttpRequest, api: Api) -> Result<HttpRespon
     let vector = vector.map(|(of, n)| (actor(of), json!(n)));
     let cloud: Vec<String> = state.context.cloud().iter().map(dot).collect();
     Ok(line(&ReplicaAnswer {
-        siblings: state.siblings.iter().map(sibling).collect(),
+        siblings: state.copies().iter().map(sibling).collect(),
         context: json!({"vector": vector.collect::<Map<_, _>>(), "cloud": cloud}),
     }))
 }
 
-fn sibling(sibling: &Sibling) -> SiblingAnswer<'_> {
-    let value = sibling.body.value();
+fn sibling(copy: &ShownValue<'_>) -> SiblingAnswer {
     SiblingAnswer {
-        dot: dot(&sibling.dot),
-        value: value.and_then(|value| serde_json::from_slice(value).ok()),
-        expires: sibling.body.expires().map(|end| Stamp(end).to_string()),
-        tombstone: value.is_none(),
+        dot: dot(&copy.dot),
+        value: serde_json::from_slice(&json(copy.shape)).ok(),
+        of: copy.shape.value_type(),
+        written: (copy.written > 0).then(|| Stamp(copy.written).to_string()),
+        expires: copy.expires.map(|end| Stamp(end).to_string()),
+        tombstone: copy.shape == Shape::Plain(&Body::Tombstone),
     }
 }
 

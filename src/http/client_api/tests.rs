@@ -18,6 +18,7 @@ use crate::actors::view::background::tests::background;
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::ring::ClusterId;
+use crate::dynamo::version::Unfit;
 use crate::dynamo::version::{Clock, State};
 use crate::http::access::Audience;
 use crate::testing::fake::{Stage, key, quiet};
@@ -82,12 +83,15 @@ async fn every_failure_has_one_name_for_clients_and_logs() {
         Failure::Overloaded,
         Failure::NotServing,
         Failure::TimeUnknown,
+        Failure::Unfit(Unfit::NoNumber("name".to_owned()), Acks::default()),
+        Failure::Unfit(Unfit::Overflow, Acks::default()),
+        Failure::Unfit(Unfit::TooManyEntries, Acks::default()),
         Failure::StorageFull(Applied::Unknown),
         Failure::MemberTooOld(id("b")),
     ];
     for failure in all {
         let (code, applied) = (failure.code(), failure.applied());
-        let told = api.refusal(failure, |clock| clocks.encode(&key, clock));
+        let told = api.refusal(failure, true, |clock| clocks.encode(&key, clock));
         assert_eq!(told.code().as_str(), code);
         assert!(is_of_operation(told.code()), "{code}");
         let body = to_bytes(told.error_response().into_body()).await.unwrap();

@@ -2,7 +2,6 @@
 //! as text, because a browser cannot represent every JSON number.
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use bytes::Bytes;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -12,7 +11,7 @@ use crate::actors::requests::request::{Options, Read};
 use crate::clock::Stamp;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Clock, Sibling};
+use crate::dynamo::version::{Body, Clock, Shape, ShownValue, State};
 use crate::http::admin_api::Api;
 use crate::http::admin_api::records::dot;
 use crate::http::answer::{acks_text, line};
@@ -22,6 +21,7 @@ use crate::http::correlation::trace_of;
 use crate::http::request_parts::{key, parameter};
 use crate::metrics::counter::Label;
 use crate::wire::trace::TraceId;
+use crate::wire::value;
 
 /// The most bytes shown of one value on one replica.
 const PREVIEW_BYTES: usize = 4 * 1024;
@@ -68,12 +68,8 @@ async fn read(records: &ClientApi, key: &Key, trace: TraceId) -> Result<Value, A
     Ok(match answer {
         Ok(answer) => {
             let mut room = READ_BYTES;
-            let live = answer.state.live();
-            let siblings = live.iter().map(|(sibling, value)| {
-                let most = room;
-                room = room.saturating_sub(value.len());
-                value_shown(sibling, value, most)
-            });
+            let values = answer.state.values();
+            let siblings = values.iter().map(|value| value_shown(value, &mut room));
             let siblings: Vec<Value> = siblings.collect();
             json!({
                 "outcome": if siblings.is_empty() { "not_found" } else { "done" },
@@ -99,10 +95,13 @@ fn holding(holding: &Holding) -> Value {
         Role::Incoming => "incoming",
         Role::Fallback => "fallback",
     };
-    let siblings = holding.state.iter().flat_map(|state| &state.siblings);
-    let siblings = siblings.map(|sibling| match sibling.body.value() {
-        Some(value) => value_shown(sibling, value, PREVIEW_BYTES),
-        None => json!({ "dot": dot(&sibling.dot), "tombstone": true }),
+    let siblings = holding.state.iter().flat_map(State::copies);
+    let siblings = siblings.map(|copy| {
+        if copy.shape == Shape::Plain(&Body::Tombstone) {
+            json!({ "dot": dot(&copy.dot), "tombstone": true })
+        } else {
+            value_shown(&copy, &mut { PREVIEW_BYTES })
+        }
     });
     json!({
         "node": holding.node.as_str(),
@@ -112,14 +111,18 @@ fn holding(holding: &Holding) -> Value {
     })
 }
 
-fn value_shown(sibling: &Sibling, value: &Bytes, most: usize) -> Value {
-    let text = String::from_utf8_lossy(value);
-    let end = text.floor_char_boundary(most.min(text.len()));
+/// Shows as much of a value as there is room for, and takes that from the room.
+fn value_shown(value: &ShownValue<'_>, room: &mut usize) -> Value {
+    let json = value::json(value.shape);
+    let text = String::from_utf8_lossy(&json);
+    let end = text.floor_char_boundary(text.len().min(*room));
+    *room -= end;
     json!({
-        "dot": dot(&sibling.dot),
+        "dot": dot(&value.dot),
+        "type": value.shape.value_type(),
         "text": text.get(..end),
-        "bytes": value.len(),
-        "expires": sibling.body.expires().map(|end| Stamp(end).to_string()),
+        "bytes": value::length(value.shape),
+        "expires": value.expires.map(|end| Stamp(end).to_string()),
         "cut": end < text.len(),
     })
 }

@@ -107,6 +107,7 @@ fn page(keys: &[&'static [u8]], next: Option<&'static [u8]>) -> ListAnswer {
         siblings: 1,
         bytes: 3,
         state: None,
+        types: Vec::new(),
     };
     Page {
         estimate: None,

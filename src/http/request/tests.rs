@@ -18,7 +18,8 @@ fn json() -> HeaderMap {
 type Fields = (Option<Bytes>, Option<String>);
 
 fn try_parse(body: impl Into<Bytes>, kind: WriteKind) -> Result<Fields, ApiError> {
-    value_and_clock(kind, &json(), &body.into(), None, &Limits::default())
+    let (body, clock) = value_and_clock(kind, &json(), &body.into(), None, &Limits::default())?;
+    Ok((body.value().cloned(), clock))
 }
 
 fn parse(body: impl Into<Bytes>, kind: WriteKind) -> Result<Fields, Code> {
@@ -415,7 +416,15 @@ fn an_idempotency_key_is_short_and_visible() {
 
 #[test]
 fn a_request_is_named_by_all_that_it_asks_for() {
-    let name = |kind, value: &[u8], clock| request_id(7, kind, (Some(value), Some(clock), None));
+    let name = |kind, json: &[u8], clock| {
+        AskedWrite {
+            kind,
+            json,
+            clock: Some(clock),
+            ttl: None,
+        }
+        .identified(7)
+    };
     let first = name(WriteKind::Put, b"1", "e30=");
     assert_eq!(first, name(WriteKind::Put, b"1", "e30="));
     assert_eq!(first.id, 7);

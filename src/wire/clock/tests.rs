@@ -213,6 +213,7 @@ fn clocks() -> impl Strategy<Value = Clock> {
         Clock {
             seen: Context::from_parts(vector.collect(), cloud.collect()),
             remembered: named.collect(),
+            tag: None,
         }
     })
 }

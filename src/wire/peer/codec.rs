@@ -1,5 +1,7 @@
 //! Batches and their replies as bytes. Fields with their default value are left out.
 
+mod change;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -144,6 +146,10 @@ fn write_mint(mut map: MapWriter<'_>, mint: &Mint) {
     map.number("replaces_until", mint.terms.replaces_until);
     map.bytes("value", mint.body.value());
     map.number("expires", mint.body.expires());
+    map.bytes("media", mint.body.media());
+    if let Some(change) = &mint.terms.change {
+        change::write(map.map("change"), change);
+    }
     map.bytes("request", Some(mint.request.id.to_be_bytes()));
     map.number("fingerprint", mint.request.fingerprint);
     map.flag("remember", mint.remember.is_some());
@@ -153,7 +159,7 @@ fn write_mint(mut map: MapWriter<'_>, mint: &Mint) {
 
 fn read_mint(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Mint> {
     let (mut kind, mut seen, mut id, mut fingerprint) = (None, None, None, None);
-    let (mut value, mut expires, mut merged) = (None, None, None);
+    let (mut value, mut expires, mut merged, mut media) = (None, None, None, None);
     let (mut exact, mut remember, mut doubtful) = (false, false, false);
     let mut terms = Terms::default();
     input.map(|input, name| {
@@ -165,6 +171,8 @@ fn read_mint(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Mint> {
             b"replaces_until" => terms.replaces_until = Some(input.number()?),
             b"value" => value = Some(message.slice_ref(input.bytes()?)),
             b"expires" => expires = Some(input.number()?),
+            b"media" => media = Some(message.slice_ref(input.bytes()?)),
+            b"change" => terms.change = Some(Box::new(change::read(input, message)?)),
             b"request" => id = input.bytes()?.try_into().ok().map(u128::from_be_bytes),
             b"fingerprint" => fingerprint = Some(input.number()?),
             b"remember" => remember = input.flag()?,
@@ -179,7 +187,7 @@ fn read_mint(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Mint> {
         seen: seen.ok_or(Malformed)?,
         exact,
         terms,
-        body: Body::of(value, expires),
+        body: Body::of(value, expires).with_media(media),
         request: RequestId {
             id: id.ok_or(Malformed)?,
             fingerprint: fingerprint.ok_or(Malformed)?,
@@ -205,6 +213,10 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
         Ok(Done::Mint(MintReply::AlreadyExists(state))) => ("already_exists", Some(state)),
         Ok(Done::Mint(MintReply::NothingToDelete(state))) => ("nothing_to_delete", Some(state)),
         Ok(Done::Mint(MintReply::TooManySiblings(state))) => ("too_many_siblings", Some(state)),
+        Ok(Done::Mint(MintReply::Unfit(why, state))) => {
+            map.value("why", why);
+            ("unfit", Some(state))
+        }
         Ok(Done::Mint(MintReply::RequestReused)) => ("request_reused", None),
     };
     map.value("verdict", verdict);
@@ -221,13 +233,14 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
 
 fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done, Fault>> {
     let (mut verdict, mut state, mut clock) = (None, None, Clock::default());
-    let (mut siblings, mut wraps) = (0, false);
+    let (mut siblings, mut wraps, mut why) = (0, false, None);
     input.map(|input, name| {
         match name {
             b"verdict" => verdict = Some(input.text()?),
             b"state" => state = Some(message.slice_ref(input.bytes()?)),
             b"clock" => clock = decode_clock(&message.slice_ref(input.bytes()?))?,
             b"siblings" => siblings = input.value()?,
+            b"why" => why = Some(input.value()?),
             b"wraps" => wraps = input.flag()?,
             _ => input.skip()?,
         }
@@ -248,6 +261,7 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
         b"already_exists" => Done::Mint(MintReply::AlreadyExists(or_empty(state))),
         b"nothing_to_delete" => Done::Mint(MintReply::NothingToDelete(or_empty(state))),
         b"too_many_siblings" => Done::Mint(MintReply::TooManySiblings(or_empty(state))),
+        b"unfit" => Done::Mint(MintReply::Unfit(why.ok_or(Malformed)?, or_empty(state))),
         b"request_reused" => Done::Mint(MintReply::RequestReused),
         fault => {
             let name = StrDeserializer::<NameError>::new(str::from_utf8(fault).unwrap_or(""));
@@ -260,8 +274,8 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
 fn encode_clock(clock: &Clock) -> Bytes {
     encode_state(&State {
         context: clock.seen.clone(),
-        siblings: Vec::new(),
         remembered: clock.remembered.clone(),
+        ..State::default()
     })
 }
 
@@ -270,5 +284,6 @@ fn decode_clock(bytes: &Bytes) -> Decoded<Clock> {
     Ok(Clock {
         seen: state.context,
         remembered: state.remembered,
+        tag: None,
     })
 }

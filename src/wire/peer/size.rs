@@ -3,6 +3,19 @@
 use bytes::Bytes;
 
 use super::{Action, Done, MintReply, Minted};
+use crate::dynamo::version::{Edit, Mint};
+use crate::wire::state::size_hint;
+
+/// About how many bytes the values in a mint take.
+#[must_use]
+pub fn mint_size(mint: &Mint) -> usize {
+    let edit = mint
+        .terms
+        .change
+        .as_ref()
+        .and_then(|change| change.edit.as_ref());
+    mint.body.length() + edit.map_or(0, Edit::size) + mint.merged.as_deref().map_or(0, size_hint)
+}
 
 impl Action {
     /// About how many bytes it takes in a message.
@@ -11,11 +24,7 @@ impl Action {
         match self {
             Self::Read => 64,
             Self::Write(state) => 64 + state.len(),
-            Self::Mint(mint) => {
-                let merged = mint.merged.iter().flat_map(|state| &state.siblings);
-                let merged = merged.map(|sibling| 64 + sibling.body.length());
-                256 + mint.body.length() + merged.sum::<usize>()
-            }
+            Self::Mint(mint) => 256 + mint_size(mint),
         }
     }
 }
@@ -32,6 +41,7 @@ impl Done {
                 | MintReply::Unsynced(Minted { state, .. })
                 | MintReply::AlreadyExists(state)
                 | MintReply::NothingToDelete(state)
+                | MintReply::Unfit(_, state)
                 | MintReply::TooManySiblings(state),
             ) => 256 + state.len(),
         }

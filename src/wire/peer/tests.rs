@@ -29,6 +29,7 @@ fn clock() -> Clock {
     Clock {
         remembered: remembered.collect(),
         seen,
+        tag: None,
     }
 }
 
@@ -89,6 +90,7 @@ fn batches_arrive_as_they_were_sent() {
                 terms: Terms {
                     condition: Condition::Exactly(vec![7, u64::MAX]),
                     replaces_until: Some(1 << 41),
+                    change: None,
                 },
                 ..mint(WriteKind::Delete, Body::Tombstone, None)
             }),

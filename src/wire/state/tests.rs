@@ -21,11 +21,13 @@ pub(crate) fn golden_state() -> State {
         dot: dot(a, 2),
         body: Body::Value(Bytes::from_static(b"\"Luke Skywalker\"")),
         request: request((7 << 64) | 8, 9),
+        written: 0,
     };
     let second = Sibling {
         dot: dot(b, 5),
         body: Body::Tombstone,
         request: request(1, 2),
+        written: 0,
     };
     State {
         context: Context::from_parts(vec![(a, 3)], vec![dot(b, 5)]),
@@ -35,6 +37,7 @@ pub(crate) fn golden_state() -> State {
             reason: Reason::Keyed,
             request: request((7 << 64) | 8, 9),
         }],
+        ..State::default()
     }
 }
 
@@ -92,7 +95,12 @@ fn state_of(actors: Vec<Writes>) -> State {
             let id = u128::from(n) << 64 | u128::from(epoch);
             let request = RequestId { id, fingerprint: n };
             let body = value.map_or(Body::Tombstone, |v| Body::Value(v.into()));
-            state.siblings.push(Sibling { dot, body, request });
+            state.siblings.push(Sibling {
+                dot,
+                body,
+                request,
+                written: 0,
+            });
             if remember {
                 let reason = Reason::ALL[usize::try_from(n % 4).unwrap()];
                 let remembered = Remembered {

@@ -16,7 +16,7 @@ use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::wire::peer::{
-    Action, BATCH_PATH, Batch, BatchReply, Done, KEYS_PATH, MintReply, STREAMS,
+    Action, BATCH_PATH, Batch, BatchReply, Done, KEYS_PATH, MintReply, Op, STREAMS,
 };
 use crate::wire::ring::{decode_ring, encode_ring};
 
@@ -86,18 +86,22 @@ impl PeerParts {
         if !reply.results.iter().any(behind) || !self.push_ring(id, deadline).await {
             return Ok(reply.results);
         }
-        let again = match self.deliver(id, batch, deadline).await {
+        // Only these are sent again: any other would be applied although its first result stands.
+        let (mut rest, mut results) = (batch.clone(), reply.results);
+        let mut firsts = results.iter();
+        rest.ops.retain(|_| firsts.next().is_some_and(behind));
+        let again = match self.deliver(id, &rest, deadline).await {
             Ok(again) => again.results,
-            Err(error) => vec![Err(Fault::from(&error)); reply.results.len()],
+            Err(error) => vec![Err(Fault::from(&error)); rest.ops.len()],
         };
-        let both = reply.results.into_iter().zip(again);
-        Ok(both
-            .map(|(first, again)| if behind(&first) { again } else { first })
-            .collect())
+        for (first, again) in results.iter_mut().filter(|first| behind(first)).zip(again) {
+            *first = again;
+        }
+        Ok(results)
     }
 
     /// Sends a batch, and once more if the connection breaks. The node may then have applied it the first
-    /// time, so no later refusal means that a client's write was not applied.
+    /// time, so no later refusal means that a client's write was not applied. A change is sent only once.
     async fn deliver(
         &self,
         id: &NodeId,
@@ -116,7 +120,11 @@ impl PeerParts {
         } else {
             post().await
         };
-        let is_repeated = answer == Err(PeerClientError::Broken) && Instant::now() < deadline;
+        let is_change =
+            |op: &Op| matches!(&op.action, Action::Mint(mint) if mint.terms.change.is_some());
+        let is_repeated = answer == Err(PeerClientError::Broken)
+            && Instant::now() < deadline
+            && !batch.ops.iter().any(is_change);
         if is_repeated {
             answer = post().await.or(answer);
         }

@@ -6,17 +6,17 @@ use super::*;
 use crate::actors::store::store_keeper::GetRoots;
 use crate::actors::view::ring_view::View;
 use crate::dynamo::replica_state::tests::id;
-use crate::dynamo::version::{Body, State};
+use crate::dynamo::version::{Body, Lifetime, State};
 use crate::testing::fake::{key, state};
 use crate::testing::fake_node::{FakeNode, ring_of, socket};
 
 const DAY: i64 = 86_400_000;
 
-/// Writes of these lives, the first of which has a value that expired so long ago.
+/// Writes of these lives, the first of which has a value that has been due for so long.
 fn expired(lives: &[u64], ago_ms: u64) -> State {
     let mut state = state(lives);
     let first = &mut state.siblings[0].body;
-    *first = Body::of(first.value().cloned(), Some(stamp().0 - ago_ms));
+    *first = Body::of(first.value().cloned(), Some(stamp().0 - SETTLE_MS - ago_ms));
     state
 }
 
@@ -71,10 +71,43 @@ async fn a_value_that_was_renewed_meanwhile_stays() {
 }
 
 #[actix::test]
+async fn a_renewal_that_only_the_other_owner_has_keeps_the_value() {
+    let [a, b] = two().await;
+    let old = expired(&[1], 1);
+    let mut renewed = old.clone();
+    let dot = state(&[2]).siblings[0].dot;
+    renewed.context.add(dot);
+    renewed.entries.lifetimes.push(Lifetime {
+        dot,
+        expires: None,
+        renewed: vec![old.siblings[0].request.id],
+    });
+    a.write(&key("k"), &old).await;
+    b.write(&key("k"), &renewed).await;
+    assert_eq!(expiry(&a, "b", 0).sweep().await, 0);
+    assert_eq!(
+        [a, b].map(|node| node.state(&key("k"))),
+        [(); 2].map(|()| Some(renewed.clone()))
+    );
+}
+
+#[actix::test]
+async fn nothing_is_removed_while_most_owners_cannot_be_read() {
+    let (at, node) = (
+        ["a", "b"].map(|name| (name, "127.0.0.1:1")),
+        FakeNode::new("a"),
+    );
+    node.install(ring_of(&at, &["a", "b"], None)).await;
+    node.write(&key("k"), &expired(&[1], 1)).await;
+    assert_eq!(expiry(&node, "b", 0).sweep().await, 0);
+    assert!(node.state(&key("k")).unwrap().is_live());
+}
+
+#[actix::test]
 async fn one_clock_that_is_wrong_or_unknown_removes_nothing() {
     let [a, b] = two().await;
     a.write(&key("k"), &expired(&[1], 1)).await;
-    for behind in [-DAY, -1000] {
+    for behind in [-DAY, -1000 - SETTLE_MS.cast_signed()] {
         assert_eq!(expiry(&a, "b", behind).sweep().await, 0);
     }
     assert_eq!(Expiry(a.context()).sweep().await, 0);
@@ -95,11 +128,12 @@ async fn the_second_owner_waits_for_the_first() {
 
 #[actix::test]
 async fn the_second_owner_does_not_wait_for_one_that_is_not_heard() {
-    let (at, node) = (
-        ["a", "b", "c"].map(|name| (name, "127.0.0.1:1")),
-        FakeNode::new("b"),
-    );
-    node.install(ring_of(&at, &["a", "b", "c"], None)).await;
+    let ((socket, address), [node, c]) = (socket(), ["b", "c"].map(FakeNode::new));
+    let at = [("a", "127.0.0.1:1"), ("b", "127.0.0.1:1"), ("c", &*address)];
+    for owner in [&node, &c] {
+        owner.install(ring_of(&at, &["a", "b", "c"], None)).await;
+    }
+    c.serve(socket);
     node.write(&key("k"), &expired(&[1], 1)).await;
     assert_eq!(expiry(&node, "c", 0).sweep().await, 1);
 }

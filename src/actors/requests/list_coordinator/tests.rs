@@ -50,6 +50,7 @@ fn told(keys: &[(&'static str, u64)], until: Option<&'static str>) -> Result<Key
         digest: *digest,
         siblings: 1,
         bytes: 3,
+        types: Vec::new(),
     };
     Ok(KeyReply {
         estimate: None,

@@ -1,7 +1,6 @@
 //! Removes expired values with a delete that covers exactly their dots, so that concurrent writes
 //! stay.
 
-use crate::dynamo::version::Terms;
 use actix::{Context, Handler, Message};
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -12,7 +11,7 @@ use crate::actors::view::replica::{MintReply, ReplicaContext};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Body, Clock, Mint, ONLY_EXPIRED, RequestId, WriteKind};
+use crate::dynamo::version::{Body, Clock, Mint, ONLY_EXPIRED, RequestId, Terms, WriteKind};
 use crate::storage::EngineError;
 
 /// Removes the expired values of these records. Returns the changed records with their encoded
@@ -40,7 +39,7 @@ impl GroupCommit<'_> {
             if over.is_empty() {
                 return Ok(None);
             }
-            let fingerprint = if over == entry.state.context {
+            let fingerprint = if over == entry.state.context && entry.state.entries.is_empty() {
                 ONLY_EXPIRED
             } else {
                 0

@@ -5,10 +5,11 @@ use super::store::StagedRecord;
 use crate::actors::view::replica::{MintReply, Minted};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::ring::Level;
 use crate::dynamo::version::{
     Actor, Body, Bounds, Condition, Decided, Mint, Occasion, Reason, State, WriteKind,
 };
-use crate::limits::{SIBLINGS_BYTES, SIBLINGS_MAX};
+use crate::limits::{ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX, VALUE_BYTES};
 
 impl GroupCommit<'_> {
     pub(super) fn mint_on(
@@ -54,14 +55,24 @@ impl GroupCommit<'_> {
     /// write to the next owner if an expiry could decide it.
     fn bounds(&self, record: &State, mint: &Mint) -> Result<Bounds, Fault> {
         let has_ends = record.has_ends() || mint.merged.as_deref().is_some_and(State::has_ends);
+        let time = self.store.health.time();
         let needs_time = has_ends || mint.terms.replaces_until.is_some();
-        let now = needs_time.then(|| self.store.health.time().now()).flatten();
+        let now = needs_time.then(|| time.now()).flatten();
         let is_judged =
             mint.kind != WriteKind::Put || mint.exact || mint.terms.condition != Condition::Any;
         if has_ends && is_judged && now.is_none() {
             return Err(Fault::NotReady);
         }
+        let is_stamped =
+            (self.view.ring.as_ref()).is_some_and(|ring| ring.level() >= Level::Operations);
         Ok(Bounds {
+            entries: ENTRIES_MAX,
+            entry_bytes: VALUE_BYTES,
+            written: if is_stamped {
+                now.unwrap_or_else(|| time.estimate())
+            } else {
+                0
+            },
             values: SIBLINGS_MAX,
             bytes: SIBLINGS_BYTES,
             now: now.unwrap_or(0),
@@ -72,7 +83,8 @@ impl GroupCommit<'_> {
 /// Whether a value is the list of the current values, as a read shows it, apart from white space.
 /// Its writer has then sent a whole answer back.
 fn wraps(body: &Body, state: &State) -> bool {
-    let list = body.value().and_then(|value| value.strip_prefix(b"["));
+    let json = body.value().filter(|_| body.media().is_none());
+    let list = json.and_then(|value| value.strip_prefix(b"["));
     let Some(list) = list.and_then(|list| list.trim_ascii_end().strip_suffix(b"]")) else {
         return false;
     };
@@ -90,7 +102,7 @@ fn minted(entry: &mut StagedRecord, decided: Decided, wraps: bool, now: u64) -> 
     Minted {
         state: entry.encode().1.clone(),
         answer: decided.answer,
-        siblings: entry.state.at(now).live().len(),
+        siblings: entry.state.at(now).values().len(),
         wraps,
     }
 }

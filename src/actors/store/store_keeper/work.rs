@@ -12,7 +12,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::Reason;
 use crate::storage::EngineError;
-use crate::wire::peer::Done;
+use crate::wire::peer::{Done, mint_size};
 use crate::wire::state::size_hint;
 
 type Replies = Vec<Result<Done, Fault>>;
@@ -65,7 +65,7 @@ impl Work {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Write(write, _) => write.state.len(),
-            Self::Mint(mint, _) | Self::Remember(mint, _) => mint_bytes(mint),
+            Self::Mint(mint, _) | Self::Remember(mint, _) => mint_size(&mint.mint),
             Self::Batch(ops, _) => ops.iter().map(op_bytes).sum(),
             Self::Meta(SaveMeta(meta), _) => meta.iter().map(|(_, value)| value.len()).sum(),
             Self::DropHints(drop, _) => drop
@@ -197,10 +197,6 @@ fn decide_op(op: &StoreOp, batch: &mut GroupCommit<'_>) -> Result<PendingReply<D
 fn op_bytes(op: &StoreOp) -> usize {
     match op {
         StoreOp::Write(write) => write.state.len(),
-        StoreOp::Mint(mint) => mint_bytes(mint),
+        StoreOp::Mint(mint) => mint_size(&mint.mint),
     }
-}
-
-fn mint_bytes(mint: &ReplicaMint) -> usize {
-    mint.mint.body.length() + mint.mint.merged.as_deref().map_or(0, size_hint)
 }

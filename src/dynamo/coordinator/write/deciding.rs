@@ -1,4 +1,5 @@
-//! The phase in which one owner decides a write. If that owner fails, the next one is asked.
+//! The phase in which one owner decides a write. If that owner fails, the next one is asked, except
+//! for a change that may have been applied.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use super::{MintOutcome, WriteCommand, WriteEvent, WritePhase, WriteStep};
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault};
-use crate::dynamo::version::{Mint, Reason, Refused, Terms, judge};
+use crate::dynamo::version::{Condition, Mint, Reason, Refused, judge};
 use crate::mutant::Mutant;
 
 /// How far two nodes' ideas of the cluster's time may differ.
@@ -61,7 +62,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             return self.fail(Failure::NotServing);
         };
         let (operation, node) = (&self.write.operation, self.node);
-        let mut slots = OwnerSlots::new(ring, operation, node);
+        let mut slots = OwnerSlots::new(ring, self.write, node);
         let owners = &slots.placement().owners;
         let order = if operation.is_ordered() {
             owners.clone()
@@ -88,7 +89,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             return self.fail(failure);
         }
         let slots = &candidates.slots;
-        let outlook = if self.write.operation.is_strict {
+        let outlook = if self.write.settings.is_strict {
             slots.quorum.foresee(|id| node.reaches(id))
         } else {
             slots.quorum.decide()
@@ -101,7 +102,13 @@ impl<K: Knowledge> WriteStep<'_, K> {
             (_, Some(minter)) => minter,
         };
         let now = node.elapsed();
-        let share = candidates.share(self.write.deadline.saturating_sub(now));
+        let left = self.write.settings.deadline.saturating_sub(now);
+        // After a silent node no other is asked for a change. The rest of its time is for replication.
+        let share = if mint.terms.change.is_some() {
+            left * 3 / 4
+        } else {
+            candidates.share(left)
+        };
         if self.write.operation.replaces_all() {
             let lasts = u64::try_from(share.saturating_sub(TIME_MARGIN).as_millis()).unwrap_or(0);
             mint.terms.replaces_until = node.cluster_time().map(|time| time + lasts);
@@ -111,18 +118,14 @@ impl<K: Knowledge> WriteStep<'_, K> {
             .replaces_until
             .map_or(Duration::ZERO, |_| now + share);
         if Mutant::OwnerIgnoresCondition.is_chosen() {
-            let replaces_until = mint.terms.replaces_until;
-            mint.terms = Terms {
-                replaces_until,
-                ..Terms::default()
-            };
+            mint.terms.condition = Condition::Any;
         }
         self.out.push(WriteCommand::Mint {
             target: minter.clone(),
             epoch: slots.ring.epoch,
             mint: Box::new(mint),
             // A quorum of one would gain nothing, and a hint is synced first.
-            is_early: self.write.operation.needed > 1 && *minter.owner() == minter.node,
+            is_early: self.write.settings.needed > 1 && *minter.owner() == minter.node,
             until: now + share,
         });
         WritePhase::Deciding(Deciding {
@@ -137,7 +140,10 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let now = read
             .filter(|state| state.has_ends())
             .and_then(|_| self.node.cluster_time());
-        let mut mint = self.write.operation.as_mint(read, now.unwrap_or(0));
+        let mut mint =
+            self.write
+                .operation
+                .as_mint(self.write.settings.anonymous, read, now.unwrap_or(0));
         if self.write.doubt.is_some() {
             mint.remember = Some(Reason::Doubtful);
         }
@@ -151,7 +157,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let (found, operation) = (self.write.read.as_ref()?, &self.write.operation);
         let is_judged_there = minter.is_some_and(|minter| self.node.judges(&minter.node));
         // The minter remembers more repetitions than the record does.
-        let is_final = found.is_settled && !operation.is_remembered || !operation.is_ordered();
+        let is_final = found.is_settled && !operation.is_remembered() || !operation.is_ordered();
         let is_repetition = found.state.written_by(mint.request.id).is_some();
         let is_trusted = is_final || !is_judged_there || Mutant::OwnerIgnoresCondition.is_chosen();
         if is_repetition || !is_trusted {
@@ -203,7 +209,9 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let waits = match &refused {
             // The refusal shows the values to merge, which takes a quorum read.
             Refused::TooManySiblings(_) if self.write.read.is_none() => return self.read(),
-            Refused::AlreadyExists(judged) | Refused::NothingToDelete(judged) => {
+            Refused::AlreadyExists(judged)
+            | Refused::NothingToDelete(judged)
+            | Refused::Unfit(_, judged) => {
                 let mut read = self.write.read.iter();
                 !judged.is_empty() && !read.any(|found| found.is_settled && found.state == *judged)
             }
@@ -220,6 +228,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
     fn minter_failed(&mut self, deciding: Deciding, fault: Fault) -> WritePhase {
         if fault.may_have_applied() {
             self.write.doubt = self.write.doubt.max(Some(deciding.replaces_until));
+            // Two attempts of a change would both count.
+            if self.write.operation.change.is_some() && !Mutant::ChangeTriedTwice.is_chosen() {
+                let shortfall = deciding.candidates.slots.quorum.shortfall();
+                return self.fail(Failure::QuorumNotMet(shortfall, Applied::Unknown));
+            }
         } else if self.follow_ring() {
             // This includes an owner that has left: it does not refuse, it is unreachable.
             return self.plan();

@@ -160,7 +160,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
 
     /// A replica gets half of the remaining time if a fallback may need the rest.
     fn send(&mut self, replication: &mut Replication, target: ReplicaTarget) {
-        let mut until = self.write.deadline;
+        let mut until = self.write.settings.deadline;
         if replication.slots.may_fall_back() {
             until = until.saturating_sub(until.saturating_sub(self.node.elapsed()) / 2);
         }
@@ -194,7 +194,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             && let Some(ring) = self.write.view.ring.clone()
         {
             // The minter is asked again too, since it must know the new ring.
-            replication.slots = OwnerSlots::new(ring, &self.write.operation, self.node);
+            replication.slots = OwnerSlots::new(ring, self.write, self.node);
             return self.send_to_all(replication);
         }
         // The next fallback replaces the failed node. If none is left, the owner itself is asked,
@@ -251,8 +251,10 @@ impl<K: Knowledge> WriteStep<'_, K> {
                     clock: minted.answer.clone(),
                     siblings: minted.siblings,
                     wraps: minted.wraps,
-                    tag: (minted.siblings == 1 && operation.body != Body::Tombstone)
-                        .then(|| tag_of([operation.request])),
+                    tag: (minted.siblings == 1 && operation.body != Body::Tombstone).then(|| {
+                        tag_of([operation.request.unwrap_or(self.write.settings.anonymous)])
+                    }),
+                    state: minted.state.clone(),
                     acks: quorum.acks(),
                 }),
             }));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::WriteOperation;
+use super::WriteProgress;
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
@@ -55,17 +55,17 @@ pub(super) struct OwnerSlots {
 }
 
 impl OwnerSlots {
-    pub(super) fn new(ring: Arc<Ring>, write: &WriteOperation, node: &impl Knowledge) -> Self {
-        let partition = write.key.hash().partition();
-        let mut quorum = WriteQuorum::new(ring.placement(partition), write.needed);
-        if write.is_strict {
+    pub(super) fn new(ring: Arc<Ring>, write: &WriteProgress, node: &impl Knowledge) -> Self {
+        let partition = write.operation.key.hash().partition();
+        let mut quorum = WriteQuorum::new(ring.placement(partition), write.settings.needed);
+        if write.settings.is_strict {
             quorum.discount(|owner| node.has_losses(owner));
         }
         Self {
             ring,
             quorum,
             partition,
-            lacks_fallbacks: !write.is_strict,
+            lacks_fallbacks: !write.settings.is_strict,
         }
     }
 

@@ -51,12 +51,14 @@ fn written(by: u64) -> State {
         dot,
         body: Body::Value(Bytes::from_static(b"1")),
         request,
+        written: 0,
     };
     let context = Context::from_parts(Vec::new(), vec![dot]);
     State {
         context,
         siblings: vec![sibling],
         remembered: Vec::new(),
+        ..State::default()
     }
 }
 

@@ -179,7 +179,7 @@ impl Model {
         };
         let action = match kind {
             WriteKind::Create => ClientAction::Post,
-            WriteKind::Put => ClientAction::Put,
+            WriteKind::Put | WriteKind::Change => ClientAction::Put,
             WriteKind::Delete => ClientAction::Delete,
         };
         let answered = done.filter(|_| result == ClientOutcome::Ok);
@@ -202,6 +202,7 @@ impl Model {
     }
 
     /// Gives the clock of the answer, or the state that the refusal shows.
+    #[expect(clippy::result_large_err, reason = "the state of a refusal")]
     fn apply(&mut self, r: usize, other: usize, wish: &Wish) -> Result<Clock, State> {
         let look = wish.seen.is_none().then(|| self.merged(r, other));
         let seen = match (&wish.seen, &look) {
@@ -243,7 +244,7 @@ impl Model {
                 Ok(decided.answer)
             }
             Err(Refused::AlreadyExists(state) | Refused::NothingToDelete(state)) => Err(state),
-            Err(Refused::TooManySiblings(_) | Refused::RequestReused) => {
+            Err(Refused::TooManySiblings(_) | Refused::RequestReused | Refused::Unfit(..)) => {
                 panic!("no bound and no name is used twice")
             }
         }

@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::requests::QUORUM;
 use super::{FOUNDERS, KEYS, NAMES, Simulation, Then};
 use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer, WriteOperation};
 use crate::dynamo::quorum::Acks;
@@ -148,14 +147,12 @@ impl Simulation {
             condition,
             body: Body::of(value.map(Into::into), None),
             ttl: None,
-            request: RequestId {
+            change: None,
+            request: is_keyed.then_some(RequestId {
                 id: operation.id.into(),
                 fingerprint: 0,
-            },
-            may_repeat: is_keyed,
-            is_remembered: is_keyed,
-            needed: QUORUM,
-            is_strict: operation.strict,
+            }),
+            remember: true,
         })
     }
 
@@ -185,7 +182,7 @@ impl Simulation {
         match write {
             Some(write) => self.write(
                 at,
-                write,
+                (write, is_strict),
                 Box::new(move |it, answer| {
                     end(it, Some(answer.map(Shown::Written)));
                 }),

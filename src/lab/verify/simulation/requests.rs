@@ -10,13 +10,14 @@ use super::{KEYS, NAMES, Simulation, Then};
 use crate::dynamo::coordinator::{
     Failure, Knowledge, MintOutcome, MissedOwner, ReadAnswer, ReadCommand, ReadEvent, ReadMachine,
     ReadPurpose, ReadSettings, ReplicaCall, WriteAnswer, WriteCommand, WriteEvent, WriteFeature,
-    WriteMachine, WriteOperation,
+    WriteMachine, WriteOperation, WriteSettings,
 };
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::OwnerSet;
+use crate::dynamo::version::RequestId;
 use crate::dynamo::version::{Mint, State};
 use crate::wire::state::decode_state;
 
@@ -264,13 +265,21 @@ impl Simulation {
     pub(super) fn write(
         &mut self,
         at: (usize, usize),
-        operation: WriteOperation,
+        (operation, is_strict): (WriteOperation, bool),
         then: Then<Result<WriteAnswer, Failure>>,
     ) {
-        let (origin, mut commands) = (self.origin(at, operation.is_strict, WRITE_TIME), Vec::new());
+        let (origin, mut commands) = (self.origin(at, is_strict, WRITE_TIME), Vec::new());
         let machine = WriteMachine::start(
             operation,
-            WRITE_TIME,
+            WriteSettings {
+                anonymous: RequestId {
+                    id: (1 << 64) + origin.number as u128,
+                    fingerprint: 0,
+                },
+                needed: QUORUM,
+                is_strict,
+                deadline: WRITE_TIME,
+            },
             &self.knowledge(origin),
             &mut commands,
         );

@@ -23,11 +23,9 @@ fn led_by_b(is_current: bool) -> Stage {
 }
 
 fn without_clock(kind: WriteKind, condition: Condition) -> Write {
-    Write {
-        clock: None,
-        condition,
-        ..a_write(kind)
-    }
+    let mut write = a_write(kind);
+    (write.operation.clock, write.operation.condition) = (None, condition);
+    write
 }
 
 #[actix::test]

@@ -118,7 +118,7 @@ async fn a_delete_with_news_in_its_clock_is_minted_although_nothing_lives() {
     let mut stage = Stage::new(&["a", "b", "c"], None);
     stage.past_the_tenth();
     let mut delete = a_write(WriteKind::Delete);
-    delete.clock = Some(state(&[7]).context.into());
+    delete.operation.clock = Some(state(&[7]).context.into());
     let (_coordinator, outcome) = start(&stage, delete);
     read_first(&mut stage, &[], &[]).await;
     assert_eq!(done(&mut stage, outcome, &State::default()).await.1, 0);
@@ -159,7 +159,7 @@ async fn p5_with_a_quorum_of_one_any_write_succeeds_at_the_only_owner_that_is_th
         stage.past_the_tenth();
         let mut write = a_write(kind);
         write.options.quorum = Some(1);
-        write.request = Some(RequestId {
+        write.operation.request = Some(RequestId {
             id: 5,
             fingerprint: 50,
         });
@@ -219,12 +219,12 @@ async fn a_retry_with_the_same_idempotency_key_answers_as_the_first_did() {
         pause();
         let mut stage = Stage::new(&["a", "b", "c"], None);
         let mut write = a_write(kind);
-        write.request = Some(RequestId {
+        write.operation.request = Some(RequestId {
             id: 5,
             fingerprint: 50,
         });
         if kind == WriteKind::Delete {
-            write.clock = Some(state(&[7]).context.into());
+            write.operation.clock = Some(state(&[7]).context.into());
         }
         let mut record = State::default();
         let mut clocks = Vec::new();
@@ -257,7 +257,7 @@ async fn an_idempotency_key_of_another_request_is_refused() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let mut write = put();
-    write.request = Some(RequestId {
+    write.operation.request = Some(RequestId {
         id: 5,
         fingerprint: 50,
     });

@@ -294,11 +294,13 @@ pub(super) fn written(incarnation: u64, epoch: u64, n: u64) -> State {
             id: u128::from(epoch) << 64,
             fingerprint: n,
         },
+        written: 0,
     };
     State {
         context: Context::from_parts(vec![(actor, n)], Vec::new()),
         siblings: vec![sibling],
         remembered: Vec::new(),
+        ..State::default()
     }
 }
 

@@ -81,10 +81,15 @@ async fn p2_a_write_that_comes_again_after_many_others_replaces_nothing() {
 #[actix::test]
 async fn expired_values_do_not_count_towards_the_limit_of_siblings() {
     let (_, run) = owned_by(&["n1", "n2", "n3"]);
-    for _ in 0..=SIBLINGS_MAX {
+    for _ in 0..SIBLINGS_MAX {
         let mut expired = put("k", "1", Clock::default());
         expired.mint.body = Body::Expiring("1".into(), stamp().0 - 1);
         minted(run.mint(expired).await.unwrap());
     }
-    assert_eq!(run.put("k", Clock::default()).await.0.siblings, 1);
+    // This replica alone may have missed a renewal. Its refusal makes the coordinator read first.
+    let mut write = put("k", "2", Clock::default());
+    let refused = run.mint(write.clone()).await.unwrap();
+    assert!(matches!(refused, MintReply::TooManySiblings(_)));
+    write.mint.merged = Some(Box::default());
+    assert_eq!(minted(run.mint(write).await.unwrap()).siblings, 1);
 }

@@ -1,0 +1,250 @@
+//! The parts of counters, sets and maps, and the lifetime of a key. They live under the record's one
+//! context, and merge by the rule of siblings.
+
+use std::cmp::{Ordering, Reverse};
+
+use bytes::Bytes;
+
+use super::{Actor, Context, Dot};
+use crate::mutant::Mutant;
+
+/// How many offsets of each actor are kept. A bound by count keeps the merge associative.
+pub const MAX_OFFSETS: usize = 16;
+
+/// The type of a value that merges.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum ValueType {
+    /// A sum of additions.
+    Counter,
+    /// A set of strings.
+    Set,
+    /// Named fields, each a value or a counter.
+    Map,
+}
+
+impl ValueType {
+    /// Every one, in order.
+    pub const ALL: [Self; 3] = [Self::Counter, Self::Set, Self::Map];
+
+    /// The type as answers show it.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Counter => "counter",
+            Self::Set => "set",
+            Self::Map => "map",
+        }
+    }
+}
+
+/// A member of a set, a field of a map, or a counter.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct Slot {
+    /// The type of the value that it belongs to.
+    pub of: ValueType,
+    /// The member, or the name of the field; empty for a counter.
+    pub name: Bytes,
+}
+
+/// What one write has left in one slot.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Item {
+    /// The slot.
+    pub slot: Slot,
+    /// The write. It has one dot, however many slots it writes.
+    pub dot: Dot,
+    /// The time of writing, in milliseconds since 1970.
+    pub written: u64,
+    /// The content.
+    pub content: Content,
+}
+
+/// The content of an [`Item`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Content {
+    /// The JSON of a field; empty for a member.
+    Value(Bytes),
+    /// The additions of the dot's actor.
+    Share(Share),
+}
+
+/// One actor's additions to a slot since it last found no share of its own there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct Share {
+    /// The number of the write with which they began.
+    pub run: u64,
+    /// Their sum. It is wider than a counter, since the shares of others may balance it.
+    pub sum: i128,
+}
+
+/// A share as it was when a write removed it. If the share went on elsewhere, only what was added
+/// since counts.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Offset {
+    /// The slot.
+    pub slot: Slot,
+    /// The last addition that was removed.
+    pub dot: Dot,
+    /// The share after that addition.
+    pub share: Share,
+}
+
+/// The end of a key's life, as one change has stated it. Of concurrent ends the latest counts.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Lifetime {
+    /// The change.
+    pub dot: Dot,
+    /// When the key expires; `None` for never.
+    pub expires: Option<u64>,
+    /// The plain values for which this end replaces their own. They are named by their requests, so
+    /// that all attempts of one write end together.
+    pub renewed: Vec<u128>,
+}
+
+/// What a record holds beside its plain values.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Entries {
+    /// Sorted by slot and dot.
+    pub items: Vec<Item>,
+    /// Sorted by dot.
+    pub lifetimes: Vec<Lifetime>,
+    /// The latest for each actor and slot, sorted by both.
+    pub offsets: Vec<Offset>,
+}
+
+impl Entries {
+    /// Whether there is nothing.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.items.is_empty() && self.lifetimes.is_empty() && self.offsets.is_empty()
+    }
+
+    /// The items of one type.
+    #[must_use]
+    pub fn of(&self, of: ValueType) -> &[Item] {
+        let from = self.items.partition_point(|item| item.slot.of < of);
+        let to = self.items.partition_point(|item| item.slot.of <= of);
+        self.items.get(from..to).unwrap_or_default()
+    }
+
+    /// The items in one slot.
+    pub(super) fn in_slot(&self, slot: &Slot) -> &[Item] {
+        let from = self.items.partition_point(|item| item.slot < *slot);
+        let rest = self.items.get(from..).unwrap_or_default();
+        let length = rest.iter().take_while(|item| item.slot == *slot).count();
+        rest.split_at(length).0
+    }
+
+    /// The writes that have left items or lifetimes.
+    pub fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
+        let items = self.items.iter().map(|item| item.dot);
+        items.chain(self.lifetimes.iter().map(|lifetime| lifetime.dot))
+    }
+
+    /// What an item adds to its slot, if it is a share.
+    pub(super) fn added(&self, item: &Item) -> Option<i128> {
+        let Content::Share(share) = item.content else {
+            return None;
+        };
+        let place = (item.dot.actor, &item.slot);
+        let at = self.offsets.binary_search_by_key(&place, Offset::place);
+        let removed = at.ok().and_then(|at| self.offsets.get(at));
+        let removed = removed.filter(|offset| offset.share.run == share.run);
+        Some((share.sum).saturating_sub(removed.map_or(0, |offset| offset.share.sum)))
+    }
+
+    /// Removes the items and lifetimes that a write replaces. `read` is what the read before the write
+    /// has found: it may hold a replaced share that has gone on here.
+    pub(super) fn remove(&mut self, replaced: &Context, read: Option<&Self>) {
+        let known = [&*self].into_iter().chain(read).flat_map(|one| &one.items);
+        let offsets = known.filter(|item| replaced.covers(item.dot));
+        self.add_offsets(offsets.filter_map(Item::offset).collect());
+        self.items.retain(|item| !replaced.covers(item.dot));
+        (self.lifetimes).retain(|lifetime| !replaced.covers(lifetime.dot));
+    }
+
+    /// Keeps the latest offset for each actor and slot, and of those each actor's latest.
+    pub(super) fn add_offsets(&mut self, more: Vec<Offset>) {
+        if more.is_empty() || Mutant::NoOffsets.is_chosen() {
+            return;
+        }
+        let all = &mut self.offsets;
+        all.extend(more);
+        all.sort_by(|a, b| (a.place(), Reverse(a.dot)).cmp(&(b.place(), Reverse(b.dot))));
+        all.dedup_by(|a, b| a.place() == b.place());
+        all.sort_by(|a, b| (b.dot, &b.slot).cmp(&(a.dot, &a.slot)));
+        let of_actors = all.chunk_by(|a, b| a.dot.actor == b.dot.actor);
+        let latest = of_actors.flat_map(|own| own.iter().take(MAX_OFFSETS));
+        *all = latest.cloned().collect();
+        all.sort_by(|a, b| a.place().cmp(&b.place()));
+    }
+
+    /// Merges the entries of two states, each with its context.
+    pub(super) fn merged((a, a_knows): (&Self, &Context), (b, b_knows): (&Self, &Context)) -> Self {
+        if a == b {
+            return a.clone();
+        }
+        let (items, lifetimes) = ((&a.items, &b.items), (&a.lifetimes, &b.lifetimes));
+        let knows = (a_knows, b_knows);
+        let mut out = Self {
+            items: surviving(items, knows, |item| (&item.slot, item.dot)),
+            lifetimes: surviving(lifetimes, knows, |lifetime| (&(), lifetime.dot)),
+            offsets: a.offsets.clone(),
+        };
+        out.add_offsets(b.offsets.clone());
+        out
+    }
+}
+
+impl Item {
+    /// What its removal leaves, if it is a share.
+    pub(super) fn offset(&self) -> Option<Offset> {
+        match self.content {
+            Content::Value(_) => None,
+            Content::Share(share) => Some(Offset {
+                slot: self.slot.clone(),
+                dot: self.dot,
+                share,
+            }),
+        }
+    }
+}
+
+impl Offset {
+    /// A record has one offset for each place, and sorts them by it.
+    #[must_use]
+    pub fn place(&self) -> (Actor, &Slot) {
+        (self.dot.actor, &self.slot)
+    }
+}
+
+/// The rule of siblings for two sorted lists: an entry stays if both have it, or if the other side
+/// never saw its dot.
+fn surviving<T: Clone, S: Ord>(
+    (a, b): (&Vec<T>, &Vec<T>),
+    (a_knows, b_knows): (&Context, &Context),
+    place: impl Fn(&T) -> (&S, Dot),
+) -> Vec<T> {
+    let mut out = Vec::with_capacity(a.len().max(b.len()));
+    let (mut a, mut b) = (a.iter().peekable(), b.iter().peekable());
+    loop {
+        let order = match (a.peek(), b.peek()) {
+            (None, None) => return out,
+            (Some(_), None) => Ordering::Less,
+            (None, Some(_)) => Ordering::Greater,
+            (Some(a), Some(b)) => place(a).cmp(&place(b)),
+        };
+        let stays = match order {
+            Ordering::Equal => a.next().and(b.next()),
+            Ordering::Less => a.next().filter(|entry| !b_knows.covers(place(entry).1)),
+            Ordering::Greater => b.next().filter(|entry| {
+                let is_dropped = Mutant::MergeDropsEntries.is_chosen() && !out.is_empty();
+                !a_knows.covers(place(entry).1) && !is_dropped
+            }),
+        };
+        out.extend(stays.cloned());
+    }
+}

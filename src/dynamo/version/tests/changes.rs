@@ -1,0 +1,295 @@
+//! Changes, case by case: beside plain values, with clocks, and as time passes.
+
+use super::*;
+use crate::dynamo::version::{Change, Condition, Edit, SlotEdit, Unfit, ValueType};
+use crate::wire::value::{conflicts, json};
+
+pub(super) fn change(number: usize, change: Change) -> Mint {
+    let mut mint = delete(&format!("change {number}"), &Clock::default());
+    (mint.kind, mint.terms.change) = (WriteKind::Change, Some(Box::new(change)));
+    mint
+}
+
+pub(super) fn edit_of(of: ValueType, steps: &[(&str, SlotEdit)]) -> Change {
+    let steps = (steps.iter()).map(|(name, step)| ((*name).to_owned().into(), step.clone()));
+    let edit = Some(Edit::of(of, steps.collect()).unwrap());
+    Change {
+        edit,
+        ..Change::default()
+    }
+}
+
+fn add(amount: i64) -> Change {
+    edit_of(ValueType::Counter, &[("", SlotEdit::Add(amount))])
+}
+
+fn insert(member: &str) -> Change {
+    edit_of(ValueType::Set, &[(member, SlotEdit::Put(Bytes::new()))])
+}
+
+fn remove(member: &str) -> Change {
+    edit_of(ValueType::Set, &[(member, SlotEdit::Remove)])
+}
+
+fn set(name: &str, json: &'static str) -> Change {
+    edit_of(ValueType::Map, &[(name, SlotEdit::Put(json.into()))])
+}
+
+fn until(end: u64, change: Change) -> Change {
+    Change {
+        expires: Some(end),
+        renews: true,
+        ..change
+    }
+}
+
+fn at(now: u64) -> Bounds {
+    Bounds {
+        now,
+        written: now,
+        entries: 2,
+        entry_bytes: 60,
+        ..BOUNDS
+    }
+}
+
+fn expiring(value: &str, end: u64) -> Mint {
+    let mut mint = put(value, &Clock::default());
+    mint.body = mint.body.until(Some(end));
+    mint
+}
+
+impl Node {
+    fn change(&mut self, now: u64, asked: Change) -> Result<(), Unfit> {
+        match self.write_beside(&change(0, asked), at(now)) {
+            Ok(_) => Ok(()),
+            Err(Refused::Unfit(why, _)) => Err(why),
+            Err(other) => panic!("{other:?}"),
+        }
+    }
+
+    fn delete_all(&mut self) {
+        self.write_beside(&delete("all", &Clock::of(&self.state)), at(0))
+            .unwrap();
+    }
+
+    /// Another node with the same record.
+    fn copy(&self, name: u64) -> Self {
+        Self {
+            state: self.state.clone(),
+            ..node(name)
+        }
+    }
+}
+
+fn shown(state: &State, now: u64) -> Vec<String> {
+    let state = state.at(now);
+    let values = state.values().into_iter();
+    values
+        .map(|value| String::from_utf8(json(value.shape).to_vec()).unwrap())
+        .collect()
+}
+
+fn merged(a: &Node, b: &Node, now: u64) -> Vec<String> {
+    shown(&sync(&a.state, &b.state), now)
+}
+
+#[test]
+fn a_whole_number_is_the_base_and_counts_once_on_both_sides_of_a_cut() {
+    let mut a = node(1);
+    a.write_beside(&put(" 100\n", &Clock::default()), at(0))
+        .unwrap();
+    let mut b = a.copy(2);
+    a.change(0, add(-1)).unwrap();
+    b.change(0, add(-2)).unwrap();
+    assert_eq!(shown(&a.state, 0), ["99"]);
+    assert_eq!(merged(&a, &b, 0), ["97"]);
+}
+
+#[test]
+fn a_change_for_another_type_is_refused_with_both_types() {
+    for value in [
+        "\"5\"",
+        "1.0",
+        "1e2",
+        "+1",
+        "007",
+        "9223372036854775808",
+        "[]",
+        "{}",
+        "-",
+    ] {
+        let mut a = node(1);
+        a.write_beside(&put(value, &Clock::default()), at(0))
+            .unwrap();
+        for (wanted, change) in ValueType::ALL
+            .into_iter()
+            .zip([add(1), insert("x"), set("x", "1")])
+        {
+            assert_eq!(
+                a.change(0, change),
+                Err(Unfit::WrongType { has: None, wanted }),
+                "{value}"
+            );
+        }
+    }
+    let mut a = node(1);
+    a.change(0, set("name", "\"Ada\"")).unwrap();
+    let (has, wanted) = (Some(ValueType::Map), ValueType::Set);
+    assert_eq!(
+        a.change(0, remove("name")),
+        Err(Unfit::WrongType { has, wanted })
+    );
+    let more = edit_of(
+        ValueType::Map,
+        &[("a", SlotEdit::Add(1)), ("name", SlotEdit::Add(1))],
+    );
+    assert_eq!(a.change(0, more), Err(Unfit::NoNumber("name".to_owned())));
+    assert_eq!(shown(&a.state, 0), [r#"{"name":"Ada"}"#]);
+}
+
+#[test]
+fn different_types_after_a_cut_are_a_conflict_in_which_each_can_be_changed() {
+    let (mut a, mut b) = (node(1), node(2));
+    a.change(0, add(1)).unwrap();
+    b.change(0, insert("x")).unwrap();
+    b.write_beside(&put("\"text\"", &Clock::default()), at(0))
+        .unwrap();
+    a.state = sync(&a.state, &b.state);
+    a.change(0, add(1)).unwrap();
+    assert_eq!(shown(&a.state, 0), ["\"text\"", "2", r#"["x"]"#]);
+    assert!(a.change(0, set("x", "1")).is_err());
+}
+
+#[test]
+fn of_concurrent_values_of_a_field_the_latest_is_shown_and_all_are_kept() {
+    let (mut a, mut b) = (node(1), node(2));
+    a.change(9, set("name", "\"Ada\"")).unwrap();
+    b.change(5, set("name", "\"Bob\"")).unwrap();
+    assert_eq!(merged(&a, &b, 9), [r#"{"name":"Ada"}"#]);
+    let both = conflicts(&sync(&a.state, &b.state).entries);
+    assert_eq!(both.unwrap(), br#"{"name":["Bob","Ada"]}"#);
+    assert_eq!(conflicts(&a.state.entries), None);
+}
+
+#[test]
+fn a_delete_takes_what_it_saw_and_a_reset_is_not_undone() {
+    let mut a = node(1);
+    a.change(0, add(100)).unwrap();
+    let (mut b, read) = (a.copy(2), a.state.clone());
+    b.delete_all();
+    assert!(!b.state.is_live());
+    a.change(0, add(1)).unwrap();
+    assert_eq!(merged(&a, &b, 0), ["1"]);
+    // A delete that comes too late to replace all takes what its coordinator had read.
+    let mut late = delete("late", &read.context.clone().into());
+    late.merged = Some(Box::new(read));
+    a.write_beside(&late, at(0)).unwrap();
+    assert_eq!(shown(&a.state, 0), ["1"]);
+}
+
+#[test]
+fn a_removal_takes_only_the_insertions_that_it_saw() {
+    let mut a = node(1);
+    a.change(0, insert("tea")).unwrap();
+    let mut b = a.copy(2);
+    b.change(0, remove("tea")).unwrap();
+    assert!(merged(&a, &b, 0).is_empty() && b.state.entries.is_empty());
+    a.change(0, insert("tea")).unwrap();
+    assert_eq!(merged(&a, &b, 0), [r#"["tea"]"#]);
+}
+
+#[test]
+fn limits_refuse_growth_but_neither_merges_nor_shrinking() {
+    let (mut a, mut b) = (node(1), node(2));
+    for (one, other) in [("a", "c"), ("b", "d")] {
+        a.change(0, insert(one)).unwrap();
+        b.change(0, insert(other)).unwrap();
+    }
+    a.state = sync(&a.state, &b.state);
+    assert_eq!(a.change(0, insert("e")), Err(Unfit::TooManyEntries));
+    assert_eq!(
+        [insert("a"), remove("d")].map(|fits| a.change(0, fits)),
+        [Ok(()), Ok(())]
+    );
+    // Escapes count, so that the JSON stays within the limit.
+    assert_eq!(
+        node(1).change(0, insert(&"\0".repeat(10))),
+        Err(Unfit::TooManyEntries)
+    );
+}
+
+#[test]
+fn a_sum_beyond_64_bits_is_refused_and_shown_exactly_after_a_merge() {
+    let (mut a, mut b) = (node(1), node(2));
+    a.change(0, add(i64::MAX)).unwrap();
+    b.change(0, add(i64::MAX)).unwrap();
+    assert_eq!(a.change(0, add(1)), Err(Unfit::Overflow));
+    assert_eq!(merged(&a, &b, 0), ["18446744073709551614"]);
+    let field = |amount| edit_of(ValueType::Map, &[("n", SlotEdit::Add(amount))]);
+    let mut c = node(3);
+    c.change(0, field(i64::MIN)).unwrap();
+    assert_eq!(c.change(0, field(-1)), Err(Unfit::Overflow));
+}
+
+#[test]
+fn a_renewal_keeps_the_tag_and_brings_nothing_back() {
+    let mut a = node(1);
+    a.write_beside(&expiring("1", 10), at(0)).unwrap();
+    let (mut deleting, mut writing, tag) = (a.copy(2), a.copy(3), a.state.tag());
+    a.change(5, until(20, Change::default())).unwrap();
+    assert_eq!((a.state.tag(), a.state.expiries()), (tag, vec![Some(20)]));
+    assert_eq!([19, 20].map(|now| shown(&a.state, now).len()), [1, 0]);
+    deleting.delete_all();
+    assert!(merged(&a, &deleting, 5).is_empty());
+    writing
+        .write_beside(&put("2", &Clock::of(&writing.state)), at(5))
+        .unwrap();
+    assert_eq!(merged(&a, &writing, 99), ["2"]);
+    let late = a.write_beside(&change(0, until(30, Change::default())), at(20));
+    assert!(matches!(late.unwrap_err(), Refused::NothingToDelete(_)));
+}
+
+#[test]
+fn a_change_keeps_the_end_and_starts_afresh_after_it() {
+    let mut a = node(1);
+    a.write_beside(&expiring("100", 50), at(0)).unwrap();
+    a.change(1, add(1)).unwrap();
+    assert_eq!(a.state.expiries(), [Some(50)]);
+    a.change(2, until(10, add(1))).unwrap();
+    assert_eq!(shown(&a.state, 9), ["102"]);
+    assert!(shown(&a.state, 10).is_empty());
+    a.change(10, add(1)).unwrap();
+    assert_eq!(
+        (shown(&a.state, 11), a.state.has_ends()),
+        (vec!["1".to_owned()], false)
+    );
+}
+
+#[test]
+fn a_replica_that_missed_a_renewal_does_not_remove_the_value() {
+    let mut a = node(1);
+    a.write_beside(&expiring("1", 10), at(0)).unwrap();
+    let mut stale = a.copy(2);
+    a.change(5, until(20, Change::default())).unwrap();
+    stale
+        .write_beside(&put("2", &Clock::default()), at(15))
+        .unwrap();
+    assert_eq!(merged(&a, &stale, 15), ["1", "2"]);
+}
+
+#[test]
+fn a_keyed_change_counts_once_and_its_clock_names_the_values() {
+    let (mut a, mut keyed) = (node(1), change(1, add(1)));
+    keyed.remember = Some(Reason::Keyed);
+    for _ in 0..2 {
+        assert_eq!(a.write_beside(&keyed, at(0)).unwrap().answer.tag, None);
+    }
+    assert_eq!(shown(&a.state, 0), ["1"]);
+    let read = Condition::Any.and_exactly(Clock::of(&a.state).tag.unwrap());
+    assert!(read.holds(&a.state));
+    a.change(0, until(9, Change::default())).unwrap();
+    assert!(read.holds(&a.state));
+    a.change(0, add(0)).unwrap();
+    assert!(!read.holds(&a.state));
+}

@@ -1,0 +1,182 @@
+//! The values of one line of an import, and how they compare with those of their key.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use crate::dynamo::key::Key;
+use crate::dynamo::version::{
+    Body, Clock, Context, Edit, Shape, ShownValue, SlotEdit, State, ValueType,
+};
+use crate::http::api_error::{ApiError, Code, excerpt};
+use crate::http::request_parts::key_of;
+use crate::http::{body, change, timestamp};
+use crate::limits::{LONGEST_TTL, Limits};
+use crate::wire::export::{BadLine, ExportLine};
+use crate::wire::value;
+
+/// A value of a line, and the number of its write among the request's writes of its key.
+pub(super) type Step<'a> = (u64, &'a NewValue);
+
+/// A value of a line.
+#[derive(Debug)]
+pub(super) struct NewValue {
+    pub(super) json: Bytes,
+    of: Option<ValueType>,
+    pub(super) expires: Option<u64>,
+    pub(super) making: Making,
+}
+
+/// The write that makes a value.
+#[derive(Debug)]
+pub(super) enum Making {
+    Whole(Body),
+    Edit(Edit),
+}
+
+/// A value as imports compare it: its type, its JSON, and the end of its life.
+type Compared = (Option<ValueType>, Vec<u8>, u64);
+
+fn invalid(why: impl std::fmt::Display) -> ApiError {
+    Code::BodyInvalid.saying(format!("no record: {why}"))
+}
+
+/// Removes the values that have expired, and refuses one that lasts too long.
+pub(super) fn drop_expired(values: &mut Vec<NewValue>, now: u64) -> Result<(), ApiError> {
+    if (values.iter()).any(|value| value.expires > Some(now + LONGEST_TTL * 1000)) {
+        return Err(invalid("expires is over a hundred years away"));
+    }
+    values.retain(|value| value.expires.is_none_or(|end| end > now));
+    Ok(())
+}
+
+/// The key of a line, and its values in the order in which to write them.
+pub(super) fn record(line: &Bytes, limits: &Limits) -> Result<(Key, Vec<NewValue>), ApiError> {
+    // The line and its list of values add two levels of nesting.
+    body::check_depth(line, limits.body_depth + 2)?;
+    std::str::from_utf8(line).map_err(|_no_text| invalid("save the text as UTF-8"))?;
+    let record = ExportLine::checked(line).map_err(|why| match &why {
+        BadLine::UnknownField(name) => {
+            Code::FieldUnknown.about(format_args!("{}; {why}", excerpt(name.as_bytes())))
+        }
+        BadLine::Shape(_) | BadLine::Expiries | BadLine::Types => invalid(why),
+    })?;
+    let key = record.key.bytes().ok_or(Code::KeyInvalid)?;
+    let key = key_of(key, || invalid("the key is empty"))?;
+    let mut values = Vec::new();
+    for value in record.values() {
+        let json = line.slice_ref(value.json.get().as_bytes());
+        values.push(NewValue {
+            making: match value.of {
+                None => Making::Whole(value::of_json(json.clone())?),
+                Some(of) => Making::Edit(change::making(of, value.json)?),
+            },
+            json,
+            of: value.of,
+            expires: value.expires.as_deref().map(expiry).transpose()?,
+        });
+    }
+    // A set or a map without entries is absent.
+    values.retain(|value| !matches!(&value.making, Making::Edit(edit) if edit.steps.is_empty()));
+    as_bases(&mut values);
+    // A change gives its end to all values that are there, so the plain ones follow. An addition
+    // comes first, since only the first write is not repeated in a retry.
+    values.sort_by_key(|value| (matches!(value.making, Making::Whole(_)), value.of));
+    Ok((key, values))
+}
+
+fn expiry(text: &str) -> Result<u64, ApiError> {
+    timestamp::parse(text).ok_or_else(|| {
+        let got = excerpt(text.as_bytes());
+        invalid(format!(
+            "expires must be a time from 1970 on, like 2030-01-01T00:00:00Z, got \"{got}\""
+        ))
+    })
+}
+
+/// Several counters of one key are whole numbers in conflict, beside one sum of additions. They are
+/// written as such, with a sum of 0.
+fn as_bases(values: &mut Vec<NewValue>) {
+    let is_counter = |value: &NewValue| value.of == Some(ValueType::Counter);
+    if values.iter().filter(|value| is_counter(value)).count() < 2 {
+        return;
+    }
+    let mut expires = None;
+    for counter in values.iter_mut().filter(|value| is_counter(value)) {
+        counter.making = Making::Whole(Body::Value(counter.json.clone()));
+        expires = counter.expires;
+    }
+    let (json, making) = (Bytes::new(), Making::Edit(Edit::add(0)));
+    values.push(NewValue {
+        json,
+        of: None,
+        expires,
+        making,
+    });
+}
+
+/// An export has spaces for the line breaks in a value.
+fn compared(of: Option<ValueType>, json: &[u8], expires: Option<u64>) -> Compared {
+    let flat = |byte: &u8| if b"\r\n".contains(byte) { b' ' } else { *byte };
+    let json = json.trim_ascii().iter().map(flat).collect();
+    (of, json, expires.unwrap_or(u64::MAX))
+}
+
+fn of_line(value: &NewValue) -> Compared {
+    match &value.making {
+        Making::Whole(body) => compared(value.of, &value::json(Shape::Plain(body)), value.expires),
+        Making::Edit(_) => compared(value.of, &value.json, value.expires),
+    }
+}
+
+fn of_key(value: &ShownValue<'_>) -> Compared {
+    let shape = value.shape;
+    compared(shape.value_type(), &value::json(shape), value.expires)
+}
+
+/// Whether a record has these values with these expiry times, and no others.
+pub(super) fn has_exactly(stored: &State, values: &[NewValue]) -> bool {
+    let mut stored: Vec<_> = stored.values().iter().map(of_key).collect();
+    let wanted = values.iter().filter(|value| !value.json.is_empty());
+    let mut wanted: Vec<_> = wanted.map(of_line).collect();
+    stored.sort_unstable();
+    wanted.sort_unstable();
+    stored == wanted
+}
+
+/// Whether both sides would stay whole. Sets unite, but a counter would add up with numbers, and a
+/// map would lose the values of its fields.
+pub(super) fn may_merge(stored: &State, values: &[NewValue]) -> bool {
+    let mut types = stored
+        .types()
+        .into_iter()
+        .chain(values.iter().map(|value| value.of));
+    types.all(|of| matches!(of, None | Some(ValueType::Set)))
+}
+
+/// The values that a record lacks, or would lose too early, each with the clock for its write. That
+/// clock covers only the equal value that expires earlier.
+pub(super) fn missing<'a>(stored: &State, mut steps: Vec<Step<'a>>) -> Vec<(Step<'a>, Clock)> {
+    let members: BTreeSet<&Bytes> = stored.entries.members().collect();
+    let is_there = |(name, _): &(Bytes, SlotEdit)| members.contains(name);
+    let values = stored.values();
+    let mut unmatched: Vec<_> = values.iter().map(|one| (of_key(one), one.dot)).collect();
+    // Equal values are paired in the order of their lifetimes, the longest first.
+    unmatched.sort_by_key(|((.., end), _)| Reverse(*end));
+    steps.sort_by_key(|(_, value)| (value.of.is_none(), value.expires.map(Reverse)));
+    let write = |step: Step<'a>| {
+        if let Making::Edit(edit) = &step.1.making {
+            return (!edit.steps.iter().all(is_there)).then(|| (step, Clock::default()));
+        }
+        let (of, json, end) = of_line(step.1);
+        let equal = (unmatched.iter()).position(|((one, text, _), _)| (*one, text) == (of, &json));
+        let replaced = match equal.map(|at| unmatched.remove(at)) {
+            Some(((.., stored_end), _)) if stored_end >= end => return None,
+            Some((_, dot)) => vec![dot],
+            None => Vec::new(),
+        };
+        Some((step, Context::from_parts(Vec::new(), replaced).into()))
+    };
+    steps.into_iter().filter_map(write).collect()
+}

@@ -1,0 +1,161 @@
+//! The entries of a state as bytes. A record may have thousands, so items are rows without names.
+
+use bytes::Bytes;
+
+use super::{StateError, dot_out, read_dot};
+use crate::dynamo::version::{
+    Content, Entries, Item, Lifetime, MAX_OFFSETS, Offset, Share, Slot, ValueType,
+};
+use crate::wire::pack::{Malformed, MapWriter, RowWriter, Unpacker};
+
+/// The parts of an item that holds a value: type, name, dot, time and value.
+const VALUE_PARTS: u8 = 5;
+/// A share has its run and its sum in the place of the value.
+const SHARE_PARTS: u8 = 6;
+/// The parts of an offset: type, name, dot, run and sum.
+const OFFSET_PARTS: u8 = 5;
+
+pub(super) fn write(mut map: MapWriter<'_>, entries: &Entries) {
+    map.list("items", &entries.items, |out, item| {
+        let begin = |out, parts| {
+            let row = write_slot(RowWriter::new(out, parts), &item.slot);
+            row.triple(dot_out(item.dot)).number(item.written)
+        };
+        match &item.content {
+            Content::Value(value) => begin(out, VALUE_PARTS).bytes(value),
+            Content::Share(share) => write_share(begin(out, SHARE_PARTS), *share),
+        };
+    });
+    map.list("lifetimes", &entries.lifetimes, |out, lifetime| {
+        let mut map = MapWriter::new(out);
+        map.triple("dot", dot_out(lifetime.dot));
+        map.number("expires", lifetime.expires);
+        let renewed = lifetime.renewed.iter().flat_map(|id| id.to_be_bytes());
+        map.bytes(
+            "renewed",
+            Some(renewed.collect::<Vec<u8>>()).filter(|ids| !ids.is_empty()),
+        );
+    });
+    if !entries.offsets.is_empty() {
+        map.list("offsets", &entries.offsets, |out, offset| {
+            let row = write_slot(RowWriter::new(out, OFFSET_PARTS), &offset.slot);
+            write_share(row.triple(dot_out(offset.dot)), offset.share);
+        });
+    }
+}
+
+pub(super) fn read(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Entries, Malformed> {
+    let mut entries = Entries::default();
+    input.map(|input, name| {
+        match name {
+            b"items" => entries.items = input.list(|input| read_item(input, whole))?,
+            b"lifetimes" => entries.lifetimes = input.list(read_lifetime)?,
+            b"offsets" => entries.offsets = input.list(|input| read_offset(input, whole))?,
+            _ => input.skip()?,
+        }
+        Ok::<_, Malformed>(())
+    })?;
+    Ok(entries)
+}
+
+/// An estimate of the encoded size that errs on the high side.
+pub(super) fn size_hint(entries: &Entries) -> usize {
+    let content = |item: &Item| match &item.content {
+        Content::Value(value) => value.len(),
+        Content::Share(_) => 24,
+    };
+    let items = (entries.items.iter()).map(|item| 48 + item.slot.name.len() + content(item));
+    let lifetimes = (entries.lifetimes.iter()).map(|one| 96 + 16 * one.renewed.len());
+    let offsets = entries.offsets.iter().map(|one| 72 + one.slot.name.len());
+    items.chain(lifetimes).chain(offsets).sum()
+}
+
+pub(super) fn check(entries: &Entries) -> Result<(), StateError> {
+    let Entries {
+        items,
+        lifetimes,
+        offsets,
+    } = entries;
+    let mut of_actors = offsets.chunk_by(|a, b| a.dot.actor == b.dot.actor);
+    let is_canonical = items.is_sorted_by(|a, b| (&a.slot, a.dot) < (&b.slot, b.dot))
+        && lifetimes.is_sorted_by(|a, b| a.dot < b.dot)
+        && offsets.is_sorted_by(|a, b| a.place() < b.place())
+        && of_actors.all(|own| own.len() <= MAX_OFFSETS);
+    is_canonical
+        .then_some(())
+        .ok_or(StateError::NotCanonical("entries"))
+}
+
+fn write_slot<'a>(row: RowWriter<'a>, slot: &Slot) -> RowWriter<'a> {
+    let of = match slot.of {
+        ValueType::Counter => 0,
+        ValueType::Set => 1,
+        ValueType::Map => 2,
+    };
+    row.number(of).bytes(&slot.name)
+}
+
+fn read_slot(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Slot, Malformed> {
+    let of = match input.number()? {
+        0 => ValueType::Counter,
+        1 => ValueType::Set,
+        2 => ValueType::Map,
+        _ => return Err(Malformed),
+    };
+    let name = whole.slice_ref(input.bytes()?);
+    Ok(Slot { of, name })
+}
+
+fn write_share(row: RowWriter<'_>, share: Share) -> RowWriter<'_> {
+    row.number(share.run).bytes(&share.sum.to_be_bytes())
+}
+
+fn read_share(input: &mut Unpacker<'_>) -> Result<Share, Malformed> {
+    let run = input.number()?;
+    let sum = i128::from_be_bytes(input.bytes()?.try_into().or(Err(Malformed))?);
+    Ok(Share { run, sum })
+}
+
+fn read_item(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Item, Malformed> {
+    let parts = u8::try_from(input.row()?);
+    Ok(Item {
+        slot: read_slot(input, whole)?,
+        dot: read_dot(input)?,
+        written: input.number()?,
+        content: match parts {
+            Ok(VALUE_PARTS) => Content::Value(whole.slice_ref(input.bytes()?)),
+            Ok(SHARE_PARTS) => Content::Share(read_share(input)?),
+            Ok(_) | Err(_) => return Err(Malformed),
+        },
+    })
+}
+
+fn read_offset(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Offset, Malformed> {
+    if input.row()? != u32::from(OFFSET_PARTS) {
+        return Err(Malformed);
+    }
+    Ok(Offset {
+        slot: read_slot(input, whole)?,
+        dot: read_dot(input)?,
+        share: read_share(input)?,
+    })
+}
+
+fn read_lifetime(input: &mut Unpacker<'_>) -> Result<Lifetime, Malformed> {
+    let (mut dot, mut expires, mut renewed) = (None, None, &[][..]);
+    input.map(|input, name| {
+        match name {
+            b"dot" => dot = Some(read_dot(input)?),
+            b"expires" => expires = Some(input.number()?),
+            b"renewed" => renewed = input.bytes()?,
+            _ => input.skip()?,
+        }
+        Ok::<_, Malformed>(())
+    })?;
+    let renewed = renewed.as_chunks().0.iter().copied();
+    Ok(Lifetime {
+        dot: dot.ok_or(Malformed)?,
+        expires,
+        renewed: renewed.map(u128::from_be_bytes).collect(),
+    })
+}
