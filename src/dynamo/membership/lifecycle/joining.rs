@@ -6,7 +6,7 @@ use super::hello::{NodeState, Refusal, same_node};
 use super::limits::{DISCOVERY_TIME, GAINERS_FIRST, JOIN_ORDER_WAIT, pause};
 use super::{Effect, LifecycleMachine};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::{Change, Departed, Level, Member, MemberChange, Ring};
+use crate::dynamo::ring::{Change, Departed, Level, MemberChange, Ring};
 
 /// The zone of a node that was given none.
 pub const NO_ZONE: &str = "default";
