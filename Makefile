@@ -34,7 +34,8 @@ test:
 
 # These two take the program that the tests before them have built.
 test-clients: tools
-	clients/test.sh target/debug/quorate $(TOOLS)/clients
+	QUORATE_OLD=$(CURDIR)/$(TOOLS)/bin/quorate-7710563 \
+		clients/test.sh target/debug/quorate $(TOOLS)/clients
 
 test-packages: tools
 	PYTHON=$(CURDIR)/$(TOOLS)/elk-python/bin/python packaging/test.sh target/debug/quorate

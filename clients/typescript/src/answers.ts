@@ -1,4 +1,8 @@
+import { sumOf } from "./changes.js";
 import { decode, fromJson, fromStored } from "./values.js";
+
+/** The kinds of values that the server changes and merges. */
+export type ValueType = "counter" | "set" | "map";
 
 /** What a key holds. */
 export interface Found<T = any> {
@@ -10,6 +14,8 @@ export interface Found<T = any> {
   etag: string;
   /** When each value expires; null for one that stays. */
   expires: (Date | null)[];
+  /** Absent for plain values, and in a conflict. */
+  type?: ValueType;
 }
 
 interface Details {
@@ -41,6 +47,11 @@ export class QuorateError extends Error {
   }
 }
 
+/** An error that the client finds by itself, before it writes. */
+export function refusal(code: string, message: string): QuorateError {
+  return new QuorateError(message, { code, outcome: "not_applied", status: 0 });
+}
+
 export interface Answer {
   status: number;
   headers: Headers;
@@ -55,25 +66,57 @@ export function jsonIn(answer: Answer): any {
 export function foundIn(answer: Answer): Found {
   const header = (name: string) => answer.headers.get(name) ?? undefined;
   if (answer.status !== 200) return { ...listed(jsonIn(answer)), etag: header("etag") ?? "" };
+  const type = header("x-quorate-type");
+  const value = decode(header("content-type") ?? "", answer.bytes);
   return {
-    values: [decode(header("content-type") ?? "", answer.bytes)],
+    values: [type ? ofType(type, value) : value],
     clock: header("x-quorate-clock")!,
     etag: header("etag") ?? "",
     expires: [time(header("x-quorate-expires"))],
+    ...typed(type),
   };
 }
 
 /** The `etag` of a listed record. An empty one would say that the key is absent. */
 export const NO_TAG = "unknown";
 
+interface Listed {
+  value?: any[];
+  clock: string;
+  expires?: string[];
+  type?: ValueType;
+  types?: (ValueType | null)[];
+}
+
 /** Reads a record as lists and conflicts have it. */
-export function listed({ value = [], clock, expires }: { value?: any[]; clock: string; expires?: string[] }): Found {
-  return { values: value.map(fromStored), clock, etag: NO_TAG, expires: value.map((_, i) => time(expires?.[i])) };
+export function listed({ value = [], clock, expires, type, types }: Listed): Found {
+  // A map with the fields `type` and `base64` does not stand for bytes.
+  const values = value.map((value, i) => {
+    const own = type ?? types?.[i];
+    return own ? ofType(own, value) : fromStored(value);
+  });
+  return { values, clock, etag: NO_TAG, expires: value.map((_, i) => time(expires?.[i])), ...typed(type) };
+}
+
+/** The value of a type in the answer to a change. After a cut the key may have values of other types beside it. */
+export function changedIn(answer: Answer, wanted: ValueType): any {
+  const { value, type, types = [type] } = jsonIn(answer);
+  if (!value) return undefined;
+  return ofType(wanted, value[types.indexOf(wanted)] ?? { counter: 0, set: [], map: {} }[wanted]);
+}
+
+function ofType(type: string, value: any): any {
+  return type === "counter" ? sumOf(value) : value;
+}
+
+function typed(type: string | undefined): Pick<Found, "type"> {
+  return type ? { type: type as ValueType } : {};
 }
 
 /** Whether a node has carried out the request. A proxy or another server may answer anything. */
 export function isResult(method: string, { status, headers, bytes }: Answer): boolean {
   if (![200, 201, 300].includes(status)) return false;
+  if (method === "PATCH") return headers.has("x-quorate-acks");
   // `fetch` follows a 303 with a GET, which changes nothing.
   if (headers.has("x-quorate-acks")) return headers.has("x-quorate-clock") === (method === "GET");
   return method === "GET" && new TextDecoder().decode(bytes.slice(0, 9)) === '{"keys":[';

@@ -1,7 +1,19 @@
-import { foundIn, jsonIn, listed, NO_TAG, QuorateError, type Answer, type Found } from "./answers.js";
+import {
+  changedIn,
+  foundIn,
+  jsonIn,
+  listed,
+  NO_TAG,
+  QuorateError,
+  refusal,
+  type Answer,
+  type Found,
+  type ValueType,
+} from "./answers.js";
+import { amountOf, fieldChanges, membersOf, sumOf, type FieldChanges, type Members } from "./changes.js";
 import { mergeOf, randomId, type Merge, type MergeFunction } from "./merges.js";
 import { Nodes, wait, type CallOptions, type ClientOptions, type Request } from "./nodes.js";
-import { encode } from "./values.js";
+import { encode, toJson } from "./values.js";
 
 /** Text, or the bytes of a key that is not UTF-8. */
 export type Key = string | Uint8Array;
@@ -9,6 +21,13 @@ export type Key = string | Uint8Array;
 export interface WriteOptions extends CallOptions {
   /** Seconds until the value expires. Without it the value stays. */
   ttl?: number;
+}
+
+export interface ChangeOptions extends CallOptions {
+  /** Seconds until the key expires, or null to make it permanent. Without it the key keeps its expiry. */
+  ttl?: number | null;
+  /** The `etag` of a `read`, or `"*"` for any value: changes the key only if it still has that. */
+  ifMatch?: string;
 }
 
 export interface Conditions {
@@ -27,6 +46,11 @@ export interface Written {
   etag: string;
 }
 
+const JSON_BODY = { "content-type": "application/json" };
+
+/** The calls that change each type. */
+const CALLS = { counter: "`add`", set: "`insert` and `remove`", map: "`changeFields`" };
+
 export class Client {
   readonly #nodes: Nodes;
   readonly #updates = new Map<string, Promise<void>>();
@@ -36,8 +60,42 @@ export class Client {
     this.#nodes = new Nodes([endpoints].flat(), options);
   }
 
+  /** Adds a whole number to a counter. Returns the sum: a `bigint` if it is beyond `Number.MAX_SAFE_INTEGER`. */
+  async add(key: Key, amount: number | bigint = 1, options: ChangeOptions = {}): Promise<number | bigint> {
+    return this.#change(key, "counter", { add: amountOf(amount) }, options);
+  }
+
+  /** Inserts strings into a set, and returns all its members. */
+  async insert(key: Key, members: Members, options: ChangeOptions = {}): Promise<string[]> {
+    return this.#change(key, "set", { insert: membersOf(members) }, options);
+  }
+
+  /** Removes strings from a set, and returns the remaining members. */
+  async remove(key: Key, members: Members, options: ChangeOptions = {}): Promise<string[]> {
+    return this.#change(key, "set", { remove: membersOf(members) }, options);
+  }
+
+  /** Sets, adds to and removes fields of a map in one step, and returns all its fields. */
+  async changeFields(key: Key, changes: FieldChanges, options: ChangeOptions = {}): Promise<Record<string, any>> {
+    const fields = await this.#change(key, "map", { fields: fieldChanges(changes) }, options);
+    for (const name of Object.keys(changes.add ?? {})) if (fields?.[name]) fields[name] = sumOf(fields[name]);
+    return fields;
+  }
+
+  /** Lets a key expire in `ttl` seconds, or never if that is null, without writing its value. Returns whether it exists. */
+  async renew(key: Key, ttl: number | null, options: Omit<ChangeOptions, "ttl"> = {}): Promise<boolean> {
+    if (ttl === undefined) throw new TypeError("`renew` needs a ttl: a number of seconds, or null for no expiry");
+    return existed(this.#write({ method: "PATCH", headers: JSON_BODY, body: "{}" }, key, { ...options, ttl }));
+  }
+
+  /** Lets the server change a value, and returns the new one: undefined if the token may not read it. */
+  async #change(key: Key, type: ValueType, change: object, options: ChangeOptions): Promise<any> {
+    const request = { method: "PATCH", headers: JSON_BODY, body: toJson(change), once: true } as const;
+    return changedIn(await this.#write(request, key, options), type);
+  }
+
   /**
-   * Changes a value and returns the new one. Concurrent updates are not lost. `change` gets the current value and
+   * Changes a plain value and returns the new one. Concurrent updates are not lost. `change` gets the current value and
    * returns its replacement. `merge` makes one value of two that are in conflict.
    */
   update<V>(key: Key, change: (value: V) => V | Promise<V>, merge: Merge<V>, options?: WriteOptions): Promise<V>;
@@ -57,17 +115,26 @@ export class Client {
     const until = this.#nodes.deadline(options);
     const left = () => ({ ...options, deadline: until - performance.now() });
     return this.#inTurn(pathOf(key), left(), async () => {
-      const { values, clock } = await this.read(key, left());
+      const { values, clock, type } = await this.read(key, left());
+      if (type)
+        throw refusal("wrong_type", `The key holds a ${type}, which \`update\` would replace: use ${CALLS[type]}`);
       const old = joined(values, join);
       const value = await change(load(old));
       if (value === undefined) throw new TypeError("The function that changes a value must return the new one");
       const stored = dump(old, value);
       const { siblings } = await this.put(key, stored, { ...left(), clock });
-      return load(siblings > 1 ? await this.#merge(key, join, stored, left()) : stored);
+      if (siblings === 1) return load(stored);
+      try {
+        return load(await this.#merge(key, join, stored, left()));
+      } catch (error) {
+        // The update itself is stored, so it has not failed. The next call merges, or says why it cannot.
+        if (error instanceof QuorateError) return load(stored);
+        throw error;
+      }
     });
   }
 
-  /** Merges concurrent writes. The update itself is stored already, so a failure here is no failure of the update. */
+  /** Merges `stored` with the values that were written at the same moment. */
   async #merge(key: Key, join: MergeFunction<any>, stored: unknown, options: WriteOptions): Promise<unknown> {
     try {
       const { values, etag } = await this.read(key, options);
@@ -118,13 +185,7 @@ export class Client {
 
   /** Deletes what is there, and returns whether there was anything. */
   async delete(key: Key, options: CallOptions & Conditions = {}): Promise<boolean> {
-    try {
-      await this.#write({ method: "DELETE" }, key, options);
-      return true;
-    } catch (error) {
-      absent(error);
-      return false;
-    }
+    return existed(this.#write({ method: "DELETE" }, key, options));
   }
 
   /** The keys that begin with `prefix` and have a value, in the order of their bytes. */
@@ -151,7 +212,7 @@ export class Client {
     } while (after);
   }
 
-  #write(request: Omit<Request, "path">, key: Key, options: WriteOptions & Conditions): Promise<Answer> {
+  #write(request: Omit<Request, "path">, key: Key, options: ChangeOptions & Conditions): Promise<Answer> {
     if (options.ifMatch === NO_TAG) throw new TypeError("A listed record has no etag: read the key, or use the clock");
     const headers = {
       ...request.headers,
@@ -161,7 +222,9 @@ export class Client {
       // The same for every attempt, so that the write is done once.
       "idempotency-key": randomId(),
     };
-    return this.#nodes.call({ ...request, headers, path: `/kv/${pathOf(key)}`, query: { ttl: options.ttl } }, options);
+    const path = `/${request.method === "PATCH" ? "v1" : "kv"}/${pathOf(key)}`;
+    const ttl = options.ttl === null ? "none" : options.ttl;
+    return this.#nodes.call({ ...request, headers, path, query: { ttl } }, options);
   }
 
   /** Runs the updates of one key one after the other, so that a client is not in conflict with itself. */
@@ -186,6 +249,17 @@ function joined<T>(values: T[], join: MergeFunction<T>): T | undefined {
 function absent(error: unknown): Found {
   if (error instanceof QuorateError && error.code === "not_found") return error.found!;
   throw error;
+}
+
+/** Whether a write found a value. */
+async function existed(write: Promise<Answer>): Promise<boolean> {
+  try {
+    await write;
+    return true;
+  } catch (error) {
+    absent(error);
+    return false;
+  }
 }
 
 function encoded(key: Key): string {

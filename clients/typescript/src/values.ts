@@ -105,6 +105,11 @@ function lostAs(value: unknown): string | undefined {
   return ["String", "Boolean", "Null", "Array", "Object"].includes(kind) ? undefined : `The ${kind}`;
 }
 
+/** Whether JSON writes a value as an object. */
+export function isObject(value: unknown): value is Record<string, any> {
+  return kindOf(value) === "Object";
+}
+
 /** The built-in class of a value, also of one from another frame or context. */
 function kindOf(value: unknown): string {
   return Object.prototype.toString.call(value).slice("[object ".length, -1);

@@ -1,13 +1,11 @@
-import { createServer, request } from "node:http";
-import { createServer as createSilent, type AddressInfo } from "node:net";
-import { afterEach, expect, inject, test } from "vitest";
-import { Client, counter, newest, union, type Key } from "../src/index.js";
+import { createServer } from "node:http";
+import { createServer as createSilent } from "node:net";
+import { expect, inject, test } from "vitest";
+import { Client, counter, fields, newest, union, type Key, type Merge } from "../src/index.js";
+import { closed, listen, lossy } from "./servers.js";
 
 const endpoints = inject("endpoints");
 const client = new Client(endpoints);
-
-const servers: { close(): void }[] = [];
-afterEach(() => servers.splice(0).forEach((server) => server.close()));
 
 test("update merges what was written in conflict, and leaves one value", async () => {
   const { clock } = await client.put("cart", ["milk"]);
@@ -41,6 +39,34 @@ test("any function of two values merges", async () => {
   await Promise.all([3, 9, 4].map(score));
   expect(await client.get("score", higher)).toBe(9);
   expect(await client.get("no score", higher)).toBeUndefined();
+});
+
+test.each<[string, unknown, Merge<any>, string]>([
+  ["counter", 100, counter, "The merge `counter` did not store the value 100"],
+  ["counter of a list", [[1, 2]], counter, "`counter`"],
+  ["counter of an object", { price: 5 }, counter, "`counter`"],
+  ["union", "milk", union, 'The merge `union` did not store the value "milk"'],
+  ["newest", { name: "Ada" }, newest, "`newest`"],
+  ["fields", ["a"], fields({}), "`fields`"],
+  ["fields of bytes", new Uint8Array(2), fields({}), "`fields` did not store these bytes"],
+  ["one field", { tags: "new" }, fields({ tags: union }), 'In the field "tags": The merge `union`'],
+])("a merge refuses a value of another shape: %s", async (name, value, merge, message) => {
+  const key = `shape/${name}`;
+  const { etag, clock } = await client.put(key, value);
+  const error = { code: "wrong_type", outcome: "not_applied", message: expect.stringContaining(message) };
+  await expect(client.update(key, (value) => value, merge)).rejects.toMatchObject(error);
+  await expect(client.get(key, merge)).rejects.toMatchObject(error);
+  expect(await client.read(key)).toMatchObject({ etag });
+
+  await client.put(key, value, { clock });
+  await client.put(key, merge.dump(undefined, merge.load(undefined)), { clock });
+  await expect(client.get(key, merge)).rejects.toMatchObject(error);
+});
+
+test("an update that is stored does not fail because of what was written beside it", async () => {
+  const change = async (clicks: number) => (await client.put("beside", "text"), clicks + 1);
+  expect(await client.update("beside", change, counter)).toBe(1);
+  expect((await client.read("beside")).values).toHaveLength(2);
 });
 
 test("conditions, deletes and creates", async () => {
@@ -114,18 +140,8 @@ test("lists go over pages, and have keys that are not UTF-8", async () => {
 
 test("a write whose answer was lost is tried again and done once", async () => {
   let lost = 0;
-  const proxy = createServer((incoming, outgoing) => {
-    const { method, url, headers } = incoming;
-    const forward = request(new URL(url!, endpoints[0]), { method, headers }, async (answer) => {
-      const parts: Buffer[] = [];
-      for await (const part of answer) parts.push(part);
-      // Every write is answered at the second try only.
-      if (method !== "GET" && lost++ % 2 === 0) return incoming.socket.destroy();
-      outgoing.writeHead(answer.statusCode!, answer.headers).end(Buffer.concat(parts));
-    });
-    incoming.pipe(forward);
-  });
-  const through = new Client(await listen(proxy));
+  // Every write is answered at the second try only.
+  const through = new Client(await lossy(endpoints[0]!, (method) => method !== "GET" && lost++ % 2 === 0));
   expect(await through.put("once", 1, { clock: (await client.read("once")).clock })).toMatchObject({ siblings: 1 });
   expect(await through.create("created", 1)).toMatchObject({ siblings: 1 });
   await through.update("adds", (sum) => sum + 5, counter);
@@ -170,6 +186,18 @@ test("nodes that are dead, silent or busy are skipped", async () => {
   expect(asked).toBeLessThanOrEqual(1);
 });
 
+test("a silent node delays one read, for 1.5 seconds", async () => {
+  let asked = 0;
+  const some = new Client([await listen(createServer(() => asked++)), endpoints[0]!], { deadline: 60_000 });
+  while (!asked) {
+    const began = performance.now();
+    await some.get("key");
+    expect(performance.now() - began).toBeLessThan(4000);
+  }
+  for (let i = 0; i < 20; i++) await some.get("key");
+  expect(asked).toBe(1);
+});
+
 test("mistakes are named", async () => {
   expect(() => new Client("localhost:8080")).toThrow('The endpoint "localhost:8080" must begin with http://');
   expect(() => new Client([])).toThrow("endpoint");
@@ -206,16 +234,3 @@ test("an answer that no node gave to this request is an error", async () => {
   await expect(new Client(`${gateway}/303`).delete("moved")).rejects.toMatchObject({ code: "http_200" });
   expect(await new Client(`${gateway}/308`).delete("moved")).toBe(true);
 });
-
-async function listen(server: ReturnType<typeof createSilent>): Promise<string> {
-  servers.push(server);
-  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-}
-
-async function closed(): Promise<string> {
-  const server = createSilent();
-  const url = await listen(server);
-  await new Promise((resolve) => server.close(resolve));
-  return url;
-}

@@ -1,43 +1,199 @@
 import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
 import { promisify } from "node:util";
-import session, { type SessionData } from "express-session";
-import { expect, inject, test } from "vitest";
+import session, { type SessionData, type SessionOptions } from "express-session";
+import { afterAll, describe, expect, inject, test } from "vitest";
 import { SessionStore } from "../src/express-session.js";
-import { Client } from "../src/index.js";
+import { Client, newest } from "../src/index.js";
+import { startCluster } from "./cluster.js";
+import { listen } from "./servers.js";
 
 const client = new Client(inject("endpoints"));
 
-test("a session lives from request to request, and ends by its cookie", async () => {
-  const store = new SessionStore(client, { prefix: "web/" });
-  const sessions = session({
-    store,
-    secret: "test",
-    resave: false,
-    saveUninitialized: false,
-    cookie: { maxAge: 60_000 },
+/** A client whose nodes answer every change as those of a cluster that is not upgraded yet. */
+function refusing(status: number, code: string): Client {
+  const refusal = () => new Response(JSON.stringify({ message: code, code, outcome: "not_applied" }), { status });
+  return new Client(inject("endpoints"), {
+    fetch: async (url, init) => (init?.method === "PATCH" ? refusal() : fetch(url, init)),
   });
-  const server = createServer((incoming, outgoing) =>
-    sessions(incoming as any, outgoing as any, () => {
-      const { session } = incoming as any;
-      if (incoming.url === "/out") return session.destroy(() => outgoing.end("out"));
-      if (incoming.url === "/count") session.count = (session.count ?? 0) + 1;
-      outgoing.end(String(session.count));
+}
+
+/** Real nodes of release 0.1 if QUORATE_OLD names its program, as in `make test`. */
+const old = process.env.QUORATE_OLD ? await startCluster([], process.env.QUORATE_OLD) : undefined;
+afterAll(() => old?.stop());
+
+type Handler = (session: any) => unknown;
+const nothing: Handler = () => {};
+const logOut: Handler = (session) => promisify(session.destroy).call(session);
+
+/** Starts a web server. Its `logIn` returns a browser, whose `visit` runs a handler and returns the session it left. */
+async function site(client: Client, options: Partial<SessionOptions> = {}) {
+  const store = new SessionStore(client, { prefix: "web/" });
+  const defaults = { secret: "test", resave: false, saveUninitialized: false, cookie: { maxAge: 60_000 } };
+  const sessions = session({ store, ...defaults, ...options });
+  const handlers: Handler[] = [];
+  const server = createServer((incoming: any, outgoing) =>
+    sessions(incoming, outgoing as any, async (error) => {
+      if (error) throw error;
+      await handlers[Number(incoming.url.slice(1))]!(incoming.session);
+      outgoing.end(JSON.stringify({ ...incoming.session, cookie: undefined }));
     }),
   );
-  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  const first = await fetch(`${url}/count`);
-  const headers = { cookie: first.headers.get("set-cookie")!.split(";")[0]! };
-  const visit = async (path: string) => (await fetch(url + path, { headers })).text();
+  const url = await listen(server);
+  const send = (handler: Handler, cookie = "") =>
+    fetch(`${url}/${handlers.push(handler) - 1}`, { headers: { cookie } });
+  return async function logIn() {
+    let key = "";
+    const answer = await send((session) => ((key = `web/${session.id}`), (session.user = "ada")));
+    await answer.text();
+    const cookie = answer.headers.get("set-cookie")!.split(";")[0];
+    return { key, visit: async (handler = nothing): Promise<any> => (await send(handler, cookie)).json() };
+  };
+}
 
-  expect([await first.text(), await visit("/count"), await visit("/look")]).toEqual(["1", "2", "2"]);
-  expect(await visit("/out")).toBe("out");
-  expect(await visit("/look")).toBe("undefined");
-  server.close();
+/** Seconds until a key expires. */
+const lifeOf = async (key: string, from = client) => ((await from.read(key)).expires[0]!.getTime() - Date.now()) / 1000;
+
+/** Stores a session as the client of release 0.1 does. */
+const storeWhole = (key: string, fields: object) =>
+  client.put(key, newest.dump(undefined, { cookie: { originalMaxAge: 60_000, path: "/" }, ...fields }), { ttl: 30 });
+
+describe.each([
+  { name: "a session", client, races: 200 },
+  { name: "a session of release 0.1", client, races: 30, isOld: true },
+  { name: "a session during an upgrade", client: refusing(501, "member_too_old"), races: 30 },
+  old
+    ? { name: "a session on nodes of release 0.1", client: new Client(old.endpoints), races: 100 }
+    : { name: "a session on nodes without PATCH", client: refusing(405, "method_not_allowed"), races: 30 },
+])("$name", ({ client, races, isOld }) => {
+  const start = async (options?: Partial<SessionOptions>) => {
+    const logIn = await site(client, options);
+    return async () => {
+      const browser = await logIn();
+      if (isOld) await storeWhole(browser.key, { user: "ada" });
+      return browser;
+    };
+  };
+
+  const isStored = async (key: string) => (await client.read(key)).values.some(({ value }) => value !== null);
+
+  test("lives from request to request, and is renewed", async () => {
+    const { key, visit } = await (await start())();
+    await visit();
+    expect(await lifeOf(key, client)).toBeCloseTo(60, -1);
+    const odd = { value: [1], _value: 2, at: null, created: "today", "": 3, type: "a/b", base64: "" };
+    await visit((session) => Object.assign(session, odd));
+    await visit((session) => (session.value.push(2), delete session.user));
+    expect(await visit()).toEqual({ ...odd, value: [1, 2] });
+    await visit(logOut);
+    expect(await visit()).toEqual({});
+  });
+
+  test("ends at a logout, whatever the browser sends at that moment", { timeout: 120_000 }, async () => {
+    const logIn = await start();
+    let alive = 0;
+    const race = async () => {
+      const { key, visit } = await logIn();
+      await Promise.all([visit(), visit(logOut), visit((session) => session.user && (session.seen = 1))]);
+      if ((await visit()).user || (await isStored(key))) alive++;
+    };
+    for (let i = 0; i < races; i += 5) await Promise.all(Array.from({ length: 5 }, race));
+    expect(alive).toBe(0);
+  });
+
+  test.each([false, true])("is not restored by a slow request (resave: %s)", async (resave) => {
+    const logIn = await start({ resave });
+    const reload = (session: any) => promisify(session.reload).call(session);
+    const slow: ((session: any, logOut: () => Promise<unknown>) => Promise<unknown>)[] = [
+      (_, logOut) => logOut(),
+      (session, logOut) => ((session.seen = 1), logOut()),
+      (session, logOut) => reload(session).then(() => ((session.req.session.seen = 1), logOut())),
+    ];
+    for (const handler of slow) {
+      const { key, visit } = await logIn();
+      await visit((session) => handler(session, () => visit(logOut)));
+      expect(await isStored(key)).toBe(false);
+    }
+  });
+
+  test("keeps parallel changes of different fields", async () => {
+    const { visit } = await (await start())();
+    const names = [..."abcdefgh"];
+    let arrived = 0;
+    const together = async (change: () => unknown) => {
+      arrived++;
+      await expect.poll(() => arrived, { timeout: 15_000 }).toBe(names.length + 1);
+      change();
+    };
+    await Promise.all([
+      ...names.map((name) => visit((session) => together(() => (session[name] = name)))),
+      visit((session) => together(() => delete session.user)),
+    ]);
+    expect(await visit()).toEqual(Object.fromEntries(names.map((name) => [name, name])));
+  });
+
+  test("keeps a lifetime that a request gave to its cookie", async () => {
+    const { key, visit } = await (await start())();
+    await visit((session) => (session.cookie.maxAge = 900_000));
+    let left = 0;
+    await visit((session) => (left = session.cookie.maxAge / 1000));
+    expect([left, await lifeOf(key, client)]).toEqual([expect.closeTo(900, -2), expect.closeTo(900, -2)]);
+  });
 });
 
-test("sessions are listed, renewed and cleared", async () => {
+test("a session is a map, and a renewal does not write it", async () => {
+  const { key, visit } = await (await site(client))();
+  const { etag, type, values } = await client.read(key);
+  expect([type, values[0].user]).toEqual(["map", "ada"]);
+  await client.renew(key, 5000);
+  let left = 0;
+  await visit((session) => (left = session.cookie.maxAge / 1000));
+  expect([left, await lifeOf(key)]).toEqual([expect.closeTo(5000, -2), expect.closeTo(60, -1)]);
+  expect(await client.read(key)).toMatchObject({ etag });
+});
+
+test("saves that a request does not wait for keep their order", async () => {
+  const { visit } = await (await site(client))();
+  await visit((session) => ((session.user = "bob"), session.save(), (session.user = "ada")));
+  expect(await visit()).toEqual({ user: "ada" });
+});
+
+test("a session may be too large for a map", async () => {
+  const { visit } = await (await site(client))();
+  await visit((session) => (session.text = "a".repeat(700_000)));
+  expect((await visit()).text).toHaveLength(700_000);
+});
+
+test("application servers with this client and with that of release 0.1 share sessions", async () => {
+  const { key, visit } = await (await site(client))();
+  await visit((session) => (session.theme = "dark"));
+  // That client reads the field `value`, and renews a session by writing back all that it has read.
+  const stored = await client.get(key);
+  expect(stored.value).toMatchObject({ user: "ada", theme: "dark", cookie: { path: "/" } });
+  await client.put(key, stored, { ttl: 60 });
+  await visit((session) => (session.theme = "light"));
+  expect(await visit()).toEqual({ user: "ada", theme: "light" });
+  expect((await client.get(key)).value).toMatchObject({ user: "ada", theme: "light" });
+});
+
+test("what a change on the other side of a cut leaves after a logout is no session", async () => {
+  const { key, visit } = await (await site(client))();
+  const { created, user, ...changed } = await client.get(key);
+  await visit(logOut);
+  await client.changeFields(key, { set: { ...changed, role: "admin" } });
+  expect(await visit()).toEqual({});
+});
+
+test("a plain session is changed although a cut has left a map beside it", async () => {
+  const { key, visit } = await (await site(client))();
+  const { value } = await client.get(key);
+  await client.changeFields(key, { remove: ["created"] });
+  await client.put(key, newest.dump(undefined, value), { clock: "none" });
+  expect((await client.read(key)).values).toHaveLength(2);
+  await visit((session) => (session.user = "bob"));
+  expect(await visit()).toEqual({ user: "bob" });
+});
+
+test("sessions are listed, replaced, renewed and cleared", async () => {
   const store = new SessionStore(client, { prefix: "other/", ttl: 100 });
   const call = <T>(method: (...args: any[]) => void, ...args: unknown[]) =>
     promisify<T>(method.bind(store, ...args) as any)();
@@ -46,12 +202,13 @@ test("sessions are listed, renewed and cleared", async () => {
       user,
       cookie: { originalMaxAge: null, ...(seconds && { expires: new Date(Date.now() + seconds * 1000) }) },
     }) as SessionData;
-  const lives = async (id: string) => ((await client.read(`other/${id}`)).expires[0]!.getTime() - Date.now()) / 1000;
+  const lives = (id: string) => lifeOf(`other/${id}`);
 
+  await call(store.set, "a", { ...sessionFor("eve"), replaced: true });
   await call(store.set, "a", sessionFor("ada"));
   await call(store.set, "b", sessionFor("bob", 500));
   expect([await lives("a"), await lives("b")]).toEqual([expect.closeTo(100, -1), expect.closeTo(500, -1)]);
-  expect(await call(store.get, "a")).toMatchObject({ user: "ada" });
+  expect(await call(store.get, "a")).toEqual(sessionFor("ada"));
   expect(await call(store.get, "c")).toBeNull();
 
   await call(store.touch, "b", sessionFor("ignored", 900));

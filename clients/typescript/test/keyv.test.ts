@@ -1,13 +1,55 @@
-import keyvTestSuite from "@keyv/test-suite";
+import keyvTestSuite, { keyvIteratorTests } from "@keyv/test-suite";
 import Keyv from "keyv";
 import Keyv6 from "keyv6";
 import * as test from "vitest";
-import { Client } from "../src/index.js";
+import { Client, newest } from "../src/index.js";
 import { KeyvStore } from "../src/keyv.js";
 
 const client = new Client(test.inject("endpoints"));
 
-test.describe("the suite of Keyv", () => keyvTestSuite(test, Keyv, () => new KeyvStore(client, { prefix: "suite/" })));
+class BareKeyv extends Keyv {
+  constructor(options: object) {
+    super({ ...options, useKeyPrefix: false });
+  }
+}
+
+test.describe.each([
+  ["with", Keyv],
+  ["without", BareKeyv as typeof Keyv],
+])("Keyv %s a key prefix", (name, kind) => {
+  const store = () => new KeyvStore(client, { prefix: `suite/${name}/` });
+  test.describe("its suite", () => keyvTestSuite(test, kind, store));
+  test.describe("its suite for iterators", () => keyvIteratorTests(test, kind, store));
+});
+
+test.test("keys without a prefix are kept as they are, also if they look prefixed", async () => {
+  const keyv = new BareKeyv({ store: new KeyvStore(client, { prefix: "bare/" }), namespace: "app" });
+  const entries = { a: 1, "app:a": 2, "user:1": 3 };
+  for (const [key, value] of Object.entries(entries)) await keyv.set(key, value);
+  const listed = [];
+  for await (const entry of keyv.iterator!(undefined)) listed.push(entry);
+  test.expect(Object.fromEntries(listed)).toEqual(entries);
+  await keyv.clear();
+  test.expect(await keyv.get(Object.keys(entries))).toEqual([undefined, undefined, undefined]);
+});
+
+test.test("what release 0.2 stored without a prefix is read, replaced and deleted", async () => {
+  const keyv = new BareKeyv({ store: new KeyvStore(client, { prefix: "earlier/" }) });
+  for (const key of ["a", "b"]) await client.put(`earlier/${key}`, newest.dump(undefined, '{"value":1}'));
+  test.expect(await keyv.get(["a", "b"])).toEqual([1, 1]);
+  await keyv.set("a", 2);
+  test.expect([await keyv.get("a"), await keyv.delete("b")]).toEqual([2, true]);
+  await keyv.clear();
+  test.expect(await keyv.get(["a", "b"])).toEqual([undefined, undefined]);
+});
+
+test.test("two namespaces may share a store", async () => {
+  const store = new KeyvStore(client, { prefix: "shared/" });
+  const [a, b] = [new Keyv({ store, namespace: "a" }), new Keyv({ store, namespace: "b" })];
+  await a.set("key", 1);
+  await b.clear();
+  test.expect(await client.get("shared/a:key", newest)).toBe('{"value":1}');
+});
 
 test.test("values expire in the store too", async () => {
   const keyv = new Keyv({ store: new KeyvStore(client, { prefix: "cache/" }), namespace: "app" });

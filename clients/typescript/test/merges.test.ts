@@ -55,6 +55,25 @@ test("a counter adds up what many writers added from whatever they had seen", ()
   expect(counter.load(replicas.reduce(counter.join))).toBe(total);
 });
 
+test("a counter refuses a sum that a number would round", () => {
+  const most = Number.MAX_SAFE_INTEGER;
+  const overflow = expect.objectContaining({ code: "overflow" });
+  const stored = counter.dump(undefined, most);
+  expect(counter.load(stored)).toBe(most);
+  expect(() => counter.dump(stored, most + 2)).toThrow(overflow);
+  expect(() => counter.dump(stored, -most + 1)).toThrow(overflow);
+  expect(() => counter.load({ ...stored, other: [1, 2] })).toThrow(overflow);
+  expect(() => counter.load({ python: [1, 9007199254740993n as any] })).toThrow(overflow);
+  expect(counter.load({ a: [1, most], b: [1, 2], c: [1, -most] })).toBe(2);
+  expect(counter.load(counter.dump(undefined, 0.5))).toBe(0.5);
+});
+
+test("a merge refuses a new value of another shape", () => {
+  expect(() => union.dump(undefined, "milk" as any)).toThrow("must be a Set");
+  expect(() => counter.dump(undefined, NaN)).toThrow("must be a number");
+  expect(() => fields({}).dump(undefined, "milk" as any)).toThrow("must be an object");
+});
+
 test("fields that two clients changed at the same moment both keep their change", () => {
   const person = fields({ tags: union });
   const seen = person.dump(undefined, { tags: new Set(["new"]), name: "Ada", mail: "old@example.org" });

@@ -4,7 +4,7 @@ import { promisify } from "node:util";
 import { expect, inject, test } from "vitest";
 import { startCluster } from "./cluster.js";
 
-const [start, adapters, secure] = [...readFileSync("README.md", "utf8").matchAll(/```js\n(.*?)```/gs)].map(
+const [start, merges, adapters, secure] = [...readFileSync("README.md", "utf8").matchAll(/```js\n(.*?)```/gs)].map(
   ([, code]) => code!,
 );
 
@@ -22,7 +22,7 @@ async function run(code: string, endpoints: string[]) {
   );
 }
 
-test("the first example", () => run(start!, inject("endpoints")));
+test("the first example, and the one of merges", () => run(start! + merges, inject("endpoints")));
 
 test("the adapters", async () => {
   const given = `import { Client } from "quorate";
@@ -32,7 +32,7 @@ test("the adapters", async () => {
 });
 
 test("tokens and TLS", async () => {
-  const cluster = await startCluster("--secure");
+  const cluster = await startCluster(["--secure"]);
   const code = secure!.replace(/"(ca.pem|client-token)"/g, `"${cluster.dir}/secure/$1"`);
   await run(`${code}\nawait client.put("a", 1);\nconsole.log(await client.get("a")); // 1`, cluster.endpoints).finally(
     cluster.stop,

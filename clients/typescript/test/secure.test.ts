@@ -1,3 +1,4 @@
+import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { createServer, request } from "node:https";
 import type { AddressInfo } from "node:net";
@@ -8,7 +9,7 @@ import { startCluster, type Cluster } from "./cluster.js";
 
 let cluster: Cluster;
 const file = (name: string) => readFileSync(`${cluster.dir}/secure/${name}`, "utf8");
-beforeAll(async () => void (cluster = await startCluster("--secure")));
+beforeAll(async () => void (cluster = await startCluster(["--secure"])));
 afterAll(() => cluster.stop());
 
 test("a token and an own certificate authority", async () => {
@@ -23,6 +24,17 @@ test("a token and an own certificate authority", async () => {
   await expect(stranger.get("cart")).rejects.toMatchObject({ code: "unauthorized", status: 401 });
   const distrustful = new Client(cluster.endpoints, { token: file("client-token"), deadline: 1000 });
   await expect(distrustful.get("cart")).rejects.toThrow("UNABLE_TO_VERIFY");
+});
+
+test("a token that may only write changes values without seeing them", async () => {
+  const fetch = httpsFetch({ ca: file("ca.pem") });
+  const args = ["token", "new", "meter", "*", "--write", "--file", `${cluster.dir}/secure/client-tokens`];
+  const token = execFileSync(process.env.QUORATE!, args, { encoding: "utf8", stdio: "pipe" }).trim();
+  const meter = new Client(cluster.endpoints[0]!, { token, fetch });
+  await expect.poll(() => meter.get("usage").catch(({ code }) => code), { timeout: 15_000 }).toBe("forbidden");
+  expect(await meter.add("usage", 5)).toBeUndefined();
+  expect(await meter.changeFields("usages", { add: { today: 5 } })).toBeUndefined();
+  expect(await new Client(cluster.endpoints, { token: file("client-token"), fetch }).get("usage")).toBe(5);
 });
 
 test("a client certificate, for a proxy that wants one", async () => {

@@ -1,0 +1,143 @@
+/**
+ * How a session is stored: as a map of its fields, with two more.
+ *
+ * - `created` is written only once. A change on the other side of a cut outlives a logout, but lacks this field.
+ * - `value` is a copy of the whole session. It is all that the client read before version 0.3, so application servers
+ *   can be upgraded one by one.
+ *
+ * Those clients store the plain form of the merge `newest`, `{at, value}`. So does this one when it cannot change a map.
+ * A plain null marks a session as ended.
+ */
+
+import { QuorateError, type Found } from "./answers.js";
+import type { Client, Key } from "./client.js";
+import { newest } from "./merges.js";
+import { toJson } from "./values.js";
+
+export type Fields = Record<string, any>;
+
+/** Fields of a session with these names get one more `_` before them in the map. */
+const RESERVED = /^_*(created|value|at|)$/;
+
+/** How often a conditional write of a plain session is tried. Each failure means that another write succeeded. */
+const ATTEMPTS = 100;
+
+/** Seconds for which the mark of an ended session stays: longer than a node works on a write. */
+const ENDED_TTL = 10;
+
+/** The session that a record holds, if any. */
+export function sessionIn({ values, expires }: Found): Fields | undefined {
+  const map = values.find((value) => value?.created !== undefined);
+  const plain = values.filter((value) => value?.at !== undefined);
+  const stored = map ?? (plain.length ? plain.reduce(newest.join) : undefined);
+  if (!stored || plain.some(({ value }) => !value)) return undefined;
+  const fields = map ? fromMap(map) : stored.value;
+  // A renewal does not write the cookie.
+  const end = expires[values.indexOf(stored)];
+  if (end && fields.cookie?.expires) fields.cookie.expires = end.toISOString();
+  return fields;
+}
+
+/** The writes of one session. `ttl` is in seconds. */
+export class StoredSession {
+  constructor(
+    readonly client: Client,
+    readonly key: Key,
+  ) {}
+
+  /** Stores a session, in place of any other one. */
+  async create(fields: Fields, ttl: number): Promise<void> {
+    const set = { ...toMap(fields), created: new Date(), value: fields };
+    try {
+      await this.client.changeFields(this.key, { set }, { ttl, ifMatch: "" });
+    } catch (error) {
+      if (!needsPlainForm(error) && !failedCondition(error)) throw error;
+      await this.client.put(this.key, newest.dump(undefined, fields), { ttl });
+    }
+  }
+
+  /** Writes the fields that differ between `before` and `after`, and renews the session, if it still exists. */
+  async change(before: Fields, after: Fields, ttl: number): Promise<void> {
+    const set = Object.fromEntries(Object.entries(after).filter(([name, value]) => differs(before, name, value)));
+    const remove = Object.keys(before).filter((name) => !Object.hasOwn(after, name));
+    const isRenewal = !Object.keys(set).length && !remove.length;
+    const changes = { set: { ...toMap(set), value: after }, remove: remove.map(escaped) };
+    try {
+      if (isRenewal) return void (await this.client.renew(this.key, ttl));
+      const map = await this.client.changeFields(this.key, changes, { ttl, ifMatch: "*" });
+      // Otherwise the map is what a cut has left, and a plain value beside it may be the session.
+      if (map.created !== undefined) return;
+    } catch (error) {
+      if (failedCondition(error)) return;
+      if (!needsPlainForm(error)) throw error;
+    }
+    const apply = (stored: Fields) =>
+      Object.fromEntries(Object.entries({ ...stored, ...set }).filter(([name]) => !remove.includes(name)));
+    await this.#rewrite(apply, ttl, isRenewal ? 1 : ATTEMPTS).catch((error) => {
+      // The write that came first has renewed the session.
+      if (!(isRenewal && failedCondition(error))) throw error;
+    });
+  }
+
+  /** Ends the session, also for the writes that are under way. */
+  async delete(): Promise<void> {
+    try {
+      // Nodes that take a renewal also put a delete and a conditional write in one order.
+      if (!(await this.client.read(this.key)).type) await this.client.renew(this.key, ENDED_TTL);
+    } catch (error) {
+      if (!needsPlainForm(error)) throw error;
+      // On release 0.1 a conditional write may pass a delete, but not another value.
+      return this.#rewrite(() => null, ENDED_TTL, ATTEMPTS);
+    }
+    await this.client.delete(this.key);
+  }
+
+  /** Replaces the stored session by a plain one, if nobody has written or deleted it since it was read. */
+  async #rewrite(change: (stored: Fields) => Fields | null, ttl: number, attempts: number): Promise<void> {
+    const found = await this.client.read(this.key);
+    const stored = sessionIn(found);
+    if (!stored) return;
+    try {
+      await this.client.put(this.key, newest.dump(undefined, change(stored)), { ttl, ifMatch: found.etag });
+    } catch (error) {
+      if (!failedCondition(error) || attempts === 1) throw error;
+      await this.#rewrite(change, ttl, attempts - 1);
+    }
+  }
+}
+
+function failedCondition(error: unknown): boolean {
+  return error instanceof QuorateError && error.code === "condition_failed";
+}
+
+/**
+ * Whether a change was refused where a plain write may work: a proxy redirects (307, 308), a node runs an older release
+ * (405, 501), or the session is plain or too large for a map (409, 413).
+ */
+function needsPlainForm(error: unknown): boolean {
+  if (!(error instanceof QuorateError)) return false;
+  return error.outcome === "not_applied" && [307, 308, 405, 409, 413, 501].includes(error.status);
+}
+
+function differs(before: Fields, name: string, value: any): boolean {
+  if (!Object.hasOwn(before, name)) return true;
+  if (name !== "cookie") return toJson(before[name]) !== toJson(value);
+  // Every request moves `expires`, and express-session calculates `originalMaxAge` anew from two readings of the clock.
+  const settings = (cookie: Fields) => toJson({ ...cookie, expires: !cookie.expires, originalMaxAge: 0 });
+  const drift = Math.abs(before.cookie.originalMaxAge - value.originalMaxAge);
+  return drift >= 1000 || settings(before.cookie) !== settings(value);
+}
+
+function escaped(name: string): string {
+  return RESERVED.test(name) ? `_${name}` : name;
+}
+
+function toMap(fields: Fields): Fields {
+  return Object.fromEntries(Object.entries(fields).map(([name, value]) => [escaped(name), value]));
+}
+
+function fromMap({ created, value, ...map }: Fields): Fields {
+  return Object.fromEntries(
+    Object.entries(map).map(([name, value]) => [RESERVED.test(name) ? name.slice(1) : name, value]),
+  );
+}
