@@ -1,77 +1,92 @@
-import { Client, union } from "./quorate/index.js";
+import { Client } from "./quorate/index.js";
 
 const sites = Object.fromEntries(["west", "east"].map((name) => [name, new Client(`${location.origin}/${name}`)]));
 const find = (selector) => document.querySelector(selector);
+const element = (tag, properties) => Object.assign(document.createElement(tag), properties);
 
-/** The carts that were in conflict last, and the one that was written last. */
-let conflict;
+/** The cart is a map with a field for each item. The store applies the change, and merges it with all others. */
+async function change(site, changes) {
+  await attempt(() => sites[site].changeFields("cart", changes));
+}
 
-for (const [name, client] of Object.entries(sites)) {
-  const form = find(`[data-site=${name}] form`);
+for (const site of Object.keys(sites)) {
+  const form = find(`[data-site=${site}] form`);
   form.onsubmit = async (event) => {
     event.preventDefault();
     const item = form.item.value.trim();
     form.reset();
-    if (item) await client.update("cart", (cart) => cart.add(item), union);
-    await show();
+    if (item) await change(site, { add: { [item]: 1 } });
   };
 }
 
-find("#cut").onclick = async ({ target }) => {
-  const cut = target.dataset.cut === "true";
-  if (!cut) conflict = undefined;
-  await fetch("/network", { method: cut ? "PUT" : "DELETE" });
-  await show();
-};
+find("#cut").onclick = ({ target }) =>
+  attempt(() => fetch("/network", { method: target.dataset.cut === "true" ? "PUT" : "DELETE" }));
 
-find("#empty").onclick = async () => {
-  conflict = undefined;
-  await sites.west.delete("cart");
+find("#empty").onclick = () => attempt(() => sites.west.delete("cart"));
+
+async function attempt(action) {
+  try {
+    await action();
+    find("#error").textContent = "";
+  } catch (error) {
+    const advice = error.outcome === "unknown" ? "It may have been done: look at the cart first." : "Try again.";
+    find("#error").textContent = `The change failed (${error.message}). ${advice}`;
+  }
   await show();
-};
+}
+
+/** How often `show` has begun, and which of these calls the page shows. */
+const turns = { begun: 0, shown: 0 };
 
 async function show() {
+  const turn = ++turns.begun;
   const network = await (await fetch("/network")).json();
-  const [west, east] = await Promise.all(Object.values(sites).map((client) => client.read("cart")));
-  const carts = { west: merged(west.values), east: merged(east.values) };
+  const [west, east] = await Promise.all(Object.values(sites).map(async (site) => cartOf(await site.get("cart"))));
+  if (turn < turns.shown) return;
+  turns.shown = turn;
 
-  for (const [name, other] of [
-    ["west", "east"],
-    ["east", "west"],
-  ]) {
-    fill(find(`[data-site=${name}] .cart`), carts[name], (item) => !carts[other].has(item) && "only here");
-  }
+  const here = (other) => (item) => (other.has(item) ? "" : "only here");
+  fill(find("[data-site=west] .cart"), west, here(east), "west");
+  fill(find("[data-site=east] .cart"), east, here(west), "east");
   document.body.classList.toggle("cut", network.isCut);
   find("#network p").textContent = network.isCut ? "The network is cut" : "Connected";
   find("#cut").textContent = network.isCut ? "Connect again" : "Cut the network";
   find("#cut").dataset.cut = network.isCut;
   find("#empty").disabled = network.isCut;
 
-  if (west.values.length > 1) conflict = { values: west.values, last: new Set(network.last) };
-  find("#conflict").hidden = !conflict;
-  if (!conflict) return;
-  find("#explanation").textContent =
-    west.values.length > 1
-      ? "The store has kept both. The program merges them, and the next change stores the merged cart."
-      : "The store has kept both until a change stored the merged cart.";
-  fill(find("#merged .cart"), merged(conflict.values));
-  fill(find("#last .cart"), merged(conflict.values), (item) => !conflict.last.has(item) && "lost");
+  const agree = JSON.stringify([...west]) === JSON.stringify([...east]);
+  find("#conflict").hidden = network.isCut || network.writers.length < 2 || !agree;
+  const last = cartOf(network.last);
+  fill(find("#merged .cart"), west);
+  fill(find("#last .cart"), cartOf({ ...Object.fromEntries(west), ...network.last }), (item) => {
+    if (!last.has(item)) return "lost";
+    if (!west.has(item)) return "is back";
+    return last.get(item) === west.get(item) ? "" : `should be ${west.get(item)}`;
+  });
 }
 
-function merged(values) {
-  return union.load(values.reduce(union.join, []));
+function cartOf(fields = {}) {
+  return new Map(Object.entries(fields).sort(([a], [b]) => a.localeCompare(b)));
 }
 
-function fill(list, items, noteOf = () => false) {
-  const entries = [...items].map((item) => {
-    const entry = document.createElement("li");
-    const note = noteOf(item);
-    entry.append(Object.assign(document.createElement("span"), { textContent: item }));
-    if (note) entry.append(Object.assign(document.createElement("small"), { textContent: note }));
-    entry.classList.toggle("lost", note === "lost");
+/** Shows a cart. With a `site`, its items have buttons. */
+function fill(list, cart, noteOf = () => "", site) {
+  const rows = [...cart].map(([item, quantity]) => [item, String(quantity), noteOf(item)]);
+  // Replacing a button would take the focus from it.
+  if (list.dataset.rows === JSON.stringify(rows)) return;
+  list.dataset.rows = JSON.stringify(rows);
+  const focused = list.contains(document.activeElement) && document.activeElement.ariaLabel;
+  const button = (textContent, ariaLabel, changes) =>
+    element("button", { textContent, ariaLabel, onclick: () => change(site, changes) });
+  const entries = rows.map(([item, quantity, note]) => {
+    const entry = element("li", { className: note === "lost" ? "lost" : "" });
+    entry.append(element("span", { textContent: `${quantity} × ${item}` }), element("small", { textContent: note }));
+    if (site) entry.append(button("+1", `One more ${item}`, { add: { [item]: 1 } }));
+    if (site) entry.append(button("Remove", `Remove ${item}`, { remove: [item] }));
     return entry;
   });
   list.replaceChildren(...entries);
+  [...list.querySelectorAll("button")].find(({ ariaLabel }) => ariaLabel === focused)?.focus();
 }
 
 /** Other windows may change the cart too. */

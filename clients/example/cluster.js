@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { setTimeout } from "node:timers/promises";
 
 /**
  * Starts two nodes with a copy of every record each. They reach each other through relays only, so closing the relays
@@ -28,6 +29,7 @@ export async function startCluster(program) {
   };
   const nodes = [start("west", west, toWest), start("east", east, toEast)];
   process.on("exit", () => rmSync(dir, { recursive: true, force: true }));
+  await Promise.all([west, east].map(({ client }) => takesChanges(client)));
   return {
     west: `http://${west.client}`,
     east: `http://${east.client}`,
@@ -35,6 +37,18 @@ export async function startCluster(program) {
     cut: (isCut) => relays.forEach((relay) => relay.cut(isCut)),
     stop: () => nodes.forEach((node) => node.kill()),
   };
+}
+
+/** Waits until a node has joined the other one, and answers the renewal of an absent key with 404. */
+async function takesChanges(address) {
+  const renewal = { method: "PATCH", headers: { "content-type": "application/json" }, body: "{}" };
+  let answer;
+  for (const until = Date.now() + 60_000; Date.now() < until && answer?.status !== 405; await setTimeout(100)) {
+    answer = await fetch(`http://${address}/v1/absent?ttl=1&quorum=2`, renewal).catch(() => {});
+    if (answer?.status === 404) return;
+  }
+  const reason = (await answer?.text()) ?? "no answer";
+  throw new Error(`The node takes no changes: ${reason}. Set QUORATE to a program of release 0.3 or later.`);
 }
 
 /** Three free addresses. */

@@ -1,9 +1,12 @@
 import { createReadStream } from "node:fs";
 import { createServer, request } from "node:http";
+import { pipeline } from "node:stream";
+import { buffer } from "node:stream/consumers";
 import { startCluster } from "./cluster.js";
 
 const cluster = await startCluster(process.env.QUORATE || "quorate");
-const network = { isCut: false, last: undefined };
+/** `writers` are the sites that changed the cart during the last cut, and `last` is the cart that was written last. */
+const network = { isCut: false, writers: [], last: undefined };
 
 const files = {
   "/": ["page.html", "text/html"],
@@ -13,9 +16,9 @@ const files = {
 
 const server = createServer((incoming, outgoing) => {
   const [page] = incoming.url.split("?");
-  const [, site, path] = incoming.url.match(/^\/(west|east)(\/kv\/.*)/) ?? [];
+  const [, site, path] = incoming.url.match(/^\/(west|east)(\/(?:kv|v1)\/.*)/) ?? [];
   const library = page.match(/^\/quorate\/(\w+\.js)$/);
-  if (site) return forward(cluster[site] + path, incoming, outgoing).catch(() => outgoing.destroy());
+  if (site) return forward(site, path, incoming, outgoing);
   if (page === "/network") return changeNetwork(incoming, outgoing);
   const [file, type] = library ? [`../typescript/dist/${library[1]}`, "text/javascript"] : (files[page] ?? []);
   if (!file) return outgoing.writeHead(404).end();
@@ -26,23 +29,31 @@ const server = createServer((incoming, outgoing) => {
 });
 
 /** Browsers may only speak to the server that their page comes from, so it passes their requests on to a node. */
-async function forward(url, incoming, outgoing) {
-  const body = [];
-  for await (const part of incoming) body.push(part);
-  // Shows what "last writer wins" would keep.
-  if (incoming.method === "PUT" && network.isCut) network.last = JSON.parse(Buffer.concat(body));
+function forward(site, path, incoming, outgoing) {
   const { host, origin, referer, ...headers } = incoming.headers;
-  request(url, { method: incoming.method, headers }, (answer) => {
-    answer.pipe(outgoing.writeHead(answer.statusCode, answer.headers));
-  })
-    .on("error", () => outgoing.destroy())
-    .end(Buffer.concat(body));
+  const sent = request(cluster[site] + path, { method: incoming.method, headers }, async (answer) => {
+    const body = await buffer(answer).catch(() => {});
+    if (!body) return outgoing.destroy();
+    if (["PATCH", "DELETE"].includes(incoming.method) && answer.statusCode === 200) noteWrite(site, body);
+    outgoing.writeHead(answer.statusCode, answer.headers).end(body);
+  });
+  pipeline(
+    incoming,
+    sent.on("error", () => outgoing.destroy()),
+    () => {},
+  );
+}
+
+/** Notes what "last writer wins" would keep of a cut. The first write after the cut ends the comparison. */
+function noteWrite(site, answer) {
+  network.writers = network.isCut ? [...new Set([...network.writers, site])] : [];
+  if (network.isCut) network.last = JSON.parse(answer).value?.[0];
 }
 
 function changeNetwork({ method }, outgoing) {
   if (method === "PUT" || method === "DELETE") {
     network.isCut = method === "DELETE";
-    if (network.isCut) network.last = undefined;
+    if (network.isCut) network.writers = [];
     cluster.cut(network.isCut);
   }
   outgoing.setHeader("content-type", "application/json").end(JSON.stringify(network));
