@@ -16,6 +16,8 @@ mkdir -p "$2"
 QUORATE=$(realpath "$1") cache=$(realpath "$2") TMPDIR=$(mktemp -d)
 export QUORATE TMPDIR
 cd "$(dirname "$0")"
+released=$PWD/../target/tools/bin/quorate-7710563 # from `make tools`
+[ ! -x "$released" ] || export QUORATE_OLD="${QUORATE_OLD:-$released}"
 
 suites=
 end() {
@@ -42,10 +44,13 @@ if ! cmp -s python/pyproject.toml "$cache/installed"; then
   quietly "$cache/venv/bin/pip" install "./python[test]"
   cp python/pyproject.toml "$cache/installed"
 fi
+quietly "$cache/venv/bin/ruff" check --no-cache python
+quietly "$cache/venv/bin/ruff" format --no-cache --check python
+quietly env -C python "$cache/venv/bin/mypy" --cache-dir "$cache/mypy"
 
 start() { # FOLDER COMMAND...
   folder=$1 && shift
-  (cd "$folder" && exec timeout -k 15 300 "$@") >"$TMPDIR/$folder" 2>&1 &
+  (cd "$folder" && exec timeout -k 15 600 "$@") >"$TMPDIR/$folder" 2>&1 &
   suites="$suites $!"
 }
 # The environment may be older than the source, or of another clone.

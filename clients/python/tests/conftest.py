@@ -3,26 +3,33 @@
 from __future__ import annotations
 
 import contextlib
+import importlib
 import json
 import os
 import random
 import socket
 import subprocess
-from collections.abc import Iterator
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
 
+import httpx
 import pytest
 
-from quorate import Client
+from quorate import Client, QuorateError
 
 
 class Cluster:
     """Three nodes that `quorate dev` runs."""
 
-    def __init__(self, directory: Path, *flags: str) -> None:
-        program = os.environ.get("QUORATE", "")
+    def __init__(self, directory: Path, *flags: str, variable: str = "QUORATE") -> None:
+        program = os.environ.get(variable, "")
         if not os.access(program, os.X_OK) or not Path(program).is_file():
-            pytest.exit("Set the environment variable QUORATE to the path of the program `quorate`", returncode=2)
+            pytest.exit(f"Set the environment variable {variable} to the path of the program `quorate`", returncode=2)
         self.directory, self._program = directory, program
         self._log = (directory / "dev.log").open("w+")
         base, self._lock = reserve_ports()
@@ -93,3 +100,90 @@ def secure(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     cluster = Cluster(tmp_path_factory.mktemp("secure"), "--secure")
     yield cluster
     cluster.stop()
+
+
+@pytest.fixture(scope="session")
+def old_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """A cluster of the older release that `QUORATE_OLD` names."""
+    cluster = Cluster(tmp_path_factory.mktemp("old"), variable="QUORATE_OLD")
+    yield cluster
+    cluster.stop()
+
+
+@pytest.fixture(scope="session")
+def old_package(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Any]:
+    """Imports a module of the client as it was released in commit 7710563."""
+    root, folder = Path(__file__).parents[3], tmp_path_factory.mktemp("released")
+    line = [
+        "git",
+        "-c",
+        f"safe.directory={root}",
+        "archive",
+        "--prefix=released/",
+        "7710563:clients/python/src/quorate",
+    ]
+    archive = subprocess.run(line, cwd=root, stdout=subprocess.PIPE, check=False)
+    assert archive.returncode == 0, "This clone lacks commit 7710563: run git fetch --unshallow"
+    subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
+    sys.path.append(str(folder))
+    return lambda module: importlib.import_module(f"released.{module}")
+
+
+class Wire:
+    """Notes the methods of all requests that synchronous clients send, and can refuse some in the place of a node."""
+
+    def __init__(self) -> None:
+        self.methods: list[str] = []
+        self.refused: dict[str, tuple[int, str]] = {}
+        """The status and the code for a method."""
+        self.outcome = "not_applied"
+
+
+@pytest.fixture
+def wire(monkeypatch: pytest.MonkeyPatch) -> Wire:
+    wire, send = Wire(), httpx.HTTPTransport.handle_request
+
+    def handle(transport: httpx.HTTPTransport, request: httpx.Request) -> httpx.Response:
+        wire.methods.append(request.method)
+        if request.method not in wire.refused:
+            return send(transport, request)
+        status, code = wire.refused[request.method]
+        return httpx.Response(status, json={"message": "Refused", "code": code, "outcome": wire.outcome})
+
+    monkeypatch.setattr(httpx.HTTPTransport, "handle_request", handle)
+    return wire
+
+
+@pytest.fixture(params=["current", "upgrading", "old"])
+def any_cluster(
+    request: pytest.FixtureRequest, cluster: Cluster, wire: Wire, monkeypatch: pytest.MonkeyPatch
+) -> Cluster:
+    """A cluster that takes changes, one below the feature level, and one whose release does not know them.
+
+    `wire` gives the refusals of the last two, unless `QUORATE_OLD` names a program for the last one.
+    """
+    monkeypatch.setattr("quorate._upgrade._with_upgraded_cluster", set())
+    if request.param == "old" and "QUORATE_OLD" in os.environ:
+        old: Cluster = request.getfixturevalue("old_cluster")
+        return old
+    if request.param != "current":
+        wire.refused["PATCH"] = (405, "method_not_allowed") if request.param == "old" else (501, "member_too_old")
+    return cluster
+
+
+def at_once(*calls: Callable[[], object]) -> None:
+    """Start calls at the same moment, and wait for them."""
+    start = threading.Barrier(len(calls))
+    with ThreadPoolExecutor(len(calls)) as pool:
+        list(pool.map(lambda call: (start.wait(), call()), calls))
+
+
+def wait_until(condition: Callable[[], object]) -> None:
+    """Wait until a condition holds without an error."""
+    end = time.monotonic() + 60
+    while True:
+        with contextlib.suppress(QuorateError):
+            if condition():
+                return
+        assert time.monotonic() < end
+        time.sleep(0.05)

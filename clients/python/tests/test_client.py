@@ -12,7 +12,7 @@ import pytest
 from conftest import Cluster
 
 from quorate import AsyncClient, Client, Conflict, Key, QuorateError
-from quorate.merges import counter
+from quorate.merges import Merge, counter, fields, newest, union
 
 
 def test_values_come_back_as_they_were_written(client: Client) -> None:
@@ -111,6 +111,49 @@ def test_without_a_merge_an_update_starts_again(client: Client) -> None:
     assert seen == [None, 10]
 
 
+@pytest.mark.parametrize(
+    ("stored", "merge", "cause"),
+    [
+        (100, counter, "`counter` stores an object .* use `add`.* found 100"),
+        ({"a": "bc"}, counter, "`counter` stores"),
+        ("milk", union, "`union` stores a list .* found 'milk'"),
+        ({"milk": 2}, union, "`union` stores"),
+        ([["milk"]], union, "`union` stores"),
+        (b"milk", union, "`union` stores"),
+        (0, newest, "`newest` stores"),
+        ({"value": 1}, newest, "`newest` stores"),
+        (["a"], fields(), "`fields` stores"),
+        ({"tags": "milk"}, fields(tags=union), "field 'tags', `union` stores"),
+    ],
+)
+def test_a_merge_refuses_a_value_of_another_shape(client: Client, stored: Any, merge: Merge[Any], cause: str) -> None:
+    client.put("shape", stored)
+    with pytest.raises(QuorateError, match=f"'shape'.*{cause}") as error:
+        client.update("shape", lambda value: value, merge)
+    assert (error.value.code, error.value.outcome) == ("wrong_type", "not_applied")
+    with pytest.raises(QuorateError, match=cause):
+        client.get("shape", merge=merge)
+    assert client.get("shape") == stored
+
+
+def test_a_merge_takes_an_empty_value_for_an_absent_one(client: Client) -> None:
+    empty: Any
+    for empty in (None, 0, {}):
+        client.put("emptied", empty)
+        assert client.update("emptied", lambda count: count - 1, counter) == -1
+    client.put("emptied", [])
+    assert client.update("emptied", lambda cart: cart | {"tea"}, union) == {"tea"}
+
+
+def test_an_update_that_is_done_does_not_fail_at_a_concurrent_value_of_another_shape(client: Client) -> None:
+    def change(cart: set[str]) -> set[str]:
+        client.put("mixed", "milk")
+        return cart | {"tea"}
+
+    assert client.update("mixed", change, union) == {"tea"}
+    assert sorted(client.read("mixed").values, key=str) == [["tea"], "milk"]
+
+
 def test_a_change_that_forgets_to_return_writes_nothing(client: Client) -> None:
     client.put("forgetful", [1])
     with pytest.raises(TypeError, match="must return the new value"):
@@ -118,8 +161,9 @@ def test_a_change_that_forgets_to_return_writes_nothing(client: Client) -> None:
     assert client.get("forgetful") == [1]
 
 
-def test_a_value_expires(client: Client) -> None:
-    client.put("expiring", 1, ttl=100)
+@pytest.mark.parametrize("ttl", [100, 100.0, 99.5])
+def test_a_value_expires(client: Client, ttl: float) -> None:
+    client.put("expiring", 1, ttl=ttl)
     (expires,) = client.read("expiring").expires
     assert expires
     assert timedelta(seconds=90) < expires - datetime.now(timezone.utc) < timedelta(seconds=110)
@@ -136,6 +180,23 @@ def test_lists_go_on_over_all_pages(cluster: Cluster, client: Client) -> None:
             return [key async for key in other.keys("page/")]
 
     assert asyncio.run(keys()) == names
+
+
+def test_an_async_client_serves_one_event_loop_after_the_other(cluster: Cluster) -> None:
+    code = """if True:
+        import asyncio, gc, sys
+        from quorate import AsyncClient
+        client = AsyncClient(sys.argv[1:])
+        async def work(client):
+            await asyncio.gather(*(client.get("absent") for _ in range(30)))  # more than it has connections
+        for each in (client, client, client.with_options(strict=True)):
+            asyncio.run(work(each))
+        asyncio.run(client.aclose())
+        gc.collect()
+    """
+    line = [sys.executable, "-W", "always::ResourceWarning", "-c", code, *cluster.endpoints]
+    result = subprocess.run(line, capture_output=True, text=True, check=False, timeout=60)
+    assert (result.returncode, result.stderr) == (0, "")
 
 
 def test_an_error_says_what_is_wrong(client: Client) -> None:

@@ -17,7 +17,7 @@ from pathlib import Path
 from socketserver import BaseRequestHandler, ThreadingTCPServer
 
 import pytest
-from conftest import Cluster
+from conftest import Cluster, Wire
 
 from quorate import AsyncClient, Client, QuorateError, Unavailable
 from quorate.merges import counter, union
@@ -89,9 +89,12 @@ class Busy(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         type(self).asked += 1
+        self.rfile.read(int(self.headers.get("content-length", 0)))
         self.send_response(503)
         self.end_headers()
         self.wfile.write(b'{"message":"busy","code":"overloaded","outcome":"not_applied"}')
+
+    do_PATCH = do_GET  # noqa: N815
 
     def log_message(self, *_: object) -> None:
         """Print nothing."""
@@ -99,6 +102,7 @@ class Busy(BaseHTTPRequestHandler):
 
 def test_a_busy_node_is_skipped_for_a_while(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorate._calls.SHORTEST_REST", 30.0)
+    Busy.asked = 0
     with HTTPServer(("127.0.0.1", 0), Busy) as server:
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
         with Client([f"127.0.0.1:{server.server_port}", *cluster.endpoints]) as client:
@@ -124,7 +128,7 @@ class Foreign(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(b'{"code":"not_found"}')
 
-    do_GET = do_PUT = do_DELETE = answer  # noqa: N815
+    do_GET = do_PUT = do_PATCH = do_DELETE = answer  # noqa: N815
 
     def log_message(self, *_: object) -> None:
         """Print nothing."""
@@ -138,6 +142,8 @@ def test_an_answer_that_no_node_gave_is_an_error(status: int) -> None:
             calls: list[Callable[[str], object]] = [
                 client.get,
                 client.delete,
+                client.add,
+                lambda key: client.renew(key, 1),
                 lambda key: client.put(key, 1),
                 lambda key: list(client.keys(key)),
             ]
@@ -224,6 +230,52 @@ def test_a_write_whose_answer_is_lost_is_done_once(lossy: tuple[Client, list[str
     assert client.update("lost", lambda count: count + 1, counter) == 1
     assert to_lose == []
     assert client.get("lost", merge=counter) == 1
+
+
+CHANGES: dict[str, tuple[Callable[[Client, str], object], object]] = {
+    "add": (lambda client, key: client.add(key, 5), 5),
+    "insert": (lambda client, key: client.insert(key, "milk"), ["milk"]),
+    "fields": (lambda client, key: client.change_fields(key, add={"milk": 2}), {"milk": 2}),
+}
+
+
+@pytest.mark.parametrize("name", CHANGES)
+def test_a_change_whose_answer_is_lost_is_not_repeated(lossy: tuple[Client, list[str]], wire: Wire, name: str) -> None:
+    (client, to_lose), (change, value) = lossy, CHANGES[name]
+    to_lose.append("change")
+    with pytest.raises(Unavailable) as error:
+        change(client, f"lost/{name}")
+    assert (error.value.outcome, wire.methods) == ("unknown", ["PATCH"])
+    assert client.get(f"lost/{name}") == value
+    to_lose.append("renewal")
+    assert client.renew(f"lost/{name}", 100) is True
+    assert to_lose == []
+
+
+def test_a_change_goes_to_another_node_only_if_it_was_not_applied(cluster: Cluster) -> None:
+    with socket.socket() as closed, HTTPServer(("127.0.0.1", 0), Busy) as busy:
+        closed.bind(("127.0.0.1", 0))
+        threading.Thread(target=busy.serve_forever, args=[0.01], daemon=True).start()
+        first = [f"127.0.0.1:{port}" for port in (closed.getsockname()[1], busy.server_port)]
+        with Client([*first, *cluster.endpoints]) as client:
+            assert client.add("passed on") == 1
+        busy.shutdown()
+    with HTTPServer(("127.0.0.1", 0), Foreign) as gateway:
+        threading.Thread(target=gateway.serve_forever, args=[0.01], daemon=True).start()
+        with Client([f"127.0.0.1:{gateway.server_port}/504", *cluster.endpoints]) as client:
+            with pytest.raises(Unavailable) as error:
+                client.add("passed on")
+            assert (error.value.outcome, client.get("passed on")) == ("unknown", 1)
+        gateway.shutdown()
+
+
+def test_a_change_waits_for_a_slow_node(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorate._calls.PATIENCE", 0.1)
+    pid = cluster.pids[cluster.endpoints[0]]
+    os.kill(pid, signal.SIGSTOP)
+    threading.Timer(0.3, os.kill, [pid, signal.SIGCONT]).start()
+    with Client(cluster.endpoints) as client:
+        assert client.add("waited") == 1
 
 
 def test_an_error_after_a_lost_answer_leaves_the_outcome_open(lossy: tuple[Client, list[str]]) -> None:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import ssl
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
-from conftest import Cluster
+from conftest import Cluster, wait_until
 
 from quorate import AsyncClient, Client, QuorateError, Unavailable
 
@@ -30,6 +31,18 @@ def test_a_token_and_the_authority_of_the_certificates_are_needed(secure: Cluste
             return await client.get("secret")
 
     assert asyncio.run(read()) == 1
+
+
+def test_a_token_that_may_not_read_makes_changes_without_a_result(secure: Cluster) -> None:
+    files = secure.directory / "secure"
+    token, authority = "a-token-that-may-only-write", str(files / "ca.pem")
+    with (files / "client-tokens").open("a") as tokens:
+        tokens.write(f"\nwriter sha256:{hashlib.sha256(token.encode()).hexdigest()} write *\n")
+    with Client(secure.endpoints[0], token=token, ca_file=authority) as writer:
+        wait_until(lambda: writer.put("blind", 1))
+        assert [writer.add("blind"), writer.insert("blind set", "a")] == [None, None]
+    with Client(secure.endpoints, token=(files / "client-token").read_text(), ca_file=authority) as reader:
+        assert (reader.get("blind"), reader.get("blind set")) == (2, ["a"])
 
 
 class Empty(BaseHTTPRequestHandler):

@@ -16,6 +16,11 @@ Key = Union[str, bytes]
 
 Outcome = Literal["not_applied", "unknown"]
 
+ValueType = Literal["counter", "set", "map"]
+
+_UNFIT_CHANGE = ("wrong_type", "overflow", "too_many_entries")
+"""Refusals with the status of a conflict that another attempt does not resolve."""
+
 
 class UnknownTag(str):
     """The empty `etag` of values that came without one. Unlike that of an absent key, it is no condition."""
@@ -34,6 +39,8 @@ class Record:
     """Names the values, for `if_match`. Empty if the key is absent. A record of a list has none: `read` it."""
     expires: list[datetime | None]
     """When each value expires; None for one that stays."""
+    type: ValueType | None = None
+    """What the key holds if the nodes merge it. None for a plain value, and for a conflict of different types."""
 
 
 class Written(NamedTuple):
@@ -86,15 +93,18 @@ def record(key: Key, answer: httpx.Response) -> Record:
     if answer.status_code == 200:
         value = decode(headers.get("content-type", ""), answer.content)
         expires = [_time(headers.get("x-quorate-expires"))]
-        return Record(key, [value], headers["x-quorate-clock"], headers["etag"], expires)
+        return Record(key, [value], headers["x-quorate-clock"], headers["etag"], expires, headers.get("x-quorate-type"))
     return listed(key, from_json(answer.content), headers.get("etag", ""))
 
 
 def listed(key: Key, fields: dict[str, Any], etag: str = "") -> Record:
     """The record that is written as JSON with these fields."""
-    values = [from_stored(value) for value in fields.get("value", [])]
+    shown = fields.get("value", [])
+    types = fields.get("types", [fields.get("type")] * len(shown))
+    values = [value if kind else from_stored(value) for value, kind in zip(shown, types)]  # a map is never bytes
     expires = [_time(text) for text in fields.get("expires", [None] * len(values))]
-    return Record(key, values, fields.get("clock", ""), etag or (UnknownTag() if values else ""), expires)
+    etag = etag or (UnknownTag() if values else "")
+    return Record(key, values, fields.get("clock", ""), etag, expires, fields.get("type"))
 
 
 def listed_key(name: str | dict[str, str]) -> Key:
@@ -109,10 +119,9 @@ def error(key: Key, answer: httpx.Response) -> QuorateError | None:
     is_result = "x-quorate-acks" in answer.headers or answer.content.startswith(b'{"keys":[')
     if is_result and status in (200, 201, 300, 404):
         return None
-    if is_result and status in (409, 412):
-        body = from_json(answer.content)
-        return Conflict(body["message"], body["code"], body["outcome"], status, record(key, answer))
     body = _error_body(answer)
+    if is_result and status in (409, 412) and body["code"] not in _UNFIT_CHANGE:
+        return Conflict(body["message"], body["code"], body["outcome"], status, record(key, answer))
     message = body.get("message", f"No node gave this answer: HTTP {status} {answer.reason_phrase}")
     if "location" in answer.headers:
         message += f". It redirects to {answer.headers['location']}: use the address of a node as the endpoint"

@@ -6,20 +6,22 @@ result. `_client.py` runs them, with and without asyncio.
 
 from __future__ import annotations
 
+import contextlib
+import math
 import random
 import time
 import uuid
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar, Union, cast
 from urllib.parse import quote
 
 import httpx
 
-from . import _answers
+from . import _answers, _changes
 from ._answers import Conflict, Key, Outcome, QuorateError, Record, Unavailable, UnknownTag, Written
-from ._values import Blob, encode, from_json, to_json
-from .merges import MergeLike, merge_of
+from ._values import JSON, Blob, encode, from_json, to_json
+from .merges import Merge, MergeLike, ShapeError, merge_of
 
 T = TypeVar("T")
 V = TypeVar("V")
@@ -32,6 +34,9 @@ PATIENCE = 1.5
 
 SHORTEST_REST, LONGEST_REST = 1.0, 30.0
 """Seconds for which a node that failed is not asked, if others are there."""
+
+_TYPES: dict[object, str] = {int: "counter", set: "set", dict: "map"}
+_CALLS = {"counter": "`add`", "set": "`insert` and `remove`", "map": "`change_fields`"}
 
 
 class Node:
@@ -112,7 +117,7 @@ class Call:
         if merge is None:
             return _only(record)
         kind = merge_of(merge)
-        return kind.load(kind.join_all(record.values))
+        return kind.load(_joined(kind, record))
 
     def read(self, key: Key) -> Steps[Record]:
         """Return all that a key holds: its values, and the clock for a `put` that replaces them."""
@@ -126,7 +131,7 @@ class Call:
         *,
         clock: str | None = None,
         if_match: str | None = None,
-        ttl: int | None = None,
+        ttl: float | None = None,
         content_type: str | None = None,
     ) -> Steps[Written]:
         """Write a value: bytes as they are, with their `content_type`, and everything else as JSON.
@@ -142,7 +147,7 @@ class Call:
         return Written(written["clock"], written.get("siblings", 1), answer.headers.get("etag", UnknownTag()))
 
     def create(
-        self, key: Key, value: Any, *, ttl: int | None = None, content_type: str | None = None
+        self, key: Key, value: Any, *, ttl: float | None = None, content_type: str | None = None
     ) -> Steps[Written]:
         """Write a value if the key has none; otherwise raise `Conflict`."""
         return self.put(key, value, if_match="", ttl=ttl, content_type=content_type)
@@ -156,7 +161,7 @@ class Call:
         return bool(answer.status_code != 404)
 
     def update(
-        self, key: Key, change: Callable[[V], V], merge: MergeLike[V] | None = None, *, ttl: int | None = None
+        self, key: Key, change: Callable[[V], V], merge: MergeLike[V] | None = None, *, ttl: float | None = None
     ) -> Steps[V]:
         """Replace the value of a key by `change(value)`, and return the new value.
 
@@ -172,18 +177,18 @@ class Call:
             value: V = yield from self._update_alone(record, change, ttl)
             return value
         kind = merge_of(merge)
-        old = kind.join_all(record.values)
+        old = _joined(kind, _plain(record))
         new = kind.dump(old, _changed(change, kind.load(old)))
         written = yield from self.put(key, new, clock=record.clock, ttl=ttl)
         if written.siblings > 1:
-            new = yield from self._merge(key, kind.join_all, new, ttl)
+            new = yield from self._merge(key, kind, new, ttl)
         result: V = kind.load(new)
         return result
 
-    def _update_alone(self, record: Record, change: Callable[[Any], Any], ttl: int | None) -> Steps[Any]:
+    def _update_alone(self, record: Record, change: Callable[[Any], Any], ttl: float | None) -> Steps[Any]:
         """Update a key whose values cannot be merged."""
         while True:
-            new = _changed(change, _only(record))
+            new = _changed(change, _only(_plain(record)))
             try:
                 yield from self.put(record.key, new, if_match=record.etag, ttl=ttl)
             except Conflict as conflict:
@@ -191,22 +196,77 @@ class Call:
             else:
                 return new
 
-    def _merge(self, key: Key, join_all: Callable[[list[Any]], Any], new: Any, ttl: int | None) -> Steps[Any]:
+    def _merge(self, key: Key, kind: Merge[Any], new: Any, ttl: float | None) -> Steps[Any]:
         """Merge what others wrote at the same moment, and return the merged value.
 
         The update itself has been done, so it must not fail any more. If somebody else writes first, that client
         merges.
         """
-        try:
-            record = yield from self.read(key)
-            new = join_all(record.values)
-            if len(record.values) > 1:
-                yield from self.put(key, new, if_match=record.etag, ttl=ttl)
-        except Conflict as conflict:
-            new = join_all(conflict.record.values)
-        except QuorateError:
-            pass
+        with contextlib.suppress(QuorateError):
+            try:
+                record = yield from self.read(key)
+                new = _joined(kind, record)
+                if len(record.values) > 1:
+                    yield from self.put(key, new, if_match=record.etag, ttl=ttl)
+            except Conflict as conflict:
+                new = _joined(kind, conflict.record)
         return new
+
+    def add(self, key: Key, amount: int = 1, *, ttl: float | None = None, if_match: str | None = None) -> Steps[int]:
+        """Add to a counter, and return its new value. It begins at 0, or at the whole number that the key holds.
+
+        Without `ttl` the key keeps its expiry. `if_match` is the `etag` of a record, or `"*"` for any value: if the key
+        has no such value, `Conflict` is raised. A change is never sent again once it may have been applied; the call
+        raises an error with the `outcome` `unknown` instead. With a token that may not read the key, it returns None.
+        """
+        return self._change(key, _changes.addition(amount), ttl, if_match, int)
+
+    def insert(self, key: Key, *members: str, ttl: float | None = None, if_match: str | None = None) -> Steps[set[str]]:
+        """Insert strings into a set, and return all its members. `ttl`, `if_match` and failures are as for `add`."""
+        return self._change(key, {"insert": _changes.strings(members)}, ttl, if_match, set)
+
+    def remove(self, key: Key, *members: str, ttl: float | None = None, if_match: str | None = None) -> Steps[set[str]]:
+        """Remove strings from a set, and return the remaining members. A set without members is an absent key."""
+        return self._change(key, {"remove": _changes.strings(members)}, ttl, if_match, set)
+
+    def change_fields(
+        self,
+        key: Key,
+        *,
+        set: Mapping[str, Any] | None = None,  # noqa: A002
+        add: Mapping[str, int] | None = None,
+        remove: Iterable[str] = (),
+        ttl: float | None = None,
+        if_match: str | None = None,
+    ) -> Steps[dict[str, Any]]:
+        """Change fields of a map in one step, and return all its fields. A map without fields is an absent key.
+
+        `set` gives fields any JSON value, `add` adds to fields that count, and `remove` names fields to delete. `ttl`,
+        `if_match` and failures are as for `add`.
+        """
+        return self._change(key, _changes.fields(set or {}, add or {}, remove), ttl, if_match, dict)
+
+    def renew(self, key: Key, ttl: float | None) -> Steps[bool]:
+        """Let a key expire in `ttl` seconds, or never if it is None. Return whether the key has a value.
+
+        It writes no value, so it never brings back a deleted one.
+        """
+        answer = yield from self._send("PATCH", key, {"content-type": JSON}, b"{}", ttl="none" if ttl is None else ttl)
+        return bool(answer.status_code != 404)
+
+    def _change(
+        self, key: Key, change: dict[str, Any], ttl: float | None, if_match: str | None, result: Callable[..., T]
+    ) -> Steps[T]:
+        """Let a node change a value, and return the new one as a `result`, which is empty if nothing is left."""
+        headers = {"content-type": JSON, **_conditions(None, if_match)}
+        answer = yield from self._send("PATCH", key, headers, to_json(change).encode(), ttl=ttl, once=True)
+        body = from_json(answer.content)
+        if "value" not in body:  # the token may not read the key
+            return cast(T, None)
+        # In a conflict the key holds values of other types too, or a counter for each concurrent base.
+        types = body.get("types") or [body.get("type")]
+        changed = [value for value, kind in zip(body["value"], types) if kind == _TYPES[result]]
+        return result(max(changed)) if changed else result()
 
     def keys(self, prefix: Key = "") -> Steps[Page[Key]]:
         """Iterate over the keys that have a value and begin with `prefix`, in the order of their bytes.
@@ -236,15 +296,18 @@ class Call:
         headers: dict[str, str] | None = None,
         body: bytes = b"",
         *,
-        ttl: int | None = None,
+        ttl: float | str | None = None,
         query: str = "",
+        once: bool = False,
     ) -> Steps[httpx.Response]:
         """Send a request, and return the answer unless it is an error."""
         options = [query] if query else []
-        options += [f"ttl={ttl}"] if ttl is not None else []
+        if ttl is not None:  # nodes take whole seconds
+            options.append(f"ttl={math.ceil(ttl) if isinstance(ttl, float) and math.isfinite(ttl) else ttl}")
         options += [f"quorum={self._options.quorum}"] if self._options.quorum else []
         options += ["mode=strict"] if self._options.strict else []
-        path = ("/v1/" if key is None else f"/kv/{_segment(key)}") + "?" + "&".join(options)
+        path = "/v1/" if key is None else ("/v1/" if method == "PATCH" else "/kv/") + _segment(key)
+        path += "?" + "&".join(options)
         headers = {**self._options.headers, **(headers or {})}
         if method != "GET":  # with the same name in all attempts, the write is done once
             headers["idempotency-key"] = uuid.uuid4().hex
@@ -253,17 +316,24 @@ class Call:
             extensions = {"timeout": timeout.as_dict()}
             return httpx.Request(method, node.url + path, headers=headers, content=body, extensions=extensions)
 
-        answer = yield from self._ask_nodes(key or "", request)
+        answer = yield from self._ask_nodes(key or "", request, once)
         return answer
 
-    def _ask_nodes(self, key: Key, request: Callable[[Node, httpx.Timeout], httpx.Request]) -> Steps[httpx.Response]:
-        """Send a request to one node after the other, until one answers it or the time is over."""
+    def _ask_nodes(
+        self, key: Key, request: Callable[[Node, httpx.Timeout], httpx.Request], once: bool
+    ) -> Steps[httpx.Response]:
+        """Send a request to one node after the other, until one answers it or the time is over.
+
+        With `once`, stop as soon as an attempt may have been applied.
+        """
         failure: QuorateError | None = None
         may_be_done = False  # by an attempt that was not answered
         patience, pause = PATIENCE, 0.02
         while (left := self._ends - time.monotonic()) > 0:
             node, began = self._nodes.next(), time.monotonic()
-            timeout = httpx.Timeout(min(patience, left / 2 if left > 1 else left), pool=left)
+            share = min(patience, left / 2 if left > 1 else left)
+            # A request that no other node may get has all the remaining time.
+            timeout = httpx.Timeout(left if once else share, connect=share, pool=left)
             attempt = request(node, timeout)
             try:
                 answer: httpx.Response = yield attempt
@@ -282,6 +352,8 @@ class Call:
             if failure is None or error.status:  # what a node says tells more than a broken connection
                 failure = error
             node.rest(time.monotonic() - began)
+            if once and may_be_done:
+                raise error
             patience *= 2
             if self._nodes.all_rest():
                 yield min(pause, max(self._ends - time.monotonic(), 0.0))
@@ -316,6 +388,22 @@ def _conditions(clock: str | None, if_match: str | None) -> dict[str, str]:
     if if_match is not None:
         headers.update({"if-match": if_match} if if_match else {"if-none-match": "*"})
     return headers
+
+
+def _plain(record: Record) -> Record:
+    """The record, unless a write of a whole value would take its type away."""
+    if record.type:
+        message = f"{record.key!r} holds a {record.type}, which the nodes merge: change it with {_CALLS[record.type]}"
+        raise QuorateError(message, "wrong_type", "not_applied")
+    return record
+
+
+def _joined(kind: Merge[Any], record: Record) -> Any:
+    """The one stored value that a merge makes of a record."""
+    try:
+        return kind.join_all(record.values)
+    except ShapeError as error:
+        raise QuorateError(f"Cannot merge {record.key!r}: {error}", "wrong_type", "not_applied") from None
 
 
 def _only(record: Record) -> Any:

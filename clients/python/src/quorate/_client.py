@@ -9,9 +9,9 @@ import inspect
 import os
 import ssl
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import httpx
 
@@ -126,6 +126,11 @@ class Client(_Settings):
     create = _now(Call.create)
     delete = _now(Call.delete)
     update = _now(Call.update)
+    add = _now(Call.add)
+    insert = _now(Call.insert)
+    remove = _now(Call.remove)
+    change_fields = _now(Call.change_fields)
+    renew = _now(Call.renew)
     keys = _pages(Call.keys)
     records = _pages(Call.records)
 
@@ -193,6 +198,24 @@ def _later_pages(
     return method
 
 
+class _Pool(NamedTuple):
+    """The connections of one event loop."""
+
+    http: httpx.AsyncHTTPTransport
+    slots: asyncio.Semaphore
+    """One for each connection."""
+    life: AsyncGenerator[None, None]
+    """Closing it closes the connections."""
+
+
+async def _close_with_loop(http: httpx.AsyncHTTPTransport) -> AsyncGenerator[None, None]:
+    """Close connections while their loop still runs: `asyncio.run` closes all started generators before it ends."""
+    try:
+        yield
+    finally:
+        await http.aclose()
+
+
 class AsyncClient(_Settings):
     """A client for asyncio. It has the calls of `Client`, to be awaited."""
 
@@ -202,12 +225,18 @@ class AsyncClient(_Settings):
     create = _later(Call.create)
     delete = _later(Call.delete)
     update = _later(Call.update)
+    add = _later(Call.add)
+    insert = _later(Call.insert)
+    remove = _later(Call.remove)
+    change_fields = _later(Call.change_fields)
+    renew = _later(Call.renew)
     keys = _later_pages(Call.keys)
     records = _later_pages(Call.records)
 
     async def aclose(self) -> None:
-        """Close all connections."""
-        await self._http.aclose()
+        """Close the connections of the running event loop."""
+        if pool := self._pools.pop(asyncio.get_running_loop(), None):
+            await pool.life.aclose()
 
     async def __aenter__(self) -> Self:
         return self
@@ -216,18 +245,26 @@ class AsyncClient(_Settings):
         await self.aclose()
 
     def _connect(self) -> None:
-        self._http = httpx.AsyncHTTPTransport(verify=self._tls, limits=LIMITS, trust_env=False)
+        self._pools: dict[asyncio.AbstractEventLoop, _Pool] = {}
 
-    @functools.cached_property
-    def _slots(self) -> asyncio.Semaphore:
-        """One for each connection. It belongs to the event loop that runs when it is first used."""
-        return asyncio.Semaphore(CONNECTIONS)
+    async def _pool(self) -> _Pool:
+        """Return the connections of the running event loop. No other loop can use them."""
+        loop = asyncio.get_running_loop()
+        if loop not in self._pools:
+            for other in list(self._pools):
+                if other.is_closed():
+                    self._pools.pop(other, None)
+            http = httpx.AsyncHTTPTransport(verify=self._tls, limits=LIMITS, trust_env=False)
+            self._pools[loop] = _Pool(http, asyncio.Semaphore(CONNECTIONS), _close_with_loop(http))
+            await self._pools[loop].life.asend(None)
+        return self._pools[loop]
 
     async def _run(self, steps: Steps[T]) -> T:
-        async with self._slots:
-            return await self._run_now(steps)
+        pool = await self._pool()
+        async with pool.slots:
+            return await self._run_now(pool.http, steps)
 
-    async def _run_now(self, steps: Steps[T]) -> T:
+    async def _run_now(self, http: httpx.AsyncHTTPTransport, steps: Steps[T]) -> T:
         answer = None
         try:
             step = next(steps)
@@ -236,7 +273,7 @@ class AsyncClient(_Settings):
                     if isinstance(step, float):
                         await asyncio.sleep(step)
                     else:
-                        answer = await self._http.handle_async_request(step)
+                        answer = await http.handle_async_request(step)
                         await answer.aread()
                 except httpx.TransportError as error:
                     step = steps.throw(error)

@@ -1,30 +1,106 @@
 """Sessions of Flask that are kept in Quorate: `app.session_interface = Sessions(client)`.
 
-The cookie holds only a random name of the session. A session that ended in one request stays ended, even if another
-request changes it at the same moment.
+The cookie holds only a random name of the session. A request saves only the fields that it has changed, and only if
+the session still exists. So parallel requests keep each other's fields, and a session that has ended stays ended.
+
+A session is stored in one of two forms:
+
+- Plain: `{"at": microseconds, "value": the serialized session}`. Clients up to 0.2.0 know only this form, and older
+  clusters can store only this one. It is replaced whole, on the condition that it has not changed.
+- A map with a field `.name` for each field of the session, and `created`. It has `at` and `value` too, so that
+  application servers with an older client can use the session during a deployment.
 """
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import secrets
-from typing import Any
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
 
 from flask import Flask, Request, Response
 from flask.json.tag import TaggedJSONSerializer
 from flask.sessions import SecureCookieSession, SessionInterface, SessionMixin
 
-from ._answers import Conflict
+from ._answers import Conflict, QuorateError, Record
 from ._client import Client
+from ._upgrade import delete_in_order, needs_whole_write
 from .merges import newest
+
+_Fields = dict[str, str]
+"""The fields of a session, each serialized."""
+
+
+class _Stored(NamedTuple):
+    """A session as a request has found it."""
+
+    name: str
+    record: Record
+    fields: _Fields
 
 
 class Session(SecureCookieSession):
-    """A session, and the name that its cookie holds; None if it was not stored yet."""
+    """A session. It is read from the cluster when the request first uses it."""
 
     def __init__(self, initial: Any = None, name: str | None = None) -> None:
         super().__init__(initial)
         self.name = name
+        """What the cookie holds. None without a cookie, and once the session has turned out not to exist."""
+        self._read: Callable[[], None] | None = None
+        self._stored: _Stored | None = None
+        self._is_cleared = False
+        self._needs_new_name = False
+
+    def regenerate(self) -> None:
+        """Keep the fields under a new name, and end the old one. Call it when a user logs in."""
+        self._load()
+        self._needs_new_name = self.modified = True
+
+    def clear(self) -> None:
+        """End the session. Fields that are set afterwards begin a new one, under a new name."""
+        self._load()
+        super().clear()
+        self._is_cleared = self.modified = True
+
+    def _load(self) -> None:
+        self.accessed = True
+        if self._read:
+            self._read()
+            self._read = None
+
+
+def _after_loading(name: str) -> Callable[..., Any]:
+    """Return a method of a dictionary that reads the session first."""
+    inherited = getattr(SecureCookieSession, name)
+
+    def method(session: Session, /, *args: Any, **kwargs: Any) -> Any:
+        session._load()
+        return inherited(session, *args, **kwargs)
+
+    return method
+
+
+for _name in (
+    *("__contains__", "__getitem__", "__setitem__", "__delitem__", "__iter__", "__reversed__", "__len__", "__repr__"),
+    *("__eq__", "__ne__", "__or__", "__ror__", "__ior__", "__reduce_ex__"),
+    *("copy", "get", "items", "keys", "pop", "popitem", "setdefault", "update", "values"),
+):
+    setattr(Session, _name, _after_loading(_name))
+
+
+class _Change(NamedTuple):
+    """What a request has done to the fields of its session."""
+
+    written: _Fields
+    removed: set[str]
+
+    @classmethod
+    def between(cls, old: _Fields, new: _Fields) -> _Change:
+        return cls({name: text for name, text in new.items() if old.get(name) != text}, old.keys() - new.keys())
+
+    def applied_to(self, fields: _Fields) -> _Fields:
+        return {name: text for name, text in {**fields, **self.written}.items() if name not in self.removed}
 
 
 class Sessions(SessionInterface):
@@ -36,41 +112,156 @@ class Sessions(SessionInterface):
         self._client = client
         self._prefix = prefix
 
-    def _key(self, name: str) -> str:
-        """The key has a hash, so that nobody who lists keys can take over a session."""
-        return self._prefix + hashlib.sha256(name.encode()).hexdigest()
-
     def open_session(self, app: Flask, request: Request) -> Session:
-        """Read the session that the cookie names, or begin an empty one."""
-        name = request.cookies.get(self.get_cookie_name(app))
-        stored = self._client.get(self._key(name), merge=newest) if name else None
-        return Session(self.serializer.loads(stored), name) if stored else Session()
+        """Return the session that the cookie names, without reading it yet."""
+        session = Session(name=request.cookies.get(self.get_cookie_name(app)) or None)
+        session._read = functools.partial(self._read, session)
+        return session
 
     def save_session(self, app: Flask, session: SessionMixin, response: Response) -> None:
-        """Write the session if it has changed, or if its time is to begin anew."""
+        """Save what has changed, or else renew the session. A session that was not used is left alone."""
         assert isinstance(session, Session)  # noqa: S101
-        cookie = self.get_cookie_name(app)
-        attributes: dict[str, Any] = {
+        if session.accessed or session.modified:
+            response.vary.add("Cookie")
+        if session._read and not session.modified:
+            return
+        if not session:
+            if session.modified and session.name:
+                self._end(session.name)
+                response.delete_cookie(self.get_cookie_name(app), **self._cookie_attributes(app))
+            return
+        lifetime = int(app.permanent_session_lifetime.total_seconds())
+        if self.should_set_cookie(app, session):
+            if name := self._save(app, session, lifetime):
+                expires = self.get_expiration_time(app, session)
+                response.set_cookie(self.get_cookie_name(app), name, expires=expires, **self._cookie_attributes(app))
+        elif session._stored and not session.permanent:  # a permanent one ends with its cookie, which is not refreshed
+            self._renew(app, session._stored, lifetime)
+
+    def _cookie_attributes(self, app: Flask) -> dict[str, Any]:
+        return {
             "domain": self.get_cookie_domain(app),
             "path": self.get_cookie_path(app),
             "secure": self.get_cookie_secure(app),
             "httponly": self.get_cookie_httponly(app),
             "samesite": self.get_cookie_samesite(app),
+            **({"partitioned": True} if app.config.get("SESSION_COOKIE_PARTITIONED") else {}),
         }
-        if session.accessed:
-            response.vary.add("Cookie")
-        if not session:
-            if session.modified and session.name:
-                self._client.delete(self._key(session.name))
-                response.delete_cookie(cookie, **attributes)
+
+    def _key(self, name: str) -> str:
+        """The key has a hash, so that nobody who lists keys can take over a session."""
+        return self._prefix + hashlib.sha256(name.encode()).hexdigest()
+
+    def _read(self, session: Session) -> None:
+        """Fill a session with what is stored under its name."""
+        if not session.name:
             return
-        if not self.should_set_cookie(app, session):
-            return
-        name = session.name or secrets.token_urlsafe(32)
-        value = newest.dump(None, self.serializer.dumps(dict(session)))
-        lifetime = int(app.permanent_session_lifetime.total_seconds())
+        record = self._client.read(self._key(session.name))
+        values = self._values(record)
+        if values is None:
+            session.name = None
+        else:
+            session._stored = _Stored(session.name, record, self._serialized(values))
+            dict.update(session, values)
+
+    def _values(self, record: Record) -> dict[str, Any] | None:
+        """Return the session that a record holds, if any."""
+        stored = newest.join_all(record.values)
+        if not stored or not stored["value"]:
+            return None
+        if "created" in stored:
+            return self._deserialized({name[1:]: text for name, text in stored.items() if name.startswith(".")})
+        if record.type == "map":  # only a change is left, which was made while the session ended across a cut
+            return None
+        return dict(self.serializer.loads(stored["value"]))
+
+    def _serialized(self, values: Mapping[str, Any]) -> _Fields:
+        return {str(name): self.serializer.dumps(value) for name, value in values.items()}
+
+    def _deserialized(self, fields: _Fields) -> dict[str, Any]:
+        return {name: self.serializer.loads(text) for name, text in fields.items()}
+
+    def _plain(self, fields: _Fields) -> dict[str, Any]:
+        """Return the plain form of a session."""
+        return dict(newest.dump(None, self.serializer.dumps(self._deserialized(fields))))
+
+    def _save(self, app: Flask, session: Session, lifetime: int) -> str | None:
+        """Store a session that has fields, and return its name; None if another request has ended it."""
+        stored, fields = session._stored, self._serialized(session)
+        if not stored or session._is_cleared:
+            if session.name:
+                self._end(session.name)
+            return self._create(fields, lifetime)
+        change = _Change.between(stored.fields, fields)
+        if session._needs_new_name:
+            last = self._values(self._client.read(stored.record.key))
+            if last is None or not self._end(stored.name):
+                return None
+            return self._create(change.applied_to(self._serialized(last)), lifetime)
+        exists = self._change(stored, change, lifetime) if any(change) else self._renew(app, stored, lifetime)
+        return stored.name if exists else None
+
+    def _end(self, name: str) -> bool:
+        """Delete a session, and return whether it existed."""
+        marker = newest.dump(None, "")
+        return delete_in_order(self._client, self._key(name), marker, lambda record: self._values(record) is not None)
+
+    def _create(self, fields: _Fields, lifetime: int) -> str:
+        """Store a new session, and return its name."""
+        name, plain = secrets.token_urlsafe(32), self._plain(fields)
         try:
-            self._client.put(self._key(name), value, if_match="*" if session.name else None, ttl=lifetime)
-        except Conflict:
-            return  # another request has ended the session
-        response.set_cookie(cookie, name, expires=self.get_expiration_time(app, session), **attributes)
+            entries = {**_entries(fields), **plain, "created": plain["at"]}
+            self._client.change_fields(self._key(name), set=entries, ttl=lifetime)
+        except QuorateError as error:
+            if error.outcome == "unknown":  # nobody knows the first name, so its session just expires
+                name = secrets.token_urlsafe(32)
+            elif not needs_whole_write(error):
+                raise
+            self._client.put(self._key(name), plain, ttl=lifetime)
+        return name
+
+    def _change(self, stored: _Stored, change: _Change, lifetime: int) -> bool:
+        """Change fields of a session, and return whether it still exists."""
+        if stored.record.type == "map":
+            entries = {**_entries(change.written), **self._plain(change.applied_to(stored.fields))}
+            removed = [f".{name}" for name in change.removed]
+            try:
+                self._client.change_fields(stored.record.key, set=entries, remove=removed, ttl=lifetime, if_match="*")
+            except Conflict:
+                return False
+            except QuorateError as error:
+                if not needs_whole_write(error):
+                    raise
+            else:
+                return True
+        return self._rewrite(stored.record, change, lifetime)
+
+    def _renew(self, app: Flask, stored: _Stored, lifetime: int) -> bool:
+        """Let the lifetime of a session begin anew, and return whether it did. A failure does not fail the request."""
+        try:
+            try:
+                return self._client.renew(stored.record.key, lifetime)
+            except QuorateError as error:
+                if not needs_whole_write(error):
+                    raise
+                return self._rewrite(stored.record, _Change({}, set()), lifetime)
+        except QuorateError as error:
+            app.logger.warning("session not renewed: %s", error)
+            return False
+
+    def _rewrite(self, record: Record, change: _Change, lifetime: int) -> bool:
+        """Replace a session by its changed plain form, again if another request was faster. False if it has ended."""
+        while (values := self._values(record)) is not None:
+            plain = self._plain(change.applied_to(self._serialized(values)))
+            try:
+                self._client.put(record.key, plain, if_match=record.etag, ttl=lifetime)
+            except Conflict as conflict:
+                record = conflict.record
+            else:
+                return True
+        return False
+
+
+def _entries(fields: _Fields) -> _Fields:
+    """Name the fields as a map does, apart from `at`, `value` and `created`."""
+    return {f".{name}": text for name, text in fields.items()}

@@ -12,6 +12,7 @@ from __future__ import annotations
 import copy
 import functools
 import os
+import reprlib
 import secrets
 import time
 from collections.abc import Callable, Iterable
@@ -45,6 +46,29 @@ class Merge(Generic[V]):
 MergeLike = Union[Merge[V], Callable[[V, V], V]]
 
 
+class ShapeError(TypeError):
+    """A stored value is not of the shape in which a merge stores its values."""
+
+
+class _ReadyMade(Merge[V]):
+    """A merge that knows its stored shape, and refuses values of any other."""
+
+    _expected: str
+    _empty: tuple[Any, ...] = (None, [], {})
+    """Values that count as an absent key."""
+
+    def _fits(self, stored: Any) -> bool:
+        raise NotImplementedError
+
+    def join_all(self, values: Iterable[Any]) -> Any:
+        values = [value for value in values if value not in self._empty]
+        for value in values:
+            if not self._fits(value):
+                advice = "Use the same merge for every call on a key, or read this value without a merge"
+                raise ShapeError(f"{self._expected}, but found {reprlib.repr(value)}. {advice}")
+        return super().join_all(values)
+
+
 class _Function(Merge[V]):
     def __init__(self, function: Callable[[V, V], V]) -> None:
         self.join = function  # type: ignore[method-assign, assignment]
@@ -60,7 +84,12 @@ def _text(value: Any) -> str:
     return to_json(value, sort=True)
 
 
-class _Union(Merge[set[Any]]):
+class _Union(_ReadyMade[set[Any]]):
+    _expected = "`union` stores a list of strings or numbers"
+
+    def _fits(self, stored: Any) -> bool:
+        return isinstance(stored, list) and not any(isinstance(element, (list, dict)) for element in stored)
+
     def join(self, left: list[Any], right: list[Any]) -> list[Any]:
         return [value for _, value in sorted({_text(value): value for value in [*left, *right]}.items())]
 
@@ -68,6 +97,8 @@ class _Union(Merge[set[Any]]):
         return set(stored or ())
 
     def dump(self, stored: list[Any] | None, value: Iterable[Any]) -> list[Any]:
+        if isinstance(value, (str, bytes)):
+            raise TypeError(f"the value of a union must be a set, got {value!r}")
         elements = list(value)
         for element in elements:
             if isinstance(element, (tuple, list, dict)):  # `load` could not put it into a set again
@@ -75,17 +106,26 @@ class _Union(Merge[set[Any]]):
         return self.join(elements, [])
 
 
-class _Counter(Merge[int]):
+class _Counter(_ReadyMade[int]):
     """Stores `{entry: [version, sum]}`; the number is the sum of all entries.
 
     An entry belongs to one process. Each version of it is written once and includes those before, so of two copies the
     one with the higher version is right.
     """
 
+    _expected = "`counter` stores an object with an entry for each process (for a plain number, use `add`)"
+    _empty = (None, [], {}, 0)
+
     def __init__(self) -> None:
         self._last: dict[str, int] = {}  # the last version of each entry of this process
         if hasattr(os, "register_at_fork"):
             os.register_at_fork(after_in_child=self._last.clear)
+
+    def _fits(self, stored: Any) -> bool:
+        return isinstance(stored, dict) and all(
+            isinstance(entry, list) and len(entry) == 2 and all(isinstance(part, (int, float)) for part in entry)
+            for entry in stored.values()
+        )
 
     def join(self, left: dict[str, list[int]], right: dict[str, list[int]]) -> dict[str, list[int]]:
         return {entry: max(left.get(entry, [0]), right.get(entry, [0])) for entry in {**left, **right}}
@@ -116,8 +156,13 @@ class _Counter(Merge[int]):
         return secrets.token_urlsafe(6)
 
 
-class _Newest(Merge[Any]):
+class _Newest(_ReadyMade[Any]):
     """Stores `{"at": microseconds, "value": value}`."""
+
+    _expected = "`newest` stores an object with the fields `at` and `value`"
+
+    def _fits(self, stored: Any) -> bool:
+        return isinstance(stored, dict) and isinstance(stored.get("at"), (int, float)) and "value" in stored
 
     def join(self, left: dict[str, Any], right: dict[str, Any]) -> dict[str, Any]:
         return max(left, right, key=lambda stored: (stored["at"], _text(stored)))
@@ -132,12 +177,24 @@ class _Newest(Merge[Any]):
         return {"at": max(time.time_ns() // 1000, seen + 1), "value": value}
 
 
-class _Fields(Merge[dict[str, Any]]):
+class _Fields(_ReadyMade[dict[str, Any]]):
+    _expected = "`fields` stores an object"
+
     def __init__(self, merges: dict[str, MergeLike[Any]]) -> None:
         self._merges = {name: merge_of(merge) for name, merge in merges.items()}
 
     def _of(self, name: str) -> Merge[Any]:
         return self._merges.get(name, newest)
+
+    def _fits(self, stored: Any) -> bool:
+        if not isinstance(stored, dict):
+            return False
+        for name, field in stored.items():
+            try:
+                self._of(name).join_all([field])
+            except ShapeError as error:
+                raise ShapeError(f"in the field {name!r}, {error}") from None
+        return True
 
     def join(self, left: dict[str, Any], right: dict[str, Any]) -> dict[str, Any]:
         both = {name: self._of(name).join(left[name], right[name]) for name in left.keys() & right.keys()}
@@ -156,14 +213,15 @@ class _Fields(Merge[dict[str, Any]]):
 union: Merge[set[Any]] = _Union()
 """A set of strings or numbers. Conflicting sets are united.
 
-Wrong if elements are removed: one comes back if another client updates the set at that moment.
+Wrong if elements are removed: one comes back if another client updates the set at that moment. Use the client's
+`insert` and `remove` for that.
 """
 
 counter: Merge[int] = _Counter()
 """A whole number to which clients add. Every addition counts exactly once.
 
 Wrong for a number that is set, such as a price: use `newest`. Wrong if thousands of short-lived processes add to one
-key: the record keeps about 25 bytes for each process and thread that ever did.
+key: the record keeps about 25 bytes for each process and thread that ever did. The client's `add` has neither limit.
 """
 
 newest: Merge[Any] = _Newest()
