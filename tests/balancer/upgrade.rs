@@ -60,6 +60,7 @@ fn an_upgrade_from_the_second_release_under_verify_fails_no_request_and_raises_t
     let (address, new) = (upgrade.balancer.address.clone(), this_build());
     let history = upgrade.cluster.dir.path().join("history.jsonl");
     let (load, is_over) = (Load::at(&address), AtomicBool::new(false));
+    let add_one = |url: &str| Client::new().patch(url, &json!({"add": 1}));
     thread::scope(|scope| {
         let _stop = Stop(&is_over);
         scope.spawn(|| {
@@ -70,8 +71,13 @@ fn an_upgrade_from_the_second_release_under_verify_fails_no_request_and_raises_t
         load.during(1, || {
             upgrade.switch(0, &new, &load);
             upgrade.switch(1, &new, &load);
+            let refused = add_one(&upgrade.cluster.nodes[0].url("visits"));
+            assert_eq!(refused.status, 501, "{refused:?}");
+            assert_eq!(refused.json()["member"], "n3");
             upgrade.switch(2, &new, &load);
             upgrade.reaches_the_level(&load);
+            let added = add_one(&upgrade.balancer.url("/v1/visits"));
+            assert_eq!((added.status, added.values()), (200, vec![json!(1)]));
         });
     });
     load.check(&address);

@@ -116,20 +116,28 @@ fn restores_a_backup_from_before_the_upgrade(cluster: &mut Cluster, backup: &Pat
     start_as(n3, &second_release());
     comes_to_log(n3, "upgrade the caller to quorate");
     comes_to_log(&cluster.nodes[0], "the caller version 2");
-    let to_all = cluster.nodes[0].url("all?quorum=3");
-    assert_eq!(Client::new().post(&to_all, &json!(1)).status, 503);
+    let (client, counter) = (Client::new(), cluster.nodes[0].url("visits"));
+    assert_eq!(client.patch(&counter, &json!({"add": 7})).status, 200);
+    let from_all = format!("{counter}?quorum=3");
+    assert_eq!(client.get(&from_all).status, 503);
     assert_eq!(cluster.nodes[2].status()["ring"]["epoch"], 1);
 
     switch(cluster, 2, &this_build());
     comes_to(&cluster.nodes[2], "operations", &[]);
     assert!(is_marked(&cluster.nodes[2]));
     cluster.wait_ready();
+    eventually(TIME, "all three have the counter", || {
+        let read = client.get(&from_all);
+        read.status == 200 && read.values() == [json!(7)]
+    });
 }
 
 #[test]
 fn a_new_cluster_begins_at_the_level_and_only_this_release_may_join_it() {
     let mut cluster = Cluster::start(2);
     for node in &cluster.nodes {
+        let added = Client::new().patch(&node.url(&node.name), &json!({"add": 1}));
+        assert_eq!(added.status, 200, "{added:?}");
         let status = node.status();
         assert_eq!(status["level"]["name"], "operations");
         assert_eq!(status["ring"]["epoch"], 1);

@@ -77,7 +77,7 @@ impl Knowledge for RequestKnowledge {
         self.router.lacks(match feature {
             WriteFeature::Exact => EXACT,
             WriteFeature::Expiry => EXPIRY,
-            WriteFeature::Operations => return Some(self.router.view().me.clone()),
+            WriteFeature::Operations => return Some(self.router.holding_level_back()),
         })
     }
 
