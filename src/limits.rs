@@ -6,7 +6,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Serialize, Serializer};
 
 use crate::dynamo::key::MAX_KEY_BYTES;
-use crate::wire::clock::MAX_TOKEN_BYTES;
+
+/// The longest clock token that is accepted, in bytes.
+pub const MAX_TOKEN_BYTES: usize = 16 * 1024;
 
 /// The allowance in a request body for field names, braces and white space.
 const BODY_SLACK_BYTES: usize = 4 * 1024;

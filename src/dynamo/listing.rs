@@ -1,5 +1,5 @@
 //! Listing keys. Each node returns its live keys of all partitions, in byte order. [`Survey`]
-//! decides which replies are enough, and merges them. The client gets a [`Page`].
+//! merges the replies. The client gets a [`Page`].
 //!
 //! An acknowledged key is on W owners, so R owners cannot all miss it. If their replies agree on a
 //! key, a read would give the same result. Any other key is a [`Candidate`], and a quorum read
@@ -11,19 +11,12 @@ mod tests;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::key::{Key, KeyHash, MAX_KEY_BYTES, Partition};
+use super::key::{Key, KeyHash, MAX_KEY_BYTES};
 use super::node_id::NodeId;
-use super::quorum::Shortfall;
+use super::quorum::{ListQuorum, SERVES, has_role};
 use super::ring::Ring;
 use super::version::ValueType;
 use crate::mutant::Mutant;
-
-/// The node serves reads of a partition as one of its owners.
-pub const SERVES: u8 = 1;
-/// It is an owner that has handed the partition's reads over to the incoming owners.
-pub const FLIPPED: u8 = 2;
-/// It serves reads as an incoming owner.
-pub const SERVES_NEXT: u8 = 4;
 
 /// Which keys a list is about.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,7 +53,7 @@ pub struct KeyCall {
 /// A node's keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyReply {
-    /// The node's roles for each partition: [`SERVES`], [`FLIPPED`], [`SERVES_NEXT`].
+    /// The node's roles for each partition: [`SERVES`] and the flags beside it.
     pub roles: Bytes,
     /// Whether its hints are included.
     pub with_hints: bool,
@@ -149,117 +142,33 @@ fn last_before(prefix: &[u8]) -> Option<Key> {
     }
 }
 
-impl KeyReply {
-    fn is(&self, roles: u8, partition: Partition) -> bool {
-        let role = self.roles.get(partition.index());
-        role.is_some_and(|role| role & roles != 0)
-    }
-}
-
 /// The replies to one call.
 #[derive(Debug)]
 pub struct Survey<'a> {
-    ring: &'a Ring,
-    /// R.
-    needed: usize,
-    replies: Vec<(NodeId, KeyReply)>,
-    /// Fallbacks may stand in for these.
-    failed: Vec<NodeId>,
+    /// Whether they are enough.
+    pub quorum: ListQuorum<'a>,
+    replies: Vec<KeyReply>,
 }
 
 impl<'a> Survey<'a> {
     /// Needs R owners of each partition.
     #[must_use]
     pub fn new(ring: &'a Ring, needed: usize) -> Self {
-        let (replies, failed) = (Vec::new(), Vec::new());
-        Self {
-            ring,
-            needed,
-            replies,
-            failed,
-        }
+        let (quorum, replies) = (ListQuorum::new(ring, needed), Vec::new());
+        Self { quorum, replies }
     }
 
-    /// How many of these nodes have to be asked, in their order, if all of them answer.
-    #[must_use]
-    pub fn enough(&self, order: &[NodeId]) -> usize {
-        let suffices = |count: &usize| {
-            let asked = order.get(..*count).unwrap_or_default();
-            self.ring.placements.iter().all(|row| {
-                let owners = row.owners.iter().filter(|id| asked.contains(id));
-                owners.count() >= self.needed_of(&row.owners)
-            })
-        };
-        (1..order.len()).find(suffices).unwrap_or(order.len())
-    }
-
-    /// Notes the reply of a node. A second reply counts only for the partitions that the node has
-    /// received since its first one.
+    /// Notes the reply of a node.
     pub fn add(&mut self, node: NodeId, mut reply: KeyReply) {
-        if let Some((_, first)) = self.replies.iter().find(|(id, _)| *id == node) {
-            let roles = reply.roles.iter().zip(&first.roles);
-            reply.roles = roles.map(|(now, was)| now & !was & SERVES_NEXT).collect();
-            reply.with_hints = false;
-        }
-        self.replies.push((node, reply));
-    }
-
-    /// Whether the node has replied.
-    #[must_use]
-    pub fn has_replied(&self, node: &NodeId) -> bool {
-        self.replies.iter().any(|(id, _)| id == node)
-    }
-
-    /// Notes that a node does not answer.
-    pub fn fail(&mut self, node: NodeId) {
-        self.failed.push(node);
-    }
-
-    /// A partition that too few have answered for, if there is one.
-    #[must_use]
-    pub fn shortfall(&self) -> Option<Shortfall> {
-        Partition::all().find_map(|partition| self.lacks(partition))
-    }
-
-    /// As in a read, the current owners answer for a moving partition. The incoming owners answer
-    /// instead if the current ones confirm the handover.
-    fn lacks(&self, partition: Partition) -> Option<Shortfall> {
-        let row = self.ring.placement(partition);
-        let short = |owners, roles| self.short_of(partition, owners, roles);
-        let now = short(&row.owners, SERVES)?;
-        let Some(incoming) = &row.incoming else {
-            return Some(now);
-        };
-        short(incoming, SERVES_NEXT).or_else(|| short(&row.owners, SERVES | FLIPPED))
-    }
-
-    fn short_of(&self, partition: Partition, owners: &[NodeId], roles: u8) -> Option<Shortfall> {
-        let needed = self.needed_of(owners);
-        let mut got = self.count(roles, partition);
-        let absent = owners.iter().filter(|id| self.failed.contains(id)).count();
-        if got < needed && absent > 0 {
-            let fallbacks = self.ring.fallbacks(partition);
-            let stands_in =
-                |(id, reply): &&(NodeId, KeyReply)| reply.with_hints && fallbacks.contains(id);
-            got += self.replies.iter().filter(stands_in).count().min(absent);
-        }
-        (got < needed).then_some(Shortfall { needed, got })
-    }
-
-    fn needed_of(&self, owners: &[NodeId]) -> usize {
-        self.needed.clamp(1, owners.len().max(1))
-    }
-
-    fn count(&self, roles: u8, partition: Partition) -> usize {
-        let replies = self.replies.iter();
-        replies.filter(|(_, r)| r.is(roles, partition)).count()
+        reply.roles = self.quorum.add(node, reply.roles, reply.with_hints);
+        self.replies.push(reply);
     }
 
     /// The candidates up to the last key that every node has scanned, and that key; `None` at the
     /// end of the range.
     #[must_use]
     pub fn merged(&self, range: &KeyRange) -> (Vec<Candidate>, Option<Bytes>) {
-        let replies = || self.replies.iter().map(|(_, reply)| reply);
+        let replies = || self.replies.iter();
         let until = replies().filter_map(|reply| reply.until.as_ref()).min();
         let mut found: Vec<(&KeyFound, &KeyReply)> = replies()
             .flat_map(|reply| reply.keys.iter().map(move |found| (found, reply)))
@@ -289,16 +198,12 @@ impl<'a> Survey<'a> {
     fn agreed(&self, same: &[(&KeyFound, &KeyReply)]) -> Option<KeyFound> {
         let (found, _) = same.first()?;
         let partition = KeyHash::of(&found.key).partition();
-        let (row, serving) = (
-            self.ring.placement(partition),
-            self.count(SERVES, partition),
-        );
-        let with_it = same.iter().filter(|(_, reply)| reply.is(SERVES, partition));
+        let with_it = same
+            .iter()
+            .filter(|(_, reply)| has_role(&reply.roles, SERVES, partition));
         let is_agreed = found.digest != 0
             && same.iter().all(|(other, _)| other.digest == found.digest)
-            && with_it.count() == serving
-            && serving >= self.needed_of(&row.owners)
-            && row.incoming.is_none();
+            && self.quorum.is_unanimous(partition, with_it.count());
         (is_agreed || Mutant::FirstNodeLists.is_chosen()).then(|| (*found).clone())
     }
 }

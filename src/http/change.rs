@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 
 use super::api_error::{ApiError, Code, excerpt};
 use super::body;
-use crate::dynamo::version::{Change, Edit, SlotEdit, ValueType};
+use crate::dynamo::version::{Edit, SlotEdit, ValueChange, ValueType};
 use crate::limits::Limits;
 
 const FORMS: &str = r#"Send one of {"add":1}, {"insert":["a"],"remove":["b"]} and {"fields":{"name":{"set":"Ada"}}}, or {} with ?ttl= to renew the key"#;
@@ -20,7 +20,7 @@ pub(super) fn parse(
     body: &Bytes,
     has_ttl: bool,
     limits: &Limits,
-) -> Result<Change, ApiError> {
+) -> Result<ValueChange, ApiError> {
     let mut fields = Vec::new();
     if !body.is_empty() {
         body::check_declared(headers)?;
@@ -50,9 +50,9 @@ pub(super) fn parse(
         }
         _ => return Err(Code::BodyInvalid.saying(FORMS.to_owned())),
     };
-    Ok(Change {
+    Ok(ValueChange {
         edit,
-        ..Change::default()
+        ..ValueChange::default()
     })
 }
 

@@ -21,7 +21,7 @@ use super::request_parts::{default_options, idempotency_key, parameters};
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Failure, Options, Write, WriteOperation};
 use crate::dynamo::key::Key;
-use crate::dynamo::version::{Change, Clock, Condition, OtherValues, State, WriteKind};
+use crate::dynamo::version::{Clock, Condition, OtherValues, State, ValueChange, WriteKind};
 use crate::limits::{IMPORT_AT_ONCE, IMPORT_LINES, Limits};
 use crate::security::tokens::{Caller, Grant};
 use crate::text::without_mark;
@@ -242,7 +242,7 @@ impl Import {
                 let replaces = clock.is_some_and(|clock| !clock.seen.is_empty());
                 WriteOperation::of_change(
                     key.clone(),
-                    Change {
+                    ValueChange {
                         edit: Some(edit.clone()),
                         expires: value.expires,
                         renews: replaces,

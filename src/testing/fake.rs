@@ -28,8 +28,8 @@ use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::ring::{Addresses, Member, Ring};
 use crate::dynamo::version::{
-    Actor as Writer, Body, Bounds, Change, Clock, Context as Seen, Decided, Dot, Edit, RequestId,
-    Sibling, State, WriteKind, decide,
+    Actor as Writer, Body, Bounds, Clock, Context as Seen, Decided, Dot, Edit, RequestId, Sibling,
+    State, ValueChange, WriteKind, decide,
 };
 use crate::wire::state::encode_state;
 use crate::wire::trace::TraceId;
@@ -325,9 +325,9 @@ pub(crate) fn a_write(kind: WriteKind) -> Write {
         WriteKind::Create | WriteKind::Put => Body::Value(Bytes::from_static(b"\"new\"")),
         WriteKind::Delete | WriteKind::Change => Body::Tombstone,
     };
-    let add = Change {
+    let add = ValueChange {
         edit: Some(Edit::add(1)),
-        ..Change::default()
+        ..ValueChange::default()
     };
     Write {
         operation: WriteOperation {

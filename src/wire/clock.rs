@@ -20,10 +20,8 @@ use crate::dynamo::key::Key;
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::ring::ClusterId;
 use crate::dynamo::version::{Actor, Clock, Context, Dot, Reason, Remembered, RequestId};
+use crate::limits::MAX_TOKEN_BYTES;
 use crate::text::hex_digits;
-
-/// The longest token that is accepted, in bytes.
-pub const MAX_TOKEN_BYTES: usize = 16 * 1024;
 
 const VERSION: u8 = 1;
 const KEY_LABEL: &[u8] = b"quorate clock token 1";

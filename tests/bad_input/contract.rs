@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::client::{Answer, Call, Client};
 use crate::node::{Node, empty_clock};
-use crate::{ask, get, headers, import, post, put};
+use crate::{ask, changes, get, headers, import, post, put};
 
 static CONTRACT: LazyLock<Value> = LazyLock::new(|| serde_json::from_str(OPENAPI).unwrap());
 
@@ -225,6 +225,7 @@ fn in_trouble(method: &str, trouble: &str, node: &Node) -> Call {
     let clock = empty_clock(&node.clocks.load_full().unwrap(), &key);
     match method {
         "POST" => call.json("{\"value\":1}"),
+        "PATCH" => call.json("{\"add\":1}"),
         "PUT" => call.json(format!("{{\"value\":1,\"clock\":\"{clock}\"}}")),
         _ => call,
     }
@@ -274,6 +275,7 @@ fn refused_writes(method: &str, node: &Node) -> Vec<Call> {
             Call::new(method, "/v1/k").json("{\"value\":1,\"clock\":\"e30=\"}"),
             keyed(format!("{{\"value\":\"another\",\"clock\":\"{clock}\"}}")),
         ],
+        "PATCH" => [changes::calls(), vec![keyed("{\"add\":1}".to_owned())]].concat(),
         _ => vec![
             Call::new(method, "/v1/k").json("{\"clock\":null}"),
             Call::new(method, "/v1/absent"),
@@ -311,7 +313,7 @@ fn plain(node: &Node) -> Vec<Call> {
         on("DELETE", "/kv/k").header("x-quorate-clock: e30="),
         Call::new("PUT", "/kv/k").json("{"),
         Call::new("PUT", "/kv/k").json(deep),
-        Call::new("PUT", "/kv/k").body("x".repeat(1024 * 1024)),
+        Call::new("PUT", "/kv/k").body("x".repeat(1024 * 1024 + 1)),
         on("PUT", "/kv/k").header("idempotency-key: b"),
         Call::new("PUT", "/kv/k")
             .body("2")
@@ -379,7 +381,7 @@ fn every_answer_in_the_contract_is_given_and_no_other() {
     ];
     calls.extend(lists().into_iter().chain(import::calls()));
     calls.extend(plain(&node));
-    for method in ["GET", "POST", "PUT", "DELETE"] {
+    for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] {
         calls.extend(common_refusals(method));
         calls.push(
             Call::new(method, "/v1/k")

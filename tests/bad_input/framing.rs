@@ -84,8 +84,8 @@ fn chunks_are_refused_at_the_limit() {
         .json("");
     client.send(&head.bytes());
     let chunk = format!("10000\r\n{}\r\n", "x".repeat(0x10000));
-    // Send 1 MiB and 20 KiB of an unterminated body. The node answers without waiting for the end.
-    for _ in 0..17 {
+    // Send a little more than the limit of an unterminated body. The node answers without waiting for the end.
+    for _ in 0..22 {
         client.send(chunk.as_bytes());
     }
     let answer = client.answer("POST");

@@ -18,7 +18,7 @@ pub(crate) fn denied() -> Vec<(Call, Answer)> {
     );
     let operations = [
         ("/v1/", &["GET", "POST"][..]),
-        ("/v1/k", &["GET", "POST", "PUT", "DELETE"]),
+        ("/v1/k", &["GET", "POST", "PUT", "PATCH", "DELETE"]),
         ("/kv/k", &["GET", "PUT", "DELETE"]),
     ];
     let mut denied = Vec::new();

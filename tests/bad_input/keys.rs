@@ -196,9 +196,9 @@ fn a_list_shows_the_keys_that_were_asked_for() {
 #[test]
 fn other_methods_are_told_which_there_are() {
     let node = Node::patient();
-    for method in ["OPTIONS", "PATCH", "TRACE", "DELTE"] {
+    for method in ["OPTIONS", "TRACE", "DELTE"] {
         for (target, allow) in [
-            ("/v1/k", "GET, HEAD, POST, PUT, DELETE"),
+            ("/v1/k", "GET, HEAD, POST, PUT, PATCH, DELETE"),
             ("/v1/", "GET, HEAD"),
             ("/livez", "GET, HEAD"),
             ("/readyz", "GET, HEAD"),

@@ -2,6 +2,8 @@
 //! one replica in place of the cluster.
 
 #[cfg(test)]
+mod changes;
+#[cfg(test)]
 mod client;
 #[cfg(test)]
 mod connections;

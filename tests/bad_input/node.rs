@@ -41,6 +41,7 @@ const ACKS: Acks = Acks {
 };
 const BOUNDS: Bounds = Bounds {
     values: 5,
+    entries: 5,
     ..Bounds::NONE
 };
 

@@ -294,7 +294,7 @@ fn nginx_has_the_limits_of_the_nodes() {
 }
 
 fn a_body_may_be_too_large(client: &Client, balancer: &Balancer) {
-    let long = client.post(&balancer.url("/v1/long"), &json!("x".repeat(1_100_000)));
+    let long = client.post(&balancer.url("/v1/long"), &json!("x".repeat(1_500_000)));
     assert_eq!(
         (long.status, long.json()["code"].clone()),
         (413, json!("body_too_large"))

@@ -1,5 +1,6 @@
 //! Real nodes that serve, join, leave, are replaced and forgotten.
 
+mod changes;
 mod connections;
 mod everyday;
 mod joining;

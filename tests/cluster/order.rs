@@ -9,10 +9,10 @@ use crate::support::connection::Connection;
 use crate::support::{Answer, Cluster, eventually};
 
 /// A method, the header lines, and the body.
-type Request<'a> = (&'a str, &'a str, &'a str);
+pub(crate) type Request<'a> = (&'a str, &'a str, &'a str);
 
 /// Three nodes that have compared their clocks.
-fn three() -> Cluster {
+pub(crate) fn three() -> Cluster {
     let cluster = Cluster::start(3);
     eventually(Duration::from_secs(30), "all know the time", || {
         let mut statuses = cluster.running().map(crate::support::Node::status);
@@ -21,7 +21,7 @@ fn three() -> Cluster {
     cluster
 }
 
-fn connections(cluster: &Cluster) -> Vec<Connection> {
+pub(crate) fn connections(cluster: &Cluster) -> Vec<Connection> {
     cluster
         .nodes
         .iter()
@@ -29,13 +29,21 @@ fn connections(cluster: &Cluster) -> Vec<Connection> {
         .collect()
 }
 
-fn send(to: &mut Connection, key: &str, (method, lines, body): Request<'_>) -> Answer {
+/// Sends a request to `/kv/`, or a change to `/v1/`. The change `{}` renews for ten minutes.
+pub(crate) fn send(to: &mut Connection, key: &str, (method, lines, body): Request<'_>) -> Answer {
+    if method == "PATCH" {
+        let lines = format!("content-type: application/json\r\n{lines}");
+        let renewal = if body == "{}" { "?ttl=600" } else { "" };
+        return to
+            .call(&format!("PATCH /v1/{key}{renewal}"), &lines, body)
+            .unwrap();
+    }
     to.call(&format!("{method} /kv/{key}"), lines, body)
         .unwrap()
 }
 
 /// Sends the requests at the same moment, each to another node. Returns their statuses.
-fn race(nodes: &mut [Connection], key: &str, requests: [Request<'_>; 2]) -> Vec<u16> {
+pub(crate) fn race(nodes: &mut [Connection], key: &str, requests: [Request<'_>; 2]) -> Vec<u16> {
     let start = &Barrier::new(requests.len());
     std::thread::scope(|scope| {
         let clients = nodes.iter_mut().zip(requests).map(|(node, request)| {

@@ -349,7 +349,7 @@ fn rules_work(prometheus: &Prometheus) {
     });
     prometheus.comes_to(
         "count(operation:quorate_coordinator_operations:rate1m)",
-        5.0,
+        6.0,
     );
     prometheus.comes_to("sum(quorate:up)", 3.0);
 }

@@ -146,18 +146,18 @@ impl ListCoordinator {
             .map(|member| member.id.clone())
             .collect();
         let mut order = self.router.by_preference(&members);
-        let mut others = order.split_off(survey.enough(&order));
+        let mut others = order.split_off(survey.quorum.enough(&order));
         let first = order
             .into_iter()
             .map(|id| self.keys(id, self.call(ring.epoch, range)));
         let mut asked: FuturesUnordered<_> = first.collect();
         let mut hedge = Instant::now() + 2 * HEDGE_AFTER;
         let mut receivers = ring.gainers();
-        while let Some(shortfall) = survey.shortfall() {
+        while let Some(shortfall) = survey.quorum.shortfall() {
             if asked.is_empty() && others.is_empty() {
                 // A receiver may have replied just before a handover that later replies show.
                 let again = std::mem::take(&mut receivers).into_iter();
-                let again = again.filter(|id| survey.has_replied(id)).cloned();
+                let again = again.filter(|id| survey.quorum.has_replied(id)).cloned();
                 asked.extend(again.map(|id| self.keys(id, self.call(ring.epoch, range))));
             }
             let answer = tokio::select! {
@@ -168,7 +168,7 @@ impl ListCoordinator {
             let is_late = answer.as_ref().is_none_or(|(_, reply)| reply.is_err());
             match answer {
                 Some((node, Ok(reply))) => survey.add(node, reply),
-                Some((node, Err(fault))) if !fault.is_about_the_ring() => survey.fail(node),
+                Some((node, Err(fault))) if !fault.is_about_the_ring() => survey.quorum.fail(node),
                 Some(_) if self.router.view().epoch() == ring.epoch => {}
                 None if !others.is_empty() => {}
                 // A newer ring may have other owners, so the caller restarts.

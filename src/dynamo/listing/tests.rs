@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
+use crate::dynamo::key::Partition;
 use crate::dynamo::membership::fixture::{Dice, member};
+use crate::dynamo::quorum::{FLIPPED, SERVES_NEXT};
 use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::seeds;
 
@@ -161,17 +163,17 @@ impl Model {
         let mut survey = Survey::new(&self.ring, R);
         let mut order = some_of(&MEMBERS.map(id), MEMBERS.len(), dice);
         if dice.hits(50) {
-            survey.fail(order.remove(0));
+            survey.quorum.fail(order.remove(0));
         }
         for node in order {
-            if survey.shortfall().is_none() {
+            if survey.quorum.shortfall().is_none() {
                 break;
             }
             let looks = 1 + dice.below(40);
             let reply = self.told(&node, range, limit, looks);
             survey.add(node, reply);
         }
-        assert_eq!(survey.shortfall(), None);
+        assert_eq!(survey.quorum.shortfall(), None);
         let (candidates, until) = survey.merged(range);
         let mut left = candidates.len();
         for candidate in candidates {
@@ -350,9 +352,9 @@ fn fallbacks_stand_in_only_for_owners_that_do_not_answer() {
             survey.add(id(name), reply);
         }
         for name in failed {
-            survey.fail(id(name));
+            survey.quorum.fail(id(name));
         }
-        let short = survey.shortfall().map(|short| short.got);
+        let short = survey.quorum.shortfall().map(|short| short.got);
         assert_eq!(short, got, "{told:?} {failed:?} {with_hints}");
     }
 }
@@ -362,9 +364,9 @@ fn the_first_nodes_that_make_every_quorum_are_enough() {
     let mut ring = ring(&["a", "b", "c"], None);
     let order = ["a", "b", "c"].map(id);
     for (needed, enough) in [(1, 1), (2, 2), (3, 3), (9, 3)] {
-        assert_eq!(Survey::new(&ring, needed).enough(&order), enough);
+        assert_eq!(Survey::new(&ring, needed).quorum.enough(&order), enough);
     }
     ring.placements[7].owners = vec![id("c")];
-    assert_eq!(Survey::new(&ring, 1).enough(&order), 3);
-    assert_eq!(Survey::new(&ring, 1).enough(&order[..2]), 2);
+    assert_eq!(Survey::new(&ring, 1).quorum.enough(&order), 3);
+    assert_eq!(Survey::new(&ring, 1).quorum.enough(&order[..2]), 2);
 }

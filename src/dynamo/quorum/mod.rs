@@ -1,10 +1,19 @@
 //! Quorum counting: replica outcomes in, one decision out, and then the follow-up work.
 
+mod list;
 mod read;
 mod write;
 
+pub use list::{FLIPPED, ListQuorum, SERVES, SERVES_NEXT, has_role};
 pub use read::{ReadQuorum, WriteBack};
 pub use write::WriteQuorum;
+
+use super::node_id::NodeId;
+
+/// How many of these owners a quorum of R or W needs.
+fn needed_of(wanted: usize, owners: &[NodeId]) -> usize {
+    wanted.clamp(1, owners.len().max(1))
+}
 
 /// Why a replica operation failed. Only after [`Fault::Broken`] and [`Fault::TimedOut`] may it have
 /// been applied.

@@ -11,7 +11,7 @@ mod tests;
 
 use std::borrow::Cow;
 
-use super::{Acks, Decision, Fault, Shortfall, WriteQuorum};
+use super::{Acks, Decision, Fault, Shortfall, WriteQuorum, needed_of};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{OwnerSet, Placement};
 use crate::dynamo::version::{State, sync};
@@ -69,7 +69,7 @@ impl Count {
         let needed = if Mutant::FirstReplyAnswersRead.is_chosen() {
             1
         } else {
-            r.clamp(1, owners.len().max(1))
+            needed_of(r, owners)
         };
         Self {
             owners: owners.to_vec(),

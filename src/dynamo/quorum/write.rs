@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Acks, Decision, Fault, Shortfall};
+use super::{Acks, Decision, Fault, Shortfall, needed_of};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Placement;
 use crate::mutant::Mutant;
@@ -85,7 +85,7 @@ impl WriteQuorum {
         let count = |(is_incoming, owners): (bool, &Vec<NodeId>)| OwnerCount {
             is_incoming,
             owners: owners.len(),
-            needed: w.clamp(1, owners.len().max(1)),
+            needed: needed_of(w, owners),
         };
         let slot = |owner: &NodeId| Slot {
             owner: owner.clone(),

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::{ReplicaState, View};
 use crate::dynamo::key::Partition;
-use crate::dynamo::listing::{FLIPPED, SERVES, SERVES_NEXT};
 use crate::dynamo::membership::lifecycle::NodeState;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::quorum::{FLIPPED, SERVES, SERVES_NEXT};
 use crate::dynamo::ring::{Departure, Level, OwnerSet, Ring};
 
 impl View {

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use super::expiry::latest;
 use super::shown::plus;
 use super::{
-    Bounds, Content, Dot, Entries, FieldValue, Item, Lifetime, Shape, Share, ShownValue, Slot,
-    State, ValueType,
+    Bounds, Content, CounterShare, Dot, Entries, FieldValue, Item, ItemSlot, Lifetime, Shape,
+    ShownValue, State, ValueType,
 };
 use crate::mutant::Mutant;
 
@@ -15,7 +15,7 @@ const NUMBER_BYTES: usize = 20;
 
 /// A change of one key. It is applied whole, or not at all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Change {
+pub struct ValueChange {
     /// What it does to the value; `None` for a renewal alone, which needs a value to renew.
     pub edit: Option<Edit>,
     /// When the key expires if the change creates or renews it; `None` for never.
@@ -134,9 +134,9 @@ impl Edit {
         }
     }
 
-    fn slot(&self, name: &Bytes) -> Slot {
+    fn slot(&self, name: &Bytes) -> ItemSlot {
         let name = name.clone();
-        Slot { of: self.of, name }
+        ItemSlot { of: self.of, name }
     }
 
     fn apply(&self, entries: &mut Entries, dot: Dot, written: u64) -> Result<(), Unfit> {
@@ -206,7 +206,7 @@ impl Edit {
     }
 }
 
-impl Change {
+impl ValueChange {
     /// Applies the change as the write `dot` to a state that holds nothing expired.
     ///
     /// # Errors
@@ -243,18 +243,18 @@ impl Change {
     }
 }
 
-fn own_share(item: &Item, dot: Dot) -> Option<Share> {
+fn own_share(item: &Item, dot: Dot) -> Option<CounterShare> {
     match item.content {
         Content::Share(share) if item.dot.actor == dot.actor => Some(share),
         Content::Share(_) | Content::Value(_) => None,
     }
 }
 
-fn next_share(there: &[Item], dot: Dot, amount: i64) -> Share {
+fn next_share(there: &[Item], dot: Dot, amount: i64) -> CounterShare {
     let own = there.iter().find_map(|item| own_share(item, dot));
-    let Share { run, sum } = own.unwrap_or(Share { run: dot.n, sum: 0 });
+    let CounterShare { run, sum } = own.unwrap_or(CounterShare { run: dot.n, sum: 0 });
     let sum = sum.saturating_add(amount.into());
-    Share { run, sum }
+    CounterShare { run, sum }
 }
 
 /// A field accepts an addition if it is absent, or one of its values is a whole number.

@@ -42,7 +42,7 @@ impl ValueType {
 
 /// A member of a set, a field of a map, or a counter.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Slot {
+pub struct ItemSlot {
     /// The type of the value that it belongs to.
     pub of: ValueType,
     /// The member, or the name of the field; empty for a counter.
@@ -53,7 +53,7 @@ pub struct Slot {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Item {
     /// The slot.
-    pub slot: Slot,
+    pub slot: ItemSlot,
     /// The write. It has one dot, however many slots it writes.
     pub dot: Dot,
     /// The time of writing, in milliseconds since 1970.
@@ -68,12 +68,12 @@ pub enum Content {
     /// The JSON of a field; empty for a member.
     Value(Bytes),
     /// The additions of the dot's actor.
-    Share(Share),
+    Share(CounterShare),
 }
 
 /// One actor's additions to a slot since it last found no share of its own there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Share {
+pub struct CounterShare {
     /// The number of the write with which they began.
     pub run: u64,
     /// Their sum. It is wider than a counter, since the shares of others may balance it.
@@ -85,11 +85,11 @@ pub struct Share {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Offset {
     /// The slot.
-    pub slot: Slot,
+    pub slot: ItemSlot,
     /// The last addition that was removed.
     pub dot: Dot,
     /// The share after that addition.
-    pub share: Share,
+    pub share: CounterShare,
 }
 
 /// The end of a key's life, as one change has stated it. Of concurrent ends the latest counts.
@@ -131,7 +131,7 @@ impl Entries {
     }
 
     /// The items in one slot.
-    pub(super) fn in_slot(&self, slot: &Slot) -> &[Item] {
+    pub(super) fn in_slot(&self, slot: &ItemSlot) -> &[Item] {
         let from = self.items.partition_point(|item| item.slot < *slot);
         let rest = self.items.get(from..).unwrap_or_default();
         let length = rest.iter().take_while(|item| item.slot == *slot).count();
@@ -216,7 +216,7 @@ impl Item {
 impl Offset {
     /// A record has one offset for each place, and sorts them by it.
     #[must_use]
-    pub fn place(&self) -> (Actor, &Slot) {
+    pub fn place(&self) -> (Actor, &ItemSlot) {
         (self.dot.actor, &self.slot)
     }
 }

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use super::{Body, Context, Dot, Entries, Sibling, State};
+use super::{Body, Context, Dot, Entries, Mint, RequestId, Sibling, State, Terms, WriteKind};
 use crate::mutant::Mutant;
 
 /// The request's fingerprint in a tombstone that covers expired values and no other write.
@@ -70,6 +70,25 @@ impl State {
             over.extend(self.entries.dots());
         }
         Context::from_parts(Vec::new(), over)
+    }
+
+    /// The write that removes exactly the values that have expired at `now`, if any have. It is a put
+    /// of a tombstone, because a delete would be refused: no live value may be left.
+    #[must_use]
+    pub fn removal_of_expired(&self, now: u64, id: u128) -> Option<Mint> {
+        let over = Some(self.expired(now)).filter(|over| !over.is_empty())?;
+        let is_all = over == self.context && self.entries.is_empty();
+        let fingerprint = if is_all { ONLY_EXPIRED } else { 0 };
+        Some(Mint {
+            kind: WriteKind::Put,
+            seen: over.into(),
+            exact: false,
+            terms: Terms::default(),
+            body: Body::Tombstone,
+            request: RequestId { id, fingerprint },
+            remember: None,
+            merged: None,
+        })
     }
 
     /// The expiry times of all values.

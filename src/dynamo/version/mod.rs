@@ -25,11 +25,13 @@ pub(crate) mod tests;
 mod unsynced;
 mod update;
 
-pub use change::{Change, Edit, OtherValues, SlotEdit, Unfit};
+pub use change::{Edit, OtherValues, SlotEdit, Unfit, ValueChange};
 pub use clock::Clock;
 pub use condition::Condition;
 pub use context::Context;
-pub use entries::{Content, Entries, Item, Lifetime, MAX_OFFSETS, Offset, Share, Slot, ValueType};
+pub use entries::{
+    Content, CounterShare, Entries, Item, ItemSlot, Lifetime, MAX_OFFSETS, Offset, ValueType,
+};
 pub use expiry::{ONLY_EXPIRED, most_say_over};
 pub use memory::{Occasion, RequestMemory};
 pub use retries::Moment;

@@ -8,8 +8,8 @@
 use bytes::Bytes;
 
 use super::{
-    Actor, Body, Change, Clock, Condition, Context, Dot, OtherValues, Reason, Remembered,
-    RequestId, Sibling, State, Unfit, sync,
+    Actor, Body, Clock, Condition, Context, Dot, OtherValues, Reason, Remembered, RequestId,
+    Sibling, State, Unfit, ValueChange, sync,
 };
 use crate::dynamo::node_id::Incarnation;
 use crate::mutant::Mutant;
@@ -24,7 +24,7 @@ pub enum WriteKind {
     Put,
     /// Replaces the seen values with a tombstone.
     Delete,
-    /// Applies a [`Change`].
+    /// Applies a [`ValueChange`].
     Change,
 }
 
@@ -61,7 +61,7 @@ pub struct Terms {
     /// client may have got an answer meanwhile.
     pub replaces_until: Option<u64>,
     /// What a write of the kind [`WriteKind::Change`] does.
-    pub change: Option<Box<Change>>,
+    pub change: Option<Box<ValueChange>>,
 }
 
 /// The limits on a record's values after a client's write. Merges are unlimited, since their values

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{StateError, dot_out, read_dot};
 use crate::dynamo::version::{
-    Content, Entries, Item, Lifetime, MAX_OFFSETS, Offset, Share, Slot, ValueType,
+    Content, CounterShare, Entries, Item, ItemSlot, Lifetime, MAX_OFFSETS, Offset, ValueType,
 };
 use crate::wire::pack::{Malformed, MapWriter, RowWriter, Unpacker};
 
@@ -86,7 +86,7 @@ pub(super) fn check(entries: &Entries) -> Result<(), StateError> {
         .ok_or(StateError::NotCanonical("entries"))
 }
 
-fn write_slot<'a>(row: RowWriter<'a>, slot: &Slot) -> RowWriter<'a> {
+fn write_slot<'a>(row: RowWriter<'a>, slot: &ItemSlot) -> RowWriter<'a> {
     let of = match slot.of {
         ValueType::Counter => 0,
         ValueType::Set => 1,
@@ -95,7 +95,7 @@ fn write_slot<'a>(row: RowWriter<'a>, slot: &Slot) -> RowWriter<'a> {
     row.number(of).bytes(&slot.name)
 }
 
-fn read_slot(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Slot, Malformed> {
+fn read_slot(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<ItemSlot, Malformed> {
     let of = match input.number()? {
         0 => ValueType::Counter,
         1 => ValueType::Set,
@@ -103,17 +103,17 @@ fn read_slot(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Slot, Malformed>
         _ => return Err(Malformed),
     };
     let name = whole.slice_ref(input.bytes()?);
-    Ok(Slot { of, name })
+    Ok(ItemSlot { of, name })
 }
 
-fn write_share(row: RowWriter<'_>, share: Share) -> RowWriter<'_> {
+fn write_share(row: RowWriter<'_>, share: CounterShare) -> RowWriter<'_> {
     row.number(share.run).bytes(&share.sum.to_be_bytes())
 }
 
-fn read_share(input: &mut Unpacker<'_>) -> Result<Share, Malformed> {
+fn read_share(input: &mut Unpacker<'_>) -> Result<CounterShare, Malformed> {
     let run = input.number()?;
     let sum = i128::from_be_bytes(input.bytes()?.try_into().or(Err(Malformed))?);
-    Ok(Share { run, sum })
+    Ok(CounterShare { run, sum })
 }
 
 fn read_item(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Item, Malformed> {

@@ -11,7 +11,6 @@ use crate::actors::view::replica::{MintReply, ReplicaContext};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Body, Clock, Mint, ONLY_EXPIRED, RequestId, Terms, WriteKind};
 use crate::storage::EngineError;
 
 /// Removes the expired values of these records. Returns the changed records with their encoded
@@ -35,28 +34,9 @@ impl GroupCommit<'_> {
         let admitted = self.admit(key, context, View::admit_mint);
         self.on_entry(key, admitted, |batch, entry| {
             entry.check_undamaged()?;
-            let over = entry.state.expired(expires);
-            if over.is_empty() {
+            let id = (batch.store.random)().into();
+            let Some(mint) = entry.state.removal_of_expired(expires, id) else {
                 return Ok(None);
-            }
-            let fingerprint = if over == entry.state.context && entry.state.entries.is_empty() {
-                ONLY_EXPIRED
-            } else {
-                0
-            };
-            // A put of a tombstone, because a delete would be refused: no live value is left.
-            let mint = Mint {
-                kind: WriteKind::Put,
-                seen: Clock::from(over),
-                exact: false,
-                terms: Terms::default(),
-                body: Body::Tombstone,
-                request: RequestId {
-                    id: (batch.store.random)().into(),
-                    fingerprint,
-                },
-                remember: None,
-                merged: None,
             };
             let reply = batch.mint_on((key, entry), &mint, false)?;
             Ok(if let MintReply::Minted(minted) = reply {

@@ -6,7 +6,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Acks;
 use crate::dynamo::ring::{Level, Ring};
 use crate::dynamo::version::{
-    Body, Change, Clock, Condition, Mint, Reason, Refused, RequestId, State, Terms, WriteKind,
+    Body, Clock, Condition, Mint, Reason, Refused, RequestId, State, Terms, ValueChange, WriteKind,
 };
 
 /// The `ttl` of a change that makes its key permanent.
@@ -26,7 +26,7 @@ pub struct WriteOperation {
     /// The new value; a tombstone for a delete or a change.
     pub body: Body,
     /// What a write of the kind [`WriteKind::Change`] does.
-    pub change: Option<Box<Change>>,
+    pub change: Option<Box<ValueChange>>,
     /// The lifetime in seconds, from the moment at which the write is coordinated.
     pub ttl: Option<u64>,
     /// Identifies the write if its client may send it again.
@@ -54,7 +54,7 @@ impl WriteOperation {
 
     /// The same for a change.
     #[must_use]
-    pub fn of_change(key: Key, change: Change) -> Self {
+    pub fn of_change(key: Key, change: ValueChange) -> Self {
         Self {
             change: Some(Box::new(change)),
             ..Self::new(key, WriteKind::Change, Body::Tombstone)

@@ -1,42 +1,42 @@
 //! Changes, case by case: beside plain values, with clocks, and as time passes.
 
 use super::*;
-use crate::dynamo::version::{Change, Condition, Edit, SlotEdit, Unfit, ValueType};
+use crate::dynamo::version::{Condition, Edit, SlotEdit, Unfit, ValueChange, ValueType};
 use crate::wire::value::{conflicts, json};
 
-pub(super) fn change(number: usize, change: Change) -> Mint {
+pub(super) fn change(number: usize, change: ValueChange) -> Mint {
     let mut mint = delete(&format!("change {number}"), &Clock::default());
     (mint.kind, mint.terms.change) = (WriteKind::Change, Some(Box::new(change)));
     mint
 }
 
-pub(super) fn edit_of(of: ValueType, steps: &[(&str, SlotEdit)]) -> Change {
+pub(super) fn edit_of(of: ValueType, steps: &[(&str, SlotEdit)]) -> ValueChange {
     let steps = (steps.iter()).map(|(name, step)| ((*name).to_owned().into(), step.clone()));
     let edit = Some(Edit::of(of, steps.collect()).unwrap());
-    Change {
+    ValueChange {
         edit,
-        ..Change::default()
+        ..ValueChange::default()
     }
 }
 
-fn add(amount: i64) -> Change {
+fn add(amount: i64) -> ValueChange {
     edit_of(ValueType::Counter, &[("", SlotEdit::Add(amount))])
 }
 
-fn insert(member: &str) -> Change {
+fn insert(member: &str) -> ValueChange {
     edit_of(ValueType::Set, &[(member, SlotEdit::Put(Bytes::new()))])
 }
 
-fn remove(member: &str) -> Change {
+fn remove(member: &str) -> ValueChange {
     edit_of(ValueType::Set, &[(member, SlotEdit::Remove)])
 }
 
-fn set(name: &str, json: &'static str) -> Change {
+fn set(name: &str, json: &'static str) -> ValueChange {
     edit_of(ValueType::Map, &[(name, SlotEdit::Put(json.into()))])
 }
 
-fn until(end: u64, change: Change) -> Change {
-    Change {
+fn until(end: u64, change: ValueChange) -> ValueChange {
+    ValueChange {
         expires: Some(end),
         renews: true,
         ..change
@@ -60,7 +60,7 @@ fn expiring(value: &str, end: u64) -> Mint {
 }
 
 impl Node {
-    fn change(&mut self, now: u64, asked: Change) -> Result<(), Unfit> {
+    fn change(&mut self, now: u64, asked: ValueChange) -> Result<(), Unfit> {
         match self.write_beside(&change(0, asked), at(now)) {
             Ok(_) => Ok(()),
             Err(Refused::Unfit(why, _)) => Err(why),
@@ -237,7 +237,7 @@ fn a_renewal_keeps_the_tag_and_brings_nothing_back() {
     let mut a = node(1);
     a.write_beside(&expiring("1", 10), at(0)).unwrap();
     let (mut deleting, mut writing, tag) = (a.copy(2), a.copy(3), a.state.tag());
-    a.change(5, until(20, Change::default())).unwrap();
+    a.change(5, until(20, ValueChange::default())).unwrap();
     assert_eq!((a.state.tag(), a.state.expiries()), (tag, vec![Some(20)]));
     assert_eq!([19, 20].map(|now| shown(&a.state, now).len()), [1, 0]);
     deleting.delete_all();
@@ -246,7 +246,7 @@ fn a_renewal_keeps_the_tag_and_brings_nothing_back() {
         .write_beside(&put("2", &Clock::of(&writing.state)), at(5))
         .unwrap();
     assert_eq!(merged(&a, &writing, 99), ["2"]);
-    let late = a.write_beside(&change(0, until(30, Change::default())), at(20));
+    let late = a.write_beside(&change(0, until(30, ValueChange::default())), at(20));
     assert!(matches!(late.unwrap_err(), Refused::NothingToDelete(_)));
 }
 
@@ -271,7 +271,7 @@ fn a_replica_that_missed_a_renewal_does_not_remove_the_value() {
     let mut a = node(1);
     a.write_beside(&expiring("1", 10), at(0)).unwrap();
     let mut stale = a.copy(2);
-    a.change(5, until(20, Change::default())).unwrap();
+    a.change(5, until(20, ValueChange::default())).unwrap();
     stale
         .write_beside(&put("2", &Clock::default()), at(15))
         .unwrap();
@@ -288,7 +288,7 @@ fn a_keyed_change_counts_once_and_its_clock_names_the_values() {
     assert_eq!(shown(&a.state, 0), ["1"]);
     let read = Condition::Any.and_exactly(Clock::of(&a.state).tag.unwrap());
     assert!(read.holds(&a.state));
-    a.change(0, until(9, Change::default())).unwrap();
+    a.change(0, until(9, ValueChange::default())).unwrap();
     assert!(read.holds(&a.state));
     a.change(0, add(0)).unwrap();
     assert!(!read.holds(&a.state));

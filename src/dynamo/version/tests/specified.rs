@@ -7,7 +7,7 @@ use super::changes::{change, edit_of};
 use super::*;
 use crate::dynamo::membership::fixture::Dice;
 use crate::dynamo::seeds;
-use crate::dynamo::version::{Change, FieldValue, SlotEdit, ValueType};
+use crate::dynamo::version::{FieldValue, SlotEdit, ValueChange, ValueType};
 use crate::wire::state::{decode_state, encode_state};
 
 const NEVER: u64 = u64::MAX;
@@ -88,10 +88,10 @@ fn mint_of(done: &Done, number: usize, record: &State) -> Mint {
             let expires = done.end.filter(|end| *end < NEVER);
             return change(
                 number,
-                Change {
+                ValueChange {
                     expires,
                     renews: true,
-                    ..Change::default()
+                    ..ValueChange::default()
                 },
             );
         }

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::dynamo::version::{Change, Edit, SlotEdit};
+use crate::dynamo::version::{Edit, SlotEdit, ValueChange};
 use crate::wire::pack::{Malformed, MapWriter, Unpacker};
 
-pub(super) fn write(mut map: MapWriter<'_>, change: &Change) {
+pub(super) fn write(mut map: MapWriter<'_>, change: &ValueChange) {
     map.number("expires", change.expires);
     map.flag("renews", change.renews);
     map.value("others", change.others);
@@ -22,8 +22,8 @@ pub(super) fn write(mut map: MapWriter<'_>, change: &Change) {
     });
 }
 
-pub(super) fn read(input: &mut Unpacker<'_>, message: &Bytes) -> Result<Change, Malformed> {
-    let (mut change, mut of, mut steps) = (Change::default(), None, Vec::new());
+pub(super) fn read(input: &mut Unpacker<'_>, message: &Bytes) -> Result<ValueChange, Malformed> {
+    let (mut change, mut of, mut steps) = (ValueChange::default(), None, Vec::new());
     input.map(|input, name| {
         match name {
             b"expires" => change.expires = Some(input.number()?),

@@ -6,7 +6,7 @@ use crate::actors::view::life_view::Life;
 use crate::clock::stamp;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::ring::Level;
-use crate::dynamo::version::Condition;
+use crate::dynamo::version::{Body, Condition};
 use crate::testing::fake::state;
 use crate::wire::hello::Program;
 use crate::wire::state::encode_state;
@@ -106,4 +106,41 @@ async fn p2_the_answer_waits_until_a_lost_attempt_can_no_longer_replace_newer_va
         "{:?}",
         began.elapsed()
     );
+}
+
+#[actix::test]
+async fn a_change_goes_to_the_next_owner_only_if_it_cannot_have_been_applied() {
+    pause();
+    let mut stage = Stage::new(&["b", "a", "c"], None);
+    stage.past_the_tenth();
+    let (_, outcome) = start(&stage, a_write(WriteKind::Change));
+    read_first(&mut stage, &[], &[]).await;
+    for (owner, fault) in [("b", Fault::Unreachable), ("a", Fault::Broken)] {
+        let (minter, _, answer) = stage.mint().await;
+        assert_eq!(minter, owner);
+        answer.send(Err(fault)).unwrap();
+    }
+    assert_eq!(failure(outcome.await.unwrap()).applied(), Applied::Unknown);
+    assert!(stage.minters().is_empty());
+}
+
+#[actix::test]
+async fn below_the_level_bytes_go_in_the_earlier_form_and_the_new_is_refused() {
+    pause();
+    let bytes = |length| {
+        let mut write = put();
+        write.operation.body = Body::Value(vec![0; length].into()).with_media(Some("a/b".into()));
+        write
+    };
+    let mut stage = led_by_b(true);
+    for write in [a_write(WriteKind::Change), bytes(800_000)] {
+        let failed = failure(start(&stage, write).1.await.unwrap());
+        assert_eq!(
+            (failed.code(), failed.applied()),
+            ("member_too_old", Applied::No)
+        );
+    }
+    let _started = start(&stage, bytes(1));
+    let earlier = Body::Value(r#"{"type":"a/b","base64":"AA=="}"#.into());
+    assert_eq!(stage.mint().await.1.mint.body, earlier);
 }
