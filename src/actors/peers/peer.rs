@@ -7,6 +7,7 @@
 
 mod exchange;
 mod lane;
+mod load;
 #[cfg(test)]
 mod tests;
 
@@ -137,7 +138,7 @@ impl Peer {
         let finished = sent
             .into_actor(self)
             .map(move |(batch, results), act, ctx| {
-                act.lane(call).finish_batch(number, batch, results);
+                act.lane(call).finish_batch(number, &batch, &results);
                 act.send_next(call, ctx);
                 act.publish_depth();
                 act.confirm_later(ctx);

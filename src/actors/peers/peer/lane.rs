@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::load::BatchLoad;
 use crate::actors::view::deferred::Reply;
 use crate::actors::view::replica::{MintReply, ReadReply, ReplicaContext};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::limits::{
-    MAX_BATCH_BYTES, MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE, MAX_PEER_QUEUE_BYTES,
-};
+use crate::limits::{MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE, MAX_PEER_QUEUE_BYTES};
 use crate::wire::peer::{Action, Batch, Done, Op};
 
 /// After this time in flight, a batch no longer blocks the next one.
@@ -54,6 +53,8 @@ struct Flight {
 /// The reply channel of an operation in flight.
 #[derive(Debug)]
 struct AwaitedReply {
+    /// The place of its result in the reply.
+    place: usize,
     context: ReplicaContext,
     reply: Option<ReplyTo>,
 }
@@ -115,32 +116,47 @@ impl Lane {
         if !stalled || self.flights.len() >= MAX_PEER_FLIGHTS {
             return None;
         }
-        let load = self.load(now);
-        let epoch = load.first()?.context.epoch;
-        let (mut ops, mut waiting) = (
-            Vec::with_capacity(load.len()),
-            Vec::with_capacity(load.len()),
-        );
-        let mut deadline = now;
-        for Queued {
-            key,
-            action,
-            context,
-            reply,
-        } in load
+        let (mut load, mut waiting) = (BatchLoad::default(), Vec::<AwaitedReply>::new());
+        while waiting.len() < MAX_BATCH_OPS
+            && let Some(Queued {
+                key,
+                action,
+                context,
+                reply,
+            }) = self.pop()
         {
-            deadline = deadline.max(context.deadline);
-            ops.push(Op {
+            if context.deadline <= now {
+                reply.answer(Err(Fault::Overloaded));
+                continue;
+            }
+            let op = Op {
                 key,
                 set: context.set,
                 left: context.deadline.saturating_duration_since(now),
                 trace: context.trace,
                 action,
-            });
-            let reply = Some(reply);
-            waiting.push(AwaitedReply { context, reply });
+            };
+            let fits = (waiting.first()).is_none_or(|first| first.context.epoch == context.epoch);
+            match if fits { load.take(op) } else { Err(op) } {
+                Ok(place) => waiting.push(AwaitedReply {
+                    place,
+                    context,
+                    reply: Some(reply),
+                }),
+                Err(Op { key, action, .. }) => {
+                    self.put_back(Queued {
+                        key,
+                        action,
+                        context,
+                        reply,
+                    });
+                    break;
+                }
+            }
         }
-        Some(self.start_batch(epoch, (ops, waiting), now, deadline))
+        let epoch = waiting.first()?.context.epoch;
+        let deadline = waiting.iter().map(|one| one.context.deadline).max()?;
+        Some(self.start_batch(epoch, (load.into_ops(), waiting), now, deadline))
     }
 
     /// Whether mint replies are to be confirmed, and no batch is about to leave.
@@ -189,25 +205,9 @@ impl Lane {
         }
     }
 
-    /// Takes from the queue what fits into one message.
-    fn load(&mut self, now: Instant) -> Vec<Queued> {
-        let (mut load, mut bytes) = (Vec::new(), 0);
-        while let Some(next) = self.queue.front() {
-            let same = load
-                .first()
-                .is_none_or(|first: &Queued| first.context.epoch == next.context.epoch);
-            if !same || load.len() >= MAX_BATCH_OPS || bytes >= MAX_BATCH_BYTES {
-                break;
-            }
-            let Some(next) = self.pop() else { break };
-            if next.context.deadline > now {
-                bytes += next.action.size();
-                load.push(next);
-            } else {
-                next.reply.answer(Err(Fault::Overloaded));
-            }
-        }
-        load
+    fn put_back(&mut self, queued: Queued) {
+        self.bytes += queued.action.size();
+        self.queue.push_front(queued);
     }
 
     fn pop(&mut self) -> Option<Queued> {
@@ -220,35 +220,41 @@ impl Lane {
     pub(super) fn finish_batch(
         &mut self,
         number: u64,
-        batch: Batch,
-        results: Vec<Result<Done, Fault>>,
+        batch: &Batch,
+        results: &[Result<Done, Fault>],
     ) {
         let Some(at) = self.flights.iter().position(|f| f.number == number) else {
             return;
         };
         let waiting = self.flights.swap_remove(at).waiting;
         let mut again = Vec::new();
-        for ((AwaitedReply { context, reply }, op), result) in
-            waiting.into_iter().zip(batch.ops).zip(results)
+        for AwaitedReply {
+            place,
+            context,
+            reply,
+        } in waiting
         {
-            let Some(reply) = reply else { continue };
-            if result == Err(Fault::Postponed) {
-                let (key, action) = (op.key, op.action);
+            let (Some(reply), Some(op), Some(result)) =
+                (reply, batch.ops.get(place), results.get(place))
+            else {
+                continue;
+            };
+            if *result == Err(Fault::Postponed) {
+                let (key, action) = (op.key.clone(), op.action.clone());
                 again.push(Queued {
                     key,
                     action,
                     context,
                     reply,
                 });
-            } else if reply.answer(result)
-                && let Action::Mint(mint) = op.action
+            } else if reply.answer(result.clone())
+                && let Action::Mint(mint) = &op.action
             {
                 self.heard.push(mint.request.id);
             }
         }
         for queued in again.into_iter().rev() {
-            self.bytes += queued.action.size();
-            self.queue.push_front(queued);
+            self.put_back(queued);
         }
     }
 

@@ -2,6 +2,7 @@
 //! it goes on here; every wait is for an event.
 
 mod breaks;
+mod hot;
 mod stalls;
 mod streams;
 
@@ -77,11 +78,15 @@ impl Bench {
     }
 
     fn mint_with(&self, ahead: Ahead) -> Pending<MintReply> {
+        self.mint_on(Terms::default(), ahead)
+    }
+
+    fn mint_on(&self, terms: Terms, ahead: Ahead) -> Pending<MintReply> {
         let mint = Mint {
             kind: WriteKind::Put,
             seen: Clock::default(),
             exact: false,
-            terms: Terms::default(),
+            terms,
             body: Body::Value(Bytes::from_static(b"1")),
             request: RequestId {
                 id: 1,

@@ -31,3 +31,34 @@ async fn p6_the_refusal_of_a_second_delivery_says_nothing_about_the_first() {
         assert_eq!(outcome(mint).await, Err(Fault::Broken), "{status}");
     }
 }
+
+#[actix::test]
+async fn a_change_is_not_sent_again_after_its_connection_broke() {
+    let mut bench = Bench::new().await;
+    let change = Some(Box::default());
+    let change = bench.mint_on(
+        Terms {
+            change,
+            ..Terms::default()
+        },
+        Ahead::No,
+    );
+    drop(bench.batch().await);
+    assert_eq!(outcome(change).await, Err(Fault::Broken));
+    let _next = bench.write("next", PATIENCE);
+    assert_eq!(bench.batch().await.0.ops[0].key, key("next"));
+}
+
+#[actix::test]
+async fn a_write_that_was_refused_is_not_sent_again_beside_one_that_needed_the_ring() {
+    let mut bench = Bench::new().await;
+    let (refused, _behind) = (bench.mint(), bench.write("behind", PATIENCE));
+    let mixed = vec![Err(Fault::Overloaded), Err(Fault::RingBehind)];
+    bench.batch().await.1.answer(200, results(4, mixed));
+    let ring = bench.wire.call("/peer/v1/ring").await;
+    ring.answer(200, Vec::new());
+    let (again, call) = bench.batch().await;
+    assert_eq!((again.ops.len(), &again.ops[0].key), (1, &key("behind")));
+    call.answer(200, all_written(&again));
+    assert_eq!(outcome(refused).await, Err(Fault::Overloaded));
+}
