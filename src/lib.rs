@@ -22,6 +22,7 @@ pub mod logging;
 pub mod metrics;
 pub mod mutant;
 pub mod node;
+pub mod resp;
 pub mod security;
 pub mod storage;
 mod terminal;

@@ -1,0 +1,38 @@
+//! The answers to Redis clients.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+
+/// An answer, in the types of RESP3. RESP2 has arrays in the place of sets and maps.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RespReply {
+    /// A short word, such as `OK`.
+    Simple(&'static str),
+    /// An error, beginning with its code.
+    Error(Cow<'static, str>),
+    /// A whole number.
+    Integer(i64),
+    /// A string of any bytes.
+    Bulk(Bytes),
+    /// No value.
+    Null,
+    /// A list.
+    Array(Vec<RespReply>),
+    /// A list without an order.
+    Set(Vec<RespReply>),
+    /// Names with their values.
+    Map(Vec<(RespReply, RespReply)>),
+    /// A list of pairs: nested in RESP3, flat in RESP2.
+    Pairs(Vec<(RespReply, RespReply)>),
+}
+
+impl RespReply {
+    /// The answer `OK`.
+    pub const OK: Self = Self::Simple("OK");
+
+    /// An error. The text begins with its code, such as `ERR`.
+    pub fn error(text: impl Into<Cow<'static, str>>) -> Self {
+        Self::Error(text.into())
+    }
+}
