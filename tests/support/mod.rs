@@ -37,6 +37,7 @@ pub mod lines;
 pub mod load;
 pub mod netns;
 pub mod process;
+pub mod redis;
 pub mod tools;
 
 pub use http::{Answer, Client};
