@@ -8,7 +8,7 @@ extern crate self as quorate;
 
 pub mod actors;
 pub mod cli;
-mod client;
+pub mod client;
 pub mod clock;
 pub mod config;
 pub mod connections;

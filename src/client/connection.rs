@@ -67,16 +67,8 @@ impl Connection {
         tls: Option<&Arc<ClientConfig>>,
     ) -> Result<Self, Broken> {
         let address = endpoint.trim_start_matches(HTTPS);
-        let addresses = names::addresses(address).await.map_err(Broken::Connect)?;
-        let tcp = TcpStream::connect(&*addresses).await;
-        let tcp = tcp.map_err(Broken::Connect)?;
-        tcp.set_nodelay(true)?;
-        let stream = match tls.filter(|_| endpoint.starts_with(HTTPS)) {
-            Some(config) => encrypted(tcp, address, config)
-                .await
-                .map_err(Broken::Connect)?,
-            None => Stream::Plain(tcp),
-        };
+        let tls = tls.filter(|_| endpoint.starts_with(HTTPS));
+        let stream = open_stream(address, tls).await.map_err(Broken::Connect)?;
         Ok(Self {
             stream,
             bytes: vec![0; READ_BYTES],
@@ -131,6 +123,19 @@ impl Connection {
                 Ok(())
             }
         }
+    }
+}
+
+/// Connects to `host:port`, with TLS if there is a configuration for it.
+pub(super) async fn open_stream(
+    address: &str,
+    tls: Option<&Arc<ClientConfig>>,
+) -> io::Result<Stream> {
+    let tcp = TcpStream::connect(&*names::addresses(address).await?).await?;
+    tcp.set_nodelay(true)?;
+    match tls {
+        Some(config) => encrypted(tcp, address, config).await,
+        None => Ok(Stream::Plain(tcp)),
     }
 }
 

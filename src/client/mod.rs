@@ -1,6 +1,7 @@
-//! The HTTP client of the commands and the testing tools.
+//! The clients of the commands and the testing tools: one for HTTP, and one for Redis.
 
 pub(crate) mod connection;
+pub mod redis;
 pub(crate) mod response;
 
 use std::io;
