@@ -23,6 +23,7 @@ pub mod metrics;
 pub mod mutant;
 pub mod node;
 pub mod resp;
+pub mod script;
 pub mod security;
 pub mod storage;
 mod terminal;

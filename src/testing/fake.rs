@@ -397,6 +397,7 @@ pub(crate) fn minted(record: &State, asked: &ReplicaMint) -> MintReply {
         state: encode_state(&state),
         answer,
         wraps: false,
+        returned: Vec::new(),
     })
 }
 

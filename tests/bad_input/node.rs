@@ -232,6 +232,7 @@ impl Handler<Write> for OneReplica {
                     wraps: false,
                     tag: record.is_live().then(|| record.tag()),
                     acks: ACKS,
+                    returned: Vec::new(),
                 })
             }
             Err(Refused::AlreadyExists(state)) => Err(Failure::AlreadyExists(state, ACKS)),

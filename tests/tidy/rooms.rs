@@ -49,6 +49,11 @@ const ROOMS: &[Room] = &[
         ],
     },
     Room {
+        name: "script",
+        may: &["dynamo", "wire", "limits"],
+        never: &ASYNC,
+    },
+    Room {
         name: "security",
         may: &["dynamo", "text", "clock"],
         never: &["actix", "actix_web", "awc", "fjall"],
@@ -80,6 +85,7 @@ const ROOMS: &[Room] = &[
             "logging",
             "metrics",
             "security",
+            "script",
             "crash_point",
         ],
         never: &["actix_web", "fjall"],

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
-use crate::dynamo::version::{Clock, State, Unfit};
+use crate::dynamo::version::{Clock, Returned, State, Unfit};
 
 /// A read that met its quorum. A state without live values is a 404, with its clock.
 #[derive(Debug, Clone)]
@@ -53,6 +53,8 @@ pub struct WriteAnswer {
     pub tag: Option<u64>,
     /// The record after the write, encoded.
     pub state: Bytes,
+    /// The results of its commands.
+    pub returned: Vec<Returned>,
     /// The replicas that acknowledged.
     pub acks: Acks,
 }

@@ -40,7 +40,7 @@ pub enum OtherValues {
 }
 
 /// The edit of a counter, a set or a map.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Edit {
     /// The type.
     pub of: ValueType,
@@ -49,7 +49,8 @@ pub struct Edit {
 }
 
 /// What happens to a member, a field or a counter.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum SlotEdit {
     /// A field gets this JSON. For a member it is empty.
     Put(Bytes),

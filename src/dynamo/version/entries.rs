@@ -131,7 +131,8 @@ impl Entries {
     }
 
     /// The items in one slot.
-    pub(super) fn in_slot(&self, slot: &ItemSlot) -> &[Item] {
+    #[must_use]
+    pub fn in_slot(&self, slot: &ItemSlot) -> &[Item] {
         let from = self.items.partition_point(|item| item.slot < *slot);
         let rest = self.items.get(from..).unwrap_or_default();
         let length = rest.iter().take_while(|item| item.slot == *slot).count();

@@ -8,6 +8,7 @@
 mod algebra;
 mod change;
 mod clock;
+mod command;
 mod condition;
 mod context;
 mod entries;
@@ -27,6 +28,9 @@ mod update;
 
 pub use change::{Edit, OtherValues, SlotEdit, Unfit, ValueChange};
 pub use clock::Clock;
+pub use command::{
+    CommandError, EndCondition, HeldValue, KeyCommand, KeyContent, NewEnd, Returned,
+};
 pub use condition::Condition;
 pub use context::Context;
 pub use entries::{

@@ -167,7 +167,8 @@ impl Entries {
     }
 
     /// The different values of one field, the latest last.
-    pub(super) fn values_in<'a>(&self, items: &'a [Item]) -> Vec<FieldValue<'a>> {
+    #[must_use]
+    pub fn values_in<'a>(&self, items: &'a [Item]) -> Vec<FieldValue<'a>> {
         let added = self.sum(items);
         let is_base =
             |item: &Item| matches!(&item.content, Content::Value(json) if plus(json, 0).is_some());

@@ -8,8 +8,8 @@
 use bytes::Bytes;
 
 use super::{
-    Actor, Body, Clock, Condition, Context, Dot, OtherValues, Reason, Remembered, RequestId,
-    Sibling, State, Unfit, ValueChange, sync,
+    Actor, Body, Clock, Condition, Context, Dot, KeyCommand, OtherValues, Reason, Remembered,
+    RequestId, Returned, Sibling, State, Unfit, ValueChange, sync,
 };
 use crate::dynamo::node_id::Incarnation;
 use crate::mutant::Mutant;
@@ -24,7 +24,7 @@ pub enum WriteKind {
     Put,
     /// Replaces the seen values with a tombstone.
     Delete,
-    /// Applies a [`ValueChange`].
+    /// Applies a [`ValueChange`], or runs commands. Two attempts would both count, so it gets only one.
     Change,
 }
 
@@ -62,6 +62,8 @@ pub struct Terms {
     pub replaces_until: Option<u64>,
     /// What a write of the kind [`WriteKind::Change`] does.
     pub change: Option<Box<ValueChange>>,
+    /// Or the commands that it runs instead.
+    pub commands: Vec<KeyCommand>,
 }
 
 /// The limits on a record's values after a client's write. Merges are unlimited, since their values
@@ -118,6 +120,8 @@ pub struct Minted {
     pub siblings: usize,
     /// Whether the new value is the list of the previous values, as a read shows it.
     pub wraps: bool,
+    /// The results of its commands.
+    pub returned: Vec<Returned>,
 }
 
 /// Why nothing was written.

@@ -150,6 +150,9 @@ fn write_mint(mut map: MapWriter<'_>, mint: &Mint) {
     if let Some(change) = &mint.terms.change {
         change::write(map.map("change"), change);
     }
+    if !mint.terms.commands.is_empty() {
+        map.value("commands", &mint.terms.commands);
+    }
     map.bytes("request", Some(mint.request.id.to_be_bytes()));
     map.number("fingerprint", mint.request.fingerprint);
     map.flag("remember", mint.remember.is_some());
@@ -173,6 +176,7 @@ fn read_mint(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Mint> {
             b"expires" => expires = Some(input.number()?),
             b"media" => media = Some(message.slice_ref(input.bytes()?)),
             b"change" => terms.change = Some(Box::new(change::read(input, message)?)),
+            b"commands" => terms.commands = input.value()?,
             b"request" => id = input.bytes()?.try_into().ok().map(u128::from_be_bytes),
             b"fingerprint" => fingerprint = Some(input.number()?),
             b"remember" => remember = input.flag()?,
@@ -228,12 +232,15 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
             (minted.siblings > 0).then_some(minted.siblings as u64),
         );
         map.flag("wraps", minted.wraps);
+        if !minted.returned.is_empty() {
+            map.value("returned", &minted.returned);
+        }
     }
 }
 
 fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done, Fault>> {
     let (mut verdict, mut state, mut clock) = (None, None, Clock::default());
-    let (mut siblings, mut wraps, mut why) = (0, false, None);
+    let (mut siblings, mut wraps, mut why, mut returned) = (0, false, None, Vec::new());
     input.map(|input, name| {
         match name {
             b"verdict" => verdict = Some(input.text()?),
@@ -241,6 +248,7 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
             b"clock" => clock = decode_clock(&message.slice_ref(input.bytes()?))?,
             b"siblings" => siblings = input.value()?,
             b"why" => why = Some(input.value()?),
+            b"returned" => returned = input.value()?,
             b"wraps" => wraps = input.flag()?,
             _ => input.skip()?,
         }
@@ -252,6 +260,7 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
         answer: clock,
         siblings,
         wraps,
+        returned,
     };
     Ok(Ok(match verdict.ok_or(Malformed)? {
         b"read" => Done::Read(state),

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::{Action, Done, MintReply, Minted};
-use crate::dynamo::version::{Edit, Mint};
+use super::{Action, Done, MintReply};
+use crate::dynamo::version::{Edit, KeyCommand, Mint, Returned};
 use crate::wire::state::size_hint;
 
 /// About how many bytes the values in a mint take.
@@ -14,7 +14,15 @@ pub fn mint_size(mint: &Mint) -> usize {
         .change
         .as_ref()
         .and_then(|change| change.edit.as_ref());
-    mint.body.length() + edit.map_or(0, Edit::size) + mint.merged.as_deref().map_or(0, size_hint)
+    mint.body.length()
+        + edit.map_or(0, Edit::size)
+        + mint
+            .terms
+            .commands
+            .iter()
+            .map(KeyCommand::size)
+            .sum::<usize>()
+        + mint.merged.as_deref().map_or(0, size_hint)
 }
 
 impl Action {
@@ -36,10 +44,11 @@ impl Done {
         match self {
             Self::Read(state) => 64 + state.as_ref().map_or(0, Bytes::len),
             Self::Written | Self::Mint(MintReply::RequestReused) => 64,
+            Self::Mint(MintReply::Minted(minted) | MintReply::Unsynced(minted)) => {
+                256 + minted.state.len() + minted.returned.iter().map(Returned::size).sum::<usize>()
+            }
             Self::Mint(
-                MintReply::Minted(Minted { state, .. })
-                | MintReply::Unsynced(Minted { state, .. })
-                | MintReply::AlreadyExists(state)
+                MintReply::AlreadyExists(state)
                 | MintReply::NothingToDelete(state)
                 | MintReply::Unfit(_, state)
                 | MintReply::TooManySiblings(state),

@@ -15,6 +15,7 @@ use crate::actors::view::ring_view::{InstallRing, View};
 use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::version::WriteKind;
 use crate::wire::peer::{
     Action, BATCH_PATH, Batch, BatchReply, Done, KEYS_PATH, MintReply, Op, STREAMS,
 };
@@ -121,7 +122,7 @@ impl PeerParts {
             post().await
         };
         let is_change =
-            |op: &Op| matches!(&op.action, Action::Mint(mint) if mint.terms.change.is_some());
+            |op: &Op| matches!(&op.action, Action::Mint(mint) if mint.kind == WriteKind::Change);
         let is_repeated = answer == Err(PeerClientError::Broken)
             && Instant::now() < deadline
             && !batch.ops.iter().any(is_change);

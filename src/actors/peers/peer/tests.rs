@@ -83,7 +83,10 @@ impl Bench {
 
     fn mint_on(&self, terms: Terms, ahead: Ahead) -> Pending<MintReply> {
         let mint = Mint {
-            kind: WriteKind::Put,
+            kind: terms
+                .change
+                .as_ref()
+                .map_or(WriteKind::Put, |_| WriteKind::Change),
             seen: Clock::default(),
             exact: false,
             terms,
@@ -201,6 +204,7 @@ async fn each_operation_gets_its_own_result() {
             answer: done.answer.clone(),
             siblings: 1,
             wraps: false,
+            returned: Vec::new(),
         }))),
     ];
     call.answer(200, results(5, replies));

@@ -7,9 +7,11 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Level;
 use crate::dynamo::version::{
-    Actor, Body, Bounds, Condition, Decided, Mint, Occasion, Reason, State, WriteKind,
+    Actor, Body, Bounds, Clock, Condition, Decided, KeyCommand, Mint, Occasion, Reason, State,
+    WriteKind, sync,
 };
 use crate::limits::{ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX, VALUE_BYTES};
+use crate::script::Script;
 
 impl GroupCommit<'_> {
     pub(super) fn mint_on(
@@ -24,7 +26,7 @@ impl GroupCommit<'_> {
         let losses = members.filter_map(|member| self.store.health.of(&member.id).lost_since());
         let occasion = Occasion {
             key: key.hash(),
-            bounds: self.bounds(&entry.state, mint)?,
+            bounds: self.bounds(key, &entry.state, mint)?,
             now: self.store.age(self.now),
             is_remote,
             lost_since: losses.max().map(|lost| self.store.age(lost)),
@@ -37,10 +39,33 @@ impl GroupCommit<'_> {
         let current = entry.minted.filter(|a| a.incarnation == incarnation);
         let wraps = wraps(&mint.body, &entry.state);
         let (lease, requests) = (&mut self.store.lease, &mut self.store.requests);
-        let open_epoch = || {
-            lease.take();
-            Actor { incarnation, epoch }
+        let mut opened = None;
+        let mut open_epoch = || {
+            *opened.get_or_insert_with(|| {
+                lease.take();
+                Actor { incarnation, epoch }
+            })
         };
+        if !mint.terms.commands.is_empty() {
+            let (ring, now) = (self.view.ring.as_ref(), occasion.bounds.now);
+            let merged = mint.merged.as_ref().map(|read| sync(&entry.state, read));
+            let mut script = Script {
+                state: merged.unwrap_or_else(|| entry.state.clone()),
+                minted: current,
+                open_epoch: &mut open_epoch,
+                bounds: occasion.bounds,
+                rule: &|wanted| {
+                    ring.map_or(wanted, |ring| ring.expiry_of(key.as_bytes(), now, wanted))
+                },
+                request: mint.request,
+            };
+            let returned = script.run(&mint.terms.commands);
+            entry.set_state(script.state, script.minted);
+            return Ok(MintReply::Minted(Minted {
+                returned,
+                ..stored(entry, now)
+            }));
+        }
         Ok(
             match requests.decide((&entry.state, current), mint, occasion, open_epoch) {
                 Ok(decided) => {
@@ -53,8 +78,13 @@ impl GroupCommit<'_> {
 
     /// The limits of a record, and the cluster's time. A node that does not know the time leaves a
     /// write to the next owner if an expiry could decide it.
-    fn bounds(&self, record: &State, mint: &Mint) -> Result<Bounds, Fault> {
+    fn bounds(&self, key: &Key, record: &State, mint: &Mint) -> Result<Bounds, Fault> {
         let has_ends = record.has_ends() || mint.merged.as_deref().is_some_and(State::has_ends);
+        let (commands, mut rings) = (&mint.terms.commands, self.view.ring.iter());
+        let has_ends = has_ends
+            || commands.iter().any(KeyCommand::has_time)
+            || !commands.is_empty()
+                && rings.any(|ring| ring.expiry_of(key.as_bytes(), 0, None).is_some());
         let time = self.store.health.time();
         let needs_time = has_ends || mint.terms.replaces_until.is_some();
         let now = needs_time.then(|| time.now()).flatten();
@@ -100,10 +130,20 @@ fn wraps(body: &Body, state: &State) -> bool {
 fn minted(entry: &mut StagedRecord, decided: Decided, wraps: bool, now: u64) -> Minted {
     entry.set_state(decided.state, decided.minted);
     Minted {
-        state: entry.encode().1.clone(),
         answer: decided.answer,
-        siblings: entry.state.at(now).values().len(),
         wraps,
+        ..stored(entry, now)
+    }
+}
+
+/// The report of a record as it is staged.
+fn stored(entry: &mut StagedRecord, now: u64) -> Minted {
+    Minted {
+        state: entry.encode().1.clone(),
+        answer: Clock::default(),
+        siblings: entry.state.at(now).values().len(),
+        wraps: false,
+        returned: Vec::new(),
     }
 }
 

@@ -11,7 +11,7 @@ use super::{MintOutcome, WriteCommand, WriteEvent, WritePhase, WriteStep};
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault};
-use crate::dynamo::version::{Condition, Mint, Reason, Refused, judge};
+use crate::dynamo::version::{Condition, Mint, Reason, Refused, WriteKind, judge};
 use crate::mutant::Mutant;
 
 /// How far two nodes' ideas of the cluster's time may differ.
@@ -104,7 +104,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let now = node.elapsed();
         let left = self.write.settings.deadline.saturating_sub(now);
         // After a silent node no other is asked for a change. The rest of its time is for replication.
-        let share = if mint.terms.change.is_some() {
+        let share = if mint.kind == WriteKind::Change {
             left * 3 / 4
         } else {
             candidates.share(left)
@@ -229,7 +229,9 @@ impl<K: Knowledge> WriteStep<'_, K> {
         if fault.may_have_applied() {
             self.write.doubt = self.write.doubt.max(Some(deciding.replaces_until));
             // Two attempts of a change would both count.
-            if self.write.operation.change.is_some() && !Mutant::ChangeTriedTwice.is_chosen() {
+            if self.write.operation.kind == WriteKind::Change
+                && !Mutant::ChangeTriedTwice.is_chosen()
+            {
                 let shortfall = deciding.candidates.slots.quorum.shortfall();
                 return self.fail(Failure::QuorumNotMet(shortfall, Applied::Unknown));
             }

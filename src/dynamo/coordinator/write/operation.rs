@@ -6,7 +6,8 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Acks;
 use crate::dynamo::ring::{Level, Ring};
 use crate::dynamo::version::{
-    Body, Clock, Condition, Mint, Reason, Refused, RequestId, State, Terms, ValueChange, WriteKind,
+    Body, Clock, Condition, KeyCommand, Mint, Reason, Refused, RequestId, State, Terms,
+    ValueChange, WriteKind,
 };
 
 /// The `ttl` of a change that makes its key permanent.
@@ -27,6 +28,8 @@ pub struct WriteOperation {
     pub body: Body,
     /// What a write of the kind [`WriteKind::Change`] does.
     pub change: Option<Box<ValueChange>>,
+    /// Or the commands that it runs instead.
+    pub commands: Vec<KeyCommand>,
     /// The lifetime in seconds, from the moment at which the write is coordinated.
     pub ttl: Option<u64>,
     /// Identifies the write if its client may send it again.
@@ -46,6 +49,7 @@ impl WriteOperation {
             condition: Condition::Any,
             body,
             change: None,
+            commands: Vec::new(),
             ttl: None,
             request: None,
             remember: true,
@@ -57,6 +61,15 @@ impl WriteOperation {
     pub fn of_change(key: Key, change: ValueChange) -> Self {
         Self {
             change: Some(Box::new(change)),
+            ..Self::new(key, WriteKind::Change, Body::Tombstone)
+        }
+    }
+
+    /// The same for commands.
+    #[must_use]
+    pub fn of_commands(key: Key, commands: Vec<KeyCommand>) -> Self {
+        Self {
+            commands,
             ..Self::new(key, WriteKind::Change, Body::Tombstone)
         }
     }
@@ -91,7 +104,7 @@ impl WriteOperation {
 
     /// The least feature level at which members can take part in it.
     pub(super) fn level(&self) -> Level {
-        if self.change.is_some() || self.body.media().is_some() {
+        if self.kind == WriteKind::Change || self.body.media().is_some() {
             Level::Operations
         } else {
             Level::Plain
@@ -149,6 +162,7 @@ impl WriteOperation {
             terms: Terms {
                 condition: self.condition.clone(),
                 replaces_until: None,
+                commands: self.commands.clone(),
                 change: self.change.clone().map(|mut change| {
                     change.renews |= self.ttl.is_some();
                     change

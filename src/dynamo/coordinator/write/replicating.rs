@@ -255,6 +255,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
                         tag_of([operation.request.unwrap_or(self.write.settings.anonymous)])
                     }),
                     state: minted.state.clone(),
+                    returned: minted.returned.clone(),
                     acks: quorum.acks(),
                 }),
             }));

@@ -153,6 +153,7 @@ impl Simulation {
                 fingerprint: 0,
             }),
             remember: true,
+            commands: Vec::new(),
         })
     }
 

@@ -250,6 +250,7 @@ impl Simulation {
             answer: decided.answer.clone(),
             siblings: decided.state.live().len(),
             wraps: false,
+            returned: Vec::new(),
         };
         let mut reply = Some(reply);
         match call.early {

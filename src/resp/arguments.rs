@@ -1,0 +1,260 @@
+//! What the translations of commands share: their arguments, and the answers to results. Errors have
+//! the words of Redis 7.0.
+
+use std::hash::{BuildHasher, RandomState};
+
+use bytes::Bytes;
+
+use super::glob;
+use super::reply::RespReply;
+use crate::dynamo::version::{CommandError, KeyCommand, KeyContent, Returned};
+use crate::limits::LONGEST_TTL;
+use crate::script::string;
+use crate::script::text::whole_number;
+
+/// A result, or the error to answer.
+pub(super) type Parsed<T> = Result<T, RespReply>;
+
+pub(super) const SYNTAX: RespReply = fixed("ERR syntax error");
+pub(super) const NO_INTEGER: RespReply = fixed("ERR value is not an integer or out of range");
+pub(super) const TIME_UNKNOWN: RespReply = fixed(
+    "TRYAGAIN this command involves an expiry, and too few other nodes confirm this node's clock",
+);
+
+/// The most members or fields that a command may draw at random.
+const MAX_DRAWN: usize = 100_000;
+
+/// A command on one key.
+#[derive(Clone, Copy)]
+pub(super) struct KeyArguments<'a> {
+    /// Its name, in lower case.
+    pub(super) name: &'static str,
+    /// The arguments after the key.
+    pub(super) rest: &'a [Bytes],
+    /// The cluster's time, if it is known.
+    pub(super) now: Option<u64>,
+}
+
+/// What the store is asked, and how its result becomes the answer.
+pub(super) struct Translated {
+    pub(super) command: KeyCommand,
+    pub(super) answer: Box<dyn FnOnce(Returned) -> Parsed<RespReply>>,
+}
+
+/// How a command states a moment.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TimeUnit {
+    pub(super) millis: i64,
+    pub(super) is_relative: bool,
+}
+
+pub(super) const fn fixed(text: &'static str) -> RespReply {
+    RespReply::Error(std::borrow::Cow::Borrowed(text))
+}
+
+impl Translated {
+    pub(super) fn new(
+        command: KeyCommand,
+        answer: impl FnOnce(Returned) -> Parsed<RespReply> + 'static,
+    ) -> Self {
+        let answer = Box::new(answer);
+        Self { command, answer }
+    }
+
+    /// A command that answers its result as it is: a number, or a string.
+    pub(super) fn plain(command: KeyCommand) -> Self {
+        Self::new(command, plain)
+    }
+
+    /// A command that answers `OK`.
+    pub(super) fn ok(command: KeyCommand) -> Self {
+        Self::new(command, |returned| plain(returned).map(|_| RespReply::OK))
+    }
+
+    pub(super) fn read(
+        answer: impl FnOnce(Option<KeyContent>) -> Parsed<RespReply> + 'static,
+    ) -> Self {
+        Self::new(KeyCommand::Read, |returned| answer(content(returned)?))
+    }
+}
+
+impl KeyArguments<'_> {
+    /// An argument that the command's arity guarantees.
+    pub(super) fn get(&self, at: usize) -> Bytes {
+        self.rest.get(at).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn from(&self, at: usize) -> &[Bytes] {
+        self.rest.get(at..).unwrap_or_default()
+    }
+
+    pub(super) fn integer(&self, at: usize) -> Parsed<i64> {
+        integer(&self.get(at))
+    }
+
+    /// The moment that a number stands for, a hundred years away at most.
+    pub(super) fn moment(&self, number: i64, unit: TimeUnit) -> Parsed<u64> {
+        let now = self.now.ok_or(TIME_UNKNOWN)?;
+        let base = if unit.is_relative { now } else { 0 };
+        let moment = number
+            .checked_mul(unit.millis)
+            .and_then(|ms| ms.checked_add_unsigned(base));
+        let moment = moment.ok_or_else(|| self.invalid_time())?;
+        Ok(moment.max(0).cast_unsigned().min(now + LONGEST_TTL * 1000))
+    }
+
+    /// The same for the commands on strings, which take only positive numbers.
+    pub(super) fn positive_moment(&self, number: &[u8], unit: TimeUnit) -> Parsed<u64> {
+        match integer(number)? {
+            ..=0 => Err(self.invalid_time()),
+            number => self.moment(number, unit),
+        }
+    }
+
+    fn invalid_time(&self) -> RespReply {
+        RespReply::error(format!(
+            "ERR invalid expire time in '{}' command",
+            self.name
+        ))
+    }
+}
+
+impl From<CommandError> for RespReply {
+    fn from(error: CommandError) -> Self {
+        match error {
+            CommandError::WrongType => {
+                fixed("WRONGTYPE Operation against a key holding the wrong kind of value")
+            }
+            CommandError::NoNumber => NO_INTEGER,
+            CommandError::Overflow => fixed("ERR increment or decrement would overflow"),
+            CommandError::TooLarge => fixed(
+                "ERR value too large: a key holds at most 1 MiB, and a hash or a set 10000 entries",
+            ),
+            CommandError::TooMuchReturned => fixed(
+                "ERR not applied: the earlier commands on this key have returned over 16 MiB together",
+            ),
+        }
+    }
+}
+
+pub(super) fn wrong_arity(name: &str) -> RespReply {
+    RespReply::error(format!(
+        "ERR wrong number of arguments for '{name}' command"
+    ))
+}
+
+/// A client's word as an error repeats it: short, and on one line.
+pub(super) fn shown(word: &[u8]) -> String {
+    let start = word.get(..128).unwrap_or(word);
+    String::from_utf8_lossy(start).replace(['\r', '\n'], " ")
+}
+
+pub(super) fn integer(text: &[u8]) -> Parsed<i64> {
+    whole_number(text).ok_or(NO_INTEGER)
+}
+
+pub(super) fn is(argument: &[u8], word: &str) -> bool {
+    argument.eq_ignore_ascii_case(word.as_bytes())
+}
+
+pub(super) fn count(number: usize) -> RespReply {
+    RespReply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
+}
+
+pub(super) fn bulk_or_null(text: Option<Bytes>) -> RespReply {
+    text.map_or(RespReply::Null, RespReply::Bulk)
+}
+
+/// The answer that is a result as it is.
+pub(super) fn plain(returned: Returned) -> Parsed<RespReply> {
+    match returned {
+        Returned::Number(number) => Ok(RespReply::Integer(number)),
+        Returned::Decimal(text) => Ok(RespReply::Bulk(text)),
+        Returned::Content(content) => Ok(bulk_or_null(string(content.as_ref())?)),
+        Returned::Refused(error) => Err(error.into()),
+    }
+}
+
+/// What a read has found.
+pub(super) fn content(returned: Returned) -> Parsed<Option<KeyContent>> {
+    match returned {
+        Returned::Content(content) => Ok(content),
+        Returned::Refused(error) => Err(error.into()),
+        Returned::Number(_) | Returned::Decimal(_) => Ok(None),
+    }
+}
+
+/// Parses how many members or fields to draw. A negative count allows repetitions.
+pub(super) fn draws(text: &[u8]) -> Parsed<i64> {
+    let count = integer(text)?;
+    let fits =
+        count >= 0 || usize::try_from(count.unsigned_abs()).is_ok_and(|count| count <= MAX_DRAWN);
+    fits.then_some(count)
+        .ok_or(fixed("ERR value is out of range"))
+}
+
+/// Draws at random: different ones for a positive count, any for a negative one.
+pub(super) fn drawn<T: Clone>(mut all: Vec<T>, count: i64) -> Vec<T> {
+    let (dice, wanted) = (
+        RandomState::new(),
+        usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX),
+    );
+    let roll = |turn: usize, below: usize| {
+        usize::try_from(dice.hash_one(turn) % below.max(1) as u64).unwrap_or(0)
+    };
+    if count < 0 {
+        return (0..wanted)
+            .filter_map(|turn| all.get(roll(turn, all.len())).cloned())
+            .collect();
+    }
+    let turns = 0..wanted.min(all.len());
+    turns
+        .map(|turn| all.swap_remove(roll(turn, all.len())))
+        .collect()
+}
+
+/// `HSCAN` and `SSCAN`. One answer holds all entries that match, since a key has a bounded number.
+pub(super) fn scan(
+    asked: KeyArguments<'_>,
+    entries: fn(KeyContent) -> Parsed<Vec<Vec<Bytes>>>,
+) -> Parsed<Translated> {
+    let cursor = asked.get(0);
+    let digits = cursor.strip_prefix(b"-").unwrap_or(&cursor);
+    if !cursor.is_empty()
+        && str::from_utf8(digits)
+            .ok()
+            .and_then(|text| text.parse::<u64>().ok())
+            .is_none()
+    {
+        return Err(fixed("ERR invalid cursor"));
+    }
+    let options = asked.from(1).to_vec();
+    Ok(Translated::read(move |content| {
+        let mut found = Vec::new();
+        // Redis looks at the options only if the key is there.
+        if let Some(all) = content.map(entries).transpose()? {
+            let pattern = scan_pattern(&options)?;
+            let matches = |name: &Bytes| pattern.is_none_or(|pattern| glob::matches(pattern, name));
+            let all = all
+                .into_iter()
+                .filter(|entry| entry.first().is_some_and(matches));
+            found = all.flatten().map(RespReply::Bulk).collect();
+        }
+        Ok(RespReply::Array(vec![
+            RespReply::Bulk("0".into()),
+            RespReply::Array(found),
+        ]))
+    }))
+}
+
+fn scan_pattern(options: &[Bytes]) -> Parsed<Option<&Bytes>> {
+    let mut pattern = None;
+    for option in options.chunks(2) {
+        match option {
+            [name, count] if is(name, "count") && integer(count)? > 0 => {}
+            [name, text] if is(name, "match") => pattern = Some(text).filter(|text| *text != "*"),
+            _ => return Err(SYNTAX),
+        }
+    }
+    Ok(pattern)
+}

@@ -1,0 +1,184 @@
+//! Runs commands on the keys of one database, as reads and writes of the node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+
+use super::arguments::{Parsed, TIME_UNKNOWN, fixed};
+use super::reply::RespReply;
+use crate::actors::requests::handle::NodeHandle;
+use crate::actors::requests::request::{Applied, Failure, Options, Read, Write, WriteOperation};
+use crate::dynamo::key::{Key, MAX_KEY_BYTES};
+use crate::dynamo::version::{Body, CommandError, KeyCommand, NewEnd, Returned, WriteKind};
+use crate::limits::VALUE_BYTES;
+use crate::script::content;
+use crate::script::text::stored_string;
+use crate::security::tokens::{Caller, Grant};
+use crate::wire::trace::TraceId;
+
+/// The longest key. It fits behind the prefix of every database.
+pub const KEY_BYTES: usize = MAX_KEY_BYTES - "redis/15/".len();
+
+/// How many keys of one command or transaction are worked on at once.
+pub(super) const KEYS_AT_ONCE: usize = 32;
+
+/// How long a command waits for a place among the requests in flight.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The pause before it asks again.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// One client's access to one database.
+#[derive(Clone)]
+pub struct Database {
+    /// The node's actors.
+    pub node: NodeHandle,
+    /// The number of the database.
+    pub number: u8,
+    /// The client, if the node has tokens.
+    pub caller: Option<Arc<Caller>>,
+    /// Follows the commands through every node and log line.
+    pub trace: TraceId,
+}
+
+impl Database {
+    /// Runs one command on a key.
+    pub(super) async fn one(&self, key: &[u8], command: KeyCommand) -> Parsed<Returned> {
+        self.run(key, vec![command]).await?.pop().ok_or(UNKNOWN)
+    }
+
+    /// Runs commands on a key together. While the node is full, they wait.
+    pub(super) async fn run(&self, key: &[u8], commands: Vec<KeyCommand>) -> Parsed<Vec<Returned>> {
+        let only_reads = commands.iter().all(|command| *command == KeyCommand::Read);
+        let key = self.key(
+            key,
+            if only_reads {
+                Grant::Read
+            } else {
+                Grant::Write
+            },
+        )?;
+        let until = Instant::now() + PATIENCE;
+        loop {
+            let outcome = if only_reads {
+                self.read(key.clone(), commands.len()).await
+            } else {
+                self.write(key.clone(), &commands).await
+            };
+            match outcome {
+                Err(Failure::Overloaded) if Instant::now() < until => sleep(PAUSE).await,
+                outcome => return outcome.map_err(|failure| failure_reply(&failure)),
+            }
+        }
+    }
+
+    async fn read(&self, key: Key, times: usize) -> Result<Vec<Returned>, Failure> {
+        let options = self.options();
+        let found = self.node.read(Read { key, options }).await?;
+        Ok(vec![Returned::Content(content(&found.state)); times])
+    }
+
+    /// A lone set or delete is an ordinary write, which another owner may try again.
+    async fn write(&self, key: Key, commands: &[KeyCommand]) -> Result<Vec<Returned>, Failure> {
+        let put = |value: &Bytes, expires| {
+            WriteOperation::new(
+                key.clone(),
+                WriteKind::Put,
+                stored_string(value.clone()).until(expires),
+            )
+        };
+        let operation = match commands {
+            [KeyCommand::Set { value, .. }] if value.len() > VALUE_BYTES => {
+                return Ok(vec![Returned::Refused(CommandError::TooLarge)]);
+            }
+            [
+                KeyCommand::Set {
+                    value,
+                    exists: None,
+                    end: NewEnd::Default,
+                },
+            ] => put(value, None),
+            [
+                KeyCommand::Set {
+                    value,
+                    exists: None,
+                    end: NewEnd::At(end),
+                },
+            ] => put(value, Some(*end)),
+            [KeyCommand::Delete] => WriteOperation::new(key, WriteKind::Delete, Body::Tombstone),
+            _ => WriteOperation::of_commands(key, commands.to_vec()),
+        };
+        let (is_plain, options) = (operation.kind != WriteKind::Change, self.options());
+        match self.node.write(Write { operation, options }).await {
+            Ok(_) if is_plain => Ok(vec![Returned::Number(1)]),
+            Err(Failure::NotFound(..)) => Ok(vec![Returned::Number(0)]),
+            outcome => outcome.map(|answer| answer.returned),
+        }
+    }
+
+    /// The record of a key, if the client has the grant for it.
+    pub(super) fn key(&self, key: &[u8], grant: Grant) -> Parsed<Key> {
+        let too_long = || {
+            RespReply::error(format!(
+                "ERR the key has {} bytes; the limit is {KEY_BYTES}",
+                key.len()
+            ))
+        };
+        let record = (key.len() <= KEY_BYTES).then(|| [&self.prefix(), key].concat());
+        let record = record
+            .and_then(|record| Key::new(record.into()).ok())
+            .ok_or_else(too_long)?;
+        if let Some(caller) = &self.caller {
+            let granted = caller.authorize(grant, Some(record.as_bytes()));
+            granted.map_err(|why| RespReply::error(format!("NOPERM {why}")))?;
+        }
+        Ok(record)
+    }
+
+    /// What the records of this database begin with.
+    pub(super) fn prefix(&self) -> Bytes {
+        format!("redis/{}/", self.number).into()
+    }
+
+    pub(super) fn options(&self) -> Options {
+        Options {
+            quorum: None,
+            strict: false,
+            trace: self.trace,
+            user: self.caller.as_ref().map(|caller| caller.name.clone()),
+        }
+    }
+}
+
+pub(super) const UNKNOWN: RespReply =
+    fixed("ERR the outcome is unknown: the command may have been applied");
+
+/// The answer to a failure. Clients repeat `TRYAGAIN` and `LOADING` by themselves, so only a command
+/// that was not applied gets them.
+pub(super) fn failure_reply(failure: &Failure) -> RespReply {
+    let code = failure.code();
+    RespReply::error(match failure {
+        _ if failure.applied() == Applied::Unknown => {
+            format!("ERR the outcome is unknown: the command may have been applied ({code})")
+        }
+        Failure::TimeUnknown => return TIME_UNKNOWN,
+        Failure::NotServing => "LOADING this node is not ready to serve".to_owned(),
+        Failure::Overloaded => {
+            "TRYAGAIN this node has as many requests in flight as it allows".to_owned()
+        }
+        Failure::QuorumNotMet(..) | Failure::DeadlineExceeded(_) => {
+            format!("TRYAGAIN too few replicas answered, and nothing was applied ({code})")
+        }
+        Failure::StorageFull(_) => "OOM the disks of too many replicas are full".to_owned(),
+        Failure::MemberTooOld(member) => {
+            format!("ERR this command needs all members to run a newer version; {member} does not")
+        }
+        Failure::AlreadyExists(..)
+        | Failure::ConditionFailed(..)
+        | Failure::NotFound(..)
+        | Failure::TooManySiblings(..)
+        | Failure::Unfit(..)
+        | Failure::RequestReused => format!("ERR the command was refused ({code})"),
+    })
+}

@@ -1,0 +1,103 @@
+//! Runs a list of commands: one alone, those of a transaction, or those of a pipeline that wait for
+//! the same key.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt};
+
+use super::arguments::{KeyArguments, Parsed, SYNTAX, TIME_UNKNOWN, Translated, fixed};
+use super::database::{Database, KEYS_AT_ONCE, UNKNOWN};
+use super::reply::RespReply;
+use super::table::{RespCommand, Run, find};
+use crate::security::tokens::Grant;
+
+/// The commands that wait for each key, with their places among the answers.
+type KeyQueues = BTreeMap<Bytes, Vec<(usize, Translated)>>;
+
+impl Database {
+    /// Runs commands that are not about the connection, in order, and checks their grants. Those on one
+    /// key commit together, unless a command on several keys stands between them.
+    pub async fn execute(&self, commands: Vec<Vec<Bytes>>) -> Vec<RespReply> {
+        self.node.await_start().await;
+        let (mut replies, mut queues) = (Vec::with_capacity(commands.len()), KeyQueues::new());
+        for args in commands {
+            let reply = match find(&args).map(|command| (command, command.run)) {
+                Err(error) => Err(error),
+                Ok((command, Run::Key(translate))) => {
+                    let translated = self.translate(command, translate, &args).await;
+                    translated.map(|(key, translated)| {
+                        queues
+                            .entry(key)
+                            .or_default()
+                            .push((replies.len(), translated));
+                        RespReply::Null
+                    })
+                }
+                Ok((_, Run::Keys(run))) => {
+                    self.drain(&mut queues, &mut replies).await;
+                    Ok(run(self.clone(), args).await)
+                }
+                Ok((_, Run::Connection)) => Err(fixed("ERR this command is about the connection")),
+            };
+            replies.push(reply.unwrap_or_else(|error| error));
+        }
+        self.drain(&mut queues, &mut replies).await;
+        replies
+    }
+
+    async fn translate(
+        &self,
+        command: &RespCommand,
+        translate: fn(KeyArguments<'_>) -> Parsed<Translated>,
+        args: &[Bytes],
+    ) -> Parsed<(Bytes, Translated)> {
+        let from_key = args.get(usize::try_from(command.keys.0).unwrap_or(0)..);
+        let (key, rest) = from_key.and_then(<[_]>::split_first).ok_or(SYNTAX)?;
+        self.key(key, command.grant.unwrap_or(Grant::Read))?;
+        let (name, time) = (command.name, self.node.time());
+        let mut translated = translate(KeyArguments {
+            name,
+            rest,
+            now: time.now(),
+        });
+        if translated
+            .as_ref()
+            .is_err_and(|error| *error == TIME_UNKNOWN)
+        {
+            translated = translate(KeyArguments {
+                name,
+                rest,
+                now: time.wait().await,
+            });
+        }
+        let translated = translated?;
+        if translated.command.reveals() {
+            self.key(key, Grant::Read)?;
+        }
+        Ok((key.clone(), translated))
+    }
+
+    /// Runs the commands that wait, and puts their answers into their places.
+    async fn drain(&self, queues: &mut KeyQueues, replies: &mut [RespReply]) {
+        let done = stream::iter(std::mem::take(queues)).map(async |(key, queue)| {
+            let commands = queue.iter().map(|(_, one)| one.command.clone());
+            (self.run(&key, commands.collect()).await, queue)
+        });
+        let mut done = std::pin::pin!(done.buffer_unordered(KEYS_AT_ONCE));
+        while let Some((outcome, queue)) = done.next().await {
+            let mut results = outcome.map(Vec::into_iter);
+            for (place, translated) in queue {
+                let returned = match &mut results {
+                    Ok(results) => results.next().ok_or(UNKNOWN),
+                    Err(error) => Err(error.clone()),
+                };
+                if let Some(reply) = replies.get_mut(place) {
+                    *reply = returned
+                        .and_then(translated.answer)
+                        .unwrap_or_else(|error| error);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! The commands on hashes, which are maps.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::arguments::{
+    KeyArguments, Parsed, SYNTAX, Translated, bulk_or_null, count, drawn, draws, fixed, is, plain,
+    scan, wrong_arity,
+};
+use super::reply::RespReply;
+use super::strings::{NO_FLOAT, add_decimal};
+use crate::dynamo::version::{
+    CommandError, Edit, HeldValue, KeyCommand, KeyContent, Returned, SlotEdit, ValueType,
+};
+use crate::script::text::{decimal, name_of, stored_field, stored_name, string_of};
+
+/// Names and JSON in stored form, sorted.
+type StoredFields = Vec<(Bytes, Bytes)>;
+
+fn stored(content: Option<KeyContent>) -> Parsed<StoredFields> {
+    match content.map(|content| content.value) {
+        None => Ok(Vec::new()),
+        Some(HeldValue::Map(fields)) => Ok(fields),
+        Some(HeldValue::Plain(..) | HeldValue::Set(_)) => Err(CommandError::WrongType.into()),
+    }
+}
+
+fn value(fields: &StoredFields, name: &[u8]) -> Option<Bytes> {
+    let name = stored_name(name);
+    let at = fields.binary_search_by(|(one, _)| one.cmp(&name)).ok()?;
+    fields.get(at).map(|(_, json)| string_of(json))
+}
+
+fn pair((name, json): &(Bytes, Bytes)) -> (RespReply, RespReply) {
+    (
+        RespReply::Bulk(name_of(name)),
+        RespReply::Bulk(string_of(json)),
+    )
+}
+
+/// The edit of these members or fields. Of a repeated name the last counts.
+pub(super) fn edit<'a>(of: ValueType, steps: impl Iterator<Item = (&'a Bytes, SlotEdit)>) -> Edit {
+    let steps: BTreeMap<_, _> = steps
+        .map(|(name, step)| (stored_name(name), step))
+        .collect();
+    let steps = steps.into_iter().collect();
+    Edit { of, steps }
+}
+
+/// `HGET`, `HMGET`, `HEXISTS`, `HSTRLEN`, `HLEN`, `HKEYS`, `HVALS` and `HGETALL`.
+#[expect(
+    clippy::unnecessary_wraps,
+    reason = "the signature of all translations"
+)]
+pub(super) fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    let (command, names) = (asked.name, asked.rest.to_vec());
+    Ok(Translated::read(move |content| {
+        let fields = stored(content)?;
+        let (mut values, pairs) = (
+            names.iter().map(|name| value(&fields, name)),
+            fields.iter().map(pair),
+        );
+        Ok(match command {
+            "hget" => bulk_or_null(values.next().flatten()),
+            "hmget" => RespReply::Array(values.map(bulk_or_null).collect()),
+            "hexists" => count(values.flatten().count()),
+            "hstrlen" => count(values.flatten().map(|text| text.len()).sum()),
+            "hlen" => count(fields.len()),
+            "hkeys" => RespReply::Array(pairs.map(|(name, _)| name).collect()),
+            "hvals" => RespReply::Array(pairs.map(|(_, text)| text).collect()),
+            _ => RespReply::Map(pairs.collect()),
+        })
+    }))
+}
+
+/// `HSET`, `HMSET` and `HSETNX`.
+pub(super) fn set(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    let (pairs, []) = asked.rest.as_chunks() else {
+        return Err(wrong_arity(asked.name));
+    };
+    let steps = (pairs.iter()).map(|[name, text]| (name, SlotEdit::Put(stored_field(text))));
+    let edit = edit(ValueType::Map, steps);
+    Ok(match asked.name {
+        "hsetnx" => Translated::plain(KeyCommand::EditIfNew(edit)),
+        "hmset" => Translated::ok(KeyCommand::Edit(edit)),
+        _ => Translated::plain(KeyCommand::Edit(edit)),
+    })
+}
+
+/// `HDEL`, `SADD` and `SREM`, whose arguments are names.
+#[expect(
+    clippy::unnecessary_wraps,
+    reason = "the signature of all translations"
+)]
+pub(super) fn each_name(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    let (of, step) = match asked.name {
+        "sadd" => (ValueType::Set, SlotEdit::Put(Bytes::new())),
+        "srem" => (ValueType::Set, SlotEdit::Remove),
+        _ => (ValueType::Map, SlotEdit::Remove),
+    };
+    let steps = asked.rest.iter().map(|name| (name, step.clone()));
+    Ok(Translated::plain(KeyCommand::Edit(edit(of, steps))))
+}
+
+pub(super) fn hincrby(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    let command = KeyCommand::Add(Some(stored_name(&asked.get(0))), asked.integer(1)?);
+    Ok(Translated::new(command, |returned| {
+        if returned == Returned::Refused(CommandError::NoNumber) {
+            return Err(fixed("ERR hash value is not an integer"));
+        }
+        plain(returned)
+    }))
+}
+
+pub(super) fn hincrbyfloat(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    if decimal(&asked.get(1)).ok_or(NO_FLOAT)?.is_infinite() {
+        return Err(fixed("ERR value is NaN or Infinity"));
+    }
+    let no_number = fixed("ERR hash value is not a float");
+    Ok(add_decimal(
+        Some(stored_name(&asked.get(0))),
+        asked.get(1),
+        no_number,
+    ))
+}
+
+pub(super) fn hscan(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    scan(asked, |content| {
+        let fields = stored(Some(content))?.into_iter();
+        Ok(fields
+            .map(|(name, json)| vec![name_of(&name), string_of(&json)])
+            .collect())
+    })
+}
+
+pub(super) fn hrandfield(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    let wanted = asked.rest.first().map(|count| draws(count)).transpose()?;
+    let with_values = match asked.from(1) {
+        [] => false,
+        [word] if is(word, "withvalues") => true,
+        _ => return Err(SYNTAX),
+    };
+    Ok(Translated::read(move |content| {
+        let fields = drawn(
+            stored(content)?.iter().map(pair).collect(),
+            wanted.unwrap_or(1),
+        );
+        if with_values {
+            return Ok(RespReply::Pairs(fields));
+        }
+        let mut names = fields.into_iter().map(|(name, _)| name);
+        Ok(match wanted {
+            None => names.next().unwrap_or(RespReply::Null),
+            Some(_) => RespReply::Array(names.collect()),
+        })
+    }))
+}

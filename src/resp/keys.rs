@@ -1,0 +1,98 @@
+//! The commands on one key of any type.
+
+use super::arguments::{
+    KeyArguments, Parsed, SYNTAX, TIME_UNKNOWN, TimeUnit, Translated, count, fixed, integer, is,
+    shown,
+};
+use super::reply::RespReply;
+use crate::dynamo::version::{EndCondition, HeldValue, KeyCommand};
+
+const OPTIONS: [&str; 4] = ["nx", "xx", "gt", "lt"];
+
+/// `EXPIRE`, `PEXPIRE`, `EXPIREAT`, `PEXPIREAT` and `PERSIST`.
+pub(super) fn expire(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    if asked.name == "persist" {
+        let condition = EndCondition {
+            expires: Some(true),
+            later: None,
+        };
+        return Ok(Translated::plain(KeyCommand::Expire(None, condition)));
+    }
+    let words = asked.from(1);
+    if let Some(word) = words
+        .iter()
+        .find(|word| !OPTIONS.iter().any(|option| is(word, option)))
+    {
+        return Err(RespReply::error(format!(
+            "ERR Unsupported option {}",
+            shown(word)
+        )));
+    }
+    let [nx, xx, gt, lt] = OPTIONS.map(|option| words.iter().any(|word| is(word, option)));
+    if nx && (xx || gt || lt) {
+        return Err(fixed(
+            "ERR NX and XX, GT or LT options at the same time are not compatible",
+        ));
+    }
+    if gt && lt {
+        return Err(fixed(
+            "ERR GT and LT options at the same time are not compatible",
+        ));
+    }
+    let unit = TimeUnit {
+        millis: millis(asked.name),
+        is_relative: !asked.name.ends_with("at"),
+    };
+    let end = asked.moment(asked.integer(0)?, unit)?;
+    let condition = EndCondition {
+        expires: (nx || xx).then_some(xx),
+        later: (gt || lt).then_some(gt),
+    };
+    Ok(Translated::plain(KeyCommand::Expire(Some(end), condition)))
+}
+
+/// `TTL`, `PTTL`, `EXPIRETIME` and `PEXPIRETIME`.
+pub(super) fn ttl(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    let (now, unit) = (asked.now.ok_or(TIME_UNKNOWN)?, millis(asked.name));
+    let since = if asked.name.ends_with("ttl") { now } else { 0 };
+    Ok(Translated::read(move |content| {
+        let left = |end: u64| (end.saturating_sub(since).cast_signed() + unit / 2) / unit;
+        Ok(RespReply::Integer(
+            content.map_or(-2, |content| content.expires.map_or(-1, left)),
+        ))
+    }))
+}
+
+fn millis(name: &str) -> i64 {
+    if name.starts_with('p') { 1 } else { 1000 }
+}
+
+#[expect(
+    clippy::unnecessary_wraps,
+    reason = "the signature of all translations"
+)]
+pub(super) fn type_of(_: KeyArguments<'_>) -> Parsed<Translated> {
+    Ok(Translated::read(|content| {
+        Ok(RespReply::Simple(
+            match content.map(|content| content.value) {
+                None => "none",
+                Some(HeldValue::Plain(..)) => "string",
+                Some(HeldValue::Set(_)) => "set",
+                Some(HeldValue::Map(_)) => "hash",
+            },
+        ))
+    }))
+}
+
+/// `MEMORY USAGE`: about the bytes of the value.
+pub(super) fn memory_usage(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    for option in asked.rest.chunks(2) {
+        match option {
+            [name, samples] if is(name, "samples") && integer(samples)? >= 0 => {}
+            _ => return Err(SYNTAX),
+        }
+    }
+    Ok(Translated::read(|content| {
+        Ok(content.map_or(RespReply::Null, |content| count(content.size())))
+    }))
+}

@@ -1,0 +1,183 @@
+//! The commands on several keys. Each key is an operation of its own, so none of them is atomic.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
+
+use super::arguments::{
+    Parsed, SYNTAX, bulk_or_null, content, count, fixed, is, plain, wrong_arity,
+};
+use super::database::{Database, KEYS_AT_ONCE};
+use super::reply::RespReply;
+use super::sets::members;
+use crate::dynamo::version::{CommandError, KeyCommand, KeyContent, NewEnd};
+use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
+use crate::script::string;
+use crate::script::text::whole_number;
+use crate::security::tokens::Grant;
+
+/// The most bytes of values in the answer to one command.
+const MAX_ANSWER_BYTES: usize = 4 * MAX_REPLY_BYTES;
+
+const TOO_MUCH: RespReply =
+    fixed("ERR these keys hold over 64 MiB together; ask for fewer at once");
+
+fn after_name(args: &[Bytes]) -> &[Bytes] {
+    args.get(1..).unwrap_or_default()
+}
+
+fn read<'a>(
+    db: &'a Database,
+    keys: &'a [Bytes],
+) -> impl Stream<Item = Parsed<Option<KeyContent>>> + 'a {
+    let found = stream::iter(keys).map(async |key| content(db.one(key, KeyCommand::Read).await?));
+    found.buffered(KEYS_AT_ONCE)
+}
+
+/// Runs a write on each key, if the caller may write all of them. Returns the sum of their results.
+async fn write(db: &Database, writes: Vec<(&Bytes, KeyCommand)>) -> Parsed<i64> {
+    for (key, _) in &writes {
+        db.key(key, Grant::Write)?;
+    }
+    let is_single = writes.len() == 1;
+    let done = stream::iter(writes).map(async |(key, command)| plain(db.one(key, command).await?));
+    let (mut sum, mut done) = (
+        0,
+        done.buffered(KEYS_AT_ONCE)
+            .collect::<Vec<_>>()
+            .await
+            .into_iter(),
+    );
+    done.try_for_each(|reply| {
+        sum += i64::from(reply? == RespReply::Integer(1));
+        Ok(())
+    })
+    .map_err(|error| if is_single { error } else { in_part(&error) })?;
+    Ok(sum)
+}
+
+/// The error of a command that may have changed some of its keys. No client repeats it by itself.
+fn in_part(error: &RespReply) -> RespReply {
+    let RespReply::Error(why) = error else {
+        return error.clone();
+    };
+    RespReply::error(format!(
+        "ERR the command may have been applied in part; one key failed with: {why}"
+    ))
+}
+
+pub(super) async fn mget(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let (mut found, mut values, mut bytes) =
+        (std::pin::pin!(read(&db, after_name(&args))), Vec::new(), 0);
+    while let Some(content) = found.try_next().await? {
+        let text = string(content.as_ref()).ok().flatten();
+        bytes += text.as_ref().map_or(0, Bytes::len);
+        if bytes > MAX_ANSWER_BYTES {
+            return Err(TOO_MUCH);
+        }
+        values.push(bulk_or_null(text));
+    }
+    Ok(RespReply::Array(values))
+}
+
+/// `EXISTS` and `TOUCH`. A key counts as often as it is named.
+pub(super) async fn exists(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let found = read(&db, after_name(&args));
+    let sum = found.try_fold(0, async |sum, content| {
+        Ok(sum + usize::from(content.is_some()))
+    });
+    sum.await.map(count)
+}
+
+pub(super) async fn mset(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let (pairs, []) = after_name(&args).as_chunks() else {
+        return Err(wrong_arity("mset"));
+    };
+    if pairs.iter().any(|[_, value]| value.len() > VALUE_BYTES) {
+        return Err(CommandError::TooLarge.into());
+    }
+    // Of a repeated key the last value counts.
+    let mut named = BTreeSet::new();
+    let last = pairs.iter().rev().filter(|[key, _]| named.insert(key));
+    let set = |value: &Bytes| KeyCommand::Set {
+        value: value.clone(),
+        exists: None,
+        end: NewEnd::Default,
+    };
+    write(&db, last.map(|[key, value]| (key, set(value))).collect()).await?;
+    Ok(RespReply::OK)
+}
+
+/// `DEL` and `UNLINK`.
+pub(super) async fn del(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let keys: BTreeSet<&Bytes> = after_name(&args).iter().collect();
+    let deletes = keys.into_iter().map(|key| (key, KeyCommand::Delete));
+    write(&db, deletes.collect()).await.map(RespReply::Integer)
+}
+
+/// Copies the value, and then deletes the old key, so a failure in between loses nothing.
+pub(super) async fn rename(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let [from, to] = after_name(&args) else {
+        return Err(wrong_arity("rename"));
+    };
+    db.key(from, Grant::Write).and(db.key(to, Grant::Write))?;
+    let found = content(db.one(from, KeyCommand::Read).await?)?;
+    let found = found.ok_or(fixed("ERR no such key"))?;
+    if from != to {
+        plain(db.one(to, KeyCommand::Restore(found)).await?)?;
+        let deleted = db.one(from, KeyCommand::Delete).await;
+        deleted.map_err(|error| in_part(&error))?;
+    }
+    Ok(RespReply::OK)
+}
+
+/// Folds the sets of some keys into the first.
+async fn combined(db: &Database, keys: &[Bytes], name: &[u8]) -> Parsed<BTreeSet<Bytes>> {
+    let (mut found, mut bytes) = (std::pin::pin!(read(db, keys)), 0);
+    let mut all = members(found.try_next().await?.flatten())?;
+    while let Some(content) = found.try_next().await? {
+        let other = members(content)?;
+        if is(name, "sunion") {
+            let added = other
+                .into_iter()
+                .filter(|member| all.insert(member.clone()));
+            bytes += added.map(|member| 32 + member.len()).sum::<usize>();
+        } else {
+            all.retain(|member| other.contains(member) != is(name, "sdiff"));
+        }
+        if bytes > MAX_ANSWER_BYTES {
+            return Err(TOO_MUCH);
+        }
+    }
+    Ok(all)
+}
+
+/// `SINTER`, `SUNION` and `SDIFF`.
+pub(super) async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let name = args.first().cloned().unwrap_or_default();
+    let members = combined(&db, after_name(&args), &name).await?;
+    Ok(RespReply::Set(
+        members.into_iter().map(RespReply::Bulk).collect(),
+    ))
+}
+
+pub(super) async fn sintercard(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let size = |text: &Bytes| whole_number(text).and_then(|number| usize::try_from(number).ok());
+    let number = args.get(1).and_then(size).filter(|number| *number > 0);
+    let number = number.ok_or(fixed("ERR numkeys should be greater than 0"))?;
+    let (keys, options) = (args.get(2..).and_then(|rest| rest.split_at_checked(number))).ok_or(
+        fixed("ERR Number of keys can't be greater than number of args"),
+    )?;
+    let mut limit = 0;
+    for option in options.chunks(2) {
+        limit = match option {
+            [name, most] if is(name, "limit") => {
+                size(most).ok_or(fixed("ERR LIMIT can't be negative"))?
+            }
+            _ => return Err(SYNTAX),
+        };
+    }
+    let found = combined(&db, keys, b"sinter").await?.len();
+    Ok(count(if limit > 0 { found.min(limit) } else { found }))
+}

@@ -1,0 +1,341 @@
+//! Runs the commands of Redis clients on one record. Each is turned into the puts, deletes and changes
+//! that REST has too, so they merge by the same rules. It is pure, like `dynamo`.
+
+mod content;
+#[cfg(test)]
+mod tests;
+pub mod text;
+
+pub use content::{content, string};
+
+use bytes::Bytes;
+
+use self::content::{field_json, latest};
+use self::text::{decimal, decimal_sum, stored_field, stored_string, string_of, whole_number};
+use crate::dynamo::version::{
+    Actor, Body, Bounds, CommandError, Edit, EndCondition, HeldValue, ItemSlot, KeyCommand,
+    KeyContent, Mint, NewEnd, OtherValues, Refused, RequestId, Returned, SlotEdit, State, Terms,
+    ValueChange, ValueType, WriteKind, decide,
+};
+use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
+
+type Outcome<T> = Result<T, CommandError>;
+
+/// A record while commands run on it.
+pub struct Script<'a> {
+    /// The record.
+    pub state: State,
+    /// This node's actor for the record, if it has one.
+    pub minted: Option<Actor>,
+    /// Gives the actor, if the record needs one.
+    pub open_epoch: &'a mut dyn FnMut() -> Actor,
+    /// The limits, and the cluster's time.
+    pub bounds: Bounds,
+    /// The end that the ring's expiry rules make of a wanted one.
+    pub rule: &'a dyn Fn(Option<u64>) -> Option<u64>,
+    /// The request. Each of its writes gets an id that is derived from this.
+    pub request: RequestId,
+}
+
+impl Script<'_> {
+    /// Runs the commands in order. One that is refused changes nothing, and stops no other.
+    pub fn run(&mut self, commands: &[KeyCommand]) -> Vec<Returned> {
+        let mut bytes = 0;
+        let results = commands.iter().map(|command| {
+            if bytes > MAX_REPLY_BYTES {
+                return Returned::Refused(CommandError::TooMuchReturned);
+            }
+            let returned = self.one(command).unwrap_or_else(Returned::Refused);
+            bytes += returned.size();
+            returned
+        });
+        results.collect()
+    }
+
+    fn one(&mut self, command: &KeyCommand) -> Outcome<Returned> {
+        Ok(Returned::Number(match command {
+            KeyCommand::Read => return Ok(Returned::Content(self.content())),
+            KeyCommand::Exchange(command) => {
+                self.check_type(None)?;
+                let before = self.content();
+                self.one(command)?;
+                return Ok(Returned::Content(before));
+            }
+            KeyCommand::Set { value, exists, end } => {
+                let is_due = exists.is_none_or(|wanted| wanted == self.end().is_some());
+                if is_due {
+                    self.set(value.clone(), *end)?;
+                }
+                is_due.into()
+            }
+            KeyCommand::Restore(content) => self.restore(content).map(|()| 1)?,
+            KeyCommand::Delete => self.delete()?.into(),
+            KeyCommand::Expire(end, condition) => self.expire(*end, *condition)?.into(),
+            KeyCommand::Splice(offset, bytes) => self.splice(*offset, bytes)?,
+            KeyCommand::Add(field, amount) => self.add(field.as_ref(), *amount)?,
+            KeyCommand::AddDecimal(field, amount) => {
+                let before = self.number_text(field.as_ref())?;
+                decimal(&before).ok_or(CommandError::NoNumber)?;
+                let sum = Bytes::from(decimal_sum(&before, amount).ok_or(CommandError::Overflow)?);
+                self.replace(field.as_ref(), sum.clone())?;
+                return Ok(Returned::Decimal(sum));
+            }
+            KeyCommand::Edit(edit) => self.edit(edit, false)?,
+            KeyCommand::EditIfNew(edit) => self.edit(edit, true)?,
+        }))
+    }
+
+    fn content(&self) -> Option<KeyContent> {
+        content(&self.state.at(self.bounds.now))
+    }
+
+    /// The key's end, `u64::MAX` for never; `None` if the key is absent.
+    fn end(&self) -> Option<u64> {
+        latest(&self.state.at(self.bounds.now)).map(|value| value.expires.unwrap_or(u64::MAX))
+    }
+
+    /// Checks that the key is absent, or shows a set, a map or else a string.
+    fn check_type(&self, wanted: Option<ValueType>) -> Outcome<()> {
+        let shown = self.state.at(self.bounds.now);
+        let of = latest(&shown).map(|value| {
+            value
+                .shape
+                .value_type()
+                .filter(|of| *of != ValueType::Counter)
+        });
+        of.is_none_or(|of| of == wanted)
+            .then_some(())
+            .ok_or(CommandError::WrongType)
+    }
+
+    fn set(&mut self, value: Bytes, end: NewEnd) -> Outcome<()> {
+        if value.len() > VALUE_BYTES {
+            return Err(CommandError::TooLarge);
+        }
+        let expires = match (end, self.end()) {
+            (NewEnd::Keep, Some(end)) => (end < u64::MAX).then_some(end),
+            (NewEnd::At(end), _) => (self.rule)(Some(end)),
+            (NewEnd::Keep | NewEnd::Default, _) => (self.rule)(None),
+        };
+        self.write(WriteKind::Put, stored_string(value).until(expires), None)
+    }
+
+    fn restore(&mut self, content: &KeyContent) -> Outcome<()> {
+        let expires = (self.rule)(content.expires);
+        let put = |name: &Bytes, json: &Bytes| (name.clone(), SlotEdit::Put(json.clone()));
+        let (of, steps) = match &content.value {
+            HeldValue::Plain(value, media) => {
+                let body = Body::of(Some(value.clone()), expires).with_media(media.clone());
+                return self.write(WriteKind::Put, body, None);
+            }
+            HeldValue::Set(members) => (
+                ValueType::Set,
+                members
+                    .iter()
+                    .map(|name| put(name, &Bytes::new()))
+                    .collect(),
+            ),
+            HeldValue::Map(fields) => (
+                ValueType::Map,
+                fields.iter().map(|(name, json)| put(name, json)).collect(),
+            ),
+        };
+        let (edit, others) = (Some(Edit { of, steps }), OtherValues::Go);
+        self.change(ValueChange {
+            edit,
+            expires,
+            renews: true,
+            others,
+        })
+    }
+
+    fn delete(&mut self) -> Outcome<bool> {
+        let exists = self.end().is_some();
+        if exists {
+            self.write(WriteKind::Delete, Body::Tombstone, None)?;
+        }
+        Ok(exists)
+    }
+
+    fn expire(&mut self, end: Option<u64>, condition: EndCondition) -> Outcome<bool> {
+        let wanted = end.unwrap_or(u64::MAX);
+        let holds = |old: u64| {
+            condition
+                .expires
+                .is_none_or(|expires| expires == (old < u64::MAX))
+                && (condition.later)
+                    .is_none_or(|later| if later { wanted > old } else { wanted < old })
+        };
+        if !self.end().is_some_and(holds) {
+            return Ok(false);
+        }
+        if wanted <= self.bounds.now {
+            return self.delete();
+        }
+        let expires = (self.rule)(Some(wanted)).filter(|end| *end < u64::MAX);
+        self.change(ValueChange {
+            expires,
+            renews: true,
+            ..ValueChange::default()
+        })?;
+        Ok(true)
+    }
+
+    fn splice(&mut self, offset: Option<usize>, bytes: &[u8]) -> Outcome<i64> {
+        let mut text = string(self.content().as_ref())?
+            .unwrap_or_default()
+            .to_vec();
+        // Nothing at an offset writes nothing, but nothing appended creates the key.
+        if offset.is_none() || !bytes.is_empty() {
+            let from = offset.unwrap_or(text.len());
+            let to = from.saturating_add(bytes.len());
+            if to > VALUE_BYTES {
+                return Err(CommandError::TooLarge);
+            }
+            text.resize(text.len().max(to), 0);
+            text.splice(from..to, bytes.iter().copied());
+            self.set(text.clone().into(), NewEnd::Keep)?;
+        }
+        Ok(count(text.len()))
+    }
+
+    /// The text of the string or the field; 0 if there is none.
+    fn number_text(&self, field: Option<&Bytes>) -> Outcome<Bytes> {
+        let text = match field {
+            None => string(self.content().as_ref())?,
+            Some(name) => self.field(name)?.as_ref().map(string_of),
+        };
+        Ok(text.unwrap_or(Bytes::from_static(b"0")))
+    }
+
+    fn field(&self, name: &Bytes) -> Outcome<Option<Bytes>> {
+        self.check_type(Some(ValueType::Map))?;
+        let (shown, name) = (self.state.at(self.bounds.now), name.clone());
+        let items = shown.entries.in_slot(&ItemSlot {
+            of: ValueType::Map,
+            name,
+        });
+        Ok(shown.entries.values_in(items).pop().map(field_json))
+    }
+
+    /// Replaces the string or the field, and keeps the key's end.
+    fn replace(&mut self, field: Option<&Bytes>, text: Bytes) -> Outcome<()> {
+        match field {
+            None => self.set(text, NewEnd::Keep),
+            Some(name) => self.step(
+                ValueType::Map,
+                name.clone(),
+                SlotEdit::Put(stored_field(&text)),
+            ),
+        }
+    }
+
+    fn add(&mut self, field: Option<&Bytes>, amount: i64) -> Outcome<i64> {
+        let text = self.number_text(field)?;
+        let before = whole_number(&text).ok_or(CommandError::NoNumber)?;
+        let sum = before.checked_add(amount).ok_or(CommandError::Overflow)?;
+        let stored = match (field, self.content().filter(|_| field.is_none())) {
+            (Some(name), _) => self.field(name)?,
+            (
+                None,
+                Some(KeyContent {
+                    value: HeldValue::Plain(stored, media),
+                    ..
+                }),
+            ) => Some(media.map_or(stored, |_| Bytes::new())),
+            (None, _) => None,
+        };
+        // A number that REST has written in quotes or as bytes is no base for additions.
+        if stored.is_some_and(|stored| stored != text) {
+            self.replace(field, text)?;
+        }
+        let of = field.map_or(ValueType::Counter, |_| ValueType::Map);
+        self.step(
+            of,
+            field.cloned().unwrap_or_default(),
+            SlotEdit::Add(amount),
+        )?;
+        Ok(sum)
+    }
+
+    fn edit(&mut self, edit: &Edit, only_new: bool) -> Outcome<i64> {
+        self.check_type(Some(edit.of))?;
+        let shown = self.state.at(self.bounds.now);
+        let is_there = |name: &Bytes| {
+            let name = name.clone();
+            !shown
+                .entries
+                .in_slot(&ItemSlot { of: edit.of, name })
+                .is_empty()
+        };
+        let steps = || edit.steps.iter();
+        let changed = steps()
+            .filter(|(name, step)| is_there(name) == (*step == SlotEdit::Remove))
+            .count();
+        let only_removes = steps().all(|(_, step)| *step == SlotEdit::Remove);
+        if changed == 0 && only_removes || only_new && changed < edit.steps.len() {
+            return Ok(0);
+        }
+        self.apply(edit.clone())?;
+        Ok(count(changed))
+    }
+
+    fn step(&mut self, of: ValueType, name: Bytes, step: SlotEdit) -> Outcome<()> {
+        let steps = vec![(name, step)];
+        self.apply(Edit { of, steps })
+    }
+
+    fn apply(&mut self, edit: Edit) -> Outcome<()> {
+        self.change(ValueChange {
+            edit: Some(edit),
+            expires: (self.rule)(None),
+            renews: false,
+            others: OtherValues::Stay,
+        })
+    }
+
+    fn change(&mut self, change: ValueChange) -> Outcome<()> {
+        self.write(WriteKind::Change, Body::Tombstone, Some(Box::new(change)))
+    }
+
+    /// Decides one write. A put or a delete replaces every value.
+    fn write(
+        &mut self,
+        kind: WriteKind,
+        body: Body,
+        change: Option<Box<ValueChange>>,
+    ) -> Outcome<()> {
+        self.request.id = self.request.id.wrapping_add(1 << 96);
+        let seen = change.is_none().then(|| self.state.context.clone());
+        let mint = Mint {
+            kind,
+            seen: seen.unwrap_or_default().into(),
+            exact: false,
+            terms: Terms {
+                change,
+                ..Terms::default()
+            },
+            body,
+            request: self.request,
+            remember: None,
+            merged: None,
+        };
+        match decide(
+            &self.state,
+            self.minted,
+            &mint,
+            self.bounds,
+            &mut self.open_epoch,
+        ) {
+            Ok(decided) => (self.state, self.minted) = (decided.state, decided.minted),
+            Err(Refused::Unfit(why, _)) => return Err(why.into()),
+            // The others need a condition, an absent key, values that stay, or a repetition.
+            Err(_) => return Err(CommandError::TooLarge),
+        }
+        Ok(())
+    }
+}
+
+fn count(number: usize) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,133 @@
+//! Commands on both sides of a cut, and beside what REST writes. `tests/redis` compares their answers
+//! with those of Redis.
+
+use super::*;
+use crate::dynamo::node_id::Incarnation;
+use crate::dynamo::version::sync;
+use crate::dynamo::version::tests::sibling;
+
+/// Runs commands at a moment, as an actor of its own, under a rule of at most 1000 ms.
+fn run(state: &State, now: u64, commands: &[KeyCommand]) -> (State, Vec<Returned>) {
+    let mut script = Script {
+        state: state.clone(),
+        minted: None,
+        open_epoch: &mut || Actor {
+            incarnation: Incarnation(now),
+            epoch: 9,
+        },
+        bounds: Bounds {
+            now,
+            written: now,
+            ..Bounds::NONE
+        },
+        rule: &|wanted| wanted.map(|end| end.min(now + 1000)),
+        request: RequestId {
+            id: now.into(),
+            fingerprint: 9,
+        },
+    };
+    let returned = script.run(commands);
+    (script.state, returned)
+}
+
+fn set(value: &'static str, end: NewEnd) -> KeyCommand {
+    KeyCommand::Set {
+        value: value.into(),
+        exists: None,
+        end,
+    }
+}
+
+fn shown(state: &State) -> Option<Bytes> {
+    string(content(state).as_ref()).unwrap()
+}
+
+#[test]
+fn additions_on_both_sides_of_a_cut_add_up_and_of_two_strings_the_later_is_shown() {
+    let (base, _) = run(&State::default(), 1, &[set("100", NewEnd::Default)]);
+    let [a, b] = [2, 3].map(|now| run(&base, now, &[KeyCommand::Add(None, 1)]).0);
+    assert_eq!(shown(&sync(&a, &b)).unwrap(), "102");
+    let [a, b] = [(5, "later"), (4, "earlier")]
+        .map(|(now, text)| run(&base, now, &[set(text, NewEnd::Default)]).0);
+    let both = sync(&a, &b);
+    assert_eq!(
+        (shown(&both).unwrap(), both.values().len()),
+        ("later".into(), 2)
+    );
+    let (after, _) = run(&both, 6, &[KeyCommand::Splice(None, "!".into())]);
+    assert_eq!(
+        (shown(&after).unwrap(), after.values().len()),
+        ("later!".into(), 1)
+    );
+}
+
+#[test]
+fn commands_of_one_list_see_each_other_and_a_refused_one_stops_none() {
+    let add = KeyCommand::Add(None, 5);
+    let commands = [
+        add.clone(),
+        KeyCommand::Delete,
+        add.clone(),
+        set("x", NewEnd::Default),
+        add.clone(),
+        set("1", NewEnd::Default),
+        add,
+    ];
+    let (state, returned) = run(&State::default(), 1, &commands);
+    let mut expected = [5, 1, 5, 1, 0, 1, 6].map(Returned::Number);
+    expected[4] = Returned::Refused(CommandError::NoNumber);
+    assert_eq!(
+        (returned, shown(&state)),
+        (expected.into(), Some("6".into()))
+    );
+}
+
+#[test]
+fn a_number_that_rest_has_written_in_quotes_counts_on() {
+    let siblings = vec![sibling(7, Body::Value("\"41\"".into()))];
+    let mut state = State {
+        siblings,
+        ..State::default()
+    };
+    state.context.add(state.siblings[0].dot);
+    let (state, returned) = run(&state, 1, &[KeyCommand::Add(None, 1)]);
+    assert_eq!(
+        (returned, state.values().len()),
+        (vec![Returned::Number(42)], 1)
+    );
+    assert_eq!(shown(&state).unwrap(), "42");
+}
+
+#[test]
+fn ends_follow_the_rule_and_a_key_starts_afresh_after_its_end() {
+    let (state, _) = run(
+        &State::default(),
+        1,
+        &[set("5", NewEnd::At(9000)), KeyCommand::Add(None, 1)],
+    );
+    assert_eq!(state.expiries(), [Some(1001)]);
+    let (state, _) = run(
+        &state,
+        2,
+        &[KeyCommand::Expire(None, EndCondition::default())],
+    );
+    assert_eq!(state.expiries(), [Some(1002)]);
+    let (state, returned) = run(&state, 1002, &[KeyCommand::Add(None, 1)]);
+    assert_eq!(
+        (returned, state.has_ends()),
+        (vec![Returned::Number(1)], false)
+    );
+}
+
+#[test]
+fn results_are_bounded() {
+    let long = KeyCommand::Splice(Some(VALUE_BYTES - 1), b"\xff"[..].into());
+    let (state, _) = run(&State::default(), 1, &[long]);
+    let (_, returned) = run(&state, 2, &vec![KeyCommand::Read; 20]);
+    assert_eq!(
+        returned.last(),
+        Some(&Returned::Refused(CommandError::TooMuchReturned))
+    );
+    let (_, returned) = run(&state, 2, &[KeyCommand::Splice(None, "x".into())]);
+    assert_eq!(returned, [Returned::Refused(CommandError::TooLarge)]);
+}
