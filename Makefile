@@ -1,6 +1,6 @@
 # The project's commands. `make test` changes nothing in the project; `make fix` does.
 
-.PHONY: test test-quick test-clients test-packages lint fix bench faults soak mutants image pictures \
+.PHONY: test test-quick test-clients test-redis-more test-packages lint fix bench faults soak mutants image pictures \
 	bench-large first-steps packages tools programs rust
 
 # What the tests drive beside Quorate itself: the program, and the Debian package it comes in.
@@ -36,9 +36,17 @@ test:
 test-clients: tools
 	QUORATE_OLD=$(CURDIR)/$(TOOLS)/bin/quorate-7710563 \
 		clients/test.sh target/debug/quorate $(TOOLS)/clients
+	clients/redis/test.sh target/debug/quorate $(TOOLS)/clients
 
 test-packages: tools
 	PYTHON=$(CURDIR)/$(TOOLS)/elk-python/bin/python packaging/test.sh target/debug/quorate
+
+# The programs for Redis that `make test` leaves out, in Go, Java and PHP. Needs Go 1.26 and a JDK.
+test-redis-more: tools
+	php -m 2>/dev/null | grep -qx redis || tests/packages.sh php-cli php-redis
+	command -v javac >/dev/null || tests/packages.sh openjdk-17-jdk-headless
+	cargo build
+	clients/redis/test.sh target/debug/quorate $(TOOLS)/clients more.py
 
 # The loop of a developer: needs neither root nor any other program, and answers within three
 # minutes after a small change.

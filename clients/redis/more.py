@@ -1,0 +1,60 @@
+"""The programs that `make test` leaves out: go-redis, Spring Session with Lettuce, and PHP's sessions."""
+
+import contextlib
+import urllib.request
+from collections.abc import Callable
+
+import redis
+
+from servers import HERE, HOST, free_port, run, running
+
+
+def test_go_redis(ports: list[int]) -> None:
+    run(["go", "test", "-count=1"], "go", ports)
+
+
+def test_spring_session(ports: list[int]) -> None:
+    def command(web: int, store: int) -> list[str]:
+        listen = [f"--server.address={HOST}", f"--server.port={web}"]
+        jar = str(HERE / "spring/target/shop-1.jar")
+        return [
+            "java",
+            "-XX:TieredStopAtLevel=1",
+            "-jar",
+            jar,
+            *listen,
+            f"--spring.data.redis.url=redis://{HOST}:{store}",
+        ]
+
+    run(["mvn", "--quiet", "--batch-mode", "package"], "spring", ports)
+    shares_sessions(command, ports)
+
+
+def test_php_sessions(ports: list[int]) -> None:
+    def command(web: int, store: int) -> list[str]:
+        settings = ["-d", "session.save_handler=redis", "-d", f"session.save_path=tcp://{HOST}:{store}"]
+        return ["php", *settings, "-S", f"{HOST}:{web}", str(HERE / "shop.php")]
+
+    shares_sessions(command, ports)
+
+
+def shares_sessions(command: Callable[[int, int], list[str]], ports: list[int]) -> None:
+    """Run a web application at each of two nodes, and visit them in turn."""
+    browser = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
+    web = [free_port(), free_port()]
+
+    def visit(application: int, path: str) -> bytes:
+        return bytes(browser.open(f"http://{HOST}:{web[application]}{path}", timeout=60).read())
+
+    with contextlib.ExitStack() as stack, redis.Redis(HOST, ports[2]) as store:
+        for port, node in zip(web, ports, strict=False):
+            stack.enter_context(running(command(port, node), [port]))
+        assert [visit(0, "/visit"), visit(1, "/visit"), visit(0, "/show")] == [b"1", b"2", b"2"]
+        [anonymous] = store.scan_iter()
+        assert [visit(1, "/login"), visit(0, "/visit")] == [b"2", b"3"]
+        [user] = store.scan_iter()
+        assert user != anonymous
+        assert store.ttl(user) > 1000
+        visit(1, "/logout")
+        assert store.keys() == []
+        assert visit(0, "/show") == b"0"

@@ -1,0 +1,79 @@
+"""Redis, and clusters of real nodes, on this machine."""
+
+import contextlib
+import os
+import random
+import socket
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+HOST = "127.0.0.1"
+HERE = Path(__file__).parent
+# Where a node of `quorate dev` listens for Redis clients, above its base port.
+REDIS_OFFSET = 3
+
+
+def free_port() -> int:
+    with socket.create_server((HOST, 0)) as server:
+        return int(server.getsockname()[1])
+
+
+@contextlib.contextmanager
+def running(command: list[str], ports: list[int]) -> Iterator[None]:
+    """Run a server, and wait until it listens on these ports."""
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL) as process:
+        try:
+            deadline = time.monotonic() + 120
+            for port in ports:
+                while not is_open(port):
+                    assert process.poll() is None, f"{command} has ended"
+                    assert time.monotonic() < deadline, f"{command} does not listen on {port}"
+                    time.sleep(0.05)
+            yield
+        finally:
+            process.terminate()
+
+
+def is_open(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex((HOST, port)) == 0
+
+
+@contextlib.contextmanager
+def redis_server(directory: Path) -> Iterator[list[int]]:
+    """Run Redis. It stands in for each of three nodes."""
+    port = free_port()
+    with running(["redis-server", "--bind", HOST, "--port", str(port), "--dir", str(directory), "--save", ""], [port]):
+        yield [port] * 3
+
+
+@contextlib.contextmanager
+def cluster(directory: Path, *flags: str) -> Iterator[list[int]]:
+    """Run three nodes, and yield their ports for Redis clients."""
+    with reserved_ports() as base:
+        command = [os.environ["QUORATE"], "dev", "--base-port", str(base), "--dir", str(directory), *flags]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+            try:
+                assert process.stdout
+                assert any(line.startswith("Ctrl-C") for line in process.stdout), "the cluster did not start"
+                yield [base + 10 * node + REDIS_OFFSET for node in range(3)]
+            finally:
+                process.terminate()
+
+
+@contextlib.contextmanager
+def reserved_ports() -> Iterator[int]:
+    """Yield a base port for three nodes, which no other run of these tests takes meanwhile."""
+    base = random.randrange(29_000, 29_900, 30)
+    while any(is_open(port) for port in range(base, base + 30)):
+        base = random.randrange(29_000, 29_900, 30)
+    with socket.create_server((HOST, base + 9)):
+        yield base
+
+
+def run(command: list[str], folder: str, ports: list[int]) -> None:
+    """Run a command in a folder, with the servers' addresses in the variable SERVERS."""
+    servers = ",".join(f"{HOST}:{port}" for port in ports)
+    subprocess.run(command, cwd=HERE / folder, env=os.environ | {"SERVERS": servers}, check=True, timeout=600)

@@ -1,0 +1,37 @@
+#!/bin/sh
+# Runs programs that were written for Redis, unchanged, against Redis and against three nodes:
+#
+#   clients/redis/test.sh BINARY CACHE [ARGUMENTS OF PYTEST]
+#
+# BINARY is the program quorate. The folder CACHE keeps the Python environment for the next run.
+# The argument more.py chooses the programs in Go, Java and PHP instead.
+set -eu
+[ $# -ge 2 ] || { echo "Usage: $0 BINARY CACHE [ARGUMENTS OF PYTEST]" >&2; exit 2; }
+[ -f "$1" ] && [ -x "$1" ] || { echo "$1 is not a program" >&2; exit 2; }
+
+missing=
+for it in node:nodejs npm:npm redis-server:redis-server redis-cli:redis-tools; do
+  command -v "${it%%:*}" >/dev/null || missing="$missing ${it##*:}"
+done
+python3 -c 'import ensurepip' 2>/dev/null || missing="$missing python3-venv"
+[ -z "$missing" ] || { echo "Debian packages are missing: apt install$missing" >&2; exit 2; }
+
+mkdir -p "$2"
+QUORATE=$(realpath "$1") venv=$(realpath "$2")/redis-venv
+export QUORATE
+shift 2
+cd "$(dirname "$0")"
+
+if ! cmp -s node/package-lock.json node/node_modules/installed; then
+  npm ci --prefix node --loglevel error
+  cp node/package-lock.json node/node_modules/installed
+fi
+if ! cmp -s requirements.txt "$venv/installed"; then
+  python3 -m venv --clear "$venv"
+  "$venv/bin/pip" install -q -r requirements.txt
+  cp requirements.txt "$venv/installed"
+fi
+"$venv/bin/ruff" check --no-cache --quiet
+"$venv/bin/ruff" format --no-cache --quiet --check
+"$venv/bin/mypy" --cache-dir "$venv/mypy" --no-error-summary
+exec timeout -k 15 900 "$venv/bin/pytest" "$@"
