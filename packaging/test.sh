@@ -13,7 +13,8 @@ set -eu
 
 missing=
 for it in dpkg-shlibdeps:dpkg-dev strip:binutils adduser:adduser systemd-analyze:systemd man:man-db \
-	unshare:util-linux ip:iproute2 hostname:hostname curl:curl openssl:openssl python3:python3; do
+	unshare:util-linux ip:iproute2 hostname:hostname curl:curl openssl:openssl python3:python3 \
+	redis-cli:redis-tools; do
 	command -v "${it%%:*}" >/dev/null || missing="$missing ${it##*:}"
 done
 [ -z "$missing" ] || {

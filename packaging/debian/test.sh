@@ -145,14 +145,20 @@ doctor_objects_to() {
 	! quorate doctor --config $config >/tmp/findings && grep "$1: Permission denied" /tmp/findings
 }
 
+redis_counts() {
+	[ "$(redis-cli --user counter --pass "$1" incr visits 2>/dev/null)" = 1 ] && redis-cli get visits | grep -q NOAUTH
+}
+
 # Root makes a token as the configuration says, and the service uses it.
 tokens() {
 	file=/etc/quorate/client-tokens
 	token=$(umask 077 && quorate token new reader --read '*' --file $file 2>/dev/null)
-	sed -i 's/^#client-tokens-file/client-tokens-file/' $config
+	counter=$(quorate token new counter --read --write redis/ --file $file 2>/dev/null)
+	sed -i 's/^#\(client-tokens-file\|redis\) /\1 /' $config
 	check "the doctor accepts a new token file" quorate doctor --config $config
 	start
 	check "the node accepts the token" curl -sSf -u "reader:$token" http://127.0.0.1:8080/kv/greeting
+	check "a Redis client counts, with a token only" redis_counts "$counter"
 	stop
 	chgrp root $file
 	check "the doctor finds a file that only root can read" doctor_objects_to $file

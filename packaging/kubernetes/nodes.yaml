@@ -67,6 +67,8 @@ spec:
             - { name: QUORATE_CLIENT, value: "0.0.0.0:8080" }
             - { name: QUORATE_ADMIN, value: "0.0.0.0:8081" }
             - { name: QUORATE_PEER, value: "0.0.0.0:8082" }
+            # Redis clients show the same tokens as others.
+            - { name: QUORATE_REDIS, value: "0.0.0.0:6379" }
             - { name: QUORATE_ADVERTISE_CLIENT, value: "$(QUORATE_NAME).quorate-nodes:8080" }
             - { name: QUORATE_ADVERTISE_ADMIN, value: "$(QUORATE_NAME).quorate-nodes:8081" }
             - { name: QUORATE_ADVERTISE_PEER, value: "$(QUORATE_NAME).quorate-nodes:8082" }
@@ -85,6 +87,7 @@ spec:
             - { name: client, containerPort: 8080 }
             - { name: admin, containerPort: 8081 }
             - { name: peer, containerPort: 8082 }
+            - { name: redis, containerPort: 6379 }
           # It opens its store before it answers.
           startupProbe:
             httpGet: { path: /livez, port: client }

@@ -361,6 +361,21 @@ def check_settings() -> None:
     ok("updates wait for names and for pods, and tainted machines do not count")
 
 
+def check_redis(kubernetes: Kubernetes) -> None:
+    """Counts at each pod, at the port to which the Service sends Redis clients."""
+    service = next(doc for doc in manifests() if doc["kind"] == "Service" and doc["metadata"]["name"] == "quorate")
+    target = next(port["targetPort"] for port in service["spec"]["ports"] if port["port"] == 6379)
+    token = ["--user", "shop", "--pass", Path("shop-token").read_text().strip(), "--no-auth-warning"]
+    for count, pod in enumerate(kubernetes.pods, 1):
+        port = next(port["containerPort"] for port in pod.container["ports"] if port["name"] == target)
+        for shown, expected in (([], "NOAUTH"), (token, str(count))):
+            command = ["redis-cli", "-h", pod.address, "-p", str(port), *shown, "incr", "visits"]
+            answer = subprocess.run(command, text=True, capture_output=True).stdout
+            if answer.split()[:1] != [expected]:
+                fail(f"{pod.name} answers a Redis client {answer!r}, not {expected}")
+    ok("Redis clients count at every pod, with a token only")
+
+
 def check_update(kubernetes: Kubernetes, client: Client) -> None:
     before = set(kubernetes.pods)
     client.write_during(kubernetes.follow, "Update")
@@ -406,6 +421,7 @@ def main(binary):
     if len(client.acknowledged) != KEYS:
         fail("the cluster refuses writes")
     client.check("the cluster takes requests")
+    check_redis(kubernetes)
 
     check_update(kubernetes, client)
     kubernetes.start_pod(0)

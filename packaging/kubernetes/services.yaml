@@ -1,4 +1,4 @@
-# For clients: http://quorate:8080 reaches any node that is ready.
+# For clients: http://quorate:8080 and redis://quorate:6379 reach any node that is ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -8,6 +8,7 @@ spec:
   selector: { app.kubernetes.io/name: quorate }
   ports:
     - { name: client, port: 8080, targetPort: client }
+    - { name: redis, port: 6379, targetPort: redis }
 ---
 # For the nodes: gives each a name that it keeps, such as quorate-0.quorate-nodes.
 apiVersion: v1
