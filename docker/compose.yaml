@@ -32,6 +32,9 @@ x-node-environment: &node-environment
   QUORATE_CLIENT: 0.0.0.0:8080
   QUORATE_ADMIN: 0.0.0.0:8081
   QUORATE_PEER: 0.0.0.0:8082
+  # Within Docker's network. The balancer's port for it is published on loopback.
+  QUORATE_REDIS: 0.0.0.0:6379
+  QUORATE_REDIS_WITHOUT_TOKENS: "true"
   QUORATE_CLUSTER_SECRET_FILE: /secrets/cluster.secret
   QUORATE_ADMIN_TOKEN_FILE: /secrets/admin.token
   # For `docker compose exec n1 quorate status`.
@@ -96,6 +99,7 @@ services:
     labels:
       <<: *node-labels
       SERVICE_8080_PEER: "${QUORATE_NET:-172.28.80}.11:8082"
+      SERVICE_8080_REDIS: "${QUORATE_NET:-172.28.80}.11:6379"
     networks:
       default: { ipv4_address: "${QUORATE_NET:-172.28.80}.11" }
     ports:
@@ -116,6 +120,7 @@ services:
     labels:
       <<: *node-labels
       SERVICE_8080_PEER: "${QUORATE_NET:-172.28.80}.12:8082"
+      SERVICE_8080_REDIS: "${QUORATE_NET:-172.28.80}.12:6379"
     networks:
       default: { ipv4_address: "${QUORATE_NET:-172.28.80}.12" }
     volumes:
@@ -133,6 +138,7 @@ services:
     labels:
       <<: *node-labels
       SERVICE_8080_PEER: "${QUORATE_NET:-172.28.80}.13:8082"
+      SERVICE_8080_REDIS: "${QUORATE_NET:-172.28.80}.13:6379"
     networks:
       default: { ipv4_address: "${QUORATE_NET:-172.28.80}.13" }
     volumes:
@@ -153,12 +159,15 @@ services:
       consul: { condition: service_healthy }
     environment:
       LB_DISCOVERY: "${LB_DISCOVERY:-consul-template}"
+      LB_REDIS_LISTEN: "6379"
       CONSUL_HTTP_ADDR: "${QUORATE_NET:-172.28.80}.10:8500"
       CONSUL_DNS: "${QUORATE_NET:-172.28.80}.10:8600"
     networks:
       default: { ipv4_address: "${QUORATE_NET:-172.28.80}.20" }
     ports:
       - "${QUORATE_PUBLISH:-127.0.0.1}:${QUORATE_PORT:-8080}:8080"
+      # Needs no token, so QUORATE_PUBLISH does not open it. Not 6379, which a Redis here may have.
+      - "${QUORATE_REDIS_PUBLISH:-127.0.0.1}:${QUORATE_REDIS_PORT:-8083}:6379"
     # Keeps the last known nodes for a start without Consul.
     volumes:
       - lb:/run/quorate-lb

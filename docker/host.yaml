@@ -69,6 +69,8 @@ services:
       QUORATE_CONFIG: /node-config/quorate.toml
       QUORATE_CLIENT: 0.0.0.0:8080
       QUORATE_ADMIN: "${QUORATE_ADMIN_LISTEN:-127.0.0.1}:8081"
+      # The node refuses this without client tokens.
+      QUORATE_REDIS: "${QUORATE_LB_REDIS_PORT:+0.0.0.0:8083}"
       QUORATE_ZONE: "${QUORATE_ZONE:-default}"
       QUORATE_DISCOVERY: consul
       # Whether the node of a new host becomes a member without an operator's commit.
@@ -100,6 +102,8 @@ services:
       consul: { condition: service_healthy }
     environment:
       LB_LISTEN: "${QUORATE_LB_PORT:-8000}"
+      LB_REDIS_LISTEN: "${QUORATE_LB_REDIS_PORT:-}"
+      LB_REDIS_NODES_PORT: "8083"
       LB_DISCOVERY: "${LB_DISCOVERY:-consul-template}"
       CONSUL_DNS: "${CONSUL_DNS:-127.0.0.1:8600}"
       LB_TLS_CERT: "${QUORATE_TLS_NAME:+/secrets/cert.pem}"

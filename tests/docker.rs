@@ -119,6 +119,7 @@ fn p1_three_nodes_behind_the_balancer_are_killed_and_upgraded_and_lose_no_acknow
     let base = host.base(8080);
     serves(&base, "key");
     answers_what_the_readme_says(&host);
+    counts_on_loopback_only(&host, "1");
     is_locked_down(&host);
     the_admin_page_wants_the_token(&host);
 
@@ -146,6 +147,7 @@ fn p1_three_nodes_behind_the_balancer_are_killed_and_upgraded_and_lose_no_acknow
     host.environment.push(("LB_DISCOVERY", "srv".to_owned()));
     host.compose(ONE_HOST, &up_alone("lb"));
     serves(&base, "by-dns");
+    counts_on_loopback_only(&host, "2");
     names_all_nodes_in_its_dns(&host, "172.28.80.10:8500");
     ends_in_good_order(&host, "lb");
     host.compose(ONE_HOST, &["down", "--timeout", "0"]);
@@ -245,6 +247,16 @@ fn answers_what_the_readme_says(host: &Host) {
     assert_eq!(said.len(), 2, "a create and a read");
     assert!(said[0]["clock"].is_string(), "{said:?}");
     assert_eq!(said[1]["value"], json!(["world"]), "{said:?}");
+}
+
+/// The Redis client of docker/README.md is served, though not from other machines.
+fn counts_on_loopback_only(host: &Host, count: &str) {
+    let readme = std::fs::read_to_string(host.folder.join("README.md")).expect("a file");
+    let line = readme.lines().find(|line| line.starts_with("redis-cli "));
+    let line = line.expect("a command");
+    assert_eq!(host.engine.on_host("sh", &["-c", line]), count);
+    let outside = std::net::TcpStream::connect((host.engine.address.as_str(), 8083));
+    outside.expect_err("QUORATE_PUBLISH does not open the port for Redis clients");
 }
 
 /// The container has a read-only file system and runs with the image's user, stop signal and health

@@ -13,7 +13,8 @@ LABEL org.opencontainers.image.title="Quorate load balancer" \
       org.opencontainers.image.version="${VERSION}"
 RUN mkdir -p -m 0700 /run/quorate-lb && chown 101:101 /run/quorate-lb
 COPY --from=consul-template /bin/consul-template /usr/local/bin/consul-template
-COPY start apply nginx.conf consul-template.hcl upstream.ctmpl upstream-srv.conf /opt/quorate-lb/
+COPY start apply nginx.conf consul-template.hcl upstream.ctmpl upstream-srv.conf \
+     redis.conf redis-upstream /opt/quorate-lb/
 ENV LB_LISTEN=8080
 EXPOSE 8080
 USER 101:101

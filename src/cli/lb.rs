@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::failure::CliError;
 use crate::config::{ConsulConfig, Settings};
-use crate::discovery::consul::agent::Agent;
+use crate::discovery::consul::agent::{Agent, BalancedListener};
 use crate::terminal::Streams;
 
 /// Changes within this time cause one rewrite.
@@ -43,6 +43,9 @@ pub(super) struct Args {
         value_delimiter = ','
     )]
     service_tags: Option<Vec<String>>,
+    /// The addresses for Redis clients instead, for an upstream in nginx's `stream` block
+    #[arg(long)]
+    redis: bool,
     /// Write to this file instead, in one step
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -52,6 +55,16 @@ pub(super) struct Args {
     /// A shell command to run after each change, such as "nginx -s reload"
     #[arg(long, value_name = "COMMAND", requires = "watch")]
     exec: Option<String>,
+}
+
+impl Args {
+    fn listener(&self) -> BalancedListener {
+        if self.redis {
+            BalancedListener::Redis
+        } else {
+            BalancedListener::Client
+        }
+    }
 }
 
 /// Renders once, or whenever something changes.
@@ -67,7 +80,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     if args.watch {
         return watch(&args, &agent, streams).await;
     }
-    let (nodes, _) = agent.ready_nodes(None).await?;
+    let (nodes, _) = agent.ready_nodes(args.listener(), None).await?;
     let text = render(&nodes);
     match &args.out {
         Some(path) => replace(path, &text),
@@ -83,7 +96,7 @@ async fn watch(args: &Args, agent: &Agent, streams: &mut Streams<'_>) -> Result<
     let mut written = args.out.as_deref().is_some_and(lists_nodes).then(Vec::new);
     let mut is_empty = false;
     loop {
-        match agent.ready_nodes(since.take()).await {
+        match agent.ready_nodes(args.listener(), since.take()).await {
             Ok((nodes, index)) => {
                 (since, last_error) = (index, None);
                 let was_empty = std::mem::replace(&mut is_empty, nodes.is_empty());
@@ -133,7 +146,7 @@ fn apply(args: &Args, nodes: &[String], streams: &mut Streams<'_>) -> Result<(),
     Ok(())
 }
 
-/// Renders the same text as the template in docker/lb. nginx requires a server in every upstream.
+/// Renders the same lines as the template in docker/lb. nginx requires a server in every upstream.
 fn render(nodes: &[String]) -> String {
     if nodes.is_empty() {
         return "server 127.0.0.1:65535 down;\n".to_owned();

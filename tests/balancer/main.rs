@@ -12,6 +12,7 @@ mod changes;
 mod edges;
 mod long;
 mod plain;
+mod redis;
 mod refusals;
 mod render;
 mod secured;

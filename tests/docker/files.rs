@@ -144,7 +144,7 @@ fn only_the_balancer_and_the_admin_page_are_published() {
             published.insert(format!("{name} {}", port["target"]));
         }
     }
-    let want = ["lb 8080", "n1 8081"].map(str::to_owned);
+    let want = ["lb 6379", "lb 8080", "n1 8081"].map(str::to_owned);
     assert_eq!(published, BTreeSet::from(want));
 }
 
@@ -206,6 +206,8 @@ fn what_registrator_is_told_is_what_the_nodes_say_of_themselves() {
             .as_str()
             .expect("an address");
         let on = &node["networks"]["default"]["ipv4_address"];
-        assert_eq!(client, format!("{}:8080", on.as_str().expect("an address")));
+        let on = on.as_str().expect("an address");
+        assert_eq!(client, format!("{on}:8080"));
+        assert_eq!(labels["SERVICE_8080_REDIS"], format!("{on}:6379"));
     }
 }

@@ -35,6 +35,7 @@ fn members(host: &Host) -> usize {
 fn keeps_its_admin_port_to_itself(host: &Host) {
     let at = |port: u16| TcpStream::connect(format!("{}:{port}", host.engine.address));
     at(8082).expect("the peer port is for the other hosts");
+    at(8083).expect_err("Redis clients are not admitted by default");
     let refused = at(8081).expect_err("the admin port is for the host alone");
     assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
 }
@@ -204,7 +205,7 @@ fn a_host_that_comes_up_with_another_address_is_registered_there_and_serves() {
     }
 }
 
-/// Needs only the operator's files in the secrets folder and two lines in `.env`.
+/// Needs only the operator's files in the secrets folder and three lines in `.env`.
 #[test]
 fn clients_with_tokens_are_served_over_https() {
     let _turn = TURN.read();
@@ -213,6 +214,7 @@ fn clients_with_tokens_are_served_over_https() {
     is_told(&host, "alpha", &[0]);
     let (env, secrets) = (host.folder.join(".env"), host.folder.join("secrets"));
     let more = format!("QUORATE_TLS_NAME={NAME}\nQUORATE_CLIENT_TOKENS=yes\n");
+    let more = more + "QUORATE_LB_REDIS_PORT=6379\n";
     let told = std::fs::read_to_string(&env).expect("a file");
     std::fs::write(&env, told + &more).expect("a file");
     std::fs::create_dir_all(&secrets).expect("a folder");
@@ -234,5 +236,12 @@ fn clients_with_tokens_are_served_over_https() {
     assert!(written.contains("Updated"), "{written}");
     assert_eq!(ask(&["-H", &bearer]), "milk");
     assert!(ask(&[]).contains("unauthorized"));
+    let increment = |shown: &[&str]| {
+        let how = ["--tls", "--cacert", &authority];
+        let words = [&how, shown, &["incr", "visits"]].concat();
+        host.engine.on_host("redis-cli", &words)
+    };
+    assert!(increment(&[]).starts_with("NOAUTH"));
+    assert_eq!(increment(&["--pass", token.trim()]), "1");
     host.compose(FILE, &["down", "--timeout", "0"]);
 }

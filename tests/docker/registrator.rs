@@ -65,6 +65,7 @@ fn nodes_that_registrator_registers_by_their_labels_found_a_cluster_behind_the_b
     }
     host.compose(ONE_HOST, &UP);
     serves(&host.base(8080), "key");
+    crate::counts_on_loopback_only(&host, "1");
     let members = ["exec", "-T", "n1", "quorate", "members"];
     let members = host.compose(ONE_HOST, &members);
     let members: Value = serde_json::from_str(&members).expect("JSON");

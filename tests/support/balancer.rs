@@ -57,6 +57,8 @@ impl Drop for Nginx {
 /// nginx, run by consul-template unless nginx uses Consul's DNS.
 pub struct Balancer {
     pub address: String,
+    /// Where it listens for Redis clients, if it was started for them.
+    pub redis: String,
     pub dir: PathBuf,
     command: Command,
     child: Child,
@@ -76,12 +78,22 @@ impl Balancer {
             ("LB_TLS_KEY", "key.pem"),
             ("LB_NODES_CA", "ca.pem"),
         ];
-        Self::prepare(nginx, "consul-template", consul, "", |command| {
+        Self::prepare(nginx, "consul-template", consul, "", |command, redis| {
             for (variable, file) in files {
                 command.env(variable, certificates.join(file));
             }
             command.env("LB_NODES_NAME", NAME);
+            admit_redis_clients(command, redis);
         })
+    }
+
+    /// Starts the balancer for Redis clients too. DNS does not tell the nodes' port for them.
+    pub fn start_for_redis(nginx: &str, discovery: &str, consul: &Consul, port: &str) -> Self {
+        let balancer = Self::prepare(nginx, discovery, consul, "", |command, redis| {
+            admit_redis_clients(command.env("LB_REDIS_NODES_PORT", port), redis);
+        });
+        balancer.await_start();
+        balancer
     }
 
     /// Starts the balancer with a Consul token for consul-template.
@@ -95,7 +107,7 @@ impl Balancer {
     }
 
     fn start_as(nginx: &str, discovery: &str, consul: &Consul, token: &str) -> Self {
-        let balancer = Self::prepare(nginx, discovery, consul, token, |_| {});
+        let balancer = Self::prepare(nginx, discovery, consul, token, |_, _| {});
         balancer.await_start();
         balancer
     }
@@ -105,7 +117,7 @@ impl Balancer {
         discovery: &str,
         consul: &Consul,
         token: &str,
-        more: impl FnOnce(&mut Command),
+        more: impl FnOnce(&mut Command, &str),
     ) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory");
         let (dir, programs) = (home.path().join("lb"), home.path().join("bin"));
@@ -119,7 +131,7 @@ impl Balancer {
             .open(home.path().join("log"));
         let log = log.expect("a log file");
         let start = Path::new(env!("CARGO_MANIFEST_DIR")).join("docker/lb/start");
-        let address = free_address();
+        let (address, redis) = (free_address(), free_address());
         let mut command = Command::new("sh");
         command
             .arg(start)
@@ -134,10 +146,11 @@ impl Balancer {
         command
             .stdin(Stdio::null())
             .stderr(log.try_clone().expect("a second handle"));
-        more(&mut command);
+        more(&mut command, &redis);
         let child = command.stdout(log).spawn().expect("the balancer's process");
         Self {
             address,
+            redis,
             dir,
             command,
             child,
@@ -237,6 +250,12 @@ impl Balancer {
         let text = std::fs::read_to_string(self.dir.join("nginx.pid")).ok()?;
         Pid::from_raw(text.trim().parse().ok()?)
     }
+}
+
+fn admit_redis_clients(command: &mut Command, address: &str) {
+    command.env("LB_REDIS_LISTEN", address);
+    command.env("LB_STREAM_MODULE", tool("nginx-stream"));
+    command.env("LB_STOP_TIME", "1");
 }
 
 /// Stops nginx, then consul-template if it runs. Kills any process that does not exit.

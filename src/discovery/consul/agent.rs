@@ -46,6 +46,15 @@ pub enum ConsulError {
     Unreadable(String),
 }
 
+/// A listener to which a load balancer sends clients.
+#[derive(Debug, Clone, Copy)]
+pub enum BalancedListener {
+    /// The client API, which every node has.
+    Client,
+    /// The listener for Redis clients, which is optional.
+    Redis,
+}
+
 /// A client of the agent. It belongs to the thread that created it.
 #[derive(Clone)]
 pub struct Agent {
@@ -94,16 +103,21 @@ impl Agent {
         Ok((entries, next_index(since, index)))
     }
 
-    /// The client addresses of the READY nodes, in the order of consul-template, and the index for
-    /// the next call.
+    /// The addresses of one listener of the READY nodes, in the order of consul-template, and the
+    /// index for the next call.
     pub async fn ready_nodes(
         &self,
+        listener: BalancedListener,
         since: Option<u64>,
     ) -> Result<(Vec<String>, Option<u64>), ConsulError> {
         let (mut entries, index) = self.instances(true, since, READY_WAIT).await?;
         entries.retain(|entry| entry.has_tags(&self.consul.tags));
         entries.sort_by(|a, b| (&a.node.node, &a.service.id).cmp(&(&b.node.node, &b.service.id)));
-        Ok((entries.iter().map(ServiceEntry::client).collect(), index))
+        let addresses = entries.iter().filter_map(|entry| match listener {
+            BalancedListener::Client => Some(entry.client()),
+            BalancedListener::Redis => entry.redis(),
+        });
+        Ok((addresses.collect(), index))
     }
 
     /// A GET that also returns Consul's index, or 0 if there is none.

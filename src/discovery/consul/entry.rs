@@ -171,6 +171,15 @@ impl ServiceEntry {
         format!("{address}:{port}")
     }
 
+    /// Where Redis clients reach it, if it listens for them.
+    pub(super) fn redis(&self) -> Option<String> {
+        let address = self.service.meta.as_ref()?.get("redis")?;
+        let (host, port) = address.rsplit_once(':')?;
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.:[]-".contains(c);
+        let is_host = !host.is_empty() && host.chars().all(is_allowed);
+        (is_host && port.parse::<u16>().is_ok()).then(|| address.clone())
+    }
+
     pub(super) fn has_tags(&self, wanted: &[String]) -> bool {
         let tags = self.service.tags.as_deref().unwrap_or_default();
         wanted.iter().all(|tag| tags.contains(tag))
