@@ -46,6 +46,31 @@ pub const IMPORT_LINES: usize = 1000;
 /// The most lines of an import that are written concurrently. Each counts as a client operation.
 pub const IMPORT_AT_ONCE: usize = 128;
 
+/// The most arguments of a Redis command, or of all commands of a transaction.
+pub const REDIS_ARGUMENTS: usize = 100_000;
+
+/// The limit on their total size.
+pub const REDIS_COMMAND_BYTES: usize = 16 * 1024 * 1024;
+
+/// The longest inline command, as in Redis.
+pub const REDIS_LINE_BYTES: usize = 64 * 1024;
+
+/// The most commands of one Redis connection that wait for their answers.
+pub const REDIS_PIPELINE: usize = 1024;
+
+/// The most keys on which the commands of one pipeline run at once.
+pub const REDIS_KEYS_AT_ONCE: usize = 128;
+
+/// A Redis connection reads no further command while its commands and unsent answers have this size.
+/// It is also the size of the longest answer.
+pub const REDIS_BUFFER_BYTES: usize = 64 * 1024 * 1024;
+
+/// How long a Redis client may take to finish a command, or to read any of its answers.
+pub const REDIS_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long it may take to read any of its answers once its connection is full.
+pub const REDIS_FULL_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The default size limit of a node's hints.
 pub const HINT_BYTES: u64 = 1024 * 1024 * 1024;
 

@@ -10,4 +10,5 @@ pub mod histogram;
 pub mod operations;
 pub mod page;
 pub mod process;
+pub mod redis;
 pub mod requests;

@@ -3,6 +3,7 @@
 mod client_worker;
 mod discovery;
 mod panic;
+mod redis;
 mod serving;
 mod shared;
 mod signals;
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 use actix::{Actor, Addr, Arbiter};
 use arc_swap::ArcSwapOption;
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use rustix::process::setpriority_process;
 use slog::{Logger, crit, error, info, warn};
 use tokio::sync::{mpsc, watch};
@@ -104,7 +105,12 @@ pub async fn run(config: Config, log: Logger, logs: LogControl) -> Result<(), No
     panic::exit_on_panic(log.clone());
     let mut signals = Signals::listen(&config)?;
     let sockets = Sockets::bind(config.listen)?;
-    let client_socket = sockets.client.try_clone()?;
+    let of_clients = [Some(&sockets.client), sockets.redis.as_ref()]
+        .into_iter()
+        .flatten();
+    let of_clients: Vec<_> = of_clients
+        .map(TcpListener::try_clone)
+        .collect::<Result<_, _>>()?;
     let mut node = Node::assemble(&config, &log, &logs)?;
     let (server, watcher) = node.serve(&config, sockets)?;
     let handle = server.handle();
@@ -129,7 +135,7 @@ pub async fn run(config: Config, log: Logger, logs: LogControl) -> Result<(), No
         // A second signal skips the drain.
         () = signals.end(&logs, &log) => {}
     }
-    close(client_socket).await;
+    join_all(of_clients.into_iter().map(close)).await;
     node.lifecycle.do_send(lifecycle::Drain);
     watcher.do_send(watcher::CloseEvents);
     handle.stop(end.is_ok()).await;
@@ -163,6 +169,7 @@ struct Sockets {
     client: TcpListener,
     admin: TcpListener,
     peer: TcpListener,
+    redis: Option<TcpListener>,
 }
 
 impl Sockets {
@@ -175,6 +182,7 @@ impl Sockets {
             client: bind(listen.client)?,
             admin: bind(listen.admin)?,
             peer: bind(listen.peer)?,
+            redis: listen.redis.map(bind).transpose()?,
         })
     }
 }

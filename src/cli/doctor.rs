@@ -57,7 +57,13 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     let mut findings: Vec<Finding> = vec![Ok("the settings go together".to_owned())];
     findings.extend(node_user::can_read(args.node, &config.data_dir));
     match running_node(&config).await {
-        Some(finding) => findings.push(finding),
+        Some(finding) => {
+            findings.push(finding);
+            if let Some(redis) = config.listen.redis {
+                let at = connectable(&redis.to_string());
+                findings.push(reachable("the listener for Redis clients", &at).await);
+            }
+        }
         None => findings.extend(ports(&config)),
     }
     findings.push(files(open_files()));
@@ -150,7 +156,8 @@ fn ports(config: &Config) -> Vec<Finding> {
             "{flag} {address}: {why}; give another address, or end what uses it"
         )),
     };
-    all.map(free).into()
+    let redis = listen.redis.map(|address| ("--redis", address));
+    all.into_iter().chain(redis).map(free).collect()
 }
 
 fn files(limit: usize) -> Finding {

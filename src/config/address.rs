@@ -74,6 +74,12 @@ impl HostPort {
         self.port == port && (is_short_for(name, machine) || is_short_for(machine, name))
     }
 
+    /// The same host with another port.
+    pub(super) fn with_port(&self, port: u16) -> Self {
+        let host = self.host.clone();
+        Self { host, port }
+    }
+
     /// The address to listen on; `None` for a name.
     pub(super) fn socket(&self) -> Option<SocketAddr> {
         match self.host {

@@ -1,5 +1,6 @@
 //! Validates the settings, and turns them into a configuration.
 
+use std::net::SocketAddr;
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;
 
@@ -27,12 +28,13 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
     let mut notices = Vec::new();
     let listeners = listeners(&settings)?;
     let [client, admin, peer] = &listeners;
+    let redis = redis(&settings, &listeners)?;
     let consul = consul::check(&settings, &mut notices)?;
     let (seeds, founding) = seeds(&settings, peer)?;
     let (replicas, read_quorum, write_quorum) = quorums(&settings)?;
     let drain_delay = drain_delay(&settings);
     let zone = settings.zone.as_deref().unwrap_or(NO_ZONE);
-    let trust = trust::check(&settings, &listeners, &mut notices)?;
+    let trust = trust::check(&settings, &listeners, redis.as_ref(), &mut notices)?;
     let log_format = settings.log_format.unwrap_or_default();
     if log_format == LogFormat::Off && settings.log_file.is_none() {
         let why = "--log-format off: without --log-file nothing would be logged at all";
@@ -46,12 +48,14 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
             client: client.listen,
             admin: admin.listen,
             peer: peer.listen,
+            redis: redis.as_ref().map(|redis| redis.listen),
         },
         advertise: Addresses {
             client: client.advertise.to_string(),
             admin: admin.advertise.to_string(),
             peer: peer.advertise.to_string(),
         },
+        advertise_redis: redis.map(|redis| redis.advertise.to_string()),
         data_dir: settings.data_dir.unwrap_or_else(|| DATA_DIR.into()),
         seeds,
         consul,
@@ -169,29 +173,58 @@ fn listeners(settings: &Settings) -> Result<[Listener; 3], ConfigError> {
     ];
     let [client, admin, peer] = &all;
     for (one, other) in [(client, admin), (client, peer), (admin, peer)] {
-        if one.listen == other.listen {
-            let (first, second, value) = (one.flag, other.flag, one.listen);
-            return Err(ConfigError(format!(
-                "{first} and {second} are both {value}: each listener needs its own port"
-            )));
-        }
+        differ(one, other)?;
     }
     Ok(all)
+}
+
+/// The listener for Redis clients. If it listens on all addresses, it is advertised on the host of the
+/// client listener.
+fn redis(settings: &Settings, others: &[Listener; 3]) -> Result<Option<Listener>, ConfigError> {
+    let Some(given) = settings.redis.as_deref().filter(|given| !given.is_empty()) else {
+        return Ok(None);
+    };
+    let ([client, ..], flag) = (others, "--redis");
+    let listen = socket(flag, given, "127.0.0.1:6379")?;
+    let advertise = if listen.ip().is_unspecified() {
+        client.advertise.with_port(listen.port())
+    } else {
+        listen.into()
+    };
+    let redis = Listener {
+        flag,
+        advertise_flag: flag,
+        listen,
+        advertise,
+    };
+    others.iter().try_for_each(|other| differ(other, &redis))?;
+    Ok(Some(redis))
+}
+
+fn differ(one: &Listener, other: &Listener) -> Result<(), ConfigError> {
+    if one.listen == other.listen {
+        let (first, second, value) = (one.flag, other.flag, one.listen);
+        return Err(ConfigError(format!(
+            "{first} and {second} are both {value}: each listener needs its own port"
+        )));
+    }
+    Ok(())
+}
+
+fn socket(flag: &str, given: &str, example: &str) -> Result<SocketAddr, ConfigError> {
+    let socket = HostPort::parse(given).and_then(|address| address.socket());
+    socket.ok_or_else(|| {
+        ConfigError(format!(
+            "{flag} {given:?}: must be an IP address and a port from 1 to 65535, as in {example}"
+        ))
+    })
 }
 
 fn listener(
     [flag, advertise_flag]: [&'static str; 2],
     (listen, default, advertise): (&Option<String>, &str, &Option<String>),
 ) -> Result<Listener, ConfigError> {
-    let listen = listen.as_deref().unwrap_or(default);
-    let listen = HostPort::parse(listen)
-        .and_then(|address| address.socket())
-        .ok_or_else(|| {
-            ConfigError(format!(
-                "{flag} {listen:?}: must be an IP address and a port from 1 to 65535, as in \
-                127.0.0.1:8080"
-            ))
-        })?;
+    let listen = socket(flag, listen.as_deref().unwrap_or(default), "127.0.0.1:8080")?;
     let (from, advertise) = match advertise {
         Some(value) => (advertise_flag, HostPort::of(advertise_flag, value)?),
         None => (flag, HostPort::from(listen)),

@@ -43,10 +43,12 @@ pub struct Config {
     pub zone: String,
     /// Its share of the partitions, relative to the others'.
     pub weight: NonZeroU32,
-    /// Where it listens; three different addresses.
+    /// Where it listens; all addresses differ.
     pub listen: Listen,
     /// Where others reach it; never an unspecified address.
     pub advertise: Addresses,
+    /// Where Redis clients reach it, if it serves them.
+    pub advertise_redis: Option<String>,
     /// Its own directory.
     pub data_dir: PathBuf,
     /// Peer addresses of other nodes, each once, without this node's own.
@@ -98,7 +100,7 @@ pub struct Config {
     pub notices: Vec<String>,
 }
 
-/// The three listeners.
+/// The listeners.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Listen {
     /// The REST API.
@@ -107,6 +109,8 @@ pub struct Listen {
     pub admin: SocketAddr,
     /// The other nodes.
     pub peer: SocketAddr,
+    /// Redis clients, if they are served.
+    pub redis: Option<SocketAddr>,
 }
 
 /// Whether a node that belongs to no cluster, and finds none, may found one.

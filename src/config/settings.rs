@@ -27,6 +27,13 @@ pub struct Settings {
     /// Where the other nodes are served [default: 127.0.0.1:8082]
     #[arg(long, env = "QUORATE_PEER", value_name = "IP:PORT")]
     pub peer: Option<String>,
+    /// Where Redis clients are served, usually on port 6379 [default: nowhere]
+    #[arg(long, env = "QUORATE_REDIS", value_name = "IP:PORT")]
+    pub redis: Option<String>,
+    /// Serve Redis clients beyond loopback without --client-tokens-file, so that everybody who reaches
+    /// the port may read and write their keys
+    #[arg(long, env = "QUORATE_REDIS_WITHOUT_TOKENS", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    pub redis_without_tokens: Option<bool>,
     /// The node's own directory; made if it is not there [default: quorate-data]
     #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
@@ -114,7 +121,7 @@ pub struct Settings {
     #[arg(long, env = "QUORATE_CLIENT_TOKENS_FILE", value_name = "FILE")]
     pub client_tokens_file: Option<PathBuf>,
     /// The certificate for clients, with those of the authorities between it and the root, as PEM;
-    /// with it they are served over HTTPS
+    /// with it they are served over HTTPS, and Redis clients over TLS
     #[arg(long, env = "QUORATE_TLS_CERT", value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
     /// The key of that certificate, as PEM
@@ -203,6 +210,8 @@ impl Settings {
             client: self.client.or(below.client),
             admin: self.admin.or(below.admin),
             peer: self.peer.or(below.peer),
+            redis: self.redis.or(below.redis),
+            redis_without_tokens: self.redis_without_tokens.or(below.redis_without_tokens),
             data_dir: self.data_dir.or(below.data_dir),
             seeds: self.seeds.or(below.seeds),
             bootstrap_expect: self.bootstrap_expect.or(below.bootstrap_expect),

@@ -27,7 +27,7 @@ pub struct Trust {
     pub operators: Option<Arc<Watched<Tokens>>>,
     /// Client tokens; `None` allows everything.
     pub clients: Option<Arc<Watched<Tokens>>>,
-    /// TLS for the client listener; `None` for plain HTTP.
+    /// TLS for the client listener and for Redis clients; `None` for plain connections.
     pub client_tls: Option<Arc<Watched<ServerCertificate>>>,
     /// TLS for the admin listener; `None` for plain HTTP.
     pub admin_tls: Option<Arc<Watched<ServerCertificate>>>,
@@ -52,6 +52,7 @@ impl Trust {
 pub(super) fn check(
     settings: &Settings,
     listeners: &[Listener; 3],
+    redis: Option<&Listener>,
     notices: &mut Vec<String>,
 ) -> Result<Trust, ConfigError> {
     let [client, admin, _] = listeners;
@@ -79,12 +80,16 @@ pub(super) fn check(
             client.listen
         ));
     }
+    if let Some(redis) = redis.filter(|redis| clients.is_none() && !redis.listen.ip().is_loopback())
+    {
+        notices.push(open_redis(settings, redis)?);
+    }
     let for_clients = ["--tls-cert", "--tls-key"];
     let for_operators = ["--admin-tls-cert", "--admin-tls-key"];
     let hosts = settings.allowed_hosts.iter().flatten();
     let hosts = hosts.map(|host| host.trim().to_ascii_lowercase());
     let trust = Trust {
-        cluster: cluster(settings, listeners, notices)?,
+        cluster: cluster(settings, listeners.iter().chain(redis), notices)?,
         operators: operators.transpose()?,
         clients: clients.transpose()?,
         client_tls: tls(
@@ -104,6 +109,22 @@ pub(super) fn check(
     Ok(trust)
 }
 
+/// The notice for a Redis listener that other machines can reach without a token. Scanners find such
+/// ports within hours, so it is refused unless the operator has asked for it.
+fn open_redis(settings: &Settings, redis: &Listener) -> Result<String, ConfigError> {
+    let address = redis.listen;
+    if settings.redis_without_tokens != Some(true) {
+        return Err(ConfigError(format!(
+            "--redis {address} is not a loopback address: it needs --client-tokens-file, or \
+             --redis-without-tokens if only trusted machines can reach it"
+        )));
+    }
+    Ok(format!(
+        "--redis {address} can be reached from other machines, and everybody there may read and \
+         write the keys of Redis clients: say who may with --client-tokens-file"
+    ))
+}
+
 fn watched<T, const N: usize>(
     flag: &'static str,
     files: [PathBuf; N],
@@ -114,9 +135,9 @@ fn watched<T, const N: usize>(
 
 /// Loads the secrets. Without a file it uses the development secret, but only if no other machine
 /// can connect.
-fn cluster(
+fn cluster<'a>(
     settings: &Settings,
-    listeners: &[Listener],
+    listeners: impl Iterator<Item = &'a Listener>,
     notices: &mut Vec<String>,
 ) -> Result<Arc<Watched<ClusterKeys>>, ConfigError> {
     if let Some(file) = settings.cluster_secret_file.clone() {
@@ -129,7 +150,7 @@ fn cluster(
         notices.extend(secret::is_short(SECRET_FLAG, &file, keys.now().secrets()));
         return Ok(keys);
     }
-    let addresses = listeners.iter().flat_map(|l| {
+    let addresses = listeners.flat_map(|l| {
         let listen = (l.flag, HostPort::from(l.listen));
         [listen, (l.advertise_flag, l.advertise.clone())]
     });

@@ -20,11 +20,21 @@ pub async fn accept(
     (handshake_timeout, exchange_timeout): (Duration, Duration),
 ) -> io::Result<(TimedStream<Stream>, Option<SocketAddr>)> {
     let permit = permit.ok_or(io::ErrorKind::ConnectionRefused)?;
-    stream.set_nodelay(true)?;
     let peer = stream.peer_addr().ok();
-    let stream = tokio::select! {
-        admitted = timeout(handshake_timeout, entrance.admit(stream)) => admitted??,
-        () = permit.evicted() => return Err(io::ErrorKind::ConnectionAborted.into()),
-    };
+    let stream = handshake(stream, &permit, &entrance, handshake_timeout).await?;
     Ok((TimedStream::new(stream, permit, exchange_timeout), peer))
+}
+
+/// Performs the handshake, unless it takes too long or the connection is evicted meanwhile.
+pub async fn handshake(
+    stream: TcpStream,
+    permit: &ConnectionPermit,
+    entrance: &Entrance,
+    time: Duration,
+) -> io::Result<Stream> {
+    stream.set_nodelay(true)?;
+    tokio::select! {
+        admitted = timeout(time, entrance.admit(stream)) => admitted?,
+        () = permit.evicted() => Err(io::ErrorKind::ConnectionAborted.into()),
+    }
 }

@@ -113,6 +113,11 @@ fn evict_idlest(open: &mut Open, now: u64) -> bool {
 }
 
 impl ConnectionPermit {
+    /// Where the protocol notes that a request begins and is answered.
+    pub fn activity(&self) -> Arc<Activity> {
+        self.activity.clone()
+    }
+
     /// Waits until the connection is evicted.
     pub(super) async fn evicted(&self) {
         let evicted = |cx: &mut Context<'_>| {
@@ -139,7 +144,7 @@ impl Activity {
     }
 
     /// Marks that the answer is completely written.
-    pub(super) fn answered(&self) {
+    pub fn answered(&self) {
         if self.state.load(Relaxed) == ANSWERING {
             let now = u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX);
             self.state.store(now.min(EVICTED - 1), Relaxed);
@@ -147,7 +152,7 @@ impl Activity {
     }
 
     /// Whether the connection is evicted. If not, an eviction wakes the task.
-    pub(super) fn is_evicted(&self, cx: &Context<'_>) -> bool {
+    pub fn is_evicted(&self, cx: &Context<'_>) -> bool {
         self.task.register(cx.waker());
         self.state.load(Relaxed) == EVICTED
     }

@@ -5,6 +5,6 @@ mod accept;
 mod limit;
 mod timed_stream;
 
-pub use accept::accept;
+pub use accept::{accept, handshake};
 pub use limit::{Activity, ConnectionPermit, Connections};
 pub use timed_stream::TimedStream;

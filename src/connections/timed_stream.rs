@@ -47,7 +47,7 @@ impl<T> TimedStream<T> {
 
     /// Where the protocol notes that a request begins and is answered.
     pub fn activity(&self) -> Arc<Activity> {
-        self.permit.activity.clone()
+        self.permit.activity()
     }
 
     /// Returns an error after the timeout. Otherwise schedules a wake-up for it.

@@ -2,6 +2,7 @@
 
 mod secure;
 
+use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -34,7 +35,8 @@ pub(crate) struct DevOptions {
     /// How many nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
     nodes: u16,
-    /// Node i serves clients on this port + 10·i, operators on the next one, nodes on the one after
+    /// Node i serves clients on this port + 10·i, operators on the next one, nodes on the one after,
+    /// and then Redis clients
     #[arg(long, default_value_t = 8080, value_parser = clap::value_parser!(u16).range(1..))]
     base_port: u16,
     /// Where the nodes keep data and logs; a second start goes on with them [default:
@@ -83,6 +85,7 @@ pub(crate) async fn run(options: DevOptions, streams: &mut Streams<'_>) -> Resul
     let flags: Vec<String> = own.chain(options.flags).collect();
     let layout = NodeProcess::layout(options.nodes, options.base_port, false, &dir)?;
     let mut nodes = without_departed(layout, streams)?;
+    give_up_taken_redis_ports(&mut nodes, streams)?;
     nodes.iter().try_for_each(NodeProcess::check_ports)?;
     writeln!(streams.stderr, "data and logs: {}", dir.display())?;
     let mut events = Events::listen()?;
@@ -114,6 +117,26 @@ fn without_departed(
         return Err(Error::AllDied);
     }
     Ok(members)
+}
+
+/// A node whose port for Redis clients is taken runs without that listener.
+fn give_up_taken_redis_ports(
+    nodes: &mut [NodeProcess],
+    streams: &mut Streams<'_>,
+) -> Result<(), Error> {
+    for node in nodes {
+        if let Some(address) = node.redis()
+            && let Err(why) = TcpListener::bind(&address)
+        {
+            let name = &node.name;
+            writeln!(
+                streams.stderr,
+                "{name} serves no Redis clients: {address} cannot be used: {why}"
+            )?;
+            node.redis_port = None;
+        }
+    }
+    Ok(())
 }
 
 /// Waits until the nodes are ready, and then reports exits until a stop signal arrives.
@@ -197,6 +220,7 @@ fn show(
     let row = |n: &NodeProcess| vec![n.name.clone(), n.pid().to_string(), n.client(), n.admin()];
     let head = ["NAME", "PID", "CLIENT", "ADMIN"];
     table(streams.data, &with_head(&head, nodes.iter().map(row)))?;
+    show_redis(nodes, secure, streams)?;
     if let (Some(first), Some(secure)) = (nodes.first(), secure) {
         let file = |name| secure.file(name).display().to_string();
         let (ca, token, operator) = (file("ca.pem"), file("client-token"), file("operator-token"));
@@ -220,6 +244,31 @@ fn show(
         )?;
     }
     Ok(streams.data.flush()?)
+}
+
+fn show_redis(
+    nodes: &[NodeProcess],
+    secure: Option<&Secure>,
+    streams: &mut Streams<'_>,
+) -> Result<(), Error> {
+    let Some(port) = nodes.iter().find_map(|node| node.redis_port) else {
+        return Ok(());
+    };
+    let all: Vec<String> = nodes.iter().filter_map(NodeProcess::redis).collect();
+    let (token, tls) = secure
+        .map(|secure| {
+            let (token, ca) = (secure.file("client-token"), secure.file("ca.pem"));
+            (
+                format!("REDISCLI_AUTH=$(cat {}) ", token.display()),
+                format!(" --tls --cacert {}", ca.display()),
+            )
+        })
+        .unwrap_or_default();
+    Ok(writeln!(
+        streams.data,
+        "\nRedis clients are served at {}:\n  {token}redis-cli -p {port}{tls} incr visits",
+        all.join(", ")
+    )?)
 }
 
 /// Stops every node with SIGTERM, and with SIGKILL after a timeout.

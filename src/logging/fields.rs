@@ -78,6 +78,7 @@ fields! {
     "quorate.address.admin" Keyword "where operators are served",
     "quorate.address.client" Keyword "where clients are served",
     "quorate.address.peer" Keyword "where nodes are served",
+    "quorate.address.redis" Keyword "where Redis clients are served",
     "quorate.avoided" Boolean "whether an operator has marked a node down",
     "quorate.boot" Long "the number of this start",
     "quorate.boot_seen" Long "the number of a start that a peer remembers",

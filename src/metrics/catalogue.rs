@@ -82,6 +82,12 @@ catalogue! {
         "1 for how far the node has come (NEW, PENDING, READY, LEAVING), else 0";
     HTTP_REQUESTS Counter "quorate_http_requests" ["method", "route", "status"]
         "Requests answered on the client and admin listeners; the route is a pattern, never a path";
+    REDIS_COMMANDS Counter "quorate_redis_commands" ["command", "outcome"]
+        "Commands of Redis clients, answered with ok or with an error; one that the node does not have counts as unknown";
+    REDIS_CONNECTIONS Gauge "quorate_redis_connections" []
+        "Open connections of Redis clients";
+    REDIS_CLOSED Counter "quorate_redis_connections_closed" ["reason"]
+        "Ended connections of Redis clients: client, stopping, evicted (idle at the limit), refused (all busy), handshake, protocol, http, unfinished (a command), unread (answers)";
     OPERATIONS Counter "quorate_coordinator_operations" ["operation", "outcome"]
         "Operations that this node coordinated (get, create, put, delete, list), by how they ended";
     DURATION Histogram "quorate_coordinator_duration_seconds" ["operation"]

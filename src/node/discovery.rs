@@ -36,6 +36,7 @@ pub(super) fn start(
                 name: config.name.clone(),
                 zone: config.zone.clone(),
                 advertise: config.advertise.clone(),
+                redis: config.advertise_redis.clone(),
                 speaks_tls: config.trust.client_tls.is_some(),
                 seeds,
             };

@@ -1,4 +1,4 @@
-//! A node's three listeners, and the dependencies of their applications.
+//! A node's listeners, and the dependencies of their applications.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use slog::{Logger, warn};
 
 use super::client_worker::ClientWorker;
 use super::shared::named;
-use super::{Node, NodeError, Sockets};
+use super::{Node, NodeError, Sockets, redis};
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::handles::watcher::Watcher;
@@ -24,7 +24,9 @@ use crate::http::client_api::ClientApi;
 use crate::http::listener::listen;
 use crate::http::{admin_api, client_api, console_api, peer_api};
 use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES, open_files};
+use crate::metrics::redis::RedisCounts;
 use crate::metrics::requests::RequestCounts;
+use crate::resp::table::COMMANDS;
 use crate::security::certificate::ServerCertificate;
 use crate::security::entrance::{Entrance, RefusalLog};
 use crate::security::watched::Watched;
@@ -43,7 +45,7 @@ const FEW_CLIENTS: usize = 4096;
 type Serving = (actix_server::Server, Addr<Watcher>);
 
 impl Node {
-    /// Starts the three listeners, which share the worker threads.
+    /// Starts the listeners, which share the worker threads.
     pub(super) fn serve(&self, config: &Config, sockets: Sockets) -> Result<Serving, NodeError> {
         let limits = limits(config);
         let in_flight = InFlight::at_most(limits.in_flight);
@@ -70,9 +72,14 @@ impl Node {
             write_quorum: config.write_quorum.get(),
             access: admin_access(config),
             requests,
+            redis_address: config.advertise_redis.clone(),
+            redis: Arc::new(RedisCounts::new(
+                COMMANDS.iter().map(|command| command.name),
+            )),
             connections: clients.clone(),
             credentials: config.trust.files(),
         };
+        let server = redis::listen(server, sockets.redis, config, &admin, worker.clone())?;
         let (peer, streams) = (self.peer_handle(), Some(self.peer_handle()));
         let peer = move || {
             App::new()

@@ -130,15 +130,14 @@ impl Database {
             .and_then(|record| Key::new(record.into()).ok())
             .ok_or_else(too_long)?;
         if let Some(caller) = &self.caller {
-            let granted = caller.authorize(grant, Some(record.as_bytes()));
-            granted.map_err(|why| RespReply::error(format!("NOPERM {why}")))?;
+            authorize(caller, grant, record.as_bytes())?;
         }
         Ok(record)
     }
 
     /// What the records of this database begin with.
     pub(super) fn prefix(&self) -> Bytes {
-        format!("redis/{}/", self.number).into()
+        prefix_of(self.number)
     }
 
     pub(super) fn options(&self) -> Options {
@@ -149,6 +148,15 @@ impl Database {
             user: self.caller.as_ref().map(|caller| caller.name.clone()),
         }
     }
+}
+
+pub(super) fn prefix_of(database: u8) -> Bytes {
+    format!("redis/{database}/").into()
+}
+
+pub(super) fn authorize(caller: &Caller, grant: Grant, record: &[u8]) -> Parsed<()> {
+    let granted = caller.authorize(grant, Some(record));
+    granted.map_err(|why| RespReply::error(format!("NOPERM {why}")))
 }
 
 pub(super) const UNKNOWN: RespReply =

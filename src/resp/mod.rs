@@ -2,12 +2,20 @@
 //! commands, and hands them to the same admission and coordinators.
 
 mod arguments;
+mod connection;
 pub mod database;
+mod describe;
+mod encoder;
 mod execute;
 pub mod glob;
 mod hashes;
 mod keys;
+pub mod listener;
+mod parser;
+mod pipeline;
 pub mod reply;
+pub mod server;
+mod session;
 mod sets;
 mod several;
 mod strings;

@@ -15,6 +15,8 @@ pub enum RespReply {
     Integer(i64),
     /// A string of any bytes.
     Bulk(Bytes),
+    /// Text for people: a verbatim string in RESP3.
+    Text(String),
     /// No value.
     Null,
     /// A list.
@@ -30,6 +32,11 @@ pub enum RespReply {
 impl RespReply {
     /// The answer `OK`.
     pub const OK: Self = Self::Simple("OK");
+
+    /// A constant string.
+    pub(super) fn word(text: &'static str) -> Self {
+        Self::Bulk(text.into())
+    }
 
     /// An error. The text begins with its code, such as `ERR`.
     pub fn error(text: impl Into<Cow<'static, str>>) -> Self {

@@ -190,6 +190,16 @@ pub fn find(args: &[Bytes]) -> Result<&'static RespCommand, RespReply> {
 }
 
 impl RespCommand {
+    /// The keys at the places that the table names.
+    pub(super) fn keys_of<'a>(&self, args: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> {
+        let (first, last, step) = self.keys;
+        let place = |number: i32| usize::try_from(number).ok();
+        let places =
+            place(first).unwrap_or(0)..=place(last).unwrap_or(args.len().saturating_sub(1));
+        let keys = args.get(places).filter(|_| first > 0).unwrap_or_default();
+        keys.iter().step_by(place(step).unwrap_or(1).max(1))
+    }
+
     /// The key of a command that is on exactly one.
     #[must_use]
     pub fn only_key<'a>(&self, args: &'a [Bytes]) -> Option<&'a Bytes> {

@@ -17,7 +17,7 @@ use super::peers::PeerIdentity;
 use super::stream::Stream;
 use super::watched::Watched;
 
-/// The first byte of a TLS handshake. No HTTP request begins with it.
+/// The first byte of a TLS handshake. No HTTP request or Redis command begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
 
 /// How long a refused caller has to read the answer.
@@ -26,14 +26,23 @@ const LINGER: Duration = Duration::from_secs(1);
 /// The most refused callers that are remembered. Beyond that, some are logged again.
 const MOST_LOGGED: usize = 1024;
 
-/// The head and body of the answer to a plain request on a TLS port.
-const WANTS_HTTPS: [&str; 2] = [
+/// The answer to a caller without TLS, in its protocol.
+#[derive(Clone, Copy)]
+enum PlainRefusal {
+    /// The head and the body.
+    Http(&'static str, &'static str),
+    Redis(&'static str),
+}
+
+const WANTS_REDISS: PlainRefusal =
+    PlainRefusal::Redis("ERR this port speaks TLS: use rediss:// in the URL, or redis-cli --tls");
+const WANTS_HTTPS: PlainRefusal = PlainRefusal::Http(
     "400 Bad Request\r\ncontent-type: application/json",
     "{\"message\":\"This port speaks HTTPS: use https:// in the URL\",\"code\":\"https_needed\",\
     \"outcome\":\"not_applied\"}\n",
-];
+);
 /// The answer to a node that calls without TLS: it has no secret, or runs version 0.1.0.
-const WANTS_TLS: [&str; 2] = ["426 Upgrade Required", TLS_ONLY];
+const WANTS_TLS: PlainRefusal = PlainRefusal::Http("426 Upgrade Required", TLS_ONLY);
 
 /// The text of that answer.
 pub const TLS_ONLY: &str = "the nodes of this cluster speak TLS: this one needs the secret of the \
@@ -46,6 +55,8 @@ pub enum Entrance {
     Plain,
     /// TLS with a certificate.
     Certified(Arc<Watched<ServerCertificate>>),
+    /// The same for Redis clients.
+    CertifiedRedis(Arc<Watched<ServerCertificate>>),
     /// Mutual authentication of nodes.
     Peers(PeerIdentity, RefusalLog),
 }
@@ -81,13 +92,16 @@ impl Entrance {
     /// Performs the handshake.
     ///
     /// # Errors
-    /// When the handshake fails or is missing. A caller without TLS gets an HTTP answer with the
+    /// When the handshake fails or is missing. A caller without TLS gets an answer with the
     /// reason.
     pub async fn admit(&self, tcp: TcpStream) -> io::Result<Stream> {
         let (config, for_plain) = match self {
             Self::Plain => (None, None),
             Self::Certified(certificate) => {
                 (Some(certificate.now().config.clone()), Some(WANTS_HTTPS))
+            }
+            Self::CertifiedRedis(certificate) => {
+                (Some(certificate.now().config.clone()), Some(WANTS_REDISS))
             }
             Self::Peers(identity, _) => {
                 let is_sealed = identity.is_sealed();
@@ -126,10 +140,14 @@ impl Entrance {
 }
 
 /// Answers and closes. Pending input is read first, since a reset would discard the answer.
-async fn refuse(mut tcp: TcpStream, [head, body]: [&str; 2]) -> io::Error {
-    let length = body.len();
-    let answer =
-        format!("HTTP/1.1 {head}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}");
+async fn refuse(mut tcp: TcpStream, refusal: PlainRefusal) -> io::Error {
+    let answer = match refusal {
+        PlainRefusal::Http(head, body) => format!(
+            "HTTP/1.1 {head}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
+            body.len()
+        ),
+        PlainRefusal::Redis(error) => format!("-{error}\r\n"),
+    };
     let talk = async {
         tcp.write_all(answer.as_bytes()).await?;
         tcp.shutdown().await?;

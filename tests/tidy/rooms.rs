@@ -107,6 +107,21 @@ const ROOMS: &[Room] = &[
         never: &["fjall"],
     },
     Room {
+        name: "resp",
+        may: &[
+            "dynamo",
+            "wire",
+            "script",
+            "actors",
+            "limits",
+            "clock",
+            "metrics",
+            "security",
+            "connections",
+        ],
+        never: &["actix_http", "actix_web", "awc", "fjall"],
+    },
+    Room {
         name: "client",
         may: &["discovery", "security", "text"],
         never: &["actix", "actix_rt", "actix_web", "awc", "fjall"],

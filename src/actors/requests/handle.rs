@@ -1,11 +1,11 @@
-//! The handle by which HTTP handlers read, write and list.
+//! The handle by which the listeners read, write and list.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Recipient;
 use arc_swap::ArcSwapOption;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, timeout_at};
 
 use crate::actors::requests::request::{
@@ -34,6 +34,7 @@ pub struct NodeHandle {
     life: LifeView,
     time: ClusterTime,
     started: Instant,
+    turns: Option<Arc<Semaphore>>,
 }
 
 /// Whether the node should be sent requests, and if not, why not.
@@ -87,6 +88,7 @@ impl NodeHandle {
             life: LifePublisher::default().view(),
             time: ClusterTime::default(),
             started: Instant::now(),
+            turns: None,
         }
     }
 
@@ -100,6 +102,18 @@ impl NodeHandle {
     #[must_use]
     pub fn with_time(self, time: ClusterTime) -> Self {
         Self { time, ..self }
+    }
+
+    /// Makes each request wait for one of these permits. A caller that sends many requests at once
+    /// then cannot take all places of the admission.
+    #[must_use]
+    pub fn with_turns(self, turns: Arc<Semaphore>) -> Self {
+        let turns = Some(turns);
+        Self { turns, ..self }
+    }
+
+    async fn turn(&self) -> Option<SemaphorePermit<'_>> {
+        self.turns.as_ref()?.acquire().await.ok()
     }
 
     /// The time by which values expire.
@@ -122,6 +136,7 @@ impl NodeHandle {
     /// # Errors
     /// [`Failure`], with what it means for the request.
     pub async fn read(&self, read: Read) -> Result<ReadAnswer, Failure> {
+        let _turn = self.turn().await;
         self.read.send(read).await.unwrap_or(Err(ABANDONED))
     }
 
@@ -142,6 +157,7 @@ impl NodeHandle {
     /// # Errors
     /// [`Failure`], with what it means for the request.
     pub async fn write(&self, write: Write) -> Result<WriteAnswer, Failure> {
+        let _turn = self.turn().await;
         self.write.send(write).await.unwrap_or(Err(ABANDONED))
     }
 
@@ -150,6 +166,7 @@ impl NodeHandle {
     /// # Errors
     /// [`Failure`], with what it means for the request.
     pub async fn list(&self, asked: List) -> Result<ListAnswer, Failure> {
+        let _turn = self.turn().await;
         self.list.send(asked).await.unwrap_or(Err(ABANDONED))
     }
 

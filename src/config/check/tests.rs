@@ -31,9 +31,45 @@ fn the_defaults_are_one_durable_node_on_loopback() {
     assert!(config.trust.operators.is_none() && config.trust.clients.is_none());
 }
 
+#[test]
+fn redis_clients_beyond_loopback_need_tokens_or_a_word_that_none_are_meant() {
+    let dir = tempfile::tempdir().unwrap();
+    let [secret, tokens] =
+        ["secret", "tokens"].map(|name| dir.path().join(name).display().to_string());
+    std::fs::write(&secret, "0123456789abcdef0123456789abcdef").unwrap();
+    std::fs::write(&tokens, "").unwrap();
+    let open = format!(
+        "redis = '0.0.0.0:6379'\nadvertise-client = 'n1:80'\ncluster-secret-file = '{secret}'"
+    );
+    for (more, is_warned) in [
+        (format!("client-tokens-file = '{tokens}'"), false),
+        ("redis-without-tokens = true".to_owned(), true),
+    ] {
+        let config = check(settings(&format!("{open}\n{more}"))).unwrap();
+        assert_eq!(config.advertise_redis.as_deref(), Some("n1:6379"));
+        assert_eq!(config.notices.concat().contains("--redis"), is_warned);
+    }
+}
+
 /// What cannot work, and how its refusal begins.
 const REFUSED: &[(&str, &str)] = &[
     ("weight = 0", "--weight must be at least 1"),
+    (
+        "redis = \"6379\"",
+        "--redis \"6379\": must be an IP address",
+    ),
+    (
+        "redis = \"127.0.0.1:8081\"",
+        "--admin and --redis are both 127.0.0.1:8081",
+    ),
+    (
+        "redis = \"0.0.0.0:6379\"",
+        "--redis 0.0.0.0:6379 is not a loopback address: it needs --client-tokens-file",
+    ),
+    (
+        "redis = \"0.0.0.0:6379\"\nredis-without-tokens = true",
+        "--redis 0.0.0.0:6379 is not a loopback address: nodes that other",
+    ),
     ("replicas = 0", "--replicas must be at least 1"),
     ("read-quorum = 0", "--read-quorum must be at least 1"),
     ("workers = 0", "--workers must be at least 1"),

@@ -112,19 +112,21 @@ impl Registration {
             status: "critical",
             deregister_critical_service_after: FORGET_AFTER,
         };
+        let mut meta = BTreeMap::from([
+            ("name", settings.name.to_string()),
+            ("zone", settings.zone.clone()),
+            ("admin", advertise.admin.clone()),
+            (PEER, advertise.peer.clone()),
+            ("version", env!("CARGO_PKG_VERSION").to_owned()),
+        ]);
+        meta.extend(settings.redis.clone().map(|address| ("redis", address)));
         Self {
             id,
             name: settings.consul.service.clone(),
             tags: settings.consul.tags.clone(),
             address: address.to_owned(),
             port,
-            meta: BTreeMap::from([
-                ("name", settings.name.to_string()),
-                ("zone", settings.zone.clone()),
-                ("admin", advertise.admin.clone()),
-                (PEER, advertise.peer.clone()),
-                ("version", env!("CARGO_PKG_VERSION").to_owned()),
-            ]),
+            meta,
             check,
         }
     }
@@ -219,6 +221,14 @@ mod tests {
                 "Status": "critical", "DeregisterCriticalServiceAfter": "10m"},
         });
         assert_eq!(json, want);
+    }
+
+    #[test]
+    fn a_listener_for_redis_clients_is_in_the_metadata() {
+        let mut settings = settings("127.0.0.1:1");
+        settings.redis = Some("10.0.0.1:6379".to_owned());
+        let json = serde_json::to_value(Registration::of(&settings)).unwrap();
+        assert_eq!(json["Meta"]["redis"], "10.0.0.1:6379");
     }
 
     #[test]

@@ -48,6 +48,8 @@ pub struct ConsulSettings {
     pub zone: String,
     /// Where others reach it.
     pub advertise: Addresses,
+    /// Where Redis clients reach it, if it serves them.
+    pub redis: Option<String>,
     /// Whether it serves clients over HTTPS.
     pub speaks_tls: bool,
     /// Peer addresses that are known without Consul.

@@ -29,6 +29,7 @@ pub(in crate::discovery) fn settings(address: &str) -> ConsulSettings {
             admin: "10.0.0.1:8081".to_owned(),
             peer: "10.0.0.1:8082".to_owned(),
         },
+        redis: None,
         speaks_tls: false,
         seeds: Vec::new(),
     }

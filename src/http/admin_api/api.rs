@@ -17,6 +17,7 @@ use crate::http::access::Access;
 use crate::http::api_error::ApiError;
 use crate::http::body;
 use crate::limits::Limits;
+use crate::metrics::redis::RedisCounts;
 use crate::metrics::requests::RequestCounts;
 use crate::security::watched::Look;
 
@@ -38,7 +39,11 @@ pub struct AdminApi {
     pub access: Access,
     /// The answer counts of this listener and of the client listener.
     pub requests: Arc<RequestCounts>,
-    /// The connections of the client listener.
+    /// The advertised address of the listener for Redis clients, if there is one.
+    pub redis_address: Option<String>,
+    /// The counts of that listener.
+    pub redis: Arc<RedisCounts>,
+    /// The connections of the client listener and of the listener for Redis clients.
     pub connections: Arc<Connections>,
     /// The node's files of secrets, tokens and certificates.
     pub credentials: Vec<Arc<dyn Look>>,

@@ -18,6 +18,7 @@ use crate::metrics::counter::Label;
 use crate::metrics::operations::{Operation, OperationCounts, Outcome};
 use crate::metrics::page::{CONTENT_TYPE, MetricsPage};
 use crate::metrics::process::Process;
+use crate::metrics::redis::{CloseReason, RedisCounts};
 
 pub(super) async fn metrics(api: Api) -> Result<HttpResponse, ApiError> {
     let node = &api.node;
@@ -25,6 +26,7 @@ pub(super) async fn metrics(api: Api) -> Result<HttpResponse, ApiError> {
     let mut page = MetricsPage::default();
     let counts = &api.requests;
     counts.each(|labels, count| page.count(is::HTTP_REQUESTS, &labels, count));
+    redis(&mut page, &api.redis);
     operations(&mut page, node.in_flight.counts());
     work(&mut page, &api, &store);
     stored(&mut page, &store);
@@ -44,6 +46,20 @@ pub(super) async fn metrics(api: Api) -> Result<HttpResponse, ApiError> {
         Ok(text) => HttpResponse::Ok().content_type(CONTENT_TYPE).body(text),
         Err(error) => HttpResponse::InternalServerError().body(error.to_string()),
     })
+}
+
+fn redis(page: &mut MetricsPage, counts: &RedisCounts) {
+    for (labels, count) in counts.commands() {
+        page.count(is::REDIS_COMMANDS, &labels, count);
+    }
+    page.count(is::REDIS_CONNECTIONS, &[], counts.open());
+    for reason in CloseReason::ALL {
+        page.count(
+            is::REDIS_CLOSED,
+            &[reason.as_str()],
+            counts.closed_for(*reason),
+        );
+    }
 }
 
 fn operations(page: &mut MetricsPage, counts: &OperationCounts) {

@@ -27,6 +27,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         });
         extend(shown, of_ring);
     }
+    let redis = |address| json!({"address": address, "connections": api.redis.open()});
     let more = json!({
         "incarnation": store.incarnation,
         "boot": store.boot,
@@ -41,6 +42,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
             "connections": {"depth": open, "capacity": most},
             "store": {"depth": store.depth, "capacity": store.capacity},
         },
+        "redis": api.redis_address.as_ref().map(redis),
         "keys": store.keys,
         "tombstones": store.tombstones,
         "hints": store.hints,

@@ -76,6 +76,8 @@ pub(super) fn api_of(node: &FakeNode, token: Option<&[u8]>) -> AdminApi {
             hosts: vec!["n1.example.com:8081".to_owned()],
         },
         requests: Arc::default(),
+        redis_address: None,
+        redis: Arc::new(crate::metrics::redis::RedisCounts::new([])),
         connections: Connections::at_most(1),
         credentials: Vec::new(),
     }

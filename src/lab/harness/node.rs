@@ -16,13 +16,14 @@ use crate::lab::Error;
 const TAIL_LINES: usize = 20;
 
 /// Variables that nodes must not inherit, since they would override the layout.
-const NOT_INHERITED: [&str; 6] = [
+const NOT_INHERITED: [&str; 7] = [
     "QUORATE_CONFIG",
     "QUORATE_BOOTSTRAP_EXPECT",
     "QUORATE_ADVERTISE_CLIENT",
     "QUORATE_ADVERTISE_ADMIN",
     "QUORATE_ADVERTISE_PEER",
     "QUORATE_DATA_DIR",
+    "QUORATE_REDIS",
 ];
 
 /// A node's process. It exits when this value is dropped or its standard input closes. If it is
@@ -32,7 +33,9 @@ pub(crate) struct NodeProcess {
     pub(crate) name: String,
     /// Clients are served here, operators on the next port, nodes on the one after.
     port: u16,
-    /// Whether the other nodes reach it through a relay, on the port after those.
+    /// The port after those, unless Redis clients are not served.
+    pub(crate) redis_port: Option<u16>,
+    /// Whether the other nodes reach it through a relay, on the port after that one.
     relayed: bool,
     pub(crate) dir: PathBuf,
     pub(crate) log: PathBuf,
@@ -58,6 +61,7 @@ impl NodeProcess {
             let name = format!("n{}", i + 1);
             Self {
                 port: base + 10 * i,
+                redis_port: (base + 10 * i).checked_add(3),
                 relayed,
                 dir: dir.join(&name),
                 log: dir.join(format!("{name}.log")),
@@ -77,18 +81,24 @@ impl NodeProcess {
         address(self.port + 1)
     }
 
+    /// Where Redis clients are served.
+    pub(crate) fn redis(&self) -> Option<String> {
+        self.redis_port.map(address)
+    }
+
     pub(super) fn peer_port(&self) -> u16 {
         self.port + 2
     }
 
     /// Where the other nodes find it.
     pub(crate) fn seen_port(&self) -> u16 {
-        self.peer_port() + u16::from(self.relayed)
+        self.peer_port() + 2 * u16::from(self.relayed)
     }
 
     /// Checks the ports first, so that a taken port gets its own error.
     pub(crate) fn check_ports(&self) -> Result<(), Error> {
-        for port in self.port..=self.seen_port() {
+        let others = self.redis_port.into_iter().chain([self.seen_port()]);
+        for port in (self.port..=self.peer_port()).chain(others) {
             TcpListener::bind(("127.0.0.1", port)).map_err(|source| Error::Port {
                 port,
                 name: self.name.clone(),
@@ -153,7 +163,8 @@ impl NodeProcess {
             ("--peer", address(self.peer_port())),
             ("--seeds", seeds.join(",")),
         ];
-        let named = named.into_iter().chain(relayed);
+        let redis = self.redis().map(|address| ("--redis", address));
+        let named = named.into_iter().chain(relayed).chain(redis);
         let named = named.flat_map(|(flag, value)| [flag.to_owned(), value]);
         let first = ["server", "--exit-with-stdin"].map(str::to_owned);
         first.into_iter().chain(named).collect()
@@ -268,6 +279,7 @@ mod tests {
             "server --exit-with-stdin --name n2",
             "--client 127.0.0.1:9010 --admin 127.0.0.1:9011 --peer 127.0.0.1:9012",
             "--seeds 127.0.0.1:9002,127.0.0.1:9012",
+            "--redis 127.0.0.1:9013",
         ] {
             assert!(line.contains(part), "{line}");
         }

@@ -1,0 +1,108 @@
+//! Counts the commands and connections of Redis clients.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use super::counter::{Counters, Label, labels};
+
+labels! {
+    /// Why the connection of a Redis client has ended.
+    CloseReason {
+        /// The client has closed it, or has sent QUIT.
+        Client "client",
+        /// The node stops.
+        Stopping "stopping",
+        /// It was idle, and a new connection needed its place.
+        Evicted "evicted",
+        /// All places were taken by busy connections.
+        Refused "refused",
+        /// The TLS handshake has failed.
+        Handshake "handshake",
+        /// A command was malformed or too large.
+        Protocol "protocol",
+        /// The client has sent an HTTP request.
+        Http "http",
+        /// The client has not finished a command in time.
+        Unfinished "unfinished",
+        /// The client has not read its answers in time.
+        Unread "unread",
+    }
+}
+
+/// The label of all commands that are not in the table. A client's own text is never a label.
+const UNKNOWN: &str = "unknown";
+
+/// The counts of a node, over all its workers.
+#[derive(Debug)]
+pub struct RedisCounts {
+    names: Vec<&'static str>,
+    /// Two for each name, and two for all other commands: answers, and errors.
+    commands: Counters,
+    opened: AtomicU64,
+    closed: Counters,
+}
+
+impl RedisCounts {
+    /// Counts the commands with these names.
+    pub fn new(names: impl IntoIterator<Item = &'static str>) -> Self {
+        let names: Vec<_> = names.into_iter().collect();
+        Self {
+            commands: Counters::new(2 * (names.len() + 1)),
+            names,
+            opened: AtomicU64::new(0),
+            closed: Counters::new(CloseReason::ALL.len()),
+        }
+    }
+
+    /// Where a command is counted. Its first word is its name.
+    pub fn place(&self, command: &[impl AsRef<[u8]>]) -> usize {
+        let name = command.first().map(AsRef::as_ref).unwrap_or_default();
+        let is_it = |known: &&str| known.as_bytes().eq_ignore_ascii_case(name);
+        self.names
+            .iter()
+            .position(is_it)
+            .unwrap_or(self.names.len())
+    }
+
+    /// Counts an answer.
+    pub fn answered(&self, place: usize, is_error: bool) {
+        self.commands.count(2 * place + usize::from(is_error));
+    }
+
+    /// Counts a new connection, and returns its number, from 1.
+    pub fn opened(&self) -> u64 {
+        self.opened.fetch_add(1, Relaxed) + 1
+    }
+
+    /// Counts the end of a connection.
+    pub fn closed(&self, reason: CloseReason) {
+        self.closed.count(reason.number());
+    }
+
+    /// The connections that have ended for this reason.
+    pub fn closed_for(&self, reason: CloseReason) -> u64 {
+        self.closed.at(reason.number())
+    }
+
+    /// All connections so far.
+    pub fn connections(&self) -> u64 {
+        self.opened.load(Relaxed)
+    }
+
+    /// The connections that are open.
+    pub fn open(&self) -> u64 {
+        let closed = CloseReason::ALL.iter().map(|why| self.closed_for(*why));
+        let closed = closed.sum();
+        self.connections().saturating_sub(closed)
+    }
+
+    /// The count of each command and outcome that has occurred. That of unknown commands is always
+    /// there, so that the metric exists from the start.
+    pub fn commands(&self) -> impl Iterator<Item = ([&'static str; 2], u64)> {
+        let names = self.names.iter().copied().chain([UNKNOWN]);
+        let labels = names.flat_map(|name| [[name, "ok"], [name, "error"]]);
+        let counts = labels
+            .zip(0..)
+            .map(|(labels, at)| (labels, self.commands.at(at)));
+        counts.filter(|(labels, count)| *count > 0 || *labels == [UNKNOWN, "error"])
+    }
+}

@@ -1,0 +1,52 @@
+//! Adds the listener for Redis clients to a node.
+
+use std::io;
+use std::net::TcpListener;
+use std::sync::Arc;
+
+use actix_server::ServerBuilder;
+use slog::info;
+use tokio::sync::Semaphore;
+
+use super::client_worker::ClientWorker;
+use crate::config::{Config, Durability};
+use crate::http::admin_api::AdminApi;
+use crate::resp::listener;
+use crate::resp::server::RespServer;
+use crate::security::entrance::Entrance;
+
+/// Adds the listener, if there is a socket. It uses the limits and counters that `admin` shows.
+pub(super) fn listen(
+    builder: ServerBuilder,
+    socket: Option<TcpListener>,
+    config: &Config,
+    admin: &AdminApi,
+    worker: ClientWorker,
+) -> io::Result<ServerBuilder> {
+    let Some(socket) = socket else {
+        return Ok(builder);
+    };
+    let certificate = config.trust.client_tls.clone();
+    let server = RespServer {
+        address: socket.local_addr()?,
+        entrance: certificate.map_or(Entrance::Plain, Entrance::CertifiedRedis),
+        handshake_timeout: admin.limits.head_timeout,
+        tokens: config.trust.clients.clone(),
+        connections: admin.connections.clone(),
+        counts: admin.redis.clone(),
+        readiness: worker.shared.is_ready.clone(),
+        started: admin.node.started,
+        appendfsync: match config.durability {
+            Durability::Always => "always",
+            Durability::Interval => "everysec",
+            Durability::Os => "no",
+        },
+    };
+    info!(worker.shared.log, "listening for Redis clients"; "quorate.address.redis" => %server.address);
+    // A few pipelines would fill the node. The other half stays free for the REST API.
+    let turns = Arc::new(Semaphore::new(admin.limits.in_flight.div_ceil(2)));
+    listener::listen(builder, socket, server, move || {
+        let router = worker.shared.router("coordinator");
+        worker.open(router).with_turns(turns.clone())
+    })
+}

@@ -1,0 +1,286 @@
+//! Moves the bytes of one connection: it reads commands while its pipeline has room, and writes their
+//! answers.
+//!
+//! Many clients send a whole pipeline before they read, so it goes on reading while answers wait.
+//! However the connection ends, the commands that were accepted run to their end.
+
+#[cfg(test)]
+mod tests;
+
+use std::future::poll_fn;
+use std::io;
+use std::mem::MaybeUninit;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::time::{Sleep, sleep, timeout};
+
+use super::parser::CommandParser;
+use super::pipeline::{CommandPipeline, CommandWork, PendingReply};
+use super::reply::RespReply;
+use super::session::RespSession;
+use crate::connections::Activity;
+use crate::limits::{REDIS_BUFFER_BYTES, REDIS_FULL_TIMEOUT, REDIS_LINE_BYTES, REDIS_TIMEOUT};
+use crate::metrics::redis::CloseReason;
+
+/// The most bytes of one read.
+const READ_BYTES: usize = 16 * 1024;
+
+/// After this many rounds of reading and writing, other connections get their turn.
+const ROUNDS: usize = 4;
+
+/// How long input is discarded before the close. Unread input would reset the connection, and the
+/// client would lose its last answers.
+const LINGER: Duration = Duration::from_secs(2);
+/// The discarding ends when nothing has arrived for this long.
+const QUIET: Duration = Duration::from_millis(100);
+
+/// The state of the way to the client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Writing {
+    Flushed,
+    Unflushed,
+    /// Answers are discarded.
+    Broken,
+}
+
+/// See the module.
+pub(super) struct RespConnection<S> {
+    stream: S,
+    activity: Arc<Activity>,
+    session: RespSession,
+    pipeline: CommandPipeline,
+    parser: CommandParser,
+    input: BytesMut,
+    /// Whether `input` holds no complete command.
+    needs_input: bool,
+    output: BytesMut,
+    writing: Writing,
+    /// Whether it is protected from eviction.
+    is_busy: bool,
+    /// Why nothing more is read.
+    closing: Option<CloseReason>,
+    /// Runs while only the client can make progress.
+    alarm: Option<Pin<Box<Sleep>>>,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
+    pub(super) fn new(
+        stream: S,
+        activity: Arc<Activity>,
+        session: RespSession,
+        pipeline: CommandPipeline,
+    ) -> Self {
+        Self {
+            stream,
+            activity,
+            session,
+            pipeline,
+            parser: CommandParser::default(),
+            input: BytesMut::new(),
+            needs_input: true,
+            output: BytesMut::new(),
+            writing: Writing::Flushed,
+            is_busy: false,
+            closing: None,
+            alarm: None,
+        }
+    }
+
+    /// Serves the client until the connection ends. After `stopping` it answers what it has read.
+    pub(super) async fn serve(mut self, stopping: impl Future<Output = ()>) -> CloseReason {
+        let mut stopping = pin!(stopping);
+        let serving = poll_fn(|cx| {
+            if self.closing.is_none() && stopping.as_mut().poll(cx).is_ready() {
+                self.closing = Some(CloseReason::Stopping);
+            }
+            self.poll_serve(cx)
+        });
+        let reason = serving.await;
+        // An evicted connection has no answers to lose, and its file descriptor is needed.
+        if self.writing != Writing::Broken {
+            drop(timeout(LINGER, linger(self.stream)).await);
+        }
+        reason
+    }
+
+    fn poll_serve(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
+        for _ in 0..ROUNDS {
+            let steps = [
+                self.read(cx),
+                self.accept_commands(),
+                self.pipeline.poll_work(cx),
+                self.pipeline.encode(&mut self.output),
+                self.write(cx),
+            ];
+            let is_answered = self.pipeline.is_empty() && self.writing != Writing::Unflushed;
+            let is_idle = is_answered && self.needs_input;
+            if let Some(reason) = self.closing.filter(|_| is_idle) {
+                return Poll::Ready(reason);
+            }
+            if is_idle && std::mem::take(&mut self.is_busy) {
+                self.activity.answering();
+                self.activity.answered();
+            }
+            if !steps.contains(&true) {
+                let reason = ready!(self.poll_limits(cx));
+                self.abandon(reason);
+            }
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Returns whether anything has happened, as the other steps do.
+    fn read(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.closing.is_some() || !self.needs_input || !self.has_room() {
+            return false;
+        }
+        // An idle connection holds no buffer.
+        let mut space = [MaybeUninit::uninit(); READ_BYTES];
+        let mut read = ReadBuf::uninit(&mut space);
+        match Pin::new(&mut self.stream).poll_read(cx, &mut read) {
+            Poll::Pending => return false,
+            Poll::Ready(Ok(())) if !read.filled().is_empty() => {
+                self.input.extend_from_slice(read.filled());
+                self.needs_input = false;
+            }
+            // A client that has closed its side may still read.
+            Poll::Ready(_) => self.closing = Some(CloseReason::Client),
+        }
+        true
+    }
+
+    fn accept_commands(&mut self) -> bool {
+        let mut has_accepted = false;
+        while !self.needs_input && self.has_room() {
+            has_accepted = true;
+            let is_authenticated = self.session.authenticate_again();
+            match self.parser.next(&mut self.input, is_authenticated) {
+                Ok(Some(arguments)) => self.accept(arguments),
+                Ok(None) if self.input.is_empty() => self.discard_input(),
+                Ok(None) => self.needs_input = true,
+                Err(error) => {
+                    let reply = RespReply::error(format!("ERR Protocol error: {error}"));
+                    self.push(CommandWork::Nothing, PendingReply::Known(reply));
+                    self.close(CloseReason::Protocol);
+                }
+            }
+        }
+        has_accepted
+    }
+
+    fn accept(&mut self, arguments: Vec<Bytes>) {
+        if is_http(&arguments) {
+            return self.close(CloseReason::Http);
+        }
+        let (work, reply) = self.session.accept(arguments);
+        self.push(work, reply);
+        if self.session.has_quit() {
+            self.close(CloseReason::Client);
+        }
+    }
+
+    fn push(&mut self, work: CommandWork, reply: PendingReply) {
+        self.alarm = None;
+        if !std::mem::replace(&mut self.is_busy, true) && self.activity.serving() {
+            self.closing.get_or_insert(CloseReason::Evicted);
+        }
+        self.pipeline.push(work, reply, self.session.version());
+    }
+
+    fn write(&mut self, cx: &mut Context<'_>) -> bool {
+        let before = (self.output.len(), self.writing);
+        if self.writing == Writing::Broken {
+            self.output = BytesMut::new();
+        } else if let Poll::Ready(Err(_)) = self.poll_flush(cx) {
+            self.abandon(CloseReason::Client);
+        }
+        if self.output.len() < before.0 {
+            self.alarm = None;
+        }
+        before != (self.output.len(), self.writing)
+    }
+
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.output.is_empty() {
+            self.writing = Writing::Unflushed;
+            match ready!(Pin::new(&mut self.stream).poll_write(cx, &self.output))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.output.advance(written),
+            }
+        }
+        if self.writing == Writing::Unflushed {
+            self.output = BytesMut::new();
+            ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
+            self.writing = Writing::Flushed;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Waits for an eviction, or until the client has kept the connection waiting for too long.
+    fn poll_limits(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
+        if !self.is_busy && self.activity.is_evicted(cx) {
+            return Poll::Ready(CloseReason::Evicted);
+        }
+        let is_within_command = self.parser.is_within_command() || !self.input.is_empty();
+        let (reason, time) = match self.writing {
+            _ if self.pipeline.is_running() => return Poll::Pending,
+            Writing::Unflushed if self.has_room() => (CloseReason::Unread, REDIS_TIMEOUT),
+            Writing::Unflushed => (CloseReason::Unread, REDIS_FULL_TIMEOUT),
+            Writing::Flushed if is_within_command => (CloseReason::Unfinished, REDIS_TIMEOUT),
+            Writing::Flushed | Writing::Broken => return Poll::Pending,
+        };
+        let alarm = self.alarm.get_or_insert_with(|| Box::pin(sleep(time)));
+        alarm.as_mut().poll(cx).map(|()| reason)
+    }
+
+    fn has_room(&self) -> bool {
+        let most = if self.session.is_authenticated() {
+            REDIS_BUFFER_BYTES
+        } else {
+            REDIS_LINE_BYTES
+        };
+        self.pipeline.has_room() && self.pipeline.bytes() + self.output.len() < most
+    }
+
+    fn discard_input(&mut self) {
+        (self.input, self.needs_input) = (BytesMut::new(), true);
+    }
+
+    /// Accepts no further command. The earlier ones are answered.
+    fn close(&mut self, reason: CloseReason) {
+        self.closing.get_or_insert(reason);
+        self.discard_input();
+    }
+
+    /// Closes without further answers.
+    fn abandon(&mut self, reason: CloseReason) {
+        self.close(reason);
+        self.writing = Writing::Broken;
+    }
+}
+
+/// Whether a line belongs to an HTTP request. A web page can make a browser send one with commands in
+/// its body.
+fn is_http(words: &[Bytes]) -> bool {
+    const METHODS: [&[u8]; 7] = [
+        b"GET", b"HEAD", b"PUT", b"PATCH", b"DELETE", b"OPTIONS", b"PRI",
+    ];
+    match words {
+        [method, _, version] if METHODS.contains(&&**method) => version.starts_with(b"HTTP/"),
+        [first, ..] => first.eq_ignore_ascii_case(b"post") || first.eq_ignore_ascii_case(b"host:"),
+        [] => false,
+    }
+}
+
+async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
+    stream.shutdown().await?;
+    let mut discarded = vec![0; READ_BYTES];
+    while timeout(QUIET, stream.read(&mut discarded)).await?? > 0 {}
+    Ok(())
+}

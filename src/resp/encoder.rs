@@ -1,0 +1,129 @@
+//! Writes answers in RESP2 or RESP3.
+
+use bytes::{BufMut, BytesMut};
+
+use super::reply::RespReply;
+
+/// The most bytes that the type, the length and the line ends of one element take.
+const FRAME_BYTES: usize = 24;
+
+/// The version of the protocol that a connection has chosen with HELLO.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum RespVersion {
+    #[default]
+    Two,
+    Three,
+}
+
+impl RespVersion {
+    /// Appends an answer to `out`.
+    pub(super) fn encode(self, reply: &RespReply, out: &mut BytesMut) {
+        match (reply, self) {
+            (RespReply::Simple(text), _) => line(b'+', text, out),
+            // An error may quote a client's argument, which must not end the line.
+            (RespReply::Error(text), _) => line(b'-', &text.replace(['\r', '\n'], " "), out),
+            (RespReply::Integer(number), _) => head(b':', *number, out),
+            (RespReply::Bulk(bytes), _) => string(b'$', b"", bytes, out),
+            (RespReply::Text(text), Self::Two) => string(b'$', b"", text.as_bytes(), out),
+            (RespReply::Text(text), Self::Three) => string(b'=', b"txt:", text.as_bytes(), out),
+            (RespReply::Null, Self::Two) => head(b'$', -1, out),
+            (RespReply::Null, Self::Three) => line(b'_', "", out),
+            (RespReply::Array(items), _) | (RespReply::Set(items), Self::Two) => {
+                self.list(b'*', items, out);
+            }
+            (RespReply::Set(items), Self::Three) => self.list(b'~', items, out),
+            (RespReply::Map(pairs) | RespReply::Pairs(pairs), Self::Two) => {
+                head(b'*', pairs.len() * 2, out);
+                self.pairs(b"", pairs, out);
+            }
+            (RespReply::Map(pairs), Self::Three) => {
+                head(b'%', pairs.len(), out);
+                self.pairs(b"", pairs, out);
+            }
+            (RespReply::Pairs(pairs), Self::Three) => {
+                head(b'*', pairs.len(), out);
+                self.pairs(b"*2\r\n", pairs, out);
+            }
+        }
+    }
+
+    fn list(self, kind: u8, items: &[RespReply], out: &mut BytesMut) {
+        head(kind, items.len(), out);
+        for item in items {
+            self.encode(item, out);
+        }
+    }
+
+    fn pairs(self, before_each: &[u8], pairs: &[(RespReply, RespReply)], out: &mut BytesMut) {
+        for (name, value) in pairs {
+            out.put_slice(before_each);
+            self.encode(name, out);
+            self.encode(value, out);
+        }
+    }
+}
+
+/// An upper bound of an answer's length in either version.
+pub(super) fn encoded_bytes(reply: &RespReply) -> usize {
+    let content = match reply {
+        RespReply::Integer(_) | RespReply::Null => 0,
+        RespReply::Simple(text) => text.len(),
+        RespReply::Error(text) => text.len(),
+        RespReply::Text(text) => text.len(),
+        RespReply::Bulk(bytes) => bytes.len(),
+        RespReply::Array(items) | RespReply::Set(items) => items.iter().map(encoded_bytes).sum(),
+        RespReply::Map(pairs) | RespReply::Pairs(pairs) => {
+            let both = |(name, value): &_| encoded_bytes(name) + encoded_bytes(value);
+            pairs.iter().map(both).sum()
+        }
+    };
+    FRAME_BYTES + content
+}
+
+fn line(kind: u8, text: &str, out: &mut BytesMut) {
+    out.put_u8(kind);
+    out.put_slice(text.as_bytes());
+    out.put_slice(b"\r\n");
+}
+
+fn head(kind: u8, number: impl itoa::Integer, out: &mut BytesMut) {
+    line(kind, itoa::Buffer::new().format(number), out);
+}
+
+fn string(kind: u8, format: &[u8], bytes: &[u8], out: &mut BytesMut) {
+    head(kind, format.len() + bytes.len(), out);
+    for part in [format, bytes, b"\r\n"] {
+        out.put_slice(part);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_type_has_its_form_in_both_versions() {
+        let pairs = || vec![(RespReply::Bulk("a".into()), RespReply::Null)];
+        let one = || vec![RespReply::Integer(1)];
+        let least = ":-9223372036854775808|";
+        let rows = [
+            (RespReply::OK, "+OK|", "+OK|"),
+            (RespReply::error("ERR a\r\nb"), "-ERR a  b|", "-ERR a  b|"),
+            (RespReply::Integer(i64::MIN), least, least),
+            (RespReply::Bulk("".into()), "$0||", "$0||"),
+            (RespReply::Text("a".into()), "$1|a|", "=5|txt:a|"),
+            (RespReply::Array(one()), "*1|:1|", "*1|:1|"),
+            (RespReply::Set(one()), "*1|:1|", "~1|:1|"),
+            (RespReply::Map(pairs()), "*2|$1|a|$-1|", "%1|$1|a|_|"),
+            (RespReply::Pairs(pairs()), "*2|$1|a|$-1|", "*1|*2|$1|a|_|"),
+        ];
+        for (reply, two, three) in rows {
+            for (version, want) in [(RespVersion::Two, two), (RespVersion::Three, three)] {
+                let mut out = BytesMut::new();
+                version.encode(&reply, &mut out);
+                assert_eq!(out, want.replace('|', "\r\n"), "{version:?}");
+                assert!(out.len() <= encoded_bytes(&reply), "{reply:?}");
+            }
+        }
+    }
+}

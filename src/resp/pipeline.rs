@@ -1,0 +1,269 @@
+//! The commands of one connection, from their arrival to their answers.
+//!
+//! Commands on different keys run at the same time. Those on one key run in order, and those that
+//! have waited for the same key run as one batch. Any other command runs alone. Answers leave in the
+//! order of their commands.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::{Bytes, BytesMut};
+use futures_util::StreamExt;
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::FuturesUnordered;
+
+use super::encoder::{RespVersion, encoded_bytes};
+use super::reply::RespReply;
+use crate::limits::{REDIS_BUFFER_BYTES, REDIS_KEYS_AT_ONCE, REDIS_PIPELINE, VALUE_BYTES};
+use crate::security::tokens::Caller;
+
+/// Commands that run in order, in one database and for one caller.
+pub(super) struct CommandBatch {
+    pub(super) database: u8,
+    pub(super) caller: Option<Arc<Caller>>,
+    pub(super) commands: Vec<Vec<Bytes>>,
+}
+
+/// Runs a batch, and returns one answer for each command.
+pub(super) type RunBatch = Rc<dyn Fn(CommandBatch) -> LocalBoxFuture<'static, Vec<RespReply>>>;
+
+/// What has to run before a command can be answered.
+pub(super) enum CommandWork {
+    Nothing,
+    OnKey(Bytes, CommandBatch),
+    Alone(Vec<CommandBatch>),
+}
+
+/// The answer to a command, or how it is made from the results of its work.
+pub(super) enum PendingReply {
+    Known(RespReply),
+    /// The only result.
+    Result,
+    /// The array of EXEC. The results fill its gaps.
+    Transaction(Vec<Option<RespReply>>),
+}
+
+/// A command whose answer has not been encoded.
+struct Unanswered {
+    reply: PendingReply,
+    version: RespVersion,
+    /// The size of its arguments, and later of its answer.
+    bytes: usize,
+}
+
+/// A database and a key.
+type DatabaseKey = (u8, Bytes);
+
+/// Work that has ended.
+struct FinishedWork {
+    key: Option<DatabaseKey>,
+    /// The numbers of the commands that the results belong to.
+    numbers: Vec<usize>,
+    results: Vec<RespReply>,
+}
+
+/// The command that runs alone. No further command is accepted until it has ended.
+enum Exclusive {
+    Waiting(usize, Vec<CommandBatch>),
+    Running,
+}
+
+/// See the module.
+pub(super) struct CommandPipeline {
+    run: RunBatch,
+    unanswered: VecDeque<Unanswered>,
+    /// The number of the first unanswered command.
+    first: usize,
+    bytes: usize,
+    /// The keys on which work is running, with the commands that wait for each.
+    keys: HashMap<DatabaseKey, VecDeque<(usize, CommandBatch)>>,
+    exclusive: Option<Exclusive>,
+    running: FuturesUnordered<LocalBoxFuture<'static, FinishedWork>>,
+}
+
+impl CommandPipeline {
+    pub(super) fn new(run: RunBatch) -> Self {
+        Self {
+            run,
+            unanswered: VecDeque::new(),
+            first: 0,
+            bytes: 0,
+            keys: HashMap::new(),
+            exclusive: None,
+            running: FuturesUnordered::new(),
+        }
+    }
+
+    /// Whether another command may be pushed.
+    pub(super) fn has_room(&self) -> bool {
+        self.exclusive.is_none()
+            && self.unanswered.len() < REDIS_PIPELINE
+            && self.keys.len() < REDIS_KEYS_AT_ONCE
+    }
+
+    /// The size of the arguments and answers that it holds.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.unanswered.is_empty()
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        !self.running.is_empty()
+    }
+
+    /// Accepts the next command, and starts its work unless that has to wait.
+    pub(super) fn push(&mut self, work: CommandWork, reply: PendingReply, version: RespVersion) {
+        let number = self.first + self.unanswered.len();
+        let bytes = match &work {
+            CommandWork::Nothing => 0,
+            CommandWork::OnKey(_, batch) => batch.bytes(),
+            CommandWork::Alone(batches) => batches.iter().map(CommandBatch::bytes).sum(),
+        };
+        self.bytes += bytes;
+        self.unanswered.push_back(Unanswered {
+            reply,
+            version,
+            bytes,
+        });
+        match work {
+            CommandWork::Nothing => self.answer(number, &mut std::iter::empty()),
+            CommandWork::OnKey(key, batch) => match self.keys.entry((batch.database, key)) {
+                Entry::Occupied(mut waiting) => waiting.get_mut().push_back((number, batch)),
+                Entry::Vacant(free) => {
+                    let key = free.insert_entry(VecDeque::new()).key().clone();
+                    self.start(Some(key), vec![number], vec![batch]);
+                }
+            },
+            CommandWork::Alone(batches) => {
+                self.exclusive = Some(Exclusive::Waiting(number, batches));
+                self.start_exclusive();
+            }
+        }
+    }
+
+    /// Drives the running work. Returns whether any has ended.
+    pub(super) fn poll_work(&mut self, cx: &mut Context<'_>) -> bool {
+        let mut has_ended = false;
+        while let Poll::Ready(Some(finished)) = self.running.poll_next_unpin(cx) {
+            has_ended = true;
+            let mut results = finished.results.into_iter();
+            for number in finished.numbers {
+                self.answer(number, &mut results);
+            }
+            match finished.key {
+                Some(key) => self.start_waiting(key),
+                None => self.exclusive = None,
+            }
+            self.start_exclusive();
+        }
+        has_ended
+    }
+
+    /// Encodes the answers that are next in order, until `out` is full. Returns whether there were
+    /// any.
+    pub(super) fn encode(&mut self, out: &mut BytesMut) -> bool {
+        let before = self.first;
+        while out.len() < REDIS_BUFFER_BYTES
+            && let Some(next) = self.unanswered.front()
+            && let PendingReply::Known(reply) = &next.reply
+        {
+            next.version.encode(reply, out);
+            self.bytes -= next.bytes;
+            self.first += 1;
+            self.unanswered.pop_front();
+        }
+        self.first > before
+    }
+
+    fn start(&mut self, key: Option<DatabaseKey>, numbers: Vec<usize>, batches: Vec<CommandBatch>) {
+        let run = self.run.clone();
+        self.running.push(Box::pin(async move {
+            let mut results = Vec::new();
+            for batch in batches {
+                results.extend(run(batch).await);
+            }
+            FinishedWork {
+                key,
+                numbers,
+                results,
+            }
+        }));
+    }
+
+    /// Starts the commands that wait for a key as one batch, or releases the key.
+    fn start_waiting(&mut self, key: DatabaseKey) {
+        let Some(waiting) = self.keys.get_mut(&key) else {
+            return;
+        };
+        let Some((number, mut batch)) = waiting.pop_front() else {
+            self.keys.remove(&key);
+            return;
+        };
+        let (mut numbers, mut bytes) = (vec![number], batch.bytes());
+        // A batch travels to the key's owner in one message.
+        while let Some((number, next)) = waiting.pop_front_if(|(_, next)| {
+            next.caller == batch.caller && bytes + next.bytes() <= VALUE_BYTES
+        }) {
+            bytes += next.bytes();
+            numbers.push(number);
+            batch.commands.extend(next.commands);
+        }
+        self.start(Some(key), numbers, vec![batch]);
+    }
+
+    fn start_exclusive(&mut self) {
+        if self.running.is_empty()
+            && let Some(Exclusive::Waiting(number, batches)) = self.exclusive.take()
+        {
+            self.exclusive = Some(Exclusive::Running);
+            self.start(None, vec![number], batches);
+        }
+    }
+
+    /// Completes the answer of a command with as many results as it needs.
+    fn answer(&mut self, number: usize, results: &mut impl Iterator<Item = RespReply>) {
+        let Some(command) = self.unanswered.get_mut(number - self.first) else {
+            return;
+        };
+        let mut result = || results.next().unwrap_or(RespReply::Null);
+        let mut reply = match std::mem::replace(&mut command.reply, PendingReply::Result) {
+            PendingReply::Known(reply) => reply,
+            PendingReply::Result => result(),
+            PendingReply::Transaction(replies) => {
+                let filled = replies
+                    .into_iter()
+                    .map(|known| known.unwrap_or_else(&mut result));
+                RespReply::Array(filled.collect())
+            }
+        };
+        let mut bytes = encoded_bytes(&reply);
+        if bytes > REDIS_BUFFER_BYTES {
+            reply = RespReply::error(format!(
+                "ERR the command has run, but its answer has more than {REDIS_BUFFER_BYTES} bytes: \
+                 ask for less at once"
+            ));
+            bytes = encoded_bytes(&reply);
+        }
+        self.bytes = self.bytes - command.bytes + bytes;
+        (command.reply, command.bytes) = (PendingReply::Known(reply), bytes);
+    }
+}
+
+impl CommandBatch {
+    /// The memory that its arguments take.
+    fn bytes(&self) -> usize {
+        let arguments = self.commands.iter().flatten();
+        arguments
+            .map(|bytes| size_of::<Bytes>() + bytes.len())
+            .sum()
+    }
+}

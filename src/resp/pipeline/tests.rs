@@ -1,0 +1,138 @@
+//! The order of work and answers, with batches that end when the test says so.
+
+use std::cell::RefCell;
+
+use futures_util::task::noop_waker;
+use tokio::sync::oneshot;
+
+use super::*;
+
+type StartedBatches = Rc<RefCell<Vec<(String, oneshot::Sender<()>)>>>;
+
+/// A pipeline whose commands are one word each, and answer that word.
+struct PipelineRig {
+    pipeline: CommandPipeline,
+    started: StartedBatches,
+}
+
+impl PipelineRig {
+    /// Pushes commands. The first letter of a word is its key, and `*` runs alone.
+    fn with(words: &str) -> Self {
+        let started = StartedBatches::default();
+        let noted = started.clone();
+        let pipeline = CommandPipeline::new(Rc::new(move |batch: CommandBatch| {
+            let (end, ended) = oneshot::channel();
+            let words = batch.commands.concat();
+            noted
+                .borrow_mut()
+                .push((String::from_utf8(words.concat()).unwrap(), end));
+            Box::pin(async {
+                ended.await.unwrap();
+                words.into_iter().map(RespReply::Bulk).collect()
+            })
+        }));
+        let mut rig = Self { pipeline, started };
+        words.split_whitespace().for_each(|word| rig.push(0, word));
+        rig
+    }
+
+    fn push(&mut self, database: u8, word: &str) {
+        assert!(self.pipeline.has_room());
+        let word = Bytes::from(word.to_owned());
+        let (key, commands) = (word.slice(..1), vec![vec![word]]);
+        let batch = CommandBatch {
+            database,
+            caller: None,
+            commands,
+        };
+        let work = if key == "*" {
+            CommandWork::Alone(vec![batch])
+        } else {
+            CommandWork::OnKey(key, batch)
+        };
+        self.pipeline
+            .push(work, PendingReply::Result, RespVersion::Two);
+    }
+
+    fn running(&mut self) -> Vec<String> {
+        self.pipeline
+            .poll_work(&mut Context::from_waker(&noop_waker()));
+        self.started
+            .borrow()
+            .iter()
+            .map(|(words, _)| words.clone())
+            .collect()
+    }
+
+    /// Ends a batch, and returns the answers that leave.
+    fn end(&mut self, batch: &str) -> String {
+        let at = self.running().iter().position(|words| words == batch);
+        self.started
+            .borrow_mut()
+            .remove(at.unwrap())
+            .1
+            .send(())
+            .unwrap();
+        self.running();
+        let mut out = BytesMut::new();
+        self.pipeline.encode(&mut out);
+        str::from_utf8(&out)
+            .unwrap()
+            .lines()
+            .skip(1)
+            .step_by(2)
+            .collect()
+    }
+}
+
+#[test]
+fn keys_run_at_once_and_answers_keep_their_order() {
+    let mut rig = PipelineRig::with("a1 b1 a2 a3 b2");
+    assert_eq!(rig.running(), ["a1", "b1"]);
+    assert_eq!(rig.end("b1"), "");
+    assert_eq!(rig.end("b2"), "");
+    assert_eq!(rig.end("a1"), "a1b1");
+    assert_eq!(rig.end("a2a3"), "a2a3b2");
+    assert!(rig.pipeline.is_empty() && rig.pipeline.keys.is_empty());
+    assert_eq!(rig.pipeline.bytes(), 0);
+}
+
+#[test]
+fn a_command_on_several_keys_runs_alone() {
+    let mut rig = PipelineRig::with("a1 a2 *");
+    assert_eq!(rig.end("a1"), "a1");
+    assert_eq!(rig.running(), ["a2"]);
+    assert_eq!(rig.end("a2"), "a2");
+    assert!(!rig.pipeline.has_room());
+    assert_eq!(rig.end("*"), "*");
+    assert!(rig.pipeline.has_room());
+}
+
+#[test]
+fn one_name_in_two_databases_is_two_keys() {
+    let mut rig = PipelineRig::with("a1");
+    rig.push(1, "a2");
+    assert_eq!(rig.running(), ["a1", "a2"]);
+}
+
+#[test]
+fn large_commands_are_not_joined() {
+    let large = "a".repeat(VALUE_BYTES / 2);
+    let mut rig = PipelineRig::with(&format!("a1 {large} a2 {large}"));
+    rig.end("a1");
+    assert!(rig.running() == [large + "a2"]);
+}
+
+#[test]
+fn the_queue_and_the_running_keys_are_bounded() {
+    assert!(
+        !PipelineRig::with(&"a ".repeat(REDIS_PIPELINE))
+            .pipeline
+            .has_room()
+    );
+    let mut rig = PipelineRig::with("");
+    for database in (0..).take(REDIS_KEYS_AT_ONCE) {
+        rig.push(database, "a");
+    }
+    assert!(!rig.pipeline.has_room());
+}

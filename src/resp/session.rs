@@ -1,0 +1,139 @@
+//! What a connection remembers between commands: its caller, its database, its version of the
+//! protocol and its open transaction. A command is judged here when it arrives, so it runs with the
+//! state that the commands before it have left.
+
+mod commands;
+mod login;
+mod transaction;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use self::login::RespLogin;
+use self::transaction::Transaction;
+use super::arguments::{Parsed, fixed, is};
+use super::encoder::RespVersion;
+use super::pipeline::{CommandBatch, CommandWork, PendingReply};
+use super::reply::RespReply;
+use super::server::RespServer;
+use super::table::{RespCommand, Run, find};
+
+/// The commands that need no token.
+const BEFORE_AUTH: [&str; 4] = ["auth", "hello", "quit", "reset"];
+
+/// The commands that a transaction does not queue.
+const NOT_QUEUED: [&str; 5] = ["exec", "discard", "multi", "quit", "reset"];
+
+/// See the module.
+pub(super) struct RespSession {
+    server: Arc<RespServer>,
+    id: u64,
+    name: Option<Bytes>,
+    version: RespVersion,
+    database: u8,
+    login: Option<RespLogin>,
+    transaction: Option<Transaction>,
+    has_quit: bool,
+}
+
+impl RespSession {
+    pub(super) fn new(server: Arc<RespServer>, id: u64) -> Self {
+        Self {
+            server,
+            id,
+            name: None,
+            version: RespVersion::default(),
+            database: 0,
+            login: None,
+            transaction: None,
+            has_quit: false,
+        }
+    }
+
+    pub(super) fn version(&self) -> RespVersion {
+        self.version
+    }
+
+    pub(super) fn has_quit(&self) -> bool {
+        self.has_quit
+    }
+
+    /// Decides what becomes of the next command.
+    pub(super) fn accept(&mut self, args: Vec<Bytes>) -> (CommandWork, PendingReply) {
+        let known = |reply| (CommandWork::Nothing, PendingReply::Known(reply));
+        let command = match self.admit(&args) {
+            Ok(command) => command,
+            Err(refusal) => return known(self.refuse(&args, refusal)),
+        };
+        match &mut self.transaction {
+            Some(transaction) if !NOT_QUEUED.contains(&command.name) => {
+                transaction.push(command, args);
+                known(RespReply::Simple("QUEUED"))
+            }
+            Some(_) if command.name == "exec" => self.exec(&args),
+            _ if matches!(command.run, Run::Connection) => known(self.answer(command, &args)),
+            _ => {
+                let key = command.only_key(&args).cloned();
+                let batch = self.batch(args);
+                let work = match key {
+                    Some(key) => CommandWork::OnKey(key, batch),
+                    None => CommandWork::Alone(vec![batch]),
+                };
+                (work, PendingReply::Result)
+            }
+        }
+    }
+
+    /// The checks before a command runs or is queued, in the order of Redis.
+    fn admit(&self, args: &[Bytes]) -> Parsed<&'static RespCommand> {
+        let command = find(args)?;
+        commands::check_subcommand(command, args)?;
+        if !self.is_authenticated() && !BEFORE_AUTH.contains(&command.name) {
+            return Err(fixed("NOAUTH Authentication required."));
+        }
+        if let Some(transaction) = &self.transaction
+            && !NOT_QUEUED.contains(&command.name)
+        {
+            transaction.check(command, args, self.database, self.caller())?;
+        }
+        Ok(command)
+    }
+
+    /// A refused command fails the open transaction, and a refused EXEC ends it.
+    fn refuse(&mut self, args: &[Bytes], mut refusal: RespReply) -> RespReply {
+        if let (Some(name), RespReply::Error(why)) = (args.first(), &refusal)
+            && is(name, "exec")
+        {
+            let why = why.strip_prefix("ERR ").unwrap_or(why);
+            refusal =
+                RespReply::error(format!("EXECABORT Transaction discarded because of: {why}"));
+            self.transaction = None;
+        }
+        if let Some(transaction) = &mut self.transaction {
+            *transaction = Transaction::Failed;
+        }
+        self.count(args, true);
+        refusal
+    }
+
+    /// Answers a command that needs no key.
+    fn answer(&mut self, command: &RespCommand, args: &[Bytes]) -> RespReply {
+        let reply = self.run(command.name, args.get(1..).unwrap_or_default());
+        self.count(args, reply.is_err());
+        reply.unwrap_or_else(|error| error)
+    }
+
+    fn count(&self, args: &[Bytes], is_error: bool) {
+        let counts = &self.server.counts;
+        counts.answered(counts.place(args), is_error);
+    }
+
+    fn batch(&self, args: Vec<Bytes>) -> CommandBatch {
+        CommandBatch {
+            database: self.database,
+            caller: self.caller().cloned(),
+            commands: vec![args],
+        }
+    }
+}

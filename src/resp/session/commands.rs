@@ -1,0 +1,188 @@
+//! The commands that a connection answers by itself. Errors have the words of Redis 7.0.
+
+use bytes::Bytes;
+
+use super::RespSession;
+use super::transaction::{QueuedCommands, Transaction};
+use crate::clock::stamp;
+use crate::resp::arguments::{Parsed, fixed, integer, is, shown, wrong_arity};
+use crate::resp::describe;
+use crate::resp::encoder::RespVersion;
+use crate::resp::reply::RespReply;
+use crate::resp::server::{DATABASES, REDIS_VERSION};
+use crate::resp::table::RespCommand;
+
+/// Each subcommand with its command, and the least and the most arguments after its name.
+const SUBCOMMANDS: [(&str, &str, usize, usize); 10] = [
+    ("client", "id", 0, 0),
+    ("client", "getname", 0, 0),
+    ("client", "setname", 1, 1),
+    ("client", "setinfo", 2, 2),
+    ("config", "get", 1, usize::MAX),
+    ("command", "count", 0, 0),
+    ("command", "list", 0, usize::MAX),
+    ("command", "info", 0, usize::MAX),
+    ("command", "docs", 0, usize::MAX),
+    ("command", "getkeys", 2, usize::MAX),
+];
+
+const NOT_AUTHENTICATED: RespReply = fixed(
+    "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH \
+     <user> <pass> option can be used to authenticate the client and select the RESP protocol \
+     version at the same time",
+);
+
+/// Checks the name and the number of arguments of a subcommand, if the command has any.
+pub(super) fn check_subcommand(command: &RespCommand, args: &[Bytes]) -> Parsed<()> {
+    let own = SUBCOMMANDS.iter().filter(|row| row.0 == command.name);
+    let ([_, asked, rest @ ..], Some(_)) = (args, own.clone().next()) else {
+        return Ok(());
+    };
+    match own.clone().find(|row| is(asked, row.1)) {
+        Some((_, _, least, most)) if (least..=most).contains(&&rest.len()) => Ok(()),
+        Some((command, name, ..)) => Err(wrong_arity(&format!("{command}|{name}"))),
+        None => {
+            let names: Vec<_> = own.map(|row| row.1).collect();
+            let known = format!("{} {}", command.name, names.join(", ")).to_uppercase();
+            Err(RespReply::error(format!(
+                "ERR unknown subcommand '{}'. Quorate has only {known}",
+                shown(asked)
+            )))
+        }
+    }
+}
+
+impl RespSession {
+    /// Runs a command whose number of arguments has been checked.
+    pub(super) fn run(&mut self, name: &str, args: &[Bytes]) -> Parsed<RespReply> {
+        match (name, args) {
+            ("ping", []) => return Ok(RespReply::Simple("PONG")),
+            ("ping" | "echo", [text]) => return Ok(RespReply::Bulk(text.clone())),
+            ("hello", _) => return self.hello(args),
+            ("client", [asked, rest @ ..]) => return self.client(asked, rest),
+            ("config", [_get, patterns @ ..]) => return Ok(self.server.config(patterns)),
+            ("info", _) => return Ok(self.server.info(args)),
+            ("command", _) => return describe::command(args),
+            ("time", _) => return Ok(time()),
+            ("reset", _) => {
+                *self = Self::new(self.server.clone(), self.id);
+                return Ok(RespReply::Simple("RESET"));
+            }
+            ("auth", _) => self.auth(args)?,
+            ("select", [number]) => self.database = database(number)?,
+            ("quit", _) => self.has_quit = true,
+            ("multi", _) if self.transaction.is_some() => {
+                return Err(fixed("ERR MULTI calls can not be nested"));
+            }
+            ("multi", _) => {
+                self.transaction = Some(Transaction::Queuing(QueuedCommands::default()));
+            }
+            ("discard", _) if self.transaction.is_some() => self.transaction = None,
+            ("discard", _) => return Err(fixed("ERR DISCARD without MULTI")),
+            ("exec", _) => return Err(fixed("ERR EXEC without MULTI")),
+            _ => return Err(wrong_arity(name)),
+        }
+        Ok(RespReply::OK)
+    }
+
+    fn hello(&mut self, args: &[Bytes]) -> Parsed<RespReply> {
+        let version = match args.first().map(|number| integer(number)) {
+            None => self.version,
+            Some(Ok(2)) => RespVersion::Two,
+            Some(Ok(3)) => RespVersion::Three,
+            Some(Ok(_)) => return Err(fixed("NOPROTO unsupported protocol version")),
+            Some(Err(_)) => {
+                return Err(fixed(
+                    "ERR Protocol version is not an integer or out of range",
+                ));
+            }
+        };
+        let mut options = args.get(1..).unwrap_or_default();
+        while let [option, rest @ ..] = options {
+            options = match (rest, rest.split_first_chunk::<2>()) {
+                (_, Some((login, rest))) if is(option, "auth") => {
+                    self.auth(login).map(|()| rest)?
+                }
+                ([name, rest @ ..], _) if is(option, "setname") => {
+                    self.set_name(name).map(|()| rest)?
+                }
+                _ => {
+                    let why = format!("ERR Syntax error in HELLO option '{}'", shown(option));
+                    return Err(RespReply::error(why));
+                }
+            };
+        }
+        if !self.is_authenticated() {
+            return Err(NOT_AUTHENTICATED);
+        }
+        self.version = version;
+        let number = if version == RespVersion::Two { 2 } else { 3 };
+        let fields = [
+            ("server", RespReply::word("redis")),
+            ("version", RespReply::word(REDIS_VERSION)),
+            ("proto", RespReply::Integer(number)),
+            ("id", RespReply::Integer(self.id.cast_signed())),
+            ("mode", RespReply::word("standalone")),
+            ("role", RespReply::word("master")),
+            ("modules", RespReply::Array(Vec::new())),
+        ];
+        let fields = fields.map(|(name, value)| (RespReply::word(name), value));
+        Ok(RespReply::Map(fields.into()))
+    }
+
+    fn client(&mut self, asked: &[u8], args: &[Bytes]) -> Parsed<RespReply> {
+        match args {
+            [name] => self.set_name(name).map(|()| RespReply::OK),
+            [attribute, value] => check_library(attribute, value).map(|()| RespReply::OK),
+            _ if is(asked, "id") => Ok(RespReply::Integer(self.id.cast_signed())),
+            _ => Ok(self.name.clone().map_or(RespReply::Null, RespReply::Bulk)),
+        }
+    }
+
+    fn set_name(&mut self, name: &Bytes) -> Parsed<()> {
+        check_visible("Client names", name)?;
+        self.name = Some(name.clone()).filter(|name| !name.is_empty());
+        Ok(())
+    }
+}
+
+/// CLIENT SETINFO, as in Redis 7.2. No command shows these attributes, so they are not kept.
+fn check_library(attribute: &[u8], value: &[u8]) -> Parsed<()> {
+    let name = shown(attribute);
+    if !is(attribute, "lib-name") && !is(attribute, "lib-ver") {
+        return Err(RespReply::error(format!(
+            "ERR Unrecognized option '{name}'"
+        )));
+    }
+    check_visible(&name, value)
+}
+
+fn check_visible(what: &str, text: &[u8]) -> Parsed<()> {
+    if text.iter().all(u8::is_ascii_graphic) {
+        return Ok(());
+    }
+    Err(RespReply::error(format!(
+        "ERR {what} cannot contain spaces, newlines or special characters."
+    )))
+}
+
+pub(super) fn database(number: &[u8]) -> Parsed<u8> {
+    let number = i32::try_from(integer(number)?).or(Err(fixed(
+        "ERR value is out of range, value must between -2147483648 and 2147483647",
+    )))?;
+    let number = u8::try_from(number)
+        .ok()
+        .filter(|number| *number < DATABASES);
+    number.ok_or(fixed("ERR DB index is out of range"))
+}
+
+/// Seconds and microseconds.
+fn time() -> RespReply {
+    let millis = stamp().0;
+    let parts = [millis / 1000, millis % 1000 * 1000];
+    RespReply::Array(
+        parts
+            .map(|part| RespReply::Bulk(part.to_string().into()))
+            .into(),
+    )
+}

@@ -1,0 +1,114 @@
+//! The commands between MULTI and EXEC.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{RespSession, commands};
+use crate::limits::{REDIS_ARGUMENTS, REDIS_COMMAND_BYTES};
+use crate::resp::arguments::{Parsed, fixed};
+use crate::resp::database::{authorize, prefix_of};
+use crate::resp::pipeline::{CommandBatch, CommandWork, PendingReply};
+use crate::resp::reply::RespReply;
+use crate::resp::table::{RespCommand, Run};
+use crate::security::tokens::Caller;
+
+const ABORTED: RespReply = fixed("EXECABORT Transaction discarded because of previous errors.");
+
+/// An open transaction.
+pub(super) enum Transaction {
+    Queuing(QueuedCommands),
+    /// A command was refused. Nothing is kept, and EXEC will fail.
+    Failed,
+}
+
+/// The commands of a transaction. Together they have the limits of one command.
+#[derive(Default)]
+pub(super) struct QueuedCommands {
+    commands: Vec<(&'static RespCommand, Vec<Bytes>)>,
+    arguments: usize,
+    bytes: usize,
+    /// The database that a queued SELECT has named.
+    selected: Option<u8>,
+}
+
+impl Transaction {
+    /// Checks the limits and the grant before a command is queued, so that a refusal stops the whole
+    /// transaction.
+    pub(super) fn check(
+        &self,
+        command: &RespCommand,
+        args: &[Bytes],
+        database: u8,
+        caller: Option<&Arc<Caller>>,
+    ) -> Parsed<()> {
+        let Self::Queuing(queued) = self else {
+            return Ok(());
+        };
+        if queued.arguments + args.len() > REDIS_ARGUMENTS
+            || queued.bytes + bytes(args) > REDIS_COMMAND_BYTES
+        {
+            return Err(RespReply::error(format!(
+                "ERR a transaction has at most {REDIS_ARGUMENTS} arguments and \
+                 {REDIS_COMMAND_BYTES} bytes: split it, or send a pipeline without MULTI"
+            )));
+        }
+        let (Some(caller), Some(grant)) = (caller, command.grant) else {
+            return Ok(());
+        };
+        let prefix = prefix_of(queued.selected.unwrap_or(database));
+        let mut keys = command.keys_of(args);
+        keys.try_for_each(|key| authorize(caller, grant, &[&prefix[..], key].concat()))
+    }
+
+    pub(super) fn push(&mut self, command: &'static RespCommand, args: Vec<Bytes>) {
+        let Self::Queuing(queued) = self else { return };
+        if let ("select", [_, number]) = (command.name, &*args) {
+            queued.selected = commands::database(number).ok().or(queued.selected);
+        }
+        queued.arguments += args.len();
+        queued.bytes += bytes(&args);
+        queued.commands.push((command, args));
+    }
+}
+
+fn bytes(args: &[Bytes]) -> usize {
+    args.iter().map(Bytes::len).sum()
+}
+
+impl RespSession {
+    /// Answers the queued commands that need no key, and returns the others as work. A transaction on
+    /// one key does not wait for commands on other keys.
+    pub(super) fn exec(&mut self, args: &[Bytes]) -> (CommandWork, PendingReply) {
+        let Some(Transaction::Queuing(queued)) = self.transaction.take() else {
+            self.count(args, true);
+            return (CommandWork::Nothing, PendingReply::Known(ABORTED));
+        };
+        self.count(args, false);
+        let (mut replies, mut keys) = (Vec::new(), Vec::new());
+        let mut batches: Vec<CommandBatch> = Vec::new();
+        for (command, args) in queued.commands {
+            if matches!(command.run, Run::Connection) {
+                replies.push(Some(self.answer(command, &args)));
+                continue;
+            }
+            replies.push(None);
+            keys.push(command.only_key(&args).cloned());
+            match batches.last_mut() {
+                Some(last)
+                    if (last.database, last.caller.as_ref()) == (self.database, self.caller()) =>
+                {
+                    last.commands.push(args);
+                }
+                Some(_) | None => batches.push(self.batch(args)),
+            }
+        }
+        keys.dedup();
+        let work = match (&*keys, batches.len()) {
+            ([], _) => CommandWork::Nothing,
+            ([Some(key)], 1) => CommandWork::OnKey(key.clone(), batches.remove(0)),
+            _ => CommandWork::Alone(batches),
+        };
+        (work, PendingReply::Transaction(replies))
+    }
+}

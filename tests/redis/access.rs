@@ -1,0 +1,139 @@
+//! Tokens, grants and TLS.
+
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use sha2::{Digest, Sha256};
+
+use crate::node::{RedisNode, SOON, talk};
+use crate::support::certificates::Authority;
+use crate::support::eventually;
+
+const NO_AUTH: &str = "-NOAUTH Authentication required.\r\n";
+
+/// Writes names, tokens and grants.
+fn write_tokens(file: &Path, callers: &[(&str, &str, &str)]) {
+    let mut text = String::new();
+    for (name, token, grants) in callers {
+        write!(text, "{name} sha256:").unwrap();
+        Sha256::digest(token)
+            .iter()
+            .for_each(|byte| write!(text, "{byte:02x}").unwrap());
+        writeln!(text, " {grants}").unwrap();
+    }
+    std::fs::write(file, text).unwrap();
+}
+
+/// Starts a node with these callers, and returns it with their file.
+pub(crate) fn with_tokens(callers: &[(&str, &str, &str)]) -> (RedisNode, PathBuf) {
+    let mut node = RedisNode::prepare(&[]);
+    let file = node.cluster.dir.path().join("tokens");
+    write_tokens(&file, callers);
+    let flag = [
+        "--client-tokens-file".to_owned(),
+        file.display().to_string(),
+    ];
+    node.process().extra.extend(flag);
+    node.process().spawn();
+    node.cluster.wait_ready();
+    (node, file)
+}
+
+/// The first word of each line.
+fn codes(answers: &str) -> String {
+    let words = answers
+        .split_terminator('|')
+        .filter_map(|line| line.split(' ').next());
+    words.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_token_is_accepted_with_or_without_its_name_and_reaches_only_what_it_grants() {
+    let (node, _) = with_tokens(&[
+        ("shop", "s", "read,write redis/0/cart:"),
+        ("viewer", "v", "read *"),
+    ]);
+    let rows = [
+        ("auth viewer s|set cart:1 a", "-WRONGPASS -NOAUTH"),
+        (
+            "auth shop s|set cart:1 a|set other a|get other",
+            "+OK +OK -NOPERM -NOPERM",
+        ),
+        ("auth s|select 1|get cart:1", "+OK +OK -NOPERM"),
+        (
+            "auth v|get cart:1|del cart:1|mset a b",
+            "+OK $1 a -NOPERM -NOPERM",
+        ),
+        // These wait for one key together, each with the grants of its own caller.
+        (
+            "auth s|incr cart:2|incr cart:2|auth v|incr cart:2|auth s|incr cart:2",
+            "+OK :1 :2 +OK -NOPERM +OK :3",
+        ),
+        (
+            "auth s|multi|del cart:1|del other|exec|exists cart:1",
+            "+OK +OK +QUEUED -NOPERM -EXECABORT :1",
+        ),
+        (
+            "auth s|select 1|multi|select 0|exists cart:1|exec",
+            "+OK +OK +OK +QUEUED +QUEUED *2 +OK :1",
+        ),
+    ];
+    for (lines, want) in rows {
+        assert_eq!(codes(&talk(&node.address, lines)), want, "{lines}");
+    }
+}
+
+#[test]
+fn changed_grants_and_a_revocation_apply_to_open_connections() {
+    let (node, file) = with_tokens(&[("app", "t", "read,write *")]);
+    let (mut client, mut in_transaction) = (node.connect(), node.connect());
+    for command in [&["AUTH", "t"][..], &["MULTI"], &["SET", "queued", "1"]] {
+        assert!(!in_transaction.ask(command).is_error());
+    }
+    client.ask(&["AUTH", "t"]);
+    assert_eq!(client.ask(&["SET", "k", "1"]).text(), "+OK\r\n");
+    write_tokens(&file, &[("app", "t", "read *")]);
+    eventually(SOON, "the grant is gone", || {
+        client.ask(&["SET", "k", "1"]).text().starts_with("-NOPERM")
+    });
+    assert_eq!(client.ask(&["EXISTS", "k"]).integer(), Some(1));
+    write_tokens(&file, &[("app", "new", "read,write *")]);
+    eventually(SOON, "the token is refused", || {
+        client.ask(&["GET", "k"]).text() == NO_AUTH
+    });
+    assert!(
+        in_transaction
+            .ask(&["EXEC"])
+            .text()
+            .starts_with("-EXECABORT")
+    );
+    client.ask(&["AUTH", "new"]);
+    assert_eq!(client.ask(&["EXISTS", "queued"]).integer(), Some(0));
+}
+
+#[test]
+fn the_certificate_for_clients_applies() {
+    let dir = tempfile::tempdir().unwrap();
+    Authority::new().certify(dir.path(), 2100);
+    let [ca, cert, key] =
+        ["ca.pem", "cert.pem", "key.pem"].map(|name| dir.path().join(name).display().to_string());
+    let mut node = RedisNode::prepare(&["--tls-cert", &cert, "--tls-key", &key]);
+    node.process().spawn();
+    let ask = |words: &[&str]| {
+        let mut cli = Command::new("redis-cli");
+        cli.args(["-u", &format!("rediss://{}", node.address), "--cacert", &ca]);
+        cli.args(words).output().unwrap().stdout
+    };
+    eventually(SOON, "a write succeeds", || {
+        ask(&["setrange", "k", "999999", "x"]) == b"1000000\n"
+    });
+    // An answer of many TLS records.
+    assert_eq!(ask(&["get", "k"]).len(), 1_000_001);
+    let refusal = talk(&node.address, "get k");
+    assert!(
+        refusal.starts_with("-ERR this port speaks TLS"),
+        "{refusal}"
+    );
+    node.has_closed_one("handshake");
+}
