@@ -13,6 +13,8 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+#[path = "console/editing.rs"]
+mod editing;
 #[path = "console/explorer.rs"]
 mod explorer;
 #[cfg(feature = "extra")]

@@ -1,8 +1,11 @@
 //! The program as its users run it: its commands, its checks and its log.
 
+mod changes;
 mod cli;
 mod first_contact;
 mod logs;
+#[cfg(feature = "components")]
+mod manual;
 #[path = "../support/mod.rs"]
 mod support;
 mod values;

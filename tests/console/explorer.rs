@@ -28,6 +28,16 @@ pub(crate) fn look_for(browser: &Browser, key: &str) {
     browser.press("Enter");
 }
 
+/// Gives the page a file with this text to import.
+pub(crate) fn choose_file(browser: &Browser, text: &str) {
+    let file = json!(text);
+    browser.eval(&format!(
+        "{{ const chosen = new DataTransfer(), input = document.getElementById('import-file'); \
+        chosen.items.add(new File([{file}], 'f')); input.files = chosen.files; \
+        input.dispatchEvent(new Event('change')) }}"
+    ));
+}
+
 const SIBLINGS: &str = "document.querySelectorAll('.sibling').length";
 
 #[test]
@@ -353,12 +363,7 @@ fn a_file_is_imported_and_exported_as_the_commands_do_it_and_a_value_is_given_an
     browser.wait("!document.getElementById('main').hidden");
     browser.click("#browse");
     browser.wait("document.getElementById('keys').innerText.includes('No keys')");
-    let file = json!(format!("\u{feff}{lines}\r\nno record"));
-    browser.eval(&format!(
-        "{{ const chosen = new DataTransfer(), input = document.getElementById('import-file'); \
-        chosen.items.add(new File([{file}], 'f')); input.files = chosen.files; \
-        input.dispatchEvent(new Event('change')) }}"
-    ));
+    choose_file(&browser, &format!("\u{feff}{lines}\r\nno record"));
     browser.wait("document.querySelectorAll('.names li').length === 100");
     let told = browser.text("#copied");
     let wanted = "1201 created, 0 unchanged, 0 merged, 1 failed: line 1203: no record";

@@ -2,23 +2,23 @@
 
 import { ask, escaped } from "./api.js";
 import { make, say } from "./dom.js";
+import { fields, items } from "./values.js";
 
 // The size limit, since the browser holds the whole file in memory.
 const LARGEST = 256 * 2 ** 20;
 const REQUEST_LINES = 256;
 const REQUEST_BYTES = 2 ** 20;
+// A node accepts a line with the longest value in base64, and its key.
+const LINE_BYTES = Math.ceil(2 ** 20 / 3) * 4 + 2 ** 14;
 const FAILURES_SHOWN = 5;
+const EXPORTED = ["key", "value", "type", "types", "expires"];
 
 // Converts one page of a list into export lines.
-function* lines(page) {
-  let [depth, start] = [0, 0];
-  for (const { 0: token, index } of page.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\]]/g)) {
-    if ("{[".includes(token) && ++depth === 3) start = index;
-    if ("}]".includes(token) && --depth === 2) {
-      const entry = page.slice(start, page.lastIndexOf(',"clock":', index));
-      yield entry.replace(/,"siblings":\d+,"bytes":\d+/, "").replace(/[\r\n]/g, " ") + "}\n";
-    }
-  }
+function lines(page) {
+  return items(new Map(fields(page)).get("keys")).map((entry) => {
+    const kept = fields(entry).filter(([name]) => EXPORTED.includes(name));
+    return `{${kept.map(([name, value]) => `"${name}":${value}`).join(",")}}`.replace(/[\r\n]/g, " ") + "\n";
+  });
 }
 
 async function exported(prefix, tell) {
@@ -57,8 +57,8 @@ async function imported(file, tell) {
   const [total, failures] = [{ created: 0, unchanged: 0, merged: 0 }, []];
   for (const { body, before } of requests(new Uint8Array(await file.arrayBuffer()))) {
     tell(`${before} lines so far`);
-    if (body.length > REQUEST_BYTES) {
-      failures.push(`line ${before + 1}: longer than 1 MiB, use quorate import`);
+    if (body.length > LINE_BYTES) {
+      failures.push(`line ${before + 1}: too long for one request, use quorate import`);
       continue;
     }
     const report = JSON.parse(await ask("/v1/?import=merge", { method: "POST", body }));

@@ -1,7 +1,7 @@
 // Shows a counter, a set or a map, with the controls that change it.
 
 import { button, controls, make, replace, say, textField, visible } from "./dom.js";
-import { fields } from "./values.js";
+import { fields, items } from "./values.js";
 
 // The most members or fields on the page, and the most characters of each.
 const ENTRIES_SHOWN = 200;
@@ -62,7 +62,7 @@ function jsonOrString(text) {
 }
 
 function map(record, one) {
-  const [values, conflicts] = [new Map(fields(one.text)), new Map(Object.entries(one.conflicts ?? {}))];
+  const [values, conflicts] = [new Map(fields(one.text)), new Map(fields(one.conflicts ?? "{}"))];
   const field = textField("field", { "aria-label": "Field", placeholder: "a field", required: true });
   const value = textField("field-value", { "aria-label": "Value of the field", placeholder: "JSON or text, or a number to add" });
   const change = (name, body) => record.handler(() => record.change(fieldChanges([[name(), body()]])));
@@ -71,7 +71,7 @@ function map(record, one) {
     value.focus();
   };
   const concurrent = (name) => make("div", { class: "concurrent" }, make("span", { class: "busy-text" }, "In conflict: "),
-    conflicts.get(name).flatMap((text) => [code(text, "value"), action("Choose", text, change(() => name, () => `{"set":${text}}`))]));
+    items(conflicts.get(name)).flatMap((text) => [code(text, "value"), action("Choose", text, change(() => name, () => `{"set":${text}}`))]));
   const row = (name) => [
     code(name, "name"), code(values.get(name), "content"),
     action("Edit", name, edit(name)), action("Remove", name, change(() => name, () => '{"remove":true}')),

@@ -25,23 +25,22 @@ function tree(json) {
   return make("div", { class: "tree", dir: "ltr" }, node(""));
 }
 
-// The fields of a JSON object, each a name and its value as text.
-export function fields(json) {
+// The items of a JSON array as text. For an object they are its names and values in turn.
+export function items(json) {
   const all = [];
-  let [depth, name, start] = [0, null, 0];
+  let [depth, start] = [0, 0];
   for (const { 0: token, index } of json.matchAll(TOKENS)) {
-    if (depth === 1 && name === null && token.startsWith('"')) name = JSON.parse(token);
-    else if (depth === 1 && token === ":") start = index + 1;
-    else if (depth === 1 && name !== null && ",}".includes(token)) {
-      all.push([name, json.slice(start, index).trim()]);
-      name = null;
-    }
+    if (depth === 1 && ",:]}".includes(token)) all.push(json.slice(start, index).trim());
     depth += "{[".includes(token) - "}]".includes(token);
+    if (depth === 1 && ",:[{".includes(token)) start = index + 1;
   }
-  return all;
+  return all.filter((item) => item !== "");
 }
 
-// Reads the form in which `/kv/` stores a value that is not JSON; null for any other value.
+// The fields of a JSON object, each a name and its value as text.
+export const fields = (json) => items(json).flatMap((item, at, all) => (at % 2 === 0 ? [[JSON.parse(item), all[at + 1]]] : []));
+
+// Reads the form in which JSON shows a value that is not JSON; null for any other value.
 export function typed(text) {
   if (!text.trimStart().startsWith("{")) return null;
   try {

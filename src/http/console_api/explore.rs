@@ -117,10 +117,15 @@ fn value_shown(value: &ShownValue<'_>, room: &mut usize) -> Value {
     let text = String::from_utf8_lossy(&json);
     let end = text.floor_char_boundary(text.len().min(*room));
     *room -= end;
+    let conflicts = match value.shape {
+        Shape::Map(entries) => value::conflicts(entries).filter(|json| json.len() <= *room),
+        Shape::Plain(_) | Shape::Counter(_) | Shape::Set(_) => None,
+    };
     json!({
         "dot": dot(&value.dot),
         "type": value.shape.value_type(),
         "text": text.get(..end),
+        "conflicts": conflicts.as_deref().map(String::from_utf8_lossy),
         "bytes": value::length(value.shape),
         "expires": value.expires.map(|end| Stamp(end).to_string()),
         "cut": end < text.len(),
