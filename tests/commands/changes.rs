@@ -91,6 +91,18 @@ fn each_change_prints_the_new_value_or_names_its_mistake() {
         (&json!("set"), None)
     );
     assert_eq!(json_of(node, "keys m")["type"], "map");
+    // A put replaces a counter that changes between its read and its write.
+    std::thread::scope(|scope| {
+        let puts = scope.spawn(|| (0..5).for_each(|_| drop(run(node, "put n 100"))));
+        let (mut other, media) = (
+            Connection::to(&node.client),
+            "content-type: application/json\r\n",
+        );
+        while !puts.is_finished() {
+            other.call("PATCH /v1/n", media, r#"{"add":1}"#).unwrap();
+        }
+    });
+    run(node, "delete n");
     run(node, "put n 100");
     assert_eq!(run(node, "keys n --types"), "plain\tn\n");
     assert_eq!(run(node, "add n -1"), "99\n");

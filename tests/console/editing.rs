@@ -6,7 +6,7 @@ use crate::explorer::{choose_file, look_for};
 use crate::support::browser::Browser;
 use crate::support::connection::Connection;
 use crate::support::{Answer, Cluster, Node, eventually};
-use crate::{PATIENCE, open};
+use crate::{PATIENCE, open, tile};
 
 fn page_of(cluster: &Cluster) -> Browser {
     let browser = Browser::start();
@@ -159,6 +159,7 @@ fn a_counter_a_set_a_map_and_a_lifetime_are_shown_and_changed() {
     browser.eval("document.getElementById('key').value = ''");
     browser.click("#browse");
     shows(&browser, ".names", "counter · ");
+    browser.wait(&format!("{}.includes('p99')", tile("change")));
     assert_eq!(browser.complaints(), Vec::<String>::new());
     cluster.nodes[0].kill();
     browser.click("#add");

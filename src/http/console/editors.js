@@ -6,8 +6,8 @@ import { editable, fields, textValue } from "./values.js";
 
 const textBox = (id) => make("textarea", { id, rows: "3", spellcheck: "false", dir: "ltr" });
 
-const seconds = (id, placeholder) => [
-  make("label", { for: id }, "Expires in seconds"),
+const seconds = (id, placeholder, label = "Expires in seconds") => [
+  make("label", { for: id }, label),
   textField(id, { class: "seconds", inputmode: "numeric", placeholder }),
 ];
 
@@ -62,7 +62,7 @@ export function edit(record) {
   const text = first.cut ? null : editable(first.text);
   const box = textBox("merged");
   box.value = text?.text ?? (first.cut ? "" : first.text);
-  const asJson = make("input", { id: "as-json", type: "checkbox", checked: text === null, disabled: text === null });
+  const asJson = make("input", { id: "as-json", type: "checkbox", checked: text === null });
   asJson.addEventListener("change", () => {
     try {
       box.value = asJson.checked ? text.store(box.value) : editable(checked(box.value))?.text ?? box.value;
@@ -81,13 +81,13 @@ export function edit(record) {
     make("label", { for: box.id }, all > 1 ? "The plain value that replaces all of them" : "The value that replaces it"),
     box,
     make("div", { class: "line end" },
-      make("label", { class: "check" }, asJson, "as JSON"), ttlLabel, ttl,
+      make("label", { class: "check", hidden: text === null }, asJson, "as JSON"), ttlLabel, ttl,
       button(all > 1 ? "Write the merged value" : "Write", write, { class: "strong" })));
 }
 
 export function lifetime(record) {
   const left = record.secondsLeft();
-  const [label, ttl] = seconds("lifetime", left === "" ? "never" : String(left));
+  const [label, ttl] = seconds("lifetime", left === "" ? "never" : String(left), "Lifetime of the key in seconds");
   const renew = (to) => record.handler(() => {
     if (to() === "") throw new Error("Type the seconds until the key expires.");
     return record.send("PATCH", "{}", { ttl: to() });

@@ -3,7 +3,7 @@
 const KEPT_MS = 130000;
 const WINDOW_MS = 10000;
 
-export const OPERATIONS = ["get", "put", "create", "delete"];
+export const OPERATIONS = ["get", "put", "change", "create", "delete"];
 
 // LEAVING comes from the ring. Any other state comes from the member itself, if it answers.
 export const stateOf = ({ state, figures }) => (state === "LEAVING" ? state : figures?.state ?? state);

@@ -7,7 +7,7 @@ import { swatch } from "./ring.js";
 const cell = (label, attributes, ...children) =>
   make("td", { "data-label": label, ...attributes }, make("span", { class: "cell" }, ...children));
 
-const WRITES = ["put", "create", "delete"];
+const WRITES = ["put", "change", "create", "delete"];
 
 export class Members {
   constructor(ring) {
