@@ -2,12 +2,12 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-use std::io::{Read, Write};
 use std::net::TcpListener;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 
+use crate::fake_node::{answering, response};
 use crate::support::connection::Connection;
 use crate::support::{Client, Cluster, Node, free_address};
 
@@ -26,25 +26,6 @@ fn run(node: &Node, words: &str) -> String {
 
 fn json_of(node: &Node, words: &str) -> Value {
     serde_json::from_str(&run(node, &format!("{words} -o json"))).unwrap()
-}
-
-/// A server that answers every request with these bytes, and closes the connection.
-fn answering(answer: String) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            let mut stream = stream.unwrap();
-            assert!(stream.read(&mut [0; 4096]).unwrap() > 0);
-            stream.write_all(answer.as_bytes()).unwrap();
-        }
-    });
-    address
-}
-
-fn response(status: u16, body: &str) -> String {
-    let length = body.len();
-    format!("HTTP/1.1 {status} X\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}")
 }
 
 #[test]

@@ -3,12 +3,13 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use crate::fake_node::{answering, response};
 use crate::support::process::wait_until_gone;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -78,29 +79,10 @@ fn exit_codes_tell_usage_from_failure() {
     }
 }
 
-/// A fake node that answers every request with this JSON. Returns its address.
-fn answering(body: &'static str) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            let mut stream = stream.unwrap();
-            assert!(stream.read(&mut [0; 4096]).unwrap() > 0);
-            let length = body.len();
-            write!(
-                stream,
-                "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n{body}"
-            )
-            .unwrap();
-        }
-    });
-    address
-}
-
 #[test]
 fn a_conflict_is_told_beside_the_values_and_is_no_one_value() {
-    let one = answering(r#"{"value":[1],"clock":"c"}"#);
-    let two = answering(r#"{"value":[1,2],"clock":"c"}"#);
+    let one = answering(response(200, r#"{"value":[1],"clock":"c"}"#));
+    let two = answering(response(200, r#"{"value":[1,2],"clock":"c"}"#));
     let rows: [(&str, &[&str], i32, &str, bool); 5] = [
         (&one, &[], 0, "1\n", false),
         (&one, &["--one"], 0, "1\n", false),
@@ -134,7 +116,10 @@ fn a_variable_that_is_set_to_nothing_is_not_set() {
     let said = errors(&output.unwrap());
     assert!(said.contains("--weight must be at least 1"), "{said}");
 
-    let node = answering(r#"{"node":"n1","state":"READY","members":[]}"#);
+    let node = answering(response(
+        200,
+        r#"{"node":"n1","state":"READY","members":[]}"#,
+    ));
     for verb in ["status", "members"] {
         let mut command = quorate();
         command.args([verb, "--admin", &node]);
@@ -149,7 +134,7 @@ fn an_unknown_variable_is_told_with_the_nearest_one() {
     let data = dir.path().join("data");
     let held = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = held.local_addr().unwrap().to_string();
-    let node = answering(r#"{"value":[1],"clock":"c"}"#);
+    let node = answering(response(200, r#"{"value":[1],"clock":"c"}"#));
     let rows: [(&[&str], i32); 3] = [
         (&["get", "k", "--endpoints", &node], 0),
         // One failure before logging is set up, and one after.

@@ -2,6 +2,7 @@
 
 mod changes;
 mod cli;
+mod fake_node;
 mod first_contact;
 mod logs;
 #[cfg(feature = "components")]
