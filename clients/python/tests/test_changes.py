@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -21,6 +22,18 @@ def test_a_counter(client: Client) -> None:
     assert client.read("hits").type is None
     assert (client.add("hits", -1), client.add("hits", 2**60)) == (99, 2**60 + 99)
     assert (client.get("hits"), client.read("hits").type) == (2**60 + 99, "counter")
+
+
+def test_an_addition_to_numbers_in_conflict_returns_the_largest_sum(client: Client) -> None:
+    for key, bases in (("bases/up", (99, 200)), ("bases/down", (200, 99))):
+        for base in bases:
+            client.put(key, base, clock="none")
+        assert client.add(key, 6) == 206
+        with pytest.raises(Conflict) as error:
+            client.get(key)
+        assert sorted(error.value.record.values) == [105, 206]
+        client.put(key, 206)
+        assert (client.add(key), client.get(key)) == (207, 207)
 
 
 def test_a_set(client: Client) -> None:
@@ -90,6 +103,18 @@ def test_expiry_stays_until_it_is_renewed(client: Client) -> None:
         assert (client.renew(key, 100), client.get(key)) == (False, None)
 
 
+def test_a_duration_may_be_a_timedelta(cluster: Cluster) -> None:
+    day = timedelta(days=1, milliseconds=1)
+    with Client(cluster.endpoints, deadline=day) as client:
+        client.put("day/put", 1, ttl=day)
+        client.update("day/update", lambda _: 1, ttl=day)
+        client.change_fields("day/map", set={"a": 1}, ttl=day)
+        client.add("day/renew")
+        client.with_options(deadline=day).renew("day/renew", day)
+        ends = [end.timestamp() - time.time() for record in client.records("day/") for end in record.expires if end]
+    assert ends == pytest.approx([86_400] * 4, abs=20)
+
+
 def test_a_change_takes_a_condition(client: Client) -> None:
     with pytest.raises(Conflict):
         client.add("guarded", if_match="*")
@@ -133,4 +158,11 @@ def test_a_change_that_cannot_be_sent_is_refused(client: Client) -> None:
         client.change_fields("unsent", remove="milk")
     with pytest.raises(ValueError, match="'milk' must be in only one"):
         client.change_fields("unsent", add={"milk": 1}, remove=["milk"])
+    for wrong in (b"xx", bytearray(b"xx"), [b"xx"], {"photo": b"xx"}):
+        with pytest.raises(TypeError, match=r"'photo'.*JSON has no bytes.*base64"):
+            client.change_fields("unsent", set={"photo": wrong})
+    with pytest.raises(TypeError, match=r"'tags'.*JSON has no set"):
+        client.change_fields("unsent", set={"tags": {"new"}})
+    with pytest.raises(TypeError, match=r"'photo'.*JSON has no bytes"):
+        client.put("unsent", {"photo": b"xx"})
     assert client.get("unsent") is None

@@ -44,6 +44,12 @@ class Site:
         assert cookie
         return cookie
 
+    def flash(self) -> str:
+        """Begin a session that holds only a message."""
+        cookie = self.cookie_after(None, lambda _: flask.flash("hello"))
+        assert cookie
+        return cookie
+
     def fields(self, cookie: str | None) -> dict[str, Any]:
         found: dict[str, Any] = {}
         self.request(cookie, found.update)
@@ -64,6 +70,18 @@ def setting(**fields: object) -> View:
 
 def log_out(session: Any) -> None:
     session.clear()
+
+
+def regenerating(**fields: object) -> View:
+    return lambda session: (session.regenerate(), session.update(fields))
+
+
+def clearing(**fields: object) -> View:
+    return lambda session: (session.clear(), session.update(fields))
+
+
+def show_messages(_: Any) -> None:
+    flask.get_flashed_messages()
 
 
 def around(other: Callable[[], object], view: View) -> View:
@@ -159,13 +177,92 @@ def test_a_logout_wins_every_race(site: Site, any_cluster: Cluster) -> None:
     assert survivors == 0
 
 
-@pytest.mark.parametrize("logout", [log_out, lambda session: session.pop("user")])
-def test_a_slow_request_does_not_restore_a_session(site: Site, logout: View) -> None:
+def test_a_slow_request_does_not_restore_a_session(site: Site) -> None:
     views: list[View] = [dict, setting(user="bob"), setting(_permanent=True), lambda session: session.regenerate()]
     for view in views:
         cookie = site.login()
-        assert site.cookie_after(cookie, around(partial(site.request, cookie, logout), view)) is None
+        assert site.cookie_after(cookie, around(partial(site.request, cookie, log_out), view)) is None
         assert site.fields(cookie) == {}
+
+
+def test_removing_the_last_field_is_no_logout(site: Site) -> None:
+    for slow, fast in ((show_messages, setting(user="ada")), (setting(user="ada"), show_messages)):
+        cookie = site.flash()
+        assert site.cookie_after(cookie, around(partial(site.request, cookie, fast), slow)) is None
+        assert site.fields(cookie) == {"user": "ada"}
+    assert site.cookie_after(cookie, lambda session: session.pop("user")) is None
+    assert site.fields(cookie) == {}
+    assert site.cookie_after(None, lambda session: (session.update(a=1), session.pop("a"))) is None
+
+
+def test_a_session_that_is_only_marked_as_modified_keeps_its_name(site: Site) -> None:
+    cookie = site.login(_permanent=True)
+    assert site.cookie_after(cookie, lambda session: setattr(session, "modified", True)) == cookie
+
+
+@pytest.mark.parametrize("log_in", [regenerating, clearing])
+def test_a_slow_login_succeeds_without_the_fields_of_an_ended_session(site: Site, log_in: Callable[..., View]) -> None:
+    for end in (log_out, regenerating(user="bob")):
+        old = site.login(cart=["milk"], _permanent=True)
+        slow = around(partial(site.request, old, end), lambda s: (s["cart"].append("tea"), log_in(user="ada")(s)))
+        header = site.request(old, slow).headers["set-cookie"]
+        assert site.fields(header.split(";")[0].removeprefix("session=")) == {"user": "ada"}
+        assert "Expires" not in header
+        assert site.fields(old) == {}
+
+
+def test_a_login_stores_every_field_that_it_has_set(site: Site) -> None:
+    def log_in(session: Any) -> None:
+        session["user"] = "ada"
+        session.regenerate()
+        session |= {"role": "admin"}
+        session.setdefault("theme", "dark")
+
+    for other in (log_out, lambda session: (session.pop("user"), session.pop("role"))):
+        old = site.login(role="admin")
+        new = site.cookie_after(old, around(partial(site.request, old, other), log_in))
+        assert site.fields(new) == {"user": "ada", "role": "admin", "theme": "dark"}
+
+
+@pytest.mark.parametrize("has_read", [True, False])
+def test_only_a_logout_removes_or_replaces_the_cookie_of_a_faster_login(site: Site, has_read: bool) -> None:
+    views: list[View] = [dict, show_messages, setting(seen=1), setting(_permanent=True), regenerating(), log_out]
+    for log_in in (regenerating(user="ada"), clearing(user="ada")):
+        for view in views:
+            old = site.flash()
+            faster = partial(site.request, old, log_in)
+            if not has_read:
+                faster()
+            assert site.cookie_after(old, around(faster, view) if has_read else view) == (
+                "" if view is log_out else None
+            )
+
+
+def test_a_cookie_is_sent_again_only_to_change_its_end(site: Site) -> None:
+    """An answer may reach the browser after that of a later login."""
+    cookie = site.login()
+    views = [setting(seen=1), setting(_permanent=True), setting(seen=2), setting(_permanent=False), setting(seen=3)]
+    assert [site.cookie_after(cookie, view) for view in views] == [None, cookie, cookie, cookie, None]
+
+
+def test_parallel_removals_leave_nothing_in_the_copy(client: Client, old_site: Site) -> None:
+    site = Site(client)
+    cookie = site.login(card="4111", theme="dark")
+    site.request(cookie, around(lambda: site.request(cookie, lambda s: s.pop("card")), lambda s: s.pop("user")))
+    assert site.fields(cookie) == old_site.fields(cookie) == {"theme": "dark"}
+    assert "4111" not in str(client.get(key_of(cookie)))
+
+
+def test_the_copy_is_never_shown(client: Client) -> None:
+    site = Site(client)
+    cookie = site.login(card="4111")
+    site.request(cookie, lambda session: session.pop("user"))
+    client.change_fields(key_of(cookie), remove=[".card"])
+    assert site.fields(cookie) == {}
+    # A cut leaves this if an old client has replaced the session on the other side.
+    client.change_fields(key_of(cookie), remove=["created"])
+    client.put(key_of(cookie), {"at": 1, "value": '{"theme":"dark"}'}, clock="none")
+    assert site.fields(cookie) == {"theme": "dark"}
 
 
 def test_a_slow_request_does_not_restore_a_field(site: Site) -> None:

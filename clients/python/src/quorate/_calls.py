@@ -13,6 +13,7 @@ import time
 import uuid
 from collections.abc import Callable, Generator, Iterable, Mapping
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import Any, Generic, TypeVar, Union, cast
 from urllib.parse import quote
 
@@ -28,6 +29,9 @@ V = TypeVar("V")
 
 Steps = Generator[Union[httpx.Request, float], Any, T]
 """A call that ends with a T. It is sent the response to each request that it yields."""
+
+Duration = Union[float, timedelta]
+"""A number stands for seconds."""
 
 PATIENCE = 1.5
 """Seconds after which another node is asked. They double with each attempt."""
@@ -131,14 +135,14 @@ class Call:
         *,
         clock: str | None = None,
         if_match: str | None = None,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         content_type: str | None = None,
     ) -> Steps[Written]:
         """Write a value: bytes as they are, with their `content_type`, and everything else as JSON.
 
         It replaces what is there. With the `clock` of a record it replaces only what that record shows, and keeps
         what others wrote since as a conflict. With the `if_match` of a record's `etag` it raises `Conflict` if the
-        key has other values by now. `ttl` is the number of seconds until the value expires.
+        key has other values by now. `ttl` is the time until the value expires: seconds, or a `timedelta`.
         """
         content_type, body = encode(value, content_type)
         headers = {"content-type": content_type, **_conditions(clock, if_match)}
@@ -147,7 +151,7 @@ class Call:
         return Written(written["clock"], written.get("siblings", 1), answer.headers.get("etag", UnknownTag()))
 
     def create(
-        self, key: Key, value: Any, *, ttl: float | None = None, content_type: str | None = None
+        self, key: Key, value: Any, *, ttl: Duration | None = None, content_type: str | None = None
     ) -> Steps[Written]:
         """Write a value if the key has none; otherwise raise `Conflict`."""
         return self.put(key, value, if_match="", ttl=ttl, content_type=content_type)
@@ -161,7 +165,7 @@ class Call:
         return bool(answer.status_code != 404)
 
     def update(
-        self, key: Key, change: Callable[[V], V], merge: MergeLike[V] | None = None, *, ttl: float | None = None
+        self, key: Key, change: Callable[[V], V], merge: MergeLike[V] | None = None, *, ttl: Duration | None = None
     ) -> Steps[V]:
         """Replace the value of a key by `change(value)`, and return the new value.
 
@@ -185,7 +189,7 @@ class Call:
         result: V = kind.load(new)
         return result
 
-    def _update_alone(self, record: Record, change: Callable[[Any], Any], ttl: float | None) -> Steps[Any]:
+    def _update_alone(self, record: Record, change: Callable[[Any], Any], ttl: Duration | None) -> Steps[Any]:
         """Update a key whose values cannot be merged."""
         while True:
             new = _changed(change, _only(_plain(record)))
@@ -196,7 +200,7 @@ class Call:
             else:
                 return new
 
-    def _merge(self, key: Key, kind: Merge[Any], new: Any, ttl: float | None) -> Steps[Any]:
+    def _merge(self, key: Key, kind: Merge[Any], new: Any, ttl: Duration | None) -> Steps[Any]:
         """Merge what others wrote at the same moment, and return the merged value.
 
         The update itself has been done, so it must not fail any more. If somebody else writes first, that client
@@ -212,20 +216,26 @@ class Call:
                 new = _joined(kind, conflict.record)
         return new
 
-    def add(self, key: Key, amount: int = 1, *, ttl: float | None = None, if_match: str | None = None) -> Steps[int]:
+    def add(self, key: Key, amount: int = 1, *, ttl: Duration | None = None, if_match: str | None = None) -> Steps[int]:
         """Add to a counter, and return its new value. It begins at 0, or at the whole number that the key holds.
 
         Without `ttl` the key keeps its expiry. `if_match` is the `etag` of a record, or `"*"` for any value: if the key
         has no such value, `Conflict` is raised. A change is never sent again once it may have been applied; the call
         raises an error with the `outcome` `unknown` instead. With a token that may not read the key, it returns None.
+
+        If the key holds several whole numbers in conflict, each gets the addition, and the largest sum is returned.
         """
         return self._change(key, _changes.addition(amount), ttl, if_match, int)
 
-    def insert(self, key: Key, *members: str, ttl: float | None = None, if_match: str | None = None) -> Steps[set[str]]:
+    def insert(
+        self, key: Key, *members: str, ttl: Duration | None = None, if_match: str | None = None
+    ) -> Steps[set[str]]:
         """Insert strings into a set, and return all its members. `ttl`, `if_match` and failures are as for `add`."""
         return self._change(key, {"insert": _changes.strings(members)}, ttl, if_match, set)
 
-    def remove(self, key: Key, *members: str, ttl: float | None = None, if_match: str | None = None) -> Steps[set[str]]:
+    def remove(
+        self, key: Key, *members: str, ttl: Duration | None = None, if_match: str | None = None
+    ) -> Steps[set[str]]:
         """Remove strings from a set, and return the remaining members. A set without members is an absent key."""
         return self._change(key, {"remove": _changes.strings(members)}, ttl, if_match, set)
 
@@ -236,7 +246,7 @@ class Call:
         set: Mapping[str, Any] | None = None,  # noqa: A002
         add: Mapping[str, int] | None = None,
         remove: Iterable[str] = (),
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         if_match: str | None = None,
     ) -> Steps[dict[str, Any]]:
         """Change fields of a map in one step, and return all its fields. A map without fields is an absent key.
@@ -246,7 +256,7 @@ class Call:
         """
         return self._change(key, _changes.fields(set or {}, add or {}, remove), ttl, if_match, dict)
 
-    def renew(self, key: Key, ttl: float | None) -> Steps[bool]:
+    def renew(self, key: Key, ttl: Duration | None) -> Steps[bool]:
         """Let a key expire in `ttl` seconds, or never if it is None. Return whether the key has a value.
 
         It writes no value, so it never brings back a deleted one.
@@ -255,7 +265,7 @@ class Call:
         return bool(answer.status_code != 404)
 
     def _change(
-        self, key: Key, change: dict[str, Any], ttl: float | None, if_match: str | None, result: Callable[..., T]
+        self, key: Key, change: dict[str, Any], ttl: Duration | None, if_match: str | None, result: Callable[..., T]
     ) -> Steps[T]:
         """Let a node change a value, and return the new one as a `result`, which is empty if nothing is left."""
         headers = {"content-type": JSON, **_conditions(None, if_match)}
@@ -296,13 +306,14 @@ class Call:
         headers: dict[str, str] | None = None,
         body: bytes = b"",
         *,
-        ttl: float | str | None = None,
+        ttl: Duration | str | None = None,
         query: str = "",
         once: bool = False,
     ) -> Steps[httpx.Response]:
         """Send a request, and return the answer unless it is an error."""
         options = [query] if query else []
         if ttl is not None:  # nodes take whole seconds
+            ttl = ttl if isinstance(ttl, str) else seconds(ttl)
             options.append(f"ttl={math.ceil(ttl) if isinstance(ttl, float) and math.isfinite(ttl) else ttl}")
         options += [f"quorum={self._options.quorum}"] if self._options.quorum else []
         options += ["mode=strict"] if self._options.strict else []
@@ -362,6 +373,11 @@ class Call:
             raise Unavailable("The deadline was over before a node was asked", "deadline_exceeded", "not_applied")
         failure.outcome = "unknown" if may_be_done else "not_applied"
         raise failure
+
+
+def seconds(duration: Duration) -> float:
+    """The seconds of a duration."""
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
 
 
 def _no_answer(node: Node, error: httpx.TransportError, method: str) -> Unavailable:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from ._values import to_json
+
 
 def addition(amount: int) -> dict[str, Any]:
     """The change that adds to a counter or to a field."""
@@ -25,6 +27,7 @@ def fields(values: Mapping[str, Any], amounts: Mapping[str, int], removed: Itera
     """The change that sets fields of a map, adds to them and removes them."""
     if isinstance(removed, str):
         raise TypeError(f"`remove` must be a list of names, got {removed!r}: write [{removed!r}]")
+    to_json(dict(values))  # in the change itself, an error would name every field "set"
     changes: dict[str, Any] = {}
     for part in (
         {name: {"set": value} for name, value in values.items()},

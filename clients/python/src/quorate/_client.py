@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import httpx
 
-from ._calls import Call, Nodes, Options, Page, Steps
+from ._calls import Call, Duration, Nodes, Options, Page, Steps, seconds
 
 if TYPE_CHECKING:
     from typing_extensions import Concatenate, ParamSpec, Self
@@ -47,13 +47,13 @@ class _Settings:
         token: str | None = None,
         ca_file: str | None = None,
         client_cert: tuple[str, str] | None = None,
-        deadline: float = 10.0,
+        deadline: Duration = 10.0,
         strict: bool = False,
         quorum: int | None = None,
     ) -> None:
         headers = {"authorization": f"Bearer {token.strip()}"} if token else {}
         self._nodes = Nodes([endpoints] if isinstance(endpoints, str) else list(endpoints))
-        self._options = Options(deadline, strict, quorum, headers)
+        self._options = Options(seconds(deadline), strict, quorum, headers)
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         if self._nodes.use_tls():
             self._tls = ssl.create_default_context(cafile=ca_file)
@@ -68,13 +68,13 @@ class _Settings:
         return Call(self._nodes, self._options)
 
     def with_options(
-        self, *, deadline: float | None = None, strict: bool | None = None, quorum: int | None = None
+        self, *, deadline: Duration | None = None, strict: bool | None = None, quorum: int | None = None
     ) -> Self:
         """Return a client with other options that shares the connections of this one."""
         old, other = self._options, copy.copy(self)
         other._options = replace(
             old,
-            deadline=old.deadline if deadline is None else deadline,
+            deadline=old.deadline if deadline is None else seconds(deadline),
             strict=old.strict if strict is None else strict,
             quorum=old.quorum if quorum is None else quorum,
         )

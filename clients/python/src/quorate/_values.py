@@ -79,17 +79,28 @@ def from_stored(value: Any) -> Any:
     return decode(media, body) if base64.b64encode(body).decode() == text else value
 
 
-def to_json(value: Any, *, sort: bool = False) -> str:
-    """The JSON text of a value. With `sort`, equal values have equal texts."""
+def to_json(value: Any, *, sort: bool = False, field: str | None = None) -> str:
+    """The JSON text of a value. With `sort`, equal values have equal texts. Errors name the `field` that holds it."""
     if isinstance(value, dict):
         for name in value:
             if not isinstance(name, str):
                 raise TypeError(f"the keys of a JSON object must be strings, got {name!r}: convert it with str()")
         names = sorted(value) if sort else value
-        return "{" + ",".join([f"{_scalar(name)}:{to_json(value[name], sort=sort)}" for name in names]) + "}"
+        return (
+            "{" + ",".join([f"{_scalar(name)}:{to_json(value[name], sort=sort, field=name)}" for name in names]) + "}"
+        )
     if isinstance(value, (list, tuple)):
-        return "[" + ",".join([to_json(element, sort=sort) for element in value]) + "]"
+        return "[" + ",".join([to_json(element, sort=sort, field=field) for element in value]) + "]"
+    if value is not None and not isinstance(value, (str, int, float)):
+        raise TypeError(_why_no_json(value, field))
     return value.text if isinstance(value, ExactNumber) else _scalar(value)
+
+
+def _why_no_json(value: object, field: str | None) -> str:
+    what = "Cannot store the value" if field is None else f"Cannot store the field {field!r}"
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return f"{what}: JSON has no bytes. Encode them as text, such as base64, or `put` them alone as `bytes`"
+    return f"{what}: JSON has no {type(value).__name__}. Use a dict, a list, a str, a number, a bool or None"
 
 
 def from_json(body: bytes) -> Any:

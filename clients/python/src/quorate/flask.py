@@ -2,17 +2,20 @@
 
 The cookie holds only a random name of the session. A request saves only the fields that it has changed, and only if
 the session still exists. So parallel requests keep each other's fields, and a session that has ended stays ended.
+Only `clear()` and `regenerate()` end a session; one without fields still exists.
 
 A session is stored in one of two forms:
 
 - Plain: `{"at": microseconds, "value": the serialized session}`. Clients up to 0.2.0 know only this form, and older
   clusters can store only this one. It is replaced whole, on the condition that it has not changed.
 - A map with a field `.name` for each field of the session, and `created`. It has `at` and `value` too, so that
-  application servers with an older client can use the session during a deployment.
+  application servers with an older client can use the session during a deployment. Every change sets `copy`, which
+  tells what a cut leaves of an ended map from the plain form.
 """
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import hashlib
 import secrets
@@ -23,10 +26,13 @@ from flask import Flask, Request, Response
 from flask.json.tag import TaggedJSONSerializer
 from flask.sessions import SecureCookieSession, SessionInterface, SessionMixin
 
-from ._answers import Conflict, QuorateError, Record
+from ._answers import Conflict, Key, QuorateError, Record
 from ._client import Client
 from ._upgrade import delete_in_order, needs_whole_write
 from .merges import newest
+
+REPLACED_SECONDS = 30
+"""How long after a login a request with the previous cookie cannot begin a session, which would replace the new one."""
 
 _Fields = dict[str, str]
 """The fields of a session, each serialized."""
@@ -47,6 +53,8 @@ class Session(SecureCookieSession):
         super().__init__(initial)
         self.name = name
         """What the cookie holds. None without a cookie, and once the session has turned out not to exist."""
+        self._cookie = name
+        self._assigned: set[str] = set()
         self._read: Callable[[], None] | None = None
         self._stored: _Stored | None = None
         self._is_cleared = False
@@ -62,6 +70,20 @@ class Session(SecureCookieSession):
         self._load()
         super().clear()
         self._is_cleared = self.modified = True
+
+    def __setitem__(self, name: str, value: Any) -> None:
+        self.update({name: value})
+
+    def __ior__(self, values: Any) -> Session:  # type: ignore[override, misc]
+        self.update(values)
+        return self
+
+    def update(self, /, *args: Any, **kwargs: Any) -> None:
+        """Set fields. A login stores them even if they had these values before."""
+        self._load()
+        values = dict(*args, **kwargs)
+        super().update(values)
+        self._assigned.update(map(str, values))
 
     def _load(self) -> None:
         self.accessed = True
@@ -82,9 +104,9 @@ def _after_loading(name: str) -> Callable[..., Any]:
 
 
 for _name in (
-    *("__contains__", "__getitem__", "__setitem__", "__delitem__", "__iter__", "__reversed__", "__len__", "__repr__"),
-    *("__eq__", "__ne__", "__or__", "__ror__", "__ior__", "__reduce_ex__"),
-    *("copy", "get", "items", "keys", "pop", "popitem", "setdefault", "update", "values"),
+    *("__contains__", "__getitem__", "__delitem__", "__iter__", "__reversed__", "__len__", "__repr__"),
+    *("__eq__", "__ne__", "__or__", "__ror__", "__reduce_ex__"),
+    *("copy", "get", "items", "keys", "pop", "popitem", "setdefault", "values"),
 ):
     setattr(Session, _name, _after_loading(_name))
 
@@ -125,13 +147,14 @@ class Sessions(SessionInterface):
             response.vary.add("Cookie")
         if session._read and not session.modified:
             return
-        if not session:
-            if session.modified and session.name:
-                self._end(session.name)
-                response.delete_cookie(self.get_cookie_name(app), **self._cookie_attributes(app))
-            return
+        session._load()
         lifetime = int(app.permanent_session_lifetime.total_seconds())
-        if self.should_set_cookie(app, session):
+        if session._is_cleared and not session:
+            if session.name:
+                self._end(session.name)
+            if session._cookie:
+                response.delete_cookie(self.get_cookie_name(app), **self._cookie_attributes(app))
+        elif self.should_set_cookie(app, session):
             if name := self._save(app, session, lifetime):
                 expires = self.get_expiration_time(app, session)
                 response.set_cookie(self.get_cookie_name(app), name, expires=expires, **self._cookie_attributes(app))
@@ -152,6 +175,10 @@ class Sessions(SessionInterface):
         """The key has a hash, so that nobody who lists keys can take over a session."""
         return self._prefix + hashlib.sha256(name.encode()).hexdigest()
 
+    def _replaced_key(self, name: str) -> str:
+        """The key that exists for a short time after a login has replaced a name."""
+        return self._key(name) + "/replaced"
+
     def _read(self, session: Session) -> None:
         """Fill a session with what is stored under its name."""
         if not session.name:
@@ -166,13 +193,12 @@ class Sessions(SessionInterface):
 
     def _values(self, record: Record) -> dict[str, Any] | None:
         """Return the session that a record holds, if any."""
-        stored = newest.join_all(record.values)
+        # A map without `created` is only a change that was made while the session ended across a cut.
+        stored = newest.join_all([value for value in record.values if "created" in value or "copy" not in value])
         if not stored or not stored["value"]:
             return None
         if "created" in stored:
-            return self._deserialized({name[1:]: text for name, text in stored.items() if name.startswith(".")})
-        if record.type == "map":  # only a change is left, which was made while the session ended across a cut
-            return None
+            return self._deserialized(_fields(stored))
         return dict(self.serializer.loads(stored["value"]))
 
     def _serialized(self, values: Mapping[str, Any]) -> _Fields:
@@ -185,21 +211,41 @@ class Sessions(SessionInterface):
         """Return the plain form of a session."""
         return dict(newest.dump(None, self.serializer.dumps(self._deserialized(fields))))
 
+    def _copy(self, fields: _Fields) -> dict[str, Any]:
+        """Return the entries of a map that older clients read."""
+        return {**self._plain(fields), "copy": True}
+
     def _save(self, app: Flask, session: Session, lifetime: int) -> str | None:
-        """Store a session that has fields, and return its name; None if another request has ended it."""
+        """Store a session, and return its name if the browser needs a cookie."""
+        if session._is_cleared or session._needs_new_name:
+            return self._replace(session, lifetime)
         stored, fields = session._stored, self._serialized(session)
-        if not stored or session._is_cleared:
-            if session.name:
-                self._end(session.name)
+        if not stored:
+            if not fields or (session._cookie and self._client.read(self._replaced_key(session._cookie)).values):
+                return None
             return self._create(fields, lifetime)
         change = _Change.between(stored.fields, fields)
-        if session._needs_new_name:
-            last = self._values(self._client.read(stored.record.key))
-            if last is None or not self._end(stored.name):
-                return None
-            return self._create(change.applied_to(self._serialized(last)), lifetime)
         exists = self._change(stored, change, lifetime) if any(change) else self._renew(app, stored, lifetime)
-        return stored.name if exists else None
+        # A needless cookie could reach the browser after that of a login.
+        moves_end = session.permanent or stored.fields.get("_permanent") != fields.get("_permanent")
+        return stored.name if exists and moves_end else None
+
+    def _replace(self, session: Session, lifetime: int) -> str | None:
+        """End a session, and return the name of its successor, if that has fields.
+
+        If another request has ended the session first, the successor has only the fields that this request has set.
+        """
+        stored, fields = session._stored, self._serialized(session)
+        old = stored.fields if stored and not session._is_cleared else {}
+        own = {name: text for name, text in fields.items() if name in session._assigned or name not in old}
+        last = self._values(self._client.read(stored.record.key)) if stored and not session._is_cleared else None
+        if session._cookie and (own or last):
+            self._client.put(self._replaced_key(session._cookie), True, ttl=REPLACED_SECONDS)
+        if stored and self._end(stored.name) and last is not None:
+            own = {**_Change.between(old, fields).applied_to(self._serialized(last)), **own}
+        if session.permanent and "_permanent" not in own:
+            session.permanent = False
+        return self._create(own, lifetime) if own else None
 
     def _end(self, name: str) -> bool:
         """Delete a session, and return whether it existed."""
@@ -223,18 +269,31 @@ class Sessions(SessionInterface):
     def _change(self, stored: _Stored, change: _Change, lifetime: int) -> bool:
         """Change fields of a session, and return whether it still exists."""
         if stored.record.type == "map":
-            entries = {**_entries(change.written), **self._plain(change.applied_to(stored.fields))}
-            removed = [f".{name}" for name in change.removed]
+            entries = {**_entries(change.written), **self._copy(change.applied_to(stored.fields))}
+            key, removed = stored.record.key, [f".{name}" for name in change.removed]
             try:
-                self._client.change_fields(stored.record.key, set=entries, remove=removed, ttl=lifetime, if_match="*")
+                after = self._client.change_fields(key, set=entries, remove=removed, ttl=lifetime, if_match="*")
             except Conflict:
                 return False
             except QuorateError as error:
                 if not needs_whole_write(error):
                     raise
             else:
+                if self._has_wrong_copy(after):
+                    self._correct_copy(key)
                 return True
         return self._rewrite(stored.record, change, lifetime)
+
+    def _has_wrong_copy(self, entries: dict[str, Any]) -> bool:
+        """Whether the copy in a map lacks the change of a parallel request."""
+        return "created" in entries and self._serialized(self.serializer.loads(entries["value"])) != _fields(entries)
+
+    def _correct_copy(self, key: Key) -> None:
+        """Write the copy again. If another request changes the map first, that request corrects it."""
+        with contextlib.suppress(QuorateError):  # the change itself is saved
+            record = self._client.read(key)
+            if record.type == "map" and self._has_wrong_copy(record.values[0]):
+                self._client.change_fields(key, set=self._copy(_fields(record.values[0])), if_match=record.etag)
 
     def _renew(self, app: Flask, stored: _Stored, lifetime: int) -> bool:
         """Let the lifetime of a session begin anew, and return whether it did. A failure does not fail the request."""
@@ -263,5 +322,10 @@ class Sessions(SessionInterface):
 
 
 def _entries(fields: _Fields) -> _Fields:
-    """Name the fields as a map does, apart from `at`, `value` and `created`."""
+    """Name the fields as a map does, apart from `at`, `value`, `copy` and `created`."""
     return {f".{name}": text for name, text in fields.items()}
+
+
+def _fields(entries: dict[str, Any]) -> _Fields:
+    """Return the fields of the session in a map."""
+    return {name[1:]: text for name, text in entries.items() if name.startswith(".")}
