@@ -98,11 +98,15 @@ export function listed({ value = [], clock, expires, type, types }: Listed): Fou
   return { values, clock, etag: NO_TAG, expires: value.map((_, i) => time(expires?.[i])), ...typed(type) };
 }
 
-/** The value of a type in the answer to a change. After a cut the key may have values of other types beside it. */
+/**
+ * The value of a type in the answer to a change. After a cut the key may have values of other types beside it, or a
+ * counter for each whole number in conflict, of which the largest is returned.
+ */
 export function changedIn(answer: Answer, wanted: ValueType): any {
   const { value, type, types = [type] } = jsonIn(answer);
   if (!value) return undefined;
-  return ofType(wanted, value[types.indexOf(wanted)] ?? { counter: 0, set: [], map: {} }[wanted]);
+  const changed = (value as unknown[]).filter((_, i) => types[i] === wanted).map((one) => ofType(wanted, one));
+  return changed.length ? changed.reduce((a, b) => (b > a ? b : a)) : { counter: 0, set: [], map: {} }[wanted];
 }
 
 function ofType(type: string, value: any): any {

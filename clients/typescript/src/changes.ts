@@ -1,6 +1,6 @@
 /** The arguments and results of the changes that the server applies. */
 
-import { isObject } from "./values.js";
+import { isObject, toJson } from "./values.js";
 
 /** Strings. A single string is one member, not its letters. */
 export type Members = string | Iterable<string>;
@@ -43,6 +43,8 @@ export function fieldChanges({ set = {}, add = {}, remove = [], ...others }: Fie
   };
   for (const [name, value] of entriesOf("set", set)) {
     if (value === undefined) throw new TypeError(`The field "${name}" is set to undefined: use null, or remove it`);
+    // In the change itself, an error would name every field "set".
+    if (typeof value !== "string" && !isObject(value)) toJson({ [name]: value });
     change(name, { set: value });
   }
   for (const [name, amount] of entriesOf("add", add)) change(name, { add: amountOf(amount) });

@@ -58,15 +58,13 @@ export class StoredSession {
 
   /** Writes the fields that differ between `before` and `after`, and renews the session, if it still exists. */
   async change(before: Fields, after: Fields, ttl: number): Promise<void> {
-    const set = Object.fromEntries(Object.entries(after).filter(([name, value]) => differs(before, name, value)));
-    const remove = Object.keys(before).filter((name) => !Object.hasOwn(after, name));
-    const isRenewal = !Object.keys(set).length && !remove.length;
+    const { set, remove, isEmpty: isRenewal } = difference(before, after);
     const changes = { set: { ...toMap(set), value: after }, remove: remove.map(escaped) };
     try {
       if (isRenewal) return void (await this.client.renew(this.key, ttl));
       const map = await this.client.changeFields(this.key, changes, { ttl, ifMatch: "*" });
       // Otherwise the map is what a cut has left, and a plain value beside it may be the session.
-      if (map.created !== undefined) return;
+      if (map.created !== undefined) return hasWrongCopy(map) ? await this.#correctCopy() : undefined;
     } catch (error) {
       if (failedCondition(error)) return;
       if (!needsPlainForm(error)) throw error;
@@ -90,6 +88,18 @@ export class StoredSession {
       return this.#rewrite(() => null, ENDED_TTL, ATTEMPTS);
     }
     await this.client.delete(this.key);
+  }
+
+  /** Writes the copy again. If another request changes the map first, that request corrects it. */
+  async #correctCopy(): Promise<void> {
+    try {
+      const found = await this.client.read(this.key);
+      if (found.type !== "map" || !hasWrongCopy(found.values[0])) return;
+      await this.client.changeFields(this.key, { set: { value: sessionIn(found) } }, { ifMatch: found.etag });
+    } catch (error) {
+      // The change itself is saved.
+      if (!(error instanceof QuorateError)) throw error;
+    }
   }
 
   /** Replaces the stored session by a plain one, if nobody has written or deleted it since it was read. */
@@ -117,6 +127,17 @@ function failedCondition(error: unknown): boolean {
 function needsPlainForm(error: unknown): boolean {
   if (!(error instanceof QuorateError)) return false;
   return error.outcome === "not_applied" && [307, 308, 405, 409, 413, 501].includes(error.status);
+}
+
+/** Whether the copy in a map lacks the change of a parallel request. */
+function hasWrongCopy(map: Fields): boolean {
+  return map.created !== undefined && !difference(map.value, fromMap(map)).isEmpty;
+}
+
+function difference(before: Fields, after: Fields): { set: Fields; remove: string[]; isEmpty: boolean } {
+  const set = Object.fromEntries(Object.entries(after).filter(([name, value]) => differs(before, name, value)));
+  const remove = Object.keys(before).filter((name) => !Object.hasOwn(after, name));
+  return { set, remove, isEmpty: !Object.keys(set).length && !remove.length };
 }
 
 function differs(before: Fields, name: string, value: any): boolean {

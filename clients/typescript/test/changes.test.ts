@@ -19,6 +19,19 @@ test("a plain number is the base of an addition", async () => {
   expect(await client.add("stock", -1)).toBe(99);
 });
 
+test.each([
+  [99n, 200n],
+  [200n, 99n],
+  [2n ** 60n, 2n ** 60n + 1n],
+])("an addition to %s and %s in conflict returns the largest sum", async (one, other) => {
+  const key = `bases/${one}`;
+  for (const base of [one, other]) await client.put(key, base, { clock: "none" });
+  expect(BigInt(await client.add(key, 6))).toBe((one > other ? one : other) + 6n);
+  await expect(client.get(key)).rejects.toMatchObject({ code: "conflict" });
+  await client.put(key, 206);
+  expect([await client.add(key), await client.get(key)]).toEqual([207, 207]);
+});
+
 test("sums beyond 2^53 are exact", async () => {
   expect(await client.add("large", Number.MAX_SAFE_INTEGER)).toBe(Number.MAX_SAFE_INTEGER);
   expect(await client.add("large")).toBe(2n ** 53n);
@@ -160,5 +173,7 @@ test("mistakes in changes are named", async () => {
   await expect(client.changeFields("key", { set: { a: 1 }, remove: "a" })).rejects.toThrow("more than one");
   await expect(client.changeFields("key", { set: { a: undefined } })).rejects.toThrow("use null");
   await expect(client.changeFields("key", { set: new Map() as any })).rejects.toThrow("plain object");
+  for (const photo of [new Uint8Array(1), new Blob(["xx"])])
+    await expect(client.changeFields("key", { set: { photo } })).rejects.toThrow('in "photo" cannot be stored');
   await expect(client.renew("key", undefined as any)).rejects.toThrow("needs a ttl");
 });

@@ -131,6 +131,23 @@ describe.each([
     expect(await visit()).toEqual(Object.fromEntries(names.map((name) => [name, name])));
   });
 
+  test("does not end when its last field is removed", async () => {
+    const { visit } = await (await start())();
+    await visit(async (session) => (await visit((other) => delete other.user), (session.theme = "dark")));
+    expect(await visit()).toEqual({ theme: "dark" });
+  });
+
+  test("is followed by that of a slow login, although it has ended", async () => {
+    const { visit } = await (await start())();
+    let key = "";
+    await visit(async (session) => {
+      await visit(logOut);
+      await promisify(session.regenerate).call(session);
+      key = `web/${Object.assign(session.req.session, { name: "bob" }).id}`;
+    });
+    expect((await client.get(key)).value).toEqual({ name: "bob", cookie: expect.anything() });
+  });
+
   test("keeps a lifetime that a request gave to its cookie", async () => {
     const { key, visit } = await (await start())();
     await visit((session) => (session.cookie.maxAge = 900_000));
@@ -173,6 +190,15 @@ test("application servers with this client and with that of release 0.1 share se
   await visit((session) => (session.theme = "light"));
   expect(await visit()).toEqual({ user: "ada", theme: "light" });
   expect((await client.get(key)).value).toMatchObject({ user: "ada", theme: "light" });
+});
+
+test("parallel removals leave nothing in the copy, and the copy is never shown", async () => {
+  const { key, visit } = await (await site(client))();
+  await visit((session) => Object.assign(session, { card: "4111", theme: "dark" }));
+  await visit(async (session) => (await visit((other) => delete other.card), delete session.user));
+  expect((await client.get(key)).value).toEqual({ theme: "dark", cookie: expect.anything() });
+  await client.changeFields(key, { remove: ["theme"] });
+  expect(await visit()).toEqual({});
 });
 
 test("what a change on the other side of a cut leaves after a logout is no session", async () => {
