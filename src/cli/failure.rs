@@ -43,8 +43,8 @@ pub(super) enum CliError {
     },
     /// A change failed, and may have been applied.
     #[error(
-        "{0}. The outcome of the change is unknown, so it was not sent again: read the key with \
-        quorate get before you repeat it"
+        "{0}. The outcome of the change is unknown, so it was not sent again: it may have been \
+        applied, or appear later, and would then count twice"
     )]
     InDoubt(Box<CliError>),
     #[error("the node is older than this command: upgrade it")]

@@ -96,7 +96,7 @@ codes! {
     WrongType CONFLICT "wrong_type" "The change is for another type than the key has"
     Overflow CONFLICT "overflow" "The sum would not fit into a signed 64-bit number"
     TooManyEntries CONFLICT "too_many_entries"
-        "A set or a map holds at most 10000 members or fields, and 1 MiB: spread them over several keys"
+        "The set or map would have over 10000 entries, or over about 1 MiB of names and values"
     QuorumNotMet SERVICE_UNAVAILABLE "quorum_not_met" "Too few replicas agreed"
     DeadlineExceeded GATEWAY_TIMEOUT "deadline_exceeded" "The replicas did not answer in time"
     Overloaded SERVICE_UNAVAILABLE "overloaded"
@@ -253,7 +253,7 @@ impl From<Unfit> for ApiError {
                 ))
             }
             Unfit::NoNumber(field) => Code::WrongType.saying(format!(
-                "The field \"{}\" holds a value that is not a whole number, so nothing can be added to it",
+                "The field \"{}\" holds a value that is not a whole number of 64 bits, so nothing can be added to it",
                 excerpt(field.as_bytes())
             )),
             Unfit::Overflow => Code::Overflow.into(),

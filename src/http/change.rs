@@ -67,7 +67,12 @@ pub(super) fn making(of: ValueType, value: &RawValue) -> Result<Edit, ApiError> 
 
 fn whole_number(what: &str, json: &RawValue) -> Result<i64, ApiError> {
     json.get().parse().map_err(|_no_number| {
-        let got = excerpt(json.get().as_bytes());
+        let text = json.get();
+        let got = if text.starts_with('"') {
+            "a string".to_owned()
+        } else {
+            excerpt(text.as_bytes())
+        };
         Code::FieldInvalid.about(format_args!(
             "{what} must be a whole number that fits into 64 bits, got {got}"
         ))
@@ -77,7 +82,9 @@ fn whole_number(what: &str, json: &RawValue) -> Result<i64, ApiError> {
 fn members(what: &str, json: Option<&RawValue>, step: &SlotEdit) -> Result<Steps, ApiError> {
     let members: Vec<String> =
         serde_json::from_str(json.map_or("[]", RawValue::get)).map_err(|_no_list| {
-            Code::FieldInvalid.about(format_args!("{what} must be a list of strings"))
+            Code::FieldInvalid.about(format_args!(
+                "{what} must be a list of strings of valid Unicode"
+            ))
         })?;
     Ok(members
         .into_iter()

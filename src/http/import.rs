@@ -246,6 +246,7 @@ impl Import {
                         edit: Some(edit.clone()),
                         expires: value.expires,
                         renews: replaces,
+                        latest: None,
                         others: if replaces {
                             OtherValues::Go
                         } else {

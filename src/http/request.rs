@@ -135,6 +135,10 @@ fn kind_of(method: &Method, is_plain: bool) -> Result<Option<WriteKind>, ApiErro
         Method::PUT => Some(WriteKind::Put),
         Method::PATCH if !is_plain => Some(WriteKind::Change),
         Method::DELETE => Some(WriteKind::Delete),
+        Method::PATCH => {
+            let refusal = ApiError::method_not_allowed("GET, HEAD, PUT, DELETE");
+            return Err(refusal.with("hint", "Send changes to /v1/{key}"));
+        }
         _ if is_plain => return Err(ApiError::method_not_allowed("GET, HEAD, PUT, DELETE")),
         _ => {
             return Err(ApiError::method_not_allowed(

@@ -31,7 +31,10 @@ pub(super) fn default_options(request: &HttpRequest) -> Options {
 pub(super) fn key_below(prefix: &str, raw_path: &str) -> Result<Key, ApiError> {
     match raw_path.strip_prefix(prefix) {
         Some(segment) if !segment.contains('/') => key(segment, || Code::NoSuchResource.into()),
-        Some(_) | None => Err(Code::NoSuchResource.into()),
+        Some(_) => {
+            Err(ApiError::from(Code::NoSuchResource).with("hint", "Write a slash in a key as %2F"))
+        }
+        None => Err(Code::NoSuchResource.into()),
     }
 }
 

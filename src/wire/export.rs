@@ -146,7 +146,7 @@ impl<'a> ExportLine<'a> {
 pub enum Existing {
     /// They stay, and nothing is written
     Keep,
-    /// Those of the file are added: a conflict
+    /// Those of the file are added: a conflict. Counters and maps are refused
     Merge,
     /// Those of the file replace them
     Replace,

@@ -171,7 +171,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             let Some(now) = self.node.cluster_time() else {
                 return self.await_time(None);
             };
-            operation.set_expiry(operation.expiry(ring, now));
+            operation.fix_expiry(ring, now);
         }
         if operation.reads_first() {
             self.read()

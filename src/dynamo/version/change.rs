@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::expiry::latest;
-use super::shown::plus;
+use super::shown::{base_plus, plus};
 use super::{
     Bounds, Content, CounterShare, Dot, Entries, FieldValue, Item, ItemSlot, Lifetime, Shape,
     ShownValue, State, ValueType,
@@ -22,6 +22,8 @@ pub struct ValueChange {
     pub expires: Option<u64>,
     /// Whether a key that exists gets that end too.
     pub renews: bool,
+    /// The latest end that an expiry rule allows. It shortens an end that the key would keep.
+    pub latest: Option<u64>,
     /// What becomes of the values that are there.
     pub others: OtherValues,
 }
@@ -119,9 +121,7 @@ impl Edit {
     /// A key with a conflict accepts the edit if one of its values does, so that it stays writable.
     fn check_type(&self, values: &[ShownValue<'_>]) -> Result<(), Unfit> {
         let fits = |value: &ShownValue<'_>| match value.shape {
-            Shape::Plain(body) if self.of == ValueType::Counter => {
-                body.value().is_some_and(|value| plus(value, 0).is_some())
-            }
+            Shape::Plain(body) if self.of == ValueType::Counter => base_plus(body, 0).is_some(),
             shape @ (Shape::Plain(_) | Shape::Counter(_) | Shape::Set(_) | Shape::Map(_)) => {
                 shape.value_type() == Some(self.of)
             }
@@ -216,6 +216,7 @@ impl ValueChange {
         let values = state.values();
         let known = latest(values.iter().map(|value| value.expires));
         let expires = known.filter(|_| !self.renews).unwrap_or(self.expires);
+        let expires = expires.into_iter().chain(self.latest).min();
         if let Some(edit) = &self.edit {
             if self.others == OtherValues::MustFit {
                 edit.check_type(&values)?;

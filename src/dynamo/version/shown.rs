@@ -78,7 +78,7 @@ impl State {
         let added = entries.sum(entries.of(ValueType::Counter));
         let plain = siblings.map(|sibling| {
             let (dot, written, own_end) = (sibling.dot, sibling.written, self.end_of(sibling));
-            let (shape, expires) = match added.and_then(|sum| plus(sibling.body.value()?, sum)) {
+            let (shape, expires) = match added.and_then(|sum| base_plus(&sibling.body, sum)) {
                 Some(total) => (Shape::Counter(total), latest([expires, own_end]).flatten()),
                 None => (Shape::Plain(&sibling.body), own_end),
             };
@@ -202,6 +202,11 @@ impl Entries {
         let slots = self.of(of).chunk_by(|a, b| a.slot == b.slot);
         slots.filter_map(|items| Some((&items.first()?.slot.name, items)))
     }
+}
+
+/// Like [`plus`] for a plain value. Bytes are no number, whatever they spell.
+pub(super) fn base_plus(body: &Body, number: i128) -> Option<i128> {
+    plus(body.value().filter(|_| body.media().is_none())?, number)
 }
 
 /// The sum of a value and a number, if the value is a whole number of 64 bits as JSON writes it.

@@ -95,10 +95,13 @@ impl WriteOperation {
         end.filter(|end| *end < u64::MAX)
     }
 
-    pub(super) fn set_expiry(&mut self, expires: Option<u64>) {
+    /// Turns the lifetime into a moment.
+    pub(super) fn fix_expiry(&mut self, ring: &Ring, now: u64) {
+        let expires = self.expiry(ring, now);
         self.body = self.body.until(expires);
         if let Some(change) = &mut self.change {
-            change.expires = expires;
+            let latest = ring.expiry_of(self.key.as_bytes(), now, Some(u64::MAX));
+            (change.expires, change.latest) = (expires, latest.filter(|end| *end < u64::MAX));
         }
     }
 

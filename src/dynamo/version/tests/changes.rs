@@ -293,3 +293,33 @@ fn a_keyed_change_counts_once_and_its_clock_names_the_values() {
     a.change(0, add(0)).unwrap();
     assert!(!read.holds(&a.state));
 }
+
+#[test]
+fn the_maximum_of_a_rule_shortens_the_end_that_a_key_would_keep() {
+    let mut a = node(1);
+    a.change(0, add(1)).unwrap();
+    for (now, latest) in [(1, 50), (2, 60)] {
+        a.change(
+            now,
+            ValueChange {
+                latest: Some(latest),
+                ..add(1)
+            },
+        )
+        .unwrap();
+        assert_eq!(a.state.expiries(), [Some(50)]);
+    }
+}
+
+#[test]
+fn bytes_that_spell_a_number_are_no_base() {
+    let (mut a, mut b, mut bytes) = (node(1), node(2), put("5", &Clock::default()));
+    bytes.body = bytes.body.with_media(Some("image/png".into()));
+    a.write_beside(&bytes, at(0)).unwrap();
+    assert!(a.change(0, add(1)).is_err());
+    b.change(0, add(1)).unwrap();
+    assert_eq!(
+        merged(&a, &b, 0),
+        [r#"{"type":"image/png","base64":"NQ=="}"#, "1"]
+    );
+}

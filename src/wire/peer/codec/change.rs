@@ -7,6 +7,7 @@ use crate::wire::pack::{Malformed, MapWriter, Unpacker};
 
 pub(super) fn write(mut map: MapWriter<'_>, change: &ValueChange) {
     map.number("expires", change.expires);
+    map.number("latest", change.latest);
     map.flag("renews", change.renews);
     map.value("others", change.others);
     let Some(edit) = &change.edit else { return };
@@ -27,6 +28,7 @@ pub(super) fn read(input: &mut Unpacker<'_>, message: &Bytes) -> Result<ValueCha
     input.map(|input, name| {
         match name {
             b"expires" => change.expires = Some(input.number()?),
+            b"latest" => change.latest = Some(input.number()?),
             b"renews" => change.renews = input.flag()?,
             b"others" => change.others = input.value()?,
             b"type" => of = Some(input.value()?),
