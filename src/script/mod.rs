@@ -145,6 +145,7 @@ impl Script<'_> {
             edit,
             expires,
             renews: true,
+            latest: None,
             others,
         })
     }
@@ -290,6 +291,7 @@ impl Script<'_> {
             edit: Some(edit),
             expires: (self.rule)(None),
             renews: false,
+            latest: (self.rule)(Some(u64::MAX)).filter(|end| *end < u64::MAX),
             others: OtherValues::Stay,
         })
     }
