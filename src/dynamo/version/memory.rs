@@ -49,16 +49,20 @@ pub struct Occasion {
 /// The requests that one node has minted or received lately.
 #[derive(Debug, Default)]
 pub struct RequestMemory {
-    /// Mints for other nodes whose replies are not confirmed yet.
+    /// Mints for other nodes whose replies are not confirmed yet. Only these become doubtful, when
+    /// they are overdue or the record would forget them. If all did, each clock would name them.
     unconfirmed: RequestTable<Duration, MAX_REQUESTS>,
-    /// Mints whose requests have an `Idempotency-Key`.
+    /// Mints whose requests have an `Idempotency-Key`. Their times tell late writes and possible
+    /// retries from the others.
     keyed: RequestTable<Duration, MAX_REQUESTS>,
-    /// When such mints of other nodes arrived here.
+    /// When the remembered mints of other nodes arrived here. Without it, every write of a client
+    /// that changes nodes would seem late, and evict those that are.
     heard: RequestTable<Duration, MAX_REQUESTS>,
     /// Stored writes with an `Idempotency-Key` that would replace newer values, or be refused, if
-    /// they were decided again.
+    /// they were decided again. The record forgets them after eight more.
     repeatable: RequestTable<Remembered, MAX_REQUESTS>,
-    /// The same without such a key. Only a connection that breaks repeats them.
+    /// The same without such a key. Only a connection that breaks repeats them. They are kept apart,
+    /// since they would evict the keyed ones, which must last for a minute.
     resendable: RequestTable<Remembered, MAX_RESENT>,
     /// The entries for those two tables that wait for their commit.
     uncommitted: Vec<(u128, Remembered)>,

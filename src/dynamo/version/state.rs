@@ -115,7 +115,7 @@ pub struct Sibling {
 }
 
 /// Why a write is remembered. Each reason has its own limit, so that frequent reasons do not evict
-/// rare ones.
+/// rare ones. Without any one of them, the simulation shows a replaced value again.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
 )]
@@ -124,14 +124,17 @@ pub enum Reason {
     /// Its request has an `Idempotency-Key` and may come again.
     Keyed,
     /// Like [`Self::Keyed`], but its clock covers no recent write. It may be a retry after a
-    /// timeout on a node whose loss is not noticed yet.
+    /// timeout on a node whose loss is not noticed yet. A busy client evicts a keyed entry long
+    /// before that.
     Late,
-    /// It was minted for another coordinator, which has probably got the reply.
+    /// It was minted for another coordinator, which has probably got the reply. If not, the value
+    /// may be replaced before the second attempt is made, and only this entry links the two.
     Afar,
-    /// Like [`Self::Keyed`], and an unreachable node may have applied it too.
+    /// Like [`Self::Keyed`], and an unreachable node may have applied it too. The entry must last
+    /// until that node returns, however many keyed and late writes follow.
     Retried,
     /// Its coordinator got no reply to a first attempt, so another owner has minted it too or still
-    /// may.
+    /// may. Every clock names it, so that an owner with the other attempt replaces that too.
     Doubtful,
 }
 

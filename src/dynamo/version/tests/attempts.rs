@@ -1,6 +1,10 @@
 //! Two attempts of one write, minted by two nodes, of which one comes to light late.
 
+use std::time::Duration;
+
 use super::*;
+use crate::dynamo::key::Key;
+use crate::dynamo::version::{Occasion, RequestMemory};
 
 /// The first minter kept silent, so a second one was asked; the value was then read and replaced.
 #[test]
@@ -139,6 +143,38 @@ fn an_unheard_mint_is_remembered_however_many_follow() {
         assert_eq!(first.state.remembered.len(), kept);
         first.receive(&second);
         assert_eq!(first.values(), expected, "heard: {is_heard}");
+    }
+}
+
+/// The same after one write, if the two sides hear of each other through a reader's clock alone. The
+/// clock names the first attempt once the confirmation of its reply is overdue.
+#[test]
+fn p3_a_reader_of_later_values_replaces_the_second_attempt_of_an_overdue_mint() {
+    for (is_heard, expected) in [(false, vec!["last"]), (true, vec!["value", "last"])] {
+        let (mut memory, mut first, mut second) =
+            (RequestMemory::default(), State::default(), node(2));
+        let mut mint = |memory: &mut RequestMemory, mint: &Mint, seconds| {
+            let at = Occasion {
+                key: Key::new("k".into()).unwrap().hash(),
+                bounds: BOUNDS,
+                now: Duration::from_secs(seconds),
+                is_remote: true,
+                lost_since: None,
+            };
+            let own = Some(actor(1, 1));
+            first = memory
+                .decide((&first, own), mint, at, || actor(1, 1))
+                .unwrap()
+                .state;
+            Clock::of(&first)
+        };
+        let request = put("value", &NOTHING());
+        let seen = mint(&mut memory, &request, 0);
+        memory.confirm(is_heard.then_some(request.request.id).as_slice());
+        second.write(&doubtful(request)).unwrap();
+        let seen = mint(&mut memory, &put("next", &seen), 1);
+        second.put("last", &seen);
+        assert_eq!(second.values(), expected, "heard: {is_heard}");
     }
 }
 
