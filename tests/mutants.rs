@@ -43,7 +43,7 @@ enum Ended {
 }
 
 /// Each mutant, the rule that it breaks, and the tests that must detect it.
-const RULES: [(Mutant, &str, &[Test]); 26] = [
+const RULES: [(Mutant, &str, &[Test]); 33] = [
     (
         Mutant::NoSyncBeforeAck,
         "P1: W nodes have synced before the 2xx",
@@ -63,6 +63,7 @@ const RULES: [(Mutant, &str, &[Test]); 26] = [
         Mutant::LastWriteWins,
         "P3: concurrent writes all stay",
         &[
+            FAULTS,
             lib("dynamo::version::algebra::sync_keeps_what_nobody_has_seen_covered"),
             lib("dynamo::version::tests::seed_defect_05_disjoint_clocks_merge_without_loss"),
             (
@@ -88,14 +89,16 @@ const RULES: [(Mutant, &str, &[Test]); 26] = [
     (
         Mutant::EpochNotReopened,
         "P2: a clock swallows no later write",
-        &[lib(
-            "dynamo::version::tests::seed_defect_08_a_clock_from_the_future_swallows_no_write",
-        )],
+        &[
+            FAULTS,
+            lib("dynamo::version::tests::seed_defect_08_a_clock_from_the_future_swallows_no_write"),
+        ],
     ),
     (
         Mutant::DotReusedAfterCrash,
         "P2: a dot names one write",
         &[
+            FAULTS,
             lib(
                 "actors::store::store_keeper::tests::ahead::a_dot_that_went_ahead_and_was_lost_is_not_used_again",
             ),
@@ -109,6 +112,7 @@ const RULES: [(Mutant, &str, &[Test]); 26] = [
         Mutant::MinterCountsUnsynced,
         "P1: W nodes have synced before the 2xx",
         &[
+            FAULTS,
             lib(
                 "actors::requests::write_coordinator::tests::unsynced::a_minter_counts_only_once_it_has_synced",
             ),
@@ -121,6 +125,7 @@ const RULES: [(Mutant, &str, &[Test]); 26] = [
         Mutant::FaultCountsAsAck,
         "P1: W nodes have the write",
         &[
+            FAULTS,
             NO_FAULT,
             lib(
                 "actors::requests::write_coordinator::tests::a_write_that_was_minted_and_found_no_quorum_is_unknown",
@@ -130,7 +135,7 @@ const RULES: [(Mutant, &str, &[Test]); 26] = [
     (
         Mutant::HintFaultCountsAsAck,
         "P5: a hint counts once it is durable",
-        &[NO_FAULT],
+        &[FAULTS, NO_FAULT],
     ),
     (
         Mutant::AnyStatusIsAnAnswer,
@@ -183,6 +188,7 @@ const RULES: [(Mutant, &str, &[Test]); 26] = [
         Mutant::FirstReplyAnswersRead,
         "P4: R owners stand behind a read",
         &[
+            FAULTS,
             lib("dynamo::quorum::read::tests::a_fault_is_no_reply_and_an_absent_record_is_one"),
             lib(
                 "actors::requests::read_coordinator::tests::as_many_replies_as_the_quorum_needs_are_an_answer",
@@ -193,6 +199,7 @@ const RULES: [(Mutant, &str, &[Test]); 26] = [
         Mutant::IncomingOwnersVouch,
         "P4: R owners before a move vouch too",
         &[
+            FAULTS_IN_A_MOVE,
             lib(
                 "dynamo::quorum::read::tests::p4_no_write_is_acknowledged_under_the_next_ring_that_a_read_under_this_one_could_miss",
             ),
@@ -214,16 +221,22 @@ const RULES: [(Mutant, &str, &[Test]); 26] = [
     (
         Mutant::ExpiredIsShown,
         "a value is not shown after its time",
-        &[lib(
-            "dynamo::version::expiry::tests::what_has_expired_is_shown_no_more_and_what_stays_is",
-        )],
+        &[
+            SESSIONS,
+            lib(
+                "dynamo::version::expiry::tests::what_has_expired_is_shown_no_more_and_what_stays_is",
+            ),
+        ],
     ),
     (
         Mutant::ExpiryTakesAll,
         "P3: what was written meanwhile stays",
-        &[lib(
-            "actors::replication::expiry::tests::what_has_expired_goes_from_all_owners_and_what_stays_is_untouched",
-        )],
+        &[
+            SESSIONS,
+            lib(
+                "actors::replication::expiry::tests::what_has_expired_goes_from_all_owners_and_what_stays_is_untouched",
+            ),
+        ],
     ),
     (
         Mutant::FirstNodeLists,
@@ -247,6 +260,7 @@ const RULES: [(Mutant, &str, &[Test]); 26] = [
         Mutant::FirstReceiverEndsReads,
         "P9: a change of members fails no request",
         &[
+            MOVE,
             (
                 "model",
                 "p9_every_read_is_answered_while_two_nodes_receive_the_same_partitions",
@@ -265,19 +279,80 @@ const RULES: [(Mutant, &str, &[Test]); 26] = [
     (
         Mutant::LateAttemptReplaces,
         "P2: a delayed attempt replaces no newer value",
-        &[lib(
-            "actors::store::store_keeper::tests::order::p2_a_late_attempt_replaces_nothing_that_its_coordinator_had_not_read",
-        )],
+        &[
+            FAULTS,
+            lib(
+                "actors::store::store_keeper::tests::order::p2_a_late_attempt_replaces_nothing_that_its_coordinator_had_not_read",
+            ),
+        ],
     ),
     (
         Mutant::RefusalDoesNotWait,
         "P14: no client is refused for a value that later reads do not show",
         &[ONE_ORDER],
     ),
+    (
+        Mutant::ChangeTriedTwice,
+        "P14: an addition counts once",
+        &[COUNTERS],
+    ),
+    (
+        Mutant::NoOffsets,
+        "P14: a reset is not undone",
+        &[COUNTERS, SPECIFIED],
+    ),
+    (
+        Mutant::RemovalKeepsMember,
+        "P14: a removed member stays removed",
+        &[SETS, SPECIFIED],
+    ),
+    (
+        Mutant::MergeDropsEntries,
+        "P14: changes of different fields all stay",
+        &[MAPS, SPECIFIED, CHANGES_CHECKED],
+    ),
+    (
+        Mutant::RenewalRewrites,
+        "P14: a renewal brings nothing back",
+        &[SESSIONS, SPECIFIED],
+    ),
+    (
+        Mutant::EarlierEndWins,
+        "nothing expires earlier than its writer was told",
+        &[SESSIONS, SPECIFIED],
+    ),
+    (
+        Mutant::ExpiryWithoutRead,
+        "a renewal that owners acknowledged holds",
+        &[lib(
+            "actors::replication::expiry::tests::a_renewal_that_only_the_other_owner_has_keeps_the_value",
+        )],
+    ),
 ];
 
+// The seeded simulation, with the seeds that `make test` runs.
 const ONE_ORDER: Test = lib(
     "lab::verify::simulation::p14_without_faults_writes_without_a_clock_take_effect_as_on_a_single_server",
+);
+const MOVE: Test =
+    lib("lab::verify::simulation::p9_a_change_of_members_fails_no_request_and_loses_nothing");
+const FAULTS: Test = lib("lab::verify::simulation::p1_p2_p3_p4_p6_p7_hold_under_faults");
+const FAULTS_IN_A_MOVE: Test =
+    lib("lab::verify::simulation::p1_p2_p3_p4_p6_p7_hold_under_faults_while_members_change");
+const COUNTERS: Test =
+    lib("lab::verify::simulation::p14_an_addition_counts_once_and_a_reset_is_not_undone");
+const SETS: Test =
+    lib("lab::verify::simulation::p14_an_inserted_member_stays_and_a_removed_one_stays_away");
+const MAPS: Test = lib("lab::verify::simulation::p14_changes_of_different_fields_all_stay");
+const SESSIONS: Test =
+    lib("lab::verify::simulation::p14_a_renewal_brings_nothing_back_and_nothing_expires_early");
+
+const SPECIFIED: Test = lib(
+    "dynamo::version::tests::specified::every_replica_shows_what_the_operations_that_it_knows_specify",
+);
+const CHANGES_CHECKED: Test = (
+    "commands",
+    "verify::p14_counters_sets_maps_and_sessions_keep_every_change_while_nothing_fails",
 );
 const SYNCED: Test = (
     "machine",

@@ -40,7 +40,7 @@ pub(super) struct Args {
         value_delimiter = ',',
         value_name = "W1,…",
         // Earlier ones get the spare clients, and races need several.
-        default_value = "w7,w1,w2,w3,w4,w5,w6"
+        default_value = "w7,w1,w2,w3,w4,w5,w6,w8,w9,w10,w11"
     )]
     workloads: Vec<Workload>,
     /// Which faults happen meanwhile, one after the other; none leaves the cluster alone
@@ -65,7 +65,7 @@ pub(super) struct Args {
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=64))]
     nodes: u16,
     /// How many clients there are, spread over the workloads
-    #[arg(long, default_value_t = 18, value_parser = clap::value_parser!(u32).range(1..=500))]
+    #[arg(long, default_value_t = 26, value_parser = clap::value_parser!(u32).range(1..=500))]
     sessions: u32,
     /// How long the replicas may take to become equal after the last fault; 0 does not look
     #[arg(long, value_parser = seconds_or_none, default_value = "60", value_name = "SECONDS")]
@@ -112,7 +112,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         None => u64::from(getrandom::u32()?),
     };
     let options = args.options(seed)?;
-    Ok(verify::run(&options, format, streams).await?)
+    Ok(verify::run(options, format, streams).await?)
 }
 
 impl Args {

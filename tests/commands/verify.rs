@@ -266,6 +266,56 @@ fn p14_writes_without_a_clock_have_one_order_while_nothing_fails() {
     assert!(said["counts"]["ordered_keys"].as_u64() > Some(0), "{said}");
 }
 
+#[test]
+fn p14_counters_sets_maps_and_sessions_keep_every_change_while_nothing_fails() {
+    let dir = tempfile::tempdir().unwrap();
+    let words =
+        "--nodes 3 --nemesis none --workloads w8,w9,w10,w11 --seconds 4 --settle 1 --seed 1";
+    let said = run(words, dir.path());
+    assert_eq!(said["verdict"], "ok", "{said}");
+    let counts = &said["counts"];
+    assert!(counts["changed_keys"].as_u64() >= Some(12), "{said}");
+    assert!(counts["ordered_keys"].as_u64() > Some(0), "{said}");
+    assert!(counts["acked_writes"].as_u64() > Some(100), "{said}");
+}
+
+/// A node of an earlier release answers PATCH with 405, and a new node beside it with 501.
+#[cfg(feature = "components")]
+#[test]
+fn changes_are_skipped_on_a_cluster_that_is_too_old_for_them() {
+    let mut cluster = crate::support::Cluster::prepare(2, &[]);
+    cluster.nodes[0].program = crate::support::tools::released();
+    cluster.spawn_all();
+    cluster.wait_ready();
+    for (node, why) in cluster
+        .nodes
+        .iter()
+        .zip(["without PATCH", "too old for PATCH"])
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let words = format!(
+            "--endpoints {} --sessions 2 --seconds 1 --settle 0.1",
+            node.client
+        );
+        let said = run(&format!("{words} --workloads w2,w8,w11"), dir.path());
+        assert_eq!(said["verdict"], "ok", "{said}");
+        assert_eq!(said["skipped"], json!(["W8", "W11"]), "{said}");
+        assert_eq!(said["counts"]["changed_keys"], 0, "{said}");
+
+        let mut only = quorate();
+        only.arg("verify")
+            .args(words.split(' '))
+            .args(["--workloads", "w9"]);
+        let output = only.output().unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(!output.status.success(), "{said}");
+        assert!(
+            said.contains(why) && said.contains("name one of W1 to W7"),
+            "{said}"
+        );
+    }
+}
+
 /// Replicas must be equal within a minute of the last fault, tombstones included. The final reads,
 /// taken 20 s apart, must be equal too.
 #[test]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use serde_json::value::RawValue;
 use tokio::time::timeout;
 
@@ -28,6 +29,8 @@ pub(super) struct ObservedAnswer {
     pub(super) hinted: Option<u32>,
     /// The values shown, as they were sent.
     pub(super) values: Option<Vec<Box<RawValue>>>,
+    /// The concurrent values of a map's fields.
+    pub(super) conflicts: Value,
     /// The clock.
     pub(super) token: Option<String>,
     pub(super) etag: Option<String>,
@@ -38,6 +41,7 @@ pub(super) struct ObservedAnswer {
 #[serde(default)]
 struct AnswerBody {
     value: Vec<Box<RawValue>>,
+    conflicts: Value,
     clock: Option<String>,
     code: String,
     outcome: String,
@@ -125,13 +129,14 @@ impl ObservedAnswer {
             _ if body.outcome == "not_applied" => ClientOutcome::Fail,
             _ => ClientOutcome::Info,
         };
-        let shows =
-            absent || matches!(status, 409 | 412) || (op == ClientAction::Get && status == 200);
+        let is_found = matches!(op, ClientAction::Get | ClientAction::Patch) && status == 200;
+        let shows = absent || matches!(status, 409 | 412) || is_found;
         Self {
             text: format!("{status} {}", body.code).trim_end().to_owned(),
             result,
             hinted: reply.acks.as_deref().and_then(hinted),
             values: (shows && body.clock.is_some()).then_some(body.value),
+            conflicts: body.conflicts,
             token: body.clock,
             etag: reply.etag,
         }
@@ -155,6 +160,7 @@ mod tests {
         r#"{"code":"already_exists","outcome":"not_applied","value":[1],"clock":"c"}"#;
     const DIFFERS: &str = r#"{"code":"condition_failed","value":[1],"clock":"c"}"#;
     const UNMET: &str = r#"{"code":"quorum_not_met","outcome":"unknown"}"#;
+    const OLD: &str = r#"{"code":"member_too_old","outcome":"not_applied"}"#;
     const BUSY: &str = r#"{"code":"overloaded","outcome":"not_applied"}"#;
 
     #[test]
@@ -204,6 +210,8 @@ mod tests {
                 ClientOutcome::Fail,
                 Some(1),
             ),
+            (ClientAction::Patch, 200, FOUND, ClientOutcome::Ok, Some(2)),
+            (ClientAction::Patch, 501, OLD, ClientOutcome::Fail, None),
             (ClientAction::Put, 503, UNMET, ClientOutcome::Info, None),
             (ClientAction::Put, 503, BUSY, ClientOutcome::Fail, None),
             (ClientAction::Put, 502, "<html>", ClientOutcome::Info, None),

@@ -12,6 +12,7 @@ mod key;
 #[cfg(test)]
 mod model;
 mod order;
+mod parts;
 #[cfg(test)]
 mod tests;
 mod validity;
@@ -21,7 +22,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::history::{History, Operation};
+use super::history::{ClientAction, History, Operation};
 use crate::lab::Error;
 use key::KeyHistory;
 use validity::RunCounts;
@@ -57,7 +58,13 @@ pub(super) fn check(history: &History) -> Result<CheckReport, Error> {
     }
     let mut findings = Findings::default();
     let mut counts = RunCounts::of(history);
-    for (key, operations) in by_key {
+    for (key, mut operations) in by_key {
+        operations.sort_by_key(|o| (o.invoked, o.id));
+        if operations.iter().any(|o| o.op == ClientAction::Patch) {
+            counts.changed_keys += 1;
+            counts.ordered_keys += usize::from(parts::check(history, &operations, &mut findings));
+            continue;
+        }
         let key = KeyHistory::new(key, operations)?;
         during::check(&key, &mut findings);
         finals::check(&key, &mut findings);

@@ -10,6 +10,10 @@ use crate::lab::Error;
 /// One line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "line", rename_all = "snake_case")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly every line is an operation"
+)]
 pub(super) enum HistoryLine {
     /// The first line.
     Run(Run),
@@ -29,6 +33,9 @@ pub(super) struct Run {
     /// The kinds of faults that had to happen.
     #[serde(default)]
     pub(super) faults: Vec<String>,
+    /// The workloads that the cluster is too old for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) skipped: Vec<String>,
 }
 
 /// A client's operation. Times are microseconds since the run began, by one monotonic clock.
@@ -50,6 +57,12 @@ pub(super) struct Operation {
     /// The name of the written value, unique within the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) value: Option<String>,
+    /// The names of the parts that a PATCH adds to the value.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) adds: Vec<String>,
+    /// The members that it removes, and the fields that it removes or sets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) removes: Vec<String>,
     /// The lifetime of the value in seconds, if it expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) ttl: Option<u64>,
@@ -65,6 +78,9 @@ pub(super) struct Operation {
     pub(super) invoked: u64,
     /// When the answer arrived, or the request failed.
     pub(super) completed: u64,
+    /// When it was decided for the last time; 0 if never. Only a simulation knows that.
+    #[serde(skip)]
+    pub(super) last_decided: Option<u64>,
     pub(super) result: ClientOutcome,
     /// The status and error code, or the connection error.
     pub(super) answer: String,
@@ -115,6 +131,8 @@ pub(super) enum ClientAction {
     Post,
     Put,
     Delete,
+    /// A change of a counter, a set or a map, or a renewal.
+    Patch,
 }
 
 /// The known effect of an operation.
@@ -242,6 +260,7 @@ impl ClientAction {
             Self::Post => "POST",
             Self::Put => "PUT",
             Self::Delete => "DELETE",
+            Self::Patch => "PATCH",
         }
     }
 }
@@ -259,6 +278,7 @@ mod tests {
 {"line":"op","id":1,"session":2,"endpoint":"127.0.0.1:1","phase":"calm","key":"k","op":"PUT","value":"a","clock":0,"invoked":10,"completed":20,"result":"ok","answer":"200","hinted":1,"token":"eyJ2"}
 {"line":"op","id":2,"session":2,"endpoint":"127.0.0.1:1","phase":"final1","key":"k","op":"GET","strict":true,"invoked":30,"completed":40,"result":"info","answer":"no answer in time"}
 {"line":"op","id":3,"session":2,"endpoint":"127.0.0.1:1","phase":"calm","key":"k","op":"PUT","value":"b","latest":true,"condition":{"values":["a"]},"invoked":21,"completed":22,"result":"fail","answer":"412 condition_failed","values":[]}
+{"line":"op","id":4,"session":2,"endpoint":"127.0.0.1:1","phase":"calm","key":"m","op":"PATCH","adds":["a=x","n+9"],"removes":["a"],"ttl":3,"invoked":23,"completed":24,"result":"ok","answer":"200","values":["a=x","n+9"]}
 {"line":"fault","kind":"kill","target":"n1","from":1,"until":2,"bit":true}
 {"line":"convergence","after":5,"differing":["k"]}
 {"line":"rest","after":6,"restless":["leave n2"]}

@@ -2,6 +2,7 @@
 //! afterwards.
 
 mod answer;
+mod changes;
 mod check;
 mod faults;
 mod final_reads;
@@ -15,6 +16,7 @@ mod schedule;
 mod session;
 #[cfg(test)]
 mod simulation;
+mod support;
 mod workload;
 
 use std::cell::{Cell, RefCell};
@@ -69,7 +71,7 @@ pub(crate) struct VerifyOptions {
 
 /// Runs the test and checks its history. All started processes end with it.
 pub(crate) async fn run(
-    options: &VerifyOptions,
+    options: VerifyOptions,
     format: Format,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
@@ -85,10 +87,12 @@ pub(crate) async fn run(
 }
 
 async fn run_and_check(
-    options: &VerifyOptions,
+    mut options: VerifyOptions,
     format: Format,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
+    let skipped = support::skip_unsupported(&mut options, streams).await?;
+    let options = &options;
     let (seed, kinds) = (options.seed, &options.faults);
     if kinds.contains(&FaultKind::Clock) {
         fake_time(1)?;
@@ -113,6 +117,7 @@ async fn run_and_check(
         seed,
         command: options.command.clone(),
         faults: kinds.iter().map(|kind| kind.name()).collect(),
+        skipped,
     }));
     let result = if options.endpoints.is_empty() {
         with_faults(options, &dir, &recorder, streams).await
@@ -155,6 +160,8 @@ async fn with_faults(
     let mut cluster = Cluster::start(nodes, spares, relayed, dir, &options.flags).await?;
     let (endpoints, over) = (cluster.endpoints(), Cell::new(false));
     let are_up = until_all_up(&cluster).await;
+    let first = endpoints.borrow().clone();
+    support::until_changes_are_taken(&first, &options.credentials).await;
     recorder.borrow_mut().set_all_up(are_up);
     let failing = async {
         let faults = Faults {

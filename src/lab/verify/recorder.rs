@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 use tokio::time::Instant;
 
 use super::answer::{ObservedAnswer, ask};
+use super::changes;
 use super::history::{
     AllUp, ClientAction, ClientOutcome, Expected, History, HistoryLine, Operation, RecordedFault,
     RunPhase, micros,
@@ -133,12 +134,11 @@ impl Recorder {
     }
 
     fn ends(&mut self, mut operation: Operation, answer: &ObservedAnswer) {
-        let shown = answer.values.as_ref();
         operation.completed = self.now();
         operation.result = answer.result;
         operation.answer.clone_from(&answer.text);
         operation.hinted = answer.hinted;
-        operation.values = shown.map(|v| v.iter().map(|v| self.name(v.get())).collect());
+        operation.values = self.names(answer);
         operation.token.clone_from(&answer.token);
         if operation.op != ClientAction::Get {
             self.keys.insert(operation.key.clone());
@@ -155,6 +155,7 @@ impl Recorder {
             ..ObservedAnswer::default()
         };
         at.clone_into(&mut read.endpoint);
+        read.listed = true;
         self.begins(&mut read);
         self.ends(read, &answer);
     }
@@ -162,6 +163,14 @@ impl Recorder {
     /// Remembers the text of a value before it is written.
     pub(super) fn writes(&mut self, name: &str, text: &str) {
         self.written.insert(name.to_owned(), hash(text));
+    }
+
+    /// The names of the values that an answer shows, or of their parts.
+    pub(super) fn names(&self, answer: &ObservedAnswer) -> Option<Vec<String>> {
+        let values = answer.values.as_ref()?.iter().map(|value| value.get());
+        Some(changes::names(values, &answer.conflicts, |text| {
+            self.name(text)
+        }))
     }
 
     /// The name of a returned value, or its text if it matches no write.

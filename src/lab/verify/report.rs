@@ -21,6 +21,8 @@ struct JsonReport<'a> {
     repeat: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     convergence_seconds: Option<f64>,
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    skipped: &'a [String],
 }
 
 /// The report as one JSON object.
@@ -31,7 +33,12 @@ pub(super) fn json(report: &CheckReport, history: &History) -> Result<Vec<u8>, s
         seed: run.map(|run| run.seed),
         repeat: run.map(|run| run.command.as_str()),
         convergence_seconds: convergence_seconds(history),
+        skipped: skipped(history),
     })
+}
+
+fn skipped(history: &History) -> &[String] {
+    history.run.as_ref().map_or(&[], |run| &run.skipped)
 }
 
 /// How many seconds it took until all owners were equal; `None` if they never were.
@@ -65,6 +72,16 @@ pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History)
     )?;
     if n.ordered_keys > 0 {
         writeln!(out, "{} keys compared with a single server", n.ordered_keys)?;
+    }
+    if n.changed_keys > 0 {
+        writeln!(out, "{} keys changed with PATCH", n.changed_keys)?;
+    }
+    if let skipped @ [_, ..] = skipped(history) {
+        writeln!(
+            out,
+            "skipped: {}, since the cluster is too old for PATCH",
+            skipped.join(", ")
+        )?;
     }
     if !n.faults.is_empty() {
         let each = n.faults.iter().map(|(fault, n)| format!("{n} × {fault}"));

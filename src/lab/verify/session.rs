@@ -10,6 +10,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::VerifyOptions;
+use super::changes::{self, WriteMark};
 use super::history::{ClientAction, ClientOutcome, Expected, Operation, micros};
 use super::recorder::{Payload, Recorder, perform};
 use super::workload::{Keys, NextOperation, Workload};
@@ -44,6 +45,8 @@ struct LastRead {
     op: u64,
     token: String,
     values: Vec<Value>,
+    /// Their names, or those of their parts.
+    names: Vec<String>,
     etag: Option<String>,
 }
 
@@ -69,12 +72,10 @@ impl Basis {
 
 /// The write with the `ETag` of an answer. Without one, a PUT that expects no value.
 fn if_unchanged(op: ClientAction, seen: Option<LastRead>) -> (ClientAction, Basis) {
-    let seen = seen.filter(|seen| !seen.values.is_empty());
-    let Some((etag, values)) = seen.and_then(|seen| Some((seen.etag?, seen.values))) else {
+    let seen = seen.filter(|seen| !seen.names.is_empty());
+    let Some((etag, mut names)) = seen.and_then(|seen| Some((seen.etag?, seen.names))) else {
         return (ClientAction::Put, Basis::expecting(Expected::Absent));
     };
-    let names = values.iter().filter_map(|value| value.get("w")?.as_str());
-    let mut names: Vec<String> = names.map(str::to_owned).collect();
     names.sort_unstable();
     (op, Basis::Condition(Expected::Values(names), etag))
 }
@@ -91,6 +92,8 @@ struct Session<'a> {
     random: Random,
     seen: HashMap<String, LastRead>,
     writes: u64,
+    /// How many turns all clients have taken before on the key of this turn.
+    key_uses: usize,
 }
 
 impl<'a> Sessions<'a> {
@@ -116,11 +119,11 @@ impl<'a> Sessions<'a> {
         } else {
             format!("verify-{seed}-{}", std::process::id())
         };
-        let keys = |workload| Keys::new(format!("{prefix}-{workload:?}").to_lowercase());
+        let keys = |workload| Keys::new(format!("{prefix}-{workload:?}").to_lowercase(), workload);
         let workloads = options
             .workloads
             .iter()
-            .map(|w| (*w, RefCell::new(keys(w))));
+            .map(|w| (*w, RefCell::new(keys(*w))));
         let workloads: Vec<_> = workloads.collect();
         let numbered = (0..options.sessions).zip(workloads.iter().cycle());
         let sessions = numbered.map(|(number, (workload, keys))| Session {
@@ -133,6 +136,7 @@ impl<'a> Sessions<'a> {
             random: Random::new(seed ^ (u64::from(number) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)),
             seen: HashMap::new(),
             writes: 0,
+            key_uses: 0,
         });
         join_all(sessions.map(Session::run)).await;
     }
@@ -201,6 +205,8 @@ impl Session<'_> {
             NextOperation::Replace => (ClientAction::Put, Basis::Nothing),
             NextOperation::PutIfAbsent => (ClientAction::Put, Basis::expecting(Expected::Absent)),
             NextOperation::IfPresent(op) => (op, Basis::expecting(Expected::Present)),
+            NextOperation::Change => (ClientAction::Patch, Basis::Nothing),
+            NextOperation::Renew => return self.renew(&key).await,
             NextOperation::IfSeen(op) => if_unchanged(op, known),
             NextOperation::IfRead(op) => match self.read(&key).await {
                 Some(seen) => if_unchanged(op, Some(seen)),
@@ -219,7 +225,8 @@ impl Session<'_> {
         let random = &mut self.random;
         let mut keys = self.keys.borrow_mut();
         if workload != Workload::W5 {
-            let key = keys.pick(random);
+            let (key, uses) = keys.pick(random);
+            self.key_uses = uses;
             let turn = workload.turn(random, self.seen.contains_key(&key));
             return (turn, key);
         }
@@ -231,6 +238,29 @@ impl Session<'_> {
         }
     }
 
+    fn operation(&mut self, op: ClientAction, key: &str) -> Operation {
+        Operation {
+            session: self.number,
+            key: key.to_owned(),
+            op,
+            strict: self.strict || (self.workload == Workload::W7 && op == ClientAction::Get),
+            listed: op == ClientAction::Get && self.workload.lists(&mut self.random),
+            ..Operation::default()
+        }
+    }
+
+    async fn renew(&mut self, key: &str) {
+        let operation = Operation {
+            ttl: self.workload.ttl(true, &mut self.random),
+            ..self.operation(ClientAction::Patch, key)
+        };
+        let payload = Payload {
+            body: Some(b"{}".to_vec()),
+            ..Payload::default()
+        };
+        self.send(operation, payload, None).await;
+    }
+
     /// Performs one operation, and returns its answer, if any.
     async fn perform(&mut self, op: ClientAction, key: &str, basis: Basis) -> Option<LastRead> {
         let (with, condition, etag) = match basis {
@@ -238,26 +268,36 @@ impl Session<'_> {
             Basis::Clock(seen) => (Some(seen), None, String::new()),
             Basis::Condition(expected, etag) => (None, Some(expected), etag),
         };
-        let value = match op {
-            ClientAction::Post | ClientAction::Put => Some(self.new_value(with.as_ref())),
-            ClientAction::Get | ClientAction::Delete => None,
-        };
-        let operation = Operation {
-            session: self.number,
-            key: key.to_owned(),
-            op,
-            strict: self.strict || (self.workload == Workload::W7 && op == ClientAction::Get),
-            listed: op == ClientAction::Get && self.workload.lists(&mut self.random),
-            value: value.as_ref().map(|(name, _)| name.clone()),
-            ttl: self.workload.ttl().filter(|_| value.is_some()),
+        let mut operation = Operation {
             clock: with.as_ref().map(|seen| seen.op),
             latest: op == ClientAction::Put && with.is_none(),
             condition,
-            ..Operation::default()
+            ..self.operation(op, key)
         };
-        let text = value.as_ref().map(|(_, value)| value.to_string());
-        let body = write_body(text.as_deref(), with.as_ref().map(|seen| &*seen.token));
-        let (recorder, payload) = (self.shared.recorder, Payload { body, etag });
+        let (mut value, token) = (None, with.as_ref().map(|seen| &*seen.token));
+        let body = match op {
+            ClientAction::Get | ClientAction::Delete => write_body(None, token),
+            ClientAction::Post | ClientAction::Put => {
+                let written = value.insert(self.new_value(&mut operation, with.as_ref()));
+                write_body(Some(&written.to_string()), token)
+            }
+            ClientAction::Patch => Some(self.new_change(&mut operation)?.to_string().into_bytes()),
+        };
+        self.send(operation, Payload { body, etag }, value).await
+    }
+
+    /// Sends an operation that may write this whole value, and remembers its answer.
+    async fn send(
+        &mut self,
+        operation: Operation,
+        payload: Payload,
+        value: Option<Value>,
+    ) -> Option<LastRead> {
+        let (recorder, key, name) = (
+            self.shared.recorder,
+            operation.key.clone(),
+            operation.value.clone(),
+        );
         let (id, answer) = perform(recorder, &mut self.client, operation, payload).await;
         if answer.result != ClientOutcome::Ok && answer.token.is_none() {
             if self.changes_nodes() {
@@ -265,32 +305,53 @@ impl Session<'_> {
             }
             sleep(AFTER_FAILURE).await;
         }
-        let written = value.filter(|_| answer.result == ClientOutcome::Ok);
+        let is_done = answer.result == ClientOutcome::Ok;
+        let names = recorder.borrow().names(&answer);
         let values = match answer.values {
             Some(shown) => shown
                 .iter()
                 .filter_map(|v| serde_json::from_str(v.get()).ok())
                 .collect(),
-            None => written.into_iter().map(|(_, value)| value).collect(),
+            None => Vec::from_iter(value.filter(|_| is_done)),
         };
         let seen = LastRead {
             op: id,
             token: answer.token?,
             values,
+            names: names.unwrap_or_else(|| Vec::from_iter(name.filter(|_| is_done))),
             etag: answer.etag,
         };
-        self.seen.insert(key.to_owned(), seen.clone());
+        self.seen.insert(key, seen.clone());
         Some(seen)
     }
 
-    /// A unique value, and its name.
-    fn new_value(&mut self, with: Option<&LastRead>) -> (String, Value) {
+    /// Makes the operation a write with a lifetime, if the workload has one, and a name of its own.
+    fn new_write(&mut self, operation: &mut Operation) -> WriteMark {
         self.writes += 1;
-        let name = format!("s{}.{}", self.number, self.writes);
+        operation.ttl = self.workload.ttl(false, &mut self.random);
+        WriteMark::new(format!("s{}.{}", self.number, self.writes), self.key_uses)
+    }
+
+    /// A unique value. The operation gets its name.
+    fn new_value(&mut self, operation: &mut Operation, with: Option<&LastRead>) -> Value {
+        let name = self.workload.name(self.new_write(operation));
         let seen = with.map_or(&[][..], |seen| &seen.values);
         let value = self.workload.value(&name, self.number, seen);
         let mut recorder = self.shared.recorder.borrow_mut();
         recorder.writes(&name, &value.to_string());
-        (name, value)
+        operation.value = Some(name);
+        value
+    }
+
+    /// The body of a change. The operation gets the names of its parts.
+    fn new_change(&mut self, operation: &mut Operation) -> Option<Value> {
+        let (of, mark) = (self.workload.value_type()?, self.new_write(operation));
+        let seen = self
+            .seen
+            .get(&operation.key)
+            .map_or(&[][..], |seen| &seen.names);
+        let edit = changes::pick(of, &mark, seen, &mut self.random);
+        changes::note(&edit, operation);
+        Some(changes::body(&edit))
     }
 }

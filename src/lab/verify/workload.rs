@@ -1,4 +1,4 @@
-//! Seven workloads, each exposing a different way to lose data. Pure.
+//! Eleven workloads, each exposing a different way to lose data. Pure.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,9 @@ use clap::ValueEnum;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::changes::{AMOUNTS, WriteMark};
 use super::history::ClientAction;
+use crate::dynamo::version::ValueType;
 use crate::lab::random::Random;
 
 /// One way to use keys.
@@ -26,10 +28,21 @@ pub(crate) enum Workload {
     W6,
     /// Races of writes without a clock, with and without conditions
     W7,
+    /// A counter that the store adds to, and that is reset
+    W8,
+    /// A set whose members the store inserts and removes
+    W9,
+    /// A map whose fields the store sets, adds to and removes
+    W10,
+    /// Sessions as maps that expire, are renewed, and end with a delete
+    W11,
 }
 
-/// For how many seconds a value of W6 lasts.
+/// For how many seconds a value of W6 or W11 lasts.
 const SESSION_SECONDS: u64 = 3;
+
+/// A lifetime that outlasts most runs.
+const LONG_SECONDS: u64 = 3600;
 
 /// One read of W2 and W6 in this many is a list, which costs as much as many reads.
 const LIST_EVERY: usize = 8;
@@ -51,16 +64,20 @@ pub(super) enum NextOperation {
     Replace,
     /// Writes if the key has no value.
     PutIfAbsent,
-    /// Writes or deletes if the key has a value.
+    /// Writes, deletes or changes if the key has a value.
     IfPresent(ClientAction),
     /// Writes or deletes with its last `ETag`, however old.
     IfSeen(ClientAction),
     /// Reads it, and writes or deletes with the `ETag` of the answer.
     IfRead(ClientAction),
+    /// Changes the counter, the set or the map.
+    Change,
+    /// Gives the key a new lifetime.
+    Renew,
 }
 
 impl Workload {
-    /// Picks the next operation. One that needs a clock becomes a merge if the client has none.
+    /// Picks the next operation. If it needs a clock and the client has none, the client reads.
     pub(super) fn turn(self, random: &mut Random, has_seen: bool) -> NextOperation {
         let roll = random.below(100);
         let turn = match (self, roll) {
@@ -88,6 +105,9 @@ impl Workload {
             (Self::W7, 73..76) => NextOperation::IfSeen(ClientAction::Delete),
             (Self::W7, 76..92) => NextOperation::IfRead(ClientAction::Put),
             (Self::W7, 92..) => NextOperation::IfRead(ClientAction::Delete),
+            (Self::W8 | Self::W9 | Self::W10 | Self::W11, _) => {
+                return self.changing_turn(roll, has_seen);
+            }
         };
         let needs_clock = matches!(turn, NextOperation::Write | NextOperation::DeleteSeen);
         if needs_clock && !has_seen {
@@ -97,14 +117,51 @@ impl Workload {
         }
     }
 
+    /// Mostly changes, and some whole values and deletes between them.
+    fn changing_turn(self, roll: usize, has_seen: bool) -> NextOperation {
+        match (self, roll) {
+            (Self::W11, 45..55) => NextOperation::IfPresent(ClientAction::Patch),
+            (Self::W11, 55..80) | (_, 80..84) => NextOperation::Renew,
+            (_, 20..80) => NextOperation::Change,
+            (_, 84..92) => NextOperation::Delete,
+            (_, 92..95) if has_seen => NextOperation::DeleteSeen,
+            (_, 95..97) if has_seen => NextOperation::Write,
+            (_, 97..99) => NextOperation::Replace,
+            _ => NextOperation::Read,
+        }
+    }
+
+    /// The type of its values, if the store changes them.
+    pub(super) fn value_type(self) -> Option<ValueType> {
+        match self {
+            Self::W1 | Self::W2 | Self::W3 | Self::W4 | Self::W5 | Self::W6 | Self::W7 => None,
+            Self::W8 => Some(ValueType::Counter),
+            Self::W9 => Some(ValueType::Set),
+            Self::W10 | Self::W11 => Some(ValueType::Map),
+        }
+    }
+
     /// Whether the next read is made by a list.
     pub(super) fn lists(self, random: &mut Random) -> bool {
         matches!(self, Self::W2 | Self::W6) && random.below(LIST_EVERY) == 0
     }
 
-    /// The lifetime of its values in seconds; `None` if they do not expire.
-    pub(super) fn ttl(self) -> Option<u64> {
-        (self == Self::W6).then_some(SESSION_SECONDS)
+    /// The lifetime in seconds that a write asks for, if any. A renewal always has one.
+    pub(super) fn ttl(self, is_renewal: bool, random: &mut Random) -> Option<u64> {
+        match (self, is_renewal) {
+            (Self::W11, _) if random.below(4) == 0 => Some(LONG_SECONDS),
+            (Self::W6 | Self::W11, _) => Some(SESSION_SECONDS),
+            (_, is_renewal) => is_renewal.then_some(LONG_SECONDS),
+        }
+    }
+
+    /// The name of a whole value. A counter's is the number that it is set to.
+    pub(super) fn name(self, mark: WriteMark) -> String {
+        if self == Self::W8 {
+            format!("{:+}", mark.amount)
+        } else {
+            mark.name
+        }
     }
 
     /// Builds the value that a session writes after it has read `seen`.
@@ -124,7 +181,8 @@ impl Workload {
                 let most = seen.iter().filter_map(|v| v.get("n")?.as_u64()).max();
                 json!({"w": name, "n": most.unwrap_or(0) + 1})
             }
-            Self::W3 | Self::W6 | Self::W7 => json!({"w": name}),
+            Self::W3 | Self::W6 | Self::W7 | Self::W9 | Self::W10 | Self::W11 => json!({"w": name}),
+            Self::W8 => json!(name.parse::<i64>().ok()),
             Self::W4 => json!({"w": name, "counts": count(session, seen)}),
             Self::W5 => json!({"w": name, "pad": "x".repeat(100 + name.len() * 37)}),
         }
@@ -152,6 +210,7 @@ pub(super) struct Keys {
     /// The number and the use count of each active key.
     slots: [(usize, usize); SLOTS],
     next: usize,
+    max_uses: usize,
 }
 
 /// Keys of a workload in use at once.
@@ -162,26 +221,27 @@ const USES: usize = 120;
 
 impl Keys {
     /// Creates keys with this prefix.
-    pub(super) fn new(prefix: String) -> Self {
+    pub(super) fn new(prefix: String, workload: Workload) -> Self {
         Self {
+            max_uses: workload.value_type().map_or(USES, |_| AMOUNTS),
             prefix,
             slots: std::array::from_fn(|n| (n, 0)),
             next: SLOTS,
         }
     }
 
-    /// A key in use.
-    pub(super) fn pick(&mut self, random: &mut Random) -> String {
-        let mut number = 0;
+    /// A key in use, and how often it was picked before.
+    pub(super) fn pick(&mut self, random: &mut Random) -> (String, usize) {
+        let (mut number, mut before) = (0, 0);
         if let Some((key, uses)) = self.slots.get_mut(random.below(SLOTS)) {
-            if *uses >= USES {
+            if *uses >= self.max_uses {
                 (*key, *uses) = (self.next, 0);
                 self.next += 1;
             }
+            (number, before) = (*key, *uses);
             *uses += 1;
-            number = *key;
         }
-        self.name(number)
+        (self.name(number), before)
     }
 
     /// An unused key.
@@ -254,10 +314,10 @@ mod tests {
 
     #[test]
     fn a_key_is_left_alone_after_its_uses() {
-        let (mut keys, mut random) = (Keys::new("k".to_owned()), Random::new(1));
+        let (mut keys, mut random) = (Keys::new("k".to_owned(), Workload::W1), Random::new(1));
         let mut uses = BTreeMap::new();
         for _ in 0..5000 {
-            *uses.entry(keys.pick(&mut random)).or_insert(0) += 1;
+            *uses.entry(keys.pick(&mut random).0).or_insert(0) += 1;
         }
         assert!(uses.values().all(|n| *n <= USES), "{uses:?}");
         assert_eq!(uses.len(), keys.made());

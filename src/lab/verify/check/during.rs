@@ -10,6 +10,7 @@ use super::violation::{Breach, Findings, describe, shows};
 pub(super) fn check(key: &KeyHistory<'_>, findings: &mut Findings) {
     let mut last_of_session: BTreeMap<u32, &Operation> = BTreeMap::new();
     for read in &key.operations {
+        repeated(read, findings);
         foreign(key, read, findings);
         beside(key, read, findings);
         if read.is_read() && read.strict && !read.is_final() {
@@ -33,8 +34,8 @@ pub(super) fn check_served(history: &History, findings: &mut Findings) {
     }
 }
 
-/// Finds values that were never written, were refused, or appear twice.
-fn foreign(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
+/// Finds values that appear twice.
+pub(super) fn repeated(read: &Operation, findings: &mut Findings) {
     let mut seen = BTreeSet::new();
     for value in read.values.iter().flatten() {
         if !seen.insert(value) {
@@ -42,6 +43,12 @@ fn foreign(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
                 format!("{value} is there twice: {}", shows(read))
             });
         }
+    }
+}
+
+/// Finds values that were never written, were refused, or had expired.
+fn foreign(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
+    for value in read.values.iter().flatten() {
         let write = key.writer(value).filter(|w| w.invoked < read.completed);
         if write.is_none() {
             findings.note(Breach::Phantom, read, (value, None), || {
@@ -89,7 +96,7 @@ fn beside(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
 }
 
 /// Whether W owners surely had it when it was acknowledged.
-fn is_firm(write: &Operation) -> bool {
+pub(super) fn is_firm(write: &Operation) -> bool {
     write.is_acked() && (write.strict || write.hinted == Some(0))
 }
 

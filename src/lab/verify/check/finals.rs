@@ -15,7 +15,8 @@ pub(super) fn check(key: &KeyHistory<'_>, findings: &mut Findings) {
         lost(key, read, findings);
         returned(key, read, findings);
     }
-    compare(key, &finals, findings);
+    let lasts = |value: &str| key.writer(value).is_none_or(|write| write.ttl.is_none());
+    compare(&finals, lasts, findings);
 }
 
 /// Finds an acknowledged write that is neither present nor covered.
@@ -54,12 +55,15 @@ fn returned(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     }
 }
 
-/// All nodes must agree, in both rounds. A value may expire in between.
-fn compare(key: &KeyHistory<'_>, finals: &[&Operation], findings: &mut Findings) {
-    let lasts = |value: &&String| key.writer(value).is_none_or(|write| write.ttl.is_none());
+/// All nodes must agree, in both rounds. `lasts` says that a value cannot expire in between.
+pub(super) fn compare(
+    finals: &[&Operation],
+    lasts: impl Fn(&str) -> bool,
+    findings: &mut Findings,
+) {
     let set = |read: &Operation| -> BTreeSet<String> {
         let values = read.values.iter().flatten();
-        values.filter(lasts).cloned().collect()
+        values.filter(|value| lasts(value)).cloned().collect()
     };
     let differ = |one: &Operation, other: &Operation| set(one) != set(other);
     let mut rounds: BTreeMap<RunPhase, &Operation> = BTreeMap::new();

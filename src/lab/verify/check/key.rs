@@ -11,7 +11,7 @@ use super::bits::Bits;
 use crate::lab::Error;
 
 /// How far the clocks of two nodes may be apart, and how much later an answer may be.
-const CLOCKS_MICROS: u64 = 1_000_000;
+pub(super) const CLOCKS_MICROS: u64 = 1_000_000;
 
 /// One key's operations, indexed for the checks.
 pub(super) struct KeyHistory<'a> {
@@ -36,18 +36,17 @@ pub(super) fn had_expired(write: &Operation, read: &Operation) -> bool {
 
 /// A write without a clock may cover any write invoked before this time: its completion, or any
 /// time if its outcome is unknown.
-fn horizon(write: &Operation) -> u64 {
+pub(super) fn horizon(write: &Operation) -> u64 {
     match write.result {
         ClientOutcome::Ok => write.completed,
-        ClientOutcome::Info => u64::MAX,
+        ClientOutcome::Info => write.last_decided.unwrap_or(u64::MAX),
         ClientOutcome::Fail => 0,
     }
 }
 
 impl<'a> KeyHistory<'a> {
-    /// Puts the operations of one key in order.
-    pub(super) fn new(key: &str, mut operations: Vec<&'a Operation>) -> Result<Self, Error> {
-        operations.sort_by_key(|o| (o.invoked, o.id));
+    /// Takes the operations of one key, in the order of their invocation.
+    pub(super) fn new(key: &str, operations: Vec<&'a Operation>) -> Result<Self, Error> {
         let mut history = Self {
             operations,
             writes: Vec::new(),

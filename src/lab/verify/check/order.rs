@@ -96,20 +96,22 @@ pub(super) fn check(history: &History, key: &KeyHistory<'_>, findings: &mut Find
     }
 }
 
-/// Whether the operation leaves its key under P14.
+/// Whether the operation leaves its key a register under P14.
 fn is_promised(history: &History, operation: &Operation) -> bool {
-    if operation.is_final() {
-        return true;
-    }
-    let mut faults = history.faults.iter();
-    let is_calm = history.were_all_up(operation)
-        && !faults.any(|f| f.from <= operation.completed && operation.invoked <= f.until);
     let has_clock =
         operation.clock.is_some() || (operation.op == ClientAction::Put && !operation.latest);
+    is_calm(history, operation) && !has_clock && operation.ttl.is_none()
+}
+
+/// Whether the key's first owner has surely answered in time. Final reads do not matter for that.
+pub(super) fn is_calm(history: &History, operation: &Operation) -> bool {
+    let mut faults = history.faults.iter();
+    let has_no_fault = history.were_all_up(operation)
+        && !faults.any(|f| f.from <= operation.completed && operation.invoked <= f.until);
     // A fallback stands in for an owner that did not answer in time.
     let used_fallback = operation.op != ClientAction::Get && operation.hinted > Some(0);
     let is_known = operation.result != ClientOutcome::Info;
-    is_calm && is_known && !has_clock && !used_fallback && operation.ttl.is_none()
+    operation.is_final() || has_no_fault && is_known && !used_fallback
 }
 
 /// Why a single server never gives this answer, whatever came before.
@@ -148,7 +150,7 @@ impl<'a> Requirement<'a> {
                 Self::Exactly(RegisterValue::Nothing)
             }
             (Some(Expected::Present), _) | (None, ClientAction::Delete) => Self::AnyValue,
-            (None, ClientAction::Put | ClientAction::Get) => Self::Anything,
+            (None, ClientAction::Put | ClientAction::Get | ClientAction::Patch) => Self::Anything,
         }
     }
 

@@ -27,13 +27,15 @@ pub(crate) struct RunCounts {
     pub(crate) determinate_in_faults: usize,
     /// Operations while every node was up, of which none may fail.
     pub(crate) while_all_up: usize,
-    /// Creates, puts and deletes.
+    /// Creates, puts, deletes and changes.
     pub(crate) acked_writes: usize,
     /// Reads that were answered.
     pub(crate) strict_reads: usize,
     pub(crate) final_reads: usize,
     /// Keys whose history was compared with that of a single server.
     pub(crate) ordered_keys: usize,
+    /// Keys that clients changed with PATCH.
+    pub(crate) changed_keys: usize,
     /// Faults that had an effect, by kind.
     pub(crate) faults: BTreeMap<String, usize>,
 }

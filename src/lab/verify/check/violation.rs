@@ -197,9 +197,11 @@ pub(super) fn describe(operation: &Operation) -> String {
         ClientAction::Get if operation.listed && operation.strict => "strict list",
         ClientAction::Get if operation.listed => "list",
         ClientAction::Get if operation.strict => "strict GET",
-        ClientAction::Get | ClientAction::Post | ClientAction::Put | ClientAction::Delete => {
-            op.method()
-        }
+        ClientAction::Get
+        | ClientAction::Post
+        | ClientAction::Put
+        | ClientAction::Delete
+        | ClientAction::Patch => op.method(),
     };
     let (from, until) = (seconds(operation.invoked), seconds(operation.completed));
     let clock = operation.clock;

@@ -10,25 +10,21 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::{OwnerSet, Pulls};
 use crate::dynamo::version::{State, sync};
+use crate::lab::verify::history::RunPhase;
 
-fn numbers<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<usize> {
+pub(super) fn numbers<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<usize> {
     nodes.into_iter().map(number_of).collect()
 }
 
-fn partition(key: usize) -> Partition {
+pub(super) fn partition(key: usize) -> Partition {
     KEYS[key].hash().partition()
 }
 
 impl Simulation {
-    /// The longest pause of clients and of background work, in milliseconds. Faults take seconds.
-    pub(super) fn pace(&self) -> usize {
-        if self.has_faults { 400 } else { 8 }
-    }
-
     /// Lets one member learn of the change while the clients work.
     pub(super) fn plan_change(&mut self) {
         let node = self.random.below(FOUNDERS);
-        self.within(8 * self.pace(), move |it| it.nodes[node].install(&RINGS[1]));
+        self.within(4 * self.pace, move |it| it.nodes[node].install(&RINGS[1]));
     }
 
     /// Takes one round of background work, and plans the next one while anything is left to do.
@@ -39,9 +35,11 @@ impl Simulation {
                 continue;
             }
             let other = self.random.below(NAMES.len());
-            if self.are_linked(node, other) {
-                self.nodes[node].suspects[other] = false;
-                self.share_ring(other, node);
+            let is_linked = self.are_linked(node, other);
+            self.rate((node, other), !is_linked);
+            if is_linked {
+                let view = self.nodes[other].view.clone();
+                self.nodes[node].learn(&view);
             }
             let hints = self.nodes[node]
                 .records
@@ -50,17 +48,52 @@ impl Simulation {
             for place in hints.cloned().collect::<Vec<_>>() {
                 self.deliver_hint(node, place);
             }
-            if self.nodes[node].view.epoch() == RINGS[1].epoch && self.random.below(2) == 0 {
+            // The other key keeps what has expired until the end, so that requests meet it.
+            self.remove_expired(node, 0);
+            // One receiver is done long before the others.
+            let rounds = if node > FOUNDERS { 8 } else { 1 };
+            if self.nodes[node].view.epoch() == RINGS[1].epoch && self.random.below(rounds) == 0 {
                 (0..KEYS.len()).for_each(|key| self.receive(node, key));
-                if self.is_handed_over() {
-                    self.nodes[node].install(&RINGS[self.last_ring]);
+                let may_end = node < FOUNDERS && self.newest_epoch() == RINGS[1].epoch;
+                if may_end && self.is_handed_over() {
+                    self.end_change(node);
                 }
             }
         }
         if self.clients > 0 {
-            self.within(2 * self.pace(), Self::work_in_background);
+            // A move must end while the clients still work.
+            let is_moving = self.newest_epoch() == RINGS[1].epoch;
+            let pause = if is_moving {
+                self.pace / 4
+            } else {
+                2 * self.pace
+            };
+            self.within(pause, Self::work_in_background);
         } else if !self.is_at_rest() {
             self.within(500, Self::work_in_background);
+        }
+    }
+
+    pub(super) fn newest_epoch(&self) -> u64 {
+        self.nodes.iter().map(|it| it.view.epoch()).max().unwrap()
+    }
+
+    /// Gives a node the ring that ends the change. The receivers and another old member are often
+    /// cut off just then, and are read while they still have the ring before.
+    fn end_change(&mut self, node: usize) {
+        let ring = &RINGS[self.last_ring];
+        self.nodes[node].install(ring);
+        if !self.strikes(70) {
+            return;
+        }
+        let other = (node + 1 + self.random.below(FOUNDERS - 1)) % FOUNDERS;
+        let side: Vec<usize> = (FOUNDERS..NAMES.len()).chain([other]).collect();
+        self.cut(&side, false);
+        for told in (0..FOUNDERS).filter(|it| *it != other) {
+            self.nodes[told].install(ring);
+        }
+        for key in [0, 1, 0, 1] {
+            self.within(1500, move |it| it.read_once((other, key), RunPhase::Faults));
         }
     }
 
@@ -78,6 +111,9 @@ impl Simulation {
 
     /// Sends a hint to its target and to the incoming owners, or else to the owners of now.
     fn deliver_hint(&mut self, node: usize, place: Place) {
+        if !self.nodes[node].under_way.insert(place.clone()) {
+            return;
+        }
         let (view, (state, _)) = (self.nodes[node].view.clone(), self.nodes[node].load(&place));
         let (key, target) = (place.0, place.1.as_ref().unwrap());
         let row = view.ring.as_ref().unwrap().placement(partition(key));
@@ -97,13 +133,13 @@ impl Simulation {
         let work =
             move |it: &mut Self, to, reply| it.write_replica(to, address, sent.clone(), reply);
         self.call_all((node, &receivers), work, move |it, outcomes| {
-            if outcomes.iter().all(Result::is_ok) {
-                it.after_commits(node, move |it| {
-                    if it.nodes[node].load(&place).0 == state {
-                        it.nodes[node].records.remove(&place);
-                    }
-                });
-            }
+            it.after_commits(node, move |it| {
+                let keeper = &mut it.nodes[node];
+                if outcomes.iter().all(Result::is_ok) && keeper.load(&place).0 == state {
+                    keeper.records.remove(&place);
+                }
+                keeper.under_way.remove(&place);
+            });
         });
     }
 
@@ -135,6 +171,9 @@ impl Simulation {
             }
             return;
         }
+        if !self.nodes[node].under_way.insert((key, None)) {
+            return;
+        }
         let work = move |it: &mut Self, to: usize, reply: super::network::Outcome<State>| {
             let admitted = it.nodes[to].view.check_epoch(RINGS[1].epoch);
             it.after_commits(to, move |it| {
@@ -143,6 +182,7 @@ impl Simulation {
             });
         };
         self.call_all((node, &owners), work, move |it, outcomes| {
+            it.nodes[node].under_way.remove(&(key, None));
             let states: Vec<State> = outcomes.into_iter().flatten().collect();
             let (from, whole) = (states.len(), states.len());
             if row.is_whole_with(RINGS[1].replicas, QUORUM, Pulls { from, whole }) {
@@ -197,6 +237,6 @@ impl Simulation {
         }
         self.nodes
             .iter_mut()
-            .for_each(|it| it.suspects = Default::default());
+            .for_each(|it| it.silent_since = Default::default());
     }
 }

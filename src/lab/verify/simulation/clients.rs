@@ -1,21 +1,24 @@
-//! The clients of a run, and the history of what they ask and are answered.
+//! The clients of a run, and what they ask.
 
-use std::cell::Cell;
-use std::rc::Rc;
-use std::time::Duration;
+use super::exchange::{LastAnswer, request_of};
+use super::{FOUNDERS, KEYS, RINGS, Simulation};
+use crate::dynamo::coordinator::WriteOperation;
+use crate::dynamo::version::{Body, Condition, ValueChange, WriteKind};
+use crate::lab::verify::changes::{self, AMOUNTS, WriteMark};
+use crate::lab::verify::history::{ClientAction, Expected, Operation};
+use crate::lab::verify::workload::{NextOperation, Workload};
 
-use super::{FOUNDERS, KEYS, NAMES, Simulation, Then};
-use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer, WriteOperation};
-use crate::dynamo::quorum::Acks;
-use crate::dynamo::version::{Body, Clock, Condition, RequestId, State, WriteKind};
-use crate::lab::verify::history::{
-    ClientAction, ClientOutcome, Expected, Operation, RunPhase, micros,
-};
-
-const CLIENTS: u32 = 5;
-const OPERATIONS: usize = 10;
-/// How long a client waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// What the clients of a run do.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scenario {
+    /// Five clients share the keys, and write whole values in every way.
+    Plain,
+    /// Each key has one busy client. Its writes have an `Idempotency-Key`, and a balancer repeats
+    /// those that take too long.
+    Repeated,
+    /// Five clients change the keys, as in this workload of `verify`.
+    Changes(Workload),
+}
 
 /// How a key is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,56 +34,59 @@ enum KeyUse {
 #[derive(Default)]
 struct SimulatedClient {
     session: u32,
+    operations: usize,
     done: usize,
     /// The last answer about each key.
     seen: [Option<LastAnswer>; 2],
 }
 
-/// What an answer told a client about a key.
-#[derive(Clone)]
-struct LastAnswer {
-    id: u64,
-    clock: Clock,
-    /// The `ETag`, and the sorted values that it stands for.
-    tag: Option<(u64, Vec<String>)>,
-}
-
-/// An answer; `None` if none came.
-type Answered = Option<Result<Shown, Failure>>;
-
-/// A successful answer.
-enum Shown {
-    Read(ReadAnswer),
-    Written(WriteAnswer),
-}
-
 impl Simulation {
-    pub(super) fn start_clients(&mut self) {
-        self.clients = CLIENTS as usize;
+    /// Runs the clients, each for so many operations, and the background work until all is at rest.
+    pub(super) fn run_clients(&mut self, clients: u32, operations: usize) {
+        self.clients = clients as usize;
         let mut uses = [
             KeyUse::Ordered,
             [KeyUse::Clocks, KeyUse::Mixed][self.random.below(2)],
         ];
         uses.rotate_left(self.random.below(2));
-        for session in 0..CLIENTS {
+        if self.scenario == Scenario::Repeated {
+            uses = [KeyUse::Clocks; 2];
+        }
+        for session in 0..clients {
             let client = SimulatedClient {
                 session,
+                operations,
                 ..SimulatedClient::default()
             };
-            self.within(self.pace(), move |it| it.take_turn(client, uses));
+            self.within(self.pace, move |it| it.take_turn(client, uses));
         }
+        self.work_in_background();
+        self.run_out();
     }
 
     fn take_turn(&mut self, mut client: SimulatedClient, uses: [KeyUse; 2]) {
-        if client.done == OPERATIONS {
+        if client.done == client.operations {
             self.clients -= 1;
             return;
         }
-        let (node, key) = (self.random.below(FOUNDERS), self.random.below(KEYS.len()));
+        if client.done == 3 && self.awaits_change && self.newest_epoch() <= RINGS[1].epoch {
+            return self.within(self.pace, move |it| it.take_turn(client, uses));
+        }
+        let (key, pause) = match self.scenario {
+            Scenario::Plain | Scenario::Changes(_) => (self.random.below(KEYS.len()), self.pace),
+            Scenario::Repeated => (client.session as usize, 10),
+        };
+        let node = self.random.below(FOUNDERS);
         let mut operation = self.operation(node, key);
         operation.session = client.session;
-        operation.strict = uses[key] == KeyUse::Ordered || self.random.below(2) == 0;
-        let write = self.choose(&mut operation, (key, uses[key]), client.seen[key].as_ref());
+        operation.strict = self.random.below(2) == 0;
+        let seen = client.seen[key].as_ref();
+        let write = if let Scenario::Changes(workload) = self.scenario {
+            self.choose_change(&mut operation, (key, workload), seen)
+        } else {
+            operation.strict |= uses[key] == KeyUse::Ordered;
+            self.choose(&mut operation, (key, uses[key]), seen)
+        };
         self.perform(
             (node, key),
             operation,
@@ -88,20 +94,9 @@ impl Simulation {
             Box::new(move |it, seen| {
                 client.done += 1;
                 client.seen[key] = seen.or(client.seen[key].take());
-                it.within(it.pace(), move |it| it.take_turn(client, uses));
+                it.within(pause, move |it| it.take_turn(client, uses));
             }),
         );
-    }
-
-    fn operation(&mut self, node: usize, key: usize) -> Operation {
-        self.planned += 1;
-        Operation {
-            id: self.planned,
-            endpoint: NAMES[node].to_owned(),
-            key: String::from_utf8_lossy(KEYS[key].as_bytes()).into_owned(),
-            invoked: micros(self.now),
-            ..Operation::default()
-        }
     }
 
     /// Picks a write, or `None` for a read, and notes it in the operation.
@@ -113,6 +108,7 @@ impl Simulation {
     ) -> Option<WriteOperation> {
         let (kind, op) = match self.random.below(10) {
             0..3 => return None,
+            _ if self.scenario == Scenario::Repeated => (WriteKind::Put, ClientAction::Put),
             3 => (WriteKind::Create, ClientAction::Post),
             4 => (WriteKind::Delete, ClientAction::Delete),
             _ => (WriteKind::Put, ClientAction::Put),
@@ -135,142 +131,75 @@ impl Simulation {
             _ => (Condition::Any, None),
         };
         let value = (kind != WriteKind::Delete).then(|| format!("v{}", operation.id));
-        let is_keyed = self.random.below(5) == 0;
+        let is_keyed = self.scenario == Scenario::Repeated || self.random.below(5) == 0;
         (operation.op, operation.condition) = (op, expected);
         operation.clock = clock.map(|seen| seen.id);
         operation.latest = kind == WriteKind::Put && clock.is_none();
         operation.value.clone_from(&value);
+        let body = Body::of(value.map(Into::into), None);
         Some(WriteOperation {
-            key: KEYS[key].clone(),
-            kind,
             clock: clock.map(|seen| seen.clock.clone()),
             condition,
-            body: Body::of(value.map(Into::into), None),
-            ttl: None,
-            change: None,
-            request: is_keyed.then_some(RequestId {
-                id: operation.id.into(),
-                fingerprint: 0,
-            }),
-            remember: true,
-            commands: Vec::new(),
+            request: is_keyed.then_some(request_of(operation.id)),
+            ..WriteOperation::new(KEYS[key].clone(), kind, body)
         })
     }
 
-    /// Sends a request to a node, and records how it ends.
-    fn perform(
+    /// The same for a workload of `verify` in which the store changes values.
+    fn choose_change(
         &mut self,
-        at: (usize, usize),
-        operation: Operation,
-        write: Option<WriteOperation>,
-        then: Then<Option<LastAnswer>>,
-    ) {
-        let (is_strict, waiting) = (
-            operation.strict,
-            Rc::new(Cell::new(Some((operation, then)))),
+        operation: &mut Operation,
+        (key, workload): (usize, Workload),
+        seen: Option<&LastAnswer>,
+    ) -> Option<WriteOperation> {
+        let (turn, number) = (
+            workload.turn(&mut self.random, seen.is_some()),
+            self.writes[key],
         );
-        let end = move |it: &mut Self, answer: Answered| {
-            if let Some((operation, then)) = waiting.take() {
-                let seen = it.record(operation, answer);
-                then(it, seen);
-            }
-        };
-        if !self.nodes[at.0].is_up {
-            return end(self, Some(Err(Failure::NotServing)));
+        if turn == NextOperation::Read || number == AMOUNTS {
+            return None;
         }
-        let gives_up = end.clone();
-        self.at(self.now + PATIENCE, move |it| gives_up(it, None));
-        match write {
-            Some(write) => self.write(
-                at,
-                (write, is_strict),
-                Box::new(move |it, answer| {
-                    end(it, Some(answer.map(Shown::Written)));
-                }),
-            ),
-            None => self.read(
-                at,
-                is_strict,
-                Box::new(move |it, answer| {
-                    end(it, Some(answer.map(Shown::Read)));
-                }),
-            ),
+        self.writes[key] += 1;
+        let mark = WriteMark::new(format!("v{}", operation.id), number);
+        let mut write = WriteOperation::new(KEYS[key].clone(), WriteKind::Delete, Body::Tombstone);
+        if matches!(turn, NextOperation::Delete | NextOperation::DeleteSeen) {
+            operation.op = ClientAction::Delete;
+        } else if matches!(turn, NextOperation::Replace | NextOperation::Write) {
+            let name = operation.value.insert(workload.name(mark));
+            write.body = Body::Value(workload.value(name, 0, &[]).to_string().into());
+            (operation.op, write.kind) = (ClientAction::Put, WriteKind::Put);
+        } else {
+            let names = seen
+                .and_then(|seen| seen.tag.as_ref())
+                .map_or(&[][..], |tag| &tag.1);
+            let of = workload
+                .value_type()
+                .filter(|_| turn != NextOperation::Renew);
+            let edit = of.map(|of| changes::pick(of, &mark, names, &mut self.random));
+            if let Some(edit) = &edit {
+                changes::note(edit, operation);
+            }
+            write = WriteOperation::of_change(
+                write.key,
+                ValueChange {
+                    edit,
+                    ..ValueChange::default()
+                },
+            );
+            operation.op = ClientAction::Patch;
         }
-    }
-
-    fn record(&mut self, mut operation: Operation, answer: Answered) -> Option<LastAnswer> {
-        let (id, mut seen) = (operation.id, None);
-        let mut show = |operation: &mut Operation, state: &State, acks: Acks| {
-            let values = state.live().into_iter();
-            let mut values: Vec<_> = values
-                .map(|(_, v)| String::from_utf8_lossy(v).into_owned())
-                .collect();
-            values.sort();
-            let tag = state.is_live().then(|| (state.tag(), values.clone()));
-            (operation.values, operation.hinted) = (Some(values), u32::try_from(acks.hinted).ok());
-            seen = Some(LastAnswer {
-                id,
-                clock: Clock::of(state),
-                tag,
-            });
-        };
-        (operation.result, operation.answer) = match answer {
-            None => (ClientOutcome::Info, "no answer".to_owned()),
-            Some(Ok(Shown::Read(found))) => {
-                show(&mut operation, &found.state, found.acks);
-                (ClientOutcome::Ok, "200".to_owned())
-            }
-            Some(Ok(Shown::Written(written))) => {
-                let tag = written
-                    .tag
-                    .map(|tag| (tag, Vec::from_iter(operation.value.clone())));
-                operation.hinted = u32::try_from(written.acks.hinted).ok();
-                seen = Some(LastAnswer {
-                    id,
-                    clock: written.clock,
-                    tag,
-                });
-                (ClientOutcome::Ok, "200".to_owned())
-            }
-            Some(Err(failure)) => {
-                let status = if let Failure::AlreadyExists(state, acks) = &failure {
-                    show(&mut operation, state, *acks);
-                    409
-                } else if let Failure::ConditionFailed(state, acks) = &failure {
-                    show(&mut operation, state, *acks);
-                    412
-                } else if let Failure::NotFound(..) = &failure {
-                    operation.values = Some(Vec::new());
-                    404
-                } else {
-                    503
-                };
-                let is_open = failure.applied() == Applied::Unknown;
-                let result = if is_open {
-                    ClientOutcome::Info
-                } else {
-                    ClientOutcome::Fail
-                };
-                (result, format!("{status} {}", failure.code()))
-            }
-        };
-        operation.completed = micros(self.now);
-        self.history.operations.push(operation);
-        seen
-    }
-
-    /// Reads both keys at two nodes, twice.
-    pub(super) fn read_finally(&mut self) {
-        for phase in [RunPhase::Final1, RunPhase::Final2] {
-            for (node, key) in [(1, 0), (1, 1), (2, 0), (2, 1)] {
-                let read = Operation {
-                    phase,
-                    session: CLIENTS,
-                    ..self.operation(node, key)
-                };
-                self.perform((node, key), read, None, Box::new(|_, _| {}));
-            }
-            self.run_out();
+        if let (NextOperation::DeleteSeen | NextOperation::Write, Some(seen)) = (turn, seen) {
+            (operation.clock, write.clock) = (Some(seen.id), Some(seen.clock.clone()));
         }
+        if let NextOperation::IfPresent(_) = turn {
+            (operation.condition, write.condition) =
+                (Some(Expected::Present), Condition::SomeValue);
+        }
+        if write.kind != WriteKind::Delete {
+            write.ttl = workload.ttl(turn == NextOperation::Renew, &mut self.random);
+        }
+        (operation.ttl, operation.latest) = (write.ttl, turn == NextOperation::Replace);
+        write.request = (self.random.below(5) == 0).then_some(request_of(operation.id));
+        Some(write)
     }
 }

@@ -27,7 +27,7 @@ impl Simulation {
         let end = move |simulation: &mut Self, outcome: Result<T, Fault>| {
             if let Some(then) = then.take().filter(|_| simulation.nodes[from].life == life) {
                 let is_silent = outcome.as_ref().is_err_and(|fault| fault.is_silence());
-                simulation.nodes[from].suspects[to] = is_silent && from != to;
+                simulation.rate((from, to), is_silent);
                 then(simulation, outcome);
             }
         };
@@ -48,17 +48,13 @@ impl Simulation {
             self.within(1, fails(Fault::Unreachable));
             return false;
         }
-        let is_broken = self.strikes(3);
+        let is_broken = self.strikes(self.breaks);
         if is_broken {
             self.within(5, fails(Fault::Broken));
         }
         let arrives = move |simulation: &mut Self| {
-            simulation.share_ring(from, to);
             let replies = move |simulation: &mut Self, outcome| {
-                simulation.send((to, from), false, move |simulation| {
-                    simulation.share_ring(to, from);
-                    end(simulation, outcome);
-                });
+                simulation.send((to, from), false, move |it| end(it, outcome));
             };
             work(simulation, Box::new(replies));
         };
@@ -98,7 +94,7 @@ impl Simulation {
         }
     }
 
-    /// Sends a message. It is lost if its link is cut, or its receiver is down when it arrives.
+    /// Sends a message, and with it the sender's ring. It is lost if its link is cut, or its receiver is down when it arrives.
     fn send(
         &mut self,
         link: (usize, usize),
@@ -109,13 +105,20 @@ impl Simulation {
             return;
         }
         let millis = if is_late || self.strikes(2) { 3000 } else { 3 };
-        let life = self.nodes[link.1].life;
+        let (life, view) = (self.nodes[link.1].life, self.nodes[link.0].view.clone());
         self.within(millis, move |simulation| {
-            let receiver = &simulation.nodes[link.1];
+            let receiver = &mut simulation.nodes[link.1];
             if receiver.is_up && receiver.life == life {
+                receiver.learn(&view);
                 arrives(simulation);
             }
         });
+    }
+
+    /// Notes at a node whether another one is silent.
+    pub(super) fn rate(&mut self, (from, to): (usize, usize), is_silent: bool) {
+        let since = &mut self.nodes[from].silent_since[to];
+        *since = since.or(Some(self.now)).filter(|_| is_silent && from != to);
     }
 
     /// Whether both nodes run and hear each other.
@@ -124,36 +127,59 @@ impl Simulation {
         self.nodes[a].is_up && self.nodes[b].is_up && !is_cut
     }
 
-    /// Plans some crashes and cuts for the first seconds.
+    /// Plans some crashes, cuts and full disks for the first seconds.
     pub(super) fn plan_faults(&mut self) {
         for _ in 0..self.random.below(5) {
             let node = self.random.below(NAMES.len());
             self.within(4000, move |simulation| simulation.crash(node));
         }
         for _ in 0..self.random.below(3) {
-            self.within(4000, Self::cut);
+            let side = [(); 2].map(|()| self.random.below(FOUNDERS));
+            let is_one_way = self.random.below(3) == 0;
+            self.within(4000, move |simulation| simulation.cut(&side, is_one_way));
         }
+        if self.strikes(30) {
+            self.within(4000, Self::fill_disks);
+        }
+    }
+
+    /// Lets all disks but one refuse writes for a while.
+    fn fill_disks(&mut self) {
+        let spared = self.random.below(FOUNDERS);
+        self.full = (0..NAMES.len()).filter(|node| *node != spared).collect();
+        self.within(2000, |simulation| simulation.full.clear());
     }
 
     /// Ends a node's process, with all that it has not synced. It starts again soon.
     pub(super) fn crash(&mut self, node: usize) {
         self.nodes[node].crash();
-        self.within(1500, move |simulation| simulation.nodes[node].is_up = true);
+        let millis = [20, 1500][self.random.below(2)];
+        self.within(millis, move |simulation| {
+            simulation.nodes[node].is_up = true;
+        });
     }
 
-    /// Cuts one or two nodes off for a while, in one direction or both.
-    fn cut(&mut self) {
-        let side = [(); 2].map(|()| self.random.below(FOUNDERS));
-        let is_one_way = self.random.below(3) == 0;
+    /// Cuts these nodes off for a while, in one direction or both. Some cuts are noticed at once.
+    pub(super) fn cut(&mut self, side: &[usize], is_one_way: bool) {
         for (a, b) in side
-            .into_iter()
-            .flat_map(|a| (0..NAMES.len()).map(move |b| (a, b)))
+            .iter()
+            .flat_map(|&a| (0..NAMES.len()).map(move |b| (a, b)))
         {
             if !side.contains(&b) {
                 self.cuts.push((a, b));
                 self.cuts.extend((!is_one_way).then_some((b, a)));
             }
         }
+        if self.strikes(50) {
+            self.notice_cuts();
+        }
         self.within(3000, |simulation| simulation.cuts.clear());
+    }
+
+    pub(super) fn notice_cuts(&mut self) {
+        for (a, b) in self.cuts.clone() {
+            self.rate((a, b), true);
+            self.rate((b, a), true);
+        }
     }
 }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::network::Outcome;
 use super::store::{Address, EarlyReport, MintCall};
 use super::{KEYS, NAMES, Simulation, Then};
 use crate::dynamo::coordinator::{
@@ -17,8 +18,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::RequestId;
-use crate::dynamo::version::{Mint, State};
+use crate::dynamo::version::{Mint, RequestId, State};
 use crate::wire::state::decode_state;
 
 /// R and W.
@@ -50,7 +50,7 @@ struct RequestOrigin {
 /// What a node knows at one moment.
 struct NodeKnowledge {
     view: Arc<View>,
-    suspects: [bool; NAMES.len()],
+    silent_since: [Option<Duration>; NAMES.len()],
     elapsed: Duration,
     time: u64,
     /// Decides the choices that the product makes by latency or by sampling.
@@ -78,7 +78,7 @@ impl Knowledge for NodeKnowledge {
     }
 
     fn reaches(&self, node: &NodeId) -> bool {
-        !self.suspects[number_of(node)]
+        self.silent_since[number_of(node)].is_none()
     }
 
     fn prefers(&self, node: &NodeId) -> bool {
@@ -151,7 +151,7 @@ impl Simulation {
     fn knowledge(&mut self, origin: RequestOrigin) -> NodeKnowledge {
         NodeKnowledge {
             view: self.nodes[origin.node].view.clone(),
-            suspects: self.nodes[origin.node].suspects,
+            silent_since: self.nodes[origin.node].silent_since,
             elapsed: self.now.saturating_sub(origin.began),
             time: self.cluster_time(origin.node),
             luck: self.random.below(30),
@@ -265,24 +265,18 @@ impl Simulation {
     pub(super) fn write(
         &mut self,
         at: (usize, usize),
-        (operation, is_strict): (WriteOperation, bool),
+        (operation, anonymous, is_strict): (WriteOperation, RequestId, bool),
         then: Then<Result<WriteAnswer, Failure>>,
     ) {
         let (origin, mut commands) = (self.origin(at, is_strict, WRITE_TIME), Vec::new());
-        let machine = WriteMachine::start(
-            operation,
-            WriteSettings {
-                anonymous: RequestId {
-                    id: (1 << 64) + origin.number as u128,
-                    fingerprint: 0,
-                },
-                needed: QUORUM,
-                is_strict,
-                deadline: WRITE_TIME,
-            },
-            &self.knowledge(origin),
-            &mut commands,
-        );
+        let settings = WriteSettings {
+            anonymous,
+            needed: QUORUM,
+            is_strict,
+            deadline: WRITE_TIME,
+        };
+        let machine =
+            WriteMachine::start(operation, settings, &self.knowledge(origin), &mut commands);
         self.requests[origin.number] = Some(Request::Write(Box::new(machine), Some(then)));
         self.at(origin.deadline, move |it| {
             it.on_write(origin, WriteEvent::Deadline);
@@ -384,7 +378,7 @@ impl Simulation {
         until: Duration,
     ) {
         let (is_local, id) = (to == origin.node, mint.request.id);
-        let work = move |it: &mut Self, reply| {
+        let work = move |it: &mut Self, reply: Outcome<MintOutcome>| {
             let early = match is_early {
                 false => EarlyReport::Nowhere,
                 true if is_local => EarlyReport::Message(Box::new(move |it, minted| {
@@ -392,18 +386,28 @@ impl Simulation {
                 })),
                 true => EarlyReport::Reply,
             };
-            let (mint, awaited_until) = (mint.clone(), is_local.then_some(until));
+            let mint = mint.clone();
             it.mint(
                 to,
                 MintCall {
                     address,
                     mint,
                     early,
-                    awaited_until,
+                    until,
+                    is_local,
                 },
                 reply,
             );
         };
+        if !is_local && self.strikes(3) {
+            // The coordinator dies, and its call is delayed for longer than any deadline.
+            self.crash(origin.node);
+            return self.within(10_000, move |it| {
+                if it.nodes[to].is_up {
+                    work(it, Box::new(|_, _| {}));
+                }
+            });
+        }
         let is_repeated = Rc::new(Cell::new(false));
         let was_repeated = is_repeated.clone();
         is_repeated.set(

@@ -1,15 +1,17 @@
 //! A node's disk. It runs one operation at a time, and a crash loses the one that it is syncing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use super::network::Outcome;
+use super::requests::number_of;
 use super::{FOUNDERS, KEYS, NAMES, RINGS, Simulation, Then};
 use crate::dynamo::coordinator::MintOutcome;
 use crate::dynamo::key::Partition;
 use crate::dynamo::membership::fixture::{id, member};
 use crate::dynamo::node_id::{Incarnation, NodeId};
+use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::{OwnerSet, Ring};
 use crate::dynamo::version::{
@@ -62,24 +64,40 @@ pub(super) struct MintCall {
     pub(super) address: Address,
     pub(super) mint: Mint,
     pub(super) early: EarlyReport,
-    /// Until when a coordinator on the same node waits; `None` for another node.
-    pub(super) awaited_until: Option<Duration>,
+    /// Until when the coordinator waits.
+    pub(super) until: Duration,
+    /// Whether the coordinator is on the same node.
+    pub(super) is_local: bool,
 }
+
+impl MintCall {
+    /// Whether the store can tell that the coordinator no longer waits.
+    fn is_abandoned(&self, now: Duration) -> bool {
+        self.is_local && now > self.until
+    }
+}
+
+/// A record, and the node's actor for it.
+type Stored = (State, Option<Actor>);
 
 /// One node.
 pub(super) struct SimulatedNode {
     // On its disk.
     pub(super) view: Arc<View>,
-    pub(super) records: BTreeMap<Place, (State, Option<Actor>)>,
+    pub(super) records: BTreeMap<Place, Stored>,
+    /// Each record as it was before the node's last write to it.
+    previous: BTreeMap<Place, Stored>,
     next_epoch: u64,
     since_crash: u64,
     // In its memory.
     pub(super) is_up: bool,
     /// Counts its crashes.
     pub(super) life: u32,
-    /// For each node, whether it seems unreachable.
-    pub(super) suspects: [bool; NAMES.len()],
+    /// For each node, since when it seems unreachable.
+    pub(super) silent_since: [Option<Duration>; NAMES.len()],
     pub(super) requests: RequestMemory,
+    /// The keys that it is pulling, and the hints that it is delivering.
+    pub(super) under_way: BTreeSet<Place>,
     busy_until: Duration,
 }
 
@@ -88,19 +106,26 @@ impl SimulatedNode {
         Self {
             view: FIRST_VIEWS[node].clone(),
             records: BTreeMap::new(),
+            previous: BTreeMap::new(),
             next_epoch: 1,
             since_crash: 0,
             is_up: true,
             life: 0,
-            suspects: Default::default(),
+            silent_since: Default::default(),
             requests: RequestMemory::default(),
+            under_way: BTreeSet::new(),
             busy_until: Duration::ZERO,
         }
     }
 
     pub(super) fn crash(&mut self) {
         (self.is_up, self.life, self.since_crash) = (false, self.life + 1, self.next_epoch);
-        (self.suspects, self.requests) = Default::default();
+        (
+            self.silent_since,
+            self.requests,
+            self.under_way,
+            self.busy_until,
+        ) = Default::default();
     }
 
     pub(super) fn install(&mut self, ring: &Arc<Ring>) {
@@ -110,11 +135,16 @@ impl SimulatedNode {
         }
     }
 
+    /// Takes the ring of another node, if that is newer.
+    pub(super) fn learn(&mut self, other: &View) {
+        other.ring.iter().for_each(|ring| self.install(ring));
+    }
+
     pub(super) fn place(&self, address: Address) -> Place {
         (address.key, self.view.stands_for(address.set).cloned())
     }
 
-    pub(super) fn load(&self, place: &Place) -> (State, Option<Actor>) {
+    pub(super) fn load(&self, place: &Place) -> Stored {
         let (state, mut minted) = self.records.get(place).cloned().unwrap_or_default();
         if place.1.is_none() {
             minted = state.actor_after_crash(minted, self.since_crash);
@@ -129,20 +159,14 @@ impl SimulatedNode {
 }
 
 impl Simulation {
-    /// Gives a node the ring of another one, if that is newer.
-    pub(super) fn share_ring(&mut self, from: usize, to: usize) {
-        if let Some(ring) = self.nodes[from].view.ring.clone() {
-            self.nodes[to].install(&ring);
-        }
-    }
-
     /// Queues an operation. What it returns runs after its sync, unless the node crashes first.
     pub(super) fn store(
         &mut self,
         node: usize,
         operation: impl FnOnce(&mut Self) -> Then<()> + 'static,
     ) {
-        let millis = if self.strikes(2) { 2000 } else { 4 };
+        let usual = if self.random.below(8) == 0 { 30 } else { 4 };
+        let millis = if self.strikes(2) { 2000 } else { usual };
         let (life, begin) = (
             self.nodes[node].life,
             self.nodes[node].busy_until.max(self.now),
@@ -165,6 +189,13 @@ impl Simulation {
         });
     }
 
+    fn has_room(&self, node: usize) -> Result<(), Fault> {
+        if self.full.contains(&node) {
+            return Err(Fault::StorageFull);
+        }
+        Ok(())
+    }
+
     pub(super) fn read_replica(&mut self, node: usize, address: Address, reply: Outcome<State>) {
         let it = &self.nodes[node];
         let admitted = it
@@ -185,11 +216,14 @@ impl Simulation {
             let it = &simulation.nodes[node];
             let admitted = it
                 .view
-                .admit_write(address.partition(), address.epoch, address.set);
+                .admit_write(address.partition(), address.epoch, address.set)
+                .and(simulation.has_room(node));
             let place = it.place(address);
             Box::new(move |simulation, ()| {
                 if admitted.is_ok() {
-                    simulation.nodes[node].merge(place, &state);
+                    let (now, it) = (simulation.now, &mut simulation.nodes[node]);
+                    it.requests.hear(&it.load(&place).0, &state, now);
+                    it.merge(place, &state);
                 }
                 reply(simulation, admitted);
             })
@@ -199,34 +233,42 @@ impl Simulation {
     pub(super) fn mint(&mut self, node: usize, call: MintCall, reply: Outcome<MintOutcome>) {
         self.store(node, move |simulation| {
             let (it, address) = (&simulation.nodes[node], call.address);
-            let is_abandoned = call
-                .awaited_until
-                .is_some_and(|until| simulation.now > until);
             match it
                 .view
                 .admit_mint(address.partition(), address.epoch, address.set)
+                .and(simulation.has_room(node))
             {
-                _ if is_abandoned => Box::new(|_, ()| {}),
+                _ if call.is_abandoned(simulation.now) => Box::new(|_, ()| {}),
                 Ok(()) => simulation.decide(node, call, reply),
                 Err(fault) => Box::new(move |simulation, ()| reply(simulation, Err(fault))),
             }
         });
     }
 
-    fn decide(&mut self, node: usize, call: MintCall, reply: Outcome<MintOutcome>) -> Then<()> {
+    pub(super) fn decide(
+        &mut self,
+        node: usize,
+        mut call: MintCall,
+        reply: Outcome<MintOutcome>,
+    ) -> Then<()> {
         let occasion = Occasion {
             key: KEYS[call.address.key].hash(),
             bounds: Bounds {
                 now: self.cluster_time(node),
+                written: self.cluster_time(node),
                 ..Bounds::NONE
             },
             now: self.now,
-            is_remote: call.awaited_until.is_none(),
-            lost_since: None,
+            is_remote: !call.is_local,
+            lost_since: self.nodes[node].silent_since.into_iter().max().flatten(),
         };
+        let (place, incarnation) = (
+            self.nodes[node].place(call.address),
+            Incarnation(node as u64),
+        );
+        let stale = self.stale_record(node, &place, &call.mint);
         let it = &mut self.nodes[node];
-        let (place, incarnation) = (it.place(call.address), Incarnation(node as u64));
-        let (record, minted) = it.load(&place);
+        let (record, minted) = stale.unwrap_or_else(|| it.load(&place));
         let open_epoch = || {
             it.next_epoch += 1;
             Actor {
@@ -245,6 +287,8 @@ impl Simulation {
                     return Box::new(|simulation, ()| reply(simulation, Ok(outcome)));
                 }
             };
+        self.observer
+            .decided(&call, &record.at(occasion.bounds.now), &decided, self.now);
         let report = Minted {
             state: encode_state(&decided.state),
             answer: decided.answer.clone(),
@@ -252,8 +296,11 @@ impl Simulation {
             wraps: false,
             returned: Vec::new(),
         };
+        if !matches!(call.early, EarlyReport::Nowhere) && self.strikes(4) {
+            self.within(1, move |simulation| simulation.crash(node));
+        }
         let mut reply = Some(reply);
-        match call.early {
+        match std::mem::replace(&mut call.early, EarlyReport::Nowhere) {
             _ if !decided.state.may_go_ahead() => {}
             EarlyReport::Message(coordinator) => coordinator(self, report.clone()),
             EarlyReport::Reply if self.random.below(2) == 0 => {
@@ -262,21 +309,40 @@ impl Simulation {
             EarlyReport::Reply | EarlyReport::Nowhere => {}
         }
         Box::new(move |simulation, ()| {
-            if call
-                .awaited_until
-                .is_some_and(|until| simulation.now > until)
-            {
+            if call.is_abandoned(simulation.now) {
                 decided
                     .state
                     .remember(call.mint.request.id, Reason::Doubtful);
             }
             let it = &mut simulation.nodes[node];
+            it.previous.insert(place.clone(), (record, minted));
             it.records.insert(place, (decided.state, decided.minted));
             it.requests.commit(true);
             if let Some(reply) = reply {
                 reply(simulation, Ok(MintOutcome::Synced(report)));
             }
         })
+    }
+
+    /// Sometimes a disk has lost the node's last write to a record, and returns the version before.
+    /// That happens only where no promise allows harm: the other owners have the write, and the
+    /// client's clock reveals it.
+    fn stale_record(&mut self, node: usize, place: &Place, mint: &Mint) -> Option<Stored> {
+        let it = &self.nodes[node];
+        let ((record, minted), (before, minted_before)) = (it.load(place), it.previous.get(place)?);
+        let actor = minted.filter(|_| minted == *minted_before && place.1.is_none())?;
+        let last = record.context.highest(actor);
+        let is_revealed =
+            last > before.context.highest(actor) && mint.seen.seen.highest(actor) == last;
+        let row = it
+            .view
+            .ring
+            .as_ref()?
+            .placement(KEYS[place.0].hash().partition());
+        let has_it = |id| self.nodes[number_of(id)].load(place).0 == record;
+        let is_harmless = is_revealed && mint.merged.is_none() && row.writers().all(has_it);
+        let stale = is_harmless.then(|| (before.clone(), minted));
+        stale.filter(|_| self.strikes(90))
     }
 
     /// The cluster's time as a node knows it: a few milliseconds off.
