@@ -60,10 +60,21 @@ pub struct Terms {
     /// cluster's time. A later attempt replaces only what its coordinator had read, since its
     /// client may have got an answer meanwhile.
     pub replaces_until: Option<u64>,
+    /// For a change: the moment of the cluster's time at which its coordinator stops waiting.
+    pub deadline: Option<u64>,
     /// What a write of the kind [`WriteKind::Change`] does.
     pub change: Option<Box<ValueChange>>,
     /// Or the commands that it runs instead.
     pub commands: Vec<KeyCommand>,
+}
+
+impl Terms {
+    /// Whether a change must be refused at `now`, which is 0 if the time is unknown. Its client has
+    /// had an answer, and may since have written what the change would remove.
+    #[must_use]
+    pub fn is_too_late(&self, now: u64) -> bool {
+        self.deadline.is_some_and(|deadline| now > deadline)
+    }
 }
 
 /// The limits on a record's values after a client's write. Merges are unlimited, since their values

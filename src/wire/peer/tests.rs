@@ -88,6 +88,7 @@ fn batches_arrive_as_they_were_sent() {
             Action::Mint(Mint {
                 seen: clock(),
                 terms: Terms {
+                    deadline: None,
                     condition: Condition::Exactly(vec![7, u64::MAX]),
                     replaces_until: Some(1 << 41),
                     change: None,

@@ -77,7 +77,7 @@ impl GroupCommit<'_> {
     }
 
     /// The limits of a record, and the cluster's time. A node that does not know the time leaves a
-    /// write to the next owner if an expiry could decide it.
+    /// write to the next owner if an expiry could decide it. A late change is refused.
     fn bounds(&self, key: &Key, record: &State, mint: &Mint) -> Result<Bounds, Fault> {
         let has_ends = record.has_ends() || mint.merged.as_deref().is_some_and(State::has_ends);
         let (commands, mut rings) = (&mint.terms.commands, self.view.ring.iter());
@@ -86,8 +86,11 @@ impl GroupCommit<'_> {
             || !commands.is_empty()
                 && rings.any(|ring| ring.expiry_of(key.as_bytes(), 0, None).is_some());
         let time = self.store.health.time();
-        let needs_time = has_ends || mint.terms.replaces_until.is_some();
+        let needs_time = has_ends || mint.terms.replaces_until.or(mint.terms.deadline).is_some();
         let now = needs_time.then(|| time.now()).flatten();
+        if mint.terms.is_too_late(now.unwrap_or(0)) {
+            return Err(Fault::Overloaded);
+        }
         let is_judged =
             mint.kind != WriteKind::Put || mint.exact || mint.terms.condition != Condition::Any;
         if has_ends && is_judged && now.is_none() {

@@ -109,9 +109,12 @@ impl<K: Knowledge> WriteStep<'_, K> {
         } else {
             candidates.share(left)
         };
+        let lasts = u64::try_from(share.saturating_sub(TIME_MARGIN).as_millis()).unwrap_or(0);
+        let end = || node.cluster_time().map(|time| time + lasts);
         if self.write.operation.replaces_all() {
-            let lasts = u64::try_from(share.saturating_sub(TIME_MARGIN).as_millis()).unwrap_or(0);
-            mint.terms.replaces_until = node.cluster_time().map(|time| time + lasts);
+            mint.terms.replaces_until = end();
+        } else if mint.kind == WriteKind::Change {
+            mint.terms.deadline = end();
         }
         let replaces_until = mint
             .terms

@@ -166,6 +166,7 @@ impl WriteOperation {
                 condition: self.condition.clone(),
                 replaces_until: None,
                 commands: self.commands.clone(),
+                deadline: None,
                 change: self.change.clone().map(|mut change| {
                     change.renews |= self.ttl.is_some();
                     change

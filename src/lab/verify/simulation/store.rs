@@ -239,6 +239,9 @@ impl Simulation {
                 .and(simulation.has_room(node))
             {
                 _ if call.is_abandoned(simulation.now) => Box::new(|_, ()| {}),
+                Ok(()) if call.mint.terms.is_too_late(simulation.cluster_time(node)) => {
+                    Box::new(move |simulation, ()| reply(simulation, Err(Fault::Overloaded)))
+                }
                 Ok(()) => simulation.decide(node, call, reply),
                 Err(fault) => Box::new(move |simulation, ()| reply(simulation, Err(fault))),
             }

@@ -116,8 +116,9 @@ async fn a_change_goes_to_the_next_owner_only_if_it_cannot_have_been_applied() {
     let (_, outcome) = start(&stage, a_write(WriteKind::Change));
     read_first(&mut stage, &[], &[]).await;
     for (owner, fault) in [("b", Fault::Unreachable), ("a", Fault::Broken)] {
-        let (minter, _, answer) = stage.mint().await;
+        let (minter, asked, answer) = stage.mint().await;
         assert_eq!(minter, owner);
+        assert!(asked.mint.terms.is_too_late(stamp().0 + 3000));
         answer.send(Err(fault)).unwrap();
     }
     assert_eq!(failure(outcome.await.unwrap()).applied(), Applied::Unknown);

@@ -6,6 +6,7 @@ use crate::actors::store::store_keeper::StoreOp;
 use crate::actors::view::replica::{MintReply, ReplicaMint};
 use crate::clock::stamp;
 use crate::dynamo::version::{Body, Clock, Condition, Reason, WriteKind};
+use crate::dynamo::version::{Edit, ValueChange};
 use crate::limits::SIBLINGS_MAX;
 
 /// A put that replaces every value, if it is decided within a minute.
@@ -92,4 +93,20 @@ async fn expired_values_do_not_count_towards_the_limit_of_siblings() {
     assert!(matches!(refused, MintReply::TooManySiblings(_)));
     write.mint.merged = Some(Box::default());
     assert_eq!(minted(run.mint(write).await.unwrap()).siblings, 1);
+}
+
+#[actix::test]
+async fn a_change_that_arrives_after_its_deadline_is_refused() {
+    let (_, run) = owned_by(&["n1", "n2", "n3"]);
+    for (deadline, is_in_time) in [(stamp().0 - 1, false), (stamp().0 + 60_000, true)] {
+        let mut write = put("k", "1", Clock::default());
+        let add = ValueChange {
+            edit: Some(Edit::add(1)),
+            ..ValueChange::default()
+        };
+        (write.mint.kind, write.mint.body) = (WriteKind::Change, Body::Tombstone);
+        (write.mint.terms.change, write.mint.terms.deadline) = (Some(add.into()), Some(deadline));
+        assert_eq!(run.mint(write).await.is_ok(), is_in_time);
+        assert_eq!(run.state("k").is_some(), is_in_time);
+    }
 }
