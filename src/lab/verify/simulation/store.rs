@@ -279,17 +279,14 @@ impl Simulation {
                 epoch: it.next_epoch - 1,
             }
         };
-        let mut decided =
-            match it
-                .requests
-                .decide((&record, minted), &call.mint, occasion, open_epoch)
-            {
-                Ok(decided) => decided,
-                Err(refused) => {
-                    let outcome = MintReply::from(&refused).decoded().unwrap();
-                    return Box::new(|simulation, ()| reply(simulation, Ok(outcome)));
-                }
-            };
+        let decided = (it.requests).decide((&record, minted), &call.mint, occasion, open_epoch);
+        let mut decided = match decided {
+            Ok(decided) => decided,
+            Err(refused) => {
+                let outcome = MintReply::from(&refused).decoded().unwrap();
+                return Box::new(|simulation, ()| reply(simulation, Ok(outcome)));
+            }
+        };
         self.observer
             .decided(&call, &record.at(occasion.bounds.now), &decided, self.now);
         let report = Minted {
