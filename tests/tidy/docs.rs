@@ -3,7 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -12,6 +12,8 @@ use quorate::config::{Config, Settings};
 use quorate::http::api_error::Code;
 use quorate::logging::{FIELDS, Field, FieldKind};
 use quorate::metrics::catalogue;
+use quorate::resp::table::COMMANDS;
+use quorate::security::tokens::Grant;
 
 const EXAMPLE: &str = "docs/quorate.example.toml";
 
@@ -168,7 +170,7 @@ fn every_flag_that_the_documents_name_exists() {
     for document in documents() {
         let text = read(&document).replace("\\\n", " ");
         for line in text.lines().filter(|l| {
-            !["cargo ", "docker ", "curl "]
+            !["cargo ", "docker ", "curl ", "redis-cli"]
                 .iter()
                 .any(|other| l.contains(other))
         }) {
@@ -214,6 +216,22 @@ fn every_metric_is_explained_and_no_other() {
     let rows = table.lines().filter(|line| line.starts_with("| `"));
     let wanted: Vec<String> = catalogue::ALL.iter().map(|spec| spec.row()).collect();
     assert_eq!(rows.collect::<Vec<_>>(), wanted);
+}
+
+#[test]
+fn the_table_of_redis_commands_is_that_of_the_code() {
+    let text = read("docs/redis.md");
+    let (_, table) = text.split_once("| none |\n|---|---|---|---|\n").unwrap();
+    let mut listed = BTreeMap::new();
+    for row in table.lines().take_while(|line| !line.is_empty()) {
+        let grants = [Some(Grant::Read), Some(Grant::Write), None];
+        for (cell, grant) in row.split('|').skip(2).zip(grants) {
+            let names = cell.split(',').filter_map(|c| c.split_whitespace().next());
+            listed.extend(names.map(|name| (name.to_lowercase(), grant)));
+        }
+    }
+    let known = COMMANDS.iter().map(|c| (c.name.to_owned(), c.grant));
+    assert_eq!(listed, known.collect());
 }
 
 /// The example with all commented-out TOML lines uncommented.
