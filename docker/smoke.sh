@@ -94,7 +94,7 @@ while read -r title; do
   case $title in
     "All actions" | "Actions per node" | "Ratio of actions" | "Latency by action" | "Outcomes" | \
       "Results" | "Siblings")
-      terms='{"terms":{"event.action":["set","update","delete","get"]}}'
+      terms='{"terms":{"event.action":["set","update","change","delete","get"]}}'
       ;;
     "Stored keys") terms='{"term":{"event.action":"keys-stored"}}' ;;
     "Refused requests") terms='{"term":{"event.action":"refused"}}' ;;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use crate::support::redis::RedisConnection;
 use crate::support::{Answer, Client, Node};
 
 /// The counts of the operations sent.
@@ -93,6 +94,21 @@ impl Ledger {
         let answer = self.client().delete(&node.url(key));
         assert_eq!(answer.status, 404, "{answer:?}");
         self.note(node, "delete", "not_found", None);
+    }
+
+    /// Sends commands of a Redis client to the node's listener at this address.
+    pub(crate) fn count_via_redis(&mut self, node: &Node, address: &str) {
+        let mut client = RedisConnection::to(address);
+        for (command, action, values) in [
+            (&["SET", "visits", "1"][..], "update", 1),
+            (&["INCR", "visits"], "change", 1),
+            (&["GET", "visits"], "get", 1),
+            (&["DEL", "visits"], "delete", 0),
+        ] {
+            let answer = client.ask(command);
+            assert!(!answer.is_error(), "{command:?}: {}", answer.text());
+            self.note(node, action, "ok", Some(values));
+        }
     }
 
     pub(crate) fn ask_nonsense(&mut self, node: &Node) {

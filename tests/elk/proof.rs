@@ -13,12 +13,12 @@ use crate::ledger::Ledger;
 use crate::panels::{Panel, Row};
 use crate::smoke::smoke;
 use crate::support::lines::Line;
-use crate::support::{Client, Cluster, eventually};
+use crate::support::{Client, Cluster, eventually, free_address};
 
 const SOON: Duration = Duration::from_mins(1);
 
-/// Three nodes whose log files lie in one directory.
-fn cluster() -> (Cluster, Vec<PathBuf>) {
+/// Three nodes whose log files lie in one directory. The first listens for Redis clients too.
+fn cluster(redis: &str) -> (Cluster, Vec<PathBuf>) {
     let mut cluster = Cluster::prepare(3, &["--log-format", "off"]);
     let logs = cluster.dir.path().join("logs");
     std::fs::create_dir(&logs).expect("a directory");
@@ -29,6 +29,8 @@ fn cluster() -> (Cluster, Vec<PathBuf>) {
             .extend(["--log-file".to_owned(), file.display().to_string()]);
         files.push(file);
     }
+    let flags = ["--redis", redis].map(str::to_owned);
+    cluster.nodes[0].extra.extend(flags);
     cluster.spawn_all();
     (cluster, files)
 }
@@ -44,7 +46,8 @@ fn last(file: &Path, action: &str) -> Option<Line> {
 #[test]
 fn seed_defect_25_every_panel_shows_the_operations_that_were_made() {
     let elastic = Elasticsearch::start();
-    let (mut cluster, files) = cluster();
+    let redis = free_address();
+    let (mut cluster, files) = cluster(&redis);
     elastic.wait();
     let prepared = init("elasticsearch", &[("ELASTICSEARCH_URL", &elastic.url(""))]);
     assert!(prepared.status.success(), "{prepared:?}");
@@ -52,6 +55,7 @@ fn seed_defect_25_every_panel_shows_the_operations_that_were_made() {
     cluster.wait_ready();
     let mut ledger = Ledger::default();
     ledger.fill(&cluster.nodes);
+    ledger.count_via_redis(&cluster.nodes[0], &redis);
     let keys = cluster.nodes[0].status()["keys"]
         .as_u64()
         .expect("a number");
@@ -172,7 +176,7 @@ fn has_the_operations(shown: &Shown<'_>, ledger: &Ledger) {
     assert_eq!(per_node, ledger.actions);
     let ratio = sums(&lower(show("Ratio of actions")), "action", "operations");
     assert_eq!(ratio, ledger.by_action());
-    assert_eq!(ratio.len(), 4, "no slice is empty: {ratio:?}");
+    assert_eq!(ratio.len(), 5, "no slice is empty: {ratio:?}");
     let outcomes = sums(&show("Outcomes"), "outcome", "operations");
     assert_eq!(outcomes, ledger.outcomes);
     assert_eq!(outcomes.len(), 3, "{outcomes:?}");
