@@ -5,12 +5,14 @@
 //! key, a read would give the same result. Any other key is a [`Candidate`], and a quorum read
 //! decides whether it is live.
 
+pub mod sweep;
 #[cfg(test)]
 mod tests;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use self::sweep::{LowestKeys, RingPosition, RingSweep};
 use super::key::{Key, KeyHash, MAX_KEY_BYTES};
 use super::node_id::NodeId;
 use super::quorum::{ListQuorum, SERVES, has_role};
@@ -30,6 +32,10 @@ pub struct KeyRange {
     /// A key with this delimiter after the base is folded into the prefix that ends with it. Empty
     /// disables folding.
     pub delimiter: Bytes,
+    /// Lists in the order of the ring instead, and ignores the other fields. It needs the feature
+    /// level `operations`, because earlier releases ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sweep: Option<RingSweep>,
 }
 
 /// Asks a node for its keys.
@@ -39,6 +45,9 @@ pub struct KeyCall {
     pub epoch: u64,
     /// Which keys.
     pub range: KeyRange,
+    /// The prefixes of a sweep. They do not overlap.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub within: Vec<Bytes>,
     /// The most keys to return.
     pub limit: usize,
     /// Whether the node's hints are included.
@@ -57,11 +66,14 @@ pub struct KeyReply {
     pub roles: Bytes,
     /// Whether its hints are included.
     pub with_hints: bool,
-    /// The keys with a value, in byte order. Of the keys that fold into one prefix, only the first
-    /// is included.
+    /// The keys with a value, in byte order unless this is a sweep. Of the keys that fold into one
+    /// prefix, only the first is included.
     pub keys: Vec<KeyFound>,
     /// The last key that the node has looked at; `None` if there are no more.
     pub until: Option<Bytes>,
+    /// In a sweep, the first position that the reply does not cover; `None` if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub swept_to: Option<RingPosition>,
     /// About how many keys all nodes together have in the range.
     #[serde(skip)]
     pub estimate: Option<u64>,
@@ -194,6 +206,17 @@ impl<'a> Survey<'a> {
         (candidates, until.cloned())
     }
 
+    /// The first candidates of a sweep, in the part of the ring that every node has scanned.
+    #[must_use]
+    pub fn swept(&self, limit: usize) -> LowestKeys<Candidate> {
+        let end = self.replies.iter().filter_map(|reply| reply.swept_to).min();
+        let mut lowest = LowestKeys::new(limit, end);
+        for candidate in self.merged(&KeyRange::default()).0 {
+            lowest.offer(RingPosition::of(candidate.key.as_bytes()), candidate);
+        }
+        lowest
+    }
+
     /// The key's summary, if R owners have the same record and no reply differs.
     fn agreed(&self, same: &[(&KeyFound, &KeyReply)]) -> Option<KeyFound> {
         let (found, _) = same.first()?;
@@ -217,6 +240,8 @@ pub struct Page<T> {
     pub prefixes: Vec<Bytes>,
     /// The key or prefix after which the next page begins; `None` on the last page.
     pub next: Option<Bytes>,
+    /// In a sweep, the position at which the next page begins; `None` on the last page.
+    pub next_position: Option<RingPosition>,
     /// The estimated number of keys from this page on, if requested and available.
     pub estimate: Option<u64>,
 }
@@ -228,6 +253,7 @@ impl<T> Default for Page<T> {
             keys,
             prefixes,
             next: None,
+            next_position: None,
             estimate: None,
         }
     }

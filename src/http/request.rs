@@ -37,10 +37,6 @@ const NONE: &str = "none";
 
 /// A parsed client request.
 #[derive(Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would cost each write an allocation"
-)]
 pub(super) enum KeyRequest {
     List(List),
     Import(Import),

@@ -24,7 +24,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::listing::{Candidate, KeyCall, KeyFound, KeyRange, KeyReply, Survey, last_of};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::ring::Ring;
+use crate::dynamo::ring::{Level, Ring};
 use crate::wire::peer::LISTS;
 use crate::wire::value::length;
 
@@ -68,7 +68,10 @@ impl ListCoordinator {
         if let Some(member) = self.router.lacks(LISTS) {
             return Err(Failure::MemberTooOld(member));
         }
-        let page = timely(self.deadline, self.page()).await;
+        let page = match self.list.range.sweep {
+            None => timely(self.deadline, self.page()).await,
+            Some(_) => timely(self.deadline, self.sweep()).await,
+        };
         page.unwrap_or(Err(Failure::DeadlineExceeded(Applied::No)))
     }
 
@@ -86,7 +89,7 @@ impl ListCoordinator {
         while let Some(prefix) = within.next() {
             range.prefix = prefix.clone();
             loop {
-                let (candidates, until) = self.survey(&range).await?;
+                let (candidates, until) = self.survey(&range, |all| all.merged(&range)).await?;
                 // The keys of the next prefix follow after the last candidate.
                 let last = candidates.last().filter(|_| within.peek().is_some());
                 let last = last.map(|candidate| candidate.key.as_bytes().clone());
@@ -105,6 +108,31 @@ impl ListCoordinator {
         Ok(page)
     }
 
+    /// A page in the order of the ring. It ends early when half of the time is used.
+    async fn sweep(&self) -> Result<ListAnswer, Failure> {
+        if (self.router.view().ring.iter()).any(|ring| ring.level() < Level::Operations) {
+            return Err(Failure::MemberTooOld(self.router.holding_level_back()));
+        }
+        let half_time =
+            Instant::now() + self.deadline.saturating_duration_since(Instant::now()) / 2;
+        let List { range, limit, .. } = &self.list;
+        let candidates = self.survey(range, |all| all.swept(*limit)).await?;
+        let (mut page, mut last) = (ListAnswer::default(), None);
+        page.next_position = candidates.end();
+        let found = stream::iter(candidates.into_keys())
+            .map(|(position, candidate)| async move { (position, self.found(&candidate).await) });
+        let mut found = pin!(found.buffered(MIN_READS));
+        while let Some((position, found)) = found.next().await {
+            if last.is_some_and(|last| last < position) && Instant::now() >= half_time {
+                page.next_position = Some(position);
+                break;
+            }
+            last = Some(position);
+            page.keys.extend(found?);
+        }
+        Ok(page)
+    }
+
     /// About how many keys are left that the client may read, by this node's own records.
     async fn estimate(&self) -> Option<u64> {
         let (view, mut keys) = (self.router.view(), 0);
@@ -116,15 +144,19 @@ impl ListCoordinator {
         Some(keys)
     }
 
-    /// The next keys that may be live, and the last key scanned.
-    async fn survey(&self, range: &KeyRange) -> Result<(Vec<Candidate>, Option<Bytes>), Failure> {
+    /// Asks a quorum for its next keys, and merges the replies.
+    async fn survey<T>(
+        &self,
+        range: &KeyRange,
+        merge: impl FnOnce(&Survey<'_>) -> T,
+    ) -> Result<T, Failure> {
         let mut restarts = 0;
         loop {
             let view = self.router.view();
             let ring = view.ring_to_serve().ok_or(Failure::NotServing)?;
             let mut survey = Survey::new(ring, self.router.read_quorum(self.list.options.quorum));
             match self.ask(ring, range, &mut survey).await {
-                Ok(()) => return Ok(survey.merged(range)),
+                Ok(()) => return Ok(merge(&survey)),
                 Err(_) if self.router.view().epoch() > ring.epoch && restarts < MAX_RESTARTS => {
                     restarts += 1;
                 }
@@ -190,6 +222,9 @@ impl ListCoordinator {
         KeyCall {
             epoch,
             range: range.clone(),
+            within: range
+                .sweep
+                .map_or_else(Vec::new, |_| self.list.within.clone()),
             limit: self.list.limit,
             with_hints: !self.list.options.strict,
             estimate: false,

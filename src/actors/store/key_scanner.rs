@@ -1,6 +1,7 @@
 //! Lists this node's keys, on a thread of its own: a page may take longer than other requests can
 //! wait for a worker.
 
+mod sweep;
 #[cfg(test)]
 mod tests;
 
@@ -105,7 +106,7 @@ impl Handler<ReplicaKeys> for KeyScanner {
         let mean = call.limit.div_ceil(sources.len().max(1));
         let scan = Scan {
             records: &self.records,
-            range: call.range,
+            range: call.range.clone(),
             now: self.time.now().unwrap_or(0),
             share: mean + mean.isqrt() + 2,
         };
@@ -116,7 +117,10 @@ impl Handler<ReplicaKeys> for KeyScanner {
                 ..KeyReply::default()
             });
         }
-        let page = scan.page(sources, call.limit, left / TIME_SHARE)?;
+        let page = match scan.range.sweep {
+            None => scan.page(sources, call.limit, left / TIME_SHARE)?,
+            Some(sweep) => scan.sweep(&sources, sweep, &call, asked.deadline)?,
+        };
         Ok(KeyReply {
             roles: roles.into(),
             with_hints,

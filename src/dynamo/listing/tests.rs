@@ -222,6 +222,7 @@ fn all_pages_together_show_what_was_always_there_and_nothing_that_never_was() {
             base: 0,
             after: dice.hits(20).then(|| some_key(&mut dice)),
             delimiter: some(&mut dice),
+            sweep: None,
         };
         if dice.hits(30) {
             range.prefix = some_key(&mut dice).slice(..1);
@@ -259,6 +260,7 @@ fn a_range_begins_behind_a_key_a_prefix_or_all_that_is_before_its_own() {
             base: prefix.len(),
             after: None,
             delimiter: delimiter.into(),
+            sweep: None,
         };
         if let Some(next) = next {
             range.go_on(next.into());
@@ -305,6 +307,7 @@ fn a_key_is_folded_up_to_the_first_delimiter_behind_the_prefix() {
             base: prefix.len(),
             after: None,
             delimiter: delimiter.into(),
+            sweep: None,
         };
         let want = folded.map(str::as_bytes);
         assert_eq!(

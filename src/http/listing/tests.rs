@@ -32,6 +32,7 @@ fn a_query_says_which_keys_and_how() {
         base: 2,
         after: Some(Bytes::from_static(b"a/\xff")),
         delimiter: Bytes::from_static(b"/"),
+        sweep: None,
     };
     assert_eq!((list.range, list.limit), (range, 7));
     assert!(list.with_values && list.options.strict);
@@ -114,6 +115,7 @@ fn page(keys: &[&'static [u8]], next: Option<&'static [u8]>) -> ListAnswer {
         keys: keys.iter().map(listed).collect(),
         prefixes: vec![Bytes::from_static(b"a/")],
         next: next.map(Bytes::from_static),
+        next_position: None,
     }
 }
 

@@ -7,6 +7,7 @@ use super::*;
 use crate::actors::view::life_view::Life;
 use crate::dynamo::key::PARTITIONS;
 use crate::dynamo::listing::KeyFound;
+use crate::dynamo::listing::sweep::{RingPosition, RingSweep};
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::quorum::{FLIPPED, SERVES, SERVES_NEXT};
 use crate::dynamo::replica_state::tests::{id, ring};
@@ -55,6 +56,7 @@ fn told(keys: &[(&'static str, u64)], until: Option<&'static str>) -> Result<Key
     };
     Ok(KeyReply {
         estimate: None,
+        swept_to: None,
         roles: vec![SERVES; usize::from(PARTITIONS)].into(),
         with_hints: true,
         keys: keys.iter().map(found).collect(),
@@ -312,5 +314,39 @@ async fn p9_a_receiver_that_replied_before_the_handover_is_asked_again() {
         answer.send(with_role(role)).unwrap();
     }
     assert_eq!(page.await.unwrap().unwrap(), ListAnswer::default());
+    stage.assert_quiet();
+}
+
+fn sweeping() -> List {
+    let (mut list, from) = (all(), RingPosition(0));
+    list.range.sweep = Some(RingSweep { from, enough: 3 });
+    list
+}
+
+#[actix::test]
+async fn a_sweep_ends_where_the_first_reply_ends() {
+    pause();
+    let mut stage = three();
+    let mut keys = [("k1", 7), ("k2", 7), ("k3", 7)];
+    keys.sort_by_key(|(key, _)| RingPosition::of(key.as_bytes()));
+    let swept_to = Some(RingPosition::of(keys[2].0.as_bytes()));
+    let page = start(&stage, sweeping());
+    let (_, from_a) = asked(&mut stage, "a").await;
+    let (_, from_b) = asked(&mut stage, "b").await;
+    from_a.send(told(&keys, None)).unwrap();
+    let shorter = told(&keys[..2], None).map(|reply| KeyReply { swept_to, ..reply });
+    from_b.send(shorter).unwrap();
+    let page = page.await.unwrap().unwrap();
+    assert_eq!(names(&page), [keys[0].0.as_bytes(), keys[1].0.as_bytes()]);
+    assert_eq!(page.next_position, swept_to);
+    stage.assert_quiet();
+}
+
+#[actix::test]
+async fn a_sweep_is_refused_while_a_member_might_ignore_it() {
+    let mut stage = three();
+    stage.publish(ring_at(6).at_level(Level::default()));
+    let refused = start(&stage, sweeping()).await.unwrap();
+    assert!(matches!(refused, Err(Failure::MemberTooOld(_))));
     stage.assert_quiet();
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::dynamo::listing::KeyCall;
+use crate::dynamo::listing::sweep::{RingPosition, RingSweep};
 use crate::dynamo::version::{Body, State};
 use crate::testing::fake::{key, state};
 use crate::testing::fake_node::{FakeNode, PATIENCE, ring_of};
@@ -32,6 +33,7 @@ fn call(range: KeyRange, limit: usize) -> ReplicaKeys {
     ReplicaKeys::now(KeyCall {
         epoch: 5,
         range,
+        within: Vec::new(),
         limit,
         with_hints: true,
         estimate: false,
@@ -209,5 +211,38 @@ async fn a_node_with_half_of_the_keys_estimates_all_in_a_range() {
             estimate.abs_diff(keys) <= keys / 10,
             "{estimate} for {keys}"
         );
+    }
+}
+
+#[actix::test]
+async fn a_sweep_returns_every_key_once_whether_its_pages_divide_partitions_or_not() {
+    let node = node().await;
+    let mut live = Vec::new();
+    for n in 0..1500 {
+        let name = format!("{}/{n}", n % 3);
+        match (is_own(&name), n % 5) {
+            (true, 0) => node.write(&key(&name), &deleted()).await,
+            (true, _) => node.write(&key(&name), &state(&[1])).await,
+            (false, 1) => node.keep(1, &key(&name), &state(&[1])).await,
+            (false, _) => continue,
+        }
+        if n % 5 != 0 && n % 3 != 1 {
+            live.push(Bytes::from(name));
+        }
+    }
+    live.sort_by_key(|key| RingPosition::of(key));
+    for (enough, limit) in [(1000, 1000), (50, 1000), (2, 2)] {
+        let (mut next, mut all, mut pages) = (Some(RingPosition(0)), Vec::new(), 0);
+        while let Some(from) = next {
+            let mut asked = call(KeyRange::default(), limit);
+            asked.call.range.sweep = Some(RingSweep { from, enough });
+            asked.call.within = vec!["0/".into(), "2/".into()];
+            let page = ask(&node, asked).unwrap();
+            assert!(page.keys.len() <= limit.min(enough + 20));
+            all.extend(page.keys.into_iter().map(|found| found.key));
+            (next, pages) = (page.swept_to, pages + 1);
+        }
+        assert_eq!(all, live, "{enough} {limit}");
+        assert!(pages <= live.len() / enough + 1, "{enough}: {pages}");
     }
 }
