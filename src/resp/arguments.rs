@@ -213,21 +213,23 @@ pub(super) fn drawn<T: Clone>(mut all: Vec<T>, count: i64) -> Vec<T> {
         .collect()
 }
 
+/// Parses the cursor of a scan. As in Redis, it may be empty, and a negative one wraps around.
+pub(super) fn cursor(text: &[u8]) -> Parsed<u64> {
+    let parsed = |digits| str::from_utf8(digits).ok()?.parse::<u64>().ok();
+    let cursor = match text {
+        [] => Some(0),
+        [b'-', digits @ ..] => parsed(digits).map(u64::wrapping_neg),
+        digits => parsed(digits),
+    };
+    cursor.ok_or(fixed("ERR invalid cursor"))
+}
+
 /// `HSCAN` and `SSCAN`. One answer holds all entries that match, since a key has a bounded number.
 pub(super) fn scan(
     asked: KeyArguments<'_>,
     entries: fn(KeyContent) -> Parsed<Vec<Vec<Bytes>>>,
 ) -> Parsed<Translated> {
-    let cursor = asked.get(0);
-    let digits = cursor.strip_prefix(b"-").unwrap_or(&cursor);
-    if !cursor.is_empty()
-        && str::from_utf8(digits)
-            .ok()
-            .and_then(|text| text.parse::<u64>().ok())
-            .is_none()
-    {
-        return Err(fixed("ERR invalid cursor"));
-    }
+    cursor(&asked.get(0))?;
     let options = asked.from(1).to_vec();
     Ok(Translated::read(move |content| {
         let mut found = Vec::new();

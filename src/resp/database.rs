@@ -18,6 +18,9 @@ use crate::script::text::stored_string;
 use crate::security::tokens::{Caller, Grant};
 use crate::wire::trace::TraceId;
 
+/// The number of databases.
+pub const DATABASES: u8 = 16;
+
 /// The longest key. It fits behind the prefix of every database.
 pub const KEY_BYTES: usize = MAX_KEY_BYTES - "redis/15/".len();
 

@@ -5,7 +5,7 @@ use super::arguments::{
     shown,
 };
 use super::reply::RespReply;
-use crate::dynamo::version::{EndCondition, HeldValue, KeyCommand};
+use crate::dynamo::version::{EndCondition, HeldValue, KeyCommand, KeyContent};
 
 const OPTIONS: [&str; 4] = ["nx", "xx", "gt", "lt"];
 
@@ -73,15 +73,18 @@ fn millis(name: &str) -> i64 {
 )]
 pub(super) fn type_of(_: KeyArguments<'_>) -> Parsed<Translated> {
     Ok(Translated::read(|content| {
-        Ok(RespReply::Simple(
-            match content.map(|content| content.value) {
-                None => "none",
-                Some(HeldValue::Plain(..)) => "string",
-                Some(HeldValue::Set(_)) => "set",
-                Some(HeldValue::Map(_)) => "hash",
-            },
-        ))
+        Ok(RespReply::Simple(type_name(content)))
     }))
+}
+
+/// The name that Redis has for the type of a key.
+pub(super) fn type_name(content: Option<KeyContent>) -> &'static str {
+    match content.map(|content| content.value) {
+        None => "none",
+        Some(HeldValue::Plain(..)) => "string",
+        Some(HeldValue::Set(_)) => "set",
+        Some(HeldValue::Map(_)) => "hash",
+    }
 }
 
 /// `MEMORY USAGE`: about the bytes of the value.

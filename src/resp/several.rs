@@ -18,7 +18,7 @@ use crate::script::text::whole_number;
 use crate::security::tokens::Grant;
 
 /// The most bytes of values in the answer to one command.
-const MAX_ANSWER_BYTES: usize = 4 * MAX_REPLY_BYTES;
+pub(super) const MAX_ANSWER_BYTES: usize = 4 * MAX_REPLY_BYTES;
 
 const TOO_MUCH: RespReply =
     fixed("ERR these keys hold over 64 MiB together; ask for fewer at once");
@@ -58,7 +58,7 @@ async fn write(db: &Database, writes: Vec<(&Bytes, KeyCommand)>) -> Parsed<i64> 
 }
 
 /// The error of a command that may have changed some of its keys. No client repeats it by itself.
-fn in_part(error: &RespReply) -> RespReply {
+pub(super) fn in_part(error: &RespReply) -> RespReply {
     let RespReply::Error(why) = error else {
         return error.clone();
     };

@@ -6,7 +6,7 @@ use futures_util::future::LocalBoxFuture;
 use super::arguments::{KeyArguments, Parsed, Translated, is, shown, wrong_arity};
 use super::database::Database;
 use super::reply::RespReply;
-use super::{hashes, keys, sets, several, strings};
+use super::{hashes, keys, keyspace, sets, several, strings};
 use crate::security::tokens::Grant::{self, Read, Write};
 
 /// A command that the listener answers.
@@ -139,6 +139,11 @@ pub const COMMANDS: &[RespCommand] = &[
     on_keys!("sunion", -2, Read, ALL, several::combine),
     on_keys!("sdiff", -2, Read, ALL, several::combine),
     on_keys!("sintercard", -3, Read, NONE, several::sintercard),
+    on_keys!("scan", -2, Read, NONE, keyspace::scan),
+    on_keys!("keys", 2, Read, NONE, keyspace::keys),
+    on_keys!("dbsize", 1, Read, NONE, keyspace::dbsize),
+    on_keys!("flushdb", -1, Write, NONE, keyspace::flushdb),
+    on_keys!("flushall", -1, Write, NONE, keyspace::flushall),
     RespCommand {
         keys: (2, 2, 1),
         ..on_key("memory", -2, Read, keys::memory_usage)

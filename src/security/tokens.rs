@@ -200,10 +200,16 @@ impl Caller {
     /// The readable prefixes within `asked`: sorted, and not overlapping.
     #[must_use]
     pub fn readable(&self, asked: &[u8]) -> Vec<Vec<u8>> {
-        if self.may(Grant::Read, asked) {
+        self.granted(Grant::Read, asked)
+    }
+
+    /// The same for any grant.
+    #[must_use]
+    pub fn granted(&self, grant: Grant, asked: &[u8]) -> Vec<Vec<u8>> {
+        if self.may(grant, asked) {
             return vec![asked.to_vec()];
         }
-        let granted = self.prefixes.iter().filter(|_| self.has(Grant::Read));
+        let granted = self.prefixes.iter().filter(|_| self.has(grant));
         let mut below: Vec<_> = granted.filter(|p| p.starts_with(asked)).cloned().collect();
         below.sort();
         below.dedup_by(|later, first| later.starts_with(first));
