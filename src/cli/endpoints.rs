@@ -4,8 +4,10 @@
 use std::collections::VecDeque;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::ClientConfig;
 use serde::Deserialize;
 use tokio::time::sleep;
 
@@ -53,6 +55,11 @@ impl EndpointArgs {
     pub(super) fn credentials(&self) -> Result<Credentials, CliError> {
         let token = self.token_file.as_deref();
         self.authority.credentials(&self.endpoints, token)
+    }
+
+    /// Loads the trusted authorities.
+    pub(super) fn trusted(&self) -> Result<Arc<ClientConfig>, CliError> {
+        trusting("--ca-file", self.authority.ca_file.as_deref()).map_err(CliError::Trust)
     }
 }
 

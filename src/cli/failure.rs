@@ -67,6 +67,11 @@ pub(super) enum CliError {
     /// An import ended early. All lines before `next_line` are imported.
     #[error("{why}; to go on, import again with --from-line {next_line}")]
     ImportStopped { why: String, next_line: usize },
+    /// An import from Redis ended early.
+    #[error("{0}; run the import again to complete it")]
+    CopyStopped(String),
+    #[error("the Redis at {address} cannot be read: {source}")]
+    Redis { address: String, source: io::Error },
     #[error(
         "{0} lines were not imported; import again once they can be: what is there already stays as \
         it is"
@@ -146,6 +151,8 @@ impl CliError {
             | Self::Answer(_)
             | Self::Interrupted
             | Self::ImportStopped { .. }
+            | Self::CopyStopped(_)
+            | Self::Redis { .. }
             | Self::NotImported(_)
             | Self::File { .. }
             | Self::Lab(_)

@@ -1,9 +1,12 @@
-//! `quorate import`: sends the lines of an export to the cluster, many in each request.
+//! `quorate import`: sends the lines of an export, or the keys of a Redis, to the cluster, many in
+//! each request.
+
+mod input;
+mod redis_key;
+mod redis_source;
+mod redis_url;
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -11,9 +14,10 @@ use std::time::Duration;
 
 use futures_util::future::Either;
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use tokio::sync::{RwLock, mpsc};
+use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep};
 
+use self::input::{Chunk, Cutting, ImportInput, Numbered};
 use super::endpoints::{EndpointArgs, RetryingClient};
 use super::failure::CliError;
 use super::records::idempotency_key;
@@ -21,7 +25,6 @@ use crate::client::Request;
 use crate::http::timestamp;
 use crate::limits::{IMPORT_AT_ONCE, Limits};
 use crate::terminal::{Progress, Streams, printable};
-use crate::text::without_mark;
 use crate::wire::export::{BadLine, Existing, ExportLine, FailedLine, ImportReport};
 
 /// A line that fails with one of these codes is sent again.
@@ -37,14 +40,21 @@ const RETRY_TIME: Duration = Duration::from_secs(10);
 /// The pause after a request in which no line succeeded.
 const PAUSE: Duration = Duration::from_millis(100);
 
+const FROM_HELP: &str = "Copy the strings, hashes and sets of a running Redis instead: \
+    redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS. The password may be in \
+    REDISCLI_AUTH";
+
 /// The arguments of `import`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The lines of an export; - reads standard input
-    file: PathBuf,
-    /// What to do with a key that has other values
-    #[arg(long, value_enum, default_value_t = Existing::Merge)]
-    existing: Existing,
+    #[arg(required_unless_present = "from")]
+    file: Option<PathBuf>,
+    #[arg(long, value_name = "URL", conflicts_with_all = ["file", "from_line"], help = FROM_HELP)]
+    from: Option<String>,
+    /// What to do with a key that has other values [default: merge; replace with --from]
+    #[arg(long, value_enum)]
+    existing: Option<Existing>,
     /// Pass over the lines before this one: an interrupted import names it
     #[arg(long, value_name = "N", default_value = "1")]
     from_line: NonZeroUsize,
@@ -55,27 +65,10 @@ pub(super) struct Args {
     at: EndpointArgs,
 }
 
-/// A line of the input and its number.
-type Numbered = (usize, Vec<u8>);
-
-/// Lines for one request, or a single line that is too long for one.
-#[derive(Default)]
-struct Chunk {
-    lines: Vec<Numbered>,
-    bytes: usize,
-    /// Whether it has a key of a chunk that may still be in flight. It is then sent alone.
-    repeats_a_key: bool,
-    /// The number of input lines up to the end of the chunk.
-    lines_read: usize,
-    /// The number of input bytes up to the end of the chunk.
-    bytes_read: u64,
-}
-
 /// Imports all lines, and reports those that fail.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let file_error = CliError::file(&args.file);
     let requests = args.at_once.get().div_ceil(IMPORT_AT_ONCE);
-    let (mut chunks, length) = open(&args, args.at_once.get() / requests).map_err(file_error)?;
+    let (mut input, existing) = open(&args, requests)?;
     let clients = (0..requests).map(|number| RetryingClient::new(&args.at, number));
     let mut idle = clients.collect::<Result<Vec<_>, _>>()?;
     let (mut total, mut failed) = (ImportReport::default(), 0);
@@ -86,11 +79,11 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     let stopped = loop {
         let (chunk, sent, client): (Chunk, _, _) = tokio::select! {
             Some(answered) = busy.next() => answered,
-            chunk = chunks.recv(), if !is_read && !idle.is_empty() => {
-                match chunk.transpose().map_err(file_error)?.zip(idle.pop()) {
+            chunk = input.next(), if !is_read && !idle.is_empty() => {
+                match chunk?.zip(idle.pop()) {
                     None => is_read = true,
                     Some((chunk, mut client)) => busy.push_back(async move {
-                        let sent = send_chunk(&mut client, &chunk, args.existing, exclusion).await;
+                        let sent = send_chunk(&mut client, &chunk, existing, exclusion).await;
                         (chunk, sent, client)
                     }),
                 }
@@ -108,13 +101,13 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
             failed += 1;
             progress.end(streams.stderr)?;
             let (why, code) = (printable(&failure.message), printable(&failure.code));
-            writeln!(streams.stderr, "line {}: {why} ({code})", failure.line)?;
+            let line = input.name_of(&chunk, failure.line);
+            writeln!(streams.stderr, "{line}: {why} ({code})")?;
         }
         if failed == 0 {
             next_line = chunk.lines_read + 1;
         }
-        let percent = (chunk.bytes_read * 100).checked_div(length);
-        let lines = format!("{} lines", chunk.lines_read);
+        let (lines, percent) = input.progress(&chunk);
         progress.update(&lines, percent, streams.stderr)?;
     };
     progress.end(streams.stderr)?;
@@ -123,75 +116,32 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         "{} created, {} unchanged, {} merged, {} replaced, {} kept as they were",
         total.created, total.unchanged, total.merged, total.replaced, total.kept
     )?;
+    input.report(streams.stderr)?;
     match stopped {
-        Some(why) => Err(CliError::ImportStopped { why, next_line }),
+        Some(why) => Err(input.stopped(why, next_line)),
         None if failed > 0 => Err(CliError::NotImported(failed)),
         None => Ok(()),
     }
 }
 
-/// Returns the input in chunks of at most `most` lines, and its length, or 0 if that is unknown. A
-/// thread reads it, so that a slow pipe does not delay the requests in flight.
-fn open(args: &Args, most: usize) -> io::Result<(mpsc::Receiver<io::Result<Chunk>>, u64)> {
-    let (source, length): (Box<dyn Read + Send>, _) = if args.file.as_os_str() == "-" {
-        (Box::new(io::stdin()), 0)
-    } else {
-        let file = File::open(&args.file)?;
-        let length = file.metadata()?.len();
-        (Box::new(file), length)
+/// Opens the input, and chooses the mode. A second copy of a Redis brings newer values of the same
+/// keys, so it replaces them.
+fn open(args: &Args, requests: usize) -> Result<(ImportInput, Existing), CliError> {
+    let (from_line, at_once) = (args.from_line.get(), args.at_once.get());
+    let cutting = Cutting {
+        from_line,
+        most: at_once / requests,
+        at_once,
     };
-    let ((sender, chunks), from_line) = (mpsc::channel(1), args.from_line.get());
-    let at_once = args.at_once.get();
-    std::thread::Builder::new().spawn(move || {
-        let emit = |chunk| sender.blocking_send(Ok(chunk)).map_err(io::Error::other);
-        let read = read(BufReader::new(source), from_line, (most, at_once), emit);
-        read.or_else(|why| sender.blocking_send(Err(why)))
-    })?;
-    Ok((chunks, length))
-}
-
-fn read(
-    source: impl BufRead,
-    from_line: usize,
-    (most, at_once): (usize, usize),
-    emit: impl Fn(Chunk) -> io::Result<()>,
-) -> io::Result<()> {
-    let (mut chunk, mut bytes_read) = (Chunk::default(), 0);
-    let max_bytes = Limits::default().body_bytes();
-    // The recent keys, each with its record number.
-    let (mut recent, mut records) = (HashMap::new(), 0);
-    for (number, line) in (1..).zip(source.split(b'\n')) {
-        let mut line = line?;
-        bytes_read += line.len() as u64 + 1;
-        if number == 1 {
-            line = without_mark(&line)?.to_vec();
-        }
-        if number < from_line || line.trim_ascii().is_empty() {
-            continue;
-        }
-        line.push(b'\n');
-        records += 1;
-        if records % at_once == 0 {
-            recent.retain(|_, at| records - *at <= at_once);
-        }
-        let record = serde_json::from_slice::<ExportLine<'_>>(&line);
-        let key = record.ok().and_then(|record| record.key.bytes());
-        let is_repeated = key.is_some_and(|key| recent.insert(key, records).is_some());
-        if chunk.bytes > 0 && (is_repeated || chunk.bytes + line.len() > max_bytes) {
-            emit(std::mem::take(&mut chunk))?;
-        }
-        chunk.repeats_a_key |= is_repeated;
-        chunk.bytes += line.len();
-        chunk.lines.push((number, line));
-        (chunk.lines_read, chunk.bytes_read) = (number, bytes_read);
-        if chunk.lines.len() == most {
-            emit(std::mem::take(&mut chunk))?;
-        }
-    }
-    if chunk.bytes > 0 {
-        emit(chunk)?;
-    }
-    Ok(())
+    let (input, usual) = match (&args.from, &args.file) {
+        (Some(url), _) => (
+            ImportInput::of_redis(url, &args.at, cutting)?,
+            Existing::Replace,
+        ),
+        (None, Some(file)) => (ImportInput::of_file(file, cutting)?, Existing::Merge),
+        (None, None) => return Err(CliError::Usage("name a file, or a Redis with --from")),
+    };
+    Ok((input, args.existing.unwrap_or(usual)))
 }
 
 /// Sends a chunk. A record whose siblings exceed one request is sent one value at a time.

@@ -106,7 +106,7 @@ enum Verb {
     Keys(keys::Args),
     /// Write records to a file, one a line
     Export(export::Args),
-    /// Read records from such a file
+    /// Read records from such a file, or from a running Redis
     Import(import::Args),
     /// Look at what a node needs of this machine and its network, and say what to change
     Doctor(doctor::Args),

@@ -146,9 +146,9 @@ impl<'a> ExportLine<'a> {
 pub enum Existing {
     /// They stay, and nothing is written
     Keep,
-    /// Those of the file are added: a conflict. Counters and maps are refused
+    /// The imported ones are added: a conflict. Counters and maps are refused
     Merge,
-    /// Those of the file replace them
+    /// The imported ones replace them
     Replace,
 }
 

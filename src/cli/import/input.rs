@@ -1,0 +1,221 @@
+//! The input of an import, a file or a Redis, cut into the lines of one request each.
+
+use std::collections::HashMap;
+use std::env;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+use tokio::runtime::Builder;
+use tokio::sync::{mpsc, watch};
+
+use super::redis_source::{RedisSource, RedisTally};
+use super::redis_url::RedisUrl;
+use crate::cli::endpoints::EndpointArgs;
+use crate::cli::failure::CliError;
+use crate::limits::Limits;
+use crate::text::without_mark;
+use crate::wire::export::ExportLine;
+
+/// A line of the input and its number.
+pub(super) type Numbered = (usize, Vec<u8>);
+
+/// Lines for one request, or a single line that is too long for one.
+#[derive(Default)]
+pub(super) struct Chunk {
+    pub(super) lines: Vec<Numbered>,
+    pub(super) bytes: usize,
+    /// Whether it has a key of a chunk that may still be in flight. It is then sent alone.
+    pub(super) repeats_a_key: bool,
+    /// The number of input lines up to the end of the chunk.
+    pub(super) lines_read: usize,
+    /// The number of input bytes up to the end of the chunk.
+    bytes_read: u64,
+}
+
+/// How the input is cut.
+#[derive(Clone, Copy)]
+pub(super) struct Cutting {
+    /// The first line that is imported.
+    pub(super) from_line: usize,
+    /// The most lines of a chunk.
+    pub(super) most: usize,
+    /// The most lines in flight.
+    pub(super) at_once: usize,
+}
+
+/// The chunks of a file or a Redis. A thread reads them, so that a slow input does not delay the
+/// requests in flight.
+pub(super) struct ImportInput {
+    chunks: mpsc::Receiver<io::Result<Chunk>>,
+    origin: InputOrigin,
+}
+
+enum InputOrigin {
+    /// The length is 0 if it is unknown.
+    File { path: PathBuf, length: u64 },
+    Redis {
+        address: String,
+        tally: watch::Receiver<RedisTally>,
+    },
+}
+
+impl ImportInput {
+    /// Reads a file, or standard input for `-`.
+    pub(super) fn of_file(path: &Path, cutting: Cutting) -> Result<Self, CliError> {
+        let text = path.to_string_lossy().to_ascii_lowercase();
+        if text.starts_with("redis://") || text.starts_with("rediss://") {
+            return Err(CliError::Usage("put --from before the URL of a Redis"));
+        }
+        let (source, length): (Box<dyn Read + Send>, _) = if path.as_os_str() == "-" {
+            (Box::new(io::stdin()), 0)
+        } else {
+            let file = File::open(path).map_err(CliError::file(path))?;
+            let length = file.metadata().map_err(CliError::file(path))?.len();
+            (Box::new(file), length)
+        };
+        let path = path.to_owned();
+        let lines = || Ok(BufReader::new(source).split(b'\n'));
+        Self::start(InputOrigin::File { path, length }, cutting, lines)
+    }
+
+    /// Reads the Redis at this URL.
+    pub(super) fn of_redis(
+        url: &str,
+        at: &EndpointArgs,
+        cutting: Cutting,
+    ) -> Result<Self, CliError> {
+        let mut url = RedisUrl::parse(url).map_err(CliError::Usage)?;
+        let variable = env::var_os("REDISCLI_AUTH").filter(|password| !password.is_empty());
+        url.password = url.password.or(variable.map(OsStringExt::into_vec));
+        let tls = url.is_encrypted.then(|| at.trusted()).transpose()?;
+        let (address, patience) = (url.address.clone(), at.timeout.timeout);
+        let (counting, tally) = watch::channel(RedisTally::default());
+        Self::start(InputOrigin::Redis { address, tally }, cutting, move || {
+            let runtime = Builder::new_current_thread().enable_all().build()?;
+            let source = RedisSource::open(&url, tls.as_ref(), patience, counting);
+            let mut source = runtime.block_on(source)?;
+            let batches =
+                std::iter::from_fn(move || runtime.block_on(source.next_lines()).transpose());
+            Ok(batches.flat_map(|batch| match batch {
+                Ok(lines) => lines.into_iter().map(Ok).collect(),
+                Err(why) => vec![Err(why)],
+            }))
+        })
+    }
+
+    fn start<L: Iterator<Item = io::Result<Vec<u8>>>>(
+        origin: InputOrigin,
+        cutting: Cutting,
+        lines: impl FnOnce() -> io::Result<L> + Send + 'static,
+    ) -> Result<Self, CliError> {
+        let (sender, chunks) = mpsc::channel(1);
+        std::thread::Builder::new().spawn(move || {
+            let emit = |chunk| sender.blocking_send(Ok(chunk)).map_err(io::Error::other);
+            let read = lines().and_then(|lines| read(lines, cutting, emit));
+            read.or_else(|why| sender.blocking_send(Err(why)))
+        })?;
+        Ok(Self { chunks, origin })
+    }
+
+    /// The next chunk; `None` at the end.
+    pub(super) async fn next(&mut self) -> Result<Option<Chunk>, CliError> {
+        let chunk = self.chunks.recv().await.transpose();
+        chunk.map_err(|source| match &self.origin {
+            InputOrigin::File { path, .. } => CliError::file(path)(source),
+            InputOrigin::Redis { address, .. } => CliError::Redis {
+                address: address.clone(),
+                source,
+            },
+        })
+    }
+
+    /// How much is done after this chunk, in words and in percent.
+    pub(super) fn progress(&self, chunk: &Chunk) -> (String, Option<u64>) {
+        let (unit, done, all) = match &self.origin {
+            InputOrigin::File { length, .. } => ("lines", chunk.bytes_read, *length),
+            InputOrigin::Redis { tally, .. } => {
+                let tally = tally.borrow();
+                ("keys", tally.seen.min(tally.total), tally.total)
+            }
+        };
+        (
+            format!("{} {unit}", chunk.lines_read),
+            (done * 100).checked_div(all),
+        )
+    }
+
+    /// How the user finds a line of this chunk: by its number in a file, and else by its key.
+    pub(super) fn name_of(&self, chunk: &Chunk, number: usize) -> String {
+        let line = chunk.lines.iter().find(|(its, _)| *its == number);
+        let record = line.and_then(|(_, line)| serde_json::from_slice::<ExportLine<'_>>(line).ok());
+        match (&self.origin, record.and_then(|record| record.key.bytes())) {
+            (InputOrigin::Redis { .. }, Some(key)) => format!("key \"{}\"", key.escape_ascii()),
+            _ => format!("line {number}"),
+        }
+    }
+
+    /// Writes what the input has left out.
+    pub(super) fn report(&self, out: &mut dyn Write) -> io::Result<()> {
+        match &self.origin {
+            InputOrigin::File { .. } => Ok(()),
+            InputOrigin::Redis { tally, .. } => tally.borrow().report(out),
+        }
+    }
+
+    /// The error of an import that has ended before `next_line`.
+    pub(super) fn stopped(&self, why: String, next_line: usize) -> CliError {
+        match self.origin {
+            InputOrigin::File { .. } => CliError::ImportStopped { why, next_line },
+            InputOrigin::Redis { .. } => CliError::CopyStopped(why),
+        }
+    }
+}
+
+fn read(
+    lines: impl Iterator<Item = io::Result<Vec<u8>>>,
+    Cutting {
+        from_line,
+        most,
+        at_once,
+    }: Cutting,
+    emit: impl Fn(Chunk) -> io::Result<()>,
+) -> io::Result<()> {
+    let (mut chunk, mut bytes_read) = (Chunk::default(), 0);
+    let max_bytes = Limits::default().body_bytes();
+    // The recent keys, each with its record number.
+    let (mut recent, mut records) = (HashMap::new(), 0);
+    for (number, line) in (1..).zip(lines) {
+        let mut line = line?;
+        bytes_read += line.len() as u64 + 1;
+        if number == 1 {
+            line = without_mark(&line)?.to_vec();
+        }
+        if number < from_line || line.trim_ascii().is_empty() {
+            continue;
+        }
+        line.push(b'\n');
+        records += 1;
+        if records % at_once == 0 {
+            recent.retain(|_, at| records - *at <= at_once);
+        }
+        let record = serde_json::from_slice::<ExportLine<'_>>(&line);
+        let key = record.ok().and_then(|record| record.key.bytes());
+        let is_repeated = key.is_some_and(|key| recent.insert(key, records).is_some());
+        if chunk.bytes > 0 && (is_repeated || chunk.bytes + line.len() > max_bytes) {
+            emit(std::mem::take(&mut chunk))?;
+        }
+        chunk.repeats_a_key |= is_repeated;
+        chunk.bytes += line.len();
+        chunk.lines.push((number, line));
+        (chunk.lines_read, chunk.bytes_read) = (number, bytes_read);
+        if chunk.lines.len() == most {
+            emit(std::mem::take(&mut chunk))?;
+        }
+    }
+    if chunk.bytes > 0 {
+        emit(chunk)?;
+    }
+    Ok(())
+}

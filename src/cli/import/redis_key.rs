@@ -1,0 +1,102 @@
+//! Makes a line of an import from a key of Redis.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde_json::json;
+
+use crate::clock::Stamp;
+use crate::dynamo::version::ValueType;
+use crate::limits::{ENTRIES_MAX, VALUE_BYTES};
+use crate::script::text::{stored_field, stored_name};
+use crate::text::percent_encoded;
+use crate::wire::value::write_all;
+
+/// The value of a key in Redis, or as much of it as has been read.
+pub(super) enum CopiedValue {
+    String(Bytes),
+    Entries {
+        of: ValueType,
+        /// Each name as JSON, with the JSON of its value if it is a field. A scan may repeat names.
+        entries: BTreeMap<String, Option<Bytes>>,
+        /// The length of the whole value as JSON.
+        bytes: usize,
+    },
+}
+
+impl CopiedValue {
+    /// A set or a map without entries.
+    pub(super) fn empty(of: ValueType) -> Self {
+        Self::Entries {
+            of,
+            entries: BTreeMap::new(),
+            bytes: 1,
+        }
+    }
+
+    /// Adds the items of an answer to `SSCAN` or `HSCAN`.
+    pub(super) fn extend(&mut self, items: Vec<Bytes>) {
+        let Self::Entries { of, entries, bytes } = self else {
+            return;
+        };
+        let length = |value: Option<&Bytes>| value.map_or(0, |value| value.len() + 1);
+        let mut items = items.into_iter();
+        while let Some(name) = items.next() {
+            let name = json!(String::from_utf8_lossy(&stored_name(&name))).to_string();
+            let value =
+                (*of == ValueType::Map).then(|| stored_field(&items.next().unwrap_or_default()));
+            let with_comma = name.len() + 1;
+            *bytes += with_comma + length(value.as_ref());
+            if let Some(earlier) = entries.insert(name, value) {
+                *bytes -= with_comma + length(earlier.as_ref());
+            }
+        }
+    }
+
+    /// Whether a key of Quorate can hold it.
+    pub(super) fn fits(&self) -> bool {
+        match self {
+            Self::String(text) => text.len() <= VALUE_BYTES,
+            Self::Entries { entries, bytes, .. } => {
+                entries.len() <= ENTRIES_MAX && *bytes <= VALUE_BYTES
+            }
+        }
+    }
+
+    /// The line that stores it under this key, until `expires`.
+    pub(super) fn line(&self, key: &[u8], expires: Option<u64>) -> Vec<u8> {
+        let key = match str::from_utf8(key) {
+            Ok(text) => json!(text),
+            Err(_no_text) => json!({ "encoded": percent_encoded(key, b"") }),
+        };
+        let mut line = format!(r#"{{"key":{key},"value":["#).into_bytes();
+        match self {
+            Self::String(text) => {
+                line.extend(stored_field(text));
+                line.push(b']');
+            }
+            Self::Entries { of, entries, .. } => {
+                let brackets = if *of == ValueType::Map {
+                    *b"{}"
+                } else {
+                    *b"[]"
+                };
+                write_all(
+                    &mut line,
+                    brackets,
+                    entries.iter(),
+                    |line, (name, value)| {
+                        line.extend(name.bytes());
+                        line.extend(value.iter().flat_map(|value| b":".iter().chain(value)));
+                    },
+                );
+                line.extend(format!(r#"],"type":{}"#, json!(of)).bytes());
+            }
+        }
+        if let Some(end) = expires {
+            line.extend(format!(r#","expires":["{}"]"#, Stamp(end)).bytes());
+        }
+        line.push(b'}');
+        line
+    }
+}

@@ -1,0 +1,383 @@
+//! Reads the strings, hashes and sets of a running Redis as lines of an import. It only reads, and
+//! in small steps, so that Redis goes on serving its other clients.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rustls::ClientConfig;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::redis_key::CopiedValue;
+use super::redis_url::RedisUrl;
+use crate::client::redis::{RedisClient, RedisValue};
+use crate::clock::stamp;
+use crate::dynamo::version::ValueType;
+use crate::limits::{ENTRIES_MAX, LONGEST_TTL, VALUE_BYTES};
+use crate::resp::database::{DATABASES, KEY_BYTES};
+use crate::terminal::printable;
+
+/// The `COUNT` of every scan. The values of so many keys are in memory at once.
+const COUNT: &str = "100";
+/// The lifetime of a key that is absent. That of a key without an end is negative too.
+const GONE: i64 = -2;
+
+/// What has been read so far.
+#[derive(Debug, Default)]
+pub(super) struct RedisTally {
+    /// The keys that Redis had at the start; 0 if it does not say.
+    pub(super) total: u64,
+    /// The keys that were looked at.
+    pub(super) seen: u64,
+    /// For each reason, the number of keys that are left out.
+    left_out: BTreeMap<String, LeftOut>,
+    is_cluster: bool,
+}
+
+#[derive(Debug, Default)]
+struct LeftOut {
+    keys: u64,
+    /// Names the first of them.
+    example: String,
+}
+
+/// A connection to Redis, and how far its keys have been read.
+pub(super) struct RedisSource {
+    client: RedisClient,
+    patience: Duration,
+    /// The databases that are not finished. The first is being read.
+    databases: VecDeque<u8>,
+    /// `None` before the first scan of a database.
+    cursor: Option<Bytes>,
+    /// `PEXPIRETIME` came with Redis 7.0. Unlike `PTTL`, it gives the same end in every run.
+    has_expiretime: bool,
+    tally: watch::Sender<RedisTally>,
+}
+
+/// A key of a type that is copied: a string if `of` is `None`.
+struct SourceKey {
+    name: Bytes,
+    of: Option<ValueType>,
+}
+
+impl RedisTally {
+    /// Writes what was not copied.
+    pub(super) fn report(&self, out: &mut dyn Write) -> io::Result<()> {
+        for (reason, LeftOut { keys, example }) in &self.left_out {
+            writeln!(out, "{keys} left out: {reason}{example}")?;
+        }
+        if self.is_cluster {
+            writeln!(
+                out,
+                "this Redis is one shard of a cluster: import from each other primary too"
+            )?;
+        }
+        Ok(())
+    }
+}
+
+impl RedisSource {
+    /// Connects, logs in, and finds the databases that have keys.
+    pub(super) async fn open(
+        url: &RedisUrl,
+        tls: Option<&Arc<ClientConfig>>,
+        patience: Duration,
+        tally: watch::Sender<RedisTally>,
+    ) -> io::Result<Self> {
+        let mut source = Self {
+            client: in_time(patience, RedisClient::connect(&url.address, tls)).await?,
+            patience,
+            databases: url.database.into_iter().collect(),
+            cursor: None,
+            has_expiretime: false,
+            tally,
+        };
+        if url.user.is_some() || url.password.is_some() {
+            let mut auth = vec![&b"AUTH"[..]];
+            auth.extend(url.user.as_deref());
+            auth.push(url.password.as_deref().unwrap_or_default());
+            // The error is not shown, since it may repeat the arguments.
+            if let RedisValue::Error(_) = source.call(&auth).await? {
+                return Err(io::Error::other(
+                    "it refuses the user and the password: check them in --from",
+                ));
+            }
+        }
+        let info = source.call(&[b"INFO"]).await?;
+        if let RedisValue::Error(why) = &info {
+            check_refused_info(why, url)?;
+        } else {
+            source.note_info(&String::from_utf8_lossy(&string(info)?), url.database);
+        }
+        let probe = source.call(&[b"PEXPIRETIME", b""]).await?;
+        source.has_expiretime = matches!(probe, RedisValue::Integer(_));
+        Ok(source)
+    }
+
+    /// Reads the lines of `INFO` such as `db3:keys=7,expires=0`.
+    fn note_info(&mut self, info: &str, only: Option<u8>) {
+        let sizes = info.lines().filter_map(|line| {
+            let (number, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
+            let keys = rest.split(',').next()?.parse::<u64>().ok();
+            number.parse::<u32>().ok().zip(keys)
+        });
+        self.tally.send_modify(|tally| {
+            tally.is_cluster = info.contains("cluster_enabled:1");
+            for (number, keys) in
+                sizes.filter(|(n, _)| only.is_none_or(|only| *n == u32::from(only)))
+            {
+                if let Some(number) = u8::try_from(number).ok().filter(|n| *n < DATABASES) {
+                    tally.total += keys;
+                    self.databases.extend(only.is_none().then_some(number));
+                } else {
+                    let reason = format!("in a database above {}", DATABASES - 1);
+                    tally.left_out.entry(reason).or_default().keys += keys;
+                }
+            }
+        });
+    }
+
+    /// The lines of the next keys, which may be none; `None` after the last database.
+    pub(super) async fn next_lines(&mut self) -> io::Result<Option<Vec<Vec<u8>>>> {
+        let Some(&database) = self.databases.front() else {
+            return Ok(None);
+        };
+        // A connection begins in database 0, and some proxies have no `SELECT`.
+        if self.cursor.is_none() && database > 0 {
+            let number = database.to_string();
+            string(self.call(&[b"SELECT", number.as_bytes()]).await?)?;
+        }
+        let cursor = self.cursor.take().unwrap_or("0".into());
+        let (next, names) = scanned(
+            &self
+                .call(&[b"SCAN", &cursor, b"COUNT", COUNT.as_bytes()])
+                .await?,
+        )?;
+        self.tally
+            .send_modify(|tally| tally.seen += names.len() as u64);
+        let keys = self.typed(names).await?;
+        let keys = self.without_long_strings(keys).await?;
+        let lines = self.lines(&keys, database).await?;
+        self.cursor = next;
+        if self.cursor.is_none() {
+            self.databases.pop_front();
+        }
+        Ok(Some(lines))
+    }
+
+    /// The keys whose names and types Quorate can hold.
+    async fn typed(&mut self, names: Vec<Bytes>) -> io::Result<Vec<SourceKey>> {
+        let types = self
+            .each(names.iter().map(|name| vec![&b"TYPE"[..], name]))
+            .await?;
+        let mut keys = Vec::new();
+        for (name, answer) in names.into_iter().zip(types) {
+            let of = match &string(answer)?[..] {
+                b"none" => continue,
+                b"string" => None,
+                b"hash" => Some(ValueType::Map),
+                b"set" => Some(ValueType::Set),
+                other => {
+                    let other = printable(&String::from_utf8_lossy(other));
+                    self.leave_out(format!("of the type {other}"), &name);
+                    continue;
+                }
+            };
+            if name.len() > KEY_BYTES {
+                self.leave_out(format!("keys over {KEY_BYTES} bytes"), &name);
+            } else {
+                keys.push(SourceKey { name, of });
+            }
+        }
+        Ok(keys)
+    }
+
+    /// A string may have 512 MiB, so it is measured before it is read.
+    async fn without_long_strings(&mut self, keys: Vec<SourceKey>) -> io::Result<Vec<SourceKey>> {
+        let (strings, mut kept): (Vec<_>, Vec<_>) =
+            keys.into_iter().partition(|key| key.of.is_none());
+        let lengths = self
+            .each(strings.iter().map(|key| vec![&b"STRLEN"[..], &key.name]))
+            .await?;
+        for (key, length) in strings.into_iter().zip(lengths) {
+            if matches!(length, RedisValue::Integer(bytes) if bytes.unsigned_abs() > VALUE_BYTES as u64)
+            {
+                self.too_large(&key);
+            } else {
+                kept.push(key);
+            }
+        }
+        Ok(kept)
+    }
+
+    async fn lines(&mut self, keys: &[SourceKey], database: u8) -> io::Result<Vec<Vec<u8>>> {
+        let lifetime: &[u8] = if self.has_expiretime {
+            b"PEXPIRETIME"
+        } else {
+            b"PTTL"
+        };
+        let commands = keys
+            .iter()
+            .flat_map(|key| [key.read_from(b"0"), vec![lifetime, &key.name]]);
+        let now = stamp().0;
+        let base = if self.has_expiretime { 0 } else { now };
+        let (mut answers, mut lines) = (self.each(commands).await?.into_iter(), Vec::new());
+        for (key, (first, end)) in keys
+            .iter()
+            .zip(std::iter::from_fn(|| answers.next().zip(answers.next())))
+        {
+            let RedisValue::Integer(end) = end else {
+                return Err(unexpected(&end));
+            };
+            if end == GONE {
+                continue;
+            }
+            // A day of margin allows for clocks that differ.
+            let latest = now + (LONGEST_TTL - 86_400) * 1000;
+            let expires = u64::try_from(end)
+                .ok()
+                .map(|end| end.saturating_add(base).min(latest));
+            match self.value(key, first).await? {
+                Some(value) if value.fits() => {
+                    let record = [format!("redis/{database}/").as_bytes(), &key.name].concat();
+                    lines.push(value.line(&record, expires));
+                }
+                Some(_) => self.too_large(key),
+                None => {}
+            }
+        }
+        Ok(lines)
+    }
+
+    /// Reads the rest of a value, or enough to show that it is too large. `None` if the key is gone,
+    /// or has another type now.
+    async fn value(
+        &mut self,
+        key: &SourceKey,
+        mut answer: RedisValue,
+    ) -> io::Result<Option<CopiedValue>> {
+        let mut entries = key.of.map(CopiedValue::empty);
+        loop {
+            if matches!(&answer, RedisValue::Error(why) if why.starts_with("WRONGTYPE")) {
+                self.leave_out("changed their type during the import".to_owned(), &key.name);
+                return Ok(None);
+            }
+            let Some(value) = &mut entries else {
+                let text = (answer != RedisValue::Null).then(|| string(answer));
+                return Ok(text.transpose()?.map(CopiedValue::String));
+            };
+            let (next, items) = scanned(&answer)?;
+            value.extend(items);
+            match next.filter(|_| value.fits()) {
+                Some(cursor) => answer = self.call(&key.read_from(&cursor)).await?,
+                None => return Ok(entries),
+            }
+        }
+    }
+
+    fn too_large(&self, key: &SourceKey) {
+        let reason = match key.of {
+            None => "strings over 1 MiB".to_owned(),
+            Some(ValueType::Map) => format!("hashes over 1 MiB or {ENTRIES_MAX} fields"),
+            Some(ValueType::Set | ValueType::Counter) => {
+                format!("sets over 1 MiB or {ENTRIES_MAX} members")
+            }
+        };
+        self.leave_out(reason, &key.name);
+    }
+
+    fn leave_out(&self, reason: String, name: &[u8]) {
+        let database = self.databases.front().copied().unwrap_or_default();
+        self.tally.send_modify(|tally| {
+            let left_out = tally.left_out.entry(reason).or_default();
+            if left_out.keys == 0 {
+                let start = name.get(..60).unwrap_or(name).escape_ascii();
+                left_out.example = format!(", such as \"{start}\" in database {database}");
+            }
+            left_out.keys += 1;
+        });
+    }
+
+    async fn call(&mut self, command: &[&[u8]]) -> io::Result<RedisValue> {
+        Ok(in_time(self.patience, self.client.call(command))
+            .await?
+            .value)
+    }
+
+    async fn each(
+        &mut self,
+        commands: impl Iterator<Item = Vec<&[u8]>>,
+    ) -> io::Result<Vec<RedisValue>> {
+        let commands: Vec<_> = commands.collect();
+        let answers = in_time(self.patience, self.client.pipeline(&commands)).await?;
+        Ok(answers.into_iter().map(|answer| answer.value).collect())
+    }
+}
+
+impl SourceKey {
+    /// The command that reads the value, or its entries from a cursor on.
+    fn read_from<'a>(&'a self, cursor: &'a [u8]) -> Vec<&'a [u8]> {
+        let scan =
+            |command: &'a [u8]| vec![command, &self.name, cursor, b"COUNT", COUNT.as_bytes()];
+        match self.of {
+            None => vec![b"GET", &self.name],
+            Some(ValueType::Map) => scan(b"HSCAN"),
+            Some(ValueType::Set | ValueType::Counter) => scan(b"SSCAN"),
+        }
+    }
+}
+
+/// An import does without `INFO` if the URL names a database.
+fn check_refused_info(why: &str, url: &RedisUrl) -> io::Result<()> {
+    if why.starts_with("NOAUTH") {
+        return Err(io::Error::other(
+            "it requires a password: set REDISCLI_AUTH, or use --from redis://USER:PASSWORD@HOST",
+        ));
+    }
+    url.database.map(drop).ok_or_else(|| {
+        io::Error::other(format!(
+            "it does not list its databases ({}): name one, as in --from redis://HOST/0",
+            printable(why.trim_end())
+        ))
+    })
+}
+
+async fn in_time<T>(time: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let late = |_elapsed| Err(io::Error::other("no answer in time; --timeout allows more"));
+    timeout(time, step).await.unwrap_or_else(late)
+}
+
+/// The answer to a scan: the next cursor unless it is the last answer, and the items.
+fn scanned(answer: &RedisValue) -> io::Result<(Option<Bytes>, Vec<Bytes>)> {
+    if let RedisValue::Array(parts) = answer
+        && let [RedisValue::Bulk(cursor), RedisValue::Array(items)] = &parts[..]
+    {
+        let items = items
+            .iter()
+            .cloned()
+            .map(string)
+            .collect::<Result<_, _>>()?;
+        return Ok(((cursor != "0").then(|| cursor.clone()), items));
+    }
+    Err(unexpected(answer))
+}
+
+fn string(answer: RedisValue) -> io::Result<Bytes> {
+    if let RedisValue::Simple(word) = answer {
+        Ok(word.into())
+    } else if let RedisValue::Bulk(text) = answer {
+        Ok(text)
+    } else {
+        Err(unexpected(&answer))
+    }
+}
+
+fn unexpected(answer: &RedisValue) -> io::Error {
+    if let RedisValue::Error(why) = answer {
+        return io::Error::other(format!("it answered: {}", printable(why)));
+    }
+    io::Error::other("its answer is not one that Redis gives")
+}
