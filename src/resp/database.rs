@@ -153,7 +153,7 @@ impl Database {
     }
 }
 
-pub(super) fn prefix_of(database: u8) -> Bytes {
+pub(crate) fn prefix_of(database: u8) -> Bytes {
     format!("redis/{database}/").into()
 }
 

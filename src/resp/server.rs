@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::arguments::is;
+use super::database::DATABASES;
 use super::glob;
 use super::reply::RespReply;
 use crate::actors::requests::handle::Readiness;
@@ -21,9 +22,6 @@ use crate::security::watched::Watched;
 
 /// The version whose answers are matched. Clients choose their commands by it.
 pub(super) const REDIS_VERSION: &str = "7.0.15";
-
-/// The number of databases.
-pub(super) const DATABASES: u8 = 16;
 
 /// A longer pattern of CONFIG GET matches nothing. This bounds the time of matching.
 const PATTERN_BYTES: usize = 64;

@@ -8,6 +8,8 @@
 
 mod access;
 mod bad_input;
+mod import;
+mod keyspace;
 mod listener;
 mod node;
 mod pipelines;

@@ -17,7 +17,7 @@ use crate::client::redis::{RedisClient, RedisValue};
 use crate::clock::stamp;
 use crate::dynamo::version::ValueType;
 use crate::limits::{ENTRIES_MAX, LONGEST_TTL, VALUE_BYTES};
-use crate::resp::database::{DATABASES, KEY_BYTES};
+use crate::resp::database::{DATABASES, KEY_BYTES, prefix_of};
 use crate::terminal::printable;
 
 /// The `COUNT` of every scan. The values of so many keys are in memory at once.
@@ -242,7 +242,7 @@ impl RedisSource {
                 .map(|end| end.saturating_add(base).min(latest));
             match self.value(key, first).await? {
                 Some(value) if value.fits() => {
-                    let record = [format!("redis/{database}/").as_bytes(), &key.name].concat();
+                    let record = [&prefix_of(database)[..], &key.name].concat();
                     lines.push(value.line(&record, expires));
                 }
                 Some(_) => self.too_large(key),

@@ -6,10 +6,11 @@ use super::RespSession;
 use super::transaction::{QueuedCommands, Transaction};
 use crate::clock::stamp;
 use crate::resp::arguments::{Parsed, fixed, integer, is, shown, wrong_arity};
+use crate::resp::database::DATABASES;
 use crate::resp::describe;
 use crate::resp::encoder::RespVersion;
 use crate::resp::reply::RespReply;
-use crate::resp::server::{DATABASES, REDIS_VERSION};
+use crate::resp::server::REDIS_VERSION;
 use crate::resp::table::RespCommand;
 
 /// Each subcommand with its command, and the least and the most arguments after its name.

@@ -1,0 +1,241 @@
+//! `quorate import --from redis://`, from Debian's `redis-server`.
+
+use std::process::Command;
+
+use crate::support::certificates::Authority;
+use crate::support::redis::{RedisConnection, RedisServer, start_cluster};
+use crate::support::{Client, Cluster, free_address};
+
+const PASSWORD: &str = "s3cret/@x";
+
+/// Returns the exit code, and everything that was printed.
+fn import(cluster: &Cluster, args: &[&str], variable: &str) -> (i32, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["import", "--endpoints", &cluster.nodes[0].client]);
+    let output = command
+        .args(args)
+        .env("REDISCLI_AUTH", variable)
+        .output()
+        .unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(!said.contains("s3cret"), "{said}");
+    (output.status.code().unwrap(), said)
+}
+
+fn run(connection: &mut RedisConnection, commands: &str) {
+    for command in commands.split('|') {
+        let answer = connection.ask(&command.split(' ').collect::<Vec<_>>());
+        assert!(!answer.is_error(), "{command}: {}", answer.text());
+    }
+}
+
+/// Every key of the databases 0 and 15, with its type, its end and its value.
+fn contents(address: &str) -> Vec<String> {
+    let (mut connection, mut all) = (RedisConnection::to(address), Vec::new());
+    for database in ["0", "15"] {
+        connection.ask(&["SELECT", database]);
+        for key in connection.ask(&["KEYS", "*"]).items {
+            let key = key.string().unwrap();
+            let mut ask = |command: &str| connection.ask(&[command.as_bytes(), key]);
+            let (of, end) = (ask("TYPE").text(), ask("PEXPIRETIME").text());
+            let mut value: Vec<Vec<u8>> = match of.trim_end() {
+                "+hash" => (ask("HGETALL").items.chunks(2))
+                    .map(|pair| [pair[0].bytes(), pair[1].bytes()].concat())
+                    .collect(),
+                "+set" => ask("SMEMBERS")
+                    .items
+                    .into_iter()
+                    .map(|member| member.content)
+                    .collect(),
+                _ => vec![ask("GET").bytes()],
+            };
+            value.sort();
+            let (key, value) = (key.escape_ascii(), value.concat());
+            all.push(format!(
+                "{database} {key} {of} {end} {}",
+                value.escape_ascii()
+            ));
+        }
+    }
+    all.sort();
+    all
+}
+
+fn assert_equal(redis: &str, node: &str) {
+    let (expected, got) = (contents(redis), contents(node));
+    for (expected, got) in expected.iter().zip(&got) {
+        assert!(expected == got, "{expected:.300}\n{got:.300}");
+    }
+    assert_eq!(expected.len(), got.len());
+}
+
+#[test]
+fn an_import_copies_any_bytes_with_their_lifetimes_and_can_be_run_again() {
+    let (redis, (cluster, nodes)) = (RedisServer::start(&[]), start_cluster(3, &[]));
+    let mut source = RedisConnection::to(&redis.address);
+    let wrapped = br#"{"type":"a/b","base64":"AA=="}"#;
+    let texts: [&[u8]; 9] = [
+        b"",
+        b"7",
+        b"007",
+        b"\"q\"\r\n",
+        b"\xff\0",
+        b"null",
+        b"%41",
+        "\u{fffd}ff".as_bytes(),
+        wrapped,
+    ];
+    for text in texts {
+        source.ask(&[b"SET", text, text]);
+        source.ask(&[b"HSET", &b"hash\xfe"[..], text, text]);
+        source.ask(&[b"SADD", &b"set"[..], text]);
+    }
+    source.ask(&[&b"SET"[..], &[b'k'; 1015], &vec![1; 1 << 20]]);
+    for n in 0..600 {
+        run(&mut source, &format!("HSET wide f{n} {n}|SADD many m{n}"));
+    }
+    (0..250).for_each(|n| run(&mut source, &format!("SET k{n} v")));
+    run(
+        &mut source,
+        "SELECT 15|SET s 1 EX 900|HSET h a 1 b 2|EXPIRE h 900|SADD m a b|EXPIRE m 900|SADD n a|SET t x",
+    );
+    let from = ["--from", &format!("redis://{}", redis.address)];
+    let copy = |report: &str| {
+        let (code, said) = import(&cluster, &from, "");
+        assert!(code == 0 && said.contains(report), "{said}");
+        assert_equal(&redis.address, &nodes[1]);
+    };
+    copy("269 created, 0 unchanged");
+    copy("0 created, 269 unchanged");
+    run(
+        &mut RedisConnection::to(&nodes[2]),
+        "SELECT 15|INCR s|HINCRBY h a 5",
+    );
+    run(
+        &mut source,
+        "PERSIST s|HDEL h b|PERSIST h|SREM m a|EXPIRE n 900|DEL t|HSET t a b",
+    );
+    copy("264 unchanged, 0 merged, 5 replaced");
+}
+
+#[test]
+fn an_import_counts_what_it_leaves_out() {
+    let (redis, cluster) = (
+        RedisServer::start(&["--databases", "20"]),
+        Cluster::start(1),
+    );
+    let mut source = RedisConnection::to(&redis.address);
+    let (half, members) = ("x".repeat(600_000), (0..10_001).map(|n| n.to_string()));
+    let (key, members) = ("k".repeat(1016), members.collect::<Vec<_>>().join(" "));
+    run(
+        &mut source,
+        &format!(
+            "SET kept 1|RPUSH l1 a|RPUSH l2 a|ZADD z 1 a|XADD x * a b|SET {key} 1|SET long {half}{half}|\
+         HSET heavy a {half} b {half}|SADD wide {members}|SADD full {members}|SREM full 0|\
+         SET far 1 PXAT 9000000000000000|SELECT 17|MSET a 1 b 1"
+        ),
+    );
+    let (code, said) = import(
+        &cluster,
+        &["--from", &format!("redis://{}", redis.address)],
+        "",
+    );
+    assert_eq!(code, 0, "{said}");
+    for line in [
+        "3 created",
+        "2 left out: of the type list",
+        "1 left out: of the type zset, such as \"z\" in database 0",
+        "1 left out: of the type stream",
+        "1 left out: keys over 1015 bytes",
+        "1 left out: strings over 1 MiB",
+        "1 left out: hashes over 1 MiB",
+        "1 left out: sets over 1 MiB or 10000 members, such as \"wide\"",
+        "2 left out: in a database above 15",
+    ] {
+        assert!(
+            said.lines().any(|said| said.starts_with(line)),
+            "{line}: {said}"
+        );
+    }
+}
+
+#[test]
+fn an_import_logs_in_also_over_tls_and_never_shows_the_password() {
+    let (cluster, encrypted) = (Cluster::start(1), free_address());
+    Authority::new().certify(cluster.dir.path(), 2090);
+    let dir = cluster.dir.path().display();
+    let port = encrypted.split_once(':').unwrap().1;
+    let flags = format!(
+        "--requirepass {PASSWORD} --tls-port {port} --tls-cert-file {dir}/cert.pem --tls-key-file {dir}/key.pem \
+         --tls-auth-clients no"
+    );
+    let redis = RedisServer::start(&flags.split(' ').collect::<Vec<_>>());
+    // This user sees what a Redis before 7.0 has, without `INFO`.
+    let user = format!("ACL SETUSER ada on >{PASSWORD} ~* +@read +select -pexpiretime");
+    let commands = format!("AUTH {PASSWORD}|{user}|SET zero 0|SELECT 3|SET three 3 EX 900");
+    run(&mut RedisConnection::to(&redis.address), &commands);
+    let (at, closed) = (&redis.address, free_address());
+    for (args, variable, code, expected) in [
+        (format!("--from redis://{at}"), "", 1, "requires a password"),
+        (
+            format!("--from redis://:s3cret@{at}"),
+            "",
+            1,
+            "refuses the user and the password",
+        ),
+        (
+            format!("--from redis://:{PASSWORD}@{closed}"),
+            "",
+            1,
+            "cannot be read",
+        ),
+        (
+            format!("--from redis://:{PASSWORD}@{at}/x"),
+            "",
+            2,
+            "must have the form",
+        ),
+        (
+            format!("redis://:{PASSWORD}@{at}"),
+            "",
+            2,
+            "put --from before",
+        ),
+        (
+            format!("file --from redis://:{PASSWORD}@{at}"),
+            "",
+            2,
+            "cannot be used with",
+        ),
+        (
+            format!("--from redis://ada:{PASSWORD}@{at}"),
+            "",
+            1,
+            "name one",
+        ),
+        (
+            format!("--from redis://ada:{PASSWORD}@{at}/3"),
+            "",
+            0,
+            "1 created",
+        ),
+        (format!("--from redis://{at}/0"), PASSWORD, 0, "1 created"),
+        (
+            format!("--from rediss://{encrypted}"),
+            PASSWORD,
+            1,
+            "--ca-file",
+        ),
+        (
+            format!("--from rediss://{encrypted} --ca-file {dir}/ca.pem --existing keep"),
+            PASSWORD,
+            0,
+            "0 created",
+        ),
+    ] {
+        let (got, said) = import(&cluster, &args.split(' ').collect::<Vec<_>>(), variable);
+        assert!(got == code && said.contains(expected), "{args}: {said}");
+    }
+    let three = Client::new().get(&cluster.nodes[0].url("redis/3/three"));
+    assert!(three.values() == [3] && three.json()["expires"].is_array());
+}

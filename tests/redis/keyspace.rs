@@ -1,0 +1,188 @@
+//! `SCAN`, `KEYS`, `DBSIZE`, `FLUSHDB` and `FLUSHALL`.
+
+use sha2::{Digest, Sha256};
+
+use quorate::dynamo::key::KeyHash;
+use quorate::dynamo::listing::sweep::MAX_SWEPT;
+
+use crate::support::Client;
+use crate::support::redis::{Frame, RedisConnection, RedisServer, start_cluster};
+
+fn ask(connection: &mut RedisConnection, command: &str) -> Frame {
+    connection.ask(&command.split(' ').collect::<Vec<_>>())
+}
+
+fn names(list: &Frame) -> Vec<String> {
+    let name = |item: &Frame| String::from_utf8(item.string().unwrap().to_vec()).unwrap();
+    let mut names: Vec<String> = list.items.iter().map(name).collect();
+    names.sort();
+    names
+}
+
+fn set_all(connection: &mut RedisConnection, keys: &[String]) {
+    for some in keys.chunks(500) {
+        let pairs = some.iter().flat_map(|key| [key, "1"]);
+        let command: Vec<&str> = std::iter::once("MSET").chain(pairs).collect();
+        assert_eq!(connection.ask(&command).text(), "+OK\r\n");
+    }
+}
+
+/// The pages of a whole scan. `call` sends each command.
+fn scan(options: &str, mut call: impl FnMut(&str) -> Frame) -> Vec<Vec<String>> {
+    let (mut cursor, mut pages) = (0, Vec::new());
+    loop {
+        let answer = call(format!("SCAN {cursor} {options}").trim_end());
+        assert!(!answer.is_error(), "{}", answer.text());
+        pages.push(names(&answer.items[1]));
+        let next = str::from_utf8(answer.items[0].string().unwrap());
+        cursor = next.unwrap().parse::<u64>().unwrap();
+        assert!(cursor < 1 << 53);
+        if cursor == 0 {
+            return pages;
+        }
+    }
+}
+
+fn sorted(mut keys: Vec<String>) -> Vec<String> {
+    keys.sort();
+    keys
+}
+
+#[test]
+fn the_commands_on_all_keys_answer_as_redis_does() {
+    let (redis, (cluster, addresses)) = (RedisServer::start(&[]), start_cluster(3, &[]));
+    let foreign = cluster.nodes[0].url("redis/16/x");
+    assert!(Client::new().post(&foreign, &1.into()).status < 300);
+    let mut both = [&redis.address, &addresses[0]].map(|address| RedisConnection::to(address));
+    let commands = "DBSIZE|SCAN 0|KEYS *|FLUSHDB|MSET a 1 ab x b* y  empty gone 1|DEL gone|INCR n|INCR a|\
+        HSET h f v|SADD s m|SET past 1 PXAT 1|SELECT 1|SET one 1|SELECT 10|SET ten 1|SELECT 0|DBSIZE|DBSIZE 1|\
+        KEYS|KEYS *|KEYS **|KEYS |KEYS a|KEYS a*|KEYS ?|KEYS [^a]*|KEYS b\\*|KEYS [|\
+        SCAN|SCAN x|SCAN 1x|SCAN 18446744073709551616|SCAN x COUNT x|SCAN 0 COUNT|SCAN 0 COUNT 0|\
+        SCAN 0 COUNT -1|SCAN 0 COUNT 1.5|SCAN 0 NOPE 1|SCAN 0 MATCH|SCAN 0 count 99|SCAN  COUNT 99|\
+        SCAN 0 COUNT 99 MATCH x MATCH a*|SCAN 0 COUNT 99 TYPE string|SCAN 0 COUNT 99 type HASH|\
+        SCAN 0 COUNT 99 TYPE set MATCH s|SCAN 0 COUNT 99 TYPE list|SCAN 0 COUNT 99 TYPE nope|\
+        FLUSHDB now|FLUSHDB SYNC ASYNC|FLUSHALL now|DBSIZE|SELECT 1|FLUSHDB async|DBSIZE|SELECT 10|KEYS *|\
+        SELECT 0|DBSIZE|FLUSHALL SYNC|KEYS *|GET a|SMEMBERS s|INCR n|SELECT 10|SCAN 0";
+    for command in commands.split('|') {
+        let [expected, got] = both.each_mut().map(|connection| {
+            let mut answer = ask(connection, command);
+            answer.items.iter_mut().for_each(|item| item.items.sort());
+            answer.items.sort();
+            answer.text()
+        });
+        assert_eq!(got, expected, "{command}");
+    }
+    assert_eq!(Client::new().get(&foreign).status, 200);
+    let [_, node] = &mut both;
+    assert_eq!(
+        ask(node, "SCAN 18446744073709551615").text(),
+        "*2\r\n$1\r\n0\r\n*0\r\n"
+    );
+    assert_eq!(
+        ask(node, &format!("KEYS {}", "k".repeat(2000))).text(),
+        "*0\r\n"
+    );
+    let refusal = ask(node, &format!("KEYS {}", "*".repeat(5000))).text();
+    assert!(refusal.contains("the limit is 4096"), "{refusal}");
+}
+
+#[test]
+fn a_scan_goes_on_at_any_node_while_keys_change_and_a_node_dies() {
+    let (mut cluster, addresses) = start_cluster(4, &[]);
+    let mut nodes: Vec<_> = addresses[..3]
+        .iter()
+        .map(|address| RedisConnection::to(address))
+        .collect();
+    let keys = sorted((0..4000).map(|n| format!("k{n}")).collect());
+    set_all(&mut nodes[0], &keys);
+    let mut calls = 0;
+    let pages = scan("COUNT 10", |command| {
+        calls += 1;
+        if calls == 2 {
+            cluster.nodes[3].kill();
+        }
+        let node = &mut nodes[calls % 3];
+        set_all(
+            node,
+            &(0..20)
+                .map(|n| format!("new{calls}-{n}"))
+                .collect::<Vec<_>>(),
+        );
+        ask(node, command)
+    });
+    assert!((3..20).contains(&pages.len()), "{}", pages.len());
+    assert!(pages.iter().all(|page| page.len() < 2000));
+    let mut found = sorted(pages.concat());
+    found.retain(|key| key.starts_with('k'));
+    assert_eq!(found, keys);
+}
+
+#[test]
+fn a_large_partition_is_scanned_in_parts_and_counted_and_flushed_in_pages() {
+    let (_cluster, addresses) = start_cluster(1, &[]);
+    let mut node = RedisConnection::to(&addresses[0]);
+    let is_first = |key: &String| KeyHash::of(key.as_bytes()).partition().number() == 0;
+    let records = (0..u32::MAX)
+        .map(|n| format!("redis/0/{n}"))
+        .filter(is_first);
+    let keys = records.map(|record| record["redis/0/".len()..].to_owned());
+    let keys = sorted(keys.take(MAX_SWEPT + 500).collect());
+    set_all(&mut node, &keys);
+    let pages = scan("", |command| ask(&mut node, command));
+    assert!(pages.iter().all(|page| page.len() <= MAX_SWEPT));
+    assert_eq!(sorted(pages.concat()), keys);
+    assert_eq!(names(&ask(&mut node, "KEYS *")), keys);
+    assert_eq!(
+        ask(&mut node, "DBSIZE").text(),
+        format!(":{}\r\n", keys.len())
+    );
+    assert_eq!(ask(&mut node, "FLUSHDB").text(), "+OK\r\n");
+    assert_eq!(ask(&mut node, "DBSIZE").text(), ":0\r\n");
+}
+
+#[test]
+fn a_token_lists_and_flushes_only_the_keys_that_it_grants() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("tokens");
+    let tokens = [
+        ("all", "read,write *"),
+        ("some", "read,write redis/0/a redis/0/c redis/2/"),
+        ("reader", "read *"),
+        ("writer", "write redis/0/b"),
+    ];
+    let line = |(name, grants): (&str, &str)| {
+        let digest = Sha256::digest(name);
+        let digits: Vec<String> = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+        format!("{name} sha256:{} {grants}\n", digits.concat())
+    };
+    std::fs::write(&file, tokens.map(line).concat()).unwrap();
+    let (_cluster, addresses) = start_cluster(1, &["--client-tokens-file", file.to_str().unwrap()]);
+    let [mut all, mut some, mut reader, mut writer] = tokens.map(|(token, _)| {
+        let mut connection = RedisConnection::to(&addresses[0]);
+        assert_eq!(connection.ask(&["AUTH", token]).text(), "+OK\r\n");
+        connection
+    });
+    let is_refused = |answer: Frame| answer.text().starts_with("-NOPERM ");
+    ask(&mut all, "MSET a1 1 a2 1 b1 1 c1 1 d1 1");
+    assert_eq!(names(&ask(&mut some, "KEYS *")), ["a1", "a2", "c1"]);
+    assert_eq!(
+        scan("MATCH *1", |command| ask(&mut some, command)),
+        [["a1", "c1"]]
+    );
+    assert!(
+        scan("MATCH b*", |command| ask(&mut some, command))
+            .concat()
+            .is_empty()
+    );
+    assert_eq!(ask(&mut some, "DBSIZE").integer(), Some(3));
+    for command in ["SCAN 0", "KEYS *", "DBSIZE"] {
+        assert!(is_refused(ask(&mut writer, command)), "{command}");
+    }
+    assert!(is_refused(ask(&mut reader, "FLUSHDB")) && is_refused(ask(&mut reader, "FLUSHALL")));
+    ask(&mut some, "SELECT 1");
+    assert!(is_refused(ask(&mut some, "FLUSHDB")) && is_refused(ask(&mut some, "SCAN 0")));
+    assert_eq!(ask(&mut some, "FLUSHALL").text(), "+OK\r\n");
+    assert_eq!(names(&ask(&mut all, "KEYS *")), ["b1", "d1"]);
+    assert_eq!(ask(&mut writer, "FLUSHDB").text(), "+OK\r\n");
+    assert_eq!(names(&ask(&mut all, "KEYS *")), ["d1"]);
+}
