@@ -236,6 +236,6 @@ fn an_import_logs_in_also_over_tls_and_never_shows_the_password() {
         let (got, said) = import(&cluster, &args.split(' ').collect::<Vec<_>>(), variable);
         assert!(got == code && said.contains(expected), "{args}: {said}");
     }
-    let three = Client::new().get(&cluster.nodes[0].url("redis/3/three"));
+    let three = Client::new().get(&cluster.nodes[0].url("redis%2F3%2Fthree"));
     assert!(three.values() == [3] && three.json()["expires"].is_array());
 }

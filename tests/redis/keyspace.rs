@@ -51,7 +51,7 @@ fn sorted(mut keys: Vec<String>) -> Vec<String> {
 #[test]
 fn the_commands_on_all_keys_answer_as_redis_does() {
     let (redis, (cluster, addresses)) = (RedisServer::start(&[]), start_cluster(3, &[]));
-    let foreign = cluster.nodes[0].url("redis/16/x");
+    let foreign = cluster.nodes[0].url("redis%2F16%2Fx");
     assert!(Client::new().post(&foreign, &1.into()).status < 300);
     let mut both = [&redis.address, &addresses[0]].map(|address| RedisConnection::to(address));
     let commands = "DBSIZE|SCAN 0|KEYS *|FLUSHDB|MSET a 1 ab x b* y  empty gone 1|DEL gone|INCR n|INCR a|\

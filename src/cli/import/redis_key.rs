@@ -17,8 +17,9 @@ pub(super) enum CopiedValue {
     String(Bytes),
     Entries {
         of: ValueType,
-        /// Each name as JSON, with the JSON of its value if it is a field. A scan may repeat names.
-        entries: BTreeMap<String, Option<Bytes>>,
+        /// The JSON of each entry, by its stored name. A scan may repeat names, and a node finds a
+        /// value unchanged only if the entries come in this order.
+        entries: BTreeMap<Bytes, Vec<u8>>,
         /// The length of the whole value as JSON.
         bytes: usize,
     },
@@ -39,16 +40,19 @@ impl CopiedValue {
         let Self::Entries { of, entries, bytes } = self else {
             return;
         };
-        let length = |value: Option<&Bytes>| value.map_or(0, |value| value.len() + 1);
         let mut items = items.into_iter();
         while let Some(name) = items.next() {
-            let name = json!(String::from_utf8_lossy(&stored_name(&name))).to_string();
-            let value =
-                (*of == ValueType::Map).then(|| stored_field(&items.next().unwrap_or_default()));
-            let with_comma = name.len() + 1;
-            *bytes += with_comma + length(value.as_ref());
-            if let Some(earlier) = entries.insert(name, value) {
-                *bytes -= with_comma + length(earlier.as_ref());
+            let name = stored_name(&name);
+            let mut entry = json!(String::from_utf8_lossy(&name))
+                .to_string()
+                .into_bytes();
+            if *of == ValueType::Map {
+                entry.push(b':');
+                entry.extend(stored_field(&items.next().unwrap_or_default()));
+            }
+            *bytes += entry.len() + ",".len();
+            if let Some(earlier) = entries.insert(name, entry) {
+                *bytes -= earlier.len() + ",".len();
             }
         }
     }
@@ -81,15 +85,7 @@ impl CopiedValue {
                 } else {
                     *b"[]"
                 };
-                write_all(
-                    &mut line,
-                    brackets,
-                    entries.iter(),
-                    |line, (name, value)| {
-                        line.extend(name.bytes());
-                        line.extend(value.iter().flat_map(|value| b":".iter().chain(value)));
-                    },
-                );
+                write_all(&mut line, brackets, entries.values(), Vec::extend);
                 line.extend(format!(r#"],"type":{}"#, json!(of)).bytes());
             }
         }
