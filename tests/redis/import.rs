@@ -175,67 +175,32 @@ fn an_import_logs_in_also_over_tls_and_never_shows_the_password() {
     let commands = format!("AUTH {PASSWORD}|{user}|SET zero 0|SELECT 3|SET three 3 EX 900");
     run(&mut RedisConnection::to(&redis.address), &commands);
     let (at, closed) = (&redis.address, free_address());
-    for (args, variable, code, expected) in [
-        (format!("--from redis://{at}"), "", 1, "requires a password"),
-        (
-            format!("--from redis://:s3cret@{at}"),
-            "",
-            1,
-            "refuses the user and the password",
-        ),
-        (
-            format!("--from redis://:{PASSWORD}@{closed}"),
-            "",
-            1,
-            "cannot be read",
-        ),
-        (
-            format!("--from redis://:{PASSWORD}@{at}/x"),
-            "",
-            2,
-            "must have the form",
-        ),
-        (
-            format!("redis://:{PASSWORD}@{at}"),
-            "",
-            2,
-            "put --from before",
-        ),
-        (
-            format!("file --from redis://:{PASSWORD}@{at}"),
-            "",
-            2,
-            "cannot be used with",
-        ),
-        (
-            format!("--from redis://ada:{PASSWORD}@{at}"),
-            "",
-            1,
-            "name one",
-        ),
-        (
-            format!("--from redis://ada:{PASSWORD}@{at}/3"),
-            "",
-            0,
-            "1 created",
-        ),
-        (format!("--from redis://{at}/0"), PASSWORD, 0, "1 created"),
-        (
-            format!("--from rediss://{encrypted}"),
-            PASSWORD,
-            1,
-            "--ca-file",
-        ),
-        (
-            format!("--from rediss://{encrypted} --ca-file {dir}/ca.pem --existing keep"),
-            PASSWORD,
-            0,
-            "0 created",
-        ),
-    ] {
+    let check = |args: &str, variable, code, expected| {
+        let args = args.replace("HOST", at).replace("WORD", PASSWORD);
         let (got, said) = import(&cluster, &args.split(' ').collect::<Vec<_>>(), variable);
         assert!(got == code && said.contains(expected), "{args}: {said}");
+    };
+    for (args, code, expected) in [
+        ("--from redis://HOST", 1, "requires a password"),
+        ("--from redis://:s3cret@HOST", 1, "refuses the user"),
+        (&format!("--from redis://:WORD@{closed}"), 1, "be read"),
+        ("--from redis://:WORD@HOST/x", 2, "must have the form"),
+        ("redis://:WORD@HOST", 2, "put --from before"),
+        ("file --from redis://:WORD@HOST", 2, "cannot be used with"),
+        ("--from redis://ada:WORD@HOST", 1, "name one"),
+        ("--from redis://ada:WORD@HOST/3", 0, "1 created"),
+    ] {
+        check(args, "", code, expected);
     }
+    check("--from redis://HOST/0", PASSWORD, 0, "1 created");
+    let tls = format!("--existing keep --from rediss://{encrypted}");
+    check(&tls, PASSWORD, 1, "--ca-file");
+    check(
+        &format!("{tls} --ca-file {dir}/ca.pem"),
+        PASSWORD,
+        0,
+        "0 created",
+    );
     let three = Client::new().get(&cluster.nodes[0].url("redis%2F3%2Fthree"));
     assert!(three.values() == [3] && three.json()["expires"].is_array());
 }
