@@ -10,9 +10,10 @@ use actix_service::fn_service;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
+use super::batch::CommandBatch;
 use super::connection::RespConnection;
 use super::database::Database;
-use super::pipeline::{CommandBatch, CommandPipeline, RunBatch};
+use super::pipeline::{CommandPipeline, RunBatch};
 use super::reply::RespReply;
 use super::server::RespServer;
 use super::session::RespSession;

@@ -2,6 +2,7 @@
 //! commands, and hands them to the same admission and coordinators.
 
 mod arguments;
+mod batch;
 mod connection;
 pub mod database;
 mod describe;

@@ -10,7 +10,6 @@ mod tests;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
@@ -18,17 +17,10 @@ use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 
+use super::batch::CommandBatch;
 use super::encoder::{RespVersion, encoded_bytes};
 use super::reply::RespReply;
-use crate::limits::{REDIS_BUFFER_BYTES, REDIS_KEYS_AT_ONCE, REDIS_PIPELINE, VALUE_BYTES};
-use crate::security::tokens::Caller;
-
-/// Commands that run in order, in one database and for one caller.
-pub(super) struct CommandBatch {
-    pub(super) database: u8,
-    pub(super) caller: Option<Arc<Caller>>,
-    pub(super) commands: Vec<Vec<Bytes>>,
-}
+use crate::limits::{REDIS_BUFFER_BYTES, REDIS_KEYS_AT_ONCE, REDIS_PIPELINE};
 
 /// Runs a batch, and returns one answer for each command.
 pub(super) type RunBatch = Rc<dyn Fn(CommandBatch) -> LocalBoxFuture<'static, Vec<RespReply>>>;
@@ -81,8 +73,10 @@ pub(super) struct CommandPipeline {
     /// The number of the first unanswered command.
     first: usize,
     bytes: usize,
-    /// The keys on which work is running, with the commands that wait for each.
+    /// The keys that are in use, with the commands that wait for each.
     keys: HashMap<DatabaseKey, VecDeque<(usize, CommandBatch)>>,
+    /// Those among them whose commands wait until answers have left.
+    paused: Vec<DatabaseKey>,
     exclusive: Option<Exclusive>,
     running: FuturesUnordered<LocalBoxFuture<'static, FinishedWork>>,
 }
@@ -95,6 +89,7 @@ impl CommandPipeline {
             first: 0,
             bytes: 0,
             keys: HashMap::new(),
+            paused: Vec::new(),
             exclusive: None,
             running: FuturesUnordered::new(),
         }
@@ -152,6 +147,9 @@ impl CommandPipeline {
 
     /// Drives the running work. Returns whether any has ended.
     pub(super) fn poll_work(&mut self, cx: &mut Context<'_>) -> bool {
+        for key in std::mem::take(&mut self.paused) {
+            self.start_waiting(key);
+        }
         let mut has_ended = false;
         while let Poll::Ready(Some(finished)) = self.running.poll_next_unpin(cx) {
             has_ended = true;
@@ -204,24 +202,25 @@ impl CommandPipeline {
         let Some(waiting) = self.keys.get_mut(&key) else {
             return;
         };
+        // When it is full, only the command whose answer leaves next may add to it.
+        let is_later = |(number, _): &(usize, _)| *number != self.first;
+        if self.bytes >= REDIS_BUFFER_BYTES && waiting.front().is_some_and(is_later) {
+            return self.paused.push(key);
+        }
         let Some((number, mut batch)) = waiting.pop_front() else {
             self.keys.remove(&key);
             return;
         };
-        let (mut numbers, mut bytes) = (vec![number], batch.bytes());
-        // A batch travels to the key's owner in one message.
-        while let Some((number, next)) = waiting.pop_front_if(|(_, next)| {
-            next.caller == batch.caller && bytes + next.bytes() <= VALUE_BYTES
-        }) {
-            bytes += next.bytes();
+        let mut numbers = vec![number];
+        while let Some((number, next)) = waiting.pop_front_if(|(_, next)| batch.can_join(next)) {
             numbers.push(number);
-            batch.commands.extend(next.commands);
+            batch.join(next);
         }
         self.start(Some(key), numbers, vec![batch]);
     }
 
     fn start_exclusive(&mut self) {
-        if self.running.is_empty()
+        if self.keys.is_empty()
             && let Some(Exclusive::Waiting(number, batches)) = self.exclusive.take()
         {
             self.exclusive = Some(Exclusive::Running);
@@ -255,15 +254,5 @@ impl CommandPipeline {
         }
         self.bytes = self.bytes - command.bytes + bytes;
         (command.reply, command.bytes) = (PendingReply::Known(reply), bytes);
-    }
-}
-
-impl CommandBatch {
-    /// The memory that its arguments take.
-    fn bytes(&self) -> usize {
-        let arguments = self.commands.iter().flatten();
-        arguments
-            .map(|bytes| size_of::<Bytes>() + bytes.len())
-            .sum()
     }
 }

@@ -13,8 +13,9 @@ use bytes::Bytes;
 use self::login::RespLogin;
 use self::transaction::Transaction;
 use super::arguments::{Parsed, fixed, is};
+use super::batch::CommandBatch;
 use super::encoder::RespVersion;
-use super::pipeline::{CommandBatch, CommandWork, PendingReply};
+use super::pipeline::{CommandWork, PendingReply};
 use super::reply::RespReply;
 use super::server::RespServer;
 use super::table::{RespCommand, Run, find};
@@ -75,7 +76,7 @@ impl RespSession {
             _ if matches!(command.run, Run::Connection) => known(self.answer(command, &args)),
             _ => {
                 let key = command.only_key(&args).cloned();
-                let batch = self.batch(args);
+                let batch = self.batch(command, args);
                 let work = match key {
                     Some(key) => CommandWork::OnKey(key, batch),
                     None => CommandWork::Alone(vec![batch]),
@@ -129,11 +130,7 @@ impl RespSession {
         counts.answered(counts.place(args), is_error);
     }
 
-    fn batch(&self, args: Vec<Bytes>) -> CommandBatch {
-        CommandBatch {
-            database: self.database,
-            caller: self.caller().cloned(),
-            commands: vec![args],
-        }
+    fn batch(&self, command: &RespCommand, args: Vec<Bytes>) -> CommandBatch {
+        CommandBatch::new(self.database, self.caller().cloned(), command, args)
     }
 }

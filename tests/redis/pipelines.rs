@@ -34,6 +34,19 @@ fn a_pipeline_sees_its_own_writes_in_order() {
 }
 
 #[test]
+fn writes_and_reads_of_one_large_value_are_all_answered() {
+    let node = RedisNode::start(&[]);
+    let mut client = node.connect();
+    client.ask(&["HSET", "h", "large", &"x".repeat(1_000_000)]);
+    let pair = [encode(&["HINCRBY", "h", "n", "1"]), encode(&["HLEN", "h"])];
+    client.send_raw(&pair.concat().repeat(40));
+    for count in 1..=40 {
+        let answers = client.receive().text() + &client.receive().text();
+        assert_eq!(answers, format!(":{count}\r\n:2\r\n"));
+    }
+}
+
+#[test]
 fn a_client_may_send_a_long_pipeline_before_it_reads() {
     let node = RedisNode::start(&[]);
     let (mut client, text) = (node.connect(), "x".repeat(10_000));

@@ -13,7 +13,7 @@ use crate::actors::requests::handle::Readiness;
 use crate::clock::monotonic;
 use crate::connections::Connections;
 use crate::metrics::redis::RedisCounts;
-use crate::resp::pipeline::CommandBatch;
+use crate::resp::batch::CommandBatch;
 use crate::resp::server::RespServer;
 use crate::security::entrance::Entrance;
 

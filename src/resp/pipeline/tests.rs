@@ -6,6 +6,8 @@ use futures_util::task::noop_waker;
 use tokio::sync::oneshot;
 
 use super::*;
+use crate::limits::VALUE_BYTES;
+use crate::resp::table::COMMANDS;
 
 type StartedBatches = Rc<RefCell<Vec<(String, oneshot::Sender<()>)>>>;
 
@@ -39,12 +41,9 @@ impl PipelineRig {
     fn push(&mut self, database: u8, word: &str) {
         assert!(self.pipeline.has_room());
         let word = Bytes::from(word.to_owned());
-        let (key, commands) = (word.slice(..1), vec![vec![word]]);
-        let batch = CommandBatch {
-            database,
-            caller: None,
-            commands,
-        };
+        let incr = COMMANDS.iter().find(|command| command.name == "incr");
+        let key = word.slice(..1);
+        let batch = CommandBatch::new(database, None, incr.unwrap(), vec![word]);
         let work = if key == "*" {
             CommandWork::Alone(vec![batch])
         } else {
@@ -135,4 +134,16 @@ fn the_queue_and_the_running_keys_are_bounded() {
         rig.push(database, "a");
     }
     assert!(!rig.pipeline.has_room());
+}
+
+#[test]
+fn a_full_pipeline_starts_only_the_command_whose_answer_leaves_next() {
+    let large = "c".repeat(REDIS_BUFFER_BYTES / 2);
+    let mut rig = PipelineRig::with(&format!("a1 a2 b1 b2 {large} {large} *"));
+    rig.end("b1");
+    assert!(!rig.running().contains(&"b2".to_owned()));
+    assert_eq!(rig.end("a1"), "a1");
+    assert_eq!(rig.end("a2"), "a2b1");
+    assert_eq!(rig.end("b2"), "b2");
+    assert!(rig.running() == [large]);
 }

@@ -7,8 +7,9 @@ use bytes::Bytes;
 use super::{RespSession, commands};
 use crate::limits::{REDIS_ARGUMENTS, REDIS_COMMAND_BYTES};
 use crate::resp::arguments::{Parsed, fixed};
+use crate::resp::batch::CommandBatch;
 use crate::resp::database::{authorize, prefix_of};
-use crate::resp::pipeline::{CommandBatch, CommandWork, PendingReply};
+use crate::resp::pipeline::{CommandWork, PendingReply};
 use crate::resp::reply::RespReply;
 use crate::resp::table::{RespCommand, Run};
 use crate::security::tokens::Caller;
@@ -94,13 +95,10 @@ impl RespSession {
             }
             replies.push(None);
             keys.push(command.only_key(&args).cloned());
+            let batch = self.batch(command, args);
             match batches.last_mut() {
-                Some(last)
-                    if (last.database, last.caller.as_ref()) == (self.database, self.caller()) =>
-                {
-                    last.commands.push(args);
-                }
-                Some(_) | None => batches.push(self.batch(args)),
+                Some(last) if last.is_like(&batch) => last.join(batch),
+                Some(_) | None => batches.push(batch),
             }
         }
         keys.dedup();
