@@ -10,7 +10,7 @@ use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
 use crate::security::tokens::{Caller, Grant};
 
 /// This many of the largest values fit into the results of one operation.
-const MOST_VALUES: usize = MAX_REPLY_BYTES / VALUE_BYTES;
+pub(super) const MOST_VALUES: usize = MAX_REPLY_BYTES / VALUE_BYTES;
 
 /// Commands that run in order, in one database and for one caller.
 pub(super) struct CommandBatch {
@@ -25,7 +25,12 @@ pub(super) struct CommandBatch {
 
 impl CommandBatch {
     /// A batch of one command.
-    pub(super) fn new(database: u8, caller: Option<Arc<Caller>>, command: &RespCommand, args: Vec<Bytes>) -> Self {
+    pub(super) fn new(
+        database: u8,
+        caller: Option<Arc<Caller>>,
+        command: &RespCommand,
+        args: Vec<Bytes>,
+    ) -> Self {
         let gets_value = command.grant == Some(Grant::Read)
             || command.name.starts_with("get")
             || command.name == "set" && args.iter().skip(3).any(|option| is(option, "get"));

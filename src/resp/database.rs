@@ -7,12 +7,13 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::arguments::{Parsed, TIME_UNKNOWN, fixed};
+use super::batch::MOST_VALUES;
 use super::reply::RespReply;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Applied, Failure, Options, Read, Write, WriteOperation};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
 use crate::dynamo::version::{Body, CommandError, KeyCommand, NewEnd, Returned, WriteKind};
-use crate::limits::VALUE_BYTES;
+use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
 use crate::script::content;
 use crate::script::text::stored_string;
 use crate::security::tokens::{Caller, Grant};
@@ -79,7 +80,12 @@ impl Database {
     async fn read(&self, key: Key, times: usize) -> Result<Vec<Returned>, Failure> {
         let options = self.options();
         let found = self.node.read(Read { key, options }).await?;
-        Ok(vec![Returned::Content(content(&found.state)); times])
+        let found = Returned::Content(content(&found.state));
+        // A transaction may read one large value many thousand times.
+        let fitting = (MAX_REPLY_BYTES / found.size() + 1).max(MOST_VALUES);
+        let mut results = vec![found; times.min(fitting)];
+        results.resize(times, Returned::Refused(CommandError::TooMuchReturned));
+        Ok(results)
     }
 
     /// A lone set or delete is an ordinary write, which another owner may try again.

@@ -115,6 +115,36 @@ fn an_answer_beyond_the_limit_is_an_error() {
 }
 
 #[test]
+fn a_short_transaction_cannot_ask_for_gigabytes() {
+    beside_another_client(|node| {
+        let members: Vec<String> = (0..5000).map(|member| member.to_string()).collect();
+        node.connect()
+            .ask(&[&["SADD".to_owned(), "s".to_owned()], &*members].concat());
+        for command in ["command|", "smembers s|"] {
+            let answers = talk(
+                &node.address,
+                &format!("multi|{}exec", command.repeat(20_000)),
+            );
+            let last = answers.rsplit('|').nth(1).unwrap();
+            assert!(last.starts_with("-ERR"), "{last}");
+        }
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/status", node.cluster.nodes[0].pid()));
+        let status = status.unwrap();
+        let peak = status
+            .split_once("VmHWM:")
+            .unwrap()
+            .1
+            .split_whitespace()
+            .next();
+        assert!(
+            peak.unwrap().parse::<u64>().unwrap() < 500_000,
+            "{peak:?} KiB"
+        );
+    });
+}
+
+#[test]
 fn a_transaction_that_never_ends_is_refused_at_its_limit_and_applies_nothing() {
     beside_another_client(|node| {
         let value = "x".repeat(VALUE_BYTES);

@@ -38,12 +38,12 @@ impl PipelineRig {
         rig
     }
 
-    fn push(&mut self, database: u8, word: &str) {
+    fn push(&mut self, database: u8, text: &str) {
         assert!(self.pipeline.has_room());
-        let word = Bytes::from(word.to_owned());
+        let text = Bytes::from(text.to_owned());
         let incr = COMMANDS.iter().find(|command| command.name == "incr");
-        let key = word.slice(..1);
-        let batch = CommandBatch::new(database, None, incr.unwrap(), vec![word]);
+        let key = text.slice(..1);
+        let batch = CommandBatch::new(database, None, incr.unwrap(), vec![text]);
         let work = if key == "*" {
             CommandWork::Alone(vec![batch])
         } else {

@@ -5,16 +5,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{RespSession, commands};
-use crate::limits::{REDIS_ARGUMENTS, REDIS_COMMAND_BYTES};
+use crate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES};
 use crate::resp::arguments::{Parsed, fixed};
 use crate::resp::batch::CommandBatch;
 use crate::resp::database::{authorize, prefix_of};
+use crate::resp::encoder::encoded_bytes;
 use crate::resp::pipeline::{CommandWork, PendingReply};
 use crate::resp::reply::RespReply;
 use crate::resp::table::{RespCommand, Run};
 use crate::security::tokens::Caller;
 
 const ABORTED: RespReply = fixed("EXECABORT Transaction discarded because of previous errors.");
+
+/// The commands that change nothing, and whose answers are much longer than they are.
+const DESCRIBING: [&str; 3] = ["command", "config", "info"];
 
 /// An open transaction.
 pub(super) enum Transaction {
@@ -86,11 +90,20 @@ impl RespSession {
             return (CommandWork::Nothing, PendingReply::Known(ABORTED));
         };
         self.count(args, false);
-        let (mut replies, mut keys) = (Vec::new(), Vec::new());
+        let (mut replies, mut keys, mut answered) = (Vec::new(), Vec::new(), 0);
         let mut batches: Vec<CommandBatch> = Vec::new();
         for (command, args) in queued.commands {
             if matches!(command.run, Run::Connection) {
-                replies.push(Some(self.answer(command, &args)));
+                // The answer will be refused for its size, so descriptions are no longer made.
+                let is_skipped =
+                    answered > REDIS_BUFFER_BYTES && DESCRIBING.contains(&command.name);
+                let reply = if is_skipped {
+                    RespReply::Null
+                } else {
+                    self.answer(command, &args)
+                };
+                answered += encoded_bytes(&reply);
+                replies.push(Some(reply));
                 continue;
             }
             replies.push(None);
