@@ -86,6 +86,9 @@ pub const MAX_BATCH_BYTES: usize = 1024 * 1024;
 /// The reply to a batch is full at this size. The remaining reads are sent again.
 pub const MAX_REPLY_BYTES: usize = 16 * 1024 * 1024;
 
+/// This many of the longest values fit into such a reply.
+pub const MAX_REPLY_VALUES: usize = MAX_REPLY_BYTES / VALUE_BYTES;
+
 /// Operations of one kind that may wait for one peer on one worker; beyond it they are refused.
 pub const MAX_PEER_QUEUE: usize = 2048;
 

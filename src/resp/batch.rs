@@ -6,11 +6,8 @@ use bytes::Bytes;
 
 use super::arguments::is;
 use super::table::RespCommand;
-use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
+use crate::limits::{MAX_REPLY_VALUES, VALUE_BYTES};
 use crate::security::tokens::{Caller, Grant};
-
-/// This many of the largest values fit into the results of one operation.
-pub(super) const MOST_VALUES: usize = MAX_REPLY_BYTES / VALUE_BYTES;
 
 /// Commands that run in order, in one database and for one caller.
 pub(super) struct CommandBatch {
@@ -56,7 +53,7 @@ impl CommandBatch {
     pub(super) fn can_join(&self, next: &Self) -> bool {
         self.is_like(next)
             && self.bytes + next.bytes <= VALUE_BYTES
-            && self.values + next.values.max(1) <= MOST_VALUES
+            && self.values + next.values.max(1) <= MAX_REPLY_VALUES
     }
 
     pub(super) fn join(&mut self, next: Self) {

@@ -20,7 +20,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Sleep, sleep, timeout};
 
 use super::parser::CommandParser;
-use super::pipeline::{CommandPipeline, CommandWork, PendingReply};
+use super::pipeline::{CommandPipeline, CommandWork, PlannedReply};
 use super::reply::RespReply;
 use super::session::RespSession;
 use crate::connections::Activity;
@@ -166,7 +166,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
                 Ok(None) => self.needs_input = true,
                 Err(error) => {
                     let reply = RespReply::error(format!("ERR Protocol error: {error}"));
-                    self.push(CommandWork::Nothing, PendingReply::Known(reply));
+                    self.push(CommandWork::Nothing, PlannedReply::Known(reply));
                     self.close(CloseReason::Protocol);
                 }
             }
@@ -185,7 +185,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
         }
     }
 
-    fn push(&mut self, work: CommandWork, reply: PendingReply) {
+    fn push(&mut self, work: CommandWork, reply: PlannedReply) {
         self.alarm = None;
         if !std::mem::replace(&mut self.is_busy, true) && self.activity.serving() {
             self.closing.get_or_insert(CloseReason::Evicted);

@@ -7,13 +7,12 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::arguments::{Parsed, TIME_UNKNOWN, fixed};
-use super::batch::MOST_VALUES;
 use super::reply::RespReply;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Applied, Failure, Options, Read, Write, WriteOperation};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
 use crate::dynamo::version::{Body, CommandError, KeyCommand, NewEnd, Returned, WriteKind};
-use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
+use crate::limits::{MAX_REPLY_BYTES, MAX_REPLY_VALUES, VALUE_BYTES};
 use crate::script::content;
 use crate::script::text::stored_string;
 use crate::security::tokens::{Caller, Grant};
@@ -82,7 +81,7 @@ impl Database {
         let found = self.node.read(Read { key, options }).await?;
         let found = Returned::Content(content(&found.state));
         // A transaction may read one large value many thousand times.
-        let fitting = (MAX_REPLY_BYTES / found.size() + 1).max(MOST_VALUES);
+        let fitting = (MAX_REPLY_BYTES / found.size() + 1).max(MAX_REPLY_VALUES);
         let mut results = vec![found; times.min(fitting)];
         results.resize(times, Returned::Refused(CommandError::TooMuchReturned));
         Ok(results)

@@ -9,7 +9,7 @@ use futures_util::stream::{self, StreamExt};
 use super::arguments::{KeyArguments, Parsed, SYNTAX, TIME_UNKNOWN, Translated, fixed};
 use super::database::{Database, KEYS_AT_ONCE, UNKNOWN};
 use super::reply::RespReply;
-use super::table::{RespCommand, Run, find};
+use super::table::{CommandRun, RespCommand, find};
 use crate::security::tokens::Grant;
 
 /// The commands that wait for each key, with their places among the answers.
@@ -24,7 +24,7 @@ impl Database {
         for args in commands {
             let reply = match find(&args).map(|command| (command, command.run)) {
                 Err(error) => Err(error),
-                Ok((command, Run::Key(translate))) => {
+                Ok((command, CommandRun::Key(translate))) => {
                     let translated = self.translate(command, translate, &args).await;
                     translated.map(|(key, translated)| {
                         queues
@@ -34,11 +34,13 @@ impl Database {
                         RespReply::Null
                     })
                 }
-                Ok((_, Run::Keys(run))) => {
+                Ok((_, CommandRun::Keys(run))) => {
                     self.drain(&mut queues, &mut replies).await;
                     Ok(run(self.clone(), args).await)
                 }
-                Ok((_, Run::Connection)) => Err(fixed("ERR this command is about the connection")),
+                Ok((_, CommandRun::Connection)) => {
+                    Err(fixed("ERR this command is about the connection"))
+                }
             };
             replies.push(reply.unwrap_or_else(|error| error));
         }

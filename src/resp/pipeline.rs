@@ -33,7 +33,7 @@ pub(super) enum CommandWork {
 }
 
 /// The answer to a command, or how it is made from the results of its work.
-pub(super) enum PendingReply {
+pub(super) enum PlannedReply {
     Known(RespReply),
     /// The only result.
     Result,
@@ -43,7 +43,7 @@ pub(super) enum PendingReply {
 
 /// A command whose answer has not been encoded.
 struct Unanswered {
-    reply: PendingReply,
+    reply: PlannedReply,
     version: RespVersion,
     /// The size of its arguments, and later of its answer.
     bytes: usize,
@@ -116,7 +116,7 @@ impl CommandPipeline {
     }
 
     /// Accepts the next command, and starts its work unless that has to wait.
-    pub(super) fn push(&mut self, work: CommandWork, reply: PendingReply, version: RespVersion) {
+    pub(super) fn push(&mut self, work: CommandWork, reply: PlannedReply, version: RespVersion) {
         let number = self.first + self.unanswered.len();
         let bytes = match &work {
             CommandWork::Nothing => 0,
@@ -172,7 +172,7 @@ impl CommandPipeline {
         let before = self.first;
         while out.len() < REDIS_BUFFER_BYTES
             && let Some(next) = self.unanswered.front()
-            && let PendingReply::Known(reply) = &next.reply
+            && let PlannedReply::Known(reply) = &next.reply
         {
             next.version.encode(reply, out);
             self.bytes -= next.bytes;
@@ -234,10 +234,10 @@ impl CommandPipeline {
             return;
         };
         let mut result = || results.next().unwrap_or(RespReply::Null);
-        let mut reply = match std::mem::replace(&mut command.reply, PendingReply::Result) {
-            PendingReply::Known(reply) => reply,
-            PendingReply::Result => result(),
-            PendingReply::Transaction(replies) => {
+        let mut reply = match std::mem::replace(&mut command.reply, PlannedReply::Result) {
+            PlannedReply::Known(reply) => reply,
+            PlannedReply::Result => result(),
+            PlannedReply::Transaction(replies) => {
                 let filled = replies
                     .into_iter()
                     .map(|known| known.unwrap_or_else(&mut result));
@@ -253,6 +253,6 @@ impl CommandPipeline {
             bytes = encoded_bytes(&reply);
         }
         self.bytes = self.bytes - command.bytes + bytes;
-        (command.reply, command.bytes) = (PendingReply::Known(reply), bytes);
+        (command.reply, command.bytes) = (PlannedReply::Known(reply), bytes);
     }
 }

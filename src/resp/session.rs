@@ -12,13 +12,13 @@ use bytes::Bytes;
 
 use self::login::RespLogin;
 use self::transaction::Transaction;
-use super::arguments::{Parsed, fixed, is};
+use super::arguments::{Parsed, fixed, integer, is};
 use super::batch::CommandBatch;
 use super::encoder::RespVersion;
-use super::pipeline::{CommandWork, PendingReply};
+use super::pipeline::{CommandWork, PlannedReply};
 use super::reply::RespReply;
-use super::server::RespServer;
-use super::table::{RespCommand, Run, find};
+use super::server::{DATABASES, RespServer};
+use super::table::{CommandRun, RespCommand, find};
 
 /// The commands that need no token.
 const BEFORE_AUTH: [&str; 4] = ["auth", "hello", "quit", "reset"];
@@ -61,8 +61,8 @@ impl RespSession {
     }
 
     /// Decides what becomes of the next command.
-    pub(super) fn accept(&mut self, args: Vec<Bytes>) -> (CommandWork, PendingReply) {
-        let known = |reply| (CommandWork::Nothing, PendingReply::Known(reply));
+    pub(super) fn accept(&mut self, args: Vec<Bytes>) -> (CommandWork, PlannedReply) {
+        let known = |reply| (CommandWork::Nothing, PlannedReply::Known(reply));
         let command = match self.admit(&args) {
             Ok(command) => command,
             Err(refusal) => return known(self.refuse(&args, refusal)),
@@ -73,7 +73,9 @@ impl RespSession {
                 known(RespReply::Simple("QUEUED"))
             }
             Some(_) if command.name == "exec" => self.exec(&args),
-            _ if matches!(command.run, Run::Connection) => known(self.answer(command, &args)),
+            _ if matches!(command.run, CommandRun::Connection) => {
+                known(self.answer(command, &args))
+            }
             _ => {
                 let key = command.only_key(&args).cloned();
                 let batch = self.batch(command, args);
@@ -81,7 +83,7 @@ impl RespSession {
                     Some(key) => CommandWork::OnKey(key, batch),
                     None => CommandWork::Alone(vec![batch]),
                 };
-                (work, PendingReply::Result)
+                (work, PlannedReply::Result)
             }
         }
     }
@@ -133,4 +135,15 @@ impl RespSession {
     fn batch(&self, command: &RespCommand, args: Vec<Bytes>) -> CommandBatch {
         CommandBatch::new(self.database, self.caller().cloned(), command, args)
     }
+}
+
+/// The argument of SELECT.
+fn database_number(number: &[u8]) -> Parsed<u8> {
+    let number = i32::try_from(integer(number)?).or(Err(fixed(
+        "ERR value is out of range, value must between -2147483648 and 2147483647",
+    )))?;
+    let number = u8::try_from(number)
+        .ok()
+        .filter(|number| *number < DATABASES);
+    number.ok_or(fixed("ERR DB index is out of range"))
 }

@@ -20,12 +20,12 @@ pub struct RespCommand {
     pub grant: Option<Grant>,
     /// The places of its first and its last key, and the step between keys.
     pub keys: (i32, i32, i32),
-    pub(super) run: Run,
+    pub(super) run: CommandRun,
 }
 
 /// How a command runs.
 #[derive(Clone, Copy)]
-pub(super) enum Run {
+pub(super) enum CommandRun {
     /// It becomes a command for the store on one key.
     Key(fn(KeyArguments<'_>) -> Parsed<Translated>),
     /// It runs operations of its own on several keys.
@@ -46,7 +46,7 @@ const fn on_key(
     RespCommand {
         grant: Some(grant),
         keys: (1, 1, 1),
-        run: Run::Key(translate),
+        run: CommandRun::Key(translate),
         ..on_connection(name, arity)
     }
 }
@@ -57,7 +57,7 @@ const fn on_connection(name: &'static str, arity: i32) -> RespCommand {
         arity,
         grant: None,
         keys: NONE,
-        run: Run::Connection,
+        run: CommandRun::Connection,
     }
 }
 
@@ -67,7 +67,7 @@ macro_rules! on_keys {
         RespCommand {
             grant: Some($grant),
             keys: $keys,
-            run: Run::Keys(|db, args| {
+            run: CommandRun::Keys(|db, args| {
                 Box::pin(async { $run(db, args).await.unwrap_or_else(|error| error) })
             }),
             ..on_connection($name, $arity)
@@ -209,9 +209,9 @@ impl RespCommand {
     #[must_use]
     pub fn only_key<'a>(&self, args: &'a [Bytes]) -> Option<&'a Bytes> {
         match (self.run, args) {
-            (Run::Key(_), _) => args.get(usize::try_from(self.keys.0).ok()?),
-            (Run::Keys(_), [_, key]) if self.keys == ALL => Some(key),
-            (Run::Keys(_) | Run::Connection, _) => None,
+            (CommandRun::Key(_), _) => args.get(usize::try_from(self.keys.0).ok()?),
+            (CommandRun::Keys(_), [_, key]) if self.keys == ALL => Some(key),
+            (CommandRun::Keys(_) | CommandRun::Connection, _) => None,
         }
     }
 }

@@ -50,7 +50,7 @@ impl PipelineRig {
             CommandWork::OnKey(key, batch)
         };
         self.pipeline
-            .push(work, PendingReply::Result, RespVersion::Two);
+            .push(work, PlannedReply::Result, RespVersion::Two);
     }
 
     fn running(&mut self) -> Vec<String> {

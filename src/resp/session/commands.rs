@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::RespSession;
 use super::transaction::{QueuedCommands, Transaction};
+use super::{RespSession, database_number};
 use crate::clock::stamp;
 use crate::resp::arguments::{Parsed, fixed, integer, is, shown, wrong_arity};
 use crate::resp::database::DATABASES;
@@ -70,7 +70,7 @@ impl RespSession {
                 return Ok(RespReply::Simple("RESET"));
             }
             ("auth", _) => self.auth(args)?,
-            ("select", [number]) => self.database = database(number)?,
+            ("select", [number]) => self.database = database_number(number)?,
             ("quit", _) => self.has_quit = true,
             ("multi", _) if self.transaction.is_some() => {
                 return Err(fixed("ERR MULTI calls can not be nested"));
@@ -165,16 +165,6 @@ fn check_visible(what: &str, text: &[u8]) -> Parsed<()> {
     Err(RespReply::error(format!(
         "ERR {what} cannot contain spaces, newlines or special characters."
     )))
-}
-
-pub(super) fn database(number: &[u8]) -> Parsed<u8> {
-    let number = i32::try_from(integer(number)?).or(Err(fixed(
-        "ERR value is out of range, value must between -2147483648 and 2147483647",
-    )))?;
-    let number = u8::try_from(number)
-        .ok()
-        .filter(|number| *number < DATABASES);
-    number.ok_or(fixed("ERR DB index is out of range"))
 }
 
 /// Seconds and microseconds.

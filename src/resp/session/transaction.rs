@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{RespSession, commands};
+use super::{RespSession, database_number};
 use crate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES};
 use crate::resp::arguments::{Parsed, fixed};
 use crate::resp::batch::CommandBatch;
 use crate::resp::database::{authorize, prefix_of};
 use crate::resp::encoder::encoded_bytes;
-use crate::resp::pipeline::{CommandWork, PendingReply};
+use crate::resp::pipeline::{CommandWork, PlannedReply};
 use crate::resp::reply::RespReply;
-use crate::resp::table::{RespCommand, Run};
+use crate::resp::table::{CommandRun, RespCommand};
 use crate::security::tokens::Caller;
 
 const ABORTED: RespReply = fixed("EXECABORT Transaction discarded because of previous errors.");
@@ -69,7 +69,7 @@ impl Transaction {
     pub(super) fn push(&mut self, command: &'static RespCommand, args: Vec<Bytes>) {
         let Self::Queuing(queued) = self else { return };
         if let ("select", [_, number]) = (command.name, &*args) {
-            queued.selected = commands::database(number).ok().or(queued.selected);
+            queued.selected = database_number(number).ok().or(queued.selected);
         }
         queued.arguments += args.len();
         queued.bytes += bytes(&args);
@@ -84,16 +84,16 @@ fn bytes(args: &[Bytes]) -> usize {
 impl RespSession {
     /// Answers the queued commands that need no key, and returns the others as work. A transaction on
     /// one key does not wait for commands on other keys.
-    pub(super) fn exec(&mut self, args: &[Bytes]) -> (CommandWork, PendingReply) {
+    pub(super) fn exec(&mut self, args: &[Bytes]) -> (CommandWork, PlannedReply) {
         let Some(Transaction::Queuing(queued)) = self.transaction.take() else {
             self.count(args, true);
-            return (CommandWork::Nothing, PendingReply::Known(ABORTED));
+            return (CommandWork::Nothing, PlannedReply::Known(ABORTED));
         };
         self.count(args, false);
         let (mut replies, mut keys, mut answered) = (Vec::new(), Vec::new(), 0);
         let mut batches: Vec<CommandBatch> = Vec::new();
         for (command, args) in queued.commands {
-            if matches!(command.run, Run::Connection) {
+            if matches!(command.run, CommandRun::Connection) {
                 // The answer will be refused for its size, so descriptions are no longer made.
                 let is_skipped =
                     answered > REDIS_BUFFER_BYTES && DESCRIBING.contains(&command.name);
@@ -120,6 +120,6 @@ impl RespSession {
             ([Some(key)], 1) => CommandWork::OnKey(key.clone(), batches.remove(0)),
             _ => CommandWork::Alone(batches),
         };
-        (work, PendingReply::Transaction(replies))
+        (work, PlannedReply::Transaction(replies))
     }
 }
