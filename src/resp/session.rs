@@ -14,10 +14,11 @@ use self::login::RespLogin;
 use self::transaction::Transaction;
 use super::arguments::{Parsed, fixed, integer, is};
 use super::batch::CommandBatch;
+use super::database::DATABASES;
 use super::encoder::RespVersion;
 use super::pipeline::{CommandWork, PlannedReply};
 use super::reply::RespReply;
-use super::server::{DATABASES, RespServer};
+use super::server::RespServer;
 use super::table::{CommandRun, RespCommand, find};
 
 /// The commands that need no token.

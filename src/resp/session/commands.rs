@@ -6,7 +6,6 @@ use super::transaction::{QueuedCommands, Transaction};
 use super::{RespSession, database_number};
 use crate::clock::stamp;
 use crate::resp::arguments::{Parsed, fixed, integer, is, shown, wrong_arity};
-use crate::resp::database::DATABASES;
 use crate::resp::describe;
 use crate::resp::encoder::RespVersion;
 use crate::resp::reply::RespReply;
