@@ -55,7 +55,7 @@ fn the_commands_on_all_keys_answer_as_redis_does() {
     assert!(Client::new().post(&foreign, &1.into()).status < 300);
     let mut both = [&redis.address, &addresses[0]].map(|address| RedisConnection::to(address));
     let commands = "DBSIZE|SCAN 0|KEYS *|FLUSHDB|MSET a 1 ab x b* y  empty gone 1|DEL gone|INCR n|INCR a|\
-        HSET h f v|SADD s m|SET past 1 PXAT 1|SELECT 1|SET one 1|SELECT 10|SET ten 1|SELECT 0|DBSIZE|DBSIZE 1|\
+        HSET h f v|SADD s m|SET past 1 PXAT 1|GET past|SELECT 1|SET one 1|SELECT 10|SET ten 1|SELECT 0|DBSIZE|DBSIZE 1|\
         KEYS|KEYS *|KEYS **|KEYS |KEYS a|KEYS a*|KEYS ?|KEYS [^a]*|KEYS b\\*|KEYS [|\
         SCAN|SCAN x|SCAN 1x|SCAN 18446744073709551616|SCAN x COUNT x|SCAN 0 COUNT|SCAN 0 COUNT 0|\
         SCAN 0 COUNT -1|SCAN 0 COUNT 1.5|SCAN 0 NOPE 1|SCAN 0 MATCH|SCAN 0 count 99|SCAN  COUNT 99|\
