@@ -22,7 +22,7 @@ impl Database {
         self.node.await_start().await;
         let (mut replies, mut queues) = (Vec::with_capacity(commands.len()), KeyQueues::new());
         for args in commands {
-            let reply = match find(&args).map(|command| (command, command.run)) {
+            let reply = match find(&args).map(|command| (command, command.run_for(&args))) {
                 Err(error) => Err(error),
                 Ok((command, CommandRun::Key(translate))) => {
                     let translated = self.translate(command, translate, &args).await;

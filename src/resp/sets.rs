@@ -20,6 +20,10 @@ pub(super) fn members(content: Option<KeyContent>) -> Parsed<BTreeSet<Bytes>> {
     }
 }
 
+pub(super) fn set_reply(members: BTreeSet<Bytes>) -> RespReply {
+    RespReply::Set(members.into_iter().map(RespReply::Bulk).collect())
+}
+
 /// `SISMEMBER`, `SMISMEMBER`, `SCARD` and `SMEMBERS`.
 #[expect(
     clippy::unnecessary_wraps,
@@ -36,7 +40,7 @@ pub(super) fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
             "sismember" => found.next().unwrap_or(RespReply::Null),
             "smismember" => RespReply::Array(found.collect()),
             "scard" => count(members.len()),
-            _ => RespReply::Set(members.iter().cloned().map(RespReply::Bulk).collect()),
+            _ => set_reply(members),
         })
     }))
 }

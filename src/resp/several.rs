@@ -6,11 +6,12 @@ use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 
 use super::arguments::{
-    Parsed, SYNTAX, bulk_or_null, content, count, fixed, is, plain, wrong_arity,
+    KeyArguments, Parsed, SYNTAX, Translated, bulk_or_null, content, count, fixed, is, plain,
+    wrong_arity,
 };
 use super::database::{Database, KEYS_AT_ONCE};
 use super::reply::RespReply;
-use super::sets::members;
+use super::sets::{members, set_reply};
 use crate::dynamo::version::{CommandError, KeyCommand, KeyContent, NewEnd};
 use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
 use crate::script::string;
@@ -67,6 +68,32 @@ pub(super) fn in_part(error: &RespReply) -> RespReply {
     ))
 }
 
+/// Any of these commands, if it names one key.
+#[expect(
+    clippy::unnecessary_wraps,
+    reason = "the signature of all translations"
+)]
+pub(super) fn on_one_key(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    Ok(match asked.name {
+        "del" | "unlink" => Translated::plain(KeyCommand::Delete),
+        "mset" => Translated::ok(set(&asked.get(0))),
+        "exists" | "touch" => Translated::read(|content| Ok(count(content.iter().len()))),
+        "mget" => Translated::read(|content| {
+            let text = string(content.as_ref()).ok().flatten();
+            Ok(RespReply::Array(vec![bulk_or_null(text)]))
+        }),
+        _ => Translated::read(|content| members(content).map(set_reply)),
+    })
+}
+
+fn set(value: &Bytes) -> KeyCommand {
+    KeyCommand::Set {
+        value: value.clone(),
+        exists: None,
+        end: NewEnd::Default,
+    }
+}
+
 pub(super) async fn mget(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let (mut found, mut values, mut bytes) =
         (std::pin::pin!(read(&db, after_name(&args))), Vec::new(), 0);
@@ -100,11 +127,6 @@ pub(super) async fn mset(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     // Of a repeated key the last value counts.
     let mut named = BTreeSet::new();
     let last = pairs.iter().rev().filter(|[key, _]| named.insert(key));
-    let set = |value: &Bytes| KeyCommand::Set {
-        value: value.clone(),
-        exists: None,
-        end: NewEnd::Default,
-    };
     write(&db, last.map(|[key, value]| (key, set(value))).collect()).await?;
     Ok(RespReply::OK)
 }
@@ -156,10 +178,7 @@ async fn combined(db: &Database, keys: &[Bytes], name: &[u8]) -> Parsed<BTreeSet
 /// `SINTER`, `SUNION` and `SDIFF`.
 pub(super) async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let name = args.first().cloned().unwrap_or_default();
-    let members = combined(&db, after_name(&args), &name).await?;
-    Ok(RespReply::Set(
-        members.into_iter().map(RespReply::Bulk).collect(),
-    ))
+    combined(&db, after_name(&args), &name).await.map(set_reply)
 }
 
 pub(super) async fn sintercard(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {

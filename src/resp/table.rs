@@ -36,6 +36,7 @@ pub(super) enum CommandRun {
 
 const NONE: (i32, i32, i32) = (0, 0, 0);
 const ALL: (i32, i32, i32) = (1, -1, 1);
+const PAIRS: (i32, i32, i32) = (1, -1, 2);
 
 const fn on_key(
     name: &'static str,
@@ -131,7 +132,7 @@ pub const COMMANDS: &[RespCommand] = &[
     on_keys!("mget", -2, Read, ALL, several::mget),
     on_keys!("exists", -2, Read, ALL, several::exists),
     on_keys!("touch", -2, Read, ALL, several::exists),
-    on_keys!("mset", -3, Write, (1, -1, 2), several::mset),
+    on_keys!("mset", -3, Write, PAIRS, several::mset),
     on_keys!("del", -2, Write, ALL, several::del),
     on_keys!("unlink", -2, Write, ALL, several::del),
     on_keys!("rename", 3, Write, (1, 2, 1), several::rename),
@@ -208,10 +209,17 @@ impl RespCommand {
     /// The key of a command that is on exactly one.
     #[must_use]
     pub fn only_key<'a>(&self, args: &'a [Bytes]) -> Option<&'a Bytes> {
-        match (self.run, args) {
-            (CommandRun::Key(_), _) => args.get(usize::try_from(self.keys.0).ok()?),
-            (CommandRun::Keys(_), [_, key]) if self.keys == ALL => Some(key),
-            (CommandRun::Keys(_) | CommandRun::Connection, _) => None,
+        match self.run_for(args) {
+            CommandRun::Key(_) => args.get(usize::try_from(self.keys.0).ok()?),
+            CommandRun::Keys(_) | CommandRun::Connection => None,
+        }
+    }
+
+    /// A command for several keys that names only one commits with the other commands on that key.
+    pub(super) fn run_for(&self, args: &[Bytes]) -> CommandRun {
+        match (self.keys, args.len()) {
+            (ALL, 2) | (PAIRS, 3) => CommandRun::Key(several::on_one_key),
+            _ => self.run,
         }
     }
 }
