@@ -78,11 +78,16 @@ pub fn whole_number(text: &[u8]) -> Option<i64> {
     str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Parses a decimal number, which may be infinite.
+/// Parses a decimal number or the word for infinity; `None` also for a number that is too large or
+/// too near to zero for 64 bits.
 #[must_use]
 pub fn decimal(text: &[u8]) -> Option<f64> {
-    let number: f64 = str::from_utf8(text).ok()?.parse().ok()?;
-    (!number.is_nan()).then_some(number)
+    let text = str::from_utf8(text).ok()?;
+    let number: f64 = text.parse().ok()?;
+    let mut mantissa = text.bytes().take_while(|byte| !matches!(byte, b'e' | b'E'));
+    let is_lost =
+        (number == 0.0 || number.is_infinite()) && mantissa.any(|byte| matches!(byte, b'1'..=b'9'));
+    (!number.is_nan() && !is_lost).then_some(number)
 }
 
 /// The sum of two decimal numbers, rounded to 15 digits so that 0.1 and 0.2 give 0.3. Whole numbers
@@ -135,6 +140,8 @@ mod tests {
             ("9007199254740993", "2", Some("9007199254740995")),
             ("1", "inf", None),
             ("1e308", "1e308", None),
+            ("1", "1e-5000", None),
+            ("1", "0e-5000", Some("1")),
         ];
         for (a, b, sum) in rows {
             assert_eq!(
