@@ -38,3 +38,28 @@ cpu() {
 count() {
 	curl -sf "127.0.0.1:$((port + 1))/status" | python3 -c "import json, sys; print(json.load(sys.stdin)['$1'])"
 }
+
+# measure SECONDS FLAGS: runs a load, and prints its operations a second and its median latency in milliseconds.
+measure() {
+	"$quorate" bench -o json --seconds "$@" >"$work/report" 2>"$work/said" || { cat "$work/said" >&2 && exit 1; }
+	python3 - "$work/report" <<-'END'
+		import json, sys
+		report = json.load(open(sys.argv[1]))
+		if report["failed"]:
+		    sys.exit(f"requests failed: {report['errors']}")
+		print(report["per_second"], report["latencies"][0]["p50_ms"])
+	END
+}
+
+# ratios LOAD BASELINE: for each round, the load's rate divided by the baseline's.
+ratios() {
+	awk 'NR == FNR { rate[FNR] = $1; next } { print rate[FNR] / $1 }' "$work/$1" "$work/$2"
+}
+
+# judge LOAD BASELINE TARGET NAME: prints the ratio, and sets `missed` if its median is below the target.
+missed=0
+judge() {
+	ratios "$1" "$2" | spread "$4, target $3" | tee "$work/ratio"
+	# shellcheck disable=SC2034 # The scripts exit with it.
+	awk -v target="$3" '{ exit $(NF - 1) < target }' "$work/ratio" || { echo "  missed" && missed=1; }
+}
