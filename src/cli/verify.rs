@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::ArgPredicate;
+
 use super::endpoints::{AuthorityArgs, host_port, seconds};
 use super::failure::CliError;
 use crate::lab::verify::{self, FaultKind, VerifyOptions, Workload};
@@ -18,6 +20,18 @@ pub(super) struct Args {
         conflicts_with_all = ["endpoints", "nemesis", "nodes", "seed", "minutes", "dir", "history"]
     )]
     check: Option<PathBuf>,
+    /// Only sends this many INCRs, such as 30000, to the Redis listeners of three nodes while each is
+    /// killed in turn, and shows the total at every node
+    #[arg(
+        long,
+        value_name = "COUNT",
+        value_parser = clap::value_parser!(u32).range(1000..),
+        conflicts_with_all = [
+            "check", "endpoints", "workloads", "nemesis", "nodes", "seed", "minutes", "seconds",
+            "settle", "history"
+        ]
+    )]
+    increments: Option<u32>,
     /// Client addresses of a cluster that is there; without them a cluster is started, and stopped
     #[arg(
         long,
@@ -32,7 +46,7 @@ pub(super) struct Args {
     token_file: Option<PathBuf>,
     #[command(flatten)]
     authority: AuthorityArgs,
-    /// What the clients do
+    /// What the clients do; with --endpoints the default has no W12
     #[arg(
         long,
         value_enum,
@@ -40,7 +54,8 @@ pub(super) struct Args {
         value_delimiter = ',',
         value_name = "W1,…",
         // Earlier ones get the spare clients, and races need several.
-        default_value = "w7,w1,w2,w3,w4,w5,w6,w8,w9,w10,w11"
+        default_value = "w7,w1,w2,w3,w4,w5,w6,w8,w9,w10,w11,w12",
+        default_value_if("endpoints", ArgPredicate::IsPresent, "w7,w1,w2,w3,w4,w5,w6,w8,w9,w10,w11")
     )]
     workloads: Vec<Workload>,
     /// Which faults happen meanwhile, one after the other; none leaves the cluster alone
@@ -65,7 +80,7 @@ pub(super) struct Args {
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=64))]
     nodes: u16,
     /// How many clients there are, spread over the workloads
-    #[arg(long, default_value_t = 26, value_parser = clap::value_parser!(u32).range(1..=500))]
+    #[arg(long, default_value_t = 28, value_parser = clap::value_parser!(u32).range(1..=500))]
     sessions: u32,
     /// How long the replicas may take to become equal after the last fault; 0 does not look
     #[arg(long, value_parser = seconds_or_none, default_value = "60", value_name = "SECONDS")]
@@ -134,6 +149,7 @@ impl Args {
             dir: self.dir,
             history: self.history,
             flags: self.flags,
+            increments: self.increments,
         })
     }
 
@@ -214,6 +230,13 @@ mod tests {
             assert_eq!((again.seed, again.time()), (Some(9), first.time()), "{row}");
             assert_eq!(again.faults().ok(), first.faults().ok(), "{row}");
         }
+    }
+
+    #[test]
+    fn redis_clients_work_by_default_only_in_a_cluster_of_the_run() {
+        let mut all = args("quorate verify").workloads;
+        assert_eq!(all.pop(), Some(Workload::W12));
+        assert_eq!(args("quorate verify --endpoints a:1").workloads, all);
     }
 
     #[test]

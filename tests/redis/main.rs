@@ -8,6 +8,8 @@
 
 mod access;
 mod bad_input;
+#[cfg(feature = "components")]
+mod compared;
 mod import;
 mod keyspace;
 mod listener;
@@ -15,3 +17,4 @@ mod node;
 mod pipelines;
 #[path = "../support/mod.rs"]
 mod support;
+mod verified;

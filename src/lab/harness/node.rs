@@ -15,6 +15,9 @@ use crate::lab::Error;
 /// How much of a dead node's log is shown.
 const TAIL_LINES: usize = 20;
 
+/// How far a node's port for Redis clients lies above that for other clients.
+const REDIS_OFFSET: u16 = 3;
+
 /// Variables that nodes must not inherit, since they would override the layout.
 const NOT_INHERITED: [&str; 7] = [
     "QUORATE_CONFIG",
@@ -61,7 +64,7 @@ impl NodeProcess {
             let name = format!("n{}", i + 1);
             Self {
                 port: base + 10 * i,
-                redis_port: (base + 10 * i).checked_add(3),
+                redis_port: (base + 10 * i).checked_add(REDIS_OFFSET),
                 relayed,
                 dir: dir.join(&name),
                 log: dir.join(format!("{name}.log")),
@@ -237,6 +240,12 @@ impl Drop for NodeProcess {
         // A failure can be ignored: the process also exits when its standard input closes.
         drop(self.kill());
     }
+}
+
+/// Where the node with this client address serves Redis clients.
+pub(crate) fn redis_beside(client: &str) -> Option<String> {
+    let port: u16 = client.rsplit_once(':')?.1.parse().ok()?;
+    port.checked_add(REDIS_OFFSET).map(address)
 }
 
 fn address(port: u16) -> String {

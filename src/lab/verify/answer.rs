@@ -14,10 +14,10 @@ use crate::client::connection::Broken;
 use crate::client::{self, Client, Request};
 
 /// The connect timeout. It is short because the nodes are nearby.
-const CONNECT_TIME: Duration = Duration::from_secs(1);
+pub(super) const CONNECT_TIME: Duration = Duration::from_secs(1);
 
 /// Longer than the 4.5 s that an operation may take, with a margin for a busy machine.
-const ANSWER_TIME: Duration = Duration::from_secs(6);
+pub(super) const ANSWER_TIME: Duration = Duration::from_secs(6);
 
 /// The observed result of an operation.
 #[derive(Debug, Default)]

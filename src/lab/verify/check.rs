@@ -39,6 +39,17 @@ pub(super) enum Verdict {
     Void,
 }
 
+impl Verdict {
+    /// How the command ends.
+    pub(super) fn result(&self, violations: usize) -> Result<(), Error> {
+        match self {
+            Self::Ok => Ok(()),
+            Self::Violated => Err(Error::Violated(violations)),
+            Self::Void => Err(Error::Void),
+        }
+    }
+}
+
 /// The findings of the check.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct CheckReport {
@@ -60,7 +71,10 @@ pub(super) fn check(history: &History) -> Result<CheckReport, Error> {
     let mut counts = RunCounts::of(history);
     for (key, mut operations) in by_key {
         operations.sort_by_key(|o| (o.invoked, o.id));
-        if operations.iter().any(|o| o.op == ClientAction::Patch) {
+        if operations
+            .iter()
+            .any(|o| o.op == ClientAction::Patch || o.redis)
+        {
             counts.changed_keys += 1;
             counts.ordered_keys += usize::from(parts::check(history, &operations, &mut findings));
             continue;

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::answer::{ListedPage, ask_json};
 use super::history::{ClientOutcome, Convergence, Operation, RunPhase, micros};
 use super::recorder::{Payload, Recorder, perform};
+use super::redis::{self, RedisCaller};
 use crate::client::connection::segment;
 use crate::client::{Client, Credentials, Request};
 
@@ -87,7 +88,8 @@ async fn is_equal(key: &str, admins: &mut Admins) -> Option<bool> {
     Some(!held.is_empty() && held.windows(2).all(|two| two.first() == two.last()))
 }
 
-/// Reads every key from every node, alone and in a list.
+/// Reads every key from every node, alone and in a list. Keys of Redis clients are also read as
+/// these read them.
 pub(super) async fn read_all(
     phase: RunPhase,
     endpoints: &[String],
@@ -106,8 +108,16 @@ pub(super) async fn read_all(
         .zip(lanes)
         .map(async |(session, (endpoint, lane))| {
             let mut client = Client::new(endpoint).with(credentials);
+            let mut caller = RedisCaller::default();
             for key in keys.iter().skip(lane).step_by(READERS) {
                 read(&mut client, recorder, operation(session, key)).await;
+                if redis::type_of(key).is_some() {
+                    let read = Operation {
+                        endpoint: endpoint.clone(),
+                        ..operation(session, key)
+                    };
+                    caller.perform(recorder, read, None).await;
+                }
             }
         });
     let sessions = (FIRST_READER..).skip(endpoints.len() * READERS);

@@ -40,6 +40,10 @@ pub(super) struct Run {
 
 /// A client's operation. Times are microseconds since the run began, by one monotonic clock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "the fields of a recorded line"
+)]
 pub(super) struct Operation {
     pub(super) id: u64,
     /// The client. Its operations never overlap.
@@ -54,6 +58,9 @@ pub(super) struct Operation {
     /// Whether the key was read by a list.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) listed: bool,
+    /// Whether it was sent as commands of Redis.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) redis: bool,
     /// The name of the written value, unique within the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) value: Option<String>,

@@ -7,10 +7,12 @@ mod check;
 mod faults;
 mod final_reads;
 mod history;
+mod increments;
 mod members;
 mod move_fault;
 mod operator;
 mod recorder;
+mod redis;
 mod report;
 mod schedule;
 mod session;
@@ -32,7 +34,6 @@ use super::harness::{Cluster, fake_time};
 use crate::client::Credentials;
 use crate::terminal::{Format, Streams, line};
 use crate::text;
-use check::Verdict;
 use faults::Faults;
 use history::{History, HistoryLine, Rest, Run, RunPhase, micros};
 use operator::{OVER_WITHIN, still_moving, until_all_up};
@@ -65,6 +66,8 @@ pub(crate) struct VerifyOptions {
     pub(crate) dir: Option<PathBuf>,
     pub(crate) history: Option<PathBuf>,
     pub(crate) flags: Vec<String>,
+    /// Instead of the workloads and faults: this many INCRs, while each node is killed in turn.
+    pub(crate) increments: Option<u32>,
     /// The command that repeats the run.
     pub(crate) command: String,
 }
@@ -91,6 +94,11 @@ async fn run_and_check(
     format: Format,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
+    if options.workloads.contains(&Workload::W12) && !options.endpoints.is_empty() {
+        return Err(Error::Usage(
+            "W12 needs the Redis listeners of the run's own cluster: leave out W12 or --endpoints",
+        ));
+    }
     let skipped = support::skip_unsupported(&mut options, streams).await?;
     let options = &options;
     let (seed, kinds) = (options.seed, &options.faults);
@@ -105,6 +113,10 @@ async fn run_and_check(
     let temporary = || std::env::temp_dir().join(format!("quorate-verify-{}", std::process::id()));
     let dir = options.dir.clone().unwrap_or_else(temporary);
     fs::create_dir_all(&dir).map_err(Error::file(&dir))?;
+    if let Some(count) = options.increments {
+        let checked = increments::run(count.into(), options, &dir, format, streams).await;
+        return clean_up(checked, options, &dir, streams);
+    }
     let history = || dir.join(format!("history-{seed}.jsonl"));
     let history = options.history.clone().unwrap_or_else(history);
     writeln!(
@@ -130,8 +142,18 @@ async fn run_and_check(
     recorder.borrow_mut().finish()?;
     result?;
     let checked = conclude(&recorder.borrow().history, format, streams);
+    clean_up(checked, options, &dir, streams)
+}
+
+/// Removes a temporary directory, unless the run has failed.
+fn clean_up(
+    checked: Result<(), Error>,
+    options: &VerifyOptions,
+    dir: &Path,
+    streams: &mut Streams<'_>,
+) -> Result<(), Error> {
     if options.dir.is_none() && checked.is_ok() {
-        fs::remove_dir_all(&dir).map_err(Error::file(&dir))?;
+        fs::remove_dir_all(dir).map_err(Error::file(dir))?;
     } else {
         writeln!(streams.stderr, "kept: {}", dir.display())?;
     }
@@ -239,9 +261,5 @@ fn conclude(history: &History, format: Format, streams: &mut Streams<'_>) -> Res
         Format::Table => report::text(streams.data, &report, history)?,
     }
     streams.data.flush()?;
-    match report.verdict {
-        Verdict::Ok => Ok(()),
-        Verdict::Violated => Err(Error::Violated(report.violations.len())),
-        Verdict::Void => Err(Error::Void),
-    }
+    report.verdict.result(report.violations.len())
 }

@@ -124,7 +124,7 @@ impl Recorder {
         micros(self.begin.elapsed())
     }
 
-    fn begins(&mut self, operation: &mut Operation) {
+    pub(super) fn begins(&mut self, operation: &mut Operation) {
         self.next += 1;
         operation.id = self.next;
         operation.invoked = self.now();
@@ -133,7 +133,7 @@ impl Recorder {
         }
     }
 
-    fn ends(&mut self, mut operation: Operation, answer: &ObservedAnswer) {
+    pub(super) fn ends(&mut self, mut operation: Operation, answer: &ObservedAnswer) {
         operation.completed = self.now();
         operation.result = answer.result;
         operation.answer.clone_from(&answer.text);
@@ -144,6 +144,20 @@ impl Recorder {
             self.keys.insert(operation.key.clone());
         }
         self.record(HistoryLine::Op(operation));
+    }
+
+    /// Records what a write has found in its key as a read, and returns the read's id.
+    pub(super) fn found_by(&mut self, write: &Operation, found: &ObservedAnswer) -> u64 {
+        self.next += 1;
+        let read = Operation {
+            id: self.next,
+            op: ClientAction::Get,
+            adds: Vec::new(),
+            removes: Vec::new(),
+            ..write.clone()
+        };
+        self.ends(read, found);
+        self.next
     }
 
     /// Records a list's entry for a key as a read.

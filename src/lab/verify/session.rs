@@ -13,8 +13,10 @@ use super::VerifyOptions;
 use super::changes::{self, WriteMark};
 use super::history::{ClientAction, ClientOutcome, Expected, Operation, micros};
 use super::recorder::{Payload, Recorder, perform};
+use super::redis::{self, RedisCaller};
 use super::workload::{Keys, NextOperation, Workload};
 use crate::client::{Client, write_body};
+use crate::dynamo::version::{Edit, ValueType};
 use crate::lab::random::Random;
 
 /// The range of a client's pause between operations, in milliseconds.
@@ -40,7 +42,7 @@ pub(super) struct Sessions<'a> {
 }
 
 /// A client's last answer for a key, with its clock and the writes that it covers.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct LastRead {
     op: u64,
     token: String,
@@ -89,6 +91,7 @@ struct Session<'a> {
     /// Whether only owners may serve it.
     strict: bool,
     client: Client,
+    redis: RedisCaller,
     random: Random,
     seen: HashMap<String, LastRead>,
     writes: u64,
@@ -119,7 +122,17 @@ impl<'a> Sessions<'a> {
         } else {
             format!("verify-{seed}-{}", std::process::id())
         };
-        let keys = |workload| Keys::new(format!("{prefix}-{workload:?}").to_lowercase(), workload);
+        let keys = |workload| {
+            let database = if workload == Workload::W12 {
+                redis::PREFIX
+            } else {
+                ""
+            };
+            Keys::new(
+                format!("{database}{prefix}-{workload:?}").to_lowercase(),
+                workload,
+            )
+        };
         let workloads = options
             .workloads
             .iter()
@@ -133,6 +146,7 @@ impl<'a> Sessions<'a> {
             keys,
             strict: number as usize / workloads.len() % 2 == 1,
             client: Client::new(""),
+            redis: RedisCaller::default(),
             random: Random::new(seed ^ (u64::from(number) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)),
             seen: HashMap::new(),
             writes: 0,
@@ -191,6 +205,11 @@ impl Session<'_> {
 
     async fn turn(&mut self) {
         let (turn, key) = self.choose();
+        // A strict read is possible only by REST.
+        let is_strict_read = self.strict && turn == NextOperation::Read;
+        if let Some(of) = redis::type_of(&key).filter(|_| !is_strict_read) {
+            return self.redis_turn(turn, &key, of).await;
+        }
         let known = self.seen.get(&key).cloned();
         let (op, basis) = match turn {
             NextOperation::Read => (ClientAction::Get, Basis::Nothing),
@@ -214,6 +233,37 @@ impl Session<'_> {
             },
         };
         self.perform(op, &key, basis).await;
+    }
+
+    async fn redis_turn(&mut self, turn: NextOperation, key: &str, of: ValueType) {
+        let (mut operation, mut edit) = (self.operation(ClientAction::Get, key), None);
+        operation.endpoint.clone_from(&self.client.endpoint);
+        if turn == NextOperation::Delete {
+            operation.op = ClientAction::Delete;
+        } else if turn == NextOperation::Change {
+            operation.op = ClientAction::Patch;
+            edit = Some(self.new_edit(of, &mut operation));
+        }
+        let done = self
+            .redis
+            .perform(self.shared.recorder, operation, edit.as_ref());
+        let Some(names) = done.await else {
+            return self.after_failure().await;
+        };
+        self.seen.insert(
+            key.to_owned(),
+            LastRead {
+                names,
+                ..LastRead::default()
+            },
+        );
+    }
+
+    async fn after_failure(&mut self) {
+        if self.changes_nodes() {
+            self.change_node();
+        }
+        sleep(AFTER_FAILURE).await;
     }
 
     async fn read(&mut self, key: &str) -> Option<LastRead> {
@@ -281,7 +331,10 @@ impl Session<'_> {
                 let written = value.insert(self.new_value(&mut operation, with.as_ref()));
                 write_body(Some(&written.to_string()), token)
             }
-            ClientAction::Patch => Some(self.new_change(&mut operation)?.to_string().into_bytes()),
+            ClientAction::Patch => {
+                let edit = self.new_edit(self.workload.value_type()?, &mut operation);
+                Some(changes::body(&edit).to_string().into_bytes())
+            }
         };
         self.send(operation, Payload { body, etag }, value).await
     }
@@ -300,10 +353,7 @@ impl Session<'_> {
         );
         let (id, answer) = perform(recorder, &mut self.client, operation, payload).await;
         if answer.result != ClientOutcome::Ok && answer.token.is_none() {
-            if self.changes_nodes() {
-                self.change_node();
-            }
-            sleep(AFTER_FAILURE).await;
+            self.after_failure().await;
         }
         let is_done = answer.result == ClientOutcome::Ok;
         let names = recorder.borrow().names(&answer);
@@ -343,15 +393,15 @@ impl Session<'_> {
         value
     }
 
-    /// The body of a change. The operation gets the names of its parts.
-    fn new_change(&mut self, operation: &mut Operation) -> Option<Value> {
-        let (of, mark) = (self.workload.value_type()?, self.new_write(operation));
+    /// An edit of this type. The operation gets the names of its parts.
+    fn new_edit(&mut self, of: ValueType, operation: &mut Operation) -> Edit {
+        let mark = self.new_write(operation);
         let seen = self
             .seen
             .get(&operation.key)
             .map_or(&[][..], |seen| &seen.names);
         let edit = changes::pick(of, &mark, seen, &mut self.random);
         changes::note(&edit, operation);
-        Some(changes::body(&edit))
+        edit
     }
 }

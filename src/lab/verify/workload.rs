@@ -1,4 +1,4 @@
-//! Eleven workloads, each exposing a different way to lose data. Pure.
+//! Twelve workloads, each exposing a different way to lose data. Pure.
 
 use std::collections::BTreeMap;
 
@@ -36,6 +36,8 @@ pub(crate) enum Workload {
     W10,
     /// Sessions as maps that expire, are renewed, and end with a delete
     W11,
+    /// Counters, sets and hashes that Redis clients change and delete
+    W12,
 }
 
 /// For how many seconds a value of W6 or W11 lasts.
@@ -82,7 +84,7 @@ impl Workload {
         let roll = random.below(100);
         let turn = match (self, roll) {
             (Self::W1, 0..25)
-            | (Self::W2 | Self::W3 | Self::W7, 0..20)
+            | (Self::W2 | Self::W3 | Self::W7 | Self::W12, 0..20)
             | (Self::W4, 0..10)
             | (Self::W5, 50..)
             | (Self::W6, 0..50) => NextOperation::Read,
@@ -96,7 +98,7 @@ impl Workload {
                 NextOperation::Create
             }
             (Self::W3, 65..85) => NextOperation::DeleteSeen,
-            (Self::W3, 85..) | (Self::W7, 28..35) => NextOperation::Delete,
+            (Self::W3, 85..) | (Self::W7, 28..35) | (Self::W12, 92..) => NextOperation::Delete,
             (Self::W7, 35..47) => NextOperation::Replace,
             (Self::W7, 47..55) => NextOperation::PutIfAbsent,
             (Self::W7, 55..63) => NextOperation::IfPresent(ClientAction::Put),
@@ -108,6 +110,7 @@ impl Workload {
             (Self::W8 | Self::W9 | Self::W10 | Self::W11, _) => {
                 return self.changing_turn(roll, has_seen);
             }
+            (Self::W12, 20..92) => NextOperation::Change,
         };
         let needs_clock = matches!(turn, NextOperation::Write | NextOperation::DeleteSeen);
         if needs_clock && !has_seen {
@@ -131,11 +134,11 @@ impl Workload {
         }
     }
 
-    /// The type of its values, if the store changes them.
+    /// The type of its values, if the store changes them. W12 also has keys of the other types.
     pub(super) fn value_type(self) -> Option<ValueType> {
         match self {
             Self::W1 | Self::W2 | Self::W3 | Self::W4 | Self::W5 | Self::W6 | Self::W7 => None,
-            Self::W8 => Some(ValueType::Counter),
+            Self::W8 | Self::W12 => Some(ValueType::Counter),
             Self::W9 => Some(ValueType::Set),
             Self::W10 | Self::W11 => Some(ValueType::Map),
         }
@@ -181,7 +184,9 @@ impl Workload {
                 let most = seen.iter().filter_map(|v| v.get("n")?.as_u64()).max();
                 json!({"w": name, "n": most.unwrap_or(0) + 1})
             }
-            Self::W3 | Self::W6 | Self::W7 | Self::W9 | Self::W10 | Self::W11 => json!({"w": name}),
+            Self::W3 | Self::W6 | Self::W7 | Self::W9 | Self::W10 | Self::W11 | Self::W12 => {
+                json!({"w": name})
+            }
             Self::W8 => json!(name.parse::<i64>().ok()),
             Self::W4 => json!({"w": name, "counts": count(session, seen)}),
             Self::W5 => json!({"w": name, "pad": "x".repeat(100 + name.len() * 37)}),

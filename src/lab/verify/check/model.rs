@@ -41,6 +41,7 @@ impl Script {
             op,
             strict: true,
             listed: false,
+            redis: false,
             value: None,
             adds: Vec::new(),
             removes: Vec::new(),

@@ -52,7 +52,10 @@ pub(super) fn check(history: &History, operations: &[&Operation], findings: &mut
     let lasts = |name: &str| key.named(name).all(|part| part.lasts_until > last);
     let reads = operations.iter().filter(|o| o.is_final() && o.is_read());
     let reads: Vec<&Operation> = reads.filter(|o| !o.listed).copied().collect();
-    finals::compare(&reads, lasts, findings);
+    for redis in [false, true] {
+        let reads: Vec<&Operation> = reads.iter().filter(|o| o.redis == redis).copied().collect();
+        finals::compare(&reads, lasts, findings);
+    }
     let is_calm = operations.iter().all(|o| order::is_calm(history, o));
     if is_calm {
         key.check_order(findings);
@@ -64,10 +67,11 @@ fn is_shown(name: &str, answer: &Operation) -> bool {
     answer.values.iter().flatten().any(|shown| shown == name)
 }
 
-/// Lists and refusals show only the latest of a field's concurrent values.
+/// Lists, refusals and Redis clients get only the latest of a field's concurrent values.
 fn may_hold(answer: &Operation, name: &str) -> bool {
     let (field, mut shown) = (field_of(name), answer.values.iter().flatten());
-    let hides = (answer.listed || answer.result != ClientOutcome::Ok) && !field.is_empty();
+    let is_partial = answer.listed || answer.redis || answer.result != ClientOutcome::Ok;
+    let hides = is_partial && !field.is_empty();
     shown.any(|shown| shown == name || hides && field_of(shown) == field)
 }
 

@@ -203,6 +203,11 @@ pub(super) fn describe(operation: &Operation) -> String {
         | ClientAction::Delete
         | ClientAction::Patch => op.method(),
     };
+    let via = if operation.redis {
+        " by Redis commands"
+    } else {
+        ""
+    };
     let (from, until) = (seconds(operation.invoked), seconds(operation.completed));
     let clock = operation.clock;
     let clock = clock.map(|clock| format!(", with the clock of operation {clock}"));
@@ -213,7 +218,7 @@ pub(super) fn describe(operation: &Operation) -> String {
         Some(Expected::Values(values)) => format!(" if it has {}", values.join(", ")),
     };
     format!(
-        "operation {id} ({verb}{condition} at {endpoint} by session {session}, {from} to {until} s: \
+        "operation {id} ({verb}{condition}{via} at {endpoint} by session {session}, {from} to {until} s: \
          {answer}{})",
         clock.unwrap_or_default()
     )

@@ -1,0 +1,216 @@
+//! Makes random sequences of commands from a small grammar.
+//!
+//! A word in lower case names a row of [`WORDS`] or [`PHRASES`]. It may end in `?` (at most once),
+//! `*` (up to three times) or `+` (one to three times). Every other word stands for itself.
+
+pub(super) type Args = Vec<Vec<u8>>;
+
+/// Commands that a client may send anywhere, also in a pipeline or after MULTI.
+const ANYWHERE: &str = "\
+    GET string|SET string value|SET string value set-option+|SET key value set-option*|\
+    SETEX string seconds value|PSETEX string millis value|SETNX string value|GETSET string value|\
+    GETDEL string|GETEX string getex-option*|MGET key+|MSET string-value+|APPEND string value|\
+    STRLEN string|GETRANGE string index index|SETRANGE string offset value|SET counter integer|\
+    INCR counter|DECR counter|INCRBY counter integer|DECRBY counter integer|\
+    INCRBYFLOAT counter float|GET counter|\
+    DEL key+|UNLINK key+|EXISTS key+|TYPE key|TOUCH key+|RENAME key key|KEYS pattern|\
+    EXPIRE key seconds when*|PEXPIRE key millis when*|EXPIREAT key date when*|\
+    PEXPIREAT key date-millis when*|TTL key|PTTL key|EXPIRETIME key|PEXPIRETIME key|PERSIST key|\
+    HSET hash field-value+|HSET hash field integer|HMSET hash field-value+|HSETNX hash field value|\
+    HGET hash field|HMGET hash field+|HGETALL hash|HDEL hash field+|HEXISTS hash field|HLEN hash|\
+    HSTRLEN hash field|HKEYS hash|HVALS hash|HINCRBY hash field integer|\
+    HINCRBYFLOAT hash field float|\
+    SADD set field+|SADD set field field+|SREM set field+|SMEMBERS set|SISMEMBER set field|\
+    SMISMEMBER set field+|SCARD set|SINTER set+|SUNION set+|SDIFF set+|\
+    SINTERCARD counted-sets limit*|\
+    connection|connection|server";
+
+/// Commands whose check needs further commands, or that end the connection.
+const ALONE: &str = "\
+    SCAN 0 scan-option* of-type?|HSCAN hash 0 scan-option*|SSCAN set 0 scan-option*|\
+    HRANDFIELD hash|HRANDFIELD hash count WITHVALUES?|SRANDMEMBER set count?|ending";
+
+/// Alternatives are separated by `|`. One that is repeated is more likely.
+const PHRASES: &[(&str, &str)] = &[
+    ("anywhere", ANYWHERE),
+    ("alone", ALONE),
+    (
+        "connection",
+        "PING value?|ECHO value|SELECT database|HELLO|HELLO protocol hello-option*|\
+         AUTH user? secret|CLIENT ID|CLIENT SETNAME value|CLIENT GETNAME|CLIENT NOSUCH",
+    ),
+    (
+        "server",
+        "DBSIZE|DBSIZE|FLUSHDB how?|FLUSHALL how?|TIME|INFO SERVER?|COMMAND COUNT|COMMAND NOSUCH|\
+         CONFIG GET setting|CONFIG NOSUCH|MEMORY USAGE key samples?|MEMORY NOSUCH|NOSUCH value*",
+    ),
+    ("ending", "QUIT|RESET|EXEC|DISCARD"),
+    ("in-block", "MULTI|RESET|anywhere|anywhere|anywhere"),
+    ("block-end", "EXEC|EXEC|EXEC|EXEC|EXEC|EXEC|DISCARD"),
+    ("key", "string-key|counter-key|hash-key|set-key"),
+    ("string", "string-key|string-key|counter-key|key"),
+    ("counter", "counter-key|counter-key|counter-key|key"),
+    ("hash", "hash-key|hash-key|hash-key|hash-key|hash-key|key"),
+    ("set", "set-key|set-key|set-key|set-key|set-key|key"),
+    ("value", "text|text|integer|float"),
+    ("string-value", "string value"),
+    ("field-value", "field value"),
+    ("set-option", "NX|XX|GET|KEEPTTL|lifetime|lifetime"),
+    ("getex-option", "PERSIST|lifetime|lifetime"),
+    (
+        "lifetime",
+        "EX seconds|PX millis|EXAT date|PXAT date-millis",
+    ),
+    ("seconds", "long|long|long|long|long|0|-1"),
+    ("millis", "long-millis|long-millis|long-millis|0|-1"),
+    ("date", "4102444800|4102444800|4102444801|4200000000|1|0"),
+    ("date-millis", "4102444800000|4102444800499|4102444800500|1"),
+    ("when", "NX|XX|GT|LT"),
+    ("index", "0|0|1|2|5|-1|-1|-2|-5|100|-100"),
+    ("offset", "0|0|1|3|20|536870912"),
+    ("count", "0|1|2|3|100|-1|-3|-20"),
+    ("counted-sets", "1 set|2 set set|3 set set set|2 set+"),
+    ("limit", "LIMIT 0|LIMIT 1|LIMIT 2"),
+    ("scan-option", "MATCH pattern|COUNT 1|COUNT 1000"),
+    ("of-type", "TYPE STRING|TYPE HASH|TYPE SET|TYPE LIST"),
+    ("database", "0|0|0|1|15|16"),
+    ("protocol", "2|3|2|3|1|4"),
+    ("hello-option", "SETNAME value|AUTH user secret"),
+    ("how", "SYNC|ASYNC"),
+    ("samples", "SAMPLES 0|SAMPLES 5"),
+];
+
+/// Arguments of any bytes, separated by `|`.
+const WORDS: &[(&str, &[u8])] = &[
+    ("string-key", b"s|s|"),
+    ("counter-key", b"n|n|n/../%6e ?"),
+    ("hash-key", b"h|h|h\xff\0\r\n"),
+    ("set-key", b"m|m|m\xc3\xa9|[m]*"),
+    ("field", b"a|a|b|b|c|7||\xff\0\r\n|\xc3\xa9"),
+    (
+        "text",
+        b"hello|x||a b|\xff\xfe\0|\r\n|\xc3\xa9\xe2\x82\xac|\"quoted\"|{\"a\": 1}|null|007|-0|1 ",
+    ),
+    (
+        "integer",
+        b"0|1|1|2|7|-1|-12|1000|9007199254740993|9223372036854775807|-9223372036854775808",
+    ),
+    (
+        "float",
+        b"0.5|-1.25|3|-3|0|-0.0|1.50|.5|2.|5e3|25E-2|+2|0.1|1e30|1e-20|inf|-inf|nan|1e5000|1e-5000",
+    ),
+    (
+        "pattern",
+        b"*|*|?|??*|h*|[a-m]*|[^a]|\\[*|*\xff*|m\xc3?|[|a|",
+    ),
+    ("user", b"default|default|nobody"),
+    ("secret", b"secret|"),
+    ("setting", b"databases|DATABASES|databas?s|nosuch"),
+    // No small positive number, which would be a lifetime that ends during the sequence.
+    (
+        "bad",
+        b"|x|0|-1|1.5|+1|01|-0| 1|1 |1e3|\xff|a\r\nb|NX|9223372036854775807|9223372036854775808|\
+          -9223372036854775808|9223372036854775|18446744073709551616",
+    ),
+];
+
+/// What a client does next.
+pub(super) enum Step {
+    /// Sends these commands at once, and reads their answers.
+    Send(Vec<Args>),
+    /// Gives the key a lifetime of a millisecond, and waits until it is gone.
+    Expire(Vec<u8>),
+}
+
+/// Every key that the grammar has.
+pub(super) fn keys() -> impl Iterator<Item = &'static [u8]> {
+    let rows = WORDS.iter().filter(|(name, _)| name.ends_with("-key"));
+    rows.flat_map(|(_, keys)| keys.split(|byte| *byte == b'|').skip(1))
+}
+
+/// The same seed gives the same steps.
+pub(super) struct Steps(pub(super) u64);
+
+impl Steps {
+    pub(super) fn step(&mut self) -> Step {
+        Step::Send(match self.below(40) {
+            0 => return Step::Expire(self.expand("key").concat()),
+            1..5 => vec![self.command("alone")],
+            5..8 => (0..5).map(|_| self.command("anywhere")).collect(),
+            8..12 => self.block(),
+            _ => vec![self.command("anywhere")],
+        })
+    }
+
+    fn block(&mut self) -> Vec<Args> {
+        let mut block = vec![self.expand("MULTI")];
+        for _ in 0..self.below(6) {
+            let is_odd = self.below(10) == 0;
+            block.push(self.command(if is_odd { "in-block" } else { "anywhere" }));
+        }
+        block.push(self.expand("block-end"));
+        block
+    }
+
+    /// One command in six has an argument too many, too few, or a bad one.
+    fn command(&mut self, phrase: &str) -> Args {
+        let mut args = self.expand(phrase);
+        let (bad, place) = (self.expand("bad").concat(), 1 + self.below(args.len() - 1));
+        match self.below(24) {
+            0 => args.push(bad),
+            1 => args.truncate(place),
+            2 | 3 if place < args.len() => args[place] = bad,
+            _ => {}
+        }
+        args
+    }
+
+    fn expand(&mut self, phrase: &str) -> Args {
+        let mut args = Vec::new();
+        for word in phrase.split(' ') {
+            let times = match word.chars().last() {
+                Some('?') => self.below(2),
+                Some('*') => [0, 0, 0, 1, 1, 1, 2, 3][self.below(8)],
+                Some('+') => 1 + self.below(3),
+                _ => 1,
+            };
+            for _ in 0..times {
+                args.extend(self.word(word.trim_end_matches(['?', '*', '+'])));
+            }
+        }
+        args
+    }
+
+    fn word(&mut self, word: &str) -> Args {
+        if let Some((_, phrases)) = PHRASES.iter().find(|(name, _)| *name == word) {
+            let phrase = self.pick(phrases.split('|'));
+            return self.expand(phrase);
+        }
+        if let Some((_, words)) = WORDS.iter().find(|(name, _)| *name == word) {
+            return vec![self.pick(words.split(|byte| *byte == b'|')).to_vec()];
+        }
+        // Lifetimes lie far apart, so that GT and LT do not depend on the speed of the test.
+        let text = match word {
+            "long" => (1000 + self.below(100_000_000)).to_string(),
+            "long-millis" => (1_000_000 + self.below(100_000_000_000)).to_string(),
+            _ if word.contains(char::is_lowercase) => panic!("the grammar lacks {word}"),
+            _ if self.below(4) == 0 => word.to_lowercase(),
+            _ => word.to_owned(),
+        };
+        vec![text.into_bytes()]
+    }
+
+    fn pick<T>(&mut self, all: impl Iterator<Item = T>) -> T {
+        let mut all: Vec<T> = all.collect();
+        all.swap_remove(self.below(all.len()))
+    }
+
+    /// A number below `bound`, or 0, by `SplitMix64`.
+    fn below(&mut self, bound: usize) -> usize {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut z = self.0;
+        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        usize::try_from(z ^ (z >> 31)).unwrap() % bound.max(1)
+    }
+}
