@@ -9,7 +9,7 @@ use crate::terminal::Streams;
 const PREFIX: &str = "QUORATE_";
 
 /// The variables that the project's images, Compose files and scripts read.
-const CONTAINER_VARIABLES: [&str; 10] = [
+const CONTAINER_VARIABLES: [&str; 11] = [
     "QUORATE_ADDRESS",
     "QUORATE_ADMIN_LISTEN",
     "QUORATE_CLIENT_TOKENS",
@@ -18,6 +18,7 @@ const CONTAINER_VARIABLES: [&str; 10] = [
     "QUORATE_PUBLISH",
     "QUORATE_PUBLISH_KIBANA",
     "QUORATE_PUBLISH_LOGSTASH",
+    "QUORATE_REDIS_PUBLISH",
     "QUORATE_TLS_NAME",
     "QUORATE_URL",
 ];
