@@ -128,7 +128,7 @@ impl From<CommandError> for RespReply {
             CommandError::NoNumber => NO_INTEGER,
             CommandError::Overflow => fixed("ERR increment or decrement would overflow"),
             CommandError::TooLarge => fixed(
-                "ERR value too large: a key holds at most 1 MiB, and a hash or a set 10000 entries",
+                "ERR value too large: a string has at most 1 MiB, a hash or a set 10000 entries and 1 MiB as JSON",
             ),
             CommandError::TooMuchReturned => fixed(
                 "ERR not applied: the earlier commands on this key have returned over 16 MiB together",

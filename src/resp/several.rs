@@ -41,21 +41,21 @@ async fn write(db: &Database, writes: Vec<(&Bytes, KeyCommand)>) -> Parsed<i64> 
     for (key, _) in &writes {
         db.key(key, Grant::Write)?;
     }
-    let is_single = writes.len() == 1;
     let done = stream::iter(writes).map(async |(key, command)| plain(db.one(key, command).await?));
-    let (mut sum, mut done) = (
-        0,
-        done.buffered(KEYS_AT_ONCE)
-            .collect::<Vec<_>>()
-            .await
-            .into_iter(),
-    );
-    done.try_for_each(|reply| {
-        sum += i64::from(reply? == RespReply::Integer(1));
-        Ok(())
+    let done: Vec<_> = done.buffered(KEYS_AT_ONCE).collect().await;
+    let Some(error) = done.iter().find_map(|reply| reply.as_ref().err()) else {
+        let applied = done
+            .iter()
+            .filter(|reply| **reply == Ok(RespReply::Integer(1)));
+        return Ok(applied.map(|_| 1).sum());
+    };
+    // An error that all keys have says what became of the whole command.
+    let is_common = done.iter().all(|reply| reply.as_ref() == Err(error));
+    Err(if is_common {
+        error.clone()
+    } else {
+        in_part(error)
     })
-    .map_err(|error| if is_single { error } else { in_part(&error) })?;
-    Ok(sum)
 }
 
 /// The error of a command that may have changed some of its keys. No client repeats it by itself.

@@ -175,7 +175,7 @@ pub fn find(args: &[Bytes]) -> Result<&'static RespCommand, RespReply> {
     let Some(command) = COMMANDS.iter().find(|command| is(name, command.name)) else {
         // Clients match on the first words.
         return Err(RespReply::error(format!(
-            "ERR unknown command '{}', Quorate has only strings, counters, hashes and sets, which merge after a failure",
+            "ERR unknown command '{}', Quorate has only the common commands on strings, hashes and sets, and no queues or scripts",
             shown(name)
         )));
     };

@@ -94,6 +94,11 @@ impl Script<'_> {
         latest(&self.state.at(self.bounds.now)).map(|value| value.expires.unwrap_or(u64::MAX))
     }
 
+    /// A wanted end, `u64::MAX` for never, within the maximum of the key's rule.
+    fn allowed(&self, end: u64) -> Option<u64> {
+        (self.rule)(Some(end)).filter(|end| *end < u64::MAX)
+    }
+
     /// Checks that the key is absent, or shows a set, a map or else a string.
     fn check_type(&self, wanted: Option<ValueType>) -> Outcome<()> {
         let shown = self.state.at(self.bounds.now);
@@ -113,15 +118,14 @@ impl Script<'_> {
             return Err(CommandError::TooLarge);
         }
         let expires = match (end, self.end()) {
-            (NewEnd::Keep, Some(end)) => (end < u64::MAX).then_some(end),
-            (NewEnd::At(end), _) => (self.rule)(Some(end)),
+            (NewEnd::Keep, Some(end)) | (NewEnd::At(end), _) => self.allowed(end),
             (NewEnd::Keep | NewEnd::Default, _) => (self.rule)(None),
         };
         self.write(WriteKind::Put, stored_string(value).until(expires), None)
     }
 
     fn restore(&mut self, content: &KeyContent) -> Outcome<()> {
-        let expires = (self.rule)(content.expires);
+        let expires = self.allowed(content.expires.unwrap_or(u64::MAX));
         let put = |name: &Bytes, json: &Bytes| (name.clone(), SlotEdit::Put(json.clone()));
         let (of, steps) = match &content.value {
             HeldValue::Plain(value, media) => {
@@ -173,7 +177,7 @@ impl Script<'_> {
         if wanted <= self.bounds.now {
             return self.delete();
         }
-        let expires = (self.rule)(Some(wanted)).filter(|end| *end < u64::MAX);
+        let expires = self.allowed(wanted);
         self.change(ValueChange {
             expires,
             renews: true,
@@ -291,7 +295,7 @@ impl Script<'_> {
             edit: Some(edit),
             expires: (self.rule)(None),
             renews: false,
-            latest: (self.rule)(Some(u64::MAX)).filter(|end| *end < u64::MAX),
+            latest: self.allowed(u64::MAX),
             others: OtherValues::Stay,
         })
     }

@@ -131,3 +131,12 @@ fn results_are_bounded() {
     let (_, returned) = run(&state, 2, &[KeyCommand::Splice(None, "x".into())]);
     assert_eq!(returned, [Returned::Refused(CommandError::TooLarge)]);
 }
+
+#[test]
+fn a_permanent_value_that_is_appended_to_or_restored_gets_only_the_maximum_of_a_rule() {
+    let (permanent, _) = run(&State::default(), 1, &[set("a", NewEnd::Default)]);
+    let restore = KeyCommand::Restore(content(&permanent).unwrap());
+    for command in [KeyCommand::Splice(None, "b".into()), restore] {
+        assert_eq!(run(&permanent, 2, &[command]).0.expiries(), [Some(1002)]);
+    }
+}

@@ -90,12 +90,27 @@ pub fn decimal(text: &[u8]) -> Option<f64> {
     (!number.is_nan() && !is_lost).then_some(number)
 }
 
-/// The sum of two decimal numbers, rounded to 15 digits so that 0.1 and 0.2 give 0.3. Whole numbers
-/// stay exact. `None` if it is not finite.
+/// The exact sum of two numbers without exponents, if it fits into 38 digits.
+fn exact_sum(a: &[u8], b: &[u8]) -> Option<String> {
+    let parts = |text| {
+        Some(str::from_utf8(text).ok()?).map(|text| text.split_once('.').unwrap_or((text, "")))
+    };
+    let (a, b) = parts(a).zip(parts(b))?;
+    let places = Some(a.1.len().max(b.1.len())).filter(|places| *places <= 17)?;
+    let scaled = |(whole, fraction)| format!("{whole}{fraction:0<places$}").parse::<i128>().ok();
+    let sum = scaled(a)?.checked_add(scaled(b)?)?;
+    let digits = format!("{:0>width$}", sum.unsigned_abs(), width = places + 1);
+    let (whole, fraction) = digits.split_at_checked(digits.len() - places)?;
+    let text = format!("{}{whole}.{fraction}", if sum < 0 { "-" } else { "" });
+    Some(text.trim_end_matches('0').trim_end_matches('.').to_owned())
+}
+
+/// The sum of two decimal numbers, so that 0.1 and 0.2 give 0.3. Where it cannot be exact, it is
+/// rounded to 15 digits. `None` if it is not finite.
 #[must_use]
 pub fn decimal_sum(a: &[u8], b: &[u8]) -> Option<String> {
-    if let Some((a, b)) = whole_number(a).zip(whole_number(b)) {
-        return Some((i128::from(a) + i128::from(b)).to_string());
+    if let Some(sum) = decimal(a).and(decimal(b)).and_then(|_| exact_sum(a, b)) {
+        return Some(sum);
     }
     let (a, b) = decimal(a).zip(decimal(b))?;
     // The digits of the larger number count, or 10.1 - 10 would show the error of its last bit.
@@ -134,6 +149,9 @@ mod tests {
     fn decimal_sums_look_as_people_add_them() {
         let rows = [
             ("0.1", "0.2", Some("0.3")),
+            ("12345678901234.56", "0.01", Some("12345678901234.57")),
+            ("99.5", "+.5", Some("100")),
+            ("-.25", "0.2", Some("-0.05")),
             ("10.1", "-10", Some("0.1")),
             ("5.0e3", "2.0e2", Some("5200")),
             ("-0.5", "0.5", Some("0")),

@@ -102,7 +102,8 @@ impl RedisSource {
             // The error is not shown, since it may repeat the arguments.
             if let RedisValue::Error(_) = source.call(&auth).await? {
                 return Err(io::Error::other(
-                    "it refuses the user and the password: check them in --from",
+                    "it refuses the user and the password: check them in --from. With \
+                    REDISCLI_AUTH, name a user as redis://USER:@HOST",
                 ));
             }
         }
@@ -136,6 +137,11 @@ impl RedisSource {
                     let reason = format!("in a database above {}", DATABASES - 1);
                     tally.left_out.entry(reason).or_default().keys += keys;
                 }
+            }
+            // Not every server that speaks like Redis counts its keys.
+            if self.databases.is_empty() {
+                self.databases
+                    .extend(0..if tally.is_cluster { 1 } else { DATABASES });
             }
         });
     }
