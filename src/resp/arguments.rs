@@ -17,6 +17,7 @@ pub(super) type Parsed<T> = Result<T, RespReply>;
 
 pub(super) const SYNTAX: RespReply = fixed("ERR syntax error");
 pub(super) const NO_INTEGER: RespReply = fixed("ERR value is not an integer or out of range");
+pub(super) const OUT_OF_RANGE: RespReply = fixed("ERR value is out of range");
 pub(super) const TIME_UNKNOWN: RespReply = fixed(
     "TRYAGAIN this command involves an expiry, and too few other nodes confirm this node's clock",
 );
@@ -187,10 +188,14 @@ pub(super) fn content(returned: Returned) -> Parsed<Option<KeyContent>> {
 /// Parses how many members or fields to draw. A negative count allows repetitions.
 pub(super) fn draws(text: &[u8]) -> Parsed<i64> {
     let count = integer(text)?;
+    if count == i64::MIN {
+        return Err(fixed(
+            "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
+        ));
+    }
     let fits =
         count >= 0 || usize::try_from(count.unsigned_abs()).is_ok_and(|count| count <= MAX_DRAWN);
-    fits.then_some(count)
-        .ok_or(fixed("ERR value is out of range"))
+    fits.then_some(count).ok_or(OUT_OF_RANGE)
 }
 
 /// Draws at random: different ones for a positive count, any for a negative one.

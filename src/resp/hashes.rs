@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::arguments::{
-    KeyArguments, Parsed, SYNTAX, Translated, bulk_or_null, count, drawn, draws, fixed, is, plain,
-    scan, wrong_arity,
+    KeyArguments, OUT_OF_RANGE, Parsed, SYNTAX, Translated, bulk_or_null, count, drawn, draws,
+    fixed, is, plain, scan, wrong_arity,
 };
 use super::reply::RespReply;
 use super::strings::{NO_FLOAT, add_decimal};
@@ -141,6 +141,9 @@ pub(super) fn hrandfield(asked: KeyArguments<'_>) -> Parsed<Translated> {
         [word] if is(word, "withvalues") => true,
         _ => return Err(SYNTAX),
     };
+    if with_values && wanted > Some(i64::MAX / 2) {
+        return Err(OUT_OF_RANGE);
+    }
     Ok(Translated::read(move |content| {
         let fields = drawn(
             stored(content)?.iter().map(pair).collect(),

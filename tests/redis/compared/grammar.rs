@@ -68,7 +68,10 @@ const PHRASES: &[(&str, &str)] = &[
     ("when", "NX|XX|GT|LT"),
     ("index", "0|0|1|2|5|-1|-1|-2|-5|100|-100"),
     ("offset", "0|0|1|3|20|536870912"),
-    ("count", "0|1|2|3|100|-1|-3|-20"),
+    (
+        "count",
+        "0|1|2|3|100|-1|-3|-20|9223372036854775807|-9223372036854775808",
+    ),
     ("counted-sets", "1 set|2 set set|3 set set set|2 set+"),
     ("limit", "LIMIT 0|LIMIT 1|LIMIT 2"),
     ("scan-option", "MATCH pattern|COUNT 1|COUNT 1000"),
