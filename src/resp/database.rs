@@ -133,7 +133,9 @@ impl Database {
                 key.len()
             ))
         };
-        let record = (key.len() <= KEY_BYTES).then(|| [&self.prefix(), key].concat());
+        let mut digits = itoa::Buffer::new();
+        let parts = [b"redis/", digits.format(self.number).as_bytes(), b"/", key];
+        let record = (key.len() <= KEY_BYTES).then(|| parts.concat());
         let record = record
             .and_then(|record| Key::new(record.into()).ok())
             .ok_or_else(too_long)?;
@@ -141,6 +143,14 @@ impl Database {
             authorize(caller, grant, record.as_bytes())?;
         }
         Ok(record)
+    }
+
+    /// Like [`Self::key`], but builds the record only if a grant or a limit could refuse it.
+    pub(super) fn check(&self, key: &[u8], grant: Grant) -> Parsed<()> {
+        if self.caller.is_some() || key.len() > KEY_BYTES {
+            self.key(key, grant)?;
+        }
+        Ok(())
     }
 
     /// What the records of this database begin with.

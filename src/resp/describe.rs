@@ -43,7 +43,10 @@ fn description(command: &RespCommand) -> RespReply {
         None => ("fast", "@connection"),
     };
     let number = |number: i32| RespReply::Integer(number.into());
-    let (first, last, step) = command.keys;
+    // Redis names the key of a subcommand in a row of its own.
+    let (first, last, step) = Some(command.keys)
+        .filter(|keys| keys.0 < 2)
+        .unwrap_or_default();
     let mut fields = vec![
         RespReply::word(command.name),
         number(command.arity),

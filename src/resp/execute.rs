@@ -56,7 +56,7 @@ impl Database {
     ) -> Parsed<(Bytes, Translated)> {
         let from_key = args.get(usize::try_from(command.keys.0).unwrap_or(0)..);
         let (key, rest) = from_key.and_then(<[_]>::split_first).ok_or(SYNTAX)?;
-        self.key(key, command.grant.unwrap_or(Grant::Read))?;
+        self.check(key, command.grant.unwrap_or(Grant::Read))?;
         let (name, time) = (command.name, self.node.time());
         let mut translated = translate(KeyArguments {
             name,
@@ -75,18 +75,29 @@ impl Database {
         }
         let translated = translated?;
         if translated.command.reveals() {
-            self.key(key, Grant::Read)?;
+            self.check(key, Grant::Read)?;
         }
         Ok((key.clone(), translated))
     }
 
     /// Runs the commands that wait, and puts their answers into their places.
     async fn drain(&self, queues: &mut KeyQueues, replies: &mut [RespReply]) {
-        let done = stream::iter(std::mem::take(queues)).map(async |(key, queue)| {
+        let run = async |(key, queue): (Bytes, Vec<(usize, Translated)>)| {
             let commands = queue.iter().map(|(_, one)| one.command.clone());
             (self.run(&key, commands.collect()).await, queue)
-        });
-        let mut done = std::pin::pin!(done.buffer_unordered(KEYS_AT_ONCE));
+        };
+        // Nearly every call has one key, and then needs no set of futures.
+        let is_one = queues.len() <= 1;
+        let queues = stream::iter(std::mem::take(queues));
+        let done = if is_one {
+            queues.then(run).left_stream()
+        } else {
+            queues
+                .map(run)
+                .buffer_unordered(KEYS_AT_ONCE)
+                .right_stream()
+        };
+        let mut done = std::pin::pin!(done);
         while let Some((outcome, queue)) = done.next().await {
             let mut results = outcome.map(Vec::into_iter);
             for (place, translated) in queue {

@@ -108,13 +108,7 @@ fn every_command_has_the_arity_and_the_keys_that_it_has_in_redis() {
         assert_eq!(ours.ask(&asked).items[0], shown);
         let wanted = theirs.ask(&asked).items.remove(0);
         assert_eq!(shown.items.len(), wanted.items.len());
-        // Redis has the key of MEMORY USAGE in the row of the subcommand.
-        let fields: &[usize] = if command.name == "memory" {
-            &[0, 1]
-        } else {
-            &[0, 1, 3, 4, 5]
-        };
-        for at in fields {
+        for at in &[0, 1, 3, 4, 5] {
             assert_eq!(
                 shown.items[*at].text(),
                 wanted.items[*at].text(),

@@ -30,12 +30,12 @@ type Words = Vec<String>;
 pub(super) struct RedisCaller(HashMap<String, RedisClient>);
 
 /// Why commands have no results.
-pub(super) struct Unanswered {
+pub(super) struct NoRedisAnswer {
     pub(super) outcome: ClientOutcome,
     pub(super) text: String,
 }
 
-impl From<Broken> for Unanswered {
+impl From<Broken> for NoRedisAnswer {
     fn from(broken: Broken) -> Self {
         let answer = ObservedAnswer::of(ClientAction::Patch, Err(broken));
         Self {
@@ -68,7 +68,7 @@ impl RedisCaller {
         &mut self,
         node: &str,
         mut commands: Vec<Words>,
-    ) -> Result<Vec<RedisValue>, Unanswered> {
+    ) -> Result<Vec<RedisValue>, NoRedisAnswer> {
         let is_block = commands.len() > 1;
         if is_block {
             commands.insert(0, vec!["MULTI".to_owned()]);
@@ -108,7 +108,7 @@ impl RedisCaller {
                 }
                 observed(of, results.last())
             }
-            Err(Unanswered { outcome, text }) => ObservedAnswer {
+            Err(NoRedisAnswer { outcome, text }) => ObservedAnswer {
                 text,
                 result: outcome,
                 ..ObservedAnswer::default()
@@ -120,7 +120,7 @@ impl RedisCaller {
 }
 
 /// Only TRYAGAIN and LOADING say that a command was not applied.
-fn without_errors(results: Vec<RedisValue>) -> Result<Vec<RedisValue>, Unanswered> {
+fn without_errors(results: Vec<RedisValue>) -> Result<Vec<RedisValue>, NoRedisAnswer> {
     let text = results.iter().find_map(|result| {
         let RedisValue::Error(text) = result else {
             return None;
@@ -136,7 +136,7 @@ fn without_errors(results: Vec<RedisValue>) -> Result<Vec<RedisValue>, Unanswere
     } else {
         ClientOutcome::Info
     };
-    Err(Unanswered { outcome, text })
+    Err(NoRedisAnswer { outcome, text })
 }
 
 /// The type of a key that Redis clients change. It follows from the number at the key's end.
