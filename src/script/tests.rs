@@ -114,8 +114,8 @@ fn ends_follow_the_rule_and_a_key_starts_afresh_after_its_end() {
     assert_eq!(state.expiries(), [Some(1002)]);
     let (state, returned) = run(&state, 1002, &[KeyCommand::Add(None, 1)]);
     assert_eq!(
-        (returned, state.has_ends()),
-        (vec![Returned::Number(1)], false)
+        (returned, state.expiries()),
+        (vec![Returned::Number(1)], vec![Some(2002)])
     );
 }
 
