@@ -133,11 +133,9 @@ impl Database {
                 key.len()
             ))
         };
-        let mut digits = itoa::Buffer::new();
-        let parts = [b"redis/", digits.format(self.number).as_bytes(), b"/", key];
-        let record = (key.len() <= KEY_BYTES).then(|| parts.concat());
+        let record = (key.len() <= KEY_BYTES).then(|| record_of(self.number, key));
         let record = record
-            .and_then(|record| Key::new(record.into()).ok())
+            .and_then(|record| Key::new(record).ok())
             .ok_or_else(too_long)?;
         if let Some(caller) = &self.caller {
             authorize(caller, grant, record.as_bytes())?;
@@ -169,7 +167,13 @@ impl Database {
 }
 
 pub(crate) fn prefix_of(database: u8) -> Bytes {
-    format!("redis/{database}/").into()
+    record_of(database, b"")
+}
+
+fn record_of(database: u8, key: &[u8]) -> Bytes {
+    let mut digits = itoa::Buffer::new();
+    let number = digits.format(database).as_bytes();
+    [b"redis/", number, b"/", key].concat().into()
 }
 
 pub(super) fn authorize(caller: &Caller, grant: Grant, record: &[u8]) -> Parsed<()> {

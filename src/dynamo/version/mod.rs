@@ -44,7 +44,7 @@ pub use state::{Body, Reason, Remembered, RequestId, Sibling, State};
 pub use sync::sync;
 pub use unsynced::MOST_ACTORS_AHEAD;
 pub use update::{
-    Bounds, Decided, Mint, Minted, Refused, Terms, WriteKind, decide, is_amnesia, judge,
+    Bounds, Decided, Mint, Minted, Refused, Terms, WriteKind, decide, is_amnesia, judge, known,
 };
 
 use super::node_id::Incarnation;

@@ -249,7 +249,8 @@ fn make_room(
 }
 
 /// The record, together with what the read before the write has found.
-pub(super) fn known(record: &State, mint: &Mint) -> State {
+#[must_use]
+pub fn known(record: &State, mint: &Mint) -> State {
     match &mint.merged {
         Some(merged) => sync(record, merged),
         None => record.clone(),

@@ -8,7 +8,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Level;
 use crate::dynamo::version::{
     Actor, Body, Bounds, Clock, Condition, Decided, KeyCommand, Mint, Occasion, Reason, State,
-    WriteKind, sync,
+    WriteKind, known,
 };
 use crate::limits::{ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX, VALUE_BYTES};
 use crate::script::Script;
@@ -48,9 +48,8 @@ impl GroupCommit<'_> {
         };
         if !mint.terms.commands.is_empty() {
             let (ring, now) = (self.view.ring.as_ref(), occasion.bounds.now);
-            let merged = mint.merged.as_ref().map(|read| sync(&entry.state, read));
             let mut script = Script {
-                state: merged.unwrap_or_else(|| entry.state.clone()),
+                state: known(&entry.state, mint),
                 minted: current,
                 open_epoch: &mut open_epoch,
                 bounds: occasion.bounds,
