@@ -1,10 +1,12 @@
 //! The output of commands: data, notices, progress and tables.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::ValueEnum;
+use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
+use tabwriter::TabWriter;
 use tokio::time::Instant;
 
 /// A command's output streams.
@@ -64,17 +66,21 @@ impl OutputArgs {
     }
 }
 
-/// Shows progress periodically: on one line of a terminal, or as separate lines in a pipe.
+/// Shows progress periodically: as a bar on a terminal, or as separate lines in a pipe. Dropping it
+/// clears the bar.
 pub(crate) struct Progress {
-    is_terminal: bool,
+    bar: ProgressBar,
     last_shown: Instant,
 }
 
 impl Progress {
-    /// Begins now.
+    const BAR_INTERVAL: Duration = Duration::from_millis(250);
+    const LINE_INTERVAL: Duration = Duration::from_secs(10);
+
+    /// Begins now. Nothing is shown before the first interval has passed.
     pub(crate) fn new() -> Self {
         Self {
-            is_terminal: io::stderr().is_terminal(),
+            bar: ProgressBar::new(100),
             last_shown: Instant::now(),
         }
     }
@@ -86,28 +92,37 @@ impl Progress {
         percent: Option<u64>,
         stderr: &mut dyn Write,
     ) -> io::Result<()> {
-        let every = Duration::from_secs(if self.is_terminal { 1 } else { 10 });
-        if self.last_shown.elapsed() < every {
+        let interval = if self.bar.is_hidden() {
+            Self::LINE_INTERVAL
+        } else {
+            Self::BAR_INTERVAL
+        };
+        if self.last_shown.elapsed() < interval {
             return Ok(());
         }
         self.last_shown = Instant::now();
-        let share = percent.map(|percent| format!(" ({percent} %)"));
-        let share = share.unwrap_or_default();
-        if !self.is_terminal {
-            return writeln!(stderr, "{done} so far{share}");
+        if self.bar.is_hidden() {
+            let share = percent.map(|percent| format!(" ({percent} %)"));
+            return writeln!(stderr, "{done} so far{}", share.unwrap_or_default());
         }
-        let full = |percent| "=".repeat(usize::try_from(percent / 5).unwrap_or(0));
-        let bar = percent.map(|percent| format!("[{:20}] ", full(percent)));
-        write!(stderr, "\r{}{done}{share}\x1b[K", bar.unwrap_or_default())?;
-        stderr.flush()
+        let style = ProgressStyle::with_template(match percent {
+            Some(_) => "[{bar:20}] {pos} %  {wide_msg}",
+            None => "{spinner} {wide_msg}",
+        });
+        let style = style.map_err(io::Error::other)?;
+        self.bar.set_style(style.progress_chars("=> "));
+        if self.bar.is_finished() {
+            self.bar.reset();
+        }
+        self.bar.set_message(done.to_owned());
+        self.bar.set_position(percent.unwrap_or(0));
+        Ok(())
     }
 
-    /// Clears the progress line on a terminal.
+    /// Clears the bar, so that a message can follow. A later update shows it again.
     pub(crate) fn end(&self, stderr: &mut dyn Write) -> io::Result<()> {
-        if self.is_terminal {
-            write!(stderr, "\r\x1b[K")?;
-        }
-        Ok(())
+        self.bar.finish_and_clear();
+        stderr.flush()
     }
 }
 
@@ -117,20 +132,24 @@ pub(crate) fn line(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
     out.write_all(b"\n")
 }
 
-/// Writes rows with their columns aligned; the first row is the head.
+/// Writes rows with their columns aligned; the first row is the head. Control characters in a cell
+/// are escaped.
 pub(crate) fn table(out: &mut dyn Write, rows: &[Vec<String>]) -> io::Result<()> {
-    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(column));
-        cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..columns).map(width).collect();
+    let mut aligned = Vec::new();
+    let mut writer = TabWriter::new(&mut aligned).minwidth(0);
     for row in rows {
-        let cells = row.iter().zip(&widths);
-        let text: Vec<String> = cells.map(|(cell, &w)| format!("{cell:<w$}")).collect();
-        writeln!(out, "{}", text.join("  ").trim_end())?;
+        for cell in row {
+            if cell.contains(char::is_control) {
+                write!(writer, "{}\t", printable(cell))?;
+            } else {
+                write!(writer, "{cell}\t")?;
+            }
+        }
+        writeln!(writer)?;
     }
-    Ok(())
+    writer.flush()?;
+    let mut lines = aligned.split_inclusive(|byte| *byte == b'\n');
+    lines.try_for_each(|row| line(out, row.trim_ascii_end()))
 }
 
 /// Rows below the titles of their columns.
@@ -184,18 +203,44 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    #[test]
-    fn columns_are_as_wide_as_their_widest_cell() {
-        let row = |cells: &[&str]| cells.iter().map(ToString::to_string).collect();
-        let rows = [
-            row(&["NAME", "STATE"]),
-            row(&["n1", "READY"]),
-            row(&["läng", ""]),
-        ];
+    fn aligned(rows: &[[&str; 2]]) -> String {
+        let rows: Vec<_> = rows.iter().map(|r| r.map(str::to_owned).to_vec()).collect();
         let mut out = Vec::new();
         table(&mut out, &rows).unwrap();
-        let text = String::from_utf8(out).unwrap();
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn columns_are_as_wide_as_their_widest_cell() {
+        let text = aligned(&[["NAME", "STATE"], ["n1", "READY"], ["läng", ""]]);
         assert_eq!(text, "NAME  STATE\nn1    READY\nläng\n");
+    }
+
+    #[test]
+    fn a_wide_character_takes_two_columns() {
+        let text = aligned(&[["KEY", "BYTES"], ["東京都", "7"]]);
+        assert_eq!(text, "KEY     BYTES\n東京都  7\n");
+    }
+
+    #[test]
+    fn control_characters_in_a_cell_start_no_column_and_no_row() {
+        let text = aligned(&[["a\tb\n", "1"], ["c", "\u{1b}[2J"]]);
+        assert_eq!(text, "a\\tb\\n  1\nc       \\u{1b}[2J\n");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn progress_in_a_pipe_is_a_line_every_ten_seconds() {
+        let mut progress = Progress {
+            bar: ProgressBar::hidden(),
+            ..Progress::new()
+        };
+        let mut out = Vec::new();
+        for (seconds, percent) in [(9, Some(1)), (1, Some(2)), (9, Some(3)), (1, None)] {
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+            progress.update("7 keys", percent, &mut out).unwrap();
+        }
+        progress.end(&mut out).unwrap();
+        assert_eq!(out, b"7 keys so far (2 %)\n7 keys so far\n");
     }
 
     #[test]
