@@ -5,7 +5,9 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-const MILLIS_PER_DAY: u64 = 86_400_000;
+use time::format_description::well_known::Rfc3339;
+use time::{OffsetDateTime, UtcDateTime};
+
 /// The wall clock has jumped if it gains or loses more than this on the monotonic clock.
 const JUMP_MILLIS: u128 = 500;
 
@@ -54,77 +56,30 @@ impl Reading {
     }
 }
 
-/// The text is not a timestamp in the format of [`Stamp`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not a moment like 2025-01-01T00:00:00.000Z")]
-pub struct NotAStamp;
-
-/// Milliseconds since 1970, shown as RFC 3339 in UTC with three decimals.
+/// Milliseconds since 1970, shown as RFC 3339 in UTC with three decimals. A time after the
+/// year 9999 is shown as the end of that year.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp(pub u64);
 
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (year, month, day) = civil(self.0 / MILLIS_PER_DAY);
-        let millis = self.0 % MILLIS_PER_DAY;
-        let (hour, minute) = (millis / 3_600_000, millis / 60_000 % 60);
-        let (second, milli) = (millis / 1000 % 60, millis % 1000);
-        write!(
-            f,
-            "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z"
-        )
+        let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(self.0) * 1_000_000);
+        let time = time.unwrap_or(UtcDateTime::MAX);
+        let (hour, minute, second, milli) = time.as_hms_milli();
+        let date = time.date();
+        write!(f, "{date}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
     }
 }
 
 impl FromStr for Stamp {
-    type Err = NotAStamp;
+    type Err = time::error::Parse;
 
-    /// Accepts only the format that `Display` writes.
-    fn from_str(text: &str) -> Result<Self, NotAStamp> {
-        let mut numbers = text.split(['-', 'T', ':', '.', 'Z']).map(str::parse);
-        let mut next = || numbers.next().and_then(Result::ok).ok_or(NotAStamp);
-        let (year, month, day): (u64, u64, u64) = (next()?, next()?, next()?);
-        let (hour, minute, second, milli) = (next()?, next()?, next()?, next()?);
-        // Search from the start of the year, which takes few steps.
-        let since = year.checked_sub(1970).filter(|_| year <= 9999);
-        let since = since.ok_or(NotAStamp)?;
-        let mut days = since * 365..since * 365 + since / 4 + 367;
-        let day = days.find(|days| civil(*days) == (year, month, day));
-        let parts = [
-            (hour, 3_600_000),
-            (minute, 60_000),
-            (second, 1000),
-            (milli, 1),
-        ];
-        let time = parts
-            .iter()
-            .map(|(n, of): &(u64, u64)| n.saturating_mul(*of));
-        let time = time.fold(0, u64::saturating_add);
-        let day = day.ok_or(NotAStamp)?.saturating_mul(MILLIS_PER_DAY);
-        let stamp = Self(day.saturating_add(time));
-        (stamp.to_string() == text)
-            .then_some(stamp)
-            .ok_or(NotAStamp)
+    /// Accepts any RFC 3339 timestamp, and drops further decimals. A time before 1970 reads as 1970,
+    /// and a leap second as the millisecond before it.
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let nanos = OffsetDateTime::parse(text, &Rfc3339)?.unix_timestamp_nanos();
+        Ok(Self(u64::try_from(nanos / 1_000_000).unwrap_or(0)))
     }
-}
-
-/// Year, month and day of a day counted from 1970-01-01. Years begin in March here, so that the
-/// leap day is a year's last; the months' lengths then follow a linear formula.
-fn civil(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let leaps = day_of_era / 1_460 + day_of_era / 146_096;
-    let year_of_era = (day_of_era + day_of_era / 36_524 - leaps) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let march_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * march_month + 2) / 5 + 1;
-    let month = if march_month < 10 {
-        march_month + 3
-    } else {
-        march_month - 9
-    };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    (year, month, day)
 }
 
 #[cfg(test)]
@@ -150,37 +105,27 @@ mod tests {
             assert_eq!(Stamp(millis).to_string(), text, "{millis}");
             assert_eq!(text.parse(), Ok(Stamp(millis)));
         }
-        let huge = format!("{}-01-01T00:00:00.000Z", u64::MAX);
-        let others = [
-            "",
-            "2025",
-            "2025-01-01",
-            "2025-01-01T00:00:00Z",
-            "2025-01-01T00:00:00.000",
-            "2025-1-01T00:00:00.000Z",
-            "2025-02-29T00:00:00.000Z",
-            "2025-01-01T24:00:00.000Z",
-            "2025-01-01 00:00:00.000Z",
-            "1969-12-31T23:59:59.999Z",
-            &huge,
-            "584556019-04-03T14:25:51.615Z",
-        ];
-        for text in others {
-            assert_eq!(text.parse::<Stamp>(), Err(NotAStamp), "{text}");
-        }
+        assert_eq!(Stamp(u64::MAX).to_string(), "9999-12-31T23:59:59.999Z");
     }
 
     #[test]
-    fn consecutive_days_have_consecutive_dates_for_four_centuries() {
-        let mut before = civil(0);
-        for day in 1..146_097 * 2 {
-            let now = civil(day);
-            let follows = now == (before.0, before.1, before.2 + 1)
-                || now == (before.0, before.1 + 1, 1)
-                || now == (before.0 + 1, 1, 1) && before.1 == 12;
-            assert!(follows, "{before:?} then {now:?}");
-            before = now;
+    fn times_before_1970_and_leap_seconds_are_valid() {
+        let rows = [
+            ("2024-02-29T12:34:56.789Z", Some(1_709_210_096_789)),
+            ("1969-12-31T23:59:59.999Z", Some(0)),
+            ("0001-01-01T00:00:00Z", Some(0)),
+            ("1969-12-31T23:00:01-01:00", Some(1000)),
+            ("2016-12-31T23:59:60Z", Some(1_483_228_799_999)),
+            ("2017-01-01T00:59:60+01:00", Some(1_483_228_799_999)),
+            ("2016-12-30T12:00:60Z", None),
+            ("2025-02-29T00:00:00Z", None),
+            ("2025-01-01T24:00:00Z", None),
+            ("2025-1-01T00:00:00Z", None),
+            ("584556019-04-03T14:25:51.615Z", None),
+            ("", None),
+        ];
+        for (text, want) in rows {
+            assert_eq!(text.parse().ok(), want.map(Stamp), "{text}");
         }
-        assert_eq!(civil(146_097), (2370, 1, 1));
     }
 }

@@ -122,7 +122,8 @@ fn a_repeated_request_leaves_what_one_would() {
 fn values_expire_when_their_line_says() {
     let node = Node::patient();
     let (past, future) = ("2001-01-01T00:00:00.000Z", "2099-01-01T00:00:00.123Z");
-    let line = json!({"key": "k", "value": [1, 2, 3], "expires": [past, future, null]});
+    let expires = json!(["1900-01-01T00:00:00Z", past, future, null]);
+    let line = json!({"key": "k", "value": [0, 1, 2, 3], "expires": expires});
     ask(&node, &call("merge").json(line.to_string()));
     let read: Value = get(&node, "/v1/k").json();
     assert_eq!(read["value"], json!([2, 3]));

@@ -90,7 +90,7 @@ fn expiry(text: &str) -> Result<u64, ApiError> {
     timestamp::parse(text).ok_or_else(|| {
         let got = excerpt(text.as_bytes());
         invalid(format!(
-            "expires must be a time from 1970 on, like 2030-01-01T00:00:00Z, got \"{got}\""
+            "`expires` must be an RFC 3339 timestamp such as 2030-01-01T00:00:00Z, got \"{got}\""
         ))
     })
 }
