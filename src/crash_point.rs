@@ -1,14 +1,14 @@
 //! The steps of a write at which `quorate verify` kills a node. Some last only microseconds, so a kill at a
-//! random time would almost never hit them. Without [`VARIABLE`] a crash point does nothing.
+//! random time would almost never hit them. A crash point does nothing unless the node was started
+//! with the hidden flag `--crash-at`, for which there is no variable and no key in the file.
 
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use rustix::process::{Signal, getpid, kill_process};
 
-/// Holds the name of a crash point. It is no setting of a node, so it lacks their prefix.
-pub const VARIABLE: &str = "CRASH_POINT_OF_QUORATE";
+static ARMED: OnceLock<CrashPoint> = OnceLock::new();
 
 /// How often the chosen point is passed first, so that the node has written some keys before.
 const PASSES: u32 = 20;
@@ -46,7 +46,7 @@ impl CrashPoint {
         Self::Answered,
     ];
 
-    /// Its name in [`VARIABLE`] and in the record of a run.
+    /// Its name in `--crash-at` and in the record of a run.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -60,14 +60,21 @@ impl CrashPoint {
         }
     }
 
+    /// The step of this name.
+    pub fn named(name: &str) -> Result<Self, &'static str> {
+        let found = Self::ALL.into_iter().find(|at| name == at.name());
+        found.ok_or("unknown step of a write")
+    }
+
+    /// Chooses this point for the process. Only the first choice counts.
+    pub fn arm(self) {
+        ARMED.get_or_init(|| self);
+    }
+
     /// Kills this process, if this is the chosen point and it has been passed often enough.
     pub fn pass(self) {
-        static CHOSEN: LazyLock<Option<CrashPoint>> = LazyLock::new(|| {
-            let name = std::env::var_os(VARIABLE)?;
-            CrashPoint::ALL.into_iter().find(|at| name == at.name())
-        });
         static PASSED: AtomicU32 = AtomicU32::new(0);
-        if *CHOSEN == Some(self) && PASSED.fetch_add(1, Ordering::Relaxed) >= PASSES {
+        if ARMED.get() == Some(&self) && PASSED.fetch_add(1, Ordering::Relaxed) >= PASSES {
             std::thread::sleep(LINGER);
             let _never_returns = kill_process(getpid(), Signal::KILL);
         }

@@ -39,7 +39,6 @@ use clap_complete::Shell;
 use tokio::runtime::Builder;
 use tokio::task::LocalSet;
 
-use crate::config::Settings;
 use crate::lab::dev;
 use crate::terminal::Streams;
 use admin::AdminArgs;
@@ -89,7 +88,7 @@ const TASKS: [(&str, &[&str]); 6] = [
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Run a node
-    Server(Settings),
+    Server(server::Args),
     /// Run a cluster on this machine, one process a node, until Ctrl-C
     Dev(dev::DevOptions),
     /// Read a key: its values, one a line
@@ -231,7 +230,7 @@ fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
         environment::warn(&unknown, streams)?;
     }
     match verb {
-        Verb::Server(settings) => server::run(settings, unknown, streams),
+        Verb::Server(args) => server::run(args, unknown, streams),
         Verb::Dev(args) => block_on(dev::run(args, streams)),
         Verb::Get(args) => block_on(records::get(args, streams)),
         Verb::Create(args) => block_on(records::create(args, streams)),

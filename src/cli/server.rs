@@ -6,19 +6,33 @@ use rustix::process::{Signal, getpid, kill_process};
 use slog::{error, warn};
 
 use crate::config::{Config, Settings};
+use crate::crash_point::CrashPoint;
 use crate::{logging, node};
 
 use super::environment;
 use super::failure::CliError;
 use crate::terminal::Streams;
 
+/// The arguments of `server`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    #[command(flatten)]
+    settings: Settings,
+    /// For `quorate verify`: kill this process at a step of a write
+    #[arg(long, hide = true, value_parser = CrashPoint::named)]
+    crash_at: Option<CrashPoint>,
+}
+
 /// Runs a node until it is stopped. `unknown` holds warnings about unknown variables.
 pub(super) fn run(
-    flags: Settings,
+    args: Args,
     unknown: Vec<String>,
     streams: &mut Streams<'_>,
 ) -> Result<(), CliError> {
-    let config = match Config::load(flags) {
+    if let Some(step) = args.crash_at {
+        step.arm();
+    }
+    let config = match Config::load(args.settings) {
         Ok(config) => config,
         Err(refused) => {
             // A misspelt variable may be the cause of the error.

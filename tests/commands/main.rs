@@ -2,6 +2,7 @@
 
 mod changes;
 mod cli;
+mod crash_points;
 mod fake_node;
 mod first_contact;
 mod logs;

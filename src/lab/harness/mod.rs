@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::Error;
 use super::random::Random;
 use crate::client::{Client, Credentials, HTTPS, Request};
-use crate::crash_point::{self, CrashPoint};
+use crate::crash_point::CrashPoint;
 use crate::terminal::printable;
 use node::NodeProcess;
 use relay::{Relay, Treatment};
@@ -217,7 +217,7 @@ impl Cluster {
     /// write reached the step. The node is down afterwards in both cases.
     pub(super) async fn crash(&mut self, node: usize, at: CrashPoint) -> Result<bool, Error> {
         self.kill(node)?;
-        self.start_node_with(node, &[], &[(crash_point::VARIABLE, at.name().to_owned())])?;
+        self.start_node_with(node, &["--crash-at", at.name()], &[])?;
         let deadline = Instant::now() + CRASH_WITHIN;
         while self.nodes[node].runs()? && Instant::now() < deadline {
             sleep(ASK_EVERY).await;
