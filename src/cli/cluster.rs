@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::admin::{AdminArgs, Show};
+use super::admin::AdminArgs;
 use super::failure::CliError;
 use crate::dynamo::node_id::NodeId;
 use crate::node::NodeError;
@@ -165,7 +165,7 @@ impl ChangeArgs {
     }
 
     /// Makes a change that needs no staging, and prints the result.
-    pub(super) async fn apply(
+    async fn apply(
         &self,
         what: &str,
         body: Value,
@@ -176,7 +176,7 @@ impl ChangeArgs {
     }
 
     /// Sends a change to `/cluster/{what}`, as a dry run if that was requested.
-    async fn send(
+    pub(super) async fn send(
         &self,
         what: &str,
         mut body: Value,
@@ -192,10 +192,10 @@ impl ChangeArgs {
     }
 
     /// Prints the result, and waits if `--wait` is given. JSON output then has only the final state.
-    async fn finish(
+    pub(super) async fn finish(
         &self,
         done: &Value,
-        show: Show,
+        show: impl FnOnce(&Value, &mut Streams<'_>) -> io::Result<()>,
         streams: &mut Streams<'_>,
     ) -> Result<(), CliError> {
         let (admin, waits) = (&self.admin, self.wait && !self.dry_run);

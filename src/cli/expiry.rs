@@ -6,7 +6,7 @@ use super::admin::AdminArgs;
 use super::cluster::ChangeArgs;
 use super::failure::CliError;
 use super::records::ttl;
-use crate::terminal::{Streams, cell, list, table, with_head};
+use crate::terminal::{Streams, cell, flag, list, table, with_head};
 
 /// The subcommands of `quorate expiry`.
 #[derive(Debug, clap::Subcommand)]
@@ -41,8 +41,8 @@ pub(super) enum Verb {
 
 /// Shows or changes the rules.
 pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    match verb {
-        Verb::List { admin } => admin.print("/cluster/expiry", show, streams).await,
+    let (rule, common) = match verb {
+        Verb::List { admin } => return admin.print("/cluster/expiry", show, streams).await,
         Verb::Set {
             prefix,
             default,
@@ -50,13 +50,33 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
             common,
         } => {
             let rule = json!({"prefix": prefix, "default": default, "max": max});
-            common.apply("expiry", rule, streams).await
+            (rule, common)
         }
-        Verb::Unset { prefix, common } => {
-            common
-                .apply("expiry", json!({"prefix": prefix}), streams)
-                .await
-        }
+        Verb::Unset { prefix, common } => (json!({"prefix": prefix}), common),
+    };
+    let answer = common.send("expiry", rule.clone(), streams).await?;
+    let show = |answer: &Value, streams: &mut Streams<'_>| {
+        writeln!(streams.data, "{}", outcome(&rule, answer))
+    };
+    common.finish(&answer, show, streams).await
+}
+
+/// Says what happened to a rule. A rule without any time was to be removed.
+fn outcome(rule: &Value, answer: &Value) -> String {
+    let time = |name| Some(format!("{name} {}", shown(rule.get(name)?.as_u64()?)));
+    let times: Vec<String> = ["default", "max"].into_iter().filter_map(time).collect();
+    let (prefix, times) = (cell(rule.get("prefix")), times.join(", "));
+    let subject = format!("the expiry rule for the prefix \"{prefix}\"");
+    let was = if flag(answer, "dry_run") {
+        "would be"
+    } else {
+        "was"
+    };
+    match (flag(answer, "changed"), times.is_empty()) {
+        (true, false) => format!("{subject} {was} set: {times}"),
+        (true, true) => format!("{subject} {was} removed"),
+        (false, false) => format!("{subject} is unchanged: {times}"),
+        (false, true) => format!("{subject} does not exist"),
     }
 }
 
@@ -87,6 +107,24 @@ fn shown(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_change_shows_the_rule() {
+        let set = json!({"prefix": "s/", "default": 1800, "max": 604_800});
+        let unset = json!({"prefix": "s/"});
+        let rows = [
+            (&set, true, false, "was set: default 30m, max 7d"),
+            (&set, true, true, "would be set: default 30m, max 7d"),
+            (&set, false, false, "is unchanged: default 30m, max 7d"),
+            (&unset, true, false, "was removed"),
+            (&unset, false, false, "does not exist"),
+        ];
+        for (rule, changed, dry_run, want) in rows {
+            let answer = json!({"epoch": 4, "changed": changed, "dry_run": dry_run});
+            let want = format!("the expiry rule for the prefix \"s/\" {want}");
+            assert_eq!(outcome(rule, &answer), want);
+        }
+    }
 
     #[test]
     fn a_time_is_shown_as_it_is_typed() {

@@ -268,7 +268,11 @@ fn a_rule_for_a_prefix_says_how_long_its_values_last_at_every_node() {
         panic!("not three nodes");
     };
     rule(first, &["set", "s/", "--default", "2s", "--max", "1h"]);
-    rule(second, &["set", "s/long/", "--default", "30m"]);
+    let said = rule(second, &["set", "s/long/", "--default=30m", "-o", "table"]);
+    assert!(
+        said.ends_with("\"s/long/\" was set: default 30m\n"),
+        "{said}"
+    );
     eventually(Duration::from_secs(10), "all know the rules", || {
         let knows = |node| {
             let shown: Value = serde_json::from_str(&rule(node, &["list"])).unwrap();
