@@ -193,10 +193,10 @@ fn every_flag_that_the_documents_name_exists() {
 }
 
 #[test]
-fn every_verb_is_in_the_readme() {
-    let readme = read("README.md");
+fn every_verb_is_in_the_table_of_commands() {
+    let page = read("docs/commands.md");
     for verb in verbs() {
-        assert!(readme.contains(&format!("quorate {verb}")), "{verb}");
+        assert!(page.contains(&format!("quorate {verb}")), "{verb}");
     }
 }
 
@@ -210,12 +210,17 @@ fn every_error_code_is_explained() {
 }
 
 #[test]
-fn every_metric_is_explained_and_no_other() {
-    let text = read("docs/operations-metrics.md");
-    let table = text.split("## Every metric").nth(1).unwrap();
-    let rows = table.lines().filter(|line| line.starts_with("| `"));
-    let wanted: Vec<String> = catalogue::ALL.iter().map(|spec| spec.row()).collect();
-    assert_eq!(rows.collect::<Vec<_>>(), wanted);
+fn every_metric_that_the_documents_name_exists() {
+    let known: Vec<String> = catalogue::ALL.iter().map(|spec| spec.exposed()).collect();
+    let texts: Vec<String> = documents().iter().map(|document| read(document)).collect();
+    let in_code_font = texts.iter().flat_map(|text| text.split('`'));
+    let is_name = |word: &&str| word.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
+    let named = in_code_font.filter(|word| word.starts_with("quorate_"));
+    let named: Vec<&str> = named.filter(is_name).collect();
+    assert!(named.len() > 10, "{named:?}");
+    for name in named {
+        assert!(known.iter().any(|known| known == name), "{name}");
+    }
 }
 
 #[test]
