@@ -1,11 +1,14 @@
 //! All limits of a node, as `/status` shows them.
 
+mod memory;
+
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Serialize, Serializer};
 
 use crate::dynamo::key::MAX_KEY_BYTES;
+pub use memory::{MIN_MEMORY, MemoryBudget};
 
 /// The longest clock token that is accepted, in bytes.
 pub const MAX_TOKEN_BYTES: usize = 16 * 1024;

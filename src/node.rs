@@ -323,7 +323,9 @@ fn open_store(config: &Config, log: &Logger) -> Result<Store, NodeError> {
                 warn!(log, "other users can read the data directory: chmod 700 it";
                     "file.path" => %config.data_dir.display());
             }
-            let mut engine = FjallEngine::open(&directory.records())?;
+            let memory = crate::limits::MemoryBudget::of_machine();
+            let open = || FjallEngine::with_memory(&directory.records(), memory);
+            let mut engine = open()?;
             for (from, to) in engine.moved_aside() {
                 warn!(log, "a file of another program was moved out of the store";
                     "file.path" => %from.display(), "quorate.kept" => %to.display());
@@ -336,7 +338,7 @@ fn open_store(config: &Config, log: &Logger) -> Result<Store, NodeError> {
                     "this node was started alone before, and nobody has used its cluster: it \
                     looks for the others now"
                 );
-                engine = FjallEngine::open(&directory.records())?;
+                engine = open()?;
             }
             Ok((Some(directory), Arc::new(engine)))
         }

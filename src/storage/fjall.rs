@@ -4,6 +4,7 @@
 //! would mean 256 memtables. A batch becomes visible only when its journal entry is as durable as
 //! the commit requested. Hints have a keyspace of their own, with the target's name in front.
 
+mod blobs;
 mod compaction;
 mod failure;
 mod foreign;
@@ -11,7 +12,7 @@ mod journal;
 mod layout;
 mod merge;
 mod opened;
-mod pinning;
+mod options;
 mod preallocation;
 mod row_cache;
 mod space;
@@ -32,6 +33,7 @@ use super::engine::not_a_key;
 use super::{Disk, Engine, EngineError, Entry, KeySource, Mutation, Sync, Visitor, keys};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
+use crate::limits::MemoryBudget;
 use compaction::Compaction;
 use failure::from_io;
 pub(super) use failure::is_full;
@@ -41,6 +43,7 @@ pub use space::free_space;
 /// Records in a directory of their own.
 pub struct FjallEngine {
     path: PathBuf,
+    memory: MemoryBudget,
     /// Records are refused while less than this is free.
     reserve: AtomicU64,
     /// Locked for writing only while the database reopens; `None` until that succeeds.
@@ -50,18 +53,27 @@ pub struct FjallEngine {
 }
 
 impl FjallEngine {
+    /// Opens or creates the directory, with the default memory.
+    ///
+    /// # Errors
+    /// As [`Self::with_memory`].
+    pub fn open(path: &Path) -> Result<Self, EngineError> {
+        Self::with_memory(path, MemoryBudget::default())
+    }
+
     /// Opens or creates the directory.
     ///
     /// # Errors
     /// [`EngineError::Damaged`] if acknowledged data is lost; [`EngineError::Interrupted`] if there
     /// is no space to create it; [`EngineError::Broken`] if it cannot be read or created.
-    pub fn open(path: &Path) -> Result<Self, EngineError> {
+    pub fn with_memory(path: &Path, memory: MemoryBudget) -> Result<Self, EngineError> {
         let is_full = path.exists() && space::free(path).map_err(from_io)?.free < space::RESERVE;
         let moved_aside = foreign::move_aside(path)?;
         Ok(Self {
             path: path.to_owned(),
+            memory,
             reserve: AtomicU64::new(space::RESERVE),
-            opened: RwLock::new(Some(open(path, is_full)?)),
+            opened: RwLock::new(Some(open(path, is_full, &memory)?)),
             compaction: Mutex::default(),
             moved_aside,
         })
@@ -127,7 +139,7 @@ impl FjallEngine {
         drop(opened.take());
         await_closed(&self.path)?;
         foreign::move_aside(&self.path)?;
-        *opened = Some(open(&self.path, no_workers)?);
+        *opened = Some(open(&self.path, no_workers, &self.memory)?);
         Ok(())
     }
 }
@@ -140,11 +152,11 @@ impl Drop for FjallEngine {
 
 /// Opens the database on a thread with lower priority. The engine's threads, which write and merge
 /// tables, inherit that priority.
-fn open(path: &Path, no_workers: bool) -> Result<Opened, EngineError> {
+fn open(path: &Path, no_workers: bool, memory: &MemoryBudget) -> Result<Opened, EngineError> {
     let opening = || {
         let _changed = setpriority_process(None, NICE);
         journal::inspect(path)?;
-        Opened::open(path, no_workers)
+        Opened::open(path, no_workers, memory)
     };
     let opened = thread::scope(|scope| scope.spawn(opening).join());
     opened.unwrap_or_else(|panic| resume_unwind(panic))
@@ -286,12 +298,14 @@ impl Engine for FjallEngine {
 
     fn compact(&self) -> Result<bool, EngineError> {
         let mut compaction = self.compaction();
-        if matches!(*compaction, Compaction::Idle) {
+        if self.with(|_| Ok(())).is_err() {
+            // Closing has ended any compaction.
             return Ok(false);
         }
         self.with(|opened| {
             let free = space::free(&self.path).map_err(from_io)?.free;
             if !opened.no_workers {
+                opened.rotate_journal()?;
                 // Writes must go on meanwhile, so the reserve stays free.
                 let spare = free.saturating_sub(self.reserve());
                 *compaction = std::mem::take(&mut *compaction).advance(opened, spare)?;
@@ -310,13 +324,15 @@ impl Engine for FjallEngine {
             }
         };
         let no_workers = current.as_ref().is_some_and(|opened| opened.no_workers);
+        let free = space::free(&self.path).map_err(from_io)?.free;
+        let is_tight = current.as_ref().is_some_and(|o| o.rewrites_too_much(free));
         drop(current);
-        let is_full = space::free(&self.path).map_err(from_io)?.free < self.reserve();
+        let is_full = free < self.reserve();
         if stopped {
             if let Some(journal) = preallocation::newest(&self.path).map_err(from_io)? {
                 torn::rewrite(&journal).map_err(from_io)?;
             }
-        } else if !no_workers || is_full {
+        } else if !is_tight && (!no_workers || is_full) {
             return Ok(false);
         }
         self.reopen(is_full)?;
@@ -324,10 +340,13 @@ impl Engine for FjallEngine {
     }
 }
 
-/// Copies a value. The engine's byte type stores short values inline, which saves more in the
-/// memtable than this copy costs.
+/// A value as [`Bytes`]. A small one is copied, since it would keep its whole block in memory.
 fn copied(record: &UserValue) -> Bytes {
-    Bytes::copy_from_slice(record)
+    if record.len() < options::LARGE_RECORD as usize {
+        Bytes::copy_from_slice(record)
+    } else {
+        Bytes::from_owner(record.clone())
+    }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::thread::{self, JoinHandle};
 use fjall::AbstractTree;
 use rustix::process::setpriority_process;
 
+use super::blobs::FileSizes;
 use super::failure::from_io;
 use super::merge::merge_all;
 use super::opened::{NICE, Opened};
@@ -36,18 +37,17 @@ impl Compaction {
     pub(super) fn advance(self, opened: &Opened, spare: u64) -> Result<Self, EngineError> {
         let keyspaces = [&opened.records, &opened.hints, &opened.meta];
         let is_flushed = || (keyspaces.iter()).all(|k| k.tree.sealed_memtable_count() == 0);
-        let fits = || opened.bytes() <= spare;
+        let fits = || opened.full_merge_bytes() <= spare;
         Ok(match self {
             Self::Wanted if is_flushed() && fits() => {
-                for keyspace in [&opened.records, &opened.hints] {
-                    keyspace
-                        .rotate_memtable()
-                        .map_err(|why| opened.failure(why))?;
-                }
+                opened.rotate(&opened.records)?;
+                opened.rotate(&opened.hints)?;
                 release(opened)?;
                 Self::Flushing
             }
             Self::Flushing if is_flushed() && fits() => {
+                let stale = FileSizes::of(&opened.records).stale;
+                opened.stale_before.store(stale, Ordering::Relaxed);
                 let (records, stop) = (opened.records.clone(), Arc::default());
                 let stopped = Arc::clone(&stop);
                 let merging = thread::Builder::new().name("compaction".to_owned());
@@ -62,12 +62,22 @@ impl Compaction {
                 Ok(Ok(false)) => Self::Abandoned(RETRY_AFTER),
                 Ok(Ok(true)) | Err(_) => {
                     release(opened)?;
-                    Self::Idle
+                    Self::resting(opened)
                 }
             },
             Self::Abandoned(left) => left.checked_sub(1).map_or(Self::Wanted, Self::Abandoned),
-            waiting @ (Self::Idle | Self::Wanted | Self::Flushing | Self::Merging(..)) => waiting,
+            Self::Idle => Self::resting(opened),
+            waiting @ (Self::Wanted | Self::Flushing | Self::Merging(..)) => waiting,
         })
+    }
+
+    /// The state without a request. Garbage in blob files is collected unasked, and needs no flush.
+    fn resting(opened: &Opened) -> Self {
+        if opened.is_collection_due() {
+            Self::Flushing
+        } else {
+            Self::Idle
+        }
     }
 
     /// Stops a merge, and waits until its thread no longer uses the database.
@@ -83,6 +93,5 @@ impl Compaction {
 /// begins a new memtable.
 fn release(opened: &Opened) -> Result<(), EngineError> {
     opened.commit(vec![Mutation::Meta("compacted", "".into())], Sync::Disk)?;
-    let rotated = opened.meta.rotate_memtable();
-    rotated.map(drop).map_err(|why| opened.failure(why))
+    opened.rotate(&opened.meta)
 }

@@ -35,8 +35,14 @@ fn is_number(name: Option<&std::ffi::OsStr>) -> bool {
     name.is_some_and(|name| name.parse().is_ok_and(|n: u64| n.to_string() == name))
 }
 
-/// Whether this entry of a keyspace's `tables` folder is a table.
-pub(super) fn is_table(path: &Path) -> bool {
+/// The folder of a keyspace's blob files.
+pub(super) const BLOBS: &str = "blobs";
+
+/// The folders of a keyspace that hold numbered files.
+pub(super) const DATA_FOLDERS: [&str; 2] = ["tables", BLOBS];
+
+/// Whether this entry of one of the [`DATA_FOLDERS`] is a table or a blob file.
+pub(super) fn is_data_file(path: &Path) -> bool {
     is_number(path.file_name()) && !path.is_dir()
 }
 
@@ -49,8 +55,10 @@ fn find(folder: &Path) -> io::Result<Vec<PathBuf>> {
     });
     for keyspace in entries(&folder.join("keyspaces"))? {
         if is_number(keyspace.file_name()) && keyspace.is_dir() {
-            let tables = entries(&keyspace.join("tables"))?;
-            found.extend(tables.into_iter().filter(|path| !is_table(path)));
+            for name in DATA_FOLDERS {
+                let files = entries(&keyspace.join(name))?;
+                found.extend(files.into_iter().filter(|path| !is_data_file(path)));
+            }
         } else {
             found.push(keyspace);
         }
@@ -59,7 +67,7 @@ fn find(folder: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// The entries of a folder, which may not exist yet.
-fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
     match folder.read_dir() {
         Ok(entries) => entries.map(|entry| Ok(entry?.path())).collect(),
         Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -120,7 +128,14 @@ mod tests {
             b"Thumbs.db",
             b"caf\xe9",
         ];
-        let folders = ["", "keyspaces", "keyspaces/0/tables", "keyspaces/1", TABLES];
+        let folders = [
+            "",
+            "keyspaces",
+            "keyspaces/0/tables",
+            "keyspaces/1",
+            "keyspaces/1/blobs",
+            TABLES,
+        ];
         let dir = tempfile::tempdir().unwrap();
         store(dir.path());
         let mut left = Vec::new();

@@ -6,15 +6,17 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use fjall::{AbstractTree, Keyspace};
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 
-use super::foreign::is_table;
+use super::foreign::{DATA_FOLDERS, entries, is_data_file};
+use super::options::RECORDS;
 
 /// Some releases kept an index of expiry times under this key prefix. Nothing reads it.
 const OLD_INDEX: [u8; 2] = [u8::MAX; 2];
@@ -22,7 +24,7 @@ const OLD_INDEX: [u8; 2] = [u8::MAX; 2];
 /// A full merge is abandoned at this many unmerged tables. The engine slows writes down at 20.
 const MAX_UNMERGED: usize = 12;
 /// Records between two checks.
-const CHECK_EVERY: u64 = 256;
+const CHECK_EVERY: u64 = 64;
 
 thread_local! {
     /// The engine calls the filter on the thread that merges.
@@ -32,7 +34,7 @@ thread_local! {
 struct FullMerge {
     records: Keyspace,
     stop: Arc<AtomicBool>,
-    /// The table files that existed before this merge wrote any.
+    /// The files that existed before this merge wrote any.
     before: Option<BTreeSet<PathBuf>>,
     /// Its files, once it is abandoned.
     abandoned: Option<Vec<PathBuf>>,
@@ -58,14 +60,14 @@ pub(super) fn merge_all(records: &Keyspace, stop: Arc<AtomicBool>) -> fjall::Res
 
 impl FullMerge {
     fn files(&self) -> Option<BTreeSet<PathBuf>> {
-        let files = self.records.path().join("tables").read_dir().ok()?;
-        files.map(|file| Some(file.ok()?.path())).collect()
+        let [tables, blobs] = DATA_FOLDERS.map(|name| entries(&self.records.path().join(name)));
+        Some(tables.ok()?.into_iter().chain(blobs.ok()?).collect())
     }
 
     /// The files that this merge has written; `None` while they cannot be told from those of a flush.
     ///
-    /// Only flushes write tables meanwhile. One that has made a listed file has ended if no memtable waits
-    /// afterwards, and its table is then part of the tree. So the order of these steps matters.
+    /// Only flushes write files meanwhile. One that has made a listed file has ended if no memtable waits
+    /// afterwards, and its files are then part of the tree. So the order of these steps matters.
     fn written(&self) -> Option<Vec<PathBuf>> {
         let (Some(before), Some(now)) = (&self.before, self.files()) else {
             return Some(Vec::new());
@@ -74,11 +76,12 @@ impl FullMerge {
             return None;
         }
         let tree = self.records.tree.current_version();
-        let is_used = |file: &PathBuf| {
-            (tree.iter_tables()).any(|table| table.path.file_name() == file.file_name())
-        };
+        let tables = tree.iter_tables().map(|table| table.path.as_path());
+        let used = tables.chain(tree.blob_files.iter().map(lsm_tree::BlobFile::path));
+        let used: BTreeSet<_> = used.map(folder_and_name).collect();
+        let is_used = |file: &Path| used.contains(&folder_and_name(file));
         let new = now.difference(before);
-        let written = new.filter(|file| is_table(file) && !is_used(file));
+        let written = new.filter(|file| is_data_file(file) && !is_used(file));
         Some(written.cloned().collect())
     }
 
@@ -95,13 +98,18 @@ impl FullMerge {
     }
 }
 
+/// Identifies a file within its keyspace, however the path to the keyspace is written.
+fn folder_and_name(file: &Path) -> [Option<&OsStr>; 2] {
+    [file.parent().and_then(Path::file_name), file.file_name()]
+}
+
 #[derive(Default)]
 struct MergeFilter {
     seen: u64,
 }
 
 pub(super) fn filter_of(keyspace: &str) -> Option<Arc<dyn Factory>> {
-    (keyspace == "records").then(|| Arc::new(MergeFilter::default()) as _)
+    (keyspace == RECORDS).then(|| Arc::new(MergeFilter::default()) as _)
 }
 
 impl Factory for MergeFilter {
@@ -137,10 +145,13 @@ impl CompactionFilter for MergeFilter {
 mod tests {
     use super::*;
     use crate::storage::fjall::opened::Opened;
+    use crate::storage::fjall::options::LARGE_RECORD;
 
-    /// Writes 300 records as a table that overlaps all others.
+    /// Writes 300 records as a table that overlaps all others, and one of them to a blob file.
     fn flush(records: &Keyspace, round: usize) {
-        for n in 0..300 {
+        let large = vec![7; LARGE_RECORD as usize];
+        records.insert(format!("0/{round}"), large).unwrap();
+        for n in 1..300 {
             records.insert(format!("{n}/{round}"), "value").unwrap();
         }
         records.tree.flush_active_memtable(0).unwrap();
@@ -160,7 +171,7 @@ mod tests {
         for (tables, stop, finishes) in rows {
             let dir = tempfile::tempdir().unwrap();
             // Without workers, so that nothing else merges.
-            let opened = Opened::open(dir.path(), true).unwrap();
+            let opened = Opened::for_test(dir.path());
             (0..tables).for_each(|round| flush(&opened.records, round));
             let merged = merge_all(&opened.records, Arc::new(stop.into()));
             assert_eq!(merged.unwrap(), finishes);
@@ -176,7 +187,7 @@ mod tests {
     #[test]
     fn a_table_that_is_flushed_meanwhile_is_never_taken_for_one_of_the_merge() {
         let dir = tempfile::tempdir().unwrap();
-        let opened = Opened::open(dir.path(), true).unwrap();
+        let opened = Opened::for_test(dir.path());
         let records = &opened.records;
         let merge = FullMerge {
             records: records.clone(),
@@ -188,7 +199,9 @@ mod tests {
         let own = records.path().join("tables/999");
         std::fs::write(&own, "").unwrap();
         std::fs::write(own.with_file_name(".nfs0001"), "").unwrap();
-        assert_eq!(merge.written(), Some(vec![own]));
+        let own_blobs = records.path().join("blobs/999");
+        std::fs::write(&own_blobs, "").unwrap();
+        assert_eq!(merge.written(), Some(vec![own_blobs, own]));
         records.insert("k", "value").unwrap();
         records.tree.rotate_memtable();
         assert_eq!(merge.written(), None, "a flush may be under way");

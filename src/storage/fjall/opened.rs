@@ -6,33 +6,26 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
 use fjall::{AbstractTree, Database, Error, Keyspace, PersistMode};
 
+use super::blobs::{self, FileSizes};
 use super::failure::{from_io, listen};
-use super::preallocation::{CHUNK, Preallocator, SPARE};
+use super::options::{HINTS_MEMTABLE, META_MEMTABLE, RECORDS, Tuning, pinned};
+use super::preallocation::{self, CHUNK, Preallocator, SPARE};
 use super::row_cache::RowCache;
-use super::{merge, pinning, space};
+use super::{merge, space};
+use crate::limits::MemoryBudget;
 use crate::mutant::Mutant;
 use crate::storage::{EngineError, Mutation, Sync, keys};
 
-const MIB: u64 = 1024 * 1024;
-/// The memtable size for records. Every fourth table is merged with up to 256 MiB of older ones, so
-/// small tables increase write amplification. A store keeps the size that it was created with.
-const RECORDS_MEMTABLE: u64 = 24 * MIB;
-/// The memtable size for hints.
-const HINTS_MEMTABLE: u64 = 4 * MIB;
-const META_MEMTABLE: u64 = MIB;
 /// The minimum uncompressed size of a table's block.
 const BLOCK: u64 = 4096;
-/// Blocks of records kept in memory for reads; the operating system's own cache comes on top.
-const BLOCK_CACHE: u64 = 16 * MIB;
-/// Above this total size of journals, memtables are flushed so that old journals can be removed.
-/// This bounds the replay at the next start.
-const JOURNALS: u64 = 128 * MIB;
+/// The size with which the engine creates a journal.
+const JOURNAL: u64 = 64 * 1024 * 1024;
 /// The first worker only flushes. It puts requests for merges back into the queue without a pause, and so
 /// spins while no other worker is free. The third one is free while the second one merges.
 const WORKERS: usize = 3;
@@ -60,7 +53,10 @@ pub(super) struct Opened {
     pub(super) hints: Keyspace,
     pub(super) meta: Keyspace,
     pub(super) rows: RowCache,
+    tuning: Tuning,
     ahead: Preallocator,
+    /// The stale bytes in blob files when the last merge of all tables began.
+    pub(super) stale_before: AtomicU64,
     /// Whether it was opened without worker threads, because the disk was full.
     pub(super) no_workers: bool,
     /// Whether a write has failed on a full disk.
@@ -68,31 +64,31 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    pub(super) fn open(folder: &Path, no_workers: bool) -> Result<Self, EngineError> {
-        Self::with_cache(folder, no_workers, BLOCK_CACHE)
-    }
-
-    pub(super) fn with_cache(
+    pub(super) fn open(
         folder: &Path,
         no_workers: bool,
-        cache_bytes: u64,
+        memory: &MemoryBudget,
     ) -> Result<Self, EngineError> {
         listen();
-        // On a full disk, this waits for a later start.
+        blobs::create_folders(folder).map_err(from_io)?;
+        let free = space::free(folder).map_or(u64::MAX, |sizes| sizes.free);
+        let rewritten = blobs::share_to_rewrite(folder, free).map_err(from_io)?;
+        let tuning = Tuning::new(memory, rewritten);
+        // On a full disk nothing is flushed or merged, and the options wait for the next opening.
         if !no_workers {
-            pinning::pin_existing(folder).map_err(Error::from)?;
+            tuning.update_existing(folder).map_err(Error::from)?;
         }
         let database = Database::builder(folder)
-            .cache_size(cache_bytes)
-            .max_journaling_size(JOURNALS)
+            .cache_size(memory.block_cache)
+            // Above this size, memtables are flushed early so that old journals can be removed.
+            .max_journaling_size(tuning.memtable + 2 * JOURNAL)
             .worker_threads_unchecked(if no_workers { 0 } else { WORKERS })
             .max_cached_files(Some(crate::limits::open_tables()))
             .with_compaction_filter_factories(Arc::new(merge::filter_of))
             .open()?;
-        let sized = |bytes| move || pinning::pinned().max_memtable_size(bytes);
-        let records = database.keyspace("records", sized(RECORDS_MEMTABLE))?;
-        let hints = database.keyspace("hints", sized(HINTS_MEMTABLE))?;
-        let meta = database.keyspace("meta", sized(META_MEMTABLE))?;
+        let records = database.keyspace(RECORDS, || tuning.records())?;
+        let hints = database.keyspace("hints", || pinned(HINTS_MEMTABLE))?;
+        let meta = database.keyspace("meta", || pinned(META_MEMTABLE))?;
         if Mutant::HintsDroppedOnRestart.is_chosen() {
             hints.clear()?;
         }
@@ -105,11 +101,19 @@ impl Opened {
             records,
             hints,
             meta,
-            rows: RowCache::default(),
+            rows: RowCache::new(memory.row_cache),
+            tuning,
             ahead,
+            stale_before: AtomicU64::new(0),
             no_workers,
             failed: AtomicBool::new(false),
         })
+    }
+
+    /// Opens a database without workers, so that nothing is flushed or merged unasked.
+    #[cfg(test)]
+    pub(super) fn for_test(folder: &Path) -> Self {
+        Self::open(folder, true, &MemoryBudget::default()).unwrap()
     }
 
     /// Whether a full disk has made the database refuse all writes.
@@ -128,14 +132,49 @@ impl Opened {
 
     /// The free space needed to flush the memtables and merge them with the existing tables.
     pub(super) fn space_needed(&self) -> u64 {
-        // A full compaction compresses its tables, and the next merge may write them uncompressed.
+        // The next merge may compress less well than the last one.
         let version = self.records.tree.current_version();
         let plain = version
             .iter_tables()
             .map(|table| table.metadata.data_block_count * BLOCK);
-        let records = self.records.disk_space().max(plain.sum());
+        let records = FileSizes::of(&self.records).tables.max(plain.sum());
         let tables = records.max(self.hints.disk_space());
-        space::needed(self.database.write_buffer_size(), tables)
+        let unwritten = self.database.write_buffer_size();
+        space::needed(unwritten, tables, self.tuning.largest_merge())
+    }
+
+    /// The most bytes that a merge of all tables writes.
+    pub(super) fn full_merge_bytes(&self) -> u64 {
+        let sizes = FileSizes::of(&self.records);
+        sizes.tables + sizes.rewritten(self.tuning.rewritten) + self.database.write_buffer_size()
+    }
+
+    /// Whether a merge of all tables would return enough space of blob files.
+    pub(super) fn is_collection_due(&self) -> bool {
+        FileSizes::of(&self.records).is_collection_due(self.stale_before.load(Ordering::Relaxed))
+    }
+
+    /// Whether the next merge may rewrite more blobs than fit. Opening anew lowers their share.
+    pub(super) fn rewrites_too_much(&self, free: u64) -> bool {
+        FileSizes::of(&self.records).needs_lower_share(self.tuning.rewritten, free)
+    }
+
+    /// Starts a new journal if this one has outgrown its size, since a sync of a growing file is
+    /// slower. The engine does so only when it flushes a memtable, and the smallest one will do.
+    pub(super) fn rotate_journal(&self) -> Result<(), EngineError> {
+        let journal = preallocation::newest(&self.folder).map_err(from_io)?;
+        let length = journal.and_then(|path| path.metadata().ok());
+        if length.is_some_and(|file| file.len() > JOURNAL) && self.meta.sealed_memtable_count() == 0
+        {
+            self.rotate(&self.meta)?;
+        }
+        Ok(())
+    }
+
+    /// Seals a keyspace's memtable, which the workers then flush.
+    pub(super) fn rotate(&self, keyspace: &Keyspace) -> Result<(), EngineError> {
+        let rotated = keyspace.rotate_memtable();
+        rotated.map(drop).map_err(|why| self.failure(why))
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -215,6 +254,11 @@ impl Opened {
             ),
             (&self.meta, touches(|c| matches!(c, Mutation::Meta(..)))),
         ];
+        // The engine leaves this to its workers. While all are busy, the memtable would keep growing.
+        let overfull = self.tuning.memtable + self.tuning.memtable / 8;
+        if !self.no_workers && self.records.tree.active_memtable().size() > overfull {
+            self.rotate(&self.records)?;
+        }
         // Without workers nothing is added.
         let added = if self.no_workers { 0 } else { HALT_MARGIN };
         for (keyspace, _) in written.into_iter().filter(|(_, is_written)| *is_written) {

@@ -10,11 +10,12 @@ use bytes::Bytes;
 use crate::dynamo::key::{Key, KeyHash, Partition};
 use crate::storage::Mutation;
 
-const SETS: u16 = 1 << 13;
 /// Rows in a set. With one row a set, a quarter of 10 000 keys would evict each other.
 const WAYS: usize = 4;
-/// The size limit of a key and its record together. All rows take at most 24 MiB.
+/// The size limit of a key and its record together.
 const LARGEST: usize = 768;
+/// The memory of a largest row, with its place in the table.
+const ROW_BYTES: u64 = 1024;
 
 struct CachedRow {
     /// Compared first, since the key's bytes lie elsewhere in memory.
@@ -29,12 +30,6 @@ type RowSet = [Option<CachedRow>; WAYS];
 
 pub(super) struct RowCache(Box<[Mutex<RowSet>]>);
 
-impl Default for RowCache {
-    fn default() -> Self {
-        Self((0..SETS).map(|_| Mutex::default()).collect())
-    }
-}
-
 impl CachedRow {
     fn is(&self, hash: KeyHash, partition: Partition, key: &Key) -> bool {
         (self.hash, self.partition, &self.key) == (hash, partition, key)
@@ -42,6 +37,12 @@ impl CachedRow {
 }
 
 impl RowCache {
+    /// A cache that takes at most this much memory.
+    pub(super) fn new(bytes: u64) -> Self {
+        let sets = (bytes / ROW_BYTES / WAYS as u64).max(1);
+        Self((0..sets).map(|_| Mutex::default()).collect())
+    }
+
     pub(super) fn get_or_read<E>(
         &self,
         partition: Partition,
@@ -96,7 +97,7 @@ impl RowCache {
         reason = "the index is taken modulo the length"
     )]
     fn set(&self, hash: KeyHash) -> MutexGuard<'_, RowSet> {
-        let at = usize::try_from(hash.as_u64() % u64::from(SETS)).unwrap_or(0);
+        let at = usize::try_from(hash.as_u64() % self.0.len() as u64).unwrap_or(0);
         self.0[at].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -146,7 +147,7 @@ mod tests {
 
     #[test]
     fn keys_that_fill_a_third_of_the_cache_rarely_evict_each_other() {
-        let (cache, partition) = (RowCache::default(), Partition::new(0).unwrap());
+        let (cache, partition) = (RowCache::new(32 << 20), Partition::new(0).unwrap());
         let keys = || (0..10_000).map(|n: u32| Key::new(n.to_string().into()).unwrap());
         for key in keys() {
             let stored = || Ok::<_, ()>(Some(Bytes::new()));
@@ -158,9 +159,9 @@ mod tests {
 
     #[test]
     fn keys_that_share_a_set_keep_their_own_records() {
-        let (cache, partition) = (RowCache::default(), Partition::new(0).unwrap());
+        let (cache, partition) = (RowCache::new(32 << 20), Partition::new(0).unwrap());
         let read = |key: &Key, stored| cache.get_or_read(partition, key, || stored);
-        let rows = usize::from(SETS) * WAYS;
+        let rows = cache.0.len() * WAYS;
         for n in 0..=rows {
             let key = Key::new(n.to_string().into()).unwrap();
             let record = Ok(Some(key.as_bytes().clone()));

@@ -10,12 +10,8 @@ const MIB: u64 = 1024 * 1024;
 /// Always kept free: for the journal, for metadata, and for other writers between two checks.
 pub(super) const RESERVE: u64 = 32 * MIB;
 
-/// The most that one merge of tables writes. The engine merges a table of 64 MiB with those of the
-/// next level that it overlaps, about ten.
-const LARGEST_MERGE: u64 = 1024 * MIB;
-
 /// This much free space suffices for any next step of the engine.
-pub(super) const PLENTY: u64 = 2 * LARGEST_MERGE;
+pub(super) const PLENTY: u64 = 4096 * MIB;
 
 /// The warning begins when less is free than this multiple of the reserve …
 const WARNING_TIMES: u64 = 2;
@@ -31,8 +27,8 @@ pub(super) struct Sizes {
 
 /// The free space needed to flush `unwritten` bytes and merge them with `tables` bytes. A merge
 /// removes its inputs only at the end.
-pub(super) fn needed(unwritten: u64, tables: u64) -> u64 {
-    RESERVE + unwritten + (tables + unwritten).min(LARGEST_MERGE)
+pub(super) fn needed(unwritten: u64, tables: u64, largest_merge: u64) -> u64 {
+    RESERVE + unwritten + (tables + unwritten).min(largest_merge)
 }
 
 pub(super) fn free(folder: &Path) -> io::Result<Sizes> {
@@ -45,7 +41,7 @@ pub(super) fn free(folder: &Path) -> io::Result<Sizes> {
 
 /// The disk status that an empty store in this folder would have.
 pub fn free_space(folder: &Path) -> io::Result<Disk> {
-    Ok(disk(&free(folder)?, needed(0, 0), true))
+    Ok(disk(&free(folder)?, RESERVE, true))
 }
 
 /// The disk's status for operators.
@@ -94,8 +90,9 @@ mod tests {
 
     #[test]
     fn a_merge_has_room_for_all_it_reads_up_to_the_largest() {
-        assert_eq!(needed(0, 0), RESERVE);
-        assert_eq!(needed(8 * MIB, 100 * MIB), RESERVE + 8 * MIB + 108 * MIB);
-        assert_eq!(needed(0, u64::MAX / 2), RESERVE + LARGEST_MERGE);
+        let largest = 1024 * MIB;
+        assert_eq!(needed(0, 0, largest), RESERVE);
+        assert_eq!(needed(8 * MIB, 100 * MIB, largest), RESERVE + 116 * MIB);
+        assert_eq!(needed(0, u64::MAX / 2, largest), RESERVE + largest);
     }
 }

@@ -1,0 +1,192 @@
+//! The division of a node's memory, and the default for its size.
+
+use serde::Serialize;
+
+const MIB: u64 = 1024 * 1024;
+
+/// The least memory in which a node can serve the largest requests.
+pub const MIN_MEMORY: u64 = 256 * MIB;
+
+/// The program itself, its threads, the log queue and the digests.
+const FIXED: u64 = 32 * MIB;
+
+/// Memtables that can be in memory at once: one that is filled, two that are flushed, and flushed
+/// ones that a merge or a scan still holds. The pinned filters and indexes take about one more.
+const MEMTABLES: u64 = 6;
+
+/// A larger memtable saves few writes, and a start replays it from the journal.
+const MAX_MEMTABLE: u64 = 128 * MIB;
+
+/// The table of the row cache is allocated at the start.
+const MAX_ROW_CACHE: u64 = 128 * MIB;
+
+/// More bytes in flight would only wait longer for the disk.
+const MAX_IN_FLIGHT: u64 = 2048 * MIB;
+
+/// The memory of a node, and its parts. All are in bytes, and the parts add up to the total.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct MemoryBudget {
+    /// The whole.
+    pub total: u64,
+    /// Blocks of tables, and large values, that were read recently.
+    pub block_cache: u64,
+    /// Small records that were read recently.
+    pub row_cache: u64,
+    /// Writes that are not in tables yet, and the filters and indexes of the tables.
+    pub memtables: u64,
+    /// Requests and answers under way.
+    pub in_flight: u64,
+    /// The program, its connections, and what the allocator has not returned yet.
+    pub other: u64,
+}
+
+impl MemoryBudget {
+    /// Divides this many bytes, or [`MIN_MEMORY`] if that is more.
+    pub fn of(total: u64) -> Self {
+        let total = total.max(MIN_MEMORY);
+        let row_cache = (total / 32).min(MAX_ROW_CACHE);
+        let memtables = MEMTABLES * (total / 16).min(MAX_MEMTABLE);
+        let in_flight = (total / 4).min(MAX_IN_FLIGHT);
+        let other = FIXED + total / 8;
+        Self {
+            total,
+            block_cache: total - row_cache - memtables - in_flight - other,
+            row_cache,
+            memtables,
+            in_flight,
+            other,
+        }
+    }
+
+    /// The default for a node on this machine.
+    pub fn of_machine() -> Self {
+        Self::of(MemoryLimits::read(|path| std::fs::read_to_string(path).ok()).default_total())
+    }
+
+    /// The size at which the memtable of the records is flushed.
+    pub fn memtable(&self) -> u64 {
+        self.memtables / MEMTABLES
+    }
+}
+
+/// For programs that open a store briefly.
+impl Default for MemoryBudget {
+    fn default() -> Self {
+        Self::of(1024 * MIB)
+    }
+}
+
+/// The memory that the system grants this process, as far as it is known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct MemoryLimits {
+    machine: Option<u64>,
+    /// The lowest limit of the process's cgroup and of its parents.
+    cgroup: Option<u64>,
+}
+
+impl MemoryLimits {
+    fn read(file: impl Fn(&str) -> Option<String>) -> Self {
+        let machine = file("/proc/meminfo").and_then(|text| {
+            let total = text.lines().find_map(|l| l.strip_prefix("MemTotal:"))?;
+            Some(total.split_whitespace().next()?.parse::<u64>().ok()? * 1024)
+        });
+        let groups = file("/proc/self/cgroup").unwrap_or_default();
+        let files = groups.lines().flat_map(limit_files);
+        // Without a limit, a file holds "max" or a huge number.
+        let limits = files.filter_map(|path| file(&path)?.trim().parse().ok());
+        let cgroup = limits.filter(|limit| *limit < machine.unwrap_or(u64::MAX));
+        Self {
+            machine,
+            cgroup: cgroup.min(),
+        }
+    }
+
+    /// The engine reads through the page cache, which needs the rest. A cgroup with a limit is
+    /// assumed to be the node's own, and a machine to be shared.
+    fn default_total(self) -> u64 {
+        let share = (self.cgroup.map(|limit| limit / 2)).or(self.machine.map(|all| all / 4));
+        share.map_or(MemoryBudget::default().total, |share| share / MIB * MIB)
+    }
+}
+
+/// The files that may hold a memory limit for one line of `/proc/self/cgroup`. A container may see
+/// its own group as the root, so missing folders are expected.
+fn limit_files(line: &str) -> Vec<String> {
+    let mut fields = line.splitn(3, ':').skip(1);
+    let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else {
+        return Vec::new();
+    };
+    let (mount, names): (_, &[_]) = if controllers.is_empty() {
+        ("/sys/fs/cgroup", &["memory.max", "memory.high"])
+    } else if controllers.split(',').any(|name| name == "memory") {
+        ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
+    } else {
+        return Vec::new();
+    };
+    let groups = std::path::Path::new(group).ancestors();
+    let files = groups.flat_map(|group| names.iter().map(|name| group.join(name)));
+    files.map(|f| format!("{mount}{}", f.display())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_follow_from_the_total_and_add_up_to_it() {
+        // In MiB: total, block cache, row cache, memtables, in flight, other.
+        let rows = [
+            [256, 24, 8, 96, 64, 64],
+            [512, 80, 16, 192, 128, 96],
+            [1024, 192, 32, 384, 256, 160],
+            [4096, 1632, 128, 768, 1024, 544],
+            [65_536, 54_368, 128, 768, 2048, 8224],
+        ];
+        for row in rows {
+            let b = MemoryBudget::of(row[0] * MIB);
+            let parts = [
+                b.block_cache,
+                b.row_cache,
+                b.memtables,
+                b.in_flight,
+                b.other,
+            ];
+            assert_eq!(parts.map(|part| part / MIB), row[1..]);
+            assert_eq!(parts.iter().sum::<u64>(), b.total);
+        }
+        assert_eq!(MemoryBudget::of(0), MemoryBudget::of(MIN_MEMORY));
+        assert_eq!(MemoryBudget::of(u64::MAX).memtable(), MAX_MEMTABLE);
+    }
+
+    #[test]
+    fn the_default_is_half_of_a_cgroup_or_a_quarter_of_the_machine() {
+        let (gib, two_gib, none) = ("1073741824\n", "2147483648\n", "9223372036854771712\n");
+        let v1 = "5:cpu:/\n4:memory:/docker/c\n0::/\n";
+        let rows: [(_, &[_], _); 8] = [
+            ("", &[], 4096),
+            ("0::/\n", &[("memory.max", "max\n")], 4096),
+            ("0::/\n", &[("memory.max", gib)], 512),
+            ("0::/a/b\n", &[("a/b/memory.high", two_gib)], 1024),
+            (
+                "0::/a/b\n",
+                &[("a/b/memory.max", two_gib), ("a/memory.max", gib)],
+                512,
+            ),
+            (v1, &[("memory/memory.limit_in_bytes", none)], 4096),
+            (v1, &[("memory/memory.limit_in_bytes", gib)], 512),
+            (v1, &[("memory/docker/c/memory.limit_in_bytes", gib)], 512),
+        ];
+        for (groups, limits, mib) in rows {
+            let file = |path: &str| match path {
+                "/proc/meminfo" => Some("MemTotal:       16777300 kB\nMemFree: 1 kB\n".to_owned()),
+                "/proc/self/cgroup" => Some(groups.to_owned()),
+                _ => (limits.iter())
+                    .find(|(name, _)| path.strip_prefix("/sys/fs/cgroup/") == Some(name))
+                    .map(|(_, text)| (*text).to_owned()),
+            };
+            let total = MemoryLimits::read(file).default_total();
+            assert_eq!(total, mib * MIB, "{groups:?} {limits:?}");
+        }
+        assert_eq!(MemoryLimits::read(|_| None).default_total(), 1024 * MIB);
+    }
+}

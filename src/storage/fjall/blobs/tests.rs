@@ -1,0 +1,202 @@
+//! Tests of large records: their cost, their damage, and the return of their space.
+
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tempfile::TempDir;
+
+use super::*;
+use crate::dynamo::key::{Key, Partition, fmix64};
+use crate::storage::{Engine, EngineError, FjallEngine, Mutation, Sync};
+
+const RECORD: u64 = 16_000;
+const BLOB_FOLDER: &str = "keyspaces/1/blobs";
+
+fn partition() -> Partition {
+    Partition::new(0).unwrap()
+}
+
+fn key(n: u64) -> Key {
+    Key::new(format!("k{n:03}").into()).unwrap()
+}
+
+/// A large record that cannot be compressed.
+fn record(n: u64) -> Bytes {
+    let words = (0..RECORD / 8).map(|at| fmix64(n * RECORD + at + 1));
+    words.flat_map(u64::to_be_bytes).collect()
+}
+
+fn flush(engine: &FjallEngine, changes: impl Iterator<Item = Mutation>) {
+    engine.commit(changes.collect(), Sync::Os).unwrap();
+    let flushed = engine.with(|opened| Ok(opened.records.rotate_memtable_and_wait()?));
+    flushed.unwrap();
+}
+
+/// A store with this many large records in one blob file.
+fn store(dir: &TempDir, count: u64) -> FjallEngine {
+    let engine = FjallEngine::open(dir.path()).unwrap();
+    let puts = (0..count).map(|n| Mutation::Put(partition(), key(n), record(n)));
+    flush(&engine, puts);
+    engine
+}
+
+fn blob_bytes(dir: &TempDir) -> u64 {
+    let files = entries(&dir.path().join(BLOB_FOLDER)).unwrap();
+    files
+        .iter()
+        .flat_map(|f| f.metadata())
+        .map(|f| f.len())
+        .sum()
+}
+
+fn merge(engine: &FjallEngine) {
+    let merged = engine.with(|opened| Ok(opened.records.major_compact()?));
+    merged.unwrap();
+}
+
+async fn compact(engine: &FjallEngine) {
+    let mut ticks = tokio::time::interval(Duration::from_millis(20));
+    while engine.compact().unwrap() {
+        ticks.tick().await;
+    }
+}
+
+#[test]
+fn a_merge_does_not_write_large_records_again() {
+    let dir = TempDir::new().unwrap();
+    let engine = store(&dir, 100);
+    let written = || {
+        let io = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        let bytes = io.lines().find_map(|line| line.strip_prefix("wchar: "));
+        bytes.unwrap().parse::<u64>().unwrap()
+    };
+    let before = written();
+    merge(&engine);
+    assert!((1..RECORD).contains(&(written() - before)));
+    assert_eq!(engine.get(partition(), &key(7)).unwrap(), Some(record(7)));
+    assert!(engine.bytes() > 100 * RECORD);
+}
+
+#[tokio::test]
+async fn the_space_of_removed_and_of_replaced_large_records_is_returned() {
+    for is_removed in [true, false] {
+        let dir = TempDir::new().unwrap();
+        let engine = store(&dir, 100);
+        let change = |n| {
+            if is_removed {
+                Mutation::Remove(partition(), key(n))
+            } else {
+                Mutation::Put(partition(), key(n), "small".into())
+            }
+        };
+        flush(&engine, (0..100).filter(|n| n % 10 > 0).map(change));
+        flush(&engine, std::iter::once(change(1)));
+        if is_removed {
+            engine.want_compaction();
+        } else {
+            // No compaction is requested for replaced records. The engine's own merges find them.
+            merge(&engine);
+        }
+        compact(&engine).await;
+        // The engine removes files on its own threads.
+        let mut ticks = tokio::time::interval(Duration::from_millis(20));
+        for _ in 0..1500 {
+            if blob_bytes(&dir) < 11 * RECORD {
+                break;
+            }
+            ticks.tick().await;
+        }
+        assert!(blob_bytes(&dir) < 11 * RECORD, "{}", blob_bytes(&dir));
+        drop(engine);
+        let engine = FjallEngine::open(dir.path()).unwrap();
+        for n in (0..100).step_by(10) {
+            assert_eq!(engine.get(partition(), &key(n)).unwrap(), Some(record(n)));
+        }
+    }
+}
+
+#[test]
+fn p11_a_damaged_blob_is_never_returned_harms_no_other_and_can_be_replaced() {
+    // The first blob's mark, its checksum, its key and its value.
+    for at in [0, 10, 40, 5000] {
+        let dir = TempDir::new().unwrap();
+        drop(store(&dir, 2));
+        let path = entries(&dir.path().join(BLOB_FOLDER)).unwrap().remove(0);
+        let damaged = std::fs::read(&path).unwrap()[usize::try_from(at).unwrap()] ^ 4;
+        let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
+        file.write_all_at(&[damaged], at).unwrap();
+        let engine = FjallEngine::open(dir.path()).unwrap();
+        let read = engine.get(partition(), &key(0));
+        assert!(matches!(read, Err(EngineError::Damaged(_))), "byte {at}");
+        let page = engine.page(partition(), None, 9);
+        assert!(matches!(page, Err(EngineError::Damaged(_))), "byte {at}");
+        assert_eq!(engine.get(partition(), &key(1)).unwrap(), Some(record(1)));
+        let repair = Mutation::Put(partition(), key(0), record(0));
+        flush(&engine, std::iter::once(repair));
+        assert_eq!(engine.page(partition(), None, 9).unwrap().len(), 2);
+    }
+}
+
+#[test]
+fn p11_a_blob_file_that_is_missing_or_cut_is_refused() {
+    let harms: [fn(&Path) -> io::Result<()>; 3] = [
+        |file| std::fs::remove_file(file),
+        |file| std::fs::remove_dir_all(file.parent().unwrap()),
+        |file| {
+            std::fs::File::options()
+                .write(true)
+                .open(file)?
+                .set_len(900)
+        },
+    ];
+    for (n, harm) in harms.iter().enumerate() {
+        let dir = TempDir::new().unwrap();
+        drop(store(&dir, 2));
+        harm(&entries(&dir.path().join(BLOB_FOLDER)).unwrap()[0]).unwrap();
+        let error = FjallEngine::open(dir.path()).err();
+        assert!(
+            matches!(error, Some(EngineError::Damaged(_))),
+            "{n}: {error:?}"
+        );
+    }
+}
+
+#[test]
+fn garbage_is_collected_when_it_is_much_and_has_changed() {
+    // Tables, blobs, stale now, stale before.
+    let rows = [
+        (1, 1000, 0, 0, false),
+        (1, 1000, 150, 0, false),
+        (1, 1000, 300, 0, true),
+        (1, 1000, 300, 300, false),
+        (1, 700, 300, 600, true),
+        (5000, 1000, 900, 0, false),
+        (1000, 1000, 900, 0, true),
+        (1000, 1000, 900, 800, false),
+    ];
+    for (tables, blobs, stale, before, is_due) in rows {
+        let sizes = FileSizes {
+            tables,
+            blobs,
+            stale,
+        };
+        assert_eq!(sizes.is_collection_due(before), is_due, "{sizes:?}");
+    }
+}
+
+#[test]
+fn p13_on_a_tight_disk_a_merge_rewrites_only_the_blobs_that_fit() {
+    let sizes = FileSizes {
+        tables: 0,
+        blobs: 6400,
+        stale: 3200,
+    };
+    for free in [50, 199, 200, 799, 800, 3199, 3200, 9000] {
+        assert_eq!(sizes.needs_lower_share(1.0, free), free < 3200);
+        let share = share_for(sizes.blobs, free);
+        assert!(sizes.rewritten(share) <= free, "{free}");
+        assert!(!sizes.needs_lower_share(share, free), "{free}");
+    }
+    assert!(!sizes.needs_lower_share(share_for(sizes.blobs, 0), 0));
+}
