@@ -1,9 +1,12 @@
 //! A cluster of real processes on one machine, which end with this one.
 
+mod control;
+mod faults;
 mod secure;
+mod welcome;
 
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -11,14 +14,17 @@ use rustix::process::Signal as ToProcess;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
+use self::control::{ControlSocket, DevAction};
+use self::faults::DevCluster;
 use self::secure::Secure;
 use super::Error;
 use super::harness::node::NodeProcess;
 use super::harness::not_ready;
+use super::harness::relay::Relay;
 use crate::client::Credentials;
 use crate::dynamo::membership::lifecycle::NO_MEMBER;
 use crate::storage::DataDirectory;
-use crate::terminal::{Streams, table, with_head};
+use crate::terminal::Streams;
 
 /// How long the nodes may take until they all serve.
 const READY_WITHIN: Duration = Duration::from_mins(2);
@@ -31,22 +37,28 @@ const STOP_WITHIN: Duration = Duration::from_secs(10);
 
 /// The arguments of `quorate dev`.
 #[derive(Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct DevOptions {
-    /// How many nodes
+    #[command(subcommand)]
+    action: Option<DevAction>,
+    /// The number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
     nodes: u16,
-    /// Node i serves clients on this port + 10·i, operators on the next one, nodes on the one after,
-    /// and then Redis clients
+    /// The client port of the first node; each further node adds 10. The next three ports are for
+    /// operators, other nodes and Redis clients
     #[arg(long, default_value_t = 8080, value_parser = clap::value_parser!(u16).range(1..))]
     base_port: u16,
-    /// Where the nodes keep data and logs; a second start goes on with them [default:
+    /// The directory for data and logs, which are kept between starts [default:
     /// ~/.local/share/quorate/dev]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, global = true, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// With everything switched on: TLS between nodes and for clients, and tokens
+    /// Enable TLS and tokens on all connections
     #[arg(long)]
     secure: bool,
-    /// Further flags of `quorate server`, for every node
+    /// Route the traffic between nodes through this process, so that `quorate dev cut` can block it
+    #[arg(long, conflicts_with = "secure")]
+    relay: bool,
+    /// Additional flags of `quorate server`, for every node
     #[arg(last = true, value_name = "SERVER FLAGS")]
     flags: Vec<String>,
 }
@@ -75,29 +87,50 @@ impl Events {
             _ = self.child.recv() => true,
         }
     }
+
+    /// Waits until the cluster is to end, and leaves the exits of nodes for [`Self::next`].
+    async fn stop(&mut self) {
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+        }
+    }
 }
 
 /// Starts the nodes, waits until they serve, and keeps them until it is told to stop.
 pub(crate) async fn run(options: DevOptions, streams: &mut Streams<'_>) -> Result<(), Error> {
     let dir = options.dir.unwrap_or_else(default_dir);
+    if let Some(action) = options.action {
+        let done = control::send(&dir, &action).await?;
+        return Ok(writeln!(streams.data, "{done}")?);
+    }
     let secure = options.secure.then(|| Secure::prepare(&dir)).transpose()?;
     let own = secure.iter().flat_map(Secure::flags);
     let flags: Vec<String> = own.chain(options.flags).collect();
-    let layout = NodeProcess::layout(options.nodes, options.base_port, false, &dir)?;
+    let layout = NodeProcess::layout(options.nodes, options.base_port, options.relay, &dir)?;
     let mut nodes = without_departed(layout, streams)?;
     give_up_taken_redis_ports(&mut nodes, streams)?;
     nodes.iter().try_for_each(NodeProcess::check_ports)?;
     writeln!(streams.stderr, "data and logs: {}", dir.display())?;
     let mut events = Events::listen()?;
-    let seeds: Vec<u16> = nodes.iter().map(NodeProcess::seen_port).collect();
-    let started = nodes
-        .iter_mut()
-        .try_for_each(|n| n.start(&seeds, &flags, &[]));
-    let result = match started {
-        Ok(()) => supervise(&mut nodes, secure.as_ref(), &mut events, streams).await,
-        Err(error) => Err(error),
-    };
-    stop(&mut nodes, &mut events, streams).await?;
+    let mut relay = None;
+    if options.relay {
+        relay = Some(Relay::start(&nodes).await?);
+    }
+    let credentials = secure.as_ref().map(Secure::credentials).transpose()?;
+    let mut cluster = DevCluster::new(nodes, flags, relay, credentials);
+    let result = async {
+        cluster.start_all()?;
+        let credentials = cluster.credentials.as_ref();
+        if !until_ready(&mut cluster.nodes, credentials, &mut events, streams).await? {
+            return Ok(());
+        }
+        let socket = open_socket(&dir, streams)?;
+        welcome::show(&cluster.nodes, secure.as_ref(), streams)?;
+        supervise(&mut cluster, socket, &mut events, streams).await
+    }
+    .await;
+    stop(&mut cluster.nodes, &mut events, streams).await?;
     result
 }
 
@@ -131,7 +164,7 @@ fn give_up_taken_redis_ports(
             let name = &node.name;
             writeln!(
                 streams.stderr,
-                "{name} serves no Redis clients: {address} cannot be used: {why}"
+                "{name} serves no Redis clients: cannot listen on {address}: {why}"
             )?;
             node.redis_port = None;
         }
@@ -139,28 +172,45 @@ fn give_up_taken_redis_ports(
     Ok(())
 }
 
-/// Waits until the nodes are ready, and then reports exits until a stop signal arrives.
+/// The cluster also runs without its control socket, whose path may be too long for the system.
+fn open_socket(dir: &Path, streams: &mut Streams<'_>) -> Result<Option<ControlSocket>, Error> {
+    let socket = ControlSocket::bind(dir);
+    if let Err(why) = &socket {
+        writeln!(
+            streams.stderr,
+            "`quorate dev kill`, `start`, `cut` and `heal` need another --dir: {why}"
+        )?;
+    }
+    Ok(socket.ok())
+}
+
+/// Reports exits and serves the control socket until a stop signal arrives.
 async fn supervise(
-    nodes: &mut Vec<NodeProcess>,
-    secure: Option<&Secure>,
+    cluster: &mut DevCluster,
+    socket: Option<ControlSocket>,
     events: &mut Events,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
-    let credentials = secure.map(Secure::credentials).transpose()?;
-    if !until_ready(nodes, credentials.as_ref(), events, streams).await? {
-        return Ok(());
-    }
-    show(nodes, secure, streams)?;
-    while events.next().await {
-        for (node, status) in take_ended(nodes)? {
+    loop {
+        tokio::select! {
+            keeps_running = events.next() => if !keeps_running {
+                return Ok(());
+            },
+            Some(caller) = async { Some(socket.as_ref()?.accept().await) } => tokio::select! {
+                () = events.stop() => return Ok(()),
+                // A caller that has gone away needs no reply.
+                _ = control::serve(caller?, async |action| cluster.apply(action).await) => {}
+            },
+        }
+        let exits = cluster.new_exits()?;
+        for (node, status) in &exits {
             let (name, log) = (&node.name, node.log.display());
             writeln!(streams.stderr, "{name} ended with {status}; see {log}")?;
         }
-        if nodes.is_empty() {
+        if !exits.is_empty() && cluster.is_all_down() {
             return Err(Error::AllDied);
         }
     }
-    Ok(())
 }
 
 /// Waits until every node is ready, except forgotten ones. Returns `false` if it is interrupted.
@@ -212,65 +262,6 @@ fn take_ended(nodes: &mut Vec<NodeProcess>) -> Result<Vec<(NodeProcess, ExitStat
     Ok(ended)
 }
 
-fn show(
-    nodes: &[NodeProcess],
-    secure: Option<&Secure>,
-    streams: &mut Streams<'_>,
-) -> Result<(), Error> {
-    let row = |n: &NodeProcess| vec![n.name.clone(), n.pid().to_string(), n.client(), n.admin()];
-    let head = ["NAME", "PID", "CLIENT", "ADMIN"];
-    table(streams.data, &with_head(&head, nodes.iter().map(row)))?;
-    show_redis(nodes, secure, streams)?;
-    if let (Some(first), Some(secure)) = (nodes.first(), secure) {
-        let file = |name| secure.file(name).display().to_string();
-        let (ca, token, operator) = (file("ca.pem"), file("client-token"), file("operator-token"));
-        let (client, admin) = (first.client(), first.admin());
-        writeln!(
-            streams.data,
-            "\nNodes and clients speak TLS, and every client shows a token. Try:\n  \
-             curl --cacert {ca} -H \"authorization: Bearer $(cat {token})\" \\\n    \
-             -X POST https://{client}/v1/hello -H 'content-type: application/json' \
-             -d '{{\"value\":\"world\"}}'\n  \
-             quorate get hello --endpoints https://{client} --ca-file {ca} --token-file {token}\n  \
-             quorate status --admin https://{admin} --ca-file {ca} --token-file {operator}\n\
-             Ctrl-C stops the cluster; its data stays."
-        )?;
-    } else if let Some(first) = nodes.first() {
-        let url = format!("http://{}/v1/hello", first.client());
-        writeln!(
-            streams.data,
-            "\nTry:\n  curl -X POST {url} -H 'content-type: application/json' \
-             -d '{{\"value\":\"world\"}}'\n  curl {url}\nCtrl-C stops the cluster; its data stays."
-        )?;
-    }
-    Ok(streams.data.flush()?)
-}
-
-fn show_redis(
-    nodes: &[NodeProcess],
-    secure: Option<&Secure>,
-    streams: &mut Streams<'_>,
-) -> Result<(), Error> {
-    let Some(port) = nodes.iter().find_map(|node| node.redis_port) else {
-        return Ok(());
-    };
-    let all: Vec<String> = nodes.iter().filter_map(NodeProcess::redis).collect();
-    let (token, tls) = secure
-        .map(|secure| {
-            let (token, ca) = (secure.file("client-token"), secure.file("ca.pem"));
-            (
-                format!("REDISCLI_AUTH=$(cat {}) ", token.display()),
-                format!(" --tls --cacert {}", ca.display()),
-            )
-        })
-        .unwrap_or_default();
-    Ok(writeln!(
-        streams.data,
-        "\nRedis clients are served at {}:\n  {token}redis-cli -p {port}{tls} incr visits",
-        all.join(", ")
-    )?)
-}
-
 /// Stops every node with SIGTERM, and with SIGKILL after a timeout.
 async fn stop(
     nodes: &mut Vec<NodeProcess>,
@@ -296,7 +287,7 @@ async fn stop(
             let seconds = STOP_WITHIN.as_secs();
             writeln!(
                 streams.stderr,
-                "{name} did not end within {seconds} s: killed; see {log}"
+                "{name} did not stop within {seconds} s and was killed; see {log}"
             )?;
         }
     }

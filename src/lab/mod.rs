@@ -26,6 +26,9 @@ pub(crate) enum Error {
     /// Secrets or certificates that cannot be made.
     #[error("no secure cluster: {0}")]
     Secure(String),
+    /// A command for a running development cluster has failed.
+    #[error("{0}")]
+    Dev(String),
     /// A port that a node needs.
     #[error("port {port}, {name}'s, cannot be used: {source}; choose others with --base-port")]
     Port {

@@ -264,12 +264,12 @@ fn dev(dir: &Path, nodes: u16, base: u16) -> Command {
 
 /// A base port whose ports were all free a moment ago. They are below the ephemeral range, and this
 /// process never gets the same base twice.
-fn free_ports(nodes: u16) -> u16 {
+pub(crate) fn free_ports(nodes: u16) -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let candidate = || {
         let n = std::process::id() + NEXT.fetch_add(1, Ordering::Relaxed);
         let base = 10_000 + u16::try_from(n % 500 * 40).unwrap();
-        let mut ports = (0..nodes).flat_map(|i| (0..3).map(move |j| base + 10 * i + j));
+        let mut ports = (0..nodes).flat_map(|i| (0..5).map(move |j| base + 10 * i + j));
         let free = ports.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
         free.then_some(base)
     };
@@ -311,7 +311,7 @@ fn a_secure_development_cluster_serves_those_whom_it_tells_how() {
         .unwrap();
     let said = String::from_utf8(tried.stdout.clone()).unwrap();
     assert!(tried.status.success(), "{commands}{tried:?}");
-    for part in ["Created", "\"world\"", "All well"] {
+    for part in ["Updated", "\"world\"", "All well"] {
         assert!(said.contains(part), "{part}: {said}");
     }
     // Verify the certificate as strictly as Python does.

@@ -3,12 +3,13 @@
 mod changes;
 mod cli;
 mod crash_points;
+mod dev_faults;
 mod fake_node;
 mod first_contact;
 mod logs;
-#[cfg(feature = "components")]
 mod manual;
 #[path = "../support/mod.rs"]
 mod support;
+mod terminal;
 mod values;
 mod verify;

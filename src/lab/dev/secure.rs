@@ -83,12 +83,14 @@ impl Secure {
         flags.into_iter().flat_map(words).collect()
     }
 
-    /// The credentials that trust the nodes' certificate.
+    /// The operator's token, and trust in the nodes' certificate.
     pub(super) fn credentials(&self) -> Result<Credentials, Error> {
         let tls = trusting("--ca-file", Some(&self.file("ca.pem"))).map_err(Error::Secure)?;
+        let path = self.file("operator-token");
+        let token = fs::read_to_string(&path).map_err(Error::file(&path))?;
         Ok(Credentials {
+            authorization: format!("authorization: Bearer {}\r\n", token.trim()),
             tls: Some(tls),
-            ..Credentials::default()
         })
     }
 }

@@ -55,7 +55,8 @@ impl NodeProcess {
         relayed: bool,
         dir: &Path,
     ) -> Result<Vec<Self>, Error> {
-        if u32::from(base) + 10 * u32::from(nodes) - 8 > u32::from(u16::MAX) {
+        let last = u32::from(base) + 10 * u32::from(nodes) - 8 + 2 * u32::from(relayed);
+        if last > u32::from(u16::MAX) {
             return Err(Error::Usage(
                 "--base-port: the last node's ports would be above 65535",
             ));
@@ -301,6 +302,7 @@ mod tests {
         for (nodes, base) in [(1, 65534), (3, 65515), (64, 64904)] {
             assert!(layout(nodes, base).is_err(), "{nodes} {base}");
         }
+        assert!(NodeProcess::layout(1, 65533, true, Path::new("d")).is_err());
         assert!(layout(1, 65533).is_ok() && layout(64, 64903).is_ok());
     }
 

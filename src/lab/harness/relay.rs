@@ -48,7 +48,7 @@ pub(in crate::lab) enum Treatment {
 type Treated = HashMap<(usize, usize), Treatment>;
 
 /// The relay in front of all nodes. Dropping it closes its connections.
-pub(super) struct Relay {
+pub(in crate::lab) struct Relay {
     links: Rc<Links>,
     _listeners: JoinSet<()>,
 }
@@ -63,7 +63,7 @@ struct Links {
 }
 
 impl Relay {
-    pub(super) async fn start(nodes: &[NodeProcess]) -> io::Result<Self> {
+    pub(in crate::lab) async fn start(nodes: &[NodeProcess]) -> io::Result<Self> {
         let ports = nodes.iter().map(|n| (n.seen_port(), n.peer_port()));
         let names = nodes.iter().map(|n| n.name.clone()).collect();
         Self::between(names, ports).await
@@ -103,7 +103,7 @@ impl Relay {
     }
 
     /// Applies the treatment to these directed links, and heals all others.
-    pub(super) fn treat(&self, links: &[(usize, usize)], treatment: Treatment) {
+    pub(in crate::lab) fn treat(&self, links: &[(usize, usize)], treatment: Treatment) {
         let treated = links.iter().map(|link| (*link, treatment)).collect();
         self.links.treated.send_replace(treated);
     }

@@ -1,0 +1,52 @@
+//! `quorate dev kill`, `start`, `cut` and `heal` beyond what the tutorial shows: mistakes,
+//! repetitions and unusual clusters.
+
+use crate::terminal::Terminals;
+
+fn assert_fails(terminals: &mut Terminals, command: &str, message: &str) {
+    let typed = terminals.run(command);
+    assert_ne!(typed.code, 0, "{command}");
+    assert!(typed.stderr.contains(message), "{command}: {typed:?}");
+}
+
+fn assert_prints(terminals: &mut Terminals, command: &str, output: &str) {
+    let typed = terminals.run(command);
+    assert_eq!(typed.stdout, output, "{command}: {typed:?}");
+}
+
+#[test]
+fn a_secure_cluster_survives_the_kill_of_every_node_and_explains_mistakes() {
+    let terminals = &mut Terminals::open("--nodes 2 --secure");
+    let mistakes = [
+        ("quorate dev kill n9", "the nodes are n1, n2"),
+        ("quorate dev cut n1", "--relay"),
+        ("quorate dev kill n1 --dir elsewhere", "pass its --dir"),
+    ];
+    for (command, message) in mistakes {
+        assert_fails(terminals, command, message);
+    }
+    for node in ["n1", "n1", "n2"] {
+        let command = format!("quorate dev kill {node}");
+        assert_prints(terminals, &command, &format!("{node} is down"));
+    }
+    for node in ["n2", "n2", "n1"] {
+        let command = format!("quorate dev start {node}");
+        assert_prints(terminals, &command, &format!("{node} is up"));
+    }
+}
+
+#[test]
+fn a_node_that_cannot_start_again_says_why() {
+    let terminals = &mut Terminals::open("--nodes 2 --relay --dir data");
+    assert_fails(terminals, "quorate dev cut n1 n2 --dir data", "two sides");
+    assert_prints(terminals, "quorate dev kill n2 --dir data", "n2 is down");
+    assert_prints(terminals, "rm -r data/n2 && touch data/n2", "");
+    assert_fails(terminals, "quorate dev start n2 --dir data", "data/n2.log");
+    assert_prints(terminals, "quorate dev start n1 --dir data", "n1 is up");
+}
+
+#[test]
+fn a_directory_too_long_for_a_socket_still_gets_its_cluster() {
+    let terminals = &mut Terminals::open(&format!("--nodes 1 --dir {}", "d".repeat(120)));
+    assert_prints(terminals, "quorate add visits", "1");
+}

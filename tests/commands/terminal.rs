@@ -1,0 +1,111 @@
+//! The two terminals of a reader of the manual: one runs `quorate dev`, and the other a shell.
+
+#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use crate::cli::free_ports;
+
+/// Follows the output of each command, before its exit code.
+const END: &str = "--exit code--";
+
+/// The result of one command.
+#[derive(Debug)]
+pub(crate) struct Typed {
+    pub(crate) code: i32,
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
+}
+
+/// A development cluster of up to four nodes on free ports, and a shell beside it. The nodes exit
+/// when this value is dropped.
+pub(crate) struct Terminals {
+    dev: Child,
+    shell: Child,
+    shell_output: BufReader<ChildStdout>,
+    base: u16,
+    /// What `quorate dev` printed when its nodes were ready.
+    pub(crate) welcome: String,
+    dir: TempDir,
+}
+
+impl Terminals {
+    /// Starts `quorate dev` with these arguments in an empty home directory.
+    pub(crate) fn open(arguments: &str) -> Self {
+        let (dir, base) = (tempfile::tempdir().unwrap(), free_ports(4));
+        let line = format!("exec quorate dev --base-port {base} {arguments}");
+        let mut dev = shell(dir.path()).args(["-c", &line]).spawn().unwrap();
+        let (mut welcome, mut printed) = (String::new(), output_of(&mut dev));
+        while !welcome.contains("Ctrl-C") {
+            assert!(printed.read_line(&mut welcome).unwrap() > 0, "{welcome}");
+        }
+        let mut second = shell(dir.path());
+        second.env("QUORATE_ENDPOINTS", format!("127.0.0.1:{base}"));
+        second.env("QUORATE_ADMIN_ENDPOINTS", format!("127.0.0.1:{}", base + 1));
+        let mut shell = second.stdin(Stdio::piped()).spawn().unwrap();
+        Self {
+            dev,
+            shell_output: output_of(&mut shell),
+            shell,
+            base,
+            welcome,
+            dir,
+        }
+    }
+
+    /// Runs a command in the shell, with this cluster's ports in place of the default ones.
+    pub(crate) fn run(&mut self, command: &str) -> Typed {
+        let mut command = command.to_owned();
+        for (offset, before) in (0..40).flat_map(|n| [(n, "127.0.0.1:"), (n, "-p ")]) {
+            let (default, own) = (8080 + offset, self.base + offset);
+            command = command.replace(&format!("{before}{default}"), &format!("{before}{own}"));
+        }
+        let input = self.shell.stdin.as_mut().unwrap();
+        writeln!(input, "{{ {command}\n}} </dev/null 2>stderr; echo {END}$?").unwrap();
+        let mut printed = String::new();
+        while !printed.contains(END) {
+            let read = self.shell_output.read_line(&mut printed).unwrap();
+            assert!(read > 0, "{command}");
+        }
+        let (stdout, code) = printed.split_once(END).unwrap();
+        Typed {
+            code: code.trim().parse().unwrap(),
+            stdout: stdout.trim().to_owned(),
+            stderr: std::fs::read_to_string(self.dir.path().join("stderr")).unwrap(),
+        }
+    }
+}
+
+impl Drop for Terminals {
+    fn drop(&mut self) {
+        if kill_process(Pid::from_child(&self.dev), Signal::TERM).is_ok() {
+            drop(self.dev.wait());
+        }
+        drop(self.shell.kill());
+        drop(self.shell.wait());
+    }
+}
+
+/// A shell that finds the program under test and the installed tools, and has no other settings.
+fn shell(home: &Path) -> Command {
+    let programs = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().unwrap();
+    let tools = concat!(env!("CARGO_MANIFEST_DIR"), "/target/tools/bin");
+    let inherited = std::env::var("PATH").unwrap();
+    let mut shell = Command::new("sh");
+    shell.env_clear().env("HOME", home).current_dir(home);
+    shell.env(
+        "PATH",
+        format!("{}:{tools}:{inherited}", programs.display()),
+    );
+    shell.stdout(Stdio::piped());
+    shell
+}
+
+fn output_of(child: &mut Child) -> BufReader<ChildStdout> {
+    BufReader::new(child.stdout.take().unwrap())
+}
