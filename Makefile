@@ -1,7 +1,7 @@
 # The project's commands. `make test` changes nothing in the project; `make fix` does.
 
 .PHONY: test test-quick test-clients test-redis-more test-packages lint fix bench faults soak mutants image pictures \
-	bench-large first-steps packages tools programs rust
+	bench-large deny first-steps packages tools programs rust
 
 # What the tests drive beside Quorate itself: the program, and the Debian package it comes in.
 PROGRAMS = ip:iproute2 nft:nftables faketime:faketime strace:strace curl:curl \
@@ -113,6 +113,13 @@ pictures: tools
 # The README's way from a fresh clone to an application, as written and timed. Needs its ports, 8080 to 8102.
 first-steps:
 	packaging/first-steps.sh
+
+# Checks the licences and sources of all dependencies. Add `advisories` to CHECKS on a machine that
+# can download the RustSec database.
+CHECKS = bans licenses sources
+deny:
+	@cargo deny --version >/dev/null 2>&1 || cargo install --locked cargo-deny
+	cargo deny --locked check --hide-inclusion-graph $(CHECKS)
 
 # The Debian package, in target/packages.
 packages: rust
