@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the commands of the README's "Start" and "Use it" in a fresh clone, and says how long they took.
+# Runs the commands of the README in a fresh clone, and says how long they took.
 #
 #   packaging/first-steps.sh [DIRECTORY]     # the clone is kept there, if it is given
 set -euo pipefail
@@ -14,12 +14,12 @@ section() { sed -n "/^## $1\$/,/^## /p" README.md; }
 commands() { section "$1" | awk '/^```/ { inside = $0 == "```sh"; next } inside'; }
 
 # Nothing is sent to the ports before this cluster says that they are its own.
-eval "exec $(commands Start)" >"$work/said" 2>&1 &
+eval "exec $(grep '^cargo run ' README.md)" >"$work/said" 2>&1 &
 until grep -qs 'http://127.0.0.1:8080' "$work/said"; do
 	kill -0 $! 2>/dev/null || { tail "$work/said" >&2 && exit 1; }
 	sleep 1
 done
 echo "the cluster runs after $SECONDS s"
-section Start | sed -n 's/^\$ //p' | bash -e 2>/dev/null | grep '^world{"value":\[1\],"type":"counter"'
+section "One minute" | sed -n 's/^\$ //p' | bash -e 2>/dev/null | tail -n 1 | grep -x 'still here'
 commands "Use it" | bash -e | tail -n 1 | grep -x "{'milk': 2}"
 echo "the application has run after $SECONDS s"
