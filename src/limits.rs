@@ -49,6 +49,15 @@ pub const IMPORT_LINES: usize = 1000;
 /// The most lines of an import that are written concurrently. Each counts as a client operation.
 pub const IMPORT_AT_ONCE: usize = 128;
 
+/// The most keys in one request for many.
+pub const MANY_KEYS: usize = 1000;
+
+/// The most keys of such a request that are served concurrently.
+pub const MANY_AT_ONCE: usize = 128;
+
+/// The answer to such a request takes no more values once it has this size.
+pub const MANY_ANSWER_BYTES: usize = 16 * 1024 * 1024;
+
 /// The most arguments of a Redis command, or of all commands of a transaction.
 pub const REDIS_ARGUMENTS: usize = 100_000;
 
@@ -211,6 +220,12 @@ impl Limits {
     /// Longest request body of the client API. It holds the longest value in base64.
     pub fn body_bytes(&self) -> usize {
         self.value_bytes.div_ceil(3) * 4 + self.clock_bytes + BODY_SLACK_BYTES
+    }
+
+    /// The operations that all requests for many keys may have in flight together. Their other keys
+    /// wait, so that these requests alone never overload the node.
+    pub fn many_turns(&self) -> usize {
+        self.in_flight.div_ceil(4)
     }
 
     /// Derives the connection limits from the limit of open files. Half are for clients. The rest

@@ -69,6 +69,8 @@ pub enum Mutant {
     RenewalRewrites,
     /// Of concurrent ends the earliest counts.
     EarlierEndWins,
+    /// In a request for many keys, a write is attempted after an earlier one of its key has failed.
+    LaterWriteOvertakes,
     /// Expired values are removed without a read of the other owners.
     ExpiryWithoutRead,
 }
@@ -81,7 +83,7 @@ pub const VARIABLE: &str = "MUTANT_OF_QUORATE";
 impl Mutant {
     /// Every one.
     #[cfg(feature = "mutants")]
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 34] = [
         Self::NoSyncBeforeAck,
         Self::EngineIgnoresSync,
         Self::LastWriteWins,
@@ -114,6 +116,7 @@ impl Mutant {
         Self::MergeDropsEntries,
         Self::RenewalRewrites,
         Self::EarlierEndWins,
+        Self::LaterWriteOvertakes,
         Self::ExpiryWithoutRead,
     ];
 
@@ -154,6 +157,7 @@ impl Mutant {
             Self::MergeDropsEntries => "merge-drops-entries",
             Self::RenewalRewrites => "renewal-rewrites",
             Self::EarlierEndWins => "earlier-end-wins",
+            Self::LaterWriteOvertakes => "later-write-overtakes",
             Self::ExpiryWithoutRead => "expiry-without-read",
         }
     }

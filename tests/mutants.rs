@@ -43,7 +43,7 @@ enum Ended {
 }
 
 /// Each mutant, the rule that it breaks, and the tests that must detect it.
-const RULES: [(Mutant, &str, &[Test]); 33] = [
+const RULES: [(Mutant, &str, &[Test]); 34] = [
     (
         Mutant::NoSyncBeforeAck,
         "P1: W nodes have synced before the 2xx",
@@ -320,6 +320,11 @@ const RULES: [(Mutant, &str, &[Test]); 33] = [
         Mutant::EarlierEndWins,
         "nothing expires earlier than its writer was told",
         &[SESSIONS, SPECIFIED],
+    ),
+    (
+        Mutant::LaterWriteOvertakes,
+        "the writes of a key in a request keep their order",
+        &[("bad_input", "many::a_failure_ends_the_writes_of_its_key")],
     ),
     (
         Mutant::ExpiryWithoutRead,

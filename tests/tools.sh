@@ -4,8 +4,8 @@
 # started: packages of another suite are unpacked, never installed.
 #
 #   tests/tools.sh [NAME…]     consul nginx-1.22 nginx-1.31 consul-template dockerd docker-compose
-#                              busybox nginx-stream redis-server quorate-0.1.0 quorate-7710563;
-#                              all by default
+#                              busybox nginx-stream redis-server etcd quorate-0.1.0
+#                              quorate-7710563; all by default
 set -eu
 cd "$(dirname "$0")/.."
 mkdir -p target/tools/bin
@@ -52,6 +52,13 @@ python() {
 get_consul() {
 	unpack bullseye consul "$tools/consul"
 	ln -sf ../consul/usr/bin/consul "$tools/bin/consul"
+}
+
+# With its client, which writes a file for the test of imports.
+get_etcd() {
+	unpack bookworm etcd-client "$tools/etcd"
+	unpack bookworm etcd-server "$tools/etcd"
+	ln -sf ../etcd/usr/bin/etcdctl ../etcd/usr/bin/etcd "$tools/bin/"
 }
 
 get_nginx_1_22() {
@@ -146,6 +153,7 @@ need() {
 	echo "installing $1 into target/tools"
 	case $1 in
 	consul) get_consul ;;
+	etcd | etcdctl) get_etcd ;;
 	nginx-1.22) get_nginx_1_22 ;;
 	nginx-1.31) get_nginx_1_31 ;;
 	consul-template) get_consul_template ;;
@@ -163,7 +171,7 @@ need() {
 
 if [ $# -eq 0 ]; then
 	set -- consul nginx-1.22 nginx-1.31 consul-template dockerd docker-compose busybox \
-		nginx-stream redis-server
+		nginx-stream redis-server etcd
 	# Without the history the tests that need it fail, and say what to do.
 	! history cat-file -e "$release" 2>/dev/null || set -- "$@" quorate-0.1.0 quorate-7710563
 fi

@@ -155,6 +155,11 @@ impl Answer {
         }
     }
 
+    /// The code of an error.
+    pub(super) fn code(&self) -> String {
+        self.error_body().code
+    }
+
     /// Whether the request had no effect, and another node may accept it.
     fn is_retryable_elsewhere(&self) -> bool {
         self.status == 503 && self.error_body().outcome == "not_applied"

@@ -55,6 +55,15 @@ pub(super) enum CliError {
         merged"
     )]
     Conflict(usize),
+    /// A command on several keys has failed for some, and has reported each.
+    #[error("{count} of {all} keys failed")]
+    KeysFailed {
+        count: usize,
+        all: usize,
+        exit_code: u8,
+    },
+    #[error("nothing was deleted")]
+    Declined,
     #[error("not ready: {0}")]
     NotServing(String),
     /// The number of problems that `doctor` found.
@@ -77,6 +86,8 @@ pub(super) enum CliError {
         it is"
     )]
     NotImported(u64),
+    #[error("{0} records would not be imported")]
+    NotImportable(u64),
     #[error("not a clock: {0}")]
     Clock(#[from] ClockError),
     #[error("{}: {source}", path.display())]
@@ -143,17 +154,20 @@ impl CliError {
             },
             Self::InDoubt(why) => why.exit_code(),
             Self::Conflict(_) => 6,
+            Self::KeysFailed { exit_code, .. } => *exit_code,
             Self::Node(_)
             | Self::Log(_)
             | Self::Unreachable(_)
             | Self::NotServing(_)
             | Self::Problems(_)
+            | Self::Declined
             | Self::Answer(_)
             | Self::Interrupted
             | Self::ImportStopped { .. }
             | Self::CopyStopped(_)
             | Self::Redis { .. }
             | Self::NotImported(_)
+            | Self::NotImportable(_)
             | Self::File { .. }
             | Self::Lab(_)
             | Self::Consul(_)

@@ -1,12 +1,20 @@
-//! `quorate import`: sends the lines of an export, or the keys of a Redis, to the cluster, many in
+//! `quorate import`: sends the records of a file, or the keys of a Redis, to the cluster, many in
 //! each request.
 
+mod converted;
+mod decoding;
+mod format;
 mod input;
+mod json;
+mod oddities;
 mod redis_key;
 mod redis_source;
 mod redis_url;
+mod stores;
+mod table;
 
 use std::cmp::Reverse;
+use std::io::{self, Write};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -17,6 +25,8 @@ use futures_util::stream::{FuturesOrdered, StreamExt};
 use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep};
 
+use self::converted::RecordOptions;
+use self::format::FileFormat;
 use self::input::{Chunk, Cutting, ImportInput, Numbered};
 use super::endpoints::{EndpointArgs, RetryingClient};
 use super::failure::CliError;
@@ -40,6 +50,10 @@ const RETRY_TIME: Duration = Duration::from_secs(10);
 /// The pause after a request in which no line succeeded.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// A dry run prints this many records, and at most this many characters of each.
+const PREVIEW_RECORDS: usize = 3;
+const PREVIEW_CHARS: usize = 300;
+
 const FROM_HELP: &str = "Copy the strings, hashes and sets of a running Redis instead: \
     redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS. The password may be in \
     REDISCLI_AUTH";
@@ -47,11 +61,20 @@ const FROM_HELP: &str = "Copy the strings, hashes and sets of a running Redis in
 /// The arguments of `import`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The lines of an export; - reads standard input
+    /// An export, CSV, TSV, JSON, or the output of consul kv export or etcdctl get -w json; - reads
+    /// standard input
     #[arg(required_unless_present = "from")]
     file: Option<PathBuf>,
-    #[arg(long, value_name = "URL", conflicts_with_all = ["file", "from_line"], help = FROM_HELP)]
+    #[arg(long, value_name = "URL", conflicts_with_all = ["file", "from_line", "key", "value", "prefix"], help = FROM_HELP)]
     from: Option<String>,
+    /// The format of the file [default: recognised by its content]
+    #[arg(long, value_enum, conflicts_with = "from")]
+    format: Option<FileFormat>,
+    #[command(flatten)]
+    records: RecordOptions,
+    /// Write nothing; print the first records, and count what the import would do
+    #[arg(long)]
+    dry_run: bool,
     /// What to do with a key that has other values [default: merge; replace with --from]
     #[arg(long, value_enum)]
     existing: Option<Existing>,
@@ -65,10 +88,18 @@ pub(super) struct Args {
     at: EndpointArgs,
 }
 
+/// The parameters of an import's requests.
+#[derive(Debug, Clone, Copy)]
+struct ImportMode {
+    existing: Existing,
+    is_dry_run: bool,
+}
+
 /// Imports all lines, and reports those that fail.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let requests = args.at_once.get().div_ceil(IMPORT_AT_ONCE);
-    let (mut input, existing) = open(&args, requests)?;
+    let (mut input, mode) = open(&args, requests, streams.stderr)?;
+    let mut to_preview = if args.dry_run { PREVIEW_RECORDS } else { 0 };
     let clients = (0..requests).map(|number| RetryingClient::new(&args.at, number));
     let mut idle = clients.collect::<Result<Vec<_>, _>>()?;
     let (mut total, mut failed) = (ImportReport::default(), 0);
@@ -80,10 +111,14 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         let (chunk, sent, client): (Chunk, _, _) = tokio::select! {
             Some(answered) = busy.next() => answered,
             chunk = input.next(), if !is_read && !idle.is_empty() => {
-                match chunk?.zip(idle.pop()) {
+                let chunk = chunk?;
+                if let Some(chunk) = &chunk {
+                    announce(chunk, &mut to_preview, &progress, streams)?;
+                }
+                match chunk.zip(idle.pop()) {
                     None => is_read = true,
                     Some((chunk, mut client)) => busy.push_back(async move {
-                        let sent = send_chunk(&mut client, &chunk, existing, exclusion).await;
+                        let sent = send_chunk(&mut client, &chunk, mode, exclusion).await;
                         (chunk, sent, client)
                     }),
                 }
@@ -111,44 +146,100 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         progress.update(&lines, percent, streams.stderr)?;
     };
     progress.end(streams.stderr)?;
-    writeln!(
-        streams.stderr,
-        "{} created, {} unchanged, {} merged, {} replaced, {} kept as they were",
-        total.created, total.unchanged, total.merged, total.replaced, total.kept
-    )?;
+    summarise(&total, mode, streams.stderr)?;
     input.report(streams.stderr)?;
     match stopped {
+        Some(why) if args.dry_run => Err(io::Error::other(why).into()),
         Some(why) => Err(input.stopped(why, next_line)),
+        None if failed > 0 && args.dry_run => Err(CliError::NotImportable(failed)),
         None if failed > 0 => Err(CliError::NotImported(failed)),
         None => Ok(()),
     }
 }
 
+/// Prints the warnings of a chunk, and its records while the preview has room.
+fn announce(
+    chunk: &Chunk,
+    to_preview: &mut usize,
+    progress: &Progress,
+    streams: &mut Streams<'_>,
+) -> io::Result<()> {
+    for (_, line) in chunk.lines.iter().take(*to_preview) {
+        let line = String::from_utf8_lossy(line.trim_ascii());
+        let start = line.chars().take(PREVIEW_CHARS);
+        let start: String = start
+            .map(|one| if one.is_control() { ' ' } else { one })
+            .collect();
+        let rest = if line.chars().count() > PREVIEW_CHARS {
+            "…"
+        } else {
+            ""
+        };
+        writeln!(streams.data, "{start}{rest}")?;
+        streams.data.flush()?;
+        *to_preview -= 1;
+    }
+    for warning in &chunk.warnings {
+        progress.end(streams.stderr)?;
+        writeln!(streams.stderr, "{warning}")?;
+    }
+    Ok(())
+}
+
+fn summarise(total: &ImportReport, mode: ImportMode, stderr: &mut dyn Write) -> io::Result<()> {
+    if mode.is_dry_run {
+        write!(stderr, "dry run, nothing was written: ")?;
+    }
+    writeln!(
+        stderr,
+        "{} created, {} unchanged, {} merged, {} replaced, {} kept as they were",
+        total.created, total.unchanged, total.merged, total.replaced, total.kept
+    )
+}
+
 /// Opens the input, and chooses the mode. A second copy of a Redis brings newer values of the same
 /// keys, so it replaces them.
-fn open(args: &Args, requests: usize) -> Result<(ImportInput, Existing), CliError> {
+fn open(
+    args: &Args,
+    requests: usize,
+    stderr: &mut dyn Write,
+) -> Result<(ImportInput, ImportMode), CliError> {
     let (from_line, at_once) = (args.from_line.get(), args.at_once.get());
     let cutting = Cutting {
         from_line,
         most: at_once / requests,
         at_once,
     };
+    let options = RecordOptions {
+        allows_duplicates: args.existing.is_some(),
+        ..args.records.clone()
+    };
     let (input, usual) = match (&args.from, &args.file) {
         (Some(url), _) => (
             ImportInput::of_redis(url, &args.at, cutting)?,
             Existing::Replace,
         ),
-        (None, Some(file)) => (ImportInput::of_file(file, cutting)?, Existing::Merge),
+        (None, Some(file)) => (
+            ImportInput::of_file(file, (args.format, &options), cutting, stderr)?,
+            Existing::Merge,
+        ),
         (None, None) => return Err(CliError::Usage("name a file, or a Redis with --from")),
     };
-    Ok((input, args.existing.unwrap_or(usual)))
+    let (existing, is_dry_run) = (args.existing.unwrap_or(usual), args.dry_run);
+    Ok((
+        input,
+        ImportMode {
+            existing,
+            is_dry_run,
+        },
+    ))
 }
 
 /// Sends a chunk. A record whose siblings exceed one request is sent one value at a time.
 async fn send_chunk(
     client: &mut RetryingClient,
     chunk: &Chunk,
-    existing: Existing,
+    mut mode: ImportMode,
     exclusion: &RwLock<()>,
 ) -> Result<ImportReport, CliError> {
     let _guard = if chunk.repeats_a_key {
@@ -158,7 +249,7 @@ async fn send_chunk(
     };
     let max_bytes = Limits::default().body_bytes();
     let Some((number, line)) = chunk.lines.first().filter(|_| chunk.bytes > max_bytes) else {
-        return send(client, chunk.lines.iter().collect(), existing).await;
+        return send(client, chunk.lines.iter().collect(), mode).await;
     };
     let mut report = ImportReport::default();
     let mut refuse = |code: &str, message| {
@@ -179,7 +270,7 @@ async fn send_chunk(
         Err(why @ BadLine::UnknownField(_)) => refuse("field_unknown", why.to_string()),
         Err(why) => refuse("body_invalid", format!("no record: {why}")),
     };
-    let mut mode = existing;
+    let existing = mode.existing;
     for part in parts {
         let sent = send(client, vec![&(*number, part)], mode).await?;
         let was_written = report.created + report.replaced + report.merged > 0;
@@ -189,7 +280,7 @@ async fn send_chunk(
         if !report.failed.is_empty() || existing == Existing::Keep && report.created == 0 {
             break;
         }
-        mode = Existing::Merge;
+        mode.existing = Existing::Merge;
     }
     Ok(report)
 }
@@ -211,11 +302,12 @@ fn split(record: &ExportLine<'_>) -> Option<Vec<Vec<u8>>> {
 async fn send(
     client: &mut RetryingClient,
     mut lines: Vec<&Numbered>,
-    existing: Existing,
+    mode: ImportMode,
 ) -> Result<ImportReport, CliError> {
+    let dry_run = if mode.is_dry_run { "&dry_run=true" } else { "" };
     let mut request = Request {
         method: "POST",
-        path: format!("/v1/?import={existing:?}").to_lowercase(),
+        path: format!("/v1/?import={:?}{dry_run}", mode.existing).to_lowercase(),
         fields: idempotency_key()?,
         body: None,
     };
@@ -227,6 +319,9 @@ async fn send(
         let mut report: ImportReport = match answer.status {
             200 => serde_json::from_slice(&answer.body)?,
             405 => return Err(CliError::NodeTooOld),
+            400 if mode.is_dry_run && answer.code() == "parameter_unknown" => {
+                return Err(CliError::NodeTooOld);
+            }
             _ => return Err(answer.refusal()),
         };
         let mut again = Vec::new();

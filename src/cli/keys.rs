@@ -6,13 +6,10 @@ use std::pin::pin;
 use serde::{Deserialize, Serialize};
 
 use super::failure::CliError;
-use super::pages::{RangeArgs, encoded};
+use super::pages::{PAGE_KEYS, RangeArgs, encoded};
 use super::records::type_names;
 use crate::terminal::{OutputArgs, Progress, Streams, line, table, with_head};
 use crate::wire::export::KeyName;
-
-/// The largest page that a node allows.
-const PAGE_KEYS: usize = 10_000;
 
 /// The arguments of `keys`.
 #[derive(Debug, clap::Args)]

@@ -8,6 +8,7 @@ mod bench;
 mod changes;
 mod clock;
 mod cluster;
+mod delete;
 mod doctor;
 mod endpoints;
 mod environment;
@@ -19,6 +20,7 @@ mod import;
 mod keys;
 mod lb;
 mod log_level;
+mod many;
 mod members;
 mod pages;
 mod records;
@@ -92,20 +94,20 @@ enum Verb {
     /// Run a cluster on this machine, one process a node, until Ctrl-C
     Dev(dev::DevOptions),
     /// Read a key: its values, one a line
-    Get(records::Get),
+    Get(many::GetKeys),
     /// Write a key that has no value
     Create(records::Create),
     /// Write a key
     Put(records::Put),
-    /// Delete a key
-    Delete(records::Delete),
+    /// Delete keys, or all keys with a prefix
+    Delete(delete::Args),
     #[command(flatten)]
     Change(changes::Verb),
     /// List keys, one a line
     Keys(keys::Args),
     /// Write records to a file, one a line
     Export(export::Args),
-    /// Read records from such a file, or from a running Redis
+    /// Load an export, CSV, JSON, the keys of Consul or etcd, or a running Redis
     Import(import::Args),
     /// Look at what a node needs of this machine and its network, and say what to change
     Doctor(doctor::Args),
@@ -232,10 +234,10 @@ fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
     match verb {
         Verb::Server(args) => server::run(args, unknown, streams),
         Verb::Dev(args) => block_on(dev::run(args, streams)),
-        Verb::Get(args) => block_on(records::get(args, streams)),
+        Verb::Get(args) => block_on(many::get(args, streams)),
         Verb::Create(args) => block_on(records::create(args, streams)),
         Verb::Put(args) => block_on(records::put(args, streams)),
-        Verb::Delete(args) => block_on(records::delete(args, streams)),
+        Verb::Delete(args) => block_on(delete::run(args, streams)),
         Verb::Change(verb) => block_on(changes::run(verb, streams)),
         Verb::Keys(args) => block_on(keys::run(args, streams)),
         Verb::Export(args) => block_on(export::run(args, streams)),

@@ -9,16 +9,19 @@ use crate::client::connection::segment;
 use crate::client::{Answer, Request};
 use crate::wire::export::KeyName;
 
+/// The largest page that a node allows.
+pub(super) const PAGE_KEYS: usize = 10_000;
+
 /// The key prefix, the quorum and the endpoints of a list.
 #[derive(Debug, clap::Args)]
 pub(super) struct RangeArgs {
     /// Only keys that begin so
     #[arg(default_value = "", hide_default_value = true)]
-    prefix: String,
+    pub(super) prefix: String,
     #[command(flatten)]
-    quorum: QuorumArgs,
+    pub(super) quorum: QuorumArgs,
     #[command(flatten)]
-    at: EndpointArgs,
+    pub(super) at: EndpointArgs,
 }
 
 /// A cursor over the pages of a list.

@@ -21,10 +21,10 @@ use crate::text::hex;
 #[derive(Debug, clap::Args)]
 pub(super) struct Get {
     #[command(flatten)]
-    record: RecordArgs,
+    pub(super) record: RecordArgs,
     /// Fail if there are several values in conflict, and print none of them
     #[arg(long)]
-    one: bool,
+    pub(super) one: bool,
 }
 
 /// The arguments of `create`.
@@ -63,28 +63,18 @@ struct TtlArgs {
     ttl: Option<u64>,
 }
 
-/// The arguments of `delete`.
-#[derive(Debug, clap::Args)]
-pub(super) struct Delete {
-    #[command(flatten)]
-    record: RecordArgs,
-    /// Deletes only what this clock has seen; without it, everything that is there
-    #[arg(long, short, value_name = "CLOCK")]
-    clock: Option<String>,
-}
-
 /// The arguments that all commands on one key share.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct RecordArgs {
     /// Which record
     #[arg(value_parser = NonEmptyStringValueParser::new())]
-    key: String,
+    pub(super) key: String,
     #[command(flatten)]
-    quorum: QuorumArgs,
+    pub(super) quorum: QuorumArgs,
     #[command(flatten)]
-    at: EndpointArgs,
+    pub(super) at: EndpointArgs,
     #[command(flatten)]
-    output: OutputArgs,
+    pub(super) output: OutputArgs,
 }
 
 /// Which replicas must answer.
@@ -199,13 +189,13 @@ async fn current_clock(record: &RecordArgs, streams: &mut Streams<'_>) -> Result
 }
 
 /// Deletes a key; prints the clock.
-pub(super) async fn delete(args: Delete, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let body = write_body(None, args.clock.as_deref());
-    let answer = args
-        .record
-        .ask("DELETE", body, None::<u64>, streams)
-        .await?;
-    args.record.show_write(&answer, streams)
+pub(super) async fn delete(
+    record: &RecordArgs,
+    clock: Option<&str>,
+    streams: &mut Streams<'_>,
+) -> Result<(), CliError> {
+    let answer = record.ask("DELETE", write_body(None, clock), None::<u64>, streams);
+    record.show_write(&answer.await?, streams)
 }
 
 impl QuorumArgs {

@@ -109,7 +109,12 @@ impl Access {
         let tokens = tokens.now();
         let caller = caller(&tokens, text(request, header::AUTHORIZATION));
         let caller = caller.ok_or_else(|| self.unauthorized())?;
-        let for_keys = if is_read { Grant::Read } else { Grant::Write };
+        let reads_many = request.method() == Method::POST && is_for_many_keys(request);
+        let for_keys = if is_read || reads_many {
+            Grant::Read
+        } else {
+            Grant::Write
+        };
         let (grant, key) = match need.ok_or(Code::NoSuchResource)? {
             Need::Nothing => return Ok(()),
             Need::Has(grant) => (grant, None),
@@ -174,6 +179,15 @@ impl Access {
             || is_short
             || self.hosts.iter().any(|own| without_port(own) == host)
     }
+}
+
+/// Whether this is a request for many keys: a POST that reads them, or a PATCH that writes them.
+pub(super) fn is_for_many_keys(request: &HttpRequest) -> bool {
+    let has_body = matches!(*request.method(), Method::POST | Method::PATCH);
+    let mut parameters = request.query_string().split('&');
+    has_body
+        && request.path() == "/v1/"
+        && parameters.any(|one| one.split('=').next() == Some("many"))
 }
 
 /// The caller of an authorized request, if the request needed a token.

@@ -97,6 +97,15 @@ impl Object {
         self
     }
 
+    /// Adds the fields of a finished object to one that has fields.
+    pub(super) fn with_fields_of(mut self, object: &[u8]) -> Self {
+        if let [b'{', fields @ .., b'}'] = object.trim_ascii_end() {
+            self.0.push(b',');
+            self.0.extend_from_slice(fields);
+        }
+        self
+    }
+
     /// Adds an array of objects.
     pub(super) fn with_all(mut self, name: &str, items: impl Iterator<Item = Self>) -> Self {
         self.name(name);

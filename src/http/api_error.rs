@@ -83,6 +83,8 @@ codes! {
         "A level is one of error, warn, info, debug, trace"
     ValueRequired BAD_REQUEST "value_required" "No value specified"
     ValueTooLarge PAYLOAD_TOO_LARGE "value_too_large" "The value is larger than 1 MiB"
+    AnswerTooLarge PAYLOAD_TOO_LARGE "answer_too_large"
+        "The answer has reached its size limit: send this key again in another request"
     ClockRequired BAD_REQUEST "clock_required" "No version specified"
     ClockInvalid BAD_REQUEST "clock_invalid" "Invalid version specified"
     IdempotencyKeyReused BAD_REQUEST "idempotency_key_reused"

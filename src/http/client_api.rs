@@ -1,5 +1,6 @@
 //! The client API: `/v1/`, `/v1/{key}` and `/kv/{key}`, the probes, and the OpenAPI document.
 
+mod each_key;
 #[cfg(test)]
 mod tests;
 
@@ -12,8 +13,9 @@ use actix_web::http::{Method, StatusCode};
 use actix_web::{App, Error, HttpRequest, HttpResponse, HttpResponseBuilder, middleware, web};
 use serde_json::json;
 use slog::{Logger, info};
+use tokio::sync::Semaphore;
 
-use super::access::{Access, caller_of};
+use super::access::{Access, caller_of, is_for_many_keys};
 use super::answer::{ACKS, Object, acks_text, etag, line};
 use super::api_error::{ApiError, Code};
 use super::body;
@@ -47,6 +49,8 @@ pub struct ClientApi {
     pub requests: Arc<RequestCounts>,
     /// The access rules of the client listener.
     pub access: Access,
+    /// The places in flight that all requests for many keys share on this node.
+    pub many_turns: Arc<Semaphore>,
 }
 
 type Api = web::Data<ClientApi>;
@@ -87,6 +91,10 @@ async fn on_key(
     payload: web::Payload,
     api: Api,
 ) -> Result<HttpResponse, ApiError> {
+    if is_for_many_keys(&request) {
+        let answer = Box::pin(each_key::serve(&api, &request, payload)).await;
+        return answer.inspect_err(|error| log_refusal(&api.log, &request, error.code()));
+    }
     let asked = request::receive(&request, payload, &api.limits).await;
     let answer = match asked {
         Ok(asked) => api.serve(asked, &request).await,

@@ -19,13 +19,13 @@ use super::api_error::{ApiError, Code, excerpt};
 use super::body;
 use super::request_parts::{default_options, idempotency_key, parameters};
 use crate::actors::requests::handle::NodeHandle;
-use crate::actors::requests::request::{Failure, Options, Write, WriteOperation};
+use crate::actors::requests::request::{Failure, Options, Read, Write, WriteOperation};
 use crate::dynamo::key::Key;
 use crate::dynamo::version::{Clock, Condition, OtherValues, State, ValueChange, WriteKind};
 use crate::limits::{IMPORT_AT_ONCE, IMPORT_LINES, Limits};
 use crate::security::tokens::{Caller, Grant};
 use crate::text::without_mark;
-use crate::wire::export::{Existing, FailedLine, ImportReport, Imported};
+use crate::wire::export::{Existing, FailedLine, ImportReport, Imported, SEVERAL_VALUES};
 use crate::wire::request_id::AskedWrite;
 
 /// One request may use the node's limit of operations in flight, divided by this.
@@ -47,6 +47,8 @@ const NO_MERGE: &str = "The key holds other values, and counters and maps cannot
 pub(super) struct Import {
     lines: Vec<Bytes>,
     existing: Existing,
+    /// Whether to only read, and report what the import would do.
+    is_dry_run: bool,
     /// The hashed `Idempotency-Key`.
     id: Option<u128>,
     caller: Option<Arc<Caller>>,
@@ -62,10 +64,18 @@ pub(super) fn is_asked_for(request: &HttpRequest) -> bool {
 impl Import {
     /// Checks the request as a whole. Each line is checked when it is written.
     pub(super) fn parse(request: &HttpRequest, body: &Bytes) -> Result<Self, ApiError> {
-        let mut existing = None;
+        let (mut existing, mut is_dry_run) = (None, false);
         for parameter in parameters(request.query_string()) {
             let (name, value) = parameter?;
             existing = Some(match (&name[..], &value[..]) {
+                (b"dry_run", _) if is_dry_run => {
+                    return Err(Code::ParameterRepeated.about("dry_run"));
+                }
+                (b"dry_run", b"true") => {
+                    is_dry_run = true;
+                    continue;
+                }
+                (b"dry_run", _) => return Err(Code::ParameterInvalid.about("dry_run must be true")),
                 (b"import", _) if existing.is_some() => {
                     return Err(Code::ParameterRepeated.about("import"));
                 }
@@ -97,6 +107,7 @@ impl Import {
         Ok(Self {
             lines,
             existing: existing.unwrap_or(Existing::Merge),
+            is_dry_run,
             id: idempotency_key(headers)?,
             options: default_options(request),
             caller: caller_of(request),
@@ -141,6 +152,10 @@ impl Import {
                 Err(error) => outcomes.push((number, Err(error))),
             }
         }
+        let has_conflict = by_key
+            .values()
+            .flatten()
+            .any(|(_, values)| values.len() > 1);
         let mut by_key: Vec<_> = by_key.into_iter().collect();
         // If the deadline ends the request, the first lines are the ones that were written.
         by_key.sort_by_key(|(_, lines)| lines.first().map(|(number, _)| *number));
@@ -154,19 +169,7 @@ impl Import {
         });
         let at_once = (limits.in_flight / SHARE).clamp(1, IMPORT_AT_ONCE);
         outcomes.extend(written.buffered(at_once).concat().await);
-        outcomes.sort_by_key(|(number, _)| *number);
-        let mut report = ImportReport::default();
-        for (line, outcome) in outcomes {
-            match outcome {
-                Ok(imported) => report.count(imported),
-                Err(error) => report.failed.push(FailedLine {
-                    line,
-                    code: error.code().as_str().to_owned(),
-                    message: error.to_string(),
-                }),
-            }
-        }
-        report
+        report(outcomes, has_conflict)
     }
 
     fn may(&self, grant: Grant, key: &Key) -> bool {
@@ -186,8 +189,8 @@ impl Import {
         };
         let steps = || ((turn << 32) + 1..).zip(values);
         let beside = || steps().skip(1).map(|step| (step, Clock::default()));
-        let (imported, puts) = match node.write(self.step(key, (turn << 32, first), None)).await {
-            Ok(_) => (Imported::Created, beside().collect()),
+        let (imported, puts) = match self.create(node, key, (turn << 32, first)).await {
+            Ok(()) => (Imported::Created, beside().collect()),
             Err(Failure::ConditionFailed(stored, acks)) => {
                 // The outcome must not reveal whether a guessed value is the stored one.
                 let hidden = State::default();
@@ -216,10 +219,23 @@ impl Import {
             }
             Err(failure) => return Err(failure),
         };
-        for (step, seen) in puts {
+        for (step, seen) in puts.into_iter().filter(|_| !self.is_dry_run) {
             node.write(self.step(key, step, Some(seen))).await?;
         }
         Ok(imported)
+    }
+
+    /// Writes the value if the key has none. A dry run only reads whether it has one.
+    async fn create(&self, node: &NodeHandle, key: &Key, step: Step<'_>) -> Result<(), Failure> {
+        if !self.is_dry_run {
+            return node.write(self.step(key, step, None)).await.map(drop);
+        }
+        let (key, options) = (key.clone(), self.options.clone());
+        let found = node.read(Read { key, options }).await?;
+        if found.state.is_live() {
+            return Err(Failure::ConditionFailed(found.state, found.acks));
+        }
+        Ok(())
     }
 
     /// A write that replaces what this clock covers. Without a clock, it requires that the key has no
@@ -277,4 +293,27 @@ impl Import {
         let options = self.options.clone();
         Write { operation, options }
     }
+}
+
+/// Counts the outcomes of the numbered lines.
+fn report(
+    mut outcomes: Vec<(usize, Result<Imported, ApiError>)>,
+    has_conflict: bool,
+) -> ImportReport {
+    outcomes.sort_by_key(|(number, _)| *number);
+    let mut report = ImportReport {
+        hint: has_conflict.then(|| SEVERAL_VALUES.to_owned()),
+        ..ImportReport::default()
+    };
+    for (line, outcome) in outcomes {
+        match outcome {
+            Ok(imported) => report.count(imported),
+            Err(error) => report.failed.push(FailedLine {
+                line,
+                code: error.code().as_str().to_owned(),
+                message: error.to_string(),
+            }),
+        }
+    }
+    report
 }

@@ -128,7 +128,7 @@ pub(super) fn shown(page: &ListAnswer, with_prefixes: bool, clocks: &ClockCodec)
 }
 
 /// Formats a key or a prefix.
-fn name(key: &[u8]) -> Value {
+pub(super) fn name(key: &[u8]) -> Value {
     match std::str::from_utf8(key) {
         Ok(text) => text.into(),
         Err(_no_text) => json!({ "encoded": percent_encoded(key, b"") }),

@@ -17,6 +17,7 @@ mod exchange;
 mod import;
 pub mod listener;
 mod listing;
+mod many;
 pub mod peer_api;
 mod plain;
 mod request;

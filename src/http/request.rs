@@ -21,6 +21,7 @@ use super::request_parts::{
 };
 use crate::actors::requests::request::{List, Options, Read, Write, WriteOperation};
 use crate::dynamo::coordinator::FOREVER;
+use crate::dynamo::key::Key;
 use crate::dynamo::version::{Body, Clock, Condition, Shape, WriteKind};
 use crate::limits::{LONGEST_TTL, Limits};
 use crate::wire::request_id::AskedWrite;
@@ -81,46 +82,86 @@ pub(super) async fn receive(
             condition::of_read(headers)?,
         ));
     };
-    let (mut operation, clock) = if kind == WriteKind::Change {
-        let change = change::parse(headers, &body, query.ttl.is_some(), limits)?;
-        (WriteOperation::of_change(key, change), None)
-    } else {
-        let parse = if plain.is_some() {
-            plain_value_and_clock
-        } else {
-            value_and_clock
-        };
-        let (value, clock) = parse(kind, headers, &body, query.clock, limits)?;
-        (WriteOperation::new(key, kind, value), clock)
+    let is_plain = plain.is_some();
+    let parts = WriteParts {
+        key,
+        kind,
+        query,
+        body,
+        id,
+        is_plain,
     };
-    (operation.condition, operation.ttl) = (condition::of_write(headers)?, query.ttl);
-    let says_what_it_replaces =
-        !matches!(operation.condition, Condition::Any | Condition::Except(_));
-    if kind == WriteKind::Put && clock.is_none() && !says_what_it_replaces {
-        return Err(ApiError::from(Code::ClockRequired).with("hint", NO_CLOCK_HINT));
-    }
-    // A put that requires an absent value is handled as a create.
-    if kind == WriteKind::Put && operation.condition == Condition::NoValue {
-        operation.kind = WriteKind::Create;
-    }
-    operation.clock = (clock.as_deref() == Some(NONE)).then(Clock::default);
-    operation.request = id.map(|id| {
-        let json = if kind == WriteKind::Change {
-            body
-        } else {
-            value::json(Shape::Plain(&operation.body))
-        };
-        let (clock, ttl) = (clock.as_deref(), query.ttl);
-        AskedWrite {
+    parts.parse(headers, options, limits)
+}
+
+/// A write whose body and conditions are not parsed yet.
+pub(super) struct WriteParts {
+    pub(super) key: Key,
+    pub(super) kind: WriteKind,
+    pub(super) query: Query,
+    pub(super) body: Bytes,
+    /// The hashed `Idempotency-Key`.
+    pub(super) id: Option<u128>,
+    /// Whether the body is the value itself, as at `/kv/`.
+    pub(super) is_plain: bool,
+}
+
+impl WriteParts {
+    pub(super) fn parse(
+        self,
+        headers: &HeaderMap,
+        options: Options,
+        limits: &Limits,
+    ) -> Result<KeyRequest, ApiError> {
+        let Self {
+            key,
             kind,
-            json: &json,
-            clock,
-            ttl,
+            query,
+            body,
+            id,
+            is_plain,
+        } = self;
+        let (mut operation, clock) = if kind == WriteKind::Change {
+            let change = change::parse(headers, &body, query.ttl.is_some(), limits)?;
+            (WriteOperation::of_change(key, change), None)
+        } else {
+            let parse = if is_plain {
+                plain_value_and_clock
+            } else {
+                value_and_clock
+            };
+            let (value, clock) = parse(kind, headers, &body, query.clock, limits)?;
+            (WriteOperation::new(key, kind, value), clock)
+        };
+        (operation.condition, operation.ttl) = (condition::of_write(headers)?, query.ttl);
+        let says_what_it_replaces =
+            !matches!(operation.condition, Condition::Any | Condition::Except(_));
+        if kind == WriteKind::Put && clock.is_none() && !says_what_it_replaces {
+            return Err(ApiError::from(Code::ClockRequired).with("hint", NO_CLOCK_HINT));
         }
-        .identified(id)
-    });
-    let token = clock.filter(|clock| ![LATEST, NONE].contains(&&**clock));
-    Ok(KeyRequest::Write(Write { operation, options }, token))
+        // A put that requires an absent value is handled as a create.
+        if kind == WriteKind::Put && operation.condition == Condition::NoValue {
+            operation.kind = WriteKind::Create;
+        }
+        operation.clock = (clock.as_deref() == Some(NONE)).then(Clock::default);
+        operation.request = id.map(|id| {
+            let json = if kind == WriteKind::Change {
+                body
+            } else {
+                value::json(Shape::Plain(&operation.body))
+            };
+            let (clock, ttl) = (clock.as_deref(), query.ttl);
+            AskedWrite {
+                kind,
+                json: &json,
+                clock,
+                ttl,
+            }
+            .identified(id)
+        });
+        let token = clock.filter(|clock| ![LATEST, NONE].contains(&&**clock));
+        Ok(KeyRequest::Write(Write { operation, options }, token))
+    }
 }
 
 /// The kind of write that a method asks for; `None` for a read.
@@ -155,7 +196,7 @@ fn check_whole(request: &HttpRequest) -> Result<(), ApiError> {
 
 /// The allowed query parameters. Any other is refused.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Query {
+pub(super) struct Query {
     /// `quorum`: replicas that must agree.
     quorum: Option<usize>,
     /// `mode=strict`.
@@ -167,7 +208,7 @@ struct Query {
 }
 
 impl Query {
-    fn parse(raw: Option<&str>, kind: Option<WriteKind>) -> Result<Self, ApiError> {
+    pub(super) fn parse(raw: Option<&str>, kind: Option<WriteKind>) -> Result<Self, ApiError> {
         let mut query = Self::default();
         let may_have_clock = matches!(kind, Some(WriteKind::Put | WriteKind::Delete));
         let has_value = matches!(

@@ -6,6 +6,7 @@ use actix::Addr;
 use actix_server::ServerBuilder;
 use actix_web::{App, web};
 use slog::{Logger, warn};
+use tokio::sync::Semaphore;
 
 use super::client_worker::ClientWorker;
 use super::shared::named;
@@ -125,8 +126,10 @@ impl Node {
     ) -> impl Fn(NodeHandle) -> ClientApi + Clone + Send + 'static {
         let (limits, requests) = (limits.clone(), requests.clone());
         let (log, access) = (named(&self.shared.log, "http"), client_access(config));
+        let many_turns = Arc::new(Semaphore::new(limits.many_turns()));
         move |node| ClientApi {
             node,
+            many_turns: many_turns.clone(),
             limits: limits.clone(),
             log: log.clone(),
             requests: requests.clone(),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::dynamo::version::ValueType;
-use crate::text::percent_decoded;
+use crate::text::{percent_decoded, percent_encoded};
 
 /// The fields of a line, and those that an entry of a list has besides.
 const FIELDS: [&str; 9] = [
@@ -21,6 +21,9 @@ const FIELDS: [&str; 9] = [
     "clock",
     "conflicts",
 ];
+
+/// The warning for a line with several values, which may have been meant as one list.
+pub(crate) const SEVERAL_VALUES: &str = r#"Several entries in "value" become a conflict of several values. To store one list, write "value":[["milk","tea"]]"#;
 
 /// A key in JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -36,6 +39,16 @@ pub enum KeyName {
 }
 
 impl KeyName {
+    /// The name of the key with these bytes.
+    pub(crate) fn of(key: &[u8]) -> Self {
+        match str::from_utf8(key) {
+            Ok(text) => Self::Text(text.to_owned()),
+            Err(_no_text) => Self::Bytes {
+                encoded: percent_encoded(key, b""),
+            },
+        }
+    }
+
     /// The bytes of the key; `None` if its encoding is invalid.
     pub(crate) fn bytes(&self) -> Option<Vec<u8>> {
         match self {
@@ -177,6 +190,9 @@ pub struct ImportReport {
     pub kept: u64,
     /// The lines that were not written, or only in part.
     pub failed: Vec<FailedLine>,
+    /// A warning for people.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
 }
 
 /// Why a line was not imported.

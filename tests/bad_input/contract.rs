@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::client::{Answer, Call, Client};
 use crate::node::{Node, empty_clock};
-use crate::{ask, changes, get, headers, import, post, put};
+use crate::{ask, changes, get, headers, import, many, post, put};
 
 static CONTRACT: LazyLock<Value> = LazyLock::new(|| serde_json::from_str(OPENAPI).unwrap());
 
@@ -161,6 +161,7 @@ fn the_contract_has_every_code_with_its_status_and_no_other() {
     add(&mut rows, "", "", &CONTRACT["x-any-other-path"]);
     add(&mut rows, "", "", &CONTRACT["x-any-other-method"]);
     add(&mut rows, "", "", &CONTRACT["x-admin-listener"]);
+    add(&mut rows, "", "", &CONTRACT["x-results-only"]);
     let shown = rows.into_iter().map(|(_, _, status, code)| (code, status));
     let shown: BTreeSet<_> = shown.filter(|(code, _)| !code.is_empty()).collect();
     let known = Code::ALL
@@ -380,7 +381,7 @@ fn every_answer_in_the_contract_is_given_and_no_other() {
         Call::new("GET", "/openapi.json"),
     ];
     calls.extend(lists().into_iter().chain(import::calls()));
-    calls.extend(plain(&node));
+    calls.extend(plain(&node).into_iter().chain(many::calls()));
     for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] {
         calls.extend(common_refusals(method));
         calls.push(
@@ -411,7 +412,8 @@ fn every_answer_in_the_contract_is_given_and_no_other() {
     node.readiness.send(Readiness::Draining).unwrap();
     given.insert(row(&Call::new("GET", "/readyz"), &get(&node, "/readyz")));
     node.clocks.store(None);
-    given.extend(import::calls().first().map(|c| row(c, &ask(&node, c))));
+    let first = [import::calls(), many::calls()].map(|mut calls| calls.remove(0));
+    given.extend(first.iter().map(|c| row(c, &ask(&node, c))));
     given.extend(
         headers::denied()
             .iter()

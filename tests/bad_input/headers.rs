@@ -17,7 +17,7 @@ pub(crate) fn denied() -> Vec<(Call, Answer)> {
         Node::patient(),
     );
     let operations = [
-        ("/v1/", &["GET", "POST"][..]),
+        ("/v1/", &["GET", "POST", "PATCH"][..]),
         ("/v1/k", &["GET", "POST", "PUT", "PATCH", "DELETE"]),
         ("/kv/k", &["GET", "PUT", "DELETE"]),
     ];

@@ -232,3 +232,33 @@ fn an_entry_of_a_list_is_a_line_under_every_name_of_json_lines() {
     let other = call("merge").header("content-type: application/x-ndjson; charset=utf-16");
     assert_eq!(ask(&node, &other.body(entry)).status, 415);
 }
+
+#[test]
+fn a_dry_run_reports_what_the_import_then_does() {
+    for mode in ["merge", "keep", "replace"] {
+        let node = Node::patient();
+        post(&node, "/v1/same", "1");
+        post(&node, "/v1/other", "2");
+        let line = |key| json!({"key": key, "value": [1]}).to_string();
+        let lines = ["same", "other", "new", ""].map(line).join("\n");
+        let stored = || get(&node, "/v1/?values=true").text();
+        let before = stored();
+        let foretold = ask(&node, &call(&format!("{mode}&dry_run=true")).json(&*lines));
+        assert_eq!(stored(), before, "{mode}");
+        assert_eq!(foretold.json(), ask(&node, &call(mode).json(lines)).json());
+        assert_ne!(stored(), before, "{mode}");
+    }
+}
+
+#[test]
+fn a_list_that_becomes_a_conflict_gets_a_hint() {
+    let node = Node::patient();
+    for (value, has_hint) in [
+        (json!(["milk", "tea"]), true),
+        (json!([["milk", "tea"]]), false),
+    ] {
+        let line = json!({"key": "c", "value": value}).to_string();
+        let report = ask(&node, &call("replace").json(line)).json();
+        assert_eq!(report["hint"].is_string(), has_hint, "{report}");
+    }
+}

@@ -18,6 +18,8 @@ mod import;
 #[cfg(test)]
 mod keys;
 #[cfg(test)]
+mod many;
+#[cfg(test)]
 mod node;
 #[cfg(test)]
 mod plain;

@@ -32,7 +32,7 @@ use quorate::security::entrance::Entrance;
 use quorate::security::tokens::Tokens;
 use quorate::security::watched::Watched;
 use quorate::wire::clock::ClockCodec;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 const ACKS: Acks = Acks {
     home: 2,
@@ -136,6 +136,7 @@ async fn serve(
             limits: for_apps.clone(),
             log: slog::Logger::root(slog::Discard, slog::o!()),
             requests: Arc::default(),
+            many_turns: Arc::new(Semaphore::new(for_apps.many_turns())),
             access: access.clone(),
         })
     };

@@ -202,3 +202,36 @@ fn a_patch_goes_to_another_node_only_if_none_has_received_it() {
         }
     }
 }
+
+/// The results of a second attempt would say nothing of the first, and an addition could count twice.
+#[test]
+fn a_read_of_many_keys_is_repeated_and_a_write_is_not() {
+    let consul = Consul::start();
+    // The statuses of the next attempts, in reverse order. 0 closes the connection.
+    let script = Arc::new(Mutex::new(Vec::new()));
+    for name in ["n1", "n2"] {
+        let script = script.clone();
+        node(&consul, name, move |head| {
+            let status = script.lock().unwrap().pop().unwrap_or(200);
+            (status > 0).then(|| (status, json!({"asked": head.lines().next()})))
+        });
+    }
+    let balancer = Balancer::start("nginx-1.22", &consul);
+    let (client, url) = (Client::new(), balancer.url("/v1/?many="));
+    eventually(SOON, "nginx uses both nodes", || {
+        balancer.rotation().len() == 2 && client.get(&url).status == 200
+    });
+    let writes = json!({"writes": [{"method": "PATCH", "key": "n", "add": 1}]});
+    for (first, status) in [(200, 200), (503, 503), (0, 504)] {
+        *script.lock().unwrap() = vec![200, first];
+        let read = client.try_post(&format!("{url}read"), &json!({"keys": ["n"]}));
+        assert_eq!(
+            read.unwrap().json()["asked"],
+            "POST /v1/?many=read HTTP/1.1"
+        );
+        *script.lock().unwrap() = vec![200, first];
+        let written = client.patch(&format!("{url}write"), &writes);
+        assert_eq!((written.status, script.lock().unwrap().len()), (status, 1));
+        assert_eq!(written.json()["outcome"] == "unknown", first == 0);
+    }
+}

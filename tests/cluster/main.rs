@@ -4,6 +4,7 @@ mod changes;
 mod connections;
 mod everyday;
 mod joining;
+mod many;
 mod membership;
 mod order;
 mod quorums;

@@ -6,8 +6,12 @@ mod crash_points;
 mod dev_faults;
 mod fake_node;
 mod first_contact;
+mod import;
 mod logs;
 mod manual;
+mod many;
+#[cfg(feature = "components")]
+mod moving_in;
 #[path = "../support/mod.rs"]
 mod support;
 mod terminal;

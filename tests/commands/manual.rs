@@ -23,7 +23,12 @@ fn is_shown(output: &str, shown: &str) -> bool {
     let Some((start, rest)) = shown.split_once('…') else {
         return output == shown;
     };
-    let hidden = |c| c != '"' && c != '\n';
+    let mut is_escaped = false;
+    let hidden = |c: char| {
+        let is_hidden = is_escaped || c != '"' && c != '\n';
+        is_escaped = !is_escaped && c == '\\';
+        is_hidden
+    };
     let output = output.strip_prefix(start);
     output.is_some_and(|text| is_shown(text.trim_start_matches(hidden), rest))
 }
@@ -87,6 +92,19 @@ fn the_commands_of_the_readme_and_of_dev_work_in_either_order() {
 fn the_page_on_modelling_shows_what_its_commands_print() {
     let page = include_str!("../../docs/modelling.md");
     follow(page, &mut Terminals::open(""));
+}
+
+#[cfg(feature = "components")]
+#[test]
+fn the_page_on_many_keys_shows_what_its_commands_print() {
+    let page = include_str!("../../docs/many-keys.md");
+    follow(page, &mut Terminals::open(""));
+}
+
+#[test]
+fn the_page_on_imports_shows_what_its_commands_print() {
+    let page = include_str!("../../docs/import.md");
+    follow(page, &mut Terminals::open("--nodes 1"));
 }
 
 #[test]

@@ -10,6 +10,9 @@ use std::path::{Path, PathBuf};
 use tokio::runtime::Builder;
 use tokio::sync::{mpsc, watch};
 
+use super::converted::{RecordOptions, quoted};
+use super::format::{FileFormat, Recognised, recognise};
+use super::oddities::Oddities;
 use super::redis_source::{RedisSource, RedisTally};
 use super::redis_url::RedisUrl;
 use crate::cli::endpoints::EndpointArgs;
@@ -32,6 +35,8 @@ pub(super) struct Chunk {
     pub(super) lines_read: usize,
     /// The number of input bytes up to the end of the chunk.
     bytes_read: u64,
+    /// Warnings about its lines.
+    pub(super) warnings: Vec<String>,
 }
 
 /// How the input is cut.
@@ -55,6 +60,8 @@ pub(super) struct ImportInput {
 enum InputOrigin {
     /// The length is 0 if it is unknown.
     File { path: PathBuf, length: u64 },
+    /// A file in another format than an export. Its records count as its lines.
+    Converted { records: usize },
     Redis {
         address: String,
         tally: watch::Receiver<RedisTally>,
@@ -62,8 +69,13 @@ enum InputOrigin {
 }
 
 impl ImportInput {
-    /// Reads a file, or standard input for `-`.
-    pub(super) fn of_file(path: &Path, cutting: Cutting) -> Result<Self, CliError> {
+    /// Reads a file, or standard input for `-`. Tells `stderr` how another format is converted.
+    pub(super) fn of_file(
+        path: &Path,
+        (format, options): (Option<FileFormat>, &RecordOptions),
+        cutting: Cutting,
+        stderr: &mut dyn Write,
+    ) -> Result<Self, CliError> {
         let text = path.to_string_lossy().to_ascii_lowercase();
         if text.starts_with("redis://") || text.starts_with("rediss://") {
             return Err(CliError::Usage("put --from before the URL of a Redis"));
@@ -75,9 +87,25 @@ impl ImportInput {
             let length = file.metadata().map_err(CliError::file(path))?.len();
             (Box::new(file), length)
         };
-        let path = path.to_owned();
-        let lines = || Ok(BufReader::new(source).split(b'\n'));
-        Self::start(InputOrigin::File { path, length }, cutting, lines)
+        let file = recognise(Box::new(BufReader::new(source)), format, options);
+        match file.map_err(CliError::file(path))? {
+            Recognised::Export(text) => {
+                let origin = InputOrigin::File {
+                    path: path.to_owned(),
+                    length,
+                };
+                Self::start(origin, cutting, || Ok(text.split(b'\n')))
+            }
+            Recognised::Other(format, converted) => {
+                let (records, lines) = (converted.lines.len(), converted.lines);
+                writeln!(stderr, "read as {}; records: {records}", format.name())?;
+                for note in converted.notes {
+                    writeln!(stderr, "{note}")?;
+                }
+                let origin = InputOrigin::Converted { records };
+                Self::start(origin, cutting, || Ok(lines.into_iter().map(Ok)))
+            }
+        }
     }
 
     /// Reads the Redis at this URL.
@@ -111,9 +139,10 @@ impl ImportInput {
         lines: impl FnOnce() -> io::Result<L> + Send + 'static,
     ) -> Result<Self, CliError> {
         let (sender, chunks) = mpsc::channel(1);
+        let oddities = matches!(origin, InputOrigin::File { .. }).then(Oddities::default);
         std::thread::Builder::new().spawn(move || {
             let emit = |chunk| sender.blocking_send(Ok(chunk)).map_err(io::Error::other);
-            let read = lines().and_then(|lines| read(lines, cutting, emit));
+            let read = lines().and_then(|lines| read(lines, cutting, oddities, emit));
             read.or_else(|why| sender.blocking_send(Err(why)))
         })?;
         Ok(Self { chunks, origin })
@@ -124,6 +153,7 @@ impl ImportInput {
         let chunk = self.chunks.recv().await.transpose();
         chunk.map_err(|source| match &self.origin {
             InputOrigin::File { path, .. } => CliError::file(path)(source),
+            InputOrigin::Converted { .. } => source.into(),
             InputOrigin::Redis { address, .. } => CliError::Redis {
                 address: address.clone(),
                 source,
@@ -135,6 +165,9 @@ impl ImportInput {
     pub(super) fn progress(&self, chunk: &Chunk) -> (String, Option<u64>) {
         let (unit, done, all) = match &self.origin {
             InputOrigin::File { length, .. } => ("lines", chunk.bytes_read, *length),
+            InputOrigin::Converted { records } => {
+                ("records", chunk.lines_read as u64, *records as u64)
+            }
             InputOrigin::Redis { tally, .. } => {
                 let tally = tally.borrow();
                 ("keys", tally.seen.min(tally.total), tally.total)
@@ -146,12 +179,15 @@ impl ImportInput {
         )
     }
 
-    /// How the user finds a line of this chunk: by its number in a file, and else by its key.
+    /// How the user finds a line of this chunk: by its number in an export, and else by its key.
     pub(super) fn name_of(&self, chunk: &Chunk, number: usize) -> String {
         let line = chunk.lines.iter().find(|(its, _)| *its == number);
         let record = line.and_then(|(_, line)| serde_json::from_slice::<ExportLine<'_>>(line).ok());
         match (&self.origin, record.and_then(|record| record.key.bytes())) {
             (InputOrigin::Redis { .. }, Some(key)) => format!("key \"{}\"", key.escape_ascii()),
+            (InputOrigin::Converted { .. }, Some(key)) => {
+                format!("key {}", quoted(&String::from_utf8_lossy(&key)))
+            }
             _ => format!("line {number}"),
         }
     }
@@ -159,7 +195,7 @@ impl ImportInput {
     /// Writes what the input has left out.
     pub(super) fn report(&self, out: &mut dyn Write) -> io::Result<()> {
         match &self.origin {
-            InputOrigin::File { .. } => Ok(()),
+            InputOrigin::File { .. } | InputOrigin::Converted { .. } => Ok(()),
             InputOrigin::Redis { tally, .. } => tally.borrow().report(out),
         }
     }
@@ -167,7 +203,9 @@ impl ImportInput {
     /// The error of an import that has ended before `next_line`.
     pub(super) fn stopped(&self, why: String, next_line: usize) -> CliError {
         match self.origin {
-            InputOrigin::File { .. } => CliError::ImportStopped { why, next_line },
+            InputOrigin::File { .. } | InputOrigin::Converted { .. } => {
+                CliError::ImportStopped { why, next_line }
+            }
             InputOrigin::Redis { .. } => CliError::CopyStopped(why),
         }
     }
@@ -180,6 +218,7 @@ fn read(
         most,
         at_once,
     }: Cutting,
+    mut oddities: Option<Oddities>,
     emit: impl Fn(Chunk) -> io::Result<()>,
 ) -> io::Result<()> {
     let (mut chunk, mut bytes_read) = (Chunk::default(), 0);
@@ -200,12 +239,15 @@ fn read(
         if records % at_once == 0 {
             recent.retain(|_, at| records - *at <= at_once);
         }
-        let record = serde_json::from_slice::<ExportLine<'_>>(&line);
-        let key = record.ok().and_then(|record| record.key.bytes());
+        let record = serde_json::from_slice::<ExportLine<'_>>(&line).ok();
+        let checked = oddities.as_mut().zip(record.as_ref());
+        let warnings = checked.map(|(oddities, record)| oddities.check(number, record));
+        let key = record.and_then(|record| record.key.bytes());
         let is_repeated = key.is_some_and(|key| recent.insert(key, records).is_some());
         if chunk.bytes > 0 && (is_repeated || chunk.bytes + line.len() > max_bytes) {
             emit(std::mem::take(&mut chunk))?;
         }
+        chunk.warnings.extend(warnings.into_iter().flatten());
         chunk.repeats_a_key |= is_repeated;
         chunk.bytes += line.len();
         chunk.lines.push((number, line));

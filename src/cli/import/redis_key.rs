@@ -9,7 +9,7 @@ use crate::clock::Stamp;
 use crate::dynamo::version::ValueType;
 use crate::limits::{ENTRIES_MAX, VALUE_BYTES};
 use crate::script::text::{stored_field, stored_name};
-use crate::text::percent_encoded;
+use crate::wire::export::KeyName;
 use crate::wire::value::write_all;
 
 /// The value of a key in Redis, or as much of it as has been read.
@@ -69,10 +69,7 @@ impl CopiedValue {
 
     /// The line that stores it under this key, until `expires`.
     pub(super) fn line(&self, key: &[u8], expires: Option<u64>) -> Vec<u8> {
-        let key = match str::from_utf8(key) {
-            Ok(text) => json!(text),
-            Err(_no_text) => json!({ "encoded": percent_encoded(key, b"") }),
-        };
+        let key = json!(KeyName::of(key));
         let mut line = format!(r#"{{"key":{key},"value":["#).into_bytes();
         match self {
             Self::String(text) => {

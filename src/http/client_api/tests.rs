@@ -54,6 +54,7 @@ fn api(stage: &Stage) -> ClientApi {
         limits,
         log,
         requests: Arc::default(),
+        many_turns: Arc::new(Semaphore::new(1)),
         access: Access {
             tokens: None,
             audience: Audience::Clients,

@@ -1,0 +1,178 @@
+//! `quorate delete`: one key, several keys, or all keys with a prefix.
+
+use std::collections::HashSet;
+use std::io::{self, IsTerminal};
+
+use clap::builder::NonEmptyStringValueParser;
+use serde::Deserialize;
+
+use super::endpoints::EndpointArgs;
+use super::failure::CliError;
+use super::many::{FailedKeys, KEYS_IN_A_REQUEST, KeyAction, ManyClient, shown};
+use super::pages::{PAGE_KEYS, RangeArgs};
+use super::records::{self, QuorumArgs, RecordArgs};
+use crate::terminal::{OutputArgs, Progress, Streams, line, printable};
+use crate::wire::export::KeyName;
+
+/// The arguments of `delete`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// The keys to delete
+    #[arg(
+        value_name = "KEY",
+        value_parser = NonEmptyStringValueParser::new(),
+        required_unless_present_any = ["prefix", "all"],
+        conflicts_with_all = ["prefix", "all"]
+    )]
+    keys: Vec<String>,
+    /// Delete only the values that this clock has seen; without it, all values of the key
+    #[arg(long, short, value_name = "CLOCK", conflicts_with_all = ["prefix", "all"])]
+    clock: Option<String>,
+    /// Delete all keys that begin with this; counts them and asks first
+    #[arg(long, value_parser = prefix, conflicts_with = "all")]
+    prefix: Option<String>,
+    /// Delete every key that the token may read; counts them and asks first
+    #[arg(long)]
+    all: bool,
+    /// Do not ask
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    quorum: QuorumArgs,
+    #[command(flatten)]
+    at: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Deserialize)]
+struct ListedName {
+    key: KeyName,
+}
+
+/// An unset variable in a script must not delete everything.
+fn prefix(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() {
+        return Err("an empty prefix matches every key; if you mean that, use --all");
+    }
+    Ok(text.to_owned())
+}
+
+/// Deletes the keys.
+pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    let keys = match &args.keys[..] {
+        [] => args.confirmed(streams).await?,
+        [key] => {
+            let record = RecordArgs {
+                key: key.clone(),
+                quorum: args.quorum,
+                at: args.at,
+                output: args.output,
+            };
+            return records::delete(&record, args.clock.as_deref(), streams).await;
+        }
+        _ if args.clock.is_some() => {
+            return Err(CliError::Usage(
+                "a clock belongs to one key: name only that key with --clock",
+            ));
+        }
+        several => {
+            let mut named = HashSet::new();
+            let distinct = several.iter().filter(|key| named.insert(*key));
+            distinct.cloned().map(KeyName::Text).collect()
+        }
+    };
+    args.delete(&keys, streams).await
+}
+
+impl Args {
+    /// Lists the keys of the prefix, and asks for confirmation. Keys that are created later stay.
+    async fn confirmed(&self, streams: &mut Streams<'_>) -> Result<Vec<KeyName>, CliError> {
+        let range = RangeArgs {
+            prefix: self.prefix.clone().unwrap_or_default(),
+            quorum: self.quorum.clone(),
+            at: self.at.clone(),
+        };
+        let mut pages = range.pages(PAGE_KEYS, false, None)?;
+        let (mut keys, mut progress) = (Vec::new(), Progress::new());
+        while let Some(page) = pages.next().await? {
+            keys.extend(
+                pages
+                    .entries(&page)?
+                    .into_iter()
+                    .map(|ListedName { key }| key),
+            );
+            let counted = format!("{} keys counted", keys.len());
+            progress.update(&counted, pages.percent(), streams.stderr)?;
+        }
+        progress.end(streams.stderr)?;
+        let scope = match &self.prefix {
+            Some(prefix) => format!("with the prefix \"{}\"", printable(prefix)),
+            None => "in the whole cluster".to_owned(),
+        };
+        let names = match &keys[..] {
+            [] => String::new(),
+            [only] => format!(": {}", shown(only)),
+            [first, .., last] => format!(", from {} to {}", shown(first), shown(last)),
+        };
+        writeln!(streams.stderr, "{} {scope}{names}", counted(keys.len()))?;
+        if self.yes || keys.is_empty() {
+            return Ok(keys);
+        }
+        if !io::stdin().is_terminal() {
+            let why = "nothing was deleted: there is no terminal to confirm on, so add --yes";
+            return Err(CliError::Usage(why));
+        }
+        write!(
+            streams.stderr,
+            "Delete {}? This cannot be undone. [y/N] ",
+            counted(keys.len())
+        )?;
+        streams.stderr.flush()?;
+        let mut reply = String::new();
+        io::stdin().read_line(&mut reply)?;
+        let is_confirmed = matches!(&*reply.trim().to_ascii_lowercase(), "y" | "yes");
+        is_confirmed.then_some(keys).ok_or(CliError::Declined)
+    }
+
+    async fn delete(&self, keys: &[KeyName], streams: &mut Streams<'_>) -> Result<(), CliError> {
+        let mut client = ManyClient::new(KeyAction::Delete, &self.at, &self.quorum)?;
+        let (mut failed, mut progress) = (FailedKeys::default(), Progress::new());
+        let (mut deleted, mut done) = (0, 0);
+        let sent = async {
+            for chunk in keys.chunks(KEYS_IN_A_REQUEST) {
+                let (answers, deleted_before) = (client.ask(chunk).await?, deleted);
+                for (key, answer) in chunk.iter().zip(&answers) {
+                    if self.output.is_json() {
+                        line(streams.data, &answer.body)?;
+                    }
+                    deleted += usize::from(answer.is_success());
+                    // A listed key may have expired since, or another client has deleted it.
+                    let is_gone = answer.status == 404 && self.keys.is_empty();
+                    if !answer.is_success() && !is_gone {
+                        progress.end(streams.stderr)?;
+                        failed.add(key, &answer.refusal(), streams.stderr)?;
+                    }
+                }
+                done += chunk.len();
+                // Each further request would wait for its retries too.
+                let unavailable = answers.iter().find(|answer| answer.status >= 500);
+                if let Some(answer) = unavailable.filter(|_| deleted == deleted_before) {
+                    return Err(answer.refusal());
+                }
+                let percent = (done * 100 / keys.len()) as u64;
+                let text = format!("{deleted} of {} keys deleted", keys.len());
+                progress.update(&text, Some(percent), streams.stderr)?;
+            }
+            Ok(streams.data.flush()?)
+        };
+        let sent = sent.await;
+        progress.end(streams.stderr)?;
+        writeln!(streams.stderr, "{} deleted", counted(deleted))?;
+        sent.and_then(|()| failed.of(keys.len()))
+    }
+}
+
+fn counted(keys: usize) -> String {
+    format!("{keys} {}", if keys == 1 { "key" } else { "keys" })
+}

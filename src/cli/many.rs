@@ -1,0 +1,221 @@
+//! Reads and deletes several keys, many in each request: `quorate get` with several keys, and the
+//! requests of `quorate delete`.
+
+use std::io::Write;
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::endpoints::{EndpointArgs, RetryingClient};
+use super::failure::CliError;
+use super::records::{self, QuorumArgs, idempotency_key, one_line};
+use crate::client::{Answer, Request};
+use crate::terminal::{Streams, line, printable};
+use crate::wire::export::KeyName;
+
+/// The keys of one request. This many of the longest keys fit into a body, however they are escaped.
+pub(super) const KEYS_IN_A_REQUEST: usize = 200;
+/// Retries end when no key has succeeded for this long.
+const RETRY_TIME: Duration = Duration::from_secs(10);
+/// The pause after a request in which no key succeeded.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The arguments of `get`.
+#[derive(Debug, clap::Args)]
+pub(super) struct GetKeys {
+    #[command(flatten)]
+    first: records::Get,
+    /// More keys; each value is then printed after its key and a tab
+    #[arg(value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
+    more: Vec<String>,
+}
+
+/// What a request does with its keys. Both may be repeated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyAction {
+    Read,
+    Delete,
+}
+
+/// Sends requests for many keys.
+pub(super) struct ManyClient {
+    client: RetryingClient,
+    action: KeyAction,
+    path: String,
+}
+
+/// The keys that have failed, and the exit code for them.
+#[derive(Debug, Default)]
+pub(super) struct FailedKeys {
+    count: usize,
+    exit_code: u8,
+}
+
+#[derive(Deserialize)]
+struct ManyAnswer<'a> {
+    #[serde(borrow)]
+    results: Vec<&'a RawValue>,
+}
+
+#[derive(Deserialize)]
+struct ResultFields<'a> {
+    status: u16,
+    #[serde(default)]
+    code: String,
+    #[serde(default, borrow)]
+    value: Vec<&'a RawValue>,
+}
+
+/// Prints the values of the keys, in the order in which they were given.
+pub(super) async fn get(args: GetKeys, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    if args.more.is_empty() {
+        return records::get(args.first, streams).await;
+    }
+    let record = &args.first.record;
+    let keys = std::iter::once(record.key.clone()).chain(args.more);
+    let keys: Vec<KeyName> = keys.map(KeyName::Text).collect();
+    let mut client = ManyClient::new(KeyAction::Read, &record.at, &record.quorum)?;
+    let mut failed = FailedKeys::default();
+    for chunk in keys.chunks(KEYS_IN_A_REQUEST) {
+        for (key, answer) in chunk.iter().zip(client.ask(chunk).await?) {
+            let found: ResultFields<'_> = serde_json::from_slice(&answer.body)?;
+            if args.first.one && found.value.len() > 1 {
+                failed.add(key, &CliError::Conflict(found.value.len()), streams.stderr)?;
+                continue;
+            }
+            if record.output.is_json() {
+                line(streams.data, &answer.body)?;
+            } else {
+                for value in found.value {
+                    writeln!(streams.data, "{}\t{}", shown(key), one_line(value.get()))?;
+                }
+            }
+            if !answer.is_success() {
+                failed.add(key, &answer.refusal(), streams.stderr)?;
+            }
+        }
+    }
+    streams.data.flush()?;
+    failed.of(keys.len())
+}
+
+/// A key for people: escaped, or percent-encoded if it is not text.
+pub(super) fn shown(key: &KeyName) -> String {
+    match key {
+        KeyName::Text(text) => printable(text),
+        KeyName::Bytes { encoded } => printable(encoded),
+    }
+}
+
+impl ManyClient {
+    pub(super) fn new(
+        action: KeyAction,
+        at: &EndpointArgs,
+        quorum: &QuorumArgs,
+    ) -> Result<Self, CliError> {
+        let route = match action {
+            KeyAction::Read => "/v1/?many=read",
+            KeyAction::Delete => "/v1/?many=write",
+        };
+        let parts = std::iter::once(route.to_owned()).chain(quorum.parameters());
+        Ok(Self {
+            client: RetryingClient::new(at, 0)?,
+            action,
+            path: parts.collect::<Vec<_>>().join("&"),
+        })
+    }
+
+    /// Returns the result of each key, as the answer of a single call. Keys with transient errors
+    /// are retried as long as some succeed.
+    pub(super) async fn ask(&mut self, keys: &[KeyName]) -> Result<Vec<Answer>, CliError> {
+        let fields = idempotency_key()?;
+        let (mut done, mut until) = (Vec::new(), Instant::now() + RETRY_TIME);
+        let mut open: Vec<(usize, &KeyName)> = keys.iter().enumerate().collect();
+        while !open.is_empty() {
+            let mut request = self.request(open.iter().map(|(_, key)| *key));
+            request.fields.clone_from(&fields);
+            let answer = self.client.ask(&request).await?;
+            if answer.status == 405 {
+                return Err(CliError::NodeTooOld);
+            }
+            let answer = answer.successful()?;
+            let ManyAnswer { results } = serde_json::from_slice(&answer.body)?;
+            if results.len() != open.len() {
+                let why = "it does not have one result for each key";
+                return Err(CliError::Answer(serde::de::Error::custom(why)));
+            }
+            let done_before = done.len();
+            for ((at, key), result) in std::mem::take(&mut open).into_iter().zip(results) {
+                let ResultFields { status, code, .. } = serde_json::from_str(result.get())?;
+                let is_transient = matches!(status, 503 | 504) || code == "answer_too_large";
+                if is_transient && Instant::now() < until {
+                    open.push((at, key));
+                    continue;
+                }
+                let body = one_line(result.get()).into_bytes();
+                done.push((
+                    at,
+                    Answer {
+                        status,
+                        body,
+                        acks: None,
+                        etag: None,
+                    },
+                ));
+            }
+            if done.len() == done_before {
+                self.client.try_another();
+                sleep(PAUSE).await;
+            } else {
+                until = Instant::now() + RETRY_TIME;
+            }
+        }
+        done.sort_by_key(|(at, _)| *at);
+        Ok(done.into_iter().map(|(_, answer)| answer).collect())
+    }
+
+    fn request<'a>(&self, keys: impl Iterator<Item = &'a KeyName>) -> Request {
+        let (method, body) = match self.action {
+            KeyAction::Read => ("POST", json!({"keys": keys.collect::<Vec<_>>()})),
+            KeyAction::Delete => {
+                let writes = keys.map(|key| json!({"method": "DELETE", "key": key}));
+                ("PATCH", json!({"writes": writes.collect::<Value>()}))
+            }
+        };
+        Request::json(method, &self.path, Some(&body))
+    }
+}
+
+impl FailedKeys {
+    /// Reports the error of a key.
+    pub(super) fn add(
+        &mut self,
+        key: &KeyName,
+        error: &CliError,
+        stderr: &mut dyn Write,
+    ) -> std::io::Result<()> {
+        self.count += 1;
+        // A script must not take a real failure for an absent key.
+        self.exit_code = match (self.exit_code, error.exit_code()) {
+            (0 | 3, code) | (code, _) => code,
+        };
+        writeln!(stderr, "{}: {error}", shown(key))
+    }
+
+    /// The result of a command on this many keys.
+    pub(super) fn of(self, all: usize) -> Result<(), CliError> {
+        let Self { count, exit_code } = self;
+        if count == 0 {
+            return Ok(());
+        }
+        Err(CliError::KeysFailed {
+            count,
+            all,
+            exit_code,
+        })
+    }
+}

@@ -1,0 +1,126 @@
+//! Requests for many keys on real nodes: their size, and races between them.
+
+#![expect(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    reason = "a failure here fails the test"
+)]
+
+use std::thread;
+
+use serde_json::{Value, json};
+
+use crate::support::{Client, Cluster, Node};
+
+/// Sends the items until each has a result that is not a timeout, as a client does.
+fn served(node: &Node, many: &str, items: Vec<Value>) -> Vec<Value> {
+    let (client, url) = (
+        Client::new(),
+        node.url(&format!("?many={many}&mode=strict")),
+    );
+    let mut results = vec![Value::Null; items.len()];
+    let mut open: Vec<(usize, Value)> = items.into_iter().enumerate().collect();
+    for _attempt in 0..30 {
+        let sent: Vec<&Value> = open.iter().map(|(_, item)| item).collect();
+        let answer = match many {
+            "read" => client.try_post(&url, &json!({"keys": sent})).unwrap(),
+            _ => client.patch(&url, &json!({"writes": sent})),
+        };
+        assert_eq!(answer.status, 200, "{answer:?}");
+        let answer = answer.json();
+        for ((at, _), result) in open.iter().zip(answer["results"].as_array().unwrap()) {
+            assert_ne!(result["code"], "overloaded");
+            results[*at] = result.clone();
+        }
+        open.retain(|(at, _)| {
+            results[*at]["status"].as_u64() > Some(500) && results[*at]["outcome"] == "not_applied"
+        });
+        if open.is_empty() {
+            return results;
+        }
+    }
+    panic!("{} items were never served", open.len());
+}
+
+#[test]
+fn large_requests_do_not_overload_a_node() {
+    let cluster = Cluster::start_with(1, &["--max-in-flight", "64"]);
+    let node = &cluster.nodes[0];
+    let keys = || (0..1000).map(|n| json!(format!("k{n}")));
+    let put =
+        |key| json!({"method": "PUT", "key": key, "value": key, "clock": "latest", "ttl": 600});
+    let written = served(node, "write", keys().map(put).collect());
+    thread::scope(|scope| {
+        for _ in 0..5 {
+            scope.spawn(|| {
+                let read = served(node, "read", keys().collect());
+                for ((key, result), write) in keys().zip(read).zip(&written) {
+                    if write["outcome"] != "unknown" {
+                        assert_eq!(result["value"], json!([key]), "{write}");
+                        assert!(result["expires"][0].is_string(), "{result}");
+                    }
+                }
+            });
+        }
+    });
+}
+
+/// Each pair of operations races on its own keys, through two nodes, while a third one reads.
+#[test]
+fn racing_requests_keep_the_promises_of_single_calls() {
+    let cluster = Cluster::start(3);
+    let write = |kind, key: &str, side: usize| match kind {
+        "put" => json!({"method": "PUT", "key": key, "value": side, "clock": "none"}),
+        "add" => json!({"method": "PATCH", "key": key, "add": 10}),
+        _ => json!({"method": "DELETE", "key": key}),
+    };
+    let rows = [
+        (["put", "put"], json!([[0, 1], [1, 0]])),
+        (["add", "add"], json!([[20]])),
+        (["put", "add"], json!([[10]])),
+        (["put", "delete"], json!([[0], null])),
+        (["add", "delete"], json!([[10], null])),
+        (["delete", "delete"], json!([null])),
+    ];
+    let races: Vec<_> = rows
+        .iter()
+        .cycle()
+        .take(60)
+        .zip(0..)
+        .map(|(row, n)| (format!("k{n}"), row))
+        .collect();
+    let read = || {
+        served(
+            &cluster.nodes[2],
+            "read",
+            races.iter().map(|(key, _)| json!(key)).collect(),
+        )
+    };
+    let written = thread::scope(|scope| {
+        let sides = [0, 1].map(|side| {
+            let writes = races
+                .iter()
+                .map(|(key, (kinds, _))| write(kinds[side], key, side));
+            let (node, writes) = (&cluster.nodes[side], writes.collect());
+            scope.spawn(move || served(node, "write", writes))
+        });
+        for result in read() {
+            assert!(
+                result["status"] == 200 || result["status"] == 404,
+                "{result}"
+            );
+        }
+        sides.map(|side| side.join().unwrap())
+    });
+    let mut judged = 0;
+    for (at, ((_, (kinds, possible)), result)) in races.iter().zip(read()).enumerate() {
+        if written.iter().all(|side| side[at]["outcome"] != "unknown") {
+            judged += 1;
+            assert!(
+                possible.as_array().unwrap().contains(&result["value"]),
+                "{kinds:?}: {result}"
+            );
+        }
+    }
+    assert!(judged >= rows.len(), "too few writes have a known outcome");
+}

@@ -1,0 +1,67 @@
+//! `quorate import` of files in other formats than an export, and its warnings.
+
+use serde_json::json;
+
+use crate::many::quorate;
+use crate::support::{Client, Cluster};
+
+#[test]
+fn an_import_says_what_it_does_with_a_file() {
+    let cluster = Cluster::start(1);
+    let (node, file) = (&cluster.nodes[0], cluster.dir.path().join("file"));
+    let import = |text: &str, flags: &str| {
+        std::fs::write(&file, text).unwrap();
+        let mut words = vec!["import", file.to_str().unwrap()];
+        words.extend(flags.split_whitespace());
+        quorate(node, &words)
+    };
+    let values = |key| Client::new().get(&node.url(key)).values();
+
+    let table = "id;n\na;01\nb;2\na;3\n";
+    for (flags, cause) in [("", "with --key"), ("--key id", "--existing")] {
+        let (code, _, said) = import(table, flags);
+        assert!(
+            code == 1 && said.contains("read as CSV") && said.contains(cause),
+            "{said}"
+        );
+        assert_eq!(said.lines().count(), 1, "{said}");
+    }
+    let (code, out, said) = import(table, "--key id --value n --existing keep --dry-run");
+    assert!(code == 0 && said.contains("nothing was written"), "{said}");
+    assert_eq!(out.lines().next(), Some(r#"{"key":"a","value":["01"]}"#));
+    assert_eq!(quorate(node, &["keys"]).1, "");
+    for (existing, want) in [
+        ("keep", json!(["01"])),
+        ("merge", json!(["01", "3"])),
+        ("replace", json!(["3"])),
+    ] {
+        let (code, _, said) = import(table, &format!("--key id --value n --existing {existing}"));
+        assert_eq!((code, json!(values("a"))), (0, want), "{said}");
+    }
+
+    let (code, _, said) = import(&json!({"k".repeat(1025): 1, "ok": 2}).to_string(), "");
+    assert!(
+        code == 1 && said.contains("key \"kkk") && said.contains("1 created"),
+        "{said}"
+    );
+
+    let list = |key| format!("{{\"key\":\"{key}\",\"value\":[\"milk\",\"tea\"]}}\n");
+    let (code, _, said) = import(&["c", "d", "c"].map(list).concat(), "");
+    let warnings: Vec<&str> = said
+        .lines()
+        .filter(|line| line.starts_with("warning"))
+        .collect();
+    assert_eq!(
+        (code, warnings.len(), values("c").len()),
+        (0, 2, 2),
+        "{said}"
+    );
+    assert!(
+        warnings[0].contains("line 1") && warnings[0].contains("conflict"),
+        "{said}"
+    );
+    assert!(
+        warnings[1].contains("line 3") && warnings[1].contains("same key"),
+        "{said}"
+    );
+}
