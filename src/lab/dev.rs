@@ -35,18 +35,21 @@ const ASK_EVERY: Duration = Duration::from_millis(100);
 /// How long the nodes may take to shut down gracefully.
 const STOP_WITHIN: Duration = Duration::from_secs(10);
 
+/// The default cluster.
+const NODES: u16 = 3;
+const BASE_PORT: u16 = 8080;
+
 /// The arguments of `quorate dev`.
 #[derive(Debug, clap::Args)]
-#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct DevOptions {
     #[command(subcommand)]
     action: Option<DevAction>,
     /// The number of nodes
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
+    #[arg(long, default_value_t = NODES, value_parser = clap::value_parser!(u16).range(1..=64))]
     nodes: u16,
     /// The client port of the first node; each further node adds 10. The next three ports are for
     /// operators, other nodes and Redis clients
-    #[arg(long, default_value_t = 8080, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, default_value_t = BASE_PORT, value_parser = clap::value_parser!(u16).range(1..))]
     base_port: u16,
     /// The directory for data and logs, which are kept between starts [default:
     /// ~/.local/share/quorate/dev]
@@ -61,6 +64,14 @@ pub(crate) struct DevOptions {
     /// Additional flags of `quorate server`, for every node
     #[arg(last = true, value_name = "SERVER FLAGS")]
     flags: Vec<String>,
+}
+
+impl DevOptions {
+    /// Whether an option is set that applies only to the start of a cluster.
+    fn describes_a_cluster(&self) -> bool {
+        let is_default = (self.nodes, self.base_port) == (NODES, BASE_PORT);
+        !is_default || self.secure || self.relay || !self.flags.is_empty()
+    }
 }
 
 /// The signals that this process waits for.
@@ -99,9 +110,14 @@ impl Events {
 
 /// Starts the nodes, waits until they serve, and keeps them until it is told to stop.
 pub(crate) async fn run(options: DevOptions, streams: &mut Streams<'_>) -> Result<(), Error> {
-    let dir = options.dir.unwrap_or_else(default_dir);
-    if let Some(action) = options.action {
-        let done = control::send(&dir, &action).await?;
+    let dir = options.dir.clone().unwrap_or_else(default_dir);
+    if let Some(action) = &options.action {
+        if options.describes_a_cluster() {
+            return Err(Error::Usage(
+                "kill, start, cut and heal find their cluster by --dir; remove the other options",
+            ));
+        }
+        let done = control::send(&dir, action).await?;
         return Ok(writeln!(streams.data, "{done}")?);
     }
     let secure = options.secure.then(|| Secure::prepare(&dir)).transpose()?;

@@ -20,6 +20,7 @@ fn a_secure_cluster_survives_the_kill_of_every_node_and_explains_mistakes() {
     let mistakes = [
         ("quorate dev kill n9", "the nodes are n1, n2"),
         ("quorate dev cut n1", "--relay"),
+        ("quorate dev --base-port 9000 kill n1", "by --dir"),
         ("quorate dev kill n1 --dir elsewhere", "pass its --dir"),
     ];
     for (command, message) in mistakes {
@@ -39,7 +40,7 @@ fn a_secure_cluster_survives_the_kill_of_every_node_and_explains_mistakes() {
 fn a_node_that_cannot_start_again_says_why() {
     let terminals = &mut Terminals::open("--nodes 2 --relay --dir data");
     assert_fails(terminals, "quorate dev cut n1 n2 --dir data", "two sides");
-    assert_prints(terminals, "quorate dev kill n2 --dir data", "n2 is down");
+    assert_prints(terminals, "quorate dev --dir data kill n2", "n2 is down");
     assert_prints(terminals, "rm -r data/n2 && touch data/n2", "");
     assert_fails(terminals, "quorate dev start n2 --dir data", "data/n2.log");
     assert_prints(terminals, "quorate dev start n1 --dir data", "n1 is up");
