@@ -44,9 +44,7 @@ if ! cmp -s python/pyproject.toml "$cache/installed"; then
   quietly "$cache/venv/bin/pip" install "./python[test]"
   cp python/pyproject.toml "$cache/installed"
 fi
-quietly "$cache/venv/bin/ruff" check --no-cache python
-quietly "$cache/venv/bin/ruff" format --no-cache --check python
-quietly env -C python "$cache/venv/bin/mypy" --cache-dir "$cache/mypy"
+quietly ./lint.sh "$cache/venv"
 
 start() { # FOLDER COMMAND...
   folder=$1 && shift

@@ -31,7 +31,5 @@ if ! cmp -s requirements.txt "$venv/installed"; then
   "$venv/bin/pip" install -q -r requirements.txt
   cp requirements.txt "$venv/installed"
 fi
-"$venv/bin/ruff" check --no-cache --quiet
-"$venv/bin/ruff" format --no-cache --quiet --check
 "$venv/bin/mypy" --cache-dir "$venv/mypy" --no-error-summary
 exec timeout -k 15 900 "$venv/bin/pytest" "$@"

@@ -12,12 +12,19 @@ async function application(t, server) {
   const store = new RedisStore({ client });
   const listener = express()
     .use(session({ store, secret: "for tests", resave: false, saveUninitialized: false, cookie: { maxAge: 100_000 } }))
-    .get("/visit", (request, answer) => answer.json((request.session.visits = (request.session.visits ?? 0) + 1)))
+    .get("/visit", (request, answer) => {
+      request.session.visits = (request.session.visits ?? 0) + 1;
+      answer.json(request.session.visits);
+    })
     .get("/show", (request, answer) => answer.json(request.session.visits ?? 0))
     .get("/logout", (request, answer) => request.session.destroy(() => answer.json(0)))
     .listen(0, "127.0.0.1");
   await once(listener, "listening");
-  t.after(() => (listener.close(), listener.closeAllConnections(), client.close()));
+  t.after(() => {
+    listener.close();
+    listener.closeAllConnections();
+    return client.close();
+  });
   return { store, url: `http://127.0.0.1:${listener.address().port}` };
 }
 

@@ -144,7 +144,8 @@ test.each([
   let sent = 0;
   await client.add("elsewhere");
   const location = `${endpoints[0]}/v1/elsewhere`;
-  const node = await listen(createServer((_, answer) => (sent++, answer.writeHead(status, { location }).end(body))));
+  const server = createServer((_, answer) => answer.writeHead(status, { location }).end(body));
+  const node = await listen(server.on("request", () => sent++));
   await expect(new Client(node).add("elsewhere")).rejects.toMatchObject({ status, outcome: "unknown" });
   expect(sent).toBe(1);
 });
@@ -169,7 +170,7 @@ test("mistakes in changes are named", async () => {
   for (const amount of [0.5, 2 ** 53, NaN, "1"])
     await expect(client.add("key", amount as any)).rejects.toThrow("whole");
   await expect(client.insert("key", [1] as any)).rejects.toThrow("must be strings, got 1");
-  await expect(client.changeFields("key", { name: "Ada" } as any)).rejects.toThrow('"name" is not a change');
+  await expect(client.changeFields("key", { name: "Ada" } as any)).rejects.toThrow('Unknown field operation "name"');
   await expect(client.changeFields("key", { set: { a: 1 }, remove: "a" })).rejects.toThrow("more than one");
   await expect(client.changeFields("key", { set: { a: undefined } })).rejects.toThrow("use null");
   await expect(client.changeFields("key", { set: new Map() as any })).rejects.toThrow("plain object");
