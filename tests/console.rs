@@ -140,13 +140,13 @@ fn answered(cluster: &Cluster) -> u64 {
 }
 
 fn a_member_goes_and_returns(browser: &Browser, cluster: &mut Cluster) {
-    assert_eq!(browser.eval(&figure("Hints kept")), "0");
+    assert_eq!(browser.eval(&figure("Hints held")), "0");
     cluster.nodes[1].kill();
     browser.wait(&format!("{}.innerText.includes('AWAY')", row("n2")));
     browser.wait("document.querySelector('#ring .big').textContent === '2/3'");
     browser.wait(&told("n2 does not answer n1"));
     browser.wait("document.querySelectorAll('#ring .away').length > 0");
-    browser.wait(&format!("/^[1-9]/.test({})", figure("Hints kept")));
+    browser.wait(&format!("/^[1-9]/.test({})", figure("Hints held")));
     let before = answered(cluster);
     eventually(PATIENCE, "the others go on", || {
         answered(cluster) > before + 100
@@ -157,7 +157,7 @@ fn a_member_goes_and_returns(browser: &Browser, cluster: &mut Cluster) {
     browser.wait(&told("n2 answers n1 again"));
     browser.wait(&format!("{}.innerText.includes('READY')", row("n2")));
     browser.wait("document.querySelector('#ring .big').textContent === '3/3'");
-    browser.wait(&format!("{} === '0'", figure("Hints kept")));
+    browser.wait(&format!("{} === '0'", figure("Hints held")));
 }
 
 /// The output of a `quorate cluster` command against this node.
@@ -183,9 +183,9 @@ fn a_change_is_shown_staged_and_under_way(browser: &Browser, cluster: &mut Clust
     let epoch = operator(cluster, 0, &["plan"])["epoch"].to_string();
     operator(cluster, 0, &["commit", "--epoch", &epoch]);
     browser.wait("document.querySelectorAll('#members-body tr').length === 4");
-    browser.wait(&told("n4 is a member"));
-    browser.wait(&told("partitions begin to move"));
-    browser.wait("document.getElementById('transfers').innerText.includes('not begun')");
+    browser.wait(&told("n4 joined the cluster"));
+    browser.wait(&told("partitions are moving"));
+    browser.wait("document.getElementById('transfers').innerText.includes('queued')");
     browser.wait("document.querySelectorAll('#ring .moving').length > 0");
     browser.wait("document.getElementById('plan').innerText === ''");
     operator(cluster, 0, &["limit", "transfers", "4", "none"]);

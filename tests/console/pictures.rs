@@ -53,7 +53,7 @@ fn pictures() {
     operator(&cluster, 3, &["limit", "transfers", "4", "12000"]);
     let epoch = operator(&cluster, 0, &["plan"])["epoch"].to_string();
     operator(&cluster, 0, &["commit", "--epoch", &epoch]);
-    browser.wait("document.getElementById('transfers').innerText.includes('served by it')");
+    browser.wait("document.getElementById('transfers').innerText.includes('in service')");
     browser.wait(&distinct("#ring .moving", "owner", "n4"));
     save(&browser, "console-dark.png");
     drop(bench);

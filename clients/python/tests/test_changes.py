@@ -159,10 +159,10 @@ def test_a_change_that_cannot_be_sent_is_refused(client: Client) -> None:
     with pytest.raises(ValueError, match="'milk' must be in only one"):
         client.change_fields("unsent", add={"milk": 1}, remove=["milk"])
     for wrong in (b"xx", bytearray(b"xx"), [b"xx"], {"photo": b"xx"}):
-        with pytest.raises(TypeError, match=r"'photo'.*JSON has no bytes.*base64"):
+        with pytest.raises(TypeError, match=r"'photo'.*JSON cannot hold bytes.*base64"):
             client.change_fields("unsent", set={"photo": wrong})
-    with pytest.raises(TypeError, match=r"'tags'.*JSON has no set"):
+    with pytest.raises(TypeError, match=r"'tags'.*set is not a JSON type"):
         client.change_fields("unsent", set={"tags": {"new"}})
-    with pytest.raises(TypeError, match=r"'photo'.*JSON has no bytes"):
+    with pytest.raises(TypeError, match=r"'photo'.*JSON cannot hold bytes"):
         client.put("unsent", {"photo": b"xx"})
     assert client.get("unsent") is None

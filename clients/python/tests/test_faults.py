@@ -148,7 +148,7 @@ def test_an_answer_that_no_node_gave_is_an_error(status: int) -> None:
                 lambda key: list(client.keys(key)),
             ]
             for call in calls:
-                with pytest.raises(QuorateError, match=r"No node gave this answer.*https://127") as error:
+                with pytest.raises(QuorateError, match=r"not from a Quorate node.*https://127") as error:
                     call("key")
                 assert (type(error.value), error.value.code) == (QuorateError, f"http_{status}")
                 assert error.value.outcome == ("unknown" if status < 308 else "not_applied")

@@ -136,7 +136,7 @@ export function errorIn(answer: Answer): QuorateError {
     const outcome = (status >= 400 && status < 500) || [307, 308].includes(status) ? "not_applied" : "unknown";
     const location = answer.headers.get("location");
     const advice = location ? `. It redirects to ${location}: use the address of a node as the endpoint` : "";
-    return new QuorateError(`No node gave this answer: HTTP ${status}${advice}`, {
+    return new QuorateError(`The response is not from a Quorate node: HTTP ${status}${advice}`, {
       code: `http_${status}`,
       outcome,
       status,

@@ -35,7 +35,7 @@ export function membersOf(members: Members): string[] {
 /** The `fields` of a PATCH. */
 export function fieldChanges({ set = {}, add = {}, remove = [], ...others }: FieldChanges): object {
   const [other] = Object.keys(others);
-  if (other !== undefined) throw new TypeError(`"${other}" is not a change of fields: use set, add or remove`);
+  if (other !== undefined) throw new TypeError(`Unknown field operation "${other}": use set, add or remove`);
   const changes = new Map<string, object>();
   const change = (name: string, how: object) => {
     if (changes.has(name)) throw new TypeError(`The field "${name}" is in more than one of set, add and remove`);

@@ -120,7 +120,7 @@ export class Client {
         throw refusal("wrong_type", `The key holds a ${type}, which \`update\` would replace: use ${CALLS[type]}`);
       const old = joined(values, join);
       const value = await change(load(old));
-      if (value === undefined) throw new TypeError("The function that changes a value must return the new one");
+      if (value === undefined) throw new TypeError("The `change` function must return the new value");
       const stored = dump(old, value);
       const { siblings } = await this.put(key, stored, { ...left(), clock });
       if (siblings === 1) return load(stored);
@@ -155,7 +155,7 @@ export class Client {
     const found = await this.read(key, options);
     if (!merge && found.values.length > 1) {
       const details = { code: "conflict", outcome: "not_applied", status: 300, found } as const;
-      throw new QuorateError(`The key has ${found.values.length} values in conflict, and no merge was given`, details);
+      throw new QuorateError(`The key has ${found.values.length} conflicting values: pass a merge, or \`read\` them`, details);
     }
     const { join, load } = mergeOf(merge ?? ((value) => value));
     return load(joined(found.values, join));
@@ -213,7 +213,7 @@ export class Client {
   }
 
   #write(request: Omit<Request, "path">, key: Key, options: ChangeOptions & Conditions): Promise<Answer> {
-    if (options.ifMatch === NO_TAG) throw new TypeError("A listed record has no etag: read the key, or use the clock");
+    if (options.ifMatch === NO_TAG) throw new TypeError("A listed record has no etag: `read` the key, or pass its clock");
     const headers = {
       ...request.headers,
       "x-quorate-clock": options.clock,
@@ -269,8 +269,8 @@ function encoded(key: Key): string {
 
 function pathOf(key: Key): string {
   const path = encoded(key);
-  if (!path) throw new TypeError("The key is empty");
-  if (/^(\.|%2e){1,2}$/.test(path)) throw new TypeError('The keys "." and ".." have no URL');
+  if (!path) throw new TypeError("The key must not be empty");
+  if (/^(\.|%2e){1,2}$/.test(path)) throw new TypeError('The keys "." and ".." cannot be used in a URL: choose another key');
   return path;
 }
 

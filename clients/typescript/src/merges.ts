@@ -55,7 +55,7 @@ function total(parts: (number | bigint)[]): number {
   if (Math.abs(Number(sum)) <= Number.MAX_SAFE_INTEGER) return Number(sum);
   throw refusal(
     "overflow",
-    `The merge \`counter\` is exact only below 2^53, and got to ${sum}: use \`add\` for such sums`,
+    `The merge \`counter\` is exact only below 2^53, but the sum is ${sum}: use \`add\` instead`,
   );
 }
 
@@ -161,8 +161,8 @@ function checked<V, S>(
 ): Merge<V, S> {
   const check = (stored: S | undefined): S | undefined => {
     if (stored === undefined || stored === null || fits(stored)) return stored ?? undefined;
-    const advice = "Use the calls that wrote the key, or delete it first";
-    throw refusal("wrong_type", `The merge \`${name}\` did not store ${shown(stored)}: it stores ${shape}. ${advice}`);
+    const advice = "Use the same merge for every call on a key, or delete the key first";
+    throw refusal("wrong_type", `The merge \`${name}\` stores ${shape}, but found ${shown(stored)}. ${advice}`);
   };
   return {
     join: (a, b) => {
@@ -175,7 +175,7 @@ function checked<V, S>(
 }
 
 function shown(value: unknown): string {
-  if (value instanceof Blob) return "these bytes";
+  if (value instanceof Blob) return "bytes";
   const text = toJson(value);
   return `the value ${text.length > 60 ? `${text.slice(0, 60)}…` : text}`;
 }

@@ -60,7 +60,7 @@ export class Nodes {
   #latest?: Endpoint;
 
   constructor(endpoints: string[], options: ClientOptions) {
-    if (!endpoints.length) throw new TypeError("At least one endpoint is needed");
+    if (!endpoints.length) throw new TypeError("At least one endpoint is required, such as http://127.0.0.1:8080");
     this.#options = options;
     this.#nodes = endpoints.map((url) => {
       if (!/^https?:\/\//.test(url)) throw new TypeError(`The endpoint "${url}" must begin with http:// or https://`);
@@ -147,7 +147,7 @@ export class Nodes {
     } catch (cause: any) {
       const { code, message, syscall } = cause?.cause ?? cause;
       const waited = Math.round(performance.now() - began);
-      const reason = controller.signal.aborted ? `nothing within ${waited} ms` : code || message;
+      const reason = controller.signal.aborted ? `timed out after ${waited} ms` : code || message;
       const isUnsent = NOT_CONNECTED.includes(code) || ["connect", "getaddrinfo"].includes(syscall);
       const outcome = isUnsent || init.method === "GET" ? "not_applied" : "unknown";
       return new QuorateError(`No answer from ${new URL(url).origin}: ${reason}`, {

@@ -42,13 +42,13 @@ test("any function of two values merges", async () => {
 });
 
 test.each<[string, unknown, Merge<any>, string]>([
-  ["counter", 100, counter, "The merge `counter` did not store the value 100"],
+  ["counter", 100, counter, "but found the value 100"],
   ["counter of a list", [[1, 2]], counter, "`counter`"],
   ["counter of an object", { price: 5 }, counter, "`counter`"],
-  ["union", "milk", union, 'The merge `union` did not store the value "milk"'],
+  ["union", "milk", union, 'but found the value "milk"'],
   ["newest", { name: "Ada" }, newest, "`newest`"],
   ["fields", ["a"], fields({}), "`fields`"],
-  ["fields of bytes", new Uint8Array(2), fields({}), "`fields` did not store these bytes"],
+  ["fields of bytes", new Uint8Array(2), fields({}), "but found bytes"],
   ["one field", { tags: "new" }, fields({ tags: union }), 'In the field "tags": The merge `union`'],
 ])("a merge refuses a value of another shape: %s", async (name, value, merge, message) => {
   const key = `shape/${name}`;
@@ -202,13 +202,13 @@ test("mistakes are named", async () => {
   expect(() => new Client("localhost:8080")).toThrow('The endpoint "localhost:8080" must begin with http://');
   expect(() => new Client([])).toThrow("endpoint");
   await expect(client.read("")).rejects.toThrow("empty");
-  await expect(client.read("..")).rejects.toThrow("no URL");
+  await expect(client.read("..")).rejects.toThrow("cannot be used in a URL");
   await expect(client.put("key", undefined)).rejects.toThrow("undefined");
   await expect(client.update("key", (() => {}) as any, newest)).rejects.toThrow("must return");
   const website = await listen(createServer((_, answer) => answer.end("<h1>Welcome</h1>")));
   await expect(new Client(website).get("key")).rejects.toMatchObject({
     code: "http_200",
-    message: expect.stringContaining("No node"),
+    message: expect.stringContaining("not from a Quorate node"),
   });
   await expect(client.put("key", 1, { ttl: -1 })).rejects.toMatchObject({ code: "parameter_invalid", status: 400 });
 });

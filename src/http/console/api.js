@@ -10,7 +10,7 @@ export const token = {
 
 export class Refused extends Error {
   constructor(status, answer) {
-    super(answer?.message ?? "the node answered " + status);
+    super(answer?.message ?? "the node responded with HTTP " + status);
     this.status = status;
     this.answer = answer;
   }

@@ -77,7 +77,7 @@ function show(cluster) {
   document.title = away.size > 0 ? `${away.size} away – Quorate` : `Quorate – ${cluster.node}`;
   byId("banner").hidden = cluster.members.length > 0;
   if (cluster.members.length === 0) {
-    say(byId("banner"), `${cluster.node} is in no ring yet. ${cluster.waiting_for ?? ""}`);
+    say(byId("banner"), `${cluster.node} has not joined a cluster yet. ${cluster.waiting_for ?? ""}`);
   }
 }
 
@@ -99,8 +99,8 @@ function strip(cluster, under) {
     return make("div", { class: "tile" },
       make("h2", {}, operation),
       make("p", { class: "figure" }, rate(speed), make("span", { class: "unit" }, "/s")),
-      make("p", { class: "under" }, median === null ? "no answers lately" : `p50 ${micros(median)} · p99 ${micros(late)}`),
-      failed > 0 ? make("p", { class: "under bad-text" }, `${rate(failed)}/s fail`) : null,
+      make("p", { class: "under" }, median === null ? "no recent requests" : `p50 ${micros(median)} · p99 ${micros(late)}`),
+      failed > 0 ? make("p", { class: "under bad-text" }, `${rate(failed)}/s failing`) : null,
       spark(history.line.get(operation)));
   });
   const figures = cluster.members.map((m) => m.figures).filter(Boolean);
@@ -111,10 +111,10 @@ function strip(cluster, under) {
   const damaged = figures.reduce((sum, f) => sum + f.damaged[0] - f.damaged[1], 0);
   const moved = history.sum((f) => f.background.transfers ?? 0);
   const health = [
-    ["Hints kept", count(kept), kept > 0 ? "busy" : "good"],
+    ["Hints held", count(kept), kept > 0 ? "busy" : "good"],
     ["Repairs", rate(repairs) + "/s", repairs > 0 ? "busy" : "good"],
     ["Partitions that differ", count(differing), differing > 0 ? "busy" : "good"],
-    ["Partitions short of an owner", count(under), under > 0 ? "bad" : "good"],
+    ["Under-replicated partitions", count(under), under > 0 ? "bad" : "good"],
     ["Reads in conflict, 1 min", share(conflicted), conflicted > 0 ? "busy" : "good"],
   ];
   if (damaged > 0) health.push(["Damaged records", count(damaged), "bad"]);
@@ -149,7 +149,7 @@ function ask() {
   token.forget();
   byId("main").hidden = true;
   door.hidden = false;
-  live("busy", "token needed");
+  live("busy", "token required");
   byId("token").focus();
 }
 

@@ -4,7 +4,7 @@ import { get } from "./api.js";
 import { ago, byId, bytes, count, make, replace } from "./dom.js";
 import { swatch } from "./ring.js";
 
-const STEPS = { flipped: "served by it", verified: "whole", pulling: "on their way", queued: "not begun" };
+const STEPS = { flipped: "in service", verified: "verified", pulling: "transferring", queued: "queued" };
 
 export class Changes {
   constructor(colour) {
@@ -30,13 +30,13 @@ export class Changes {
 
   plan(plan) {
     const told = [
-      make("h3", {}, "Staged, not made yet: " + plan.staged.join("; ")),
+      make("h3", {}, "Staged, not yet committed: " + plan.staged.join("; ")),
       make("p", { class: "note" }, plan.error
         ? "It cannot be committed: " + plan.error
-        : `It would move ${plan.moving} partitions in about ${ago(plan.seconds)}. To begin: quorate cluster commit`),
+        : `It would move ${plan.moving} partitions in about ${ago(plan.seconds)}. To start: quorate cluster commit`),
     ];
     const warnings = [
-      [plan.under_replicated, "would have fewer owners meanwhile"],
+      [plan.under_replicated, "would be under-replicated during the move"],
       [plan.lost, "would be lost"],
       [plan.zones_violated, "would have owners in too few zones"],
     ].filter(([partitions]) => partitions?.length > 0);
@@ -62,7 +62,7 @@ export class Changes {
         make("td", {}, steps.map(([step, what]) => `${at(step)} ${what}`).join(", ")),
         make("td", { class: "num" }, `${count(sum("done"))} of ${count(sum("total"))} records`),
         make("td", { class: "num" }, bytes(sum("rate_bytes_s")) + "/s"),
-        make("td", {}, waits ? make("span", { class: "busy-text" }, "waits for " + waits) : null));
+        make("td", {}, waits ? make("span", { class: "busy-text" }, "waiting for " + waits) : null));
     });
     const missing = silent.length > 0 ? make("p", { class: "note bad-text" }, "No answer from " + silent.join(", ")) : [];
     return [table("Transfers, by receiving member", rows), missing];

@@ -26,7 +26,7 @@ async function exported(prefix, tell) {
   for (let behind = "", size = 0; behind !== null;) {
     const page = await ask(`/v1/?values=true&prefix=${prefix}${behind}`);
     size += page.length;
-    if (size > LARGEST) throw new Error("this is more than 256 MiB. Use: quorate export");
+    if (size > LARGEST) throw new Error("the export exceeds 256 MiB. Use: quorate export");
     all.push(...lines(page));
     tell(`${all.length} records so far`);
     const { next } = JSON.parse(page);
@@ -53,7 +53,7 @@ function* requests(bytes) {
 }
 
 async function imported(file, tell) {
-  if (file.size > LARGEST) throw new Error("this is more than 256 MiB. Use: quorate import");
+  if (file.size > LARGEST) throw new Error("the file exceeds 256 MiB. Use: quorate import");
   const [total, failures] = [{ created: 0, unchanged: 0, merged: 0 }, []];
   for (const { body, before } of requests(new Uint8Array(await file.arrayBuffer()))) {
     tell(`${before} lines so far`);

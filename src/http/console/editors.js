@@ -36,8 +36,8 @@ function firstFields(json) {
 const KINDS = {
   text: ["Any text", "POST", (text) => `{"value":${textValue(text)}}`],
   JSON: ["Any JSON value", "POST", (json) => `{"value":${checked(json)}}`],
-  counter: ["The number to start with", "PATCH", (text) => addition(text.trim() || "0")],
-  set: ["The members, one a line", "PATCH", firstMembers],
+  counter: ["The initial value", "PATCH", (text) => addition(text.trim() || "0")],
+  set: ["The members, one per line", "PATCH", firstMembers],
   map: ["The fields, as a JSON object", "PATCH", firstFields],
 };
 
@@ -70,10 +70,10 @@ export function edit(record) {
       // What is not JSON is a text already.
     }
   });
-  const [ttlLabel, ttl] = seconds("ttl", record.secondsLeft() === "" ? "never" : "as before");
+  const [ttlLabel, ttl] = seconds("ttl", record.secondsLeft() === "" ? "never" : "unchanged");
   const write = record.handler(() => {
     const json = asJson.checked ? checked(box.value) : text.store(box.value);
-    const question = all > 1 ? `Replace all ${all} values by the merged one?` : "Replace the value by this one?";
+    const question = all > 1 ? `Replace all ${all} values with the merged one?` : "Replace the value with this one?";
     return record.replace(json, ttl.value.trim() || record.secondsLeft(), question, box.value, all > 1 ? "Merge" : "Write");
   });
   return make("details", { class: "merge" },
@@ -89,7 +89,7 @@ export function lifetime(record) {
   const left = record.secondsLeft();
   const [label, ttl] = seconds("lifetime", left === "" ? "never" : String(left), "Lifetime of the key in seconds");
   const renew = (to) => record.handler(() => {
-    if (to() === "") throw new Error("Type the seconds until the key expires.");
+    if (to() === "") throw new Error("Enter the number of seconds until the key expires.");
     return record.send("PATCH", "{}", { ttl: to() });
   });
   return controls(renew(() => ttl.value.trim()), label, ttl, make("button", { id: "renew" }, "Renew"),

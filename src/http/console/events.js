@@ -6,26 +6,26 @@ import { byId, make } from "./dom.js";
 const KEPT = 200;
 
 const SENTENCES = {
-  "started": (e) => ["busy", `${e.node} began to watch`],
+  "started": (e) => ["busy", `${e.node} started`],
   "state-changed": (e) => [e.state === "READY" ? "good" : "busy", `${e.node} is ${e.state}`],
   "ring-changed": (e) => ["busy", e.moving > 0
-    ? `The ring is at epoch ${e.epoch}: ${e.moving} partitions begin to move`
-    : `The ring is at epoch ${e.epoch}, at rest`],
-  "member-joined": (e) => ["good", `${e.member} is a member`],
-  "member-left": (e) => ["busy", `${e.member} is no longer a member`],
+    ? `The ring is at epoch ${e.epoch}: ${e.moving} partitions are moving`
+    : `The ring is at epoch ${e.epoch}, with no partitions moving`],
+  "member-joined": (e) => ["good", `${e.member} joined the cluster`],
+  "member-left": (e) => ["busy", `${e.member} left the cluster`],
   "member-ready": (e) => ["good", `${e.member} has all of its partitions`],
   "peer-down": (e) => ["bad", `${e.member} does not answer ${e.node}`],
-  "peer-slow": (e) => ["busy", `${e.member} is slow, and asked last`],
+  "peer-slow": (e) => ["busy", `${e.member} is slow, so it is asked last`],
   "peer-up": (e) => ["good", `${e.member} answers ${e.node} again`],
-  "hints-kept": (e) => ["busy", `${e.node} keeps ${many(e.count, "write")} for ${e.member}`],
-  "hints-delivered": (e) => ["good", `${e.node} keeps nothing for ${e.member} any more`],
-  "read-repair": (e) => ["busy", `Reads brought ${many(e.count, "replica")} up to date`],
-  "anti-entropy-repair": (e) => ["busy", `Anti-entropy brought ${many(e.count, "key")} into agreement`],
+  "hints-kept": (e) => ["busy", `${e.node} holds ${many(e.count, "hint")} for ${e.member}`],
+  "hints-delivered": (e) => ["good", `${e.node} delivered all hints to ${e.member}`],
+  "read-repair": (e) => ["busy", `Read repair updated ${many(e.count, "replica")}`],
+  "anti-entropy-repair": (e) => ["busy", `Anti-entropy repaired ${many(e.count, "key")}`],
   "damage-found": (e) => ["bad", `${many(e.count, "record")} on ${e.node} had a wrong checksum`],
-  "damage-mended": (e) => ["good", `${many(e.count, "damaged record")} mended from other owners`],
-  "quorum-not-met": (e) => ["bad", `${many(e.count, "operation")} found too few replicas`],
+  "damage-mended": (e) => ["good", `${many(e.count, "damaged record")} restored from other owners`],
+  "quorum-not-met": (e) => ["bad", `${many(e.count, "operation")} missed the quorum`],
   "overloaded": (e) => ["bad", `${many(e.count, "operation")} refused: too many in flight`],
-  "draining": (e) => ["busy", `${e.node} is about to stop`],
+  "draining": (e) => ["busy", `${e.node} is shutting down`],
 };
 
 const many = (n, what) => `${n} ${what}${n === 1 ? "" : "s"}`;

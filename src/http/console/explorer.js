@@ -106,9 +106,9 @@ export class Explorer {
       isAlone && one.type && !one.cut ? changeable(record, one) : element(one),
       make("footer", {},
         one.type ? make("span", { class: "tag" }, one.type) : null,
-        make("span", { class: "quiet", title: "The write that made it: incarnation, epoch, number" }, `${bytes(one.bytes)} · ${one.dot}`),
+        make("span", { class: "quiet", title: "ID of the write: incarnation, epoch, sequence number" }, `${bytes(one.bytes)} · ${one.dot}`),
         one.expires ? make("span", { class: "quiet" }, "until " + one.expires) : null,
-        one.cut ? make("span", { class: "busy-text" }, "too long to show whole") : null,
+        one.cut ? make("span", { class: "busy-text" }, "truncated") : null,
         keep));
   }
 
@@ -120,13 +120,13 @@ export class Explorer {
         ? [...dots].filter((dot) => !held.has(dot)).length : 0;
       return make("tr", {},
         make("th", { scope: "row" }, swatch(this.colour(replica.node)), replica.node),
-        make("td", {}, { owner: "owner", incoming: "owner to be", fallback: "keeps a hint" }[replica.role]),
+        make("td", {}, { owner: "owner", incoming: "future owner", fallback: "holds a hint" }[replica.role]),
         make("td", {}, this.held(replica)),
-        make("td", {}, missing > 0 ? make("span", { class: "busy-text" }, `differs by ${missing}`) : null));
+        make("td", {}, missing > 0 ? make("span", { class: "busy-text" }, `lacks ${missing} ${missing === 1 ? "write" : "writes"}`) : null));
     });
     return make("table", { class: "replicas" },
       make("caption", {}, "What each replica holds"),
-      make("thead", { class: "hidden" }, make("tr", {}, ["Node", "Part", "Holds", ""].map((t) => make("th", { scope: "col" }, t)))),
+      make("thead", { class: "hidden" }, make("tr", {}, ["Node", "Role", "Holds", ""].map((t) => make("th", { scope: "col" }, t)))),
       make("tbody", {}, rows));
   }
 

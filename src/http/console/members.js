@@ -51,12 +51,12 @@ export class Members {
         member.name === cluster.node ? make("span", { class: "tag", title: "This node serves the page" }, "here") : null,
         make("span", { class: "zone" }, member.zone)),
       cell("State", {}, state(stateOf(member), figures, away)),
-      cell("Answers", {}, reach(member, cluster)),
+      cell("Latency", {}, reach(member, cluster)),
       cell("Ops/s", { class: "num" }, figures && known.length ? rate(known.reduce((a, b) => a + b, 0)) : "–"),
       cell("Get p50 · p99", { class: "num" }, figures ? times(history, member.name, ["get"]) : "–"),
       cell("Put p50 · p99", { class: "num" }, figures ? times(history, member.name, WRITES) : "–"),
       cell("Keys", { class: "num" }, figures ? count(figures.keys) : "–"),
-      cell("Hints kept", {}, hints(figures)),
+      cell("Hints held", {}, hints(figures)),
       cell("Share", { class: "num" }, share(shares.get(member.name) ?? 0)),
       cell("CPU", { class: "num" }, cpu === null || !figures ? "–" : cpu.toFixed(0) + " %"),
       cell("Memory", { class: "num" }, figures ? bytes(figures.resident_bytes) : "–"));
@@ -67,14 +67,14 @@ function state(name, figures, away) {
   const shown = away ? "AWAY" : name;
   const tone = { READY: "good", PENDING: "busy", NEW: "busy", LEAVING: "busy", AWAY: "bad" }[shown] ?? "busy";
   const todo = (figures?.gaining ?? 0) + (figures?.recovering ?? 0);
-  const title = todo > 0 ? `${todo} partitions to pull` : figures?.waiting_for ?? null;
+  const title = todo > 0 ? `${todo} partitions to receive` : figures?.waiting_for ?? null;
   return make("span", { class: `pill ${tone}`, title }, todo > 0 ? `${shown} · ${todo}` : shown);
 }
 
 function reach(member, cluster) {
-  if (member.name === cluster.node) return make("span", { class: "quiet" }, "itself");
-  if (!member.reachable) return make("span", { class: "bad-text" }, "no");
-  const time = member.latency_us ? micros(member.latency_us) : "yes";
+  if (member.name === cluster.node) return make("span", { class: "quiet" }, "this node");
+  if (!member.reachable) return make("span", { class: "bad-text" }, "no answer");
+  const time = member.latency_us ? micros(member.latency_us) : "reachable";
   return member.preferred ? time : make("span", { class: "busy-text" }, "slow, " + time);
 }
 

@@ -50,7 +50,7 @@ export class OpenKey {
     } catch (error) {
       const hadNoEffect = error instanceof Refused && (error.status < 500 || error.answer?.outcome === "not_applied");
       throw new Error(hadNoEffect ? "Not written: " + error.message
-        : `The outcome is unknown: ${error.message}. Look at the key before you repeat this.`);
+        : `The outcome is unknown: ${error.message}. The write may still take effect, so repeating it may apply it twice.`);
     }
   }
 
@@ -71,11 +71,11 @@ export class OpenKey {
     if (!(await sure(question, one.text, "Keep"))) return undefined;
     // Only an import writes a whole counter, set or map. It takes no condition, so the key is compared first.
     const { read } = await get("/explore?key=" + this.segment);
-    if (JSON.stringify(read.siblings) !== JSON.stringify(this.values)) throw new Error("Not written: the key has changed. Look at it again.");
+    if (JSON.stringify(read.siblings) !== JSON.stringify(this.values)) throw new Error("Not written: the key has changed. Reload it and try again.");
     const rest = JSON.stringify({ key: { encoded: this.segment }, type: one.type, expires: [one.expires] });
     const line = `{"value":[${one.text.replace(/[\r\n]/g, " ")}],${rest.slice(1)}`;
     const [failed] = JSON.parse(await this.write("/v1/?import=replace", "POST", line)).failed;
-    if (failed) throw new Error(`${failed.message}. Look at the key before you repeat this.`);
+    if (failed) throw new Error(`${failed.message}. Reload the key to see its current values.`);
     return this.written();
   }
 

@@ -107,8 +107,8 @@ export class Ring {
     const all = this.ring.partitions.length;
     const rest = [under > 0
       ? `${under} of ${all} partitions have an owner that does not answer`
-      : `${all} partitions, from the first owner inside to the last outside`];
-    if (moving > 0) rest.push(`${moving} move to the owner on the rim`);
+      : `${all} partitions, each with its first owner innermost`];
+    if (moving > 0) rest.push(`${moving} are moving to the owner shown on the rim`);
     const crowded = this.ring.crowded.length;
     if (crowded > 0) rest.push(`${crowded}, marked inside, have owners in too few zones`);
     rest.push(...unsettled.map((member) => `${member.name} is ${stateOf(member)}`));

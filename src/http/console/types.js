@@ -56,7 +56,7 @@ function jsonOrString(text) {
     JSON.parse(text);
     return text;
   } catch (error) {
-    if (/^\s*["[{]/.test(text)) throw new Error("This looks like JSON, but is not: " + error.message);
+    if (/^\s*["[{]/.test(text)) throw new Error("This is not valid JSON: " + error.message);
     return JSON.stringify(text);
   }
 }

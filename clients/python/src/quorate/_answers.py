@@ -122,7 +122,7 @@ def error(key: Key, answer: httpx.Response) -> QuorateError | None:
     body = _error_body(answer)
     if is_result and status in (409, 412) and body["code"] not in _UNFIT_CHANGE:
         return Conflict(body["message"], body["code"], body["outcome"], status, record(key, answer))
-    message = body.get("message", f"No node gave this answer: HTTP {status} {answer.reason_phrase}")
+    message = body.get("message", f"The response is not from a Quorate node: HTTP {status} {answer.reason_phrase}")
     if "location" in answer.headers:
         message += f". It redirects to {answer.headers['location']}: use the address of a node as the endpoint"
     code = body.get("code", f"http_{status}")

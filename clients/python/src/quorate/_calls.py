@@ -64,7 +64,7 @@ class Nodes:
 
     def __init__(self, urls: list[str]) -> None:
         if not urls:
-            raise ValueError("a client needs at least one endpoint")
+            raise ValueError("at least one endpoint is required, such as '127.0.0.1:8080'")
         self._nodes = [Node(url) for url in random.sample(urls, len(urls))]
 
     def next(self) -> Node:
@@ -370,7 +370,7 @@ class Call:
                 yield min(pause, max(self._ends - time.monotonic(), 0.0))
                 pause = min(2 * pause, 1.0)
         if failure is None:
-            raise Unavailable("The deadline was over before a node was asked", "deadline_exceeded", "not_applied")
+            raise Unavailable("The deadline passed before a request was sent", "deadline_exceeded", "not_applied")
         failure.outcome = "unknown" if may_be_done else "not_applied"
         raise failure
 
@@ -400,7 +400,7 @@ def _conditions(clock: str | None, if_match: str | None) -> dict[str, str]:
     """The headers that say what a write may replace."""
     headers = {} if clock is None else {"x-quorate-clock": clock}
     if isinstance(if_match, UnknownTag):
-        raise ValueError("a listed record and a write into a conflict have no etag: `read` the key, or use the clock")
+        raise ValueError("this result has no etag for `if_match`: `read` the key first, or pass its `clock` instead")
     if if_match is not None:
         headers.update({"if-match": if_match} if if_match else {"if-none-match": "*"})
     return headers
@@ -409,7 +409,7 @@ def _conditions(clock: str | None, if_match: str | None) -> dict[str, str]:
 def _plain(record: Record) -> Record:
     """The record, unless a write of a whole value would take its type away."""
     if record.type:
-        message = f"{record.key!r} holds a {record.type}, which the nodes merge: change it with {_CALLS[record.type]}"
+        message = f"{record.key!r} holds a {record.type}, which `update` would replace: use {_CALLS[record.type]}"
         raise QuorateError(message, "wrong_type", "not_applied")
     return record
 
@@ -426,7 +426,7 @@ def _only(record: Record) -> Any:
     """The value of a key, None if there is none. Equal values are no conflict."""
     first, *others = record.values or [None]
     if any(_sent(other) != _sent(first) for other in others):
-        message = f"{record.key!r} has {len(record.values)} values that were written at the same moment; give a merge"
+        message = f"{record.key!r} has {len(record.values)} conflicting values: pass `merge`, or `read` them all"
         raise Conflict(message, "conflict", "not_applied", 300, record)
     return first
 
@@ -440,7 +440,7 @@ def _changed(change: Callable[[V], V], value: V) -> V:
     """The changed value. Changed bytes keep their content type."""
     new = change(value)
     if new is None:
-        raise TypeError("the function that changes the value returned None; it must return the new value")
+        raise TypeError("the `change` function returned None: it must return the new value")
     if isinstance(value, Blob) and type(new) is bytes:
         return cast(V, Blob(new, value.content_type))
     return new

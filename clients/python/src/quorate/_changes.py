@@ -19,7 +19,7 @@ def strings(members: Iterable[str]) -> list[str]:
     """The members of a set, as a change lists them."""
     for member in members:
         if not isinstance(member, str):
-            raise TypeError(f"a member must be a string, got {member!r}: give each member as an argument of its own")
+            raise TypeError(f"a member must be a string, got {member!r}: pass each member as a separate argument")
     return list(members)
 
 

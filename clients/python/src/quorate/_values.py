@@ -99,8 +99,8 @@ def to_json(value: Any, *, sort: bool = False, field: str | None = None) -> str:
 def _why_no_json(value: object, field: str | None) -> str:
     what = "Cannot store the value" if field is None else f"Cannot store the field {field!r}"
     if isinstance(value, (bytes, bytearray, memoryview)):
-        return f"{what}: JSON has no bytes. Encode them as text, such as base64, or `put` them alone as `bytes`"
-    return f"{what}: JSON has no {type(value).__name__}. Use a dict, a list, a str, a number, a bool or None"
+        return f"{what}: JSON cannot hold bytes. Encode them as base64, or `put` them under their own key"
+    return f"{what}: {type(value).__name__} is not a JSON type. Use a dict, list, str, number, bool or None"
 
 
 def from_json(body: bytes) -> Any:

@@ -204,7 +204,7 @@ class Cache(BaseCache):  # type: ignore[misc]
         if not own.fixed:
             raise ImproperlyConfigured(
                 "clear() cannot tell the keys of this cache from other keys in Quorate: "
-                "let KEY_FUNCTION begin each key with KEY_PREFIX or another fixed text"
+                "make KEY_FUNCTION start each key with KEY_PREFIX or another fixed string"
             )
         others = (
             [cache._key_space() for cache in caches.all() if isinstance(cache, Cache)] if settings.configured else []
