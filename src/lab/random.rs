@@ -1,28 +1,19 @@
-//! Fast pseudo-random numbers (`SplitMix64`, Steele et al. 2014). Two runs with the same arguments
-//! use the same keys in the same order.
+//! Seeded random choices. Two runs with the same seed use the same keys and faults in the same
+//! order.
 
 use std::time::Duration;
 
 /// A sequence of its own for each seed.
-pub(crate) struct Random(u64);
+pub(crate) struct Random(fastrand::Rng);
 
 impl Random {
     pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        Self(fastrand::Rng::with_seed(seed))
     }
 
     /// A number below `bound`; 0 if that is 0.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
-        let wide = u128::from(self.next()) * (bound as u128);
-        usize::try_from(wide >> 64).unwrap_or(0)
+        self.0.usize(..bound.max(1))
     }
 
     /// A time from the first number of milliseconds up to the second.
@@ -35,7 +26,7 @@ impl Random {
         out.push(b'"');
         let end = out.len() + bytes.saturating_sub(2);
         while out.len() < end {
-            let letters = self.next().to_le_bytes().map(|b| b'a' + (b & 15));
+            let letters = self.0.u64(..).to_le_bytes().map(|b| b'a' + (b & 15));
             let room = letters.len().min(end - out.len());
             out.extend_from_slice(letters.get(..room).unwrap_or_default());
         }
@@ -47,17 +38,13 @@ impl Random {
 mod tests {
     use super::*;
 
+    /// Tests and users rely on the schedules of particular seeds. An update of `fastrand` may change
+    /// them.
     #[test]
-    fn the_sequence_is_splitmix64() {
+    fn a_seed_keeps_its_sequence() {
         let mut random = Random::new(1_234_567);
-        let want = [
-            6_457_827_717_110_365_317,
-            3_203_168_211_198_807_973,
-            9_817_491_932_198_370_423,
-        ];
-        for number in want {
-            assert_eq!(random.next(), number);
-        }
+        let numbers = [(); 3].map(|()| random.below(1_000_000));
+        assert_eq!(numbers, [744_068, 710_125, 81_632]);
     }
 
     #[test]

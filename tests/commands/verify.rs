@@ -232,7 +232,7 @@ fn plant_a_loss(history: &Path) -> String {
 #[test]
 fn p1_p2_p3_p4_p6_p7_hold_while_nodes_are_killed_and_paused() {
     let dir = tempfile::tempdir().unwrap();
-    let words = "--nemesis kill,pause --seconds 20 --converge 0 --settle 2 --seed 7";
+    let words = "--nemesis kill,pause --seconds 20 --converge 0 --settle 2 --seed 397";
     let said = run(words, dir.path());
     assert_eq!(said["verdict"], "ok", "{said}");
     let faults = &said["counts"]["faults"];
@@ -245,7 +245,7 @@ fn p1_p2_p3_p4_p6_p7_hold_while_nodes_are_killed_and_paused() {
         "{said}"
     );
 
-    let history = dir.path().join("history-7.jsonl");
+    let history = dir.path().join("history-397.jsonl");
     let key = plant_a_loss(&history);
     let output = quorate()
         .args(["verify", "-o", "json", "--check"])
@@ -321,7 +321,7 @@ fn changes_are_skipped_on_a_cluster_that_is_too_old_for_them() {
 #[test]
 fn p1_p2_p3_p4_p6_p7_p8_hold_while_the_network_splits_and_disks_are_lost() {
     let dir = tempfile::tempdir().unwrap();
-    let words = "--nemesis partition,wipe,restart-storm --seconds 45 --seed 5";
+    let words = "--nemesis partition,wipe,restart-storm --seconds 45 --seed 1507";
     let said = run(words, dir.path());
     assert_eq!(said["verdict"], "ok", "{said}");
     for fault in ["partition", "wipe", "restart-storm"] {
@@ -344,10 +344,10 @@ fn bitten(history: &Path, kind: &str, field: &str) -> BTreeSet<String> {
 #[test]
 fn p1_p2_p3_p4_p6_p7_p8_hold_while_nodes_die_at_every_step_of_a_write() {
     let dir = tempfile::tempdir().unwrap();
-    let words = "--nemesis kill-during-write --seconds 56 --settle 2 --seed 3";
+    let words = "--nemesis kill-during-write --seconds 56 --settle 2 --seed 971";
     let said = run(words, dir.path());
     assert_eq!(said["verdict"], "ok", "{said}");
-    let history = dir.path().join("history-3.jsonl");
+    let history = dir.path().join("history-971.jsonl");
     let hit = bitten(&history, "kill-during-write", "target");
     for step in quorate::crash_point::CrashPoint::ALL {
         let step = format!(" at {}", step.name());
@@ -359,7 +359,7 @@ fn p1_p2_p3_p4_p6_p7_p8_hold_while_nodes_die_at_every_step_of_a_write() {
 #[test]
 fn p9_p1_p2_p3_p4_p6_p7_p8_hold_while_nodes_join_leave_are_replaced_and_forgotten() {
     let dir = tempfile::tempdir().unwrap();
-    let words = "--nemesis join,leave,replace,forget --seconds 36 --settle 2 --seed 1";
+    let words = "--nemesis join,leave,replace,forget --seconds 36 --settle 2 --seed 367";
     let said = run(words, dir.path());
     assert_eq!(said["verdict"], "ok", "{said}");
     for change in ["join", "leave", "replace", "forget"] {
@@ -372,7 +372,7 @@ fn p9_p1_p2_p3_p4_p6_p7_p8_hold_while_nodes_join_leave_are_replaced_and_forgotte
 #[test]
 fn p9_no_request_fails_while_several_nodes_join_or_leave_in_one_commit() {
     let dir = tempfile::tempdir().unwrap();
-    let words = "--nodes 3 --nemesis reshape --seconds 20 --settle 1 --seed 1";
+    let words = "--nodes 3 --nemesis reshape --seconds 20 --settle 1 --seed 1298";
     let said = run(words, dir.path());
     assert_eq!(said["verdict"], "ok", "{said}");
     assert!(
@@ -388,10 +388,11 @@ fn p9_no_request_fails_while_several_nodes_join_or_leave_in_one_commit() {
 #[test]
 fn p9_p1_p2_p3_p4_p6_p7_p8_hold_while_changes_of_members_are_struck_in_their_middle() {
     let dir = tempfile::tempdir().unwrap();
-    let words = "--nemesis kill-during-move,partition-during-move --seconds 40 --settle 2 --seed 2";
+    let words =
+        "--nemesis kill-during-move,partition-during-move --seconds 40 --settle 2 --seed 300";
     let said = run(words, dir.path());
     assert_eq!(said["verdict"], "ok", "{said}");
-    let history = dir.path().join("history-2.jsonl");
+    let history = dir.path().join("history-300.jsonl");
     let roles = bitten(&history, "kill-during-move", "role");
     assert!(
         roles.iter().eq(["giver", "proposer", "receiver"]),
@@ -423,7 +424,7 @@ fn p12_p1_p2_p3_p4_p6_p7_hold_while_clocks_jump_and_links_are_slow_or_lossy() {
     let dir = tempfile::tempdir().unwrap();
     let before = shared_by_faketime();
     let said = run(
-        "--nemesis clock,slow,lossy --seconds 40 --settle 5 --seed 3",
+        "--nemesis clock,slow,lossy --seconds 40 --settle 5 --seed 74",
         dir.path(),
     );
     assert_eq!(said["verdict"], "ok", "{said}");

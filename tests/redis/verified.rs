@@ -37,7 +37,7 @@ fn violations(history: &[Value], dir: &Path, spoil: impl Fn(&Value) -> Value) ->
 fn p1_p14_changes_of_redis_clients_count_once_while_nodes_are_killed() {
     let dir = tempfile::tempdir().unwrap();
     let words = "--nodes 3 --nemesis kill --workloads w12 --sessions 8 --seconds 10 --settle 1 \
-                 --seed 1 -o json --dir";
+                 --seed 1483 -o json --dir";
     let (is_ok, report, said) = verify(words, dir.path());
     assert!(is_ok, "{report}\n{said}");
     let report: Value = serde_json::from_str(&report).unwrap();
@@ -46,7 +46,7 @@ fn p1_p14_changes_of_redis_clients_count_once_while_nodes_are_killed() {
         "{report}"
     );
 
-    let text = std::fs::read_to_string(dir.path().join("history-1.jsonl")).unwrap();
+    let text = std::fs::read_to_string(dir.path().join("history-1483.jsonl")).unwrap();
     let lines = text.lines().map(|line| serde_json::from_str(line).unwrap());
     let history: Vec<Value> = lines.collect();
     let mut writes = history.iter().filter(|line| line["op"] == "PATCH");

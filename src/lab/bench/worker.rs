@@ -139,7 +139,7 @@ impl Worker {
     async fn operate(&mut self, from: Instant, begin: Instant) {
         let at = self.random.below(self.slots.len());
         let mut op = self.options.op;
-        if op == BenchOp::Mixed && self.random.next() & 1 == 0 {
+        if op == BenchOp::Mixed && self.random.below(2) == 0 {
             op = BenchOp::Put;
         }
         let result = match op {

@@ -415,11 +415,11 @@ mod tests {
         }
     }
 
-    /// In half an hour of all faults, as `make soak` has it.
+    /// An hour of all faults has at least twelve such kills, and the first twelve all differ.
     #[test]
     fn every_role_is_killed_at_every_moment_of_a_change_in_a_long_run() {
         for seed in 0..20 {
-            let steps = schedule(kinds(), 5, seed, 45 * MINUTE);
+            let steps = schedule(kinds(), 5, seed, 60 * MINUTE);
             let kills = steps.iter().filter_map(|step| {
                 let InjectedFault::Change(_, Some(fault)) = &step.fault else {
                     return None;
@@ -427,7 +427,7 @@ mod tests {
                 let kill = fault.kill.filter(|_| fault.cut.is_empty());
                 kill.map(|role| (role, fault.when))
             });
-            let met: BTreeSet<_> = kills.collect();
+            let met: BTreeSet<_> = kills.take(12).collect();
             assert_eq!(met.len(), 12, "{seed}: {met:?}");
         }
     }
