@@ -1,4 +1,4 @@
-# Each alert says what a client or the data suffers, and where to look first.
+# Each alert names its effect on clients or data, and where to look first.
 groups:
   - name: quorate
     rules:
@@ -8,8 +8,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} is not scraped"
-          description: "The node, its host or the way to it is down. Writes for it are kept as hints on the others; see quorate_hints_pending."
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: "The node, its host or the network is down. Other nodes store its writes as hints; see quorate_hints_pending."
 
       - alert: QuorateManyNodesDown
         expr: count(quorate:up == 0) >= 2
@@ -17,8 +17,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} nodes are not scraped"
-          description: "With N=3 and W=2, two nodes that are away cost keys their quorum of owners; sloppy writes still go to fallbacks if there are other nodes."
+          summary: "{{ $value }} nodes cannot be scraped"
+          description: "With N=3 and W=2, some keys lose their quorum of owners when two nodes are down; sloppy writes still go to fallbacks if there are other nodes."
 
       - alert: QuorateMemberUnreachable
         expr: max by (peer) (quorate_member_reachable) < 1 or (min by (peer) (quorate_member_reachable) < 1 and count by (peer) (quorate_member_reachable == 0) >= 2)
@@ -27,7 +27,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.peer }} does not answer other members"
-          description: "Nobody reaches it, or several do not. If it is scraped nevertheless, the network between the nodes is at fault."
+          description: "Several members, or all of them, cannot reach it. If Prometheus can still scrape it, check the network between the nodes."
 
       - alert: QuorateOperationsFail
         expr: quorate:failed_operations:ratio5m > 0.01
@@ -44,7 +44,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.operation }} operations find too few replicas"
+          summary: "{{ $labels.operation }} operations do not reach a quorum"
           description: "See which members are unreachable: quorate_member_reachable."
 
       - alert: QuorateSlowOperations
@@ -63,7 +63,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} refuses operations because too many are in flight"
-          description: "The node is overloaded, or a replica is slow and holds operations up."
+          description: "The node is overloaded, or a replica is slow and delays operations."
 
       - alert: QuorateUnderReplicated
         expr: max(quorate_partitions_under_replicated) > 0
@@ -71,8 +71,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} partitions have fewer than N owners in reach"
-          description: "Bring the missing node back. Until then one more loss costs quorums."
+          summary: "{{ $value }} partitions have fewer than N reachable owners"
+          description: "Restart or replace the missing node. Until then, one more failure can break quorums."
 
       - alert: QuorateHintsOld
         expr: max by (instance, peer) (quorate_hints_oldest_seconds) > 600 and on (peer) max by (peer) (quorate_member_reachable) == 1
@@ -80,8 +80,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} does not get rid of hints for {{ $labels.peer }}, which is reachable"
-          description: "Hints go at the rate of background work; see quorate_background_rate_bytes and the limit of PUT /background."
+          summary: "{{ $labels.instance }} is not delivering its hints for {{ $labels.peer }}, which is reachable"
+          description: "Hint delivery is rate-limited as background work; see quorate_background_rate_bytes and the limit of PUT /background."
 
       - alert: QuorateHintsNearLimit
         expr: sum by (instance) (quorate_hints_bytes) / on (instance) quorate_hints_limit_bytes > 0.8
@@ -89,8 +89,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} keeps {{ $value | humanizePercentage }} of the hints it may"
-          description: "Beyond --hint-bytes it takes no more, and writes for absent owners fail. Bring the owner back."
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its space for hints"
+          description: "At --hint-bytes it refuses further hints, and writes for unreachable owners fail. Restore the unreachable owner."
 
       - alert: QuorateReplicasDiffer
         expr: max by (instance, peer) (quorate_anti_entropy_agreement_age_seconds) > 900 and on (peer) max by (peer) (quorate_member_reachable) == 1
@@ -98,16 +98,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} and {{ $labels.peer }} have not been equal for {{ $value | humanizeDuration }}"
-          description: "Under constant writes they never quite are. Without writes, look at quorate_anti_entropy_partitions_differing."
+          summary: "{{ $labels.instance }} and {{ $labels.peer }} have differed for {{ $value | humanizeDuration }}"
+          description: "Replicas always differ slightly under constant writes. Without writes, check quorate_anti_entropy_partitions_differing."
 
       - alert: QuorateRecordsDamaged
         expr: increase(quorate_records_damaged_total[1h]) > 0
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} found records with a wrong checksum"
-          description: "They are mended from other owners (quorate_records_mended_total); a disk that does this is about to fail."
+          summary: "{{ $labels.instance }} found records with an invalid checksum"
+          description: "They are repaired from other owners (quorate_records_mended_total). The disk may be about to fail."
 
       - alert: QuorateDiskNearlyFull
         expr: quorate_disk_free_bytes < 2 * quorate_disk_reserve_bytes
@@ -116,7 +116,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B free on its disk"
-          description: "With less than quorate_disk_reserve_bytes free it refuses writes; reads go on. Make room on the disk."
+          description: "Below quorate_disk_reserve_bytes it refuses writes, but still serves reads. Free some disk space."
 
       - alert: QuorateMoveStuck
         expr: max(quorate_ring_moving_partitions) > 0 and on () (sum(rate(quorate_background_bytes_total{kind="transfers"}[10m])) == 0)
@@ -124,8 +124,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} partitions are moving, and nothing is transferred"
-          description: "A node that gives or takes may be down; quorate status names what is waited for."
+          summary: "{{ $value }} partitions are moving, but no data is being transferred"
+          description: "A sending or receiving node may be down; quorate cluster transfers shows what the move is waiting for."
 
       - alert: QuorateRingsDiffer
         expr: max(quorate_ring_epoch) - min(quorate_ring_epoch > 0) > 0
@@ -133,8 +133,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Nodes are at different epochs of the ring"
-          description: "A node that is cut off learns of a newer ring with the first message it gets."
+          summary: "Nodes are at different ring epochs"
+          description: "A node may be cut off. It fetches the newer ring as soon as another node reaches it."
 
       - alert: QuorateReloadFails
         expr: quorate_credentials_reload_failed == 1

@@ -71,7 +71,7 @@ tests:
               job: quorate
             exp_annotations:
               summary: "a:1 has 48MiB free on its disk"
-              description: "With less than quorate_disk_reserve_bytes free it refuses writes; reads go on. Make room on the disk."
+              description: "Below quorate_disk_reserve_bytes it refuses writes, but still serves reads. Free some disk space."
 
   - name: a node goes, and another
     interval: 15s
@@ -93,8 +93,8 @@ tests:
               job: quorate
               instance: b:1
             exp_annotations:
-              summary: "b:1 is not scraped"
-              description: "The node, its host or the way to it is down. Writes for it are kept as hints on the others; see quorate_hints_pending."
+              summary: "b:1 cannot be scraped"
+              description: "The node, its host or the network is down. Other nodes store its writes as hints; see quorate_hints_pending."
       - eval_time: 3m
         alertname: QuorateManyNodesDown
       - eval_time: 6m15s
@@ -103,8 +103,8 @@ tests:
           - exp_labels:
               severity: critical
             exp_annotations:
-              summary: "2 nodes are not scraped"
-              description: "With N=3 and W=2, two nodes that are away cost keys their quorum of owners; sloppy writes still go to fallbacks if there are other nodes."
+              summary: "2 nodes cannot be scraped"
+              description: "With N=3 and W=2, some keys lose their quorum of owners when two nodes are down; sloppy writes still go to fallbacks if there are other nodes."
 
   - name: a node goes in a job of another name, which scrapes other programs too
     interval: 15s
@@ -124,8 +124,8 @@ tests:
               job: pods
               instance: a:1
             exp_annotations:
-              summary: "a:1 is not scraped"
-              description: "The node, its host or the way to it is down. Writes for it are kept as hints on the others; see quorate_hints_pending."
+              summary: "a:1 cannot be scraped"
+              description: "The node, its host or the network is down. Other nodes store its writes as hints; see quorate_hints_pending."
       - eval_time: 30m
         alertname: QuorateManyNodesDown
 
@@ -184,7 +184,7 @@ tests:
               peer: d
             exp_annotations:
               summary: "d does not answer other members"
-              description: "Nobody reaches it, or several do not. If it is scraped nevertheless, the network between the nodes is at fault."
+              description: "Several members, or all of them, cannot reach it. If Prometheus can still scrape it, check the network between the nodes."
 
   - name: hints that stay though their owner is there, and hints near their limit
     interval: 1m
@@ -214,8 +214,8 @@ tests:
               instance: a:1
               peer: b
             exp_annotations:
-              summary: "a:1 does not get rid of hints for b, which is reachable"
-              description: "Hints go at the rate of background work; see quorate_background_rate_bytes and the limit of PUT /background."
+              summary: "a:1 is not delivering its hints for b, which is reachable"
+              description: "Hint delivery is rate-limited as background work; see quorate_background_rate_bytes and the limit of PUT /background."
       - eval_time: 20m
         alertname: QuorateHintsNearLimit
         exp_alerts:
@@ -223,8 +223,8 @@ tests:
               severity: critical
               instance: a:1
             exp_annotations:
-              summary: "a:1 keeps 90% of the hints it may"
-              description: "Beyond --hint-bytes it takes no more, and writes for absent owners fail. Bring the owner back."
+              summary: "a:1 uses 90% of its space for hints"
+              description: "At --hint-bytes it refuses further hints, and writes for unreachable owners fail. Restore the unreachable owner."
 
   - name: the rest, each when it should and not when it should not
     interval: 1m
@@ -269,7 +269,7 @@ tests:
               severity: critical
               operation: get
             exp_annotations:
-              summary: "get operations find too few replicas"
+              summary: "get operations do not reach a quorum"
               description: "See which members are unreachable: quorate_member_reachable."
       - eval_time: 10m
         alertname: QuorateSheds
@@ -279,15 +279,15 @@ tests:
               instance: a:1
             exp_annotations:
               summary: "a:1 refuses operations because too many are in flight"
-              description: "The node is overloaded, or a replica is slow and holds operations up."
+              description: "The node is overloaded, or a replica is slow and delays operations."
       - eval_time: 11m
         alertname: QuorateUnderReplicated
         exp_alerts:
           - exp_labels:
               severity: warning
             exp_annotations:
-              summary: "85 partitions have fewer than N owners in reach"
-              description: "Bring the missing node back. Until then one more loss costs quorums."
+              summary: "85 partitions have fewer than N reachable owners"
+              description: "Restart or replace the missing node. Until then, one more failure can break quorums."
       - eval_time: 30m
         alertname: QuorateReplicasDiffer
         exp_alerts:
@@ -296,8 +296,8 @@ tests:
               instance: a:1
               peer: b
             exp_annotations:
-              summary: "a:1 and b have not been equal for 30m 0s"
-              description: "Under constant writes they never quite are. Without writes, look at quorate_anti_entropy_partitions_differing."
+              summary: "a:1 and b have differed for 30m 0s"
+              description: "Replicas always differ slightly under constant writes. Without writes, check quorate_anti_entropy_partitions_differing."
       - eval_time: 15m
         alertname: QuorateRecordsDamaged
       - eval_time: 25m
@@ -307,8 +307,8 @@ tests:
               severity: critical
               instance: a:1
             exp_annotations:
-              summary: "a:1 found records with a wrong checksum"
-              description: "They are mended from other owners (quorate_records_mended_total); a disk that does this is about to fail."
+              summary: "a:1 found records with an invalid checksum"
+              description: "They are repaired from other owners (quorate_records_mended_total). The disk may be about to fail."
       - eval_time: 15m
         alertname: QuorateMoveStuck
       - eval_time: 40m
@@ -317,16 +317,16 @@ tests:
           - exp_labels:
               severity: warning
             exp_annotations:
-              summary: "64 partitions are moving, and nothing is transferred"
-              description: "A node that gives or takes may be down; quorate status names what is waited for."
+              summary: "64 partitions are moving, but no data is being transferred"
+              description: "A sending or receiving node may be down; quorate cluster transfers shows what the move is waiting for."
       - eval_time: 10m
         alertname: QuorateRingsDiffer
         exp_alerts:
           - exp_labels:
               severity: warning
             exp_annotations:
-              summary: "Nodes are at different epochs of the ring"
-              description: "A node that is cut off learns of a newer ring with the first message it gets."
+              summary: "Nodes are at different ring epochs"
+              description: "A node may be cut off. It fetches the newer ring as soon as another node reaches it."
 
   - name: a slow percentile
     interval: 15s
