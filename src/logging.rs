@@ -38,7 +38,7 @@ pub enum LogError {
         source: io::Error,
     },
     /// Standard output or standard error cannot be used, or the writer thread cannot start.
-    #[error("cannot log: {0}")]
+    #[error("cannot start logging: {0}")]
     Console(#[from] io::Error),
 }
 

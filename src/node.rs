@@ -96,7 +96,7 @@ pub enum NodeError {
     #[error(transparent)]
     Restore(#[from] RestoreError),
     /// The other nodes refuse this one.
-    #[error("this node cannot take part: {0}")]
+    #[error("this node cannot join the cluster: {0}")]
     Refused(Refusal),
 }
 
@@ -146,12 +146,12 @@ pub async fn run(config: Config, log: Logger, logs: LogControl) -> Result<(), No
         error!(log, "the store was not closed cleanly"; "error.message" => ?fault);
     }
     if let Err(closed) = node.presence.depart.send(Depart).await {
-        error!(log, "discovery has ended already"; "error.message" => %closed);
+        error!(log, "discovery has already stopped"; "error.message" => %closed);
     }
     let end = match (end, &node.directory) {
         (Err(NodeError::Refused(why)), Some(directory)) if why.is_farewell() => {
             let kept = directory.retire(&why.to_string())?;
-            info!(log, "this node is no member any more; its data is kept aside";
+            info!(log, "this node is no longer a member; its data was moved aside";
                 "event.action" => "left", "quorate.kept" => %kept.display());
             Ok(())
         }
@@ -218,7 +218,7 @@ impl Node {
     async fn retire(&self, log: &Logger, time: Duration) {
         let (retired, ()) = join(self.presence.retire.send(Retire), sleep(time)).await;
         if let Err(closed) = retired {
-            error!(log, "discovery has ended already"; "error.message" => %closed);
+            error!(log, "discovery has already stopped"; "error.message" => %closed);
         }
     }
 
@@ -316,18 +316,18 @@ fn open_store(config: &Config, log: &Logger) -> Result<Store, NodeError> {
             let pid = std::process::id();
             let directory = DataDirectory::open(&config.data_dir, &config.name, pid)?;
             if let Some(kept) = directory.decommissioned() {
-                info!(log, "the data directory was set up under another name and not used: it is \
-                    this node's now"; "quorate.kept" => %kept.display());
+                info!(log, "unused data directory of another node name adopted";
+                    "quorate.kept" => %kept.display());
             }
             if std::fs::metadata(&config.data_dir)?.mode() & 0o077 != 0 {
-                warn!(log, "other users can read the data directory: chmod 700 it";
+                warn!(log, "other users can read the data directory; restrict it with chmod 700";
                     "file.path" => %config.data_dir.display());
             }
             let memory = crate::limits::MemoryBudget::of_machine();
             let open = || FjallEngine::with_memory(&directory.records(), memory);
             let mut engine = open()?;
             for (from, to) in engine.moved_aside() {
-                warn!(log, "a file of another program was moved out of the store";
+                warn!(log, "foreign file moved out of the store";
                     "file.path" => %from.display(), "quorate.kept" => %to.display());
             }
             if seeks_others(config) && is_unused_cluster(&engine)? {
@@ -335,8 +335,7 @@ fn open_store(config: &Config, log: &Logger) -> Result<Store, NodeError> {
                 directory.begin_anew(&config.name)?;
                 info!(
                     log,
-                    "this node was started alone before, and nobody has used its cluster: it \
-                    looks for the others now"
+                    "this node's single-node cluster was never used; looking for the other nodes"
                 );
                 engine = open()?;
             }
@@ -367,7 +366,7 @@ fn start_store(
         hint_bytes,
         random: Box::new(random_u64),
         on_fatal: Box::new(move |reason| {
-            crit!(fatal, "the node ends"; "error.message" => reason);
+            crit!(fatal, "the node is exiting"; "error.message" => reason);
             std::process::exit(EXIT_FATAL);
         }),
         log: named(log, "store_keeper"),

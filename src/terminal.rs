@@ -22,16 +22,16 @@ pub(crate) struct Streams<'a> {
 /// How data is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// For people
+    /// Human-readable text
     Table,
-    /// For programs
+    /// Machine-readable JSON
     Json,
 }
 
 /// `-o`.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct OutputArgs {
-    /// How the data is written
+    /// Output format
     #[arg(short, long, value_enum)]
     pub(crate) output: Option<Format>,
 }

@@ -15,7 +15,7 @@ pub(super) type Show = fn(&Value, &mut Streams<'_>) -> std::io::Result<()>;
 /// The admin addresses and the operator's credentials.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct AdminArgs {
-    /// Admin addresses of nodes; the next is asked when one does not answer
+    /// Admin addresses of nodes, tried in order until one answers
     #[arg(
         long,
         env = "QUORATE_ADMIN_ENDPOINTS",
@@ -25,7 +25,7 @@ pub(super) struct AdminArgs {
         default_value = "127.0.0.1:8081"
     )]
     admin: Vec<String>,
-    /// A file with the operators' token
+    /// File that contains the operator token
     #[arg(long, env = "QUORATE_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
     #[command(flatten)]

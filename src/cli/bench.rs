@@ -14,32 +14,33 @@ use crate::terminal::{Format, OutputArgs, Streams, line};
 pub(super) struct Args {
     #[command(flatten)]
     at: EndpointArgs,
-    /// What is measured; mixed is as many reads as writes
+    /// Operation to measure
     #[arg(long, value_enum, default_value_t = BenchOp::Mixed)]
     op: BenchOp,
-    /// Connections, spread over all endpoints; each has keys of its own, unless --op says otherwise
+    /// Number of connections, spread over all endpoints; each uses its own keys unless --op shares
+    /// them
     #[arg(long, default_value = "64")]
     connections: NonZeroUsize,
-    /// How long, after half a second that is not counted
+    /// Duration of the measurement, after a warm-up of half a second
     #[arg(long, value_parser = seconds, default_value = "10")]
     seconds: Duration,
-    /// Bytes of a value: a JSON string with its quotes
+    /// Size of each value in bytes: a JSON string, including its quotes
     #[arg(long, default_value_t = 100)]
     value_size: usize,
     /// Values expire after this time: 90 or 90s, 30m, 12h, 7d
     #[arg(long, value_name = "TIME", value_parser = ttl)]
     ttl: Option<u64>,
-    /// How many keys, bench-00000000 and on; all are written before anything is measured
+    /// Number of keys, starting at bench-00000000; all are written before the measurement
     #[arg(long, default_value = "10000")]
     keys: NonZeroUsize,
-    /// How many members the set of --op insert has
+    /// Number of members in the set that --op insert uses
     #[arg(long, default_value = "1000")]
     members: NonZeroUsize,
-    /// Operations a second over all connections, due at even times: a latency counts from when its
-    /// operation was due, by a clock of one millisecond [default: as many as will go]
+    /// Total operations per second, evenly spaced; latency is measured from each operation's
+    /// scheduled time, with a resolution of 1 ms [default: unlimited]
     #[arg(long)]
     rate: Option<NonZeroU32>,
-    /// Shows every second for itself, by when its operations were due; JSON always has them
+    /// Show results for each second, by scheduled time; JSON output always includes them
     #[arg(long)]
     timeline: bool,
     #[command(flatten)]

@@ -26,7 +26,7 @@ pub(super) enum Verb {
     /// Set, add to or remove a field of a map
     #[command(subcommand)]
     Field(FieldVerb),
-    /// Give a key a new lifetime, and leave its value as it is
+    /// Set a key's expiry without changing its value
     #[command(mut_arg("ttl", |ttl| ttl.required(true).help(LIFETIME_HELP)))]
     Renew(PatchArgs),
 }
@@ -38,9 +38,9 @@ pub(super) enum FieldVerb {
     Set {
         #[command(flatten)]
         change: PatchArgs,
-        /// Which field
+        /// Field name
         name: String,
-        /// JSON; anything else is taken as a JSON string; - reads standard input
+        /// JSON value; other input is stored as a JSON string; - reads standard input
         #[arg(allow_hyphen_values = true)]
         value: String,
     },
@@ -48,7 +48,7 @@ pub(super) enum FieldVerb {
     Add {
         #[command(flatten)]
         change: PatchArgs,
-        /// Which field
+        /// Field name
         name: String,
         #[command(flatten)]
         amount: AmountArgs,
@@ -57,7 +57,7 @@ pub(super) enum FieldVerb {
     Remove {
         #[command(flatten)]
         change: PatchArgs,
-        /// Which fields
+        /// Field names
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
@@ -72,14 +72,14 @@ pub(super) struct PatchArgs {
     #[command(flatten)]
     record: RecordArgs,
     #[arg(long, value_name = "TIME", value_parser = lifetime,
-        help = format!("{LIFETIME_HELP} [default: it keeps its expiry]"))]
+        help = format!("{LIFETIME_HELP} [default: the expiry is unchanged]"))]
     ttl: Option<String>,
 }
 
 /// What is added to a counter.
 #[derive(Debug, clap::Args)]
 pub(super) struct AmountArgs {
-    /// A whole number; a negative one subtracts
+    /// Integer to add; a negative one subtracts
     #[arg(value_name = "N", default_value = "1", allow_negative_numbers = true, value_parser = amount)]
     amount: i64,
 }
@@ -89,7 +89,7 @@ pub(super) struct AmountArgs {
 pub(super) struct MemberArgs {
     #[command(flatten)]
     change: PatchArgs,
-    /// Texts, taken as they are; put -- before one that begins with -
+    /// Members, as literal strings; put -- before one that starts with -
     #[arg(required = true, value_name = "MEMBER")]
     members: Vec<String>,
 }
@@ -106,7 +106,7 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
     }?;
     let changed: RecordBody = serde_json::from_slice(&answer.body)?;
     if changed.value.is_empty() {
-        writeln!(streams.stderr, "nothing is left: the key has no value")?;
+        writeln!(streams.stderr, "the key is now empty and has no value")?;
     }
     record.show_values(&changed, &answer, streams)
 }
@@ -155,5 +155,5 @@ fn lifetime(text: &str) -> Result<String, String> {
 
 fn amount(text: &str) -> Result<i64, &'static str> {
     let amount = text.parse().ok();
-    amount.ok_or("must be a whole number that fits into 64 bits, as in 5 or -1")
+    amount.ok_or("must be a signed 64-bit integer, such as 5 or -1")
 }

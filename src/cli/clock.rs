@@ -8,9 +8,9 @@ use crate::terminal::{Streams, line};
 /// The subcommands of `quorate clock`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Verb {
-    /// Show what a clock has seen
+    /// Show the writes that a clock covers
     Decode {
-        /// As an answer gave it
+        /// Clock from a response
         token: String,
     },
 }

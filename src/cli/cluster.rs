@@ -25,12 +25,12 @@ pub(super) use args::{ChangeArgs, Verb};
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
 const HOW_TO_JOIN: &str = "\
-A node joins when it is started with the peer addresses of members:
+To add a node, start it with the peer addresses of existing members:
 
   quorate server --name NAME --data-dir DIR --seeds HOST:PORT,…
 
-Its join is then staged, and this command's verbs `plan` and `commit` go on from there; with \
---auto-commit true it becomes a member at once.";
+Its join is then staged. Review it with `quorate cluster plan` and apply it with `quorate \
+cluster commit`. With --auto-commit true the node becomes a member immediately.";
 
 /// Runs a subcommand.
 pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
@@ -236,7 +236,7 @@ async fn until_committed(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result
     let mut announced = false;
     while !list(&admin.get("/cluster/plan", streams).await?, "staged").is_empty() {
         if !std::mem::replace(&mut announced, true) {
-            writeln!(streams.stderr, "waiting for somebody to commit it")?;
+            writeln!(streams.stderr, "waiting for the change to be committed")?;
         }
         sleep(POLL_EVERY).await;
     }
@@ -295,7 +295,7 @@ fn rejoin(
     };
     let show = |_: &Value, streams: &mut Streams<'_>| {
         if let Some(kept) = kept {
-            writeln!(streams.data, "what it held {goes} in {}", kept.display())?;
+            writeln!(streams.data, "its old data {goes} in {}", kept.display())?;
         }
         let path = path.display();
         writeln!(streams.data, "{path} {can} be started as a new node {name}")

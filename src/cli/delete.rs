@@ -25,16 +25,16 @@ pub(super) struct Args {
         conflicts_with_all = ["prefix", "all"]
     )]
     keys: Vec<String>,
-    /// Delete only the values that this clock has seen; without it, all values of the key
+    /// Delete only the values that this clock covers [default: all values]
     #[arg(long, short, value_name = "CLOCK", conflicts_with_all = ["prefix", "all"])]
     clock: Option<String>,
-    /// Delete all keys that begin with this; counts them and asks first
+    /// Delete all keys with this prefix; counts them and asks for confirmation first
     #[arg(long, value_parser = prefix, conflicts_with = "all")]
     prefix: Option<String>,
-    /// Delete every key that the token may read; counts them and asks first
+    /// Delete every key that the token can read; counts them and asks for confirmation first
     #[arg(long)]
     all: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]

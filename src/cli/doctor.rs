@@ -54,14 +54,14 @@ type Finding = Result<String, String>;
 /// Runs all checks. Fails if any of them finds a problem.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let config = Config::load(args.node.clone())?;
-    let mut findings: Vec<Finding> = vec![Ok("the settings go together".to_owned())];
+    let mut findings: Vec<Finding> = vec![Ok("the configuration is valid".to_owned())];
     findings.extend(node_user::can_read(args.node, &config.data_dir));
     match running_node(&config).await {
         Some(finding) => {
             findings.push(finding);
             if let Some(redis) = config.listen.redis {
                 let at = connectable(&redis.to_string());
-                findings.push(reachable("the listener for Redis clients", &at).await);
+                findings.push(reachable("the Redis listener", &at).await);
             }
         }
         None => findings.extend(ports(&config)),
@@ -75,15 +75,15 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
             .map_or(&**address, |(host, _)| host);
         if names::renewed(address, TIMEOUT).await.addresses.is_empty() {
             findings.push(Err(format!(
-                "other machines are told to reach this one as {host}, which no name server knows: \
-                 name it there, or give its address with --advertise-client, --advertise-admin and \
+                "this node advertises the host name {host}, which does not resolve: add it to \
+                 DNS, or set an address with --advertise-client, --advertise-admin and \
                  --advertise-peer"
             )));
         }
     }
     findings.extend(join_all(config.seeds.iter().map(|seed| peer(&config, seed))).await);
     if let Some(consul) = &config.consul {
-        findings.push(reachable("Consul's agent", &consul.address).await);
+        findings.push(reachable("the Consul agent", &consul.address).await);
     }
     print(&config.notices, &findings, args.output, streams)?;
     match findings.iter().filter(|finding| finding.is_err()).count() {
@@ -123,7 +123,7 @@ async fn running_node(config: &Config) -> Option<Finding> {
     if config.trust.client_tls.is_some() {
         // With TLS only the port is checked, because no trusted certificate is at hand.
         let is_taken = TcpListener::bind(config.listen.client).is_err();
-        let finding = format!("{HTTPS}{at} is in use; `quorate health` says how the node is");
+        let finding = format!("{HTTPS}{at} is in use; check the node with `quorate health`");
         return is_taken.then_some(Ok(finding));
     }
     let ask = async |path| Client::new(&at).ask(&Request::get(path), TIMEOUT).await;
@@ -133,12 +133,12 @@ async fn running_node(config: &Config) -> Option<Finding> {
     }
     let ready = ask("/readyz").await.ok()?;
     if ready.is_success() {
-        return Some(Ok(format!("a node serves at {at}, and is ready")));
+        return Some(Ok(format!("a node is running at {at} and is ready")));
     }
     let body: Value = serde_json::from_slice(&ready.body).unwrap_or_default();
     let why = [body.get("reason"), body.get("waiting_for")].map(|field| cell(field));
     Some(Err(format!(
-        "a node runs at {at}, and is not ready: {}",
+        "a node is running at {at} but is not ready: {}",
         why.join(", ")
     )))
 }
@@ -153,7 +153,7 @@ fn ports(config: &Config) -> Vec<Finding> {
     let free = |(flag, address): (&str, SocketAddr)| match TcpListener::bind(address) {
         Ok(_) => Ok(format!("{flag} {address} is free")),
         Err(why) => Err(format!(
-            "{flag} {address}: {why}; give another address, or end what uses it"
+            "{flag} {address}: {why}; choose another address, or stop the program that uses it"
         )),
     };
     let redis = listen.redis.map(|address| ("--redis", address));
@@ -163,11 +163,11 @@ fn ports(config: &Config) -> Vec<Finding> {
 fn files(limit: usize) -> Finding {
     if limit < FEW_FILES {
         return Err(format!(
-            "a process may open {limit} files, connections among them: raise it to {FEW_FILES} or \
-             more (LimitNOFILE, or ulimit -n)"
+            "the open file limit is {limit}, which includes connections: raise it to {FEW_FILES} \
+             or more (LimitNOFILE, or ulimit -n)"
         ));
     }
-    Ok(format!("a process may open {limit} files"))
+    Ok(format!("the open file limit is {limit}"))
 }
 
 fn disk(data_dir: &Path) -> Vec<Finding> {
@@ -180,20 +180,21 @@ fn disk(data_dir: &Path) -> Vec<Finding> {
         match space {
             Space::Ample => Ok(format!("{at} has {} MiB of free space", mib(free))),
             Space::Low | Space::Full => Err(format!(
-                "{at} has {} MiB of free space, and a node stops to take writes at {} MiB: make room",
+                "{at} has {} MiB of free space, and a node refuses writes below {} MiB: free some \
+                 space",
                 mib(free),
                 mib(reserve)
             )),
         }
     });
     let sync = match sync_time(&existing) {
-        Ok(time) if time < SLOW_SYNC => Ok(format!("a write reaches the disk in {time:.1?}")),
+        Ok(time) if time < SLOW_SYNC => Ok(format!("a disk sync takes {time:.1?}")),
         Ok(time) => Err(format!(
-            "a write takes {time:.0?} to reach the disk, and each client waits for it: use a faster \
-             one for --data-dir"
+            "a disk sync takes {time:.0?}, and every write waits for one: use a faster disk for \
+             --data-dir"
         )),
         Err(why) => Err(format!(
-            "{at}: {why}; --data-dir must be writable for the user that runs the node"
+            "{at}: {why}; --data-dir must be writable by the user that runs the node"
         )),
     };
     let is_open = data_dir.metadata().is_ok_and(|is| is.mode() & 0o077 != 0);
@@ -230,14 +231,15 @@ async fn reachable(what: &str, address: &str) -> Finding {
     if known.addresses.is_empty() {
         let why = known.trouble.unwrap_or_default();
         return Err(format!(
-            "{what} {address}: {why}; correct the name, or the name server"
+            "{what} {address}: {why}; check the host name and DNS"
         ));
     }
     match timeout(TIMEOUT, TcpStream::connect(&*known.addresses)).await {
-        Ok(Ok(_)) => Ok(format!("{what} {address} can be reached")),
-        Ok(Err(why)) => Err(format!("{what} {address}: {why}; see that it runs")),
+        Ok(Ok(_)) => Ok(format!("{what} {address} is reachable")),
+        Ok(Err(why)) => Err(format!("{what} {address}: {why}; check that it is running")),
         Err(_) => Err(format!(
-            "{what} {address} does not answer: see that it runs, and that no firewall is in between"
+            "{what} {address} does not answer: check that it is running and that no firewall \
+             blocks it"
         )),
     }
 }
@@ -261,21 +263,21 @@ async fn peer(config: &Config, address: &str) -> Finding {
     let answer = timeout(TIMEOUT, asking).await;
     match answer.unwrap_or(Err(Broken::TimedOut)) {
         Ok((true, _)) => Err(format!(
-            "{address} is an address for clients or operators: a seed is what --peer of that node says"
+            "{address} is a client or admin address: a seed must be the --peer address of a node"
         )),
         Ok((false, Some(seconds))) if seconds > CLOCK_SECONDS => Err(format!(
-            "the clock of {address} is {seconds} s away from this machine's: see that both are \
-             synchronised"
+            "the clock of {address} differs from this machine's by {seconds} s: synchronise both \
+             clocks"
         )),
-        Ok((false, Some(_))) => Ok(format!("{reached}, and its clock agrees")),
+        Ok((false, Some(_))) => Ok(format!("{reached}, and its clock is in sync")),
         Ok((false, None)) => Ok(reached),
         Err(Broken::Connect(why)) => Err(format!(
-            "the seed {address} can be reached, but not as a node of this cluster: {why}; see that \
-             --cluster-secret-file is the same, and that the port is that of --peer"
+            "the seed {address} is reachable, but not as a node of this cluster: {why}; check \
+             that both use the same --cluster-secret-file, and that this is its --peer port"
         )),
         Err(why) => Err(format!(
-            "the seed {address} can be reached, but does not answer as a node: {why}; see that the port \
-             is that of --peer"
+            "the seed {address} is reachable, but does not answer as a node: {why}; check that \
+             this is its --peer port"
         )),
     }
 }

@@ -22,7 +22,7 @@ use crate::text;
 /// The client addresses and the client's credentials.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct EndpointArgs {
-    /// Client addresses of nodes; the next is asked when one does not answer
+    /// Client addresses of nodes, tried in order until one answers
     #[arg(
         long,
         env = "QUORATE_ENDPOINTS",
@@ -32,7 +32,7 @@ pub(super) struct EndpointArgs {
         default_value = "127.0.0.1:8080"
     )]
     pub(super) endpoints: Vec<String>,
-    /// A file with the client's token
+    /// File that contains the client token
     #[arg(long, env = "QUORATE_CLIENT_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
     #[command(flatten)]
@@ -44,8 +44,7 @@ pub(super) struct EndpointArgs {
 /// `--ca-file`.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct AuthorityArgs {
-    /// The authorities that sign the certificates of nodes behind https://, as PEM [default: those
-    /// that this machine trusts]
+    /// PEM file of the certificate authorities to trust for https:// [default: the system's]
     #[arg(long, env = "QUORATE_CA_FILE", value_name = "FILE")]
     ca_file: Option<PathBuf>,
 }
@@ -77,7 +76,7 @@ impl AuthorityArgs {
                 let token = text.trim();
                 if token.is_empty() || !token.bytes().all(|b| b.is_ascii_graphic()) {
                     return Err(CliError::Usage(
-                        "--token-file: must hold one line of visible ASCII",
+                        "--token-file: must contain one line of printable ASCII",
                     ));
                 }
                 format!("authorization: Bearer {token}\r\n")
@@ -95,7 +94,7 @@ impl AuthorityArgs {
 /// `--timeout`.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(super) struct TimeoutArgs {
-    /// How long each endpoint may take to answer
+    /// Timeout for each endpoint
     #[arg(long, value_name = "SECONDS", value_parser = seconds, default_value = "5")]
     pub(super) timeout: Duration,
 }
@@ -107,7 +106,7 @@ pub(super) fn seconds(text: &str) -> Result<Duration, &'static str> {
         .ok()
         .and_then(|s| Duration::try_from_secs_f64(s).ok())
         .filter(|d| !d.is_zero() && *d <= Duration::from_hours(24))
-        .ok_or("must be a number of seconds, more than 0 and at most a day")
+        .ok_or("must be a positive number of seconds, at most one day")
 }
 
 /// Parses an endpoint into `host:port` or `https://host:port`.
@@ -122,7 +121,7 @@ pub(super) fn host_port(text: &str) -> Result<String, &'static str> {
     if is_host_port(address) {
         Ok([scheme, address].concat())
     } else {
-        Err("must be a host and a port, as in 127.0.0.1:8080 or https://node1:8080")
+        Err("must be a host and a port, such as 127.0.0.1:8080 or https://node1:8080")
     }
 }
 
@@ -173,7 +172,7 @@ impl Answer {
     /// Parses the body of an error. A proxy may send a body in another format.
     fn error_body(&self) -> ErrorBody {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| ErrorBody {
-            message: "an answer that does not come from a node".to_owned(),
+            message: "the response is not from a Quorate node".to_owned(),
             ..ErrorBody::default()
         })
     }
@@ -209,7 +208,10 @@ pub(super) async fn ask(
                         return Err(CliError::InDoubt(Box::new(why)));
                     }
                     // Another node's refusal says nothing about this attempt.
-                    writeln!(stderr, "{endpoint} may have done it without answering")?;
+                    writeln!(
+                        stderr,
+                        "{endpoint} did not answer, but may have applied the request"
+                    )?;
                 }
                 let why = broken.to_string();
                 tried.push((endpoint.clone(), broken));
@@ -217,7 +219,7 @@ pub(super) async fn ask(
             }
         };
         if let Some(next) = left.peek() {
-            writeln!(stderr, "{endpoint}: {why}; asking {next}")?;
+            writeln!(stderr, "{endpoint}: {why}; trying {next}")?;
         }
     }
     refused.ok_or(CliError::Unreachable(tried))
@@ -343,7 +345,7 @@ mod tests {
                 .await
                 .unwrap();
             let noted = String::from_utf8(stderr).unwrap();
-            assert_eq!(noted.contains("may have done it"), is_in_doubt, "{noted}");
+            assert_eq!(noted.contains("may have applied"), is_in_doubt, "{noted}");
         }
     }
 

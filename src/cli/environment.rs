@@ -64,7 +64,7 @@ fn warning(name: &str, known: &[String]) -> Option<String> {
         .iter()
         .max_by(|a, b| similarity(a).total_cmp(&similarity(b)))?;
     Some(format!(
-        "the variable {name} is unknown and has no effect; the nearest known one is {nearest}"
+        "unknown variable {name} ignored; did you mean {nearest}?"
     ))
 }
 
@@ -110,7 +110,7 @@ mod tests {
         ];
         for (name, nearest) in rows {
             let said = warning(name, &known);
-            let expected = nearest.map(|nearest| format!("known one is {nearest}"));
+            let expected = nearest.map(|nearest| format!("did you mean {nearest}?"));
             match (&said, &expected) {
                 (None, None) => {}
                 (Some(said), Some(expected)) => assert!(said.ends_with(expected), "{said}"),

@@ -11,28 +11,28 @@ use crate::terminal::{Streams, cell, flag, list, table, with_head};
 /// The subcommands of `quorate expiry`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Verb {
-    /// Show the rules
+    /// List the expiry rules
     List {
         #[command(flatten)]
         admin: AdminArgs,
     },
-    /// Set the rule for keys that begin so; it is for what is written from now on
+    /// Set the expiry rule for a key prefix; it applies to future writes
     #[group(required = true, multiple = true, args = ["default", "max"])]
     Set {
-        /// What the keys begin with
+        /// Key prefix
         prefix: String,
-        /// How long a value lasts whose writer does not say: 90s, 30m, 12h, 7d
+        /// Time to live of values written without one: 90s, 30m, 12h, 7d
         #[arg(long, value_name = "TIME", value_parser = ttl)]
         default: Option<u64>,
-        /// How long a value lasts at most, whatever its writer says
+        /// Maximum time to live, even if a write requests more
         #[arg(long, value_name = "TIME", value_parser = ttl)]
         max: Option<u64>,
         #[command(flatten)]
         common: ChangeArgs,
     },
-    /// Remove the rule for keys that begin so; values keep the time that they have
+    /// Remove the expiry rule for a key prefix; existing values keep their expiry
     Unset {
-        /// What the keys begin with
+        /// Key prefix
         prefix: String,
         #[command(flatten)]
         common: ChangeArgs,

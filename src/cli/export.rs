@@ -18,10 +18,10 @@ const PAGE_KEYS: usize = 5_000;
 pub(super) struct Args {
     #[command(flatten)]
     range: RangeArgs,
-    /// Write to this file; it must not exist, or be empty [default: standard output]
+    /// Write to this file, which must be new or empty [default: standard output]
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Go on behind the last whole line of the file
+    /// Continue an interrupted export after the file's last complete line
     #[arg(long, requires = "file")]
     resume: bool,
 }
@@ -62,7 +62,7 @@ fn open(path: &Path, resume: bool) -> io::Result<(Option<KeyName>, File)> {
     let file = options.read(true).append(true).create(true).open(path)?;
     if !resume {
         if file.metadata()?.len() > 0 {
-            let why = "there is something in it: --resume goes on with an interrupted export";
+            let why = "the file is not empty: use --resume to continue an interrupted export";
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
         }
         return Ok((None, file));

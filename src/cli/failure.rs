@@ -51,8 +51,8 @@ pub(super) enum CliError {
     NodeTooOld,
     /// `get --one` found siblings.
     #[error(
-        "the key has {0} values in conflict: quorate get without --one shows them and how they are \
-        merged"
+        "the key has {0} values in conflict: run quorate get without --one to see them and how to \
+         merge them"
     )]
     Conflict(usize),
     /// A command on several keys has failed for some, and has reported each.
@@ -67,28 +67,28 @@ pub(super) enum CliError {
     #[error("not ready: {0}")]
     NotServing(String),
     /// The number of problems that `doctor` found.
-    #[error("{0} of these need a change")]
+    #[error("checks that failed: {0}")]
     Problems(usize),
-    #[error("the answer cannot be understood: {0}")]
+    #[error("invalid response: {0}")]
     Answer(#[from] serde_json::Error),
     #[error("interrupted")]
     Interrupted,
     /// An import ended early. All lines before `next_line` are imported.
-    #[error("{why}; to go on, import again with --from-line {next_line}")]
+    #[error("{why}; to continue, import again with --from-line {next_line}")]
     ImportStopped { why: String, next_line: usize },
     /// An import from Redis ended early.
     #[error("{0}; run the import again to complete it")]
     CopyStopped(String),
-    #[error("the Redis at {address} cannot be read: {source}")]
+    #[error("cannot read from Redis at {address}: {source}")]
     Redis { address: String, source: io::Error },
     #[error(
-        "{0} lines were not imported; import again once they can be: what is there already stays as \
-        it is"
+        "{0} lines were not imported; fix the cause and import again, which leaves imported \
+         records unchanged"
     )]
     NotImported(u64),
     #[error("{0} records would not be imported")]
     NotImportable(u64),
-    #[error("not a clock: {0}")]
+    #[error("invalid clock: {0}")]
     Clock(#[from] ClockError),
     #[error("{}: {source}", path.display())]
     File { path: PathBuf, source: io::Error },
@@ -97,7 +97,7 @@ pub(super) enum CliError {
     Lab(#[from] lab::Error),
     #[error(transparent)]
     Consul(#[from] ConsulError),
-    #[error("no random numbers: {0}")]
+    #[error("cannot get random numbers: {0}")]
     Random(#[from] getrandom::Error),
     /// Standard input, output or error failed.
     #[error(transparent)]
@@ -122,7 +122,7 @@ fn refusal(message: &str, code: &str, status: u16, may_appear: bool) -> String {
              addresses"
         ),
         _ if may_appear => {
-            format!("{message} ({code}, {status}); what was asked for may be done all the same")
+            format!("{message} ({code}, {status}); the request may still have been applied")
         }
         _ => format!("{message} ({code}, {status})"),
     }
@@ -223,7 +223,7 @@ mod tests {
             (
                 "quorum_not_met",
                 true,
-                "Text (quorum_not_met, 503); what was asked for may be done all the same",
+                "Text (quorum_not_met, 503); the request may still have been applied",
             ),
             ("", false, "Text (status 503)"),
         ];

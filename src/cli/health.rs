@@ -14,7 +14,7 @@ use crate::terminal::{Streams, line, printable};
 /// The arguments of `health`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The node's client address, as `quorate server` is given it
+    /// The node's client address, as passed to `quorate server`
     #[arg(
         long,
         env = "QUORATE_CLIENT",
@@ -23,10 +23,10 @@ pub(super) struct Args {
         default_value = "127.0.0.1:8080"
     )]
     client: String,
-    /// The certificate that the node serves clients with, if it has one
+    /// The node's TLS certificate for clients, if it has one
     #[arg(long, env = "QUORATE_TLS_CERT", value_name = "FILE")]
     tls_cert: Option<PathBuf>,
-    /// Ask only whether the process serves, not whether it is READY and reaches a quorum
+    /// Check only that the process responds, not that it is READY and reaches a quorum
     #[arg(long)]
     live: bool,
     #[command(flatten)]
@@ -112,7 +112,7 @@ mod tests {
             (r#"{"code":"x","message":"Text"}"#, "Text (x, 503)"),
             (
                 "a proxy",
-                "an answer that does not come from a node (status 503)",
+                "the response is not from a Quorate node (status 503)",
             ),
         ];
         for (body, want) in rows {

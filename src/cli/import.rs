@@ -32,7 +32,7 @@ use super::endpoints::{EndpointArgs, RetryingClient};
 use super::failure::CliError;
 use super::records::idempotency_key;
 use crate::client::Request;
-use crate::http::timestamp;
+use crate::clock::Stamp;
 use crate::limits::{IMPORT_AT_ONCE, Limits};
 use crate::terminal::{Progress, Streams, printable};
 use crate::wire::export::{BadLine, Existing, ExportLine, FailedLine, ImportReport};
@@ -75,13 +75,13 @@ pub(super) struct Args {
     /// Write nothing; print the first records, and count what the import would do
     #[arg(long)]
     dry_run: bool,
-    /// What to do with a key that has other values [default: merge; replace with --from]
+    /// What to do if a key already has different values [default: merge; replace with --from]
     #[arg(long, value_enum)]
     existing: Option<Existing>,
-    /// Pass over the lines before this one: an interrupted import names it
+    /// Start at this line; an interrupted import prints the number
     #[arg(long, value_name = "N", default_value = "1")]
     from_line: NonZeroUsize,
-    /// Records that are written at the same time
+    /// Number of records written concurrently
     #[arg(long, value_name = "N", default_value = "768")]
     at_once: NonZeroUsize,
     #[command(flatten)]
@@ -192,7 +192,7 @@ fn summarise(total: &ImportReport, mode: ImportMode, stderr: &mut dyn Write) -> 
     }
     writeln!(
         stderr,
-        "{} created, {} unchanged, {} merged, {} replaced, {} kept as they were",
+        "{} created, {} unchanged, {} merged, {} replaced, {} kept",
         total.created, total.unchanged, total.merged, total.replaced, total.kept
     )
 }
@@ -223,7 +223,11 @@ fn open(
             ImportInput::of_file(file, (args.format, &options), cutting, stderr)?,
             Existing::Merge,
         ),
-        (None, None) => return Err(CliError::Usage("name a file, or a Redis with --from")),
+        (None, None) => {
+            return Err(CliError::Usage(
+                "specify a file, or a Redis server with --from",
+            ));
+        }
     };
     let (existing, is_dry_run) = (args.existing.unwrap_or(usual), args.dry_run);
     Ok((
@@ -265,10 +269,10 @@ async fn send_chunk(
         Ok(Some(parts)) if parts.iter().all(|part| part.len() <= max_bytes) => parts,
         Ok(_) => refuse(
             "value_too_large",
-            "no record with values of at most 1 MiB".to_owned(),
+            "not a record with values of at most 1 MiB".to_owned(),
         ),
         Err(why @ BadLine::UnknownField(_)) => refuse("field_unknown", why.to_string()),
-        Err(why) => refuse("body_invalid", format!("no record: {why}")),
+        Err(why) => refuse("body_invalid", format!("invalid record: {why}")),
     };
     let existing = mode.existing;
     for part in parts {
@@ -292,7 +296,7 @@ fn split(record: &ExportLine<'_>) -> Option<Vec<Vec<u8>>> {
     values.sort_by_key(|one| {
         one.expires
             .as_deref()
-            .map(|end| Reverse(timestamp::parse(end)))
+            .map(|end| Reverse(end.parse::<Stamp>().ok()))
     });
     let alone = |value| serde_json::to_vec(&ExportLine::new(record.key.clone(), vec![value])).ok();
     values.into_iter().map(alone).collect()

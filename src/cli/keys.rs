@@ -16,19 +16,19 @@ use crate::wire::export::KeyName;
 pub(super) struct Args {
     #[command(flatten)]
     range: RangeArgs,
-    /// Print only how many there are
+    /// Print only the number of keys
     #[arg(long)]
     count: bool,
-    /// Only keys with several values in conflict
+    /// Only keys that have conflicting values
     #[arg(long)]
     conflicts: bool,
     /// Print the type and a tab before each key: plain, counter, set or map
     #[arg(long, conflicts_with_all = ["count", "largest"])]
     types: bool,
-    /// Only the N keys with the longest values, and their bytes
+    /// Only the N keys with the largest values, with their sizes in bytes
     #[arg(long, value_name = "N", conflicts_with = "count")]
     largest: Option<usize>,
-    /// Go on where an interrupted count has ended; it names this
+    /// Continue an interrupted count from the position that it printed
     #[arg(long, value_name = "COUNT:KEY", value_parser = resume_point, requires = "count")]
     resume: Option<(usize, KeyName)>,
     #[command(flatten)]
@@ -92,7 +92,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         let count = found.count;
         writeln!(
             streams.stderr,
-            "to go on, count again with --resume {count}:{key}"
+            "to continue, count again with --resume {count}:{key}"
         )?;
     }
     ended?;
@@ -108,7 +108,7 @@ fn resume_point(text: &str) -> Result<(usize, KeyName), &'static str> {
         let encoded = key.to_owned();
         Some((count.parse().ok()?, KeyName::Bytes { encoded }))
     });
-    point.ok_or("give it as the interrupted count has printed it")
+    point.ok_or("must be the position that the interrupted count printed")
 }
 
 impl Args {
@@ -160,7 +160,8 @@ impl Args {
         if let encoded @ 1.. = found.encoded {
             writeln!(
                 streams.stderr,
-                "keys that are not a line of text are percent-encoded: {encoded}; -o json shows which"
+                "keys printed percent-encoded because they are not one line of text: {encoded}; \
+                 -o json identifies them"
             )?;
         }
         Ok(())

@@ -19,23 +19,23 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// The subcommands of `quorate lb`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Verb {
-    /// Print nginx's `server` lines: the READY nodes in Consul
+    /// Print nginx `server` lines for the nodes that are READY in Consul
     Render(Args),
 }
 
 /// The arguments of `lb render`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The Consul agent of this machine [default: 127.0.0.1:8500]
+    /// Address of the local Consul agent [default: 127.0.0.1:8500]
     #[arg(long, env = "QUORATE_CONSUL", value_name = "HOST:PORT")]
     consul: Option<String>,
-    /// The token that it is shown
+    /// File that contains the Consul ACL token
     #[arg(long, env = "QUORATE_CONSUL_TOKEN_FILE", value_name = "FILE")]
     consul_token_file: Option<PathBuf>,
-    /// What the cluster is called in Consul [default: quorate]
+    /// Consul service name of the cluster [default: quorate]
     #[arg(long, env = "QUORATE_SERVICE_NAME", value_name = "NAME")]
     service_name: Option<String>,
-    /// Tags that the nodes have, all of them [default: production]
+    /// Consul tags that a node must all have [default: production]
     #[arg(
         long,
         env = "QUORATE_SERVICE_TAGS",
@@ -43,16 +43,16 @@ pub(super) struct Args {
         value_delimiter = ','
     )]
     service_tags: Option<Vec<String>>,
-    /// The addresses for Redis clients instead, for an upstream in nginx's `stream` block
+    /// Print the Redis addresses instead, for an upstream in nginx's `stream` block
     #[arg(long)]
     redis: bool,
-    /// Write to this file instead, in one step
+    /// Replace this file atomically instead of printing
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Go on until interrupted: write again whenever other nodes are READY
+    /// Keep running, and write again whenever the set of READY nodes changes
     #[arg(long, requires = "out")]
     watch: bool,
-    /// A shell command to run after each change, such as "nginx -s reload"
+    /// Shell command to run after each change, such as "nginx -s reload"
     #[arg(long, value_name = "COMMAND", requires = "watch")]
     exec: Option<String>,
 }
@@ -104,13 +104,16 @@ async fn watch(args: &Args, agent: &Agent, streams: &mut Streams<'_>) -> Result<
                     apply(args, &nodes, streams)?;
                     written = Some(nodes);
                 } else if is_empty && !was_empty {
-                    writeln!(streams.stderr, "no node is READY; the last ones stay")?;
+                    writeln!(
+                        streams.stderr,
+                        "no node is READY; keeping the previous list"
+                    )?;
                 }
                 sleep(DEBOUNCE).await;
             }
             Err(error) => {
                 if last_error.as_ref() != Some(&error) {
-                    writeln!(streams.stderr, "{error}; the last nodes stay")?;
+                    writeln!(streams.stderr, "{error}; keeping the previous list")?;
                 }
                 last_error = Some(error);
                 sleep(PAUSE).await;
@@ -141,7 +144,7 @@ fn apply(args: &Args, nodes: &[String], streams: &mut Streams<'_>) -> Result<(),
     };
     let status = Command::new("sh").args(["-c", command]).status()?;
     if !status.success() {
-        writeln!(streams.stderr, "{command:?} ended with {status}")?;
+        writeln!(streams.stderr, "{command:?} failed with {status}")?;
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use crate::terminal::{Streams, cell, line};
 /// The arguments of `log-level`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The level from now on, until the node starts again; without it, the present one is shown
+    /// New log level, in effect until the node restarts; omit it to show the current level
     #[arg(value_parser = ["error", "warn", "info", "debug", "trace"])]
     level: Option<String>,
     #[command(flatten)]

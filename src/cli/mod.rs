@@ -54,8 +54,8 @@ pub struct Cli {
     verb: Verb,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 quorum not met, \
-    5 unauthorised, 6 several values where --one was wanted";
+const EXIT_CODES: &str = "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 quorum not met, 5 \
+    unauthorised, 6 --one found several values";
 
 /// The groups of subcommands in the help, in the order of a new user's needs.
 const TASKS: [(&str, &[&str]); 6] = [
@@ -71,7 +71,7 @@ const TASKS: [(&str, &[&str]); 6] = [
         &["add", "insert", "remove", "field", "renew"],
     ),
     (
-        "Look after a cluster",
+        "Operate a cluster",
         &[
             "status",
             "members",
@@ -84,18 +84,21 @@ const TASKS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Test and measure", &["bench", "verify", "clock"]),
-    ("Set up this command", &["completions", "manual", "help"]),
+    (
+        "Shell integration and help",
+        &["completions", "manual", "help"],
+    ),
 ];
 
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Run a node
     Server(server::Args),
-    /// Run a cluster on this machine, one process a node, until Ctrl-C
+    /// Run a local cluster, one process per node, until Ctrl-C
     Dev(dev::DevOptions),
-    /// Read a key: its values, one a line
+    /// Read a key and print its values, one per line
     Get(many::GetKeys),
-    /// Write a key that has no value
+    /// Write a key only if it has no value
     Create(records::Create),
     /// Write a key
     Put(records::Put),
@@ -103,52 +106,52 @@ enum Verb {
     Delete(delete::Args),
     #[command(flatten)]
     Change(changes::Verb),
-    /// List keys, one a line
+    /// List keys, one per line
     Keys(keys::Args),
-    /// Write records to a file, one a line
+    /// Export records, one per line
     Export(export::Args),
-    /// Load an export, CSV, JSON, the keys of Consul or etcd, or a running Redis
+    /// Import an export, CSV, JSON, the keys of Consul or etcd, or a running Redis server
     Import(import::Args),
-    /// Look at what a node needs of this machine and its network, and say what to change
+    /// Check this machine and its network for a node, and suggest fixes
     Doctor(doctor::Args),
-    /// Succeed if a node is ready to serve
+    /// Exit with 0 if a node is ready to serve
     Health(health::Args),
-    /// Show how a node is
+    /// Show the status of a node and its cluster
     Status(AdminArgs),
     /// List the cluster's members
     Members(AdminArgs),
-    /// Show who owns what, or where one key lives
+    /// Show partition ownership, or the owners of one key
     Ring(ring::Args),
     /// Configure a load balancer
     #[command(subcommand)]
     Lb(lb::Verb),
-    /// Change who is a member: plan, commit, leave, replace, forget, and more
+    /// Change the membership: plan, commit, leave, replace, forget, and more
     #[command(subcommand)]
     Cluster(cluster::Verb),
-    /// Show or set how long the values of keys with a prefix last
+    /// Show or set expiry rules for key prefixes
     #[command(subcommand)]
     Expiry(expiry::Verb),
-    /// Show or set how much a node logs
+    /// Show or set a node's log level
     LogLevel(log_level::Args),
-    /// Work with clocks
+    /// Inspect clocks
     #[command(subcommand)]
     Clock(clock::Verb),
-    /// Make tokens for clients and operators
+    /// Create tokens for clients and operators
     #[command(subcommand)]
     Token(token::Verb),
-    /// Measure a cluster
+    /// Measure a cluster's throughput and latency
     Bench(bench::Args),
-    /// Find out whether a cluster keeps its promises while faults happen
+    /// Check a cluster's guarantees while injecting faults
     Verify(Box<verify::Args>),
-    /// Print the completions for a shell
+    /// Print a shell completion script
     Completions {
-        /// For which shell
+        /// Target shell
         #[arg(value_enum)]
         shell: Shell,
     },
-    /// Write the manual pages to a folder
+    /// Write the manual pages to a directory
     Manual {
-        /// Where to write them; it is made if it is missing
+        /// Output directory; created if missing
         dir: PathBuf,
     },
 }

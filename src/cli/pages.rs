@@ -15,7 +15,7 @@ pub(super) const PAGE_KEYS: usize = 10_000;
 /// The key prefix, the quorum and the endpoints of a list.
 #[derive(Debug, clap::Args)]
 pub(super) struct RangeArgs {
-    /// Only keys that begin so
+    /// Only keys with this prefix
     #[arg(default_value = "", hide_default_value = true)]
     pub(super) prefix: String,
     #[command(flatten)]

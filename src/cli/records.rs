@@ -22,7 +22,7 @@ use crate::text::hex;
 pub(super) struct Get {
     #[command(flatten)]
     pub(super) record: RecordArgs,
-    /// Fail if there are several values in conflict, and print none of them
+    /// Fail without printing anything if the key has conflicting values
     #[arg(long)]
     pub(super) one: bool,
 }
@@ -32,7 +32,7 @@ pub(super) struct Get {
 pub(super) struct Create {
     #[command(flatten)]
     record: RecordArgs,
-    /// JSON; anything else is taken as a JSON string; - reads standard input
+    /// JSON value; other input is stored as a JSON string; - reads standard input
     #[arg(allow_hyphen_values = true)]
     value: String,
     #[command(flatten)]
@@ -44,11 +44,10 @@ pub(super) struct Create {
 pub(super) struct Put {
     #[command(flatten)]
     record: RecordArgs,
-    /// JSON; anything else is taken as a JSON string; - reads standard input
+    /// JSON value; other input is stored as a JSON string; - reads standard input
     #[arg(allow_hyphen_values = true)]
     value: String,
-    /// What was seen when the value was made; without it the key is read first, and what is found
-    /// is replaced
+    /// Clock of the read that the value is based on [default: read the key, and replace its values]
     #[arg(long, short, value_name = "CLOCK")]
     clock: Option<String>,
     #[command(flatten)]
@@ -66,7 +65,7 @@ struct TtlArgs {
 /// The arguments that all commands on one key share.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct RecordArgs {
-    /// Which record
+    /// The record's key
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(super) key: String,
     #[command(flatten)]
@@ -80,10 +79,10 @@ pub(super) struct RecordArgs {
 /// Which replicas must answer.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct QuorumArgs {
-    /// Replicas that must agree, instead of the cluster's own number
+    /// Number of replicas that must respond [default: the cluster's quorum]
     #[arg(long, short, value_name = "N")]
     quorum: Option<NonZeroU32>,
-    /// strict: only the owners of the key may serve
+    /// With strict, only the key's owners count towards the quorum
     #[arg(long, value_enum)]
     mode: Option<Mode>,
 }
@@ -147,7 +146,7 @@ pub(super) async fn create(args: Create, streams: &mut Streams<'_>) -> Result<()
     if answer.status == 409 && !args.record.output.is_json() {
         let found: RecordBody = serde_json::from_slice(&answer.body)?;
         for value in &found.value {
-            writeln!(streams.stderr, "there is: {}", value.get())?;
+            writeln!(streams.stderr, "existing value: {}", value.get())?;
         }
         writeln!(streams.stderr, "clock: {}", found.clock)?;
     }
@@ -260,8 +259,8 @@ impl RecordArgs {
         if let values @ 2.. = found.value.len() {
             writeln!(
                 streams.stderr,
-                "{values} values are in conflict, one a line; to merge them, write the one that \
-                 replaces them: quorate put KEY VALUE --clock CLOCK"
+                "{values} values are in conflict, one per line; to merge them, write a \
+                 replacement: quorate put KEY VALUE --clock CLOCK"
             )?;
         }
         for (name, values) in &found.conflicts {
@@ -343,7 +342,7 @@ pub(super) fn ttl(text: &str) -> Result<u64, &'static str> {
     let seconds = number.trim_end().parse::<u64>().ok();
     let seconds = seconds.zip(unit).and_then(|(n, unit)| n.checked_mul(unit));
     let seconds = seconds.filter(|seconds| *seconds > 0);
-    seconds.ok_or("must be a number of seconds, or of minutes, hours or days as in 30m, 12h, 7d")
+    seconds.ok_or("must be a number of seconds, or a duration such as 30m, 12h or 7d")
 }
 
 /// An `Idempotency-Key` header line with a random key.

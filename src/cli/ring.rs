@@ -12,7 +12,7 @@ use crate::terminal::{Streams, cell, joined, list, table, with_head};
 /// The arguments of `ring`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Where this key lives; without it, who owns how much
+    /// Show the owners of this key [default: show each member's share]
     key: Option<String>,
     #[command(flatten)]
     admin: AdminArgs,

@@ -52,7 +52,7 @@ pub(super) fn run(
     }
     let end = actix::System::new().block_on(node::run(config, log.clone(), logs.clone()));
     if let Err(why) = &end {
-        error!(log, "the node ends"; "error.message" => %why);
+        error!(log, "the node is exiting"; "error.message" => %why);
     }
     logs.flush();
     let lost = logs.lost();

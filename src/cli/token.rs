@@ -17,7 +17,7 @@ const SET_GROUP_ID: u32 = 0o2000;
 /// The subcommands of `quorate token`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Verb {
-    /// Make a token: print it once, and add its hash to the file that nodes read
+    /// Create a token: print it once, and add its hash to a token file
     New(New),
 }
 
@@ -25,28 +25,28 @@ pub(super) enum Verb {
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one for each grant")]
 pub(super) struct New {
-    /// Who will show it, as logs name the caller
+    /// Name of the token's holder, shown in logs
     name: String,
-    /// May read and list the keys that begin with a prefix
+    /// Allow reading and listing keys with the given prefixes
     #[arg(long)]
     read: bool,
-    /// May create, change and delete them
+    /// Allow creating, changing and deleting keys with the given prefixes
     #[arg(long)]
     write: bool,
-    /// May scrape a node's metrics; for --admin-token-file
+    /// Allow scraping metrics; for --admin-token-file
     #[arg(long)]
     metrics: bool,
-    /// May see the cluster: status, ring, metrics, console; for --admin-token-file
+    /// Allow viewing the status, ring, metrics and console; for --admin-token-file
     #[arg(long)]
     status: bool,
-    /// May see and change the cluster and its nodes; for --admin-token-file
+    /// Allow viewing and changing the cluster and its nodes; for --admin-token-file
     #[arg(long)]
     operate: bool,
-    /// What the keys begin with that it may read or write, as in a URL (%20 for a space); '*' for
-    /// every key
+    /// Key prefix that the token may read or write, percent-encoded (%20 for a space); '*' for all
+    /// keys
     prefixes: Vec<String>,
-    /// The file of --client-tokens-file or --admin-token-file; made if it is not there. Running nodes
-    /// take the token within a second [default: print the line]
+    /// File used as --client-tokens-file or --admin-token-file; created if missing. Running nodes
+    /// accept the token within a second [default: print the line]
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -55,9 +55,7 @@ pub(super) struct New {
 pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), CliError> {
     if args.prefixes.iter().any(String::is_empty) {
         // Most likely a variable of the shell that is not set.
-        return Err(CliError::Usage(
-            "a prefix is empty: write '*' for every key",
-        ));
+        return Err(CliError::Usage("a prefix is empty: use '*' for all keys"));
     }
     let is_pattern = |prefix: &&String| prefix.len() > 1 && prefix.ends_with('*');
     for prefix in args.prefixes.iter().filter(is_pattern) {
@@ -88,15 +86,12 @@ pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), CliError>
             add(path, &caller)?;
             writeln!(
                 streams.stderr,
-                "the token of {} is shown only now; its hash is in {}",
+                "the token for {} is shown only once; its hash is in {}",
                 caller.name,
                 path.display()
             )?;
         }
-        None => writeln!(
-            streams.stderr,
-            "add this line to the file of tokens:\n{caller}"
-        )?,
+        None => writeln!(streams.stderr, "add this line to the token file:\n{caller}")?,
     }
     Ok(line(streams.data, token.as_bytes())?)
 }
@@ -176,11 +171,14 @@ mod tests {
         assert!(tokens.find(scraper.as_bytes()).unwrap().has(Grant::Metrics));
         let before = std::fs::read(&file).unwrap();
         let rows: [(&[&str], &str); 5] = [
-            (&["shop", "--read", "*"], "the name shop is used in line 1"),
-            (&["a", "--read"], "need a key prefix"),
+            (
+                &["shop", "--read", "*"],
+                "the name shop is already used in line 1",
+            ),
+            (&["a", "--read"], "must be followed by a key prefix"),
             (&["a", "--read", "b", ""], "a prefix is empty"),
-            (&["a"], "it grants nothing"),
-            (&["a/b", "--metrics"], "is no name"),
+            (&["a"], "has no grants"),
+            (&["a/b", "--metrics"], "invalid name"),
         ];
         for (words, want) in rows {
             let refused = made(&file, words).unwrap_err();

@@ -19,7 +19,7 @@ pub(super) fn value(argument: &str, streams: &mut Streams<'_>) -> Result<Box<Raw
         text = decoded(&bytes)?;
         if text.is_empty() {
             return Err(CliError::Usage(
-                "standard input is empty: an empty text is written as '\"\"'",
+                "standard input is empty: to store an empty string, pass '\"\"'",
             ));
         }
     }
@@ -29,7 +29,7 @@ pub(super) fn value(argument: &str, streams: &mut Streams<'_>) -> Result<Box<Raw
     {
         writeln!(
             streams.stderr,
-            "the value looks like JSON, but is not ({why}): it is written as a text"
+            "the value looks like JSON but is invalid ({why}): storing it as a string"
         )?;
     }
     Ok(json_or_string(text)?)

@@ -13,15 +13,15 @@ use crate::terminal::{OutputArgs, Streams};
 /// The arguments of `verify`.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Args {
-    /// Checks a recorded history again, and runs nothing
+    /// Check a recorded history instead of running a test
     #[arg(
         long,
         value_name = "FILE",
         conflicts_with_all = ["endpoints", "nemesis", "nodes", "seed", "minutes", "dir", "history"]
     )]
     check: Option<PathBuf>,
-    /// Only sends this many INCRs, such as 30000, to the Redis listeners of three nodes while each is
-    /// killed in turn, and shows the total at every node
+    /// Instead of the workloads, send this many INCRs (such as 30000) to three nodes while each is
+    /// killed in turn, and show every node's total
     #[arg(
         long,
         value_name = "COUNT",
@@ -32,7 +32,7 @@ pub(super) struct Args {
         ]
     )]
     increments: Option<u32>,
-    /// Client addresses of a cluster that is there; without them a cluster is started, and stopped
+    /// Client addresses of an existing cluster [default: start a temporary cluster]
     #[arg(
         long,
         value_name = "HOST:PORT,…",
@@ -41,12 +41,12 @@ pub(super) struct Args {
         conflicts_with_all = ["nemesis", "nodes"]
     )]
     endpoints: Vec<String>,
-    /// A file with the client's token, for --endpoints
+    /// File that contains the client token, for --endpoints
     #[arg(long, env = "QUORATE_CLIENT_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
     #[command(flatten)]
     authority: AuthorityArgs,
-    /// What the clients do; with --endpoints the default has no W12
+    /// Client workloads; with --endpoints the default excludes W12
     #[arg(
         long,
         value_enum,
@@ -58,7 +58,7 @@ pub(super) struct Args {
         default_value_if("endpoints", ArgPredicate::IsPresent, "w7,w1,w2,w3,w4,w5,w6,w8,w9,w10,w11")
     )]
     workloads: Vec<Workload>,
-    /// Which faults happen meanwhile, one after the other; none leaves the cluster alone
+    /// Faults to inject, in sequence; none disables them
     #[arg(
         long,
         value_enum,
@@ -67,37 +67,37 @@ pub(super) struct Args {
         default_value = "kill,pause"
     )]
     nemesis: Vec<FaultKind>,
-    /// What all choices follow from [default: a random one, which is shown]
+    /// Seed for all random choices [default: random, and printed]
     #[arg(long)]
     seed: Option<u64>,
-    /// How long the clients work
+    /// Duration of the workload in minutes
     #[arg(long, value_parser = minutes, conflicts_with = "seconds")]
     minutes: Option<Duration>,
-    /// The same in seconds
+    /// Duration of the workload in seconds
     #[arg(long, value_parser = seconds, default_value = "60")]
     seconds: Duration,
-    /// How many nodes are started
+    /// Number of nodes to start
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=64))]
     nodes: u16,
-    /// How many clients there are, spread over the workloads
+    /// Number of clients, spread over the workloads
     #[arg(long, default_value_t = 28, value_parser = clap::value_parser!(u32).range(1..=500))]
     sessions: u32,
-    /// How long the replicas may take to become equal after the last fault; 0 does not look
+    /// Time allowed for the replicas to converge after the last fault; 0 skips this check
     #[arg(long, value_parser = seconds_or_none, default_value = "60", value_name = "SECONDS")]
     converge: Duration,
-    /// How long after their first final reads the nodes are read again
+    /// Delay between the two rounds of final reads
     #[arg(long, value_parser = seconds, default_value = "20", value_name = "SECONDS")]
     settle: Duration,
-    /// Where the nodes keep data and logs; it stays [default: a temporary one, which stays only if
-    /// the run fails]
+    /// Directory for data and logs, kept after the run [default: a temporary one, kept only if the
+    /// run fails]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Where the history is kept [default: history.jsonl in that directory]
+    /// File for the recorded history [default: history.jsonl in that directory]
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
     #[command(flatten)]
     output: OutputArgs,
-    /// Further flags of `quorate server`, for every node
+    /// Additional `quorate server` flags for every node
     #[arg(last = true, value_name = "SERVER FLAGS")]
     flags: Vec<String>,
 }
@@ -105,7 +105,7 @@ pub(super) struct Args {
 fn minutes(text: &str) -> Result<Duration, &'static str> {
     let minutes = text.parse::<f64>().ok();
     let minutes = minutes.filter(|m| *m > 0.0 && *m <= 24.0 * 60.0);
-    let minutes = minutes.ok_or("must be a number of minutes, more than 0 and at most a day")?;
+    let minutes = minutes.ok_or("must be a positive number of minutes, at most one day")?;
     Ok(Duration::from_secs_f64(minutes * 60.0))
 }
 
@@ -161,7 +161,9 @@ impl Args {
     fn faults(&self) -> Result<Vec<FaultKind>, CliError> {
         let mut faults = Vec::new();
         if self.nemesis.contains(&FaultKind::None) && self.nemesis.len() > 1 {
-            return Err(CliError::Usage("--nemesis none goes with no other fault"));
+            return Err(CliError::Usage(
+                "--nemesis none cannot be combined with other faults",
+            ));
         }
         for fault in &self.nemesis {
             if *fault != FaultKind::None && !faults.contains(fault) && self.endpoints.is_empty() {

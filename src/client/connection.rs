@@ -150,17 +150,16 @@ async fn encrypted(
     let tls = TlsConnector::from(config.clone()).connect(name, tcp).await;
     let tls = tls.map_err(|why| match why.get_ref().and_then(|why| why.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            let hint = "its certificate is from an authority that is not trusted here: name that \
-                        with --ca-file";
+            let hint = "its certificate is signed by an untrusted authority: pass the authority's \
+                certificate with --ca-file";
             io::Error::other(hint)
         }
         // The library has no variant of its own for this error.
         Some(other) if other.to_string().contains("CaUsedAsEndEntity") => io::Error::other(
-            "its certificate is that of an authority, and is not trusted here: name that very \
-             certificate with --ca-file",
+            "it presents an untrusted CA certificate: pass that same certificate with --ca-file",
         ),
         Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-            io::Error::other("it does not speak HTTPS there: use the address without https://")
+            io::Error::other("this port does not use HTTPS: use the address without https://")
         }
         Some(_) | None => why,
     })?;

@@ -187,7 +187,7 @@ fn closed() -> io::Error {
 fn malformed() -> io::Error {
     io::Error::new(
         ErrorKind::InvalidData,
-        "the answer is not in the protocol of Redis",
+        "the response is not in the Redis protocol",
     )
 }
 

@@ -28,13 +28,13 @@ pub(crate) enum MalformedResponse {
     #[error("not an HTTP/1.1 response")]
     StatusLine,
     /// The head exceeds its limit.
-    #[error("a response head of more than 64 KiB")]
+    #[error("the response headers exceed 64 KiB")]
     HeadTooLong,
     /// No length, two lengths, or one that is not a number.
-    #[error("a response without one plain content-length")]
+    #[error("the response has no single valid content-length")]
     Length,
     /// The body exceeds its limit.
-    #[error("a response of more than 128 MiB")]
+    #[error("the response exceeds 128 MiB")]
     BodyTooLong,
 }
 

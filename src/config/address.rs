@@ -47,7 +47,7 @@ impl HostPort {
     pub(super) fn of(flag: &str, value: &str) -> Result<Self, ConfigError> {
         Self::parse(value).ok_or_else(|| {
             ConfigError(format!(
-                "{flag} {value:?}: must be a host and a port from 1 to 65535, as in node1:8082"
+                "{flag} {value:?}: must be a host and a port from 1 to 65535, such as node1:8082"
             ))
         })
     }

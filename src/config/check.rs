@@ -37,7 +37,7 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
     let trust = trust::check(&settings, &listeners, redis.as_ref(), &mut notices)?;
     let log_format = settings.log_format.unwrap_or_default();
     if log_format == LogFormat::Off && settings.log_file.is_none() {
-        let why = "--log-format off: without --log-file nothing would be logged at all";
+        let why = "--log-format off requires --log-file, or nothing would be logged";
         return Err(ConfigError(why.to_owned()));
     }
     Ok(Config {
@@ -106,14 +106,15 @@ fn drain_delay(settings: &Settings) -> Duration {
 /// The default name of a node is the host name.
 fn own_name(given: Option<String>) -> Result<String, ConfigError> {
     let machine = || Some(machine_name()).filter(|name| !name.is_empty());
-    let needed = "--name is needed: the node's name, unique in the cluster";
+    let needed = "--name is required: the node's name, unique in the cluster";
     given
         .or_else(machine)
         .ok_or_else(|| ConfigError(needed.to_owned()))
 }
 
 fn name(flag: &str, what: &str, value: &str) -> Result<NodeId, ConfigError> {
-    let why = || format!("{flag} {value:?}: {what} is 1 to 63 of A-Z a-z 0-9 . _ -");
+    let why =
+        || format!("{flag} {value:?}: {what} must be 1 to 63 characters from A-Z a-z 0-9 . _ -");
     NodeId::new(value).map_err(|_invalid| ConfigError(why()))
 }
 
@@ -215,7 +216,7 @@ fn socket(flag: &str, given: &str, example: &str) -> Result<SocketAddr, ConfigEr
     let socket = HostPort::parse(given).and_then(|address| address.socket());
     socket.ok_or_else(|| {
         ConfigError(format!(
-            "{flag} {given:?}: must be an IP address and a port from 1 to 65535, as in {example}"
+            "{flag} {given:?}: must be an IP address and a port from 1 to 65535, such as {example}"
         ))
     })
 }
@@ -231,8 +232,8 @@ fn listener(
     };
     if advertise.is_unspecified() {
         return Err(ConfigError(format!(
-            "{from} is {advertise}, which nobody can connect to: say with {advertise_flag} where \
-            others reach it"
+            "{from} is {advertise}, which other machines cannot connect to: set a reachable \
+             address with {advertise_flag}"
         )));
     }
     Ok(Listener {

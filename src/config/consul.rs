@@ -35,7 +35,7 @@ pub(super) fn check(
 ) -> Result<Option<ConsulConfig>, ConfigError> {
     if settings.discovery.unwrap_or_default() == DiscoveryMethod::Seeds {
         return match without_meaning(settings) {
-            Some(flag) => Err(ConfigError(format!("{flag} is for --discovery consul"))),
+            Some(flag) => Err(ConfigError(format!("{flag} requires --discovery consul"))),
             None => Ok(None),
         };
     }
@@ -92,7 +92,8 @@ fn label(flag: &str, value: &str) -> Result<String, ConfigError> {
         return Ok(value.to_owned());
     }
     Err(ConfigError(format!(
-        "{flag} {value:?}: must be 1 to {LONGEST_LABEL} of a-z 0-9 -, beginning and ending with neither -"
+        "{flag} {value:?}: must be 1 to {LONGEST_LABEL} characters from a-z 0-9 -, and must not \
+         start or end with -"
     )))
 }
 
@@ -143,20 +144,23 @@ mod tests {
             ),
             (
                 "consul = \"127.0.0.1:1\"",
-                "--consul is for --discovery consul",
+                "--consul requires --discovery consul",
             ),
-            ("register = \"no\"", "--register is for --discovery consul"),
+            (
+                "register = \"no\"",
+                "--register requires --discovery consul",
+            ),
             (
                 "service-name = \"a\"",
-                "--service-name is for --discovery consul",
+                "--service-name requires --discovery consul",
             ),
             (
                 "service-tags = [\"a\"]",
-                "--service-tags is for --discovery consul",
+                "--service-tags requires --discovery consul",
             ),
             (
                 "consul-token-file = \"t\"",
-                "--consul-token-file is for --discovery consul",
+                "--consul-token-file requires --discovery consul",
             ),
             (
                 "discovery = \"consul\"\nconsul-token-file = \"/no/such\"",

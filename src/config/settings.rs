@@ -15,29 +15,30 @@ use crate::text;
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Settings {
-    /// The node's name, unique in the cluster: 1 to 63 of A-Z a-z 0-9 . _ - [default: the machine's]
+    /// Node name, unique in the cluster: 1 to 63 characters from A-Z a-z 0-9 . _ - [default: the
+    /// host name]
     #[arg(long, env = "QUORATE_NAME", value_name = "NAME")]
     pub name: Option<String>,
-    /// Where clients are served [default: 127.0.0.1:8080]
+    /// Listen address for clients [default: 127.0.0.1:8080]
     #[arg(long, env = "QUORATE_CLIENT", value_name = "IP:PORT")]
     pub client: Option<String>,
-    /// Where operators are served [default: 127.0.0.1:8081]
+    /// Listen address for operators [default: 127.0.0.1:8081]
     #[arg(long, env = "QUORATE_ADMIN", value_name = "IP:PORT")]
     pub admin: Option<String>,
-    /// Where the other nodes are served [default: 127.0.0.1:8082]
+    /// Listen address for other nodes [default: 127.0.0.1:8082]
     #[arg(long, env = "QUORATE_PEER", value_name = "IP:PORT")]
     pub peer: Option<String>,
-    /// Where Redis clients are served, usually on port 6379 [default: nowhere]
+    /// Listen address for Redis clients, usually on port 6379 [default: disabled]
     #[arg(long, env = "QUORATE_REDIS", value_name = "IP:PORT")]
     pub redis: Option<String>,
-    /// Serve Redis clients beyond loopback without --client-tokens-file, so that everybody who reaches
-    /// the port may read and write their keys
+    /// Allow a non-loopback --redis address without --client-tokens-file; anyone who can reach the
+    /// port can then read and write the Redis keys
     #[arg(long, env = "QUORATE_REDIS_WITHOUT_TOKENS", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub redis_without_tokens: Option<bool>,
-    /// The node's own directory; made if it is not there [default: quorate-data]
+    /// Data directory; created if missing [default: quorate-data]
     #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Peer addresses of nodes to ask for the cluster; may name this node too
+    /// Peer addresses of nodes to contact to find the cluster; may include this node
     #[arg(
         long,
         env = "QUORATE_SEEDS",
@@ -45,23 +46,24 @@ pub struct Settings {
         value_delimiter = ','
     )]
     pub seeds: Option<Vec<String>>,
-    /// Found a cluster once this many nodes see each other [default: 1 without seeds; the number of
-    /// seeds if this node is one of them; otherwise, and with Consul, never found one, only join]
+    /// Create a new cluster once this many nodes can reach each other [default: 1 without seeds;
+    /// the number of seeds if this node is one of them; otherwise, and with Consul, only join an
+    /// existing cluster]
     #[arg(long, env = "QUORATE_BOOTSTRAP_EXPECT", value_name = "N")]
     pub bootstrap_expect: Option<u32>,
-    /// How other nodes are found [default: seeds]
+    /// How to discover other nodes [default: seeds]
     #[arg(long, env = "QUORATE_DISCOVERY", value_enum)]
     pub discovery: Option<DiscoveryMethod>,
-    /// The Consul agent of this machine [default: 127.0.0.1:8500]
+    /// Address of the local Consul agent [default: 127.0.0.1:8500]
     #[arg(long, env = "QUORATE_CONSUL", value_name = "HOST:PORT")]
     pub consul: Option<String>,
-    /// The token that it is shown
+    /// File that contains the Consul ACL token
     #[arg(long, env = "QUORATE_CONSUL_TOKEN_FILE", value_name = "FILE")]
     pub consul_token_file: Option<PathBuf>,
-    /// What the cluster is called in Consul [default: quorate]
+    /// Consul service name of the cluster [default: quorate]
     #[arg(long, env = "QUORATE_SERVICE_NAME", value_name = "NAME")]
     pub service_name: Option<String>,
-    /// Tags of this node in Consul; nodes find those that have them all [default: production]
+    /// Consul tags of this node; it discovers the nodes that have all of them [default: production]
     #[arg(
         long,
         env = "QUORATE_SERVICE_TAGS",
@@ -69,41 +71,42 @@ pub struct Settings {
         value_delimiter = ','
     )]
     pub service_tags: Option<Vec<String>>,
-    /// Whether the node registers itself in Consul, or something else does [default: yes]
+    /// Whether the node registers itself in Consul [default: yes]
     #[arg(long, env = "QUORATE_REGISTER", value_enum)]
     pub register: Option<Register>,
-    /// What other nodes connect to [default: --peer]
+    /// Address that other nodes connect to [default: --peer]
     #[arg(long, env = "QUORATE_ADVERTISE_PEER", value_name = "HOST:PORT")]
     pub advertise_peer: Option<String>,
-    /// What clients connect to [default: --client]
+    /// Address that clients connect to [default: --client]
     #[arg(long, env = "QUORATE_ADVERTISE_CLIENT", value_name = "HOST:PORT")]
     pub advertise_client: Option<String>,
-    /// What operators connect to [default: --admin]
+    /// Address that operators connect to [default: --admin]
     #[arg(long, env = "QUORATE_ADVERTISE_ADMIN", value_name = "HOST:PORT")]
     pub advertise_admin: Option<String>,
-    /// Replicas go to distinct zones where there are enough [default: default]
+    /// Failure domain of this node; replicas are placed in distinct zones where possible [default:
+    /// default]
     #[arg(long, env = "QUORATE_ZONE", value_name = "ZONE")]
     pub zone: Option<String>,
-    /// This node's share of the data relative to the others' [default: 1]
+    /// This node's share of the data, relative to the other members [default: 1]
     #[arg(long, env = "QUORATE_WEIGHT", value_name = "W")]
     pub weight: Option<u32>,
-    /// Replicas of a key [default: 3]
+    /// Number of replicas of each key [default: 3]
     #[arg(long, env = "QUORATE_REPLICAS", value_name = "N")]
     pub replicas: Option<u32>,
     /// Replicas that must answer a read [default: 2, or --replicas if that is 1]
     #[arg(long, env = "QUORATE_READ_QUORUM", value_name = "R")]
     pub read_quorum: Option<u32>,
-    /// Replicas that must hold a write [default: 2, or --replicas if that is 1]
+    /// Replicas that must acknowledge a write [default: 2, or --replicas if that is 1]
     #[arg(long, env = "QUORATE_WRITE_QUORUM", value_name = "W")]
     pub write_quorum: Option<u32>,
     /// When a write is acknowledged [default: always]
     #[arg(long, env = "QUORATE_DURABILITY", value_enum)]
     pub durability: Option<Durability>,
-    /// What records are kept in [default: fjall]
+    /// Storage engine [default: fjall]
     #[arg(long, env = "QUORATE_STORAGE", value_enum)]
     pub storage: Option<Storage>,
-    /// The secret all nodes of the cluster share, and perhaps others that are valid too, one a line;
-    /// without it every address must be loopback
+    /// File with the secret that all nodes share, and optionally other accepted secrets, one per
+    /// line; required unless all addresses are loopback
     #[arg(
         long,
         env = "QUORATE_CLUSTER_SECRET_FILE",
@@ -112,28 +115,28 @@ pub struct Settings {
     )]
     #[serde(alias = "secret-file")]
     pub cluster_secret_file: Option<PathBuf>,
-    /// The operators' token, or their tokens as quorate token new writes them; without it the admin
-    /// listener must be loopback
+    /// File with one operator token, or with tokens from `quorate token new`; required unless
+    /// --admin is a loopback address
     #[arg(long, env = "QUORATE_ADMIN_TOKEN_FILE", value_name = "FILE")]
     pub admin_token_file: Option<PathBuf>,
-    /// The clients' tokens, as quorate token new writes them; without it every client may read and
-    /// write every key
+    /// File with client tokens from `quorate token new`; without it every client can read and write
+    /// every key
     #[arg(long, env = "QUORATE_CLIENT_TOKENS_FILE", value_name = "FILE")]
     pub client_tokens_file: Option<PathBuf>,
-    /// The certificate for clients, with those of the authorities between it and the root, as PEM;
-    /// with it they are served over HTTPS, and Redis clients over TLS
+    /// PEM certificate chain for clients; enables HTTPS, and TLS for Redis clients
     #[arg(long, env = "QUORATE_TLS_CERT", value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
-    /// The key of that certificate, as PEM
+    /// PEM private key of that certificate
     #[arg(long, env = "QUORATE_TLS_KEY", value_name = "FILE")]
     pub tls_key: Option<PathBuf>,
-    /// The same for operators
+    /// PEM certificate chain for the admin listener; enables HTTPS
     #[arg(long, env = "QUORATE_ADMIN_TLS_CERT", value_name = "FILE")]
     pub admin_tls_cert: Option<PathBuf>,
-    /// The key of that certificate, as PEM
+    /// PEM private key of that certificate
     #[arg(long, env = "QUORATE_ADMIN_TLS_KEY", value_name = "FILE")]
     pub admin_tls_key: Option<PathBuf>,
-    /// Names under which browsers may reach a node that listens on loopback, as behind a proxy
+    /// Additional host names that browsers may use for a node that listens on loopback, for example
+    /// behind a proxy
     #[arg(
         long,
         env = "QUORATE_ALLOWED_HOSTS",
@@ -141,50 +144,50 @@ pub struct Settings {
         value_delimiter = ','
     )]
     pub allowed_hosts: Option<Vec<String>>,
-    /// A TOML file whose keys are these flags' names
+    /// TOML configuration file; its keys are the names of these flags
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     #[serde(skip)]
     pub config: Option<PathBuf>,
-    /// Threads that serve requests, 512 at most [default: one per core]
+    /// Number of threads that serve requests, at most 512 [default: one per core]
     #[arg(long, env = "QUORATE_WORKERS", value_name = "N")]
     pub workers: Option<u32>,
-    /// Requests in flight beyond which the node answers 503 [default: 1024]
+    /// Maximum number of concurrent requests; further ones get 503 [default: 1024]
     #[arg(long, env = "QUORATE_MAX_IN_FLIGHT", value_name = "N")]
     pub max_in_flight: Option<u32>,
-    /// Seconds for which nothing may have happened to any node until a delete is forgotten
-    /// [default: 600]
+    /// Seconds for which all nodes must be stable before a tombstone is removed [default: 600]
     #[arg(long, env = "QUORATE_TOMBSTONE_GRACE", value_name = "SECONDS")]
     pub tombstone_grace: Option<u32>,
-    /// Seconds for which a node keeps its copy of a partition that others own now [default: 86400]
+    /// Seconds for which a node keeps its copy of a partition after handing it over [default:
+    /// 86400]
     #[arg(long, env = "QUORATE_QUARANTINE", value_name = "SECONDS")]
     pub quarantine: Option<u32>,
-    /// Bytes kept for other nodes while they are away [default: 1073741824]
+    /// Maximum bytes of hints stored for unreachable nodes [default: 1073741824]
     #[arg(long, env = "QUORATE_HINT_BYTES", value_name = "BYTES")]
     pub hint_bytes: Option<u64>,
-    /// Whether a node that joins becomes a member at once; if not, its join is staged until an
+    /// Whether a joining node becomes a member immediately; otherwise its join is staged until an
     /// operator commits it [default: false]
     #[arg(long, env = "QUORATE_AUTO_COMMIT", value_name = "BOOL")]
     pub auto_commit: Option<bool>,
-    /// Seconds for which a node that is told to stop says that it is not ready, and serves on, so
-    /// that balancers send it nothing more [default: 2, with Consul 4]
+    /// Seconds for which a stopping node reports not ready but keeps serving, so that load
+    /// balancers can remove it [default: 2, with Consul 4]
     #[arg(long, env = "QUORATE_DRAIN_DELAY", value_name = "SECONDS")]
     pub drain_delay: Option<u32>,
-    /// The least important lines that are logged [default: info]
+    /// Minimum level of logged lines [default: info]
     #[arg(long, env = "QUORATE_LOG_LEVEL", value_enum)]
     pub log_level: Option<LogLevel>,
-    /// How they are written to the console [default: auto]
+    /// Format of the console log [default: auto]
     #[arg(long, env = "QUORATE_LOG_FORMAT", value_enum)]
     pub log_format: Option<LogFormat>,
-    /// A file that JSON lines are added to as well, never cut; opened again on SIGHUP
+    /// Also append JSON log lines to this file; it is never truncated, and is reopened on SIGHUP
     #[arg(long, env = "QUORATE_LOG_FILE", value_name = "FILE")]
     pub log_file: Option<PathBuf>,
-    /// Whether every client's operation is a line [default: yes]
+    /// Whether to log every client operation [default: yes]
     #[arg(long, env = "QUORATE_LOG_ACTIONS", value_enum)]
     pub log_actions: Option<YesNo>,
-    /// Whether lines show keys, and not only their hashes [default: no]
+    /// Whether to log keys as well as their hashes [default: no]
     #[arg(long, env = "QUORATE_LOG_KEYS", value_enum)]
     pub log_keys: Option<YesNo>,
-    /// Shut down in good order when standard input ends
+    /// Shut down gracefully when standard input closes
     #[arg(long, hide = true)]
     #[serde(skip)]
     pub exit_with_stdin: bool,
@@ -261,10 +264,10 @@ impl Settings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DiscoveryMethod {
-    /// By --seeds alone
+    /// Use only --seeds
     #[default]
     Seeds,
-    /// In Consul, and by --seeds if there are any
+    /// Use Consul, and any --seeds
     Consul,
 }
 
@@ -272,10 +275,10 @@ pub enum DiscoveryMethod {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Register {
-    /// It does
+    /// The node registers itself
     #[default]
     Yes,
-    /// Registrator does, under the address that the node advertises to clients
+    /// Registrator registers the node, under its advertised client address
     No,
 }
 
@@ -283,12 +286,12 @@ pub enum Register {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
-    /// Once it is on the disk
+    /// After it is synced to disk
     #[default]
     Always,
-    /// Once it is with the operating system; the disk follows within a fraction of a second
+    /// After it reaches the operating system; a sync follows within a fraction of a second
     Interval,
-    /// Once it is with the operating system, which brings it to the disk when it likes
+    /// After it reaches the operating system, which decides when to sync it
     Os,
 }
 
@@ -296,10 +299,10 @@ pub enum Durability {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Storage {
-    /// On disk, in a log-structured tree
+    /// On disk, in a log-structured merge tree
     #[default]
     Fjall,
-    /// In memory: gone when the process ends
+    /// In memory; lost when the process exits
     Memory,
 }
 
@@ -307,14 +310,14 @@ pub enum Storage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogLevel {
-    /// Somebody has to act
+    /// Failures that require action
     Error,
-    /// Something is not as it should be
+    /// Unexpected conditions
     Warn,
-    /// What the node does
+    /// Normal events of the node
     #[default]
     Info,
-    /// What each request does
+    /// Details of each request
     Debug,
     /// Everything
     Trace,
@@ -324,9 +327,9 @@ pub enum LogLevel {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum YesNo {
-    /// It is
+    /// Enabled
     Yes,
-    /// It is not
+    /// Disabled
     No,
 }
 
@@ -347,10 +350,10 @@ pub enum LogFormat {
     /// Text if standard error is a terminal, JSON otherwise
     #[default]
     Auto,
-    /// One JSON object a line, on standard output
+    /// One JSON object per line, on standard output
     Json,
-    /// For people, on standard error
+    /// Human-readable text, on standard error
     Text,
-    /// Not at all; only with --log-file
+    /// No console log; requires --log-file
     Off,
 }

@@ -65,7 +65,7 @@ pub(super) fn check(
     });
     if operators.is_none() && !admin.listen.ip().is_loopback() {
         return Err(ConfigError(format!(
-            "--admin {} is not a loopback address: it needs --admin-token-file",
+            "--admin {} is not a loopback address, so --admin-token-file is required",
             admin.listen
         )));
     }
@@ -75,8 +75,8 @@ pub(super) fn check(
     });
     if clients.is_none() && !client.listen.ip().is_loopback() {
         notices.push(format!(
-            "--client {} can be reached from other machines, and everybody there may read and write \
-             every key: say who may with --client-tokens-file",
+            "--client {} is reachable from other machines, so anyone there can read and write \
+             every key: restrict access with --client-tokens-file",
             client.listen
         ));
     }
@@ -115,13 +115,13 @@ fn open_redis(settings: &Settings, redis: &Listener) -> Result<String, ConfigErr
     let address = redis.listen;
     if settings.redis_without_tokens != Some(true) {
         return Err(ConfigError(format!(
-            "--redis {address} is not a loopback address: it needs --client-tokens-file, or \
+            "--redis {address} is not a loopback address: set --client-tokens-file, or \
              --redis-without-tokens if only trusted machines can reach it"
         )));
     }
     Ok(format!(
-        "--redis {address} can be reached from other machines, and everybody there may read and \
-         write the keys of Redis clients: say who may with --client-tokens-file"
+        "--redis {address} is reachable from other machines, so anyone there can read and write \
+         the Redis keys: restrict access with --client-tokens-file"
     ))
 }
 
@@ -157,8 +157,7 @@ fn cluster<'a>(
     for (flag, address) in addresses {
         if !address.is_loopback() {
             return Err(ConfigError(format!(
-                "{flag} {address} is not a loopback address: nodes that other machines can reach \
-                need --cluster-secret-file"
+                "{flag} {address} is not a loopback address, so --cluster-secret-file is required"
             )));
         }
     }
@@ -180,7 +179,7 @@ fn tls(
         [Some(_), None] | [None, Some(_)] => {
             let [certificate, key] = flags;
             return Err(ConfigError(format!(
-                "{certificate} and {key} need each other"
+                "{certificate} and {key} must be set together"
             )));
         }
     };

@@ -123,7 +123,7 @@ impl Names {
 
     fn begin(&self, name: &str, known: &watch::Sender<ResolvedName>) {
         let Ok(place) = self.threads.clone().try_acquire_owned() else {
-            let busy = format!("{MOST_AT_ONCE} other look-ups wait for the name server");
+            let busy = format!("{MOST_AT_ONCE} other look-ups are waiting for the name server");
             known.send_modify(|known| known.learn(Err(io::Error::other(busy))));
             return;
         };
@@ -147,7 +147,7 @@ impl ResolvedName {
         self.trouble = None;
         match found {
             Ok(addresses) if addresses.is_empty() => {
-                self.trouble = Some("the name has no address".to_owned());
+                self.trouble = Some("the name does not resolve".to_owned());
             }
             Ok(addresses) => self.addresses = addresses,
             Err(why) => self.trouble = Some(why.to_string()),
@@ -230,7 +230,7 @@ mod tests {
         ]);
         let names = Names::new(move |_| results.lock().unwrap().pop().unwrap());
         let first = names.addresses("name:1").await.unwrap();
-        for trouble in ["away", "the name has no address"] {
+        for trouble in ["away", "the name does not resolve"] {
             pass_the_pause().await;
             let known = names.renewed("name:1", Duration::from_secs(10)).await;
             assert_eq!(

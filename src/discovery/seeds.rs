@@ -55,7 +55,7 @@ impl Seeds {
         for (seed, known) in found {
             match &known.trouble {
                 Some(why) if self.failing.insert(seed.clone()) => {
-                    warn!(log, "name look-up failed; the last known addresses stay in use";
+                    warn!(log, "name look-up failed; using the last known addresses";
                         "quorate.seed" => seed, "error.message" => why);
                 }
                 None if self.failing.remove(seed) => {

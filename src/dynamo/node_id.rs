@@ -19,7 +19,7 @@ pub struct InvalidNodeId;
 
 impl fmt::Display for InvalidNodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a node's name is 1 to 63 of A-Z a-z 0-9 . _ -")
+        f.write_str("a node name must be 1 to 63 characters from A-Z a-z 0-9 . _ -")
     }
 }
 

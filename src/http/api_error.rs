@@ -55,13 +55,14 @@ macro_rules! codes {
 
 codes! {
     NoSuchResource NOT_FOUND "no_such_resource" "There is nothing at this path"
-    Unauthorized UNAUTHORIZED "unauthorized" "A valid token is needed"
-    Forbidden FORBIDDEN "forbidden" "The token does not grant this"
+    Unauthorized UNAUTHORIZED "unauthorized" "A valid token is required"
+    Forbidden FORBIDDEN "forbidden" "The token does not permit this request"
     OriginRefused FORBIDDEN "origin_refused"
-        "This is answered only to this node's own page, opened at one of its addresses"
-    MethodNotAllowed METHOD_NOT_ALLOWED "method_not_allowed" "This path takes only"
+        "Browser requests are accepted only from this node's own console, opened at one of its \
+         addresses"
+    MethodNotAllowed METHOD_NOT_ALLOWED "method_not_allowed" "This path accepts only"
     KeyInvalid BAD_REQUEST "key_invalid"
-        "The key has a percent sign without two hex digits after it"
+        "The key contains a percent sign that is not followed by two hex digits"
     KeyTooLong URI_TOO_LONG "key_too_long" "The key is longer than 1024 bytes"
     ParameterUnknown BAD_REQUEST "parameter_unknown" "Unknown query parameter"
     ParameterRepeated BAD_REQUEST "parameter_repeated" "Query parameter given more than once"
@@ -70,17 +71,17 @@ codes! {
     ContentTypeUnsupported UNSUPPORTED_MEDIA_TYPE "content_type_unsupported"
         "The body must have the content type application/json, in UTF-8"
     ContentEncodingUnsupported UNSUPPORTED_MEDIA_TYPE "content_encoding_unsupported"
-        "The body must not be encoded"
+        "The body must not have a content encoding"
     BodyTooLarge PAYLOAD_TOO_LARGE "body_too_large" "The body is too large"
     BodyTimeout REQUEST_TIMEOUT "body_timeout" "The body took too long to arrive"
-    BodyIncomplete BAD_REQUEST "body_incomplete" "The body ended early or is framed wrongly"
-    BodyInvalid BAD_REQUEST "body_invalid" "The body is not one JSON object"
+    BodyIncomplete BAD_REQUEST "body_incomplete" "The body is truncated or its framing is invalid"
+    BodyInvalid BAD_REQUEST "body_invalid" "The body must be a single JSON object"
     BodyTooDeep BAD_REQUEST "body_too_deep" "The body is nested too deeply"
     FieldUnknown BAD_REQUEST "field_unknown" "Unknown field"
     FieldRepeated BAD_REQUEST "field_repeated" "Field given more than once"
     FieldInvalid BAD_REQUEST "field_invalid" "Invalid field"
     LevelUnknown BAD_REQUEST "level_unknown"
-        "A level is one of error, warn, info, debug, trace"
+        "The level must be error, warn, info, debug or trace"
     ValueRequired BAD_REQUEST "value_required" "No value specified"
     ValueTooLarge PAYLOAD_TOO_LARGE "value_too_large" "The value is larger than 1 MiB"
     AnswerTooLarge PAYLOAD_TOO_LARGE "answer_too_large"
@@ -92,28 +93,29 @@ codes! {
     NotFound NOT_FOUND "not_found" "Key not found"
     AlreadyExists CONFLICT "already_exists" "Key already exists"
     ConditionFailed PRECONDITION_FAILED "condition_failed"
-        "The key does not have the values that this request is for"
+        "The key's current state does not match the request's precondition"
     TooManySiblings CONFLICT "too_many_siblings"
-        "The key has too many or too long values: merge them, and PUT one with this clock"
-    WrongType CONFLICT "wrong_type" "The change is for another type than the key has"
+        "The key's siblings exceed the limit in number or size: merge them, and PUT the result \
+         with this clock"
+    WrongType CONFLICT "wrong_type" "The change does not match the key's type"
     Overflow CONFLICT "overflow" "The sum would not fit into a signed 64-bit number"
     TooManyEntries CONFLICT "too_many_entries"
-        "The set or map would have over 10000 entries, or over about 1 MiB of names and values"
+        "The set or map would exceed 10000 entries, or about 1 MiB of names and values"
     QuorumNotMet SERVICE_UNAVAILABLE "quorum_not_met" "Too few replicas agreed"
     DeadlineExceeded GATEWAY_TIMEOUT "deadline_exceeded" "The replicas did not answer in time"
     Overloaded SERVICE_UNAVAILABLE "overloaded"
-        "This node has as many requests in flight as it allows"
+        "This node has reached its limit of concurrent requests"
     NotReady SERVICE_UNAVAILABLE "not_ready" "This node is not ready to serve"
     StorageFull INSUFFICIENT_STORAGE "storage_full" "The disks of too many replicas are full"
     MemberTooOld NOT_IMPLEMENTED "member_too_old"
-        "This needs all members to run a newer version; this one does not"
-    ChangeRefused CONFLICT "change_refused" "The ring cannot change so"
-    RingChanged CONFLICT "ring_changed" "The ring is at another epoch now"
+        "This request requires all members to run a newer version; member to upgrade"
+    ChangeRefused CONFLICT "change_refused" "The ring change is not allowed"
+    RingChanged CONFLICT "ring_changed" "The ring has changed to another epoch"
     PlanChanged CONFLICT "plan_changed"
-        "Members that the change gives something to do not answer: look at the plan again"
+        "Members that would receive partitions do not answer: review the plan again"
     NotStaged CONFLICT "not_staged" "The node is not staged"
     DataLossNotAccepted CONFLICT "data_loss_not_accepted"
-        "Partitions would be left with fewer replicas: say that you accept it"
+        "Partitions would be left with fewer replicas. To proceed, set `accept_data_loss`"
     NotAgreed SERVICE_UNAVAILABLE "not_agreed" "The members did not agree"
 }
 
@@ -233,7 +235,8 @@ impl From<serde_json::Error> for ApiError {
     fn from(error: serde_json::Error) -> Self {
         let (line, column) = (error.line().max(1), error.column().max(1));
         Code::BodyInvalid.saying(format!(
-            "The body is not one JSON object as it is wanted here: see line {line}, column {column}"
+            "The body is not a single JSON object of the expected form: see line {line}, column \
+             {column}"
         ))
     }
 }
@@ -250,12 +253,13 @@ impl From<Unfit> for ApiError {
             Unfit::WrongType { has, wanted } => {
                 let has = has.map_or("plain value", ValueType::as_str);
                 Code::WrongType.saying(format!(
-                    "The key holds a {has}, and this change is for a {}. Delete the key first, or use another",
+                    "The key holds a {has}, and this change is for a {}. Delete the key first, or \
+                     use another key",
                     wanted.as_str()
                 ))
             }
             Unfit::NoNumber(field) => Code::WrongType.saying(format!(
-                "The field \"{}\" holds a value that is not a whole number of 64 bits, so nothing can be added to it",
+                "The field \"{}\" does not hold a 64-bit integer, so nothing can be added to it",
                 excerpt(field.as_bytes())
             )),
             Unfit::Overflow => Code::Overflow.into(),

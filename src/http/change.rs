@@ -9,7 +9,7 @@ use super::body;
 use crate::dynamo::version::{Edit, SlotEdit, ValueChange, ValueType};
 use crate::limits::Limits;
 
-const FORMS: &str = r#"Send one of {"add":1}, {"insert":["a"],"remove":["b"]} and {"fields":{"name":{"set":"Ada"}}}, or {} with ?ttl= to renew the key"#;
+const FORMS: &str = r#"Send {"add":1}, {"insert":["a"],"remove":["b"]} or {"fields":{"name":{"set":"Ada"}}}, or {} with ?ttl= to renew the key"#;
 const FIELD_FORMS: &str = r#"one of {"set":…}, {"add":1} and {"remove":true}"#;
 
 type Steps = Vec<(Bytes, SlotEdit)>;
@@ -74,7 +74,7 @@ fn whole_number(what: &str, json: &RawValue) -> Result<i64, ApiError> {
             excerpt(text.as_bytes())
         };
         Code::FieldInvalid.about(format_args!(
-            "{what} must be a whole number that fits into 64 bits, got {got}"
+            "{what} must be a signed 64-bit integer, got {got}"
         ))
     })
 }
@@ -83,7 +83,7 @@ fn members(what: &str, json: Option<&RawValue>, step: &SlotEdit) -> Result<Steps
     let members: Vec<String> =
         serde_json::from_str(json.map_or("[]", RawValue::get)).map_err(|_no_list| {
             Code::FieldInvalid.about(format_args!(
-                "{what} must be a list of strings of valid Unicode"
+                "{what} must be a list of valid Unicode strings"
             ))
         })?;
     Ok(members
@@ -95,7 +95,7 @@ fn members(what: &str, json: Option<&RawValue>, step: &SlotEdit) -> Result<Steps
 fn set(steps: Steps) -> Result<Edit, ApiError> {
     Edit::of(ValueType::Set, steps).map_err(|member| {
         let member = excerpt(&member);
-        Code::FieldInvalid.about(format_args!("\"{member}\" is both in insert and in remove"))
+        Code::FieldInvalid.about(format_args!("\"{member}\" is in both insert and remove"))
     })
 }
 

@@ -321,12 +321,12 @@ const TIME_UNKNOWN: &str = "This request involves an expiry, and too few other n
     node's clock. Try another node; quorate status shows the clocks";
 
 /// The hint for a client that writes a GET's list of values back unchanged.
-const WRAPPED_HINT: &str = "The value is now a list that holds the former one. A GET answers \
-    with a list of all values, usually one; send back only the value itself";
+const WRAPPED_HINT: &str = "The stored value is now a list that contains the previous value. GET \
+    returns a list of all values, usually one; send back only the value itself";
 
 /// The hint for an unknown path. Callers often confuse the listeners.
-const WRONG_PATH_HINT: &str = "Clients find keys at /v1/{key} and /kv/{key}. What operators ask \
-    for is at the node's admin address, by default port 8081";
+const WRONG_PATH_HINT: &str = "Keys are at /v1/{key} and /kv/{key}. Operator routes are at the \
+    node's admin address, by default port 8081";
 
 /// Serves the probes and the OpenAPI document, and refuses all other paths.
 async fn other_paths(

@@ -83,7 +83,9 @@ impl Import {
                 (b"import", b"keep") => Existing::Keep,
                 (b"import", b"replace") => Existing::Replace,
                 (b"import", _) => {
-                    return Err(Code::ParameterInvalid.about("import: merge, keep or replace"));
+                    return Err(
+                        Code::ParameterInvalid.about("`import` must be merge, keep or replace")
+                    );
                 }
                 (other, _) => return Err(Code::ParameterUnknown.about(excerpt(other))),
             });

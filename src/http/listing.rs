@@ -84,9 +84,8 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
             .collect(),
     };
     if list.within.is_empty() {
-        return Err(
-            Code::Forbidden.saying("The token does not grant read for any such key".to_owned())
-        );
+        return Err(Code::Forbidden
+            .saying("The token does not grant read for any key with this prefix".to_owned()));
     }
     list.range.base = asked.len();
     if let Some(after) = after {

@@ -22,4 +22,3 @@ pub mod peer_api;
 mod plain;
 mod request;
 mod request_parts;
-pub(crate) mod timestamp;

@@ -57,8 +57,8 @@ pub fn configure(config: &mut web::ServiceConfig) {
 /// Answers a caller that has used the wrong port.
 async fn nothing_here() -> HttpResponse {
     HttpResponse::NotFound().body(
-        "This address is for other nodes. Clients use port 8080 and operators 8081, or what \
-        --client and --admin say\n",
+        "This address is for other nodes. Clients use port 8080 and operators 8081, or the ports \
+         set by --client and --admin\n",
     )
 }
 
@@ -131,7 +131,8 @@ fn admitted_batch(
     body: &Bytes,
 ) -> Result<Batch, CallRefusal> {
     if header(request, FROM_HEADER).is_some_and(|from| node.view.load().is_outdated(from)) {
-        let message = "the caller left before deletes were forgotten that it may not know of";
+        let message = "the caller left the cluster before tombstones were removed, so its records \
+            may be stale";
         return Err(conflict(message));
     }
     Batch::decode(body).or(Err(malformed()))
@@ -250,7 +251,7 @@ fn check(
     let life = header(LIFE_HEADER).and_then(|life| u64::from_str_radix(life, 16).ok());
     match header(FROM_HEADER).filter(|_| !OPEN.contains(&request.uri.path())) {
         Some(from) if !node.recognises(from, life) => Err(conflict(
-            "another process is known as the node that the caller says it is",
+            "a different process is registered under the caller's node name",
         )),
         Some(_) | None => Ok(()),
     }
@@ -262,8 +263,8 @@ fn check_protocol(request: &RequestHead) -> Result<(), CallRefusal> {
         return Ok(());
     }
     let message = format!(
-        "this node runs quorate {VERSION}, which speaks versions {PROTOCOL} and {PROTOCOL_RAISED} \
-        of the peer protocol, and the caller version {theirs}: they cannot work together"
+        "this node runs quorate {VERSION} with peer protocol versions {PROTOCOL} and \
+         {PROTOCOL_RAISED}, but the caller uses version {theirs}: they are incompatible"
     );
     Err(CallRefusal(StatusCode::UPGRADE_REQUIRED, message))
 }

@@ -39,7 +39,8 @@ pub(super) fn stored(headers: &HeaderMap, body: &Bytes, limits: &Limits) -> Resu
         serde_json::from_slice::<&RawValue>(body).map_err(|error| {
             let (line, column) = (error.line().max(1), error.column().max(1));
             Code::BodyInvalid.saying(format!(
-                "The body is not JSON, as its content type says: see line {line}, column {column}"
+                "The content type is JSON, but the body is not valid JSON: see line {line}, \
+                 column {column}"
             ))
         })?;
         // JSON that has the longer form of bytes by chance would come back as those bytes.

@@ -28,8 +28,8 @@ use crate::wire::request_id::AskedWrite;
 use crate::wire::value;
 
 /// The hint for a put without a clock.
-const NO_CLOCK_HINT: &str = "GET the key, and send the clock of the answer along, so that \
-    nobody's write is lost. To write over what is there now: \"clock\":\"latest\"";
+const NO_CLOCK_HINT: &str = "GET the key and send its clock with the write, so that no concurrent \
+    write is lost. To overwrite the current values, send \"clock\":\"latest\"";
 
 /// Stands for every value that the key has when the write is decided.
 const LATEST: &str = "latest";
@@ -190,7 +190,7 @@ fn check_whole(request: &HttpRequest) -> Result<(), ApiError> {
     if request.method().is_safe() || !request.headers().contains_key(CONTENT_RANGE) {
         return Ok(());
     }
-    let why = "a value cannot be written in parts; send all of it, without Content-Range";
+    let why = "partial writes are not supported; send the whole value without Content-Range";
     Err(Code::HeaderInvalid.about(why))
 }
 
@@ -233,7 +233,7 @@ impl Query {
                     let ttl = positive("ttl", &value)? as u64;
                     let ttl = Some(ttl).filter(|ttl| *ttl <= LONGEST_TTL);
                     let ttl = ttl.ok_or_else(|| {
-                        Code::ParameterInvalid.about("ttl: at most a hundred years, in seconds")
+                        Code::ParameterInvalid.about("`ttl` must be at most 100 years, in seconds")
                     })?;
                     query.ttl.replace(ttl).is_some()
                 }
@@ -309,7 +309,7 @@ fn value_and_clock(
     };
     let clock = clock.map(clock_text).transpose()?;
     if clock.is_some() && in_query.is_some() && clock != in_query {
-        let why = "the body and the query carry different clocks";
+        let why = "the body and the query have different clocks";
         return Err(Code::ClockInvalid.about(why));
     }
     Ok((value.unwrap_or(Body::Tombstone), clock.or(in_query)))
@@ -317,5 +317,5 @@ fn value_and_clock(
 
 fn clock_text(raw: &RawValue) -> Result<String, ApiError> {
     let text = serde_json::from_str(raw.get());
-    text.map_err(|_no_text| Code::ClockInvalid.about("a clock is a text"))
+    text.map_err(|_no_text| Code::ClockInvalid.about("`clock` must be a string"))
 }

@@ -79,7 +79,10 @@ pub(super) fn positive(name: &str, value: &[u8]) -> Result<usize, ApiError> {
     });
     let number = number.filter(|number| *number > 0);
     number.ok_or_else(|| {
-        Code::ParameterInvalid.about(format_args!("{name}: a positive integer is wanted"))
+        let got = excerpt(value);
+        Code::ParameterInvalid.about(format_args!(
+            "`{name}` must be a positive integer, got \"{got}\""
+        ))
     })
 }
 
@@ -92,8 +95,8 @@ pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<u128>, ApiEr
     let length = name_length(key.as_bytes()).filter(|_| again.is_none());
     if !length.is_some_and(|length| (1..=IDEMPOTENCY_KEY_BYTES).contains(&length)) {
         return Err(Code::HeaderInvalid.about(format_args!(
-            "send one Idempotency-Key of 1 to {IDEMPOTENCY_KEY_BYTES} visible ASCII characters, in \
-            double quotes if it has spaces"
+            "send one Idempotency-Key of 1 to {IDEMPOTENCY_KEY_BYTES} printable ASCII characters, \
+             in double quotes if it has spaces"
         )));
     }
     Ok(Some(id_of(key.as_bytes())))

@@ -24,20 +24,20 @@ pub(crate) enum Error {
     #[error("{}: {source}", path.display())]
     File { path: PathBuf, source: io::Error },
     /// Secrets or certificates that cannot be made.
-    #[error("no secure cluster: {0}")]
+    #[error("cannot set up a secure cluster: {0}")]
     Secure(String),
     /// A command for a running development cluster has failed.
     #[error("{0}")]
     Dev(String),
     /// A port that a node needs.
-    #[error("port {port}, {name}'s, cannot be used: {source}; choose others with --base-port")]
+    #[error("port {port} for {name} is unavailable: {source}; choose other ports with --base-port")]
     Port {
         port: u16,
         name: String,
         source: io::Error,
     },
     /// A node has exited unexpectedly.
-    #[error("{name} ended with {status} before it was ready; the end of {}:\n{tail}", log.display())]
+    #[error("{name} exited with {status} before it was ready; last lines of {}:\n{tail}", log.display())]
     NodeDied {
         name: String,
         status: ExitStatus,
@@ -46,15 +46,15 @@ pub(crate) enum Error {
     },
     #[error("not ready after {seconds} s: {}", waiting.join("; "))]
     NotReady { seconds: u64, waiting: Vec<String> },
-    #[error("all nodes have ended")]
+    #[error("all nodes have exited")]
     AllDied,
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    #[error("no operation succeeded: are there nodes at --endpoints?")]
+    #[error("no operation succeeded: check that nodes are running at --endpoints")]
     NothingMeasured,
     #[error(
-        "{0} additions got a sum that another one had got: this is expected only if the counter's \
-        first owner changed or failed, or another program lowered the counter"
+        "{0} additions returned a duplicate sum: this is expected only if the counter's first \
+         owner changed or failed, or another program lowered the counter"
     )]
     RepeatedSums(u64),
     #[error("interrupted: nothing was checked")]
@@ -62,12 +62,12 @@ pub(crate) enum Error {
     /// A recorded history that cannot be checked.
     #[error("{0}")]
     History(String),
-    #[error("promises were broken: {0} violations")]
+    #[error("guarantees were broken: {0} violations")]
     Violated(usize),
     /// A history that could not have shown a broken promise.
-    #[error("the run shows nothing")]
+    #[error("the run is inconclusive")]
     Void,
-    #[error("no random numbers: {0}")]
+    #[error("cannot get random numbers: {0}")]
     Random(#[from] getrandom::Error),
     #[error(transparent)]
     Json(#[from] serde_json::Error),

@@ -1,5 +1,4 @@
-//! The name, kind, labels and description of every metric. The table in docs/operations-metrics.md
-//! must match.
+//! The name, kind, labels and description of every metric.
 
 /// How a metric behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,26 +38,6 @@ impl Spec {
         let last = self.name.rsplit('_').next();
         last.filter(|last| ["seconds", "bytes"].contains(last))
     }
-
-    /// The row of the table in the documents.
-    pub fn row(&self) -> String {
-        let kind = match self.kind {
-            MetricKind::Counter => "counter",
-            MetricKind::Gauge => "gauge",
-            MetricKind::Histogram => "histogram",
-        };
-        let labels: Vec<String> = self.labels.iter().map(|l| format!("`{l}`")).collect();
-        let labels = if labels.is_empty() {
-            "–".to_owned()
-        } else {
-            labels.join(", ")
-        };
-        format!(
-            "| `{}` | {kind} | {labels} | {} |",
-            self.exposed(),
-            self.help
-        )
-    }
 }
 
 macro_rules! catalogue {
@@ -77,143 +56,148 @@ macro_rules! catalogue {
 
 catalogue! {
     BUILD Gauge "quorate_build_info" ["version", "durability"]
-        "1, with the version of the program and when it syncs";
+        "Always 1; the labels give the program version and the durability setting";
     NODE_STATE Gauge "quorate_node_state" ["state"]
-        "1 for how far the node has come (NEW, PENDING, READY, LEAVING), else 0";
+        "1 for the node's current state (NEW, PENDING, READY, LEAVING), otherwise 0";
     HTTP_REQUESTS Counter "quorate_http_requests" ["method", "route", "status"]
         "Requests answered on the client and admin listeners; the route is a pattern, never a path";
     REDIS_COMMANDS Counter "quorate_redis_commands" ["command", "outcome"]
-        "Commands of Redis clients, answered with ok or with an error; one that the node does not have counts as unknown";
+        "Redis commands by outcome (ok or error); unsupported commands count as unknown";
     REDIS_CONNECTIONS Gauge "quorate_redis_connections" []
-        "Open connections of Redis clients";
+        "Open Redis client connections";
     REDIS_CLOSED Counter "quorate_redis_connections_closed" ["reason"]
-        "Ended connections of Redis clients: client, stopping, evicted (idle at the limit), refused (all busy), handshake, protocol, http, unfinished (a command), unread (answers)";
+        "Closed Redis client connections by reason: client, stopping, evicted (idle at the \
+         limit), refused (all busy), handshake, protocol, http, unfinished (incomplete command), \
+         unread (unread replies)";
     OPERATIONS Counter "quorate_coordinator_operations" ["operation", "outcome"]
-        "Operations that this node coordinated (get, create, put, delete, list), by how they ended";
+        "Operations coordinated by this node, by type and outcome";
     DURATION Histogram "quorate_coordinator_duration_seconds" ["operation"]
-        "From an operation's admission to its answer";
+        "Time from an operation's admission to its response, in seconds";
     SHORTFALLS Counter "quorate_quorum_shortfalls" ["operation"]
-        "Operations that failed because too few replicas agreed";
+        "Operations that failed because the quorum was not met";
     HINTED Counter "quorate_hinted_answers" ["operation"]
-        "Operations done for which a fallback stood in for an owner";
+        "Successful operations in which a fallback node stood in for an owner";
     SIBLINGS Histogram "quorate_read_siblings" []
-        "Concurrent values that a read showed; 0 is a key that was not found";
+        "Number of concurrent values returned by a read; 0 means that the key was not found";
     SHED Counter "quorate_shed_operations" ["operation"]
-        "Operations refused because too many were in flight";
+        "Operations refused because the limit of concurrent requests was reached";
     REPLICA_CALLS Counter "quorate_replica_calls" ["peer", "call", "outcome"]
-        "Calls to another node (a batch of reads or of writes, a probe), by what became of them";
+        "Calls to other nodes (read batches, write batches and probes), by outcome";
     REPLICA_DURATION Histogram "quorate_replica_call_duration_seconds" ["peer", "call"]
-        "How long the answered ones took";
+        "Duration of answered calls to other nodes, in seconds";
     READ_REPAIRS Counter "quorate_read_repairs" []
-        "Replicas sent the merged state because a read found them behind";
+        "Read repairs sent to stale replicas";
     READ_REPAIRS_DROPPED Counter "quorate_read_repairs_dropped" []
-        "Replicas left behind by reads because too many repairs waited";
+        "Read repairs dropped because the repair queue was full";
     READS_HEDGED Counter "quorate_reads_hedged" []
-        "Replicas asked because another took too long";
+        "Additional replica reads sent because a replica was slow";
     READS_WRITTEN_BACK Counter "quorate_reads_written_back" []
-        "Strict reads that wrote what they had merged before they answered";
+        "Strict reads that wrote the merged state back before responding";
     HINTS Gauge "quorate_hints_pending" ["peer"]
-        "Writes kept for another node until it takes them";
+        "Hints (missed writes) waiting for delivery to another node";
     HINT_BYTES Gauge "quorate_hints_bytes" ["peer"]
-        "What they come to";
+        "Size of the pending hints in bytes";
     HINT_AGE Gauge "quorate_hints_oldest_seconds" ["peer"]
-        "For how long there have been any without a break";
+        "Seconds for which hints have been continuously pending for a node";
     HINTS_DELIVERED Counter "quorate_hints_delivered" []
-        "Hints that were acknowledged where they belong, and forgotten here";
+        "Hints delivered to their owners and removed from this node";
     HINT_LIMIT Gauge "quorate_hints_limit_bytes" []
-        "What all of them may come to; beyond it they are refused";
+        "Maximum total size of pending hints in bytes; further hints are refused";
     ENTROPY_ROUNDS Counter "quorate_anti_entropy_rounds" []
-        "Comparisons with the other owners";
+        "Anti-entropy comparison rounds with other owners";
     ENTROPY_EXCHANGES Counter "quorate_anti_entropy_exchanges" []
-        "Messages beyond the roots; at rest while nothing differs";
+        "Anti-entropy messages below the Merkle roots; constant while replicas agree";
     ENTROPY_REPAIRED Counter "quorate_anti_entropy_keys_repaired" ["peer"]
-        "Keys brought into agreement with another owner";
+        "Keys repaired by anti-entropy with another owner";
     ENTROPY_DIFFERING Gauge "quorate_anti_entropy_partitions_differing" ["peer"]
-        "Partitions that differed from another owner's in the last comparison";
+        "Partitions that differed from another owner's copy in the last comparison";
     ENTROPY_AGREED Gauge "quorate_anti_entropy_agreement_age_seconds" ["peer"]
-        "Since when not everything compared was equal; absent until it was once";
+        "Seconds since all partitions last matched another owner's; absent until the first match";
     KEYS Gauge "quorate_keys" []
         "Keys with a value on this node";
     TOMBSTONES Gauge "quorate_tombstones" []
-        "Keys of which only the delete is left on this node";
+        "Tombstones (deleted keys) stored on this node";
     REAPED Counter "quorate_tombstones_reaped" []
-        "Deletes forgotten under this node's lead";
+        "Tombstones removed in sweeps led by this node";
     REAP_CANDIDATES Gauge "quorate_tombstones_candidates" []
-        "Deletes that wait for the grace period or for an earlier owner";
+        "Tombstones waiting for the grace period or for a preceding owner";
     REAP_BLOCKED Gauge "quorate_reaping_blocked_partitions" ["reason"]
-        "Partitions whose deletes could not be forgotten in the last sweep";
+        "Partitions whose tombstones could not be removed in the last sweep";
     EPOCH Gauge "quorate_ring_epoch" []
-        "The epoch of the ring in force; 0 before there is one";
+        "Epoch of the current ring; 0 before the node has a ring";
     LEVEL Gauge "quorate_ring_level" []
         "The feature level of the ring: 0 is plain, 1 is operations";
     LEVEL_HELD_BACK Gauge "quorate_ring_level_held_back" ["peer"]
-        "1 for a member that keeps the feature level from rising";
+        "1 for a member that prevents the feature level from rising";
     PARTITIONS Gauge "quorate_partitions" ["role"]
-        "Partitions by this node's part in them: owner, incoming (it gains them), outgoing (it loses them), recovering (it lost their records)";
+        "Partitions by this node's role: owner, incoming, outgoing, or recovering (after data \
+         loss)";
     MOVING Gauge "quorate_ring_moving_partitions" []
-        "Partitions of the whole ring that are on their way to other owners";
+        "Partitions in the cluster that are moving to new owners";
     UNDER_REPLICATED Gauge "quorate_partitions_under_replicated" []
-        "Partitions of the whole ring with fewer owners in this node's reach than N";
+        "Partitions in the cluster with fewer than N owners reachable from this node";
     MEMBERS Gauge "quorate_members" ["state"]
-        "Members of the ring by state, as this node knows it";
+        "Ring members by state, as seen by this node";
     MEMBER_REACHABLE Gauge "quorate_member_reachable" ["peer"]
-        "1 if another member is not known to be dead, else 0";
+        "1 unless this node considers the member down, otherwise 0";
     MEMBER_PREFERRED Gauge "quorate_member_preferred" ["peer"]
-        "1 if it answers in normal time, else 0: it is then asked last";
+        "1 if the member's response time is normal; 0 if it is slow and asked last";
     PEER_QUEUE Gauge "quorate_peer_queue_operations" ["peer"]
-        "Operations that wait for another node or for its answer";
+        "Operations queued for another node or awaiting its response";
     BACKGROUND_DONE Counter "quorate_background_bytes" ["kind"]
-        "Bytes of work that no client waits for, by what it is for";
+        "Bytes processed by background work, by kind";
     BACKGROUND_WAITING Gauge "quorate_background_waiting" ["kind"]
-        "Units of it that wait for their turn";
+        "Background work units waiting to run, by kind";
     BACKGROUND_RATE Gauge "quorate_background_rate_bytes" ["kind"]
-        "What it may do in a second now";
+        "Current rate limit of background work in bytes per second, by kind";
     STORE_OPERATIONS Counter "quorate_store_operations" []
-        "Writes that the store took, of clients and of other nodes";
+        "Writes accepted by the store, from clients and from other nodes";
     STORE_COMMITS Counter "quorate_store_commits" []
-        "Batches written";
+        "Batches committed to the store";
     STORE_SYNCS Counter "quorate_store_syncs" []
-        "How often the disk was waited for";
+        "Disk syncs performed by the store";
     STORE_COMMIT_DURATION Histogram "quorate_store_commit_duration_seconds" []
-        "How long a batch took to write, its sync included where it has one";
+        "Time to commit a batch, including any sync, in seconds";
     STORE_SYNC_DURATION Histogram "quorate_store_sync_duration_seconds" []
-        "How long a write took that waited for the disk";
+        "Duration of store writes that waited for a disk sync, in seconds";
     STORE_BYTES Gauge "quorate_store_bytes" []
-        "What the storage engine takes";
+        "Size of the storage engine's data in bytes";
     DISK_FREE Gauge "quorate_disk_free_bytes" []
-        "What is free on the disk of the data directory";
+        "Free space on the data directory's disk in bytes";
     DISK_RESERVE Gauge "quorate_disk_reserve_bytes" []
-        "With less than this free, writes are refused";
+        "Free disk space in bytes below which writes are refused";
     DAMAGED Counter "quorate_records_damaged" []
-        "Records found with a wrong checksum";
+        "Records found with an invalid checksum";
     MENDED Counter "quorate_records_mended" []
-        "Of these, the ones repaired from other owners";
+        "Damaged records repaired from other owners";
     RELOAD_FAILED Gauge "quorate_credentials_reload_failed" ["setting"]
-        "1 while a file of secrets, tokens or certificates cannot be reloaded, else 0";
+        "1 while a secret, token or certificate file cannot be reloaded, otherwise 0";
     CERTIFICATE_EXPIRY Gauge "quorate_certificate_expiry_timestamp_seconds" ["setting"]
-        "When the certificate in use expires, in seconds since 1970";
+        "Expiry time of the certificate in use, in Unix seconds";
     CERTIFICATE_EXPIRING Gauge "quorate_certificate_expiring" ["setting"]
-        "1 if it expires soon or has expired, else 0";
+        "1 if the certificate expires soon or has expired, otherwise 0";
     LOG_LOST Counter "quorate_log_lines_lost" []
-        "Log lines that could not be written, or for which there was no room";
+        "Log lines lost because a write failed or the queue was full";
     QUEUE_DEPTH Gauge "quorate_queue_depth" ["queue"]
-        "What waits: client (operations in flight), connections (of clients, open), store (writes for the next batch)";
+        "Current queue depth: client (operations in flight), connections (open client \
+         connections), store (writes for the next batch)";
     QUEUE_CAPACITY Gauge "quorate_queue_capacity" ["queue"]
-        "For client, what may be in flight; for connections, how many are kept open; for store, what one batch takes";
+        "Queue limit: client (operations in flight), connections (open client connections), store \
+         (writes per batch)";
     PROCESS_CPU Counter "process_cpu_seconds" []
-        "Time on a processor";
+        "User and system CPU time in seconds";
     PROCESS_RESIDENT Gauge "process_resident_memory_bytes" []
-        "Memory that is really there";
+        "Resident memory in bytes";
     PROCESS_VIRTUAL Gauge "process_virtual_memory_bytes" []
-        "Address space";
+        "Virtual memory in bytes";
     PROCESS_FDS Gauge "process_open_fds" []
-        "Open files and connections";
+        "Open file descriptors, including connections";
     PROCESS_MAX_FDS Gauge "process_max_fds" []
-        "How many there may be";
+        "Maximum number of open file descriptors";
     PROCESS_THREADS Gauge "process_threads" []
         "Threads";
     PROCESS_START Gauge "process_start_time_seconds" []
-        "When the process started, in seconds since 1970";
+        "Start time of the process, in Unix seconds";
 }
 
 #[cfg(test)]

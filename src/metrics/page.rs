@@ -202,16 +202,16 @@ mod tests {
         page.real(PROCESS_CPU, &[], 1.5);
         page.count(KEYS, &[], 12);
         let text = page.encode().unwrap();
-        let expected = "# HELP quorate_build_info 1, with the version of the program and when it syncs
+        let expected = "# HELP quorate_build_info Always 1; the labels give the program version and the durability setting
 # TYPE quorate_build_info gauge
 quorate_build_info{version=\"1.2.3\",durability=\"always\"} 1
-# HELP quorate_coordinator_operations Operations that this node coordinated (get, create, put, delete, list), by how they ended
+# HELP quorate_coordinator_operations Operations coordinated by this node, by type and outcome
 # TYPE quorate_coordinator_operations counter
 quorate_coordinator_operations_total{operation=\"get\",outcome=\"done\"} 7
 # HELP quorate_keys Keys with a value on this node
 # TYPE quorate_keys gauge
 quorate_keys 12
-# HELP process_cpu_seconds Time on a processor
+# HELP process_cpu_seconds User and system CPU time in seconds
 # TYPE process_cpu_seconds counter
 # UNIT process_cpu_seconds seconds
 process_cpu_seconds_total 1.5

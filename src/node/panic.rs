@@ -8,9 +8,9 @@ use super::EXIT_FATAL;
 /// The log line says how to report it.
 pub(super) fn exit_on_panic(log: Logger) {
     std::panic::set_hook(Box::new(move |panic| {
-        crit!(log, "a part of the node has panicked, and the node ends. That is a fault of Quorate: \
-            please report it, as docs/operations.md says, with this line and the log before it. Keep \
-            the data directory; the node can be started again"; "error.message" => %panic);
+        crit!(log, "the node has panicked and is exiting. This is a bug in Quorate: please report \
+            it as docs/operations.md describes, with this line and the preceding log. Keep the \
+            data directory; the node can be restarted"; "error.message" => %panic);
         std::process::exit(EXIT_FATAL);
     }));
 }

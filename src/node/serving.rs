@@ -224,9 +224,9 @@ fn limits(config: &Config) -> Limits {
 /// Configures the worker threads and the total connection limit of all listeners.
 fn server(config: &Config, limits: &Limits, log: &Logger) -> ServerBuilder {
     if limits.client_connections < FEW_CLIENTS {
-        warn!(log, "the limit of open files is low"; "error.message" => format!(
-            "this node keeps {} connections of clients open at once, and ends the one that has \
-            been idle longest for a new one; a higher limit (ulimit -n, LimitNOFILE) allows more",
+        warn!(log, "the open file limit is low"; "error.message" => format!(
+            "this node keeps at most {} client connections open, and closes the longest idle one \
+             to accept a new one; raise the limit (ulimit -n, LimitNOFILE) to allow more",
             limits.client_connections));
     }
     let all = limits.client_connections + limits.admin_connections + limits.peer_connections;

@@ -62,7 +62,7 @@ impl Signals {
                 Ok(()) => info!(log, "log file reopened";
                     "event.action" => "log-reopened"),
                 Err(why) => {
-                    error!(log, "the log file cannot be opened again; all goes on in the old";
+                    error!(log, "reopening the log file failed; still writing to the old file";
                         "error.message" => format!("{}: {why}", path.display()));
                 }
             }

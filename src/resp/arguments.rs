@@ -132,7 +132,7 @@ impl From<CommandError> for RespReply {
                 "ERR value too large: a string has at most 1 MiB, a hash or a set 10000 entries and 1 MiB as JSON",
             ),
             CommandError::TooMuchReturned => fixed(
-                "ERR not applied: the earlier commands on this key have returned over 16 MiB together",
+                "ERR not applied: earlier commands on this key have returned over 16 MiB in total",
             ),
         }
     }

@@ -195,14 +195,16 @@ pub(super) fn failure_reply(failure: &Failure) -> RespReply {
         Failure::TimeUnknown => return TIME_UNKNOWN,
         Failure::NotServing => "LOADING this node is not ready to serve".to_owned(),
         Failure::Overloaded => {
-            "TRYAGAIN this node has as many requests in flight as it allows".to_owned()
+            "TRYAGAIN this node has reached its limit of concurrent requests".to_owned()
         }
         Failure::QuorumNotMet(..) | Failure::DeadlineExceeded(_) => {
             format!("TRYAGAIN too few replicas answered, and nothing was applied ({code})")
         }
         Failure::StorageFull(_) => "OOM the disks of too many replicas are full".to_owned(),
         Failure::MemberTooOld(member) => {
-            format!("ERR this command needs all members to run a newer version; {member} does not")
+            format!(
+                "ERR this command requires all members to run a newer version; upgrade {member}"
+            )
         }
         Failure::AlreadyExists(..)
         | Failure::ConditionFailed(..)

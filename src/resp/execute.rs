@@ -39,7 +39,7 @@ impl Database {
                     Ok(run(self.clone(), args).await)
                 }
                 Ok((_, CommandRun::Connection)) => {
-                    Err(fixed("ERR this command is about the connection"))
+                    Err(fixed("ERR this command applies only to a connection"))
                 }
             };
             replies.push(reply.unwrap_or_else(|error| error));

@@ -79,7 +79,7 @@ pub(super) async fn keys(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
         }
         if bytes > MAX_ANSWER_BYTES {
             return Err(fixed(
-                "ERR the matching keys take over 64 MiB together; use SCAN",
+                "ERR the matching keys exceed 64 MiB in total; use SCAN",
             ));
         }
     }

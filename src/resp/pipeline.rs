@@ -247,8 +247,8 @@ impl CommandPipeline {
         let mut bytes = encoded_bytes(&reply);
         if bytes > REDIS_BUFFER_BYTES {
             reply = RespReply::error(format!(
-                "ERR the command has run, but its answer has more than {REDIS_BUFFER_BYTES} bytes: \
-                 ask for less at once"
+                "ERR the command has run, but its reply exceeds {REDIS_BUFFER_BYTES} bytes: \
+                 request less at once"
             ));
             bytes = encoded_bytes(&reply);
         }

@@ -22,7 +22,7 @@ use crate::security::tokens::Grant;
 pub(super) const MAX_ANSWER_BYTES: usize = 4 * MAX_REPLY_BYTES;
 
 const TOO_MUCH: RespReply =
-    fixed("ERR these keys hold over 64 MiB together; ask for fewer at once");
+    fixed("ERR these keys hold over 64 MiB in total; request fewer at once");
 
 fn after_name(args: &[Bytes]) -> &[Bytes] {
     args.get(1..).unwrap_or_default()

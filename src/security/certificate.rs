@@ -59,9 +59,8 @@ pub fn read(flags: [&str; 2], [chain, key]: [&Path; 2]) -> Result<ServerCertific
     let own = certificates.first();
     let own = own.and_then(|own| Certificate::from_der(own).ok());
     let pem = std::fs::read(key).map_err(|why| refused(&why))?;
-    let private = PrivateKeyDer::from_pem_slice(&pem).map_err(|_none| {
-        refused(&"there is no private key in it: it must be PEM, not encrypted")
-    })?;
+    let private = PrivateKeyDer::from_pem_slice(&pem)
+        .map_err(|_none| refused(&"no private key found: the file must be unencrypted PEM"))?;
     let builder = ServerConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()
         .map_err(|why| refused(&why))?;
@@ -70,7 +69,7 @@ pub fn read(flags: [&str; 2], [chain, key]: [&Path; 2]) -> Result<ServerCertific
         .with_single_cert(certificates, private)
         .map_err(|why| {
             if matches!(why, Error::InconsistentKeys(_)) {
-                return refused(&format!("it is not the key of {}", chain.display()));
+                return refused(&format!("the key does not match {}", chain.display()));
             }
             refused(&why)
         })?;
@@ -101,8 +100,7 @@ pub fn trusting(flag: &str, authorities: Option<&Path>) -> Result<Arc<ClientConf
 /// What is wrong with the file.
 pub fn pinned(flag: &str, file: &Path) -> Result<Arc<ClientConfig>, String> {
     let known = certificates(flag, file)?.into_iter().next();
-    let known =
-        known.ok_or_else(|| format!("{flag} {}: there is no certificate", file.display()))?;
+    let known = known.ok_or_else(|| format!("{flag} {}: no certificate found", file.display()))?;
     client(Trusted::Only(known))
 }
 
@@ -208,7 +206,7 @@ fn certificates(flag: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>,
     let certificates = CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>();
     let certificates = certificates.map_err(|why| refused(&why))?;
     if certificates.is_empty() {
-        return Err(refused(&"there is no certificate in it: it must be PEM"));
+        return Err(refused(&"no certificate found: the file must be PEM"));
     }
     Ok(certificates)
 }

@@ -45,8 +45,8 @@ const WANTS_HTTPS: PlainRefusal = PlainRefusal::Http(
 const WANTS_TLS: PlainRefusal = PlainRefusal::Http("426 Upgrade Required", TLS_ONLY);
 
 /// The text of that answer.
-pub const TLS_ONLY: &str = "the nodes of this cluster speak TLS: this one needs the secret of the \
-    cluster, and a later version of quorate than 0.1.0";
+pub const TLS_ONLY: &str = "the nodes of this cluster use TLS: the calling node needs the cluster \
+    secret and a version of quorate later than 0.1.0";
 
 /// The handshake of a listener.
 #[derive(Clone)]
@@ -82,7 +82,7 @@ impl RefusalLog {
             logged.clear();
         }
         if let Some(caller) = caller.filter(|caller| logged.insert(*caller)) {
-            warn!(self.log, "a caller without this cluster's secret was refused";
+            warn!(self.log, "caller without the cluster secret refused";
                 "client.ip" => %caller, "error.message" => %why);
         }
     }

@@ -81,12 +81,12 @@ pub fn read_lines(flag: &str, path: &Path) -> Result<Vec<Secret>, String> {
         if secret.len() < MIN_SECRET_BYTES {
             let bytes = secret.len();
             let why =
-                format!("line {line} holds {bytes} bytes, must be at least {MIN_SECRET_BYTES}");
+                format!("line {line} has {bytes} bytes, but must have at least {MIN_SECRET_BYTES}");
             return Err(refused(&why));
         }
         if !secret.iter().all(u8::is_ascii_graphic) {
             return Err(refused(&format!(
-                "line {line} must be visible ASCII without spaces"
+                "line {line} must be printable ASCII without spaces"
             )));
         }
         Ok(Secret::from(secret))
@@ -100,7 +100,7 @@ pub fn is_open(flag: &str, path: &Path) -> Option<String> {
     let mode = std::fs::metadata(path).map_or(0, |file| file.mode());
     let is_open = mode & 0o077 != 0 && !is_mounted_for_us(path);
     let path = path.display();
-    is_open.then(|| format!("{flag} {path} can be read by other users: chmod 600 it"))
+    is_open.then(|| format!("{flag} {path} can be read by other users: restrict it with chmod 600"))
 }
 
 /// A notice if a secret can be guessed.
@@ -110,8 +110,8 @@ pub fn is_short(flag: &str, path: &Path, secrets: &[Secret]) -> Option<String> {
     let path = path.display();
     secrets.iter().any(is_short).then(|| {
         format!(
-            "{flag} {path} holds a secret of fewer than {GOOD_SECRET_BYTES} characters, which can be \
-             guessed: make one with openssl rand -hex 32"
+            "{flag} {path} holds a secret of fewer than {GOOD_SECRET_BYTES} characters, which can \
+             be guessed: generate one with openssl rand -hex 32"
         )
     })
 }

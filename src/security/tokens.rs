@@ -35,9 +35,9 @@ pub enum Grant {
     Write,
     /// Scrape the metrics
     Metrics,
-    /// See the cluster: status, ring, metrics, console
+    /// View the status, ring, metrics and console
     Status,
-    /// See and change the cluster and its nodes
+    /// View and change the cluster and its nodes
     Operate,
 }
 
@@ -119,7 +119,7 @@ impl Tokens {
             if let Some((first, _)) = callers.iter().find(|(_, c)| c.name == caller.name) {
                 let name = caller.name;
                 return Err(format!(
-                    "line {line}: the name {name} is used in line {first} already"
+                    "line {line}: the name {name} is already used in line {first}"
                 ));
             }
             callers.push((line, caller));
@@ -151,7 +151,8 @@ impl Tokens {
 
 impl Credential for Tokens {
     fn problem(&self) -> Option<String> {
-        let why = "there is no token in it, so nobody is admitted: make one with quorate token new";
+        let why =
+            "the file has no token, so every request is refused: create one with quorate token new";
         self.0.is_empty().then(|| why.to_owned())
     }
 }
@@ -221,19 +222,22 @@ impl Caller {
         let mut words = words.take_while(|word| word.bytes().any(|byte| byte != b'#'));
         let name = words.next().unwrap_or_default();
         let digest = words.next().and_then(digest).ok_or(
-            "after the name comes sha256: and the 64 hex digits of the token's hash, as quorate \
-             token new writes them",
+            "the name must be followed by sha256: and the 64 hex digits of the token's hash, as \
+             quorate token new writes them",
         )?;
         let grants = words.next().unwrap_or_default();
         let grants = grants.split(',').map(|grant| {
             Grant::from_str(grant, true).map_err(|_unknown| {
-                format!("{grant:?} is no grant: they are read, write, metrics, status and operate")
+                format!("unknown grant {grant:?}: use read, write, metrics, status or operate")
             })
         });
         let prefix = |word: &str| match word {
             EVERY_KEY => Ok(Vec::new()),
             _ => percent_decoded(word).ok_or_else(|| {
-                format!("the key prefix {word} has a percent sign without two hex digits after it")
+                format!(
+                    "the key prefix {word} contains a percent sign that is not followed by two \
+                     hex digits"
+                )
             }),
         };
         Self {
@@ -249,15 +253,17 @@ impl Caller {
         let is_plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
         if !(1..=63).contains(&self.name.len()) || !self.name.bytes().all(is_plain) {
             let name = &self.name;
-            return Err(format!("{name:?} is no name: 1 to 63 of A-Z a-z 0-9 . _ -"));
+            return Err(format!(
+                "invalid name {name:?}: use 1 to 63 characters from A-Z a-z 0-9 . _ -"
+            ));
         }
         let is_of_keys = |grant: &Grant| matches!(grant, Grant::Read | Grant::Write);
         match (self.grants.iter().any(is_of_keys), self.prefixes.is_empty()) {
-            _ if self.grants.is_empty() => Err("it grants nothing".to_owned()),
+            _ if self.grants.is_empty() => Err("the token has no grants".to_owned()),
             (true, true) => {
-                Err("read and write need a key prefix after them, or * for every key".to_owned())
+                Err("read and write must be followed by a key prefix, or * for all keys".to_owned())
             }
-            (false, false) => Err("only read and write go with a key prefix".to_owned()),
+            (false, false) => Err("a key prefix is valid only with read or write".to_owned()),
             (true, false) | (false, true) => Ok(self),
         }
     }
@@ -358,25 +364,31 @@ mod tests {
         let rows = [
             (
                 format!("a {HASH} read *\n\na {HASH} write *"),
-                "line 3: the name a is used in line 1",
+                "line 3: the name a is already used in line 1",
             ),
             (
                 "a secret read *".to_owned(),
-                "line 1: after the name comes sha256:",
+                "line 1: the name must be followed by sha256:",
             ),
-            (format!("a {HASH}0 read *"), "line 1: after the name"),
-            (format!("a {HASH}"), "line 1: \"\" is no grant"),
+            (
+                format!("a {HASH}0 read *"),
+                "line 1: the name must be followed",
+            ),
+            (format!("a {HASH}"), "line 1: unknown grant \"\""),
             (
                 format!("a {HASH} reed *"),
-                "\"reed\" is no grant: they are read,",
+                "unknown grant \"reed\": use read,",
             ),
-            (format!("a {HASH} read"), "need a key prefix"),
+            (format!("a {HASH} read"), "must be followed by a key prefix"),
             (
                 format!("a {HASH} metrics *"),
-                "only read and write go with a key prefix",
+                "a key prefix is valid only with read or write",
             ),
-            (format!("a {HASH} read %2"), "without two hex digits"),
-            (format!("a:b {HASH} read *"), "\"a:b\" is no name"),
+            (
+                format!("a {HASH} read %2"),
+                "not followed by two hex digits",
+            ),
+            (format!("a:b {HASH} read *"), "invalid name \"a:b\""),
         ];
         for (text, want) in rows {
             let refused = Tokens::parse(&text).unwrap_err();

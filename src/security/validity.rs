@@ -31,7 +31,7 @@ impl Validity {
     /// Refuses a certificate that has expired or is not valid yet.
     pub(super) fn check(self, now: Stamp) -> Result<(), String> {
         if now > self.end {
-            return Err(format!("the certificate has expired on {}", self.end));
+            return Err(format!("the certificate expired on {}", self.end));
         }
         if now < self.start {
             return Err(format!(
@@ -67,7 +67,7 @@ mod tests {
             (100, 9, "not valid before 1970-01-11"),
             (100, 86, "valid"),
             (100, 87, "expires on 1970-04-11"),
-            (100, 101, "has expired on 1970-04-11"),
+            (100, 101, "expired on 1970-04-11"),
             (18, 16, "valid"),
             (18, 17, "expires on 1970-01-19"),
         ];

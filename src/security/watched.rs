@@ -80,7 +80,7 @@ impl<T> Watched<T> {
         Arc::new(Self {
             flag: "",
             files: Vec::new(),
-            read: Box::new(|| Err("no file says this".to_owned())),
+            read: Box::new(|| Err("this setting has no file to reload".to_owned())),
             now: ArcSwap::from_pointee(value),
             reloads: Mutex::default(),
         })

@@ -94,8 +94,8 @@ impl DataDirectory {
         let at = path.display();
         if let Some(why) = Self::why_left(path)? {
             return Err(DirectoryError(format!(
-                "data directory {at}: {why}; its data is kept in there, and not used any more. To \
-                make it a new member of the same name: quorate cluster rejoin --data-dir {at}"
+                "data directory {at}: {why}; its data is kept there but no longer used. To join \
+                 as a new member with the same name: quorate cluster rejoin --data-dir {at}"
             )));
         }
         if let Some(why) = read_if_there(&path.join(COPY))? {
@@ -117,7 +117,7 @@ impl DataDirectory {
     pub fn place(&self) -> Result<Place, DirectoryError> {
         let lock = self.lock.metadata();
         lock.map(|lock| Place::of(&lock))
-            .map_err(io_error("look at", &self.path.join(LOCK)))
+            .map_err(io_error("inspect", &self.path.join(LOCK)))
     }
 
     /// Where the engine keeps its files.
@@ -386,7 +386,7 @@ mod tests {
         let dir = TempDir::new().unwrap();
         drop(open(&dir, "n1").unwrap());
         std::fs::remove_file(dir.path().join(NODE)).unwrap();
-        refused(&dir, "n1", "is damaged; keep its data directory");
+        refused(&dir, "n1", "is damaged; keep the data directory");
     }
 
     #[test]

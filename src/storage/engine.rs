@@ -158,7 +158,9 @@ impl dyn Engine + '_ {
     pub fn note<T: DeserializeOwned>(&self, name: &'static str) -> Result<Option<T>, EngineError> {
         let note = self.meta(name)?.map(|bytes| rmp_serde::from_slice(&bytes));
         note.transpose().map_err(|why| {
-            EngineError::Broken(format!("the stored note \"{name}\" is unreadable: {why}").into())
+            EngineError::Broken(
+                format!("the stored metadata \"{name}\" is unreadable: {why}").into(),
+            )
         })
     }
 }
@@ -187,10 +189,10 @@ pub enum Space {
 }
 
 /// The advice for damaged data. The directory may still hold the only copy of a record.
-pub(super) const ADVICE: &str = "keep its data directory, which may hold the only copy of \
-    something. If the cluster has other members and all of them are READY, as quorate status shows, \
-    it is safe to stop this node, move the directory elsewhere, and start the node with an empty one: \
-    it gets its data back from them";
+pub(super) const ADVICE: &str = "keep the data directory, which may hold the only copy of some \
+    records. If the cluster has other members and quorate status shows all of them READY, it is \
+    safe to stop this node, move the directory elsewhere, and start the node with an empty one: \
+    it recovers its data from them";
 
 /// An underlying error of any type.
 pub(super) type Cause = Box<dyn std::error::Error + Send + std::marker::Sync>;
@@ -203,10 +205,10 @@ pub enum EngineError {
     Full,
     /// The disk filled up during an operation, or the engine is reopening for that reason. A commit
     /// may or may not be applied. Call [`Engine::tend`].
-    #[error("the disk is full, and has stopped the storage engine: {0}")]
+    #[error("the storage engine stopped because the disk is full: {0}")]
     Interrupted(#[source] Cause),
     /// Stored data is corrupt. It is never returned.
-    #[error("the stored data is damaged: {0}. If this node does not get over it: {ADVICE}")]
+    #[error("the stored data is damaged: {0}. If the error persists: {ADVICE}")]
     Damaged(#[source] Cause),
     /// Anything else; the engine must not be used further.
     #[error("the storage engine failed: {0}")]
@@ -214,7 +216,7 @@ pub enum EngineError {
 }
 
 pub(super) fn not_a_key() -> EngineError {
-    EngineError::Broken("a stored key is none that this program makes".into())
+    EngineError::Broken("a stored key has an invalid format".into())
 }
 
 #[cfg(test)]
@@ -231,6 +233,9 @@ mod tests {
         assert_eq!(engine.note::<u8>("other").unwrap(), None);
         let error = engine.note::<Vec<String>>("replicas").unwrap_err();
         let said = error.to_string();
-        assert!(said.contains("note \"replicas\" is unreadable"), "{said}");
+        assert!(
+            said.contains("metadata \"replicas\" is unreadable"),
+            "{said}"
+        );
     }
 }

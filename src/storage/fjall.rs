@@ -186,7 +186,7 @@ fn await_closed(folder: &Path) -> Result<(), EngineError> {
 
 /// The error while the database is reopening.
 fn closed() -> EngineError {
-    EngineError::Interrupted("it is being opened anew".into())
+    EngineError::Interrupted("the store is being reopened".into())
 }
 
 impl Engine for FjallEngine {

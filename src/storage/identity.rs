@@ -70,7 +70,7 @@ pub enum IdentityError {
     #[error("this data directory's {0} has format {1}, written by a newer version of quorate")]
     Newer(&'static str, u8),
     /// It is damaged.
-    #[error("what this node's store says of its {0} is damaged; {ADVICE}")]
+    #[error("this node's stored {0} is damaged; {ADVICE}")]
     Damaged(&'static str),
 }
 

@@ -41,13 +41,13 @@ pub struct ClockCodec {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ClockError {
     /// Longer than [`MAX_TOKEN_BYTES`].
-    #[error("it is longer than any clock")]
+    #[error("it is too long")]
     TooLong,
     /// Not canonical base64 in the standard alphabet, with padding.
-    #[error("it is not base64 as it was handed out")]
+    #[error("it is not valid base64; send it exactly as received")]
     NotBase64,
     /// The decoded text does not have a clock's fields.
-    #[error("it does not decode to a clock")]
+    #[error("its content is malformed")]
     NotAClock,
     /// It names another key.
     #[error("it belongs to another key")]
@@ -56,7 +56,7 @@ pub enum ClockError {
     #[error("it belongs to another cluster")]
     OtherCluster,
     /// The MAC does not fit the text.
-    #[error("it was not handed out by this cluster, or has been altered")]
+    #[error("it was not issued by this cluster, or has been altered")]
     Forged,
 }
 

@@ -76,9 +76,13 @@ pub(crate) enum BadLine {
     Shape(usize),
     #[error("a line has only the fields key, value, type, types and expires")]
     UnknownField(String),
-    #[error("expires must have one entry for each value, null for one that stays")]
+    #[error(
+        "`expires` must have one entry for each value, with null for a value that does not expire"
+    )]
     Expiries,
-    #[error("type is for a line with one value; several need types, with null for a plain one")]
+    #[error(
+        "`type` is valid only with one value; for several use `types`, with null for a plain value"
+    )]
     Types,
 }
 
@@ -157,11 +161,11 @@ impl<'a> ExportLine<'a> {
 /// What an import does with a key that has other values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Existing {
-    /// They stay, and nothing is written
+    /// Keep the existing values, and write nothing
     Keep,
-    /// The imported ones are added: a conflict. Counters and maps are refused
+    /// Add the imported values as siblings; fails for counters and maps
     Merge,
-    /// The imported ones replace them
+    /// Replace the existing values
     Replace,
 }
 

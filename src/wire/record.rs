@@ -32,7 +32,7 @@ pub struct Record {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// It ends before its header does.
-    #[error("the record is cut off")]
+    #[error("the record is truncated")]
     Truncated,
     /// A later program wrote it, or its first byte is damaged.
     #[error("the record has the unknown format {0}")]

@@ -72,7 +72,9 @@ pub fn decode_ring(bytes: &[u8]) -> Result<Ring, RingError> {
         return Err(RingError::Table("the members are not in order"));
     }
     if ring.placements.len() != usize::from(PARTITIONS) {
-        return Err(RingError::Table("not one row a partition"));
+        return Err(RingError::Table(
+            "the number of rows differs from the number of partitions",
+        ));
     }
     let owners = |places: Vec<u16>| {
         let name = |i: u16| members.get(usize::from(i)).map(|m| m.id.clone());

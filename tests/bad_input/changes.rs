@@ -90,7 +90,7 @@ fn a_body_that_is_no_change_is_refused_with_its_cause() {
     post(&node, "/v1/text", "\"milk\"");
     let rows = [
         ("k", "{}", "body_invalid", "?ttl="),
-        ("k", r#"{"add":1,"insert":[]}"#, "body_invalid", "one of"),
+        ("k", r#"{"add":1,"insert":[]}"#, "body_invalid", "Send {"),
         ("k", r#"{"value":1}"#, "field_unknown", "insert"),
         ("k", r#"{"add":1.0}"#, "field_invalid", "got 1.0"),
         ("k", r#"{"add":null}"#, "field_invalid", "got null"),
@@ -98,9 +98,14 @@ fn a_body_that_is_no_change_is_refused_with_its_cause() {
             "k",
             r#"{"add":9223372036854775808}"#,
             "field_invalid",
-            "64 bits",
+            "64-bit integer",
         ),
-        ("k", r#"{"insert":"a"}"#, "field_invalid", "list of strings"),
+        (
+            "k",
+            r#"{"insert":"a"}"#,
+            "field_invalid",
+            "list of valid Unicode strings",
+        ),
         ("k", r#"{"remove":[1]}"#, "field_invalid", "remove must"),
         (
             "k",

@@ -210,7 +210,7 @@ fn seed_defect_20_consul_stops_for_a_minute_and_comes_back_empty_unnoticed() {
         let gone = Instant::now();
         let fourth = cluster.add();
         fourth.spawn();
-        let waits = "waiting for the lock";
+        let waits = "waiting for the join lock";
         eventually(SOON, "the fourth node waits", || {
             let url = format!("http://{}/status", fourth.admin);
             Client::new()

@@ -132,7 +132,7 @@ fn lb_render_runs_its_command_once_a_change_and_keeps_the_last_nodes_without_con
     let last = rendered.upstream();
     consul.kill();
     eventually(SOON, "it tells that Consul is away", || {
-        rendered.read("told").contains("the last nodes stay")
+        rendered.read("told").contains("keeping the previous list")
     });
     assert_eq!(rendered.upstream(), last);
     assert_eq!(rendered.status(), Some(404), "the node is still used");

@@ -97,7 +97,7 @@ fn thousands_of_idle_clients_leave_every_node_serving() {
         assert!(open <= most && open > FILES as u64 / 3, "{connections}");
         let files = std::fs::read_dir(format!("/proc/{}/fd", node.pid())).unwrap();
         assert!(files.count() < FILES * 9 / 10, "{}", node.name);
-        assert!(node.log_text().contains("the limit of open files is low"));
+        assert!(node.log_text().contains("the open file limit is low"));
     }
     drop(all);
     use_every_node(&cluster.nodes, "b");

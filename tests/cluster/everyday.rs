@@ -97,7 +97,10 @@ fn an_export_is_the_same_in_another_cluster_however_often_it_is_imported() {
         "{\"key\":{\"encoded\":\"%FF\"},\"value\":[1,{ \"a\" : 1e400 }]}\r\n\r\nno record\r\n";
     write(&made, format!("\u{feff}{}{special}", lines("k", 0..300))).unwrap();
     let (code, _, told) = from.command_line(&["import", &made, "--endpoints", &from.client]);
-    assert!(code == 1 && told.contains("line 303: no record"), "{told}");
+    assert!(
+        code == 1 && told.contains("line 303: invalid record"),
+        "{told}"
+    );
     assert!(told.contains("301 created"), "{told}");
 
     quorate(from, &["export", "--file", &file]);

@@ -163,18 +163,18 @@ fn a_node_that_waits_to_found_or_join_says_why_wherever_it_is_asked() {
     cluster.nodes[2].seeds = vec![other.clone()];
     cluster.spawn_all();
     let founds = [
-        "waiting for 2 more nodes to found a cluster, 3 of 5 nodes are there".to_owned(),
+        "waiting for 2 more nodes to found a cluster, 3 of 5 nodes are reachable".to_owned(),
         format!("{dead} does not answer"),
         format!(
-            "{} refuses this node: another cluster secret",
+            "{} refuses this node: the cluster secrets differ",
             stranger.peer
         ),
         format!("{} is not the peer address of a node", stranger.client),
-        format!("{other} waits too"),
+        format!("{other} is also waiting"),
     ];
     let joins = [
         "waiting for a cluster to join".to_owned(),
-        format!("{other} waits too"),
+        format!("{other} is also waiting"),
     ];
     for (node, wanted) in [(0, &founds[..]), (2, &joins[..])] {
         let node = &cluster.nodes[node];

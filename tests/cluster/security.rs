@@ -230,7 +230,7 @@ fn a_caller_without_the_secret_is_refused_before_it_says_anything_and_both_sides
     let [node, stranger] = &cluster.nodes[..] else {
         panic!("two nodes")
     };
-    let refusal = "a caller without this cluster's secret was refused";
+    let refusal = "caller without the cluster secret refused";
     eventually(SOON, "the node tells of the stranger", || {
         logged(node, refusal) == 1
     });
@@ -345,12 +345,12 @@ fn certificates_and_tokens_change_under_load_and_what_is_wrong_changes_nothing()
         let load = scope.spawn(|| secured.at(&load, "bench"));
         secured.is_told("\"reloaded\"", || secured.certify(2091));
         secured.is_told("\"reloaded\"", || secured.add_token("later", "b"));
-        secured.is_told("key.pem: there is no private key", || {
+        secured.is_told("key.pem: no private key found", || {
             write(secured.file("key.pem"), "").unwrap();
         });
-        secured.is_told("has expired on", || secured.certify(2021));
+        secured.is_told("expired on", || secured.certify(2021));
         let tokens = std::fs::read_to_string(secured.file("tokens")).unwrap();
-        secured.is_told("tokens: line 3: after the name", || {
+        secured.is_told("tokens: line 3: the name must be followed", || {
             write(secured.file("tokens"), format!("{tokens}x y z")).unwrap();
         });
         let bench = load.join().unwrap();
@@ -374,7 +374,7 @@ fn certificates_and_tokens_change_under_load_and_what_is_wrong_changes_nothing()
     write(secured.file("lines"), lines).unwrap();
     let told = secured.at(&["import", &secured.file("lines")], "later");
     let told = String::from_utf8(told.stderr).unwrap();
-    let wanted = "line 2: The token does not grant this (forbidden)\n1 created";
+    let wanted = "line 2: The token does not permit this request (forbidden)\n1 created";
     assert!(told.contains(wanted), "{told}");
     let plain = format!("http://{}/v1/k", secured.node().client);
     let plain = Client::new().get(&plain);

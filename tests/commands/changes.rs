@@ -37,7 +37,7 @@ fn each_change_prints_the_new_value_or_names_its_mistake() {
         ("add n 41", 0, "42", ""),
         ("add n -50 --ttl 1h", 0, "-8", "expires: 2"),
         ("get n", 0, "-8", "type: counter"),
-        ("add n 1.5", 2, "", "must be a whole number"),
+        ("add n 1.5", 2, "", "must be a signed 64-bit"),
         ("add n -9223372036854775808", 1, "", "(overflow, 409)"),
         ("insert n a", 1, "", "(wrong_type, 409)"),
         ("insert s b 7 \"a", 0, r#"["\"a","7","b"]"#, "type: set"),
@@ -46,14 +46,14 @@ fn each_change_prints_the_new_value_or_names_its_mistake() {
         ("field add m tea -2", 0, r#"{"tea":-2}"#, "type: map"),
         ("field set m a\" Ada", 0, r#"{"a\"":"Ada","tea":-2}"#, ""),
         ("field add m a\"", 1, "", "(wrong_type, 409)"),
-        ("field remove m a\" tea tea", 0, "", "nothing is left"),
+        ("field remove m a\" tea tea", 0, "", "is now empty"),
         ("field set m big -1e400", 0, r#"{"big":-1e400}"#, ""),
         ("renew s --ttl 30m", 0, r#"["b"]"#, "expires: 2"),
         ("insert s c", 0, r#"["b","c"]"#, "expires: 2"),
         ("renew s", 2, "", "--ttl"),
         ("renew s --ttl soon", 2, "", "or none"),
         ("renew absent --ttl 1", 3, "", "(not_found, 404)"),
-        ("create s 1", 1, "", r#"there is: ["b","c"]"#),
+        ("create s 1", 1, "", r#"existing value: ["b","c"]"#),
         ("keys --types", 0, "map\tm\ncounter\tn\nset\ts", ""),
     ];
     for ((words, code, printed, said), node) in rows.into_iter().zip(cluster.nodes.iter().cycle()) {
@@ -103,12 +103,12 @@ fn a_change_goes_to_the_next_endpoint_only_if_it_had_no_effect() {
     let unknown = "outcome of the change is unknown, so it was not sent again";
     // Columns: the first endpoint, command, exit code, and a part of stderr.
     let rows = [
-        (&free_address(), "add n", 0, "asking"),
+        (&free_address(), "add n", 0, "trying"),
         (
             &failing(503, "overloaded", "not_applied"),
             "add n",
             0,
-            "asking",
+            "trying",
         ),
         (
             &failing(503, "quorum_not_met", "unknown"),
@@ -133,7 +133,7 @@ fn a_change_goes_to_the_next_endpoint_only_if_it_had_no_effect() {
         (&silent, "insert s a", 1, unknown),
         (&silent, "remove s a", 1, unknown),
         (&silent, "field set m a 1", 1, unknown),
-        (&silent, "renew n --ttl 1h", 0, "asking"),
+        (&silent, "renew n --ttl 1h", 0, "trying"),
         (
             &failing(405, "method_not_allowed", "not_applied"),
             "add n",
@@ -254,7 +254,7 @@ fn benchmarks_change_one_key_and_find_a_repeated_sum() {
     let stuck = answering(response(200, r#"{"value":[7]}"#));
     let (code, _, said) = run_at(node, &stuck, "bench --op add --seconds 0.5 --rate 200");
     assert!(
-        code == 1 && said.contains("got a sum that another"),
+        code == 1 && said.contains("returned a duplicate sum"),
         "{said}"
     );
 }

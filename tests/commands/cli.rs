@@ -158,8 +158,7 @@ fn an_unknown_variable_is_told_with_the_nearest_one() {
         let output = command.output().unwrap();
         let said = errors(&output) + &String::from_utf8_lossy(&output.stdout);
         assert_eq!(output.status.code(), Some(code), "{args:?}: {said}");
-        let told =
-            "QUORATE_SEED is unknown and has no effect; the nearest known one is QUORATE_SEEDS";
+        let told = "unknown variable QUORATE_SEED ignored; did you mean QUORATE_SEEDS?";
         assert!(said.contains(told), "{args:?}: {said}");
     }
 }
@@ -428,6 +427,6 @@ fn a_port_that_is_taken_is_named_before_anything_starts() {
     let said = errors(&output);
     assert_eq!(output.status.code(), Some(1), "{said}");
     let port = busy.local_addr().unwrap().port();
-    assert!(said.contains(&format!("port {port}, n2's")), "{said}");
+    assert!(said.contains(&format!("port {port} for n2")), "{said}");
     assert!(!dir.path().join("n1.log").exists());
 }

@@ -18,7 +18,7 @@ fn acknowledged(cluster: &mut Cluster) -> usize {
     let client = Client::new();
     let posts = cluster.nodes.iter().flat_map(|node| {
         let urls = (0..WRITES).map(|n| node.url(&format!("k{n}")));
-        urls.map(|url| client.try_post(&url, &json!(1)))
+        urls.map(|url| client.try_post(&url, &json!({"value": 1})))
     });
     let answers = posts.flatten();
     answers.filter(|answer| answer.status == 201).count()

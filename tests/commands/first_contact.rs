@@ -42,18 +42,18 @@ fn the_doctor_finds_what_is_wrong_before_the_start_and_while_a_node_runs() {
     let (findings, code) = examined(here, &other.peer);
     assert_eq!(code, Some(0), "{findings:?}");
     assert!(has(&findings, "ok", "is ready"), "{findings:?}");
-    assert!(has(&findings, "ok", "its clock agrees"), "{findings:?}");
+    assert!(has(&findings, "ok", "its clock is in sync"), "{findings:?}");
     let wrong = [&other.client[..], "no-such-host.invalid:8082"].join(",");
     let (findings, code) = examined(here, &wrong);
     assert_eq!(code, Some(1), "{findings:?}");
-    for told in ["what --peer of that node says", "no-such-host.invalid:8082"] {
+    for told in ["must be the --peer address", "no-such-host.invalid:8082"] {
         assert!(has(&findings, "change", told), "{told}: {findings:?}");
     }
     cluster.nodes[0].stop();
     let here = &cluster.nodes[0];
     let (findings, code) = examined(here, &cluster.nodes[1].peer);
     assert_eq!(code, Some(0), "{findings:?}");
-    assert!(has(&findings, "ok", "reaches the disk"), "{findings:?}");
+    assert!(has(&findings, "ok", "a disk sync takes"), "{findings:?}");
     let foreign = TcpListener::bind(&here.client).unwrap();
     std::fs::set_permissions(&here.data, Permissions::from_mode(0o755)).unwrap();
     let (findings, code) = examined(here, &cluster.nodes[1].peer);

@@ -416,8 +416,12 @@ fn lines_are_text_on_a_terminal_and_json_elsewhere() {
     };
     let plain = said("sh", &["-c", &node]);
     let json = plain.lines().filter_map(|line| Line::parse(line).ok());
-    assert!(json.filter(|l| l.is("message", "the node ends")).count() == 1);
+    assert!(
+        json.filter(|l| l.is("message", "the node is exiting"))
+            .count()
+            == 1
+    );
     let terminal = said("script", &["-qec", &node, "/dev/null"]);
-    assert!(terminal.contains(" the node ends"), "{terminal}");
+    assert!(terminal.contains(" the node is exiting"), "{terminal}");
     assert!(!terminal.contains('{'), "{terminal}");
 }

@@ -185,7 +185,7 @@ fn a_file_that_is_no_history_is_refused() {
         .unwrap();
     let said = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("line 1 is not of a history"), "{said}");
+    assert!(said.contains("line 1 is not a valid history"), "{said}");
 }
 
 /// Runs five nodes under these faults, saves the history in this directory, and returns the
@@ -310,7 +310,7 @@ fn changes_are_skipped_on_a_cluster_that_is_too_old_for_them() {
         let said = String::from_utf8(output.stderr).unwrap();
         assert!(!output.status.success(), "{said}");
         assert!(
-            said.contains(why) && said.contains("name one of W1 to W7"),
+            said.contains(why) && said.contains("choose from W1 to W7"),
             "{said}"
         );
     }

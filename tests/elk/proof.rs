@@ -298,7 +298,7 @@ fn has_the_troubles(shown: &Shown<'_>, lines: &[Line]) {
         "lines",
     );
     assert_eq!(told, troubles);
-    let silent = ("a member does not answer".to_owned(), "n1".to_owned());
+    let silent = ("member unreachable".to_owned(), "n1".to_owned());
     assert!(troubles.contains_key(&silent), "{troubles:?}");
 }
 

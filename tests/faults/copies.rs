@@ -261,7 +261,7 @@ fn p13_an_older_copy_does_not_take_its_nodes_place_until_somebody_says_so() {
         elsewhere.spawn();
         assert_eq!(elsewhere.wait_exit(Duration::from_secs(20)).code(), Some(1));
         let log = elsewhere.log_text();
-        assert!(log.contains("may have gone on there since"), "{log}");
+        assert!(log.contains("may have kept running there"), "{log}");
         assert!(log.contains("remove the file"), "{log}");
     }
     assert_eq!(places(&cluster.nodes[0]), before);

@@ -175,11 +175,11 @@ fn p11_damage_in_any_file_is_detected_and_never_returned() {
         ("/node", Flip(0), Refuses("node")),
         ("/node", Remove, Refuses("is damaged")),
         ("/LOCK", Flip(0), Serves),
-        (".jnl", Flip(0), Refuses("keep its data directory")),
+        (".jnl", Flip(0), Refuses("keep the data directory")),
         // Some bits of compressed data can flip without changing the content.
         (".jnl", Flip(300), RefusesOrServes),
         (".jnl", Flip(700), RefusesOrServes),
-        (".jnl", Flip(999), Refuses("keep its data directory")),
+        (".jnl", Flip(999), Refuses("keep the data directory")),
         (".jnl", Cut(999), Serves),
         ("keyspaces/0/", Flip(500), RefusesOrServes),
         ("records/version", Flip(0), RefusesOrServes),

@@ -68,7 +68,7 @@ fn a_self_signed_certificate_is_trusted_by_itself_under_its_name_and_in_its_time
         ("+0", "-subj /CN=127.0.0.1", "not_found"),
         ("+0", "-subj /CN=other", "not valid for name"),
         ("+0", other_name, "not valid for name"),
-        ("-2d", FOR_THIS_MACHINE, "has expired on"),
+        ("-2d", FOR_THIS_MACHINE, "expired on"),
     ];
     for (offset, names, want) in rows {
         let mut cluster = Cluster::prepare(1, &["--replicas", "1"]);

@@ -141,7 +141,9 @@ fn a_wrong_token_is_told_and_keeps_a_new_node_waiting_and_a_revoked_one_goes_unn
     eventually(SOON, "the refusal is told", || {
         node.log_text().contains("Consul answers 403")
     });
-    eventually(SOON, "it waits", || waiting(node).contains("catalogue"));
+    eventually(SOON, "it waits", || {
+        waiting(node).contains("from discovery")
+    });
     assert!(!node.is_ready());
     node.stop();
     let (name, token) = consul.token(&rights(&consul));

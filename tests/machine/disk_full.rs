@@ -415,7 +415,7 @@ fn p13_a_sync_that_finds_no_space_interrupts_its_node_and_loses_nothing() {
     cluster.spawn_all();
     cluster.wait_ready();
     let (client, mut acknowledged, mut n) = (Client::new(), Vec::new(), 0);
-    let again = "store opened again";
+    let again = "store reopened";
     eventually(Duration::from_secs(30), "it was interrupted twice", || {
         n += 1;
         let url = cluster.nodes[n % 3].url(&format!("w{n}"));

@@ -81,7 +81,10 @@ fn the_level_rises_after_the_last_upgrade_and_only_then_is_there_no_way_back() {
         r#"quorate_ring_level_held_back{peer="n3"} 1"#
     ));
     let (_, shown, _) = n1.command_line(&["status"]);
-    assert!(shown.contains("this release and answer: n3"), "{shown}");
+    assert!(
+        shown.contains("this release and are reachable: n3"),
+        "{shown}"
+    );
 
     switch(&mut cluster, 1, &old);
     assert!(cluster.nodes[2].stop().success());

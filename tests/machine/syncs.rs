@@ -109,7 +109,7 @@ fn p1_a_sync_that_fails_ends_its_node_with_a_clear_message_and_loses_nothing() {
     assert!(!cluster.nodes[2].is_running(), "it still runs");
     assert!(acknowledged.len() > 20, "{}", acknowledged.len());
     let said = cluster.nodes[2].log_text();
-    assert!(said.contains("cannot be trusted any longer"), "{said}");
+    assert!(said.contains("is no longer reliable"), "{said}");
     assert!(said.contains("Input/output error"), "{said}");
 
     cluster.nodes[2].before.clear();

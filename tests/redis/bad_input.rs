@@ -107,7 +107,7 @@ fn an_answer_beyond_the_limit_is_an_error() {
             .ask(&["HRANDFIELD", "h", "-10000", "WITHVALUES"])
             .text();
         assert!(
-            answer.contains(&format!("more than {REDIS_BUFFER_BYTES} bytes")),
+            answer.contains(&format!("exceeds {REDIS_BUFFER_BYTES} bytes")),
             "{answer:.200}"
         );
         assert_eq!(client.ask(&["HLEN", "h"]).integer(), Some(1));

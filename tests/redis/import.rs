@@ -143,14 +143,14 @@ fn an_import_counts_what_it_leaves_out() {
     assert_eq!(code, 0, "{said}");
     for line in [
         "3 created",
-        "2 left out: of the type list",
-        "1 left out: of the type zset, such as \"z\" in database 0",
-        "1 left out: of the type stream",
-        "1 left out: keys over 1015 bytes",
-        "1 left out: strings over 1 MiB",
-        "1 left out: hashes over 1 MiB",
-        "1 left out: sets over 1 MiB or 10000 members, such as \"wide\"",
-        "2 left out: in a database above 15",
+        "2 skipped: of type list",
+        "1 skipped: of type zset, such as \"z\" in database 0",
+        "1 skipped: of type stream",
+        "1 skipped: keys over 1015 bytes",
+        "1 skipped: strings over 1 MiB",
+        "1 skipped: hashes over 1 MiB",
+        "1 skipped: sets over 1 MiB or 10000 members, such as \"wide\"",
+        "2 skipped: in a database above 15",
     ] {
         assert!(
             said.lines().any(|said| said.starts_with(line)),
@@ -182,12 +182,12 @@ fn an_import_logs_in_also_over_tls_and_never_shows_the_password() {
     };
     for (args, code, expected) in [
         ("--from redis://HOST", 1, "requires a password"),
-        ("--from redis://:s3cret@HOST", 1, "refuses the user"),
-        (&format!("--from redis://:WORD@{closed}"), 1, "be read"),
+        ("--from redis://:s3cret@HOST", 1, "authentication failed"),
+        (&format!("--from redis://:WORD@{closed}"), 1, "cannot read"),
         ("--from redis://:WORD@HOST/x", 2, "must have the form"),
         ("redis://:WORD@HOST", 2, "put --from before"),
         ("file --from redis://:WORD@HOST", 2, "cannot be used with"),
-        ("--from redis://ada:WORD@HOST", 1, "name one"),
+        ("--from redis://ada:WORD@HOST", 1, "specify one"),
         ("--from redis://ada:WORD@HOST/3", 0, "1 created"),
     ] {
         check(args, "", code, expected);

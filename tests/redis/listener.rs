@@ -198,7 +198,7 @@ fn operators_see_commands_and_connections() {
     };
     let said = doctor(&mut node);
     assert!(
-        said.contains(&format!("Redis clients {} can be reached", node.address)),
+        said.contains(&format!("the Redis listener {} is reachable", node.address)),
         "{said}"
     );
     assert!(node.process().stop().success());

@@ -88,5 +88,5 @@ fn redis_clients_are_refused_for_a_cluster_that_is_given_by_its_rest_addresses()
     let nobody = crate::support::free_address();
     let words = format!("--endpoints {nobody} --workloads w12 --dir");
     let (is_ok, _, said) = verify(&words, dir.path());
-    assert!(!is_ok && said.contains("leave out W12"), "{said}");
+    assert!(!is_ok && said.contains("omit W12"), "{said}");
 }

@@ -104,7 +104,7 @@ impl Heartbeat {
             }
         }
         let sample = self.sampled.keys.iter().map(|key| self.keys.show(key));
-        info!(self.node.log, "keys stored here"; "event.action" => "keys-stored",
+        info!(self.node.log, "stored keys"; "event.action" => "keys-stored",
             "quorate.keys.count" => store.keys,
             "quorate.keys.sample" => Serde(sample.collect::<Vec<_>>()));
     }

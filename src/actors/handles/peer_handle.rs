@@ -178,7 +178,7 @@ impl PeerHandle {
             Action::Write(_) => "replica-write",
             Action::Mint(_) => "replica-mint",
         };
-        debug!(self.log, "a node asks its replica"; "event.action" => action,
+        debug!(self.log, "replica request received"; "event.action" => action,
             "trace.id" => trace.as_str(),
             "quorate.key.hash" => KeyNames::Hashed.show(&op.key));
     }

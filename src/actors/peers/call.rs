@@ -26,7 +26,7 @@ pub enum AskError {
     #[error("the ring has changed")]
     RingChanged,
     /// The message is corrupt.
-    #[error("an answer was damaged on the way")]
+    #[error("the response was corrupted in transit")]
     Damaged,
 }
 

@@ -55,7 +55,7 @@ pub const LIFE_HEADER: &str = "x-quorate-life";
 pub const PROOF_HEADER: &str = "x-quorate-proof";
 
 /// The refusal for a caller with another secret.
-pub const NO_SECRET: &str = "the caller does not know this cluster's secret";
+pub const NO_SECRET: &str = "the caller does not have this cluster's secret";
 
 /// The timeout for a new connection. With TLS, it includes the node's part of the handshake.
 const CONNECT_TIME: Duration = Duration::from_secs(1);
@@ -103,10 +103,10 @@ struct PeerPool {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerClientError {
     /// Nothing was sent.
-    #[error("no connection could be made")]
+    #[error("cannot connect")]
     Unreachable,
     /// Something was sent, and the connection broke or the answer made no sense.
-    #[error("the connection broke before the answer")]
+    #[error("the connection broke before the response")]
     Broken,
     /// Something was sent, and no answer came in time.
     #[error("no answer in time")]

@@ -122,13 +122,13 @@ impl Prober {
             let log = self.log.new(facts);
             match (before, now) {
                 (_, Reachability::Unreachable) => {
-                    warn!(log, "a member does not answer"; "event.action" => "peer-down");
+                    warn!(log, "member unreachable"; "event.action" => "peer-down");
                 }
                 (Reachability::Unreachable, _) => {
-                    info!(log, "a member answers again"; "event.action" => "peer-up");
+                    info!(log, "member reachable again"; "event.action" => "peer-up");
                 }
                 (_, Reachability::Slow) => {
-                    info!(log, "a member is slow and asked last"; "event.action" => "peer-slow");
+                    info!(log, "member is slow; it is asked last"; "event.action" => "peer-slow");
                 }
                 (_, Reachability::Preferred) => {
                     info!(log, "member no longer slow";
@@ -190,11 +190,11 @@ fn note_clock(health: &Health, lead_ms: i64, node: &NodeId, log: &Logger) {
     let log = log.new(slog::o!("quorate.peer" => node.to_string(),
         "quorate.clock_lead_ms" => lead_ms));
     if differed {
-        info!(log, "the clock of a member agrees with this node's again";
+        info!(log, "member clock back in sync";
             "event.action" => "clock-agrees");
     } else {
-        warn!(log, "the clock of a member differs from this node's: log lines are out of \
-            order, and a second wrong clock would make values expire early; synchronise both";
+        warn!(log, "member clock out of sync: log lines are out of order, and a second wrong \
+            clock would make values expire early; synchronise both clocks";
             "event.action" => "clock-differs");
     }
 }

@@ -21,13 +21,13 @@ pub(super) enum ExchangeError {
     Asked(#[from] AskError),
     #[error(transparent)]
     Merge(#[from] MergeError),
-    #[error("this node's own store does not answer: {0:?}")]
+    #[error("the local store does not answer: {0:?}")]
     Store(Fault),
     #[error("{0:?}")]
     Blocked(Blocked),
-    #[error("the partition is on its way to others")]
+    #[error("the partition is moving to other nodes")]
     Moving,
-    #[error("the digests are not there yet")]
+    #[error("the digests are not computed yet")]
     NoDigests,
 }
 

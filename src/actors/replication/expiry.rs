@@ -66,7 +66,7 @@ impl Expiry {
                 next.note(partition, [first]);
             } else if let Err(fault) = self.sweep_one(&ring, partition, &mut removed).await {
                 next.note(partition, [first]);
-                debug!(self.0.log, "expired values stay for now";
+                debug!(self.0.log, "removal of expired values postponed";
                     "quorate.partition" => partition.number(), "quorate.fault" => ?fault);
             }
         }
@@ -199,7 +199,7 @@ impl Expiry {
         }
         for (owner, records) in by_owner {
             if let Err(why) = send_states(&self.0, (ring, owner), records, CALL_TIME).await {
-                debug!(self.0.log, "an owner was not told what has expired";
+                debug!(self.0.log, "notifying an owner of expired values failed";
                     "quorate.peer" => %owner, "error.message" => %why);
             }
         }

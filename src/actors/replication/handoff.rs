@@ -128,7 +128,7 @@ async fn gain_all(
     // The store holds back the writes to a partition until its old copy is gone.
     for partition in gains.iter().copied() {
         if let Err(error) = discard_old_copy(node, partition).await {
-            warn!(node.log, "an old copy was not discarded";
+            warn!(node.log, "discarding an old copy failed";
                 "quorate.partition" => partition.number(), "error.message" => %error);
         }
     }
@@ -175,7 +175,7 @@ async fn gain(transfer: &PartitionTransfer<'_>, slots: &Slots, receivers: &Recei
             }
             Ok(false) => {}
             Err(error) => {
-                debug!(transfer.node.log, "a partition transfer waits";
+                debug!(transfer.node.log, "partition transfer waiting";
                     "quorate.partition" => transfer.partition.number(),
                     "error.message" => %error);
                 (transfer.report)(TransferProgress::WaitsFor(error.to_string()));
@@ -211,7 +211,7 @@ async fn gain_once(
     (transfer.report)(TransferProgress::At(TransferStage::Verified));
     let lacking = receivers.lacking(transfer).await;
     if !lacking.is_empty() {
-        let reason = format!("{} to have the partition too", lacking.join(", "));
+        let reason = format!("{} to receive the partition too", lacking.join(", "));
         (transfer.report)(TransferProgress::WaitsFor(reason));
         return Ok(false);
     }
@@ -289,12 +289,12 @@ async fn end_reads_of(transfer: &PartitionTransfer<'_>, owner: &NodeId, pulled: 
     match node.ask(to, "/peer/v1/flip", &call, CALL_TIME).await {
         Ok(FlipReply::Flipped) => true,
         Ok(other) => {
-            warn!(node.log, "a previous owner still serves reads"; "quorate.peer" => %owner,
+            warn!(node.log, "the previous owner still serves reads"; "quorate.peer" => %owner,
                 "error.message" => ?other);
             false
         }
         Err(error) => {
-            debug!(node.log, "a previous owner does not answer"; "quorate.peer" => %owner,
+            debug!(node.log, "the previous owner does not answer"; "quorate.peer" => %owner,
                 "error.message" => %error);
             false
         }

@@ -127,7 +127,7 @@ impl Delivery {
             }
         };
         if handed_over > 0 {
-            info!(self.node.log, "hints handed over"; "event.action" => "hints-handed-over",
+            info!(self.node.log, "hints delivered"; "event.action" => "hints-handed-over",
                 "quorate.peer" => %target, "quorate.hints.count" => handed_over,
                 "event.duration" => nanos(began.elapsed()));
         }
@@ -147,7 +147,7 @@ impl Delivery {
                 Ok(true) => taken.push(hint),
                 Ok(false) => {}
                 Err(fault) => {
-                    debug!(self.node.log, "a hint was not taken"; "quorate.owner" => %target,
+                    debug!(self.node.log, "hint delivery failed"; "quorate.owner" => %target,
                         "quorate.fault" => ?fault);
                     failed = true;
                 }
@@ -160,7 +160,7 @@ impl Delivery {
     async fn deliver_one(&self, view: &View, target: &NodeId, hint: &Hint) -> Result<bool, Fault> {
         let (key, state) = hint;
         if state.is_empty() {
-            warn!(self.node.log, "an unreadable hint is dropped"; "quorate.owner" => %target);
+            warn!(self.node.log, "unreadable hint dropped"; "quorate.owner" => %target);
             return Ok(true);
         }
         let ring = view.ring.as_ref().ok_or(Fault::RingBehind)?;

@@ -37,13 +37,13 @@ pub struct RecordRepair(pub NodeContext);
 /// Why a repair failed.
 #[derive(Debug, thiserror::Error)]
 enum RepairError {
-    #[error("there is no ring")]
+    #[error("this node has no ring")]
     NoRing,
-    #[error("{got} of {needed} other owners told what they hold")]
+    #[error("only {got} of {needed} other owners sent their copy")]
     TooFew { got: usize, needed: usize },
-    #[error("this node's store refuses: {0:?}")]
+    #[error("the local store refused the write: {0:?}")]
     Refused(Fault),
-    #[error("this node is going down")]
+    #[error("this node is shutting down")]
     GoingDown,
 }
 
@@ -78,7 +78,8 @@ impl RecordRepair {
                 }
                 Ok(RepairOutcome::NotOwned) => board.done(&key, false),
                 Err(why) => {
-                    debug!(self.0.log, "a damaged record waits"; "quorate.key.hash" => hash,
+                    debug!(self.0.log, "repair of a damaged record postponed";
+                        "quorate.key.hash" => hash,
                         "error.message" => %why);
                     board.postpone(key);
                     sleep(RETRY_PAUSE).await;

@@ -124,7 +124,7 @@ impl Recovery {
             };
             let recovered = transfer.pull(passes, ReplicaEvent::Recovered).await;
             recovered.unwrap_or_else(|error| {
-                debug!(node.log, "a partition waits to be recovered";
+                debug!(node.log, "partition recovery waiting";
                     "quorate.partition" => partition.number(), "error.message" => %error);
                 false
             })
@@ -146,7 +146,7 @@ impl Recovery {
     async fn settle_old_records(&self, ring: &Ring, old: Vec<Partition>) {
         let dispositions = stream::iter(old).map(|partition| async move {
             self.settle(ring, partition).await.unwrap_or_else(|error| {
-                debug!(self.node.log, "old records of a partition stay for now";
+                debug!(self.node.log, "discarding a partition's old records postponed";
                     "quorate.partition" => partition.number(), "error.message" => %error);
                 Disposition::Undecided
             })
@@ -160,8 +160,8 @@ impl Recovery {
             .filter(|disposition| **disposition == Disposition::Kept)
             .count();
         if kept > 0 {
-            warn!(self.node.log, "several owners have gone back in time or lost records: this node keeps \
-                its old records, and the owners share what they hold";
+            warn!(self.node.log, "several owners were rolled back or lost records; this node \
+                keeps its old records, and the owners merge their copies";
                 "event.action" => "old-records-kept", "quorate.partitions" => kept);
         }
     }
@@ -180,7 +180,7 @@ impl Recovery {
                 Ok(theirs) if theirs.recovering => lost += 1,
                 Ok(theirs) => whole += usize::from(!theirs.unsure),
                 Err(error) => {
-                    debug!(self.node.log, "an owner does not count"; "quorate.peer" => %owner,
+                    debug!(self.node.log, "owner skipped during recovery"; "quorate.peer" => %owner,
                         "error.message" => %error);
                 }
             }

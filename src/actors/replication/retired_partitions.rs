@@ -227,7 +227,7 @@ impl QuarantineRounds {
             waiting_for = waiting_for.or(self.clear(ring, partition).await.err());
         }
         if self.removed > before {
-            info!(self.node.log, "removed old copies of partitions that others own";
+            info!(self.node.log, "old partition copies removed";
                 "event.action" => "old-copies-removed",
                 "quorate.keys.count" => self.removed - before);
         }
@@ -243,7 +243,7 @@ impl QuarantineRounds {
             node.background.turn(WorkKind::Reaping, bytes).await;
             let removed = node.store.send(Clear(partition)).await;
             let Ok(Ok(removed)) = removed else {
-                return Err("this node's own store".into());
+                return Err("the local store".into());
             };
             self.removed += removed.records;
             if removed.is_empty {
@@ -349,7 +349,7 @@ async fn check_owners(node: &NodeContext, ring: &Ring, partition: Partition) -> 
     let is_unsent = |retired| retired == (partition, true);
     if node.view.load().retired().any(is_unsent) {
         let number = partition.number();
-        return Err(format!("the owners of partition {number} to take it"));
+        return Err(format!("the owners of partition {number} to receive it"));
     }
     for owner in &row.owners {
         let held = digest_of(node, ring, partition, owner).await;

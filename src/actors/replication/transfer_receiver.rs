@@ -79,9 +79,9 @@ pub(crate) struct TransferPass {
 pub(crate) enum TransferError {
     #[error(transparent)]
     Asked(#[from] AskError),
-    #[error("the owner holds {0} damaged records, which it cannot give")]
+    #[error("the owner has {0} damaged records that it cannot send")]
     NotWhole(usize),
-    #[error("this node's own store did not take a record")]
+    #[error("the local store refused a record")]
     NotStored,
     #[error(transparent)]
     NotMerged(#[from] MergeError),
@@ -150,7 +150,8 @@ impl<'a> PartitionTransfer<'a> {
                     error @ (TransferError::Asked(AskError::PeerClient(_))
                     | TransferError::NotWhole(_)),
                 ) => {
-                    debug!(self.node.log, "an owner does not count"; "quorate.peer" => %owner,
+                    debug!(self.node.log, "owner skipped during a transfer";
+                        "quorate.peer" => %owner,
                         "error.message" => %error);
                     silent.push(owner.as_str());
                 }

@@ -170,7 +170,7 @@ impl ReadCoordinator {
             }
             let outcome = outcome.and_then(|reply| act.decoded(&call, reply));
             if let Err(fault) = &outcome {
-                debug!(act.log.open(), "a replica did not answer";
+                debug!(act.log.open(), "replica did not answer";
                     "quorate.peer" => %call.node, "quorate.fault" => ?fault);
             }
             act.on(ReadEvent::Replied(call, outcome), ctx);
@@ -208,7 +208,7 @@ impl ReadCoordinator {
         if router.background().is_crowded(WorkKind::Repair) {
             return router.counts().count(Counted::RepairDropped);
         }
-        debug!(self.log.open(), "repairing a replica that was behind";
+        debug!(self.log.open(), "repairing a stale replica";
             "event.action" => "read-repair", "quorate.peer" => %call.node);
         router.counts().count(Counted::Repair);
         let (key, mut context) = (self.key.clone(), self.context(&call));

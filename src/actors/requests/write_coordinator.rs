@@ -196,7 +196,8 @@ impl WriteCoordinator {
                 })
             });
             if let Err(fault) = &outcome {
-                debug!(act.log.open(), "a mint failed"; "quorate.peer" => %minter.node,
+                debug!(act.log.open(), "creating a new version failed";
+                    "quorate.peer" => %minter.node,
                     "quorate.fault" => ?fault);
             }
             act.on(WriteEvent::Decided(outcome), ctx);
@@ -222,7 +223,7 @@ impl WriteCoordinator {
             let outcome = outcome.map(|taken| taken.unwrap_or(Err(Fault::Broken)));
             let outcome = outcome.unwrap_or(Err(Fault::TimedOut));
             if let Err(fault) = outcome {
-                debug!(act.log.open(), "a replica did not take a write";
+                debug!(act.log.open(), "replica write failed";
                     "quorate.peer" => %target.node, "quorate.fault" => ?fault);
             } else if act.reply.is_none() {
                 CrashPoint::Answered.pass();
@@ -243,7 +244,8 @@ impl WriteCoordinator {
             CrashPoint::QuorumMet.pass();
             if siblings >= SIBLINGS_WARN {
                 let hash = format!("{:016x}", self.read.key.hash().as_u64());
-                warn!(self.log.open(), "a key has many siblings: its writers do not merge what they read";
+                warn!(self.log.open(), "key has many siblings; its writers do not merge the \
+                    values that they read";
                     "quorate.key.hash" => hash, "quorate.siblings" => siblings);
             }
         }

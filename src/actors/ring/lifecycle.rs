@@ -234,7 +234,7 @@ impl Lifecycle {
                 if stored.is_some() {
                     act.perform(rest, ctx);
                 } else {
-                    error!(act.node.log, "the founding was not stored; waiting");
+                    error!(act.node.log, "saving the founding promise failed; waiting");
                 }
             }));
             return;
@@ -256,7 +256,10 @@ impl Lifecycle {
                 let reply = answer.map_or_else(FoundReply::Refused, |()| FoundReply::Promised);
                 let founder = self.founder.take();
                 if founder.is_some_and(|founder| founder.send(reply).is_err()) {
-                    debug!(self.node.log, "the founder does not wait for its answer");
+                    debug!(
+                        self.node.log,
+                        "the founding node stopped waiting for the reply"
+                    );
                 }
             }
             Effect::InstallFirstRing(change, level) => self.install_first(&change, level),
@@ -275,12 +278,12 @@ impl Lifecycle {
                 }
                 let why = refusal.to_string();
                 match self.parts.exit.try_send(refusal) {
-                    Ok(()) => error!(self.node.log, "this node cannot take part";
+                    Ok(()) => error!(self.node.log, "this node cannot join the cluster";
                         "error.message" => why),
                     // The channel already holds an earlier reason.
                     Err(TrySendError::Full(_)) => {}
                     Err(TrySendError::Closed(_)) => {
-                        debug!(self.node.log, "the node is ending already");
+                        debug!(self.node.log, "the node is already shutting down");
                     }
                 }
             }
@@ -323,7 +326,9 @@ impl Lifecycle {
                 let (node, ring) = (self.node.clone(), ring.at_level(level));
                 actix::spawn(async move { membership_calls::install(&node, ring).await });
             }
-            Err(why) => error!(self.node.log, "no first ring"; "error.message" => ?why),
+            Err(why) => {
+                error!(self.node.log, "creating the first ring failed"; "error.message" => ?why);
+            }
         }
     }
 
@@ -333,7 +338,7 @@ impl Lifecycle {
             let current = self.ring.as_ref().map_or(0, |ring| ring.epoch);
             return me.do_send(ProposalEnded(Err(Loss::WrongEpoch { current })));
         };
-        info!(self.node.log, "proposing a change of the ring"; "quorate.ring.epoch" => epoch);
+        info!(self.node.log, "proposing a ring change"; "quorate.ring.epoch" => epoch);
         let (node, ballots) = (self.node.clone(), self.ballots.clone());
         actix::spawn(async move {
             me.do_send(ProposalEnded(propose(&node, ring, &ballots, change).await));

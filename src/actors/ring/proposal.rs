@@ -57,7 +57,7 @@ pub(super) async fn propose(
     let decided = decide(node, &mut proposer).await;
     let (next, mine) = decided.inspect_err(|loss| ballots.note(loss))?;
     for (member, theirs) in proposer.dissent() {
-        error!(node.log, "a member computes another ring"; "quorate.peer" => %member,
+        error!(node.log, "a member computed a different ring"; "quorate.peer" => %member,
             "quorate.ring.refused_hash" => %theirs);
     }
     let current = next.epoch;
@@ -135,7 +135,8 @@ async fn ask<R: DeserializeOwned>(
     let (peer, to) = (&member.addresses.peer, To::node(None, &member.id));
     let answer = node.peers.post(peer, path, body, to, PHASE_TIME).await;
     let answer = answer.inspect_err(|error| {
-        debug!(node.log, "no vote"; "quorate.peer" => %member.id, "error.message" => %error);
+        debug!(node.log, "vote request failed";
+            "quorate.peer" => %member.id, "error.message" => %error);
     });
     rmp_serde::from_slice(&answer.ok()?).ok()
 }
@@ -153,7 +154,7 @@ async fn publish(node: &NodeContext, before: &Ring, next: Ring) {
     let own = node.ring_keeper.send(InstallRing(next));
     let (own, ()) = join(own, send_ring(node, before, &members, body.ok())).await;
     if let Ok(Err(why)) = own {
-        error!(node.log, "the committed ring is not in force here"; "error.message" => %why);
+        error!(node.log, "installing the committed ring failed"; "error.message" => %why);
     }
 }
 
@@ -167,5 +168,5 @@ async fn send_ring(node: &NodeContext, before: &Ring, members: &[Member], body: 
         node.peers.post(peer, "/peer/v1/ring", body, to, PHASE_TIME)
     });
     let heard = join_all(sent).await.iter().flatten().count();
-    debug!(node.log, "told the members of a ring"; "quorate.ring.reachable" => heard);
+    debug!(node.log, "ring sent to the members"; "quorate.ring.reachable" => heard);
 }

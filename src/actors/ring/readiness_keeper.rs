@@ -102,7 +102,7 @@ impl ReadinessKeeper {
         actix::spawn(async move {
             if matches!(noting.await, Ok(Ok(()))) && !identity.is_sealed() {
                 identity.seal();
-                info!(log, "all members speak TLS: plain calls are refused from now on";
+                info!(log, "all members use TLS; plaintext peer calls are now refused";
                     "event.action" => "sealed");
             }
         });

@@ -191,7 +191,7 @@ impl RingKeeper {
     fn publish_ring(&mut self, view: View, ring: &Arc<Ring>) -> u64 {
         self.cluster = Some(ring.cluster);
         if self.view().stranger && !view.stranger {
-            warn!(self.log, "this node is the member with a lost disk; recovering its partitions";
+            warn!(self.log, "this member has lost its disk; recovering its partitions";
                 "event.action" => "recovery-begun",
                 "quorate.partitions" => view.recovering().count());
         }
@@ -250,7 +250,7 @@ impl Handler<InstallRing> for RingKeeper {
 
     fn handle(&mut self, InstallRing(ring): InstallRing, _ctx: &mut Self::Context) -> Self::Result {
         if self.cluster.is_some_and(|own| own != ring.cluster) {
-            error!(self.log, "a ring of another cluster was refused";
+            error!(self.log, "ring of another cluster refused";
                 "quorate.cluster" => %ring.cluster, "quorate.ring.epoch" => ring.epoch);
             return ready(Err(KeeperError::OtherCluster));
         }

@@ -149,7 +149,7 @@ impl RollbackDetector {
             self.vouched_by.insert(by);
             return None;
         };
-        warn!(self.log, "a later start of this node was seen before"; "quorate.peer" => %by,
+        warn!(self.log, "a peer has seen a later start of this node"; "quorate.peer" => %by,
             "quorate.boot" => boot.number, "quorate.boot_seen" => seen);
         self.renewing = true;
         Some(seen + 1)

@@ -235,7 +235,7 @@ impl LocalRecords {
     /// its own record or another hint.
     pub(crate) fn readable_hint(&self, key: &Key, record: Bytes) -> Option<Record> {
         let told = |why: &RecordError| {
-            warn!(self.log, "a hint is damaged and counts as missing";
+            warn!(self.log, "damaged hint treated as missing";
                 "quorate.partition" => key.hash().partition().number(),
                 "quorate.key.hash" => format!("{:016x}", key.hash().as_u64()),
                 "error.message" => why.to_string());
@@ -277,7 +277,7 @@ impl LocalRecords {
     /// Registers an unreadable record. It is counted and logged only the first time.
     pub(crate) fn note_damage(&self, key: &Key, why: &dyn std::error::Error) {
         if self.damage.met(key) {
-            warn!(self.log, "a record is damaged; the other owners are asked for it";
+            warn!(self.log, "damaged record found; fetching it from the other owners";
                 "quorate.partition" => key.hash().partition().number(),
                 "quorate.key.hash" => format!("{:016x}", key.hash().as_u64()),
                 "error.message" => why.to_string());
@@ -296,7 +296,7 @@ impl LocalRecords {
             if let EngineError::Interrupted(_) = why {
                 return Fault::Overloaded;
             }
-            error!(self.log, "a read of the storage engine failed";
+            error!(self.log, "storage engine read failed";
                 "error.message" => why.to_string());
             if let EngineError::Damaged(_) = why {
                 Fault::Damaged

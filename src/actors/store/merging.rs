@@ -31,10 +31,10 @@ pub enum MergeError {
     #[error(transparent)]
     State(#[from] StateError),
     /// This node's store did not take one.
-    #[error("this node's own store refuses: {0:?}")]
+    #[error("the local store refused the write: {0:?}")]
     Refused(Fault),
     /// The store is gone.
-    #[error("this node is going down")]
+    #[error("this node is shutting down")]
     GoingDown,
 }
 

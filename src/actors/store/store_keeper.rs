@@ -277,8 +277,8 @@ impl StoreKeeper {
     fn end_broken(&mut self, error: &EngineError) {
         self.ended = Some(StoreEnd::Broken);
         self.pending.clear();
-        let reason = format!("the store of this node cannot be trusted any longer: {error}");
-        crit!(self.store.log, "the storage engine failed; this node ends";
+        let reason = format!("this node's store is no longer reliable: {error}");
+        crit!(self.store.log, "the storage engine failed; shutting down";
             "error.message" => &reason);
         (self.on_fatal)(&reason);
     }

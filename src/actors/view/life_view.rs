@@ -87,5 +87,5 @@ impl LifePublisher {
 
 /// The actor has stopped because the node is shutting down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("this node is going down")]
+#[error("this node is shutting down")]
 pub struct GoingDown;

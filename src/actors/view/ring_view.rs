@@ -52,13 +52,13 @@ pub struct InstallRing(pub Ring);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeeperError {
     /// The change could not be stored, so it was not applied.
-    #[error("the store did not take it")]
+    #[error("the store could not save the change")]
     NotStored,
     /// This node has no ring yet.
     #[error("this node has no ring")]
     NoRing,
     /// The node may have lost earlier promises.
-    #[error("this node may have forgotten its promises, so it gives no vote yet")]
+    #[error("this node may have lost its earlier votes, so it cannot vote yet")]
     NoVote,
     /// This node is at another epoch.
     #[error("this node is at epoch {current}")]
@@ -68,7 +68,7 @@ pub enum KeeperError {
     },
     /// The event is invalid for the partition: its records must be discarded first, or this node
     /// does not own it.
-    #[error("the partition is not in such a state here")]
+    #[error("the partition's state on this node does not allow this step")]
     NotSo,
     /// The ring is another cluster's.
     #[error("the ring belongs to another cluster")]
@@ -77,7 +77,7 @@ pub enum KeeperError {
     #[error("this node's ring has a higher feature level")]
     LowerLevel,
     /// Another ring is in force at the same epoch, which should never be decided twice.
-    #[error("this node has another ring at epoch {epoch}")]
+    #[error("this node has a different ring at epoch {epoch}")]
     OtherRing {
         /// The epoch of both.
         epoch: u64,

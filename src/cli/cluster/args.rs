@@ -10,139 +10,139 @@ use crate::terminal::OutputArgs;
 /// The subcommands of `quorate cluster`.
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Verb {
-    /// Show what is staged, and what it would move
+    /// Show the staged changes and the data that they would move
     Plan {
         #[command(flatten)]
         admin: AdminArgs,
     },
-    /// Make what is staged, as one change; refuses if the plan is another than the one shown
+    /// Apply all staged changes at once; fails if the plan has changed since it was shown
     Commit {
-        /// The epoch of the plan that was shown; without it, the plan is shown now
+        /// Epoch of the reviewed plan [default: show the current plan and commit it]
         #[arg(long)]
         epoch: Option<u64>,
-        /// Members that get nothing by it, as the plan showed, or `none`. With --epoch and without
-        /// this, it is refused if there are such members now
+        /// Members that receive no partitions, as listed in the plan, or `none`. With --epoch
+        /// alone, the commit fails if the plan has such members
         #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
         without: Option<Vec<String>>,
         #[command(flatten)]
         common: ChangeArgs,
     },
-    /// Drop what is staged
+    /// Discard staged changes
     Revert {
-        /// Only what is about this node
+        /// Discard only the changes for this node
         node: Option<String>,
         #[command(flatten)]
         common: ChangeArgs,
     },
-    /// How a node joins
+    /// Explain how to add a node
     Join,
-    /// Stage that a member hands over what it owns and ends
+    /// Stage a member's departure: it hands over its partitions and exits
     Leave {
-        /// Which member
+        /// Member name
         node: String,
         #[command(flatten)]
         common: ChangeArgs,
     },
-    /// Stage that a new node takes exactly what a member owns
+    /// Stage a replacement: a new node takes over all partitions of a member
     Replace {
-        /// The member that goes
+        /// Member to replace
         old: String,
-        /// The node that comes: started without --auto-commit, and so staged
+        /// New node; start it without --auto-commit, so that its join is staged
         new: String,
         #[command(flatten)]
         common: ChangeArgs,
     },
-    /// Have requests steered round a member at once; moves nothing
+    /// Route requests around a member immediately; moves no data
     Down {
-        /// Which member
+        /// Member name
         node: String,
         #[command(flatten)]
         common: ChangeArgs,
     },
-    /// Have requests steered to it again
+    /// Route requests to a member again
     Up {
-        /// Which member
+        /// Member name
         node: String,
         #[command(flatten)]
         common: ChangeArgs,
     },
-    /// Stage that a member that is gone for good is one no more, with no replacement
+    /// Stage the removal of a permanently lost member, without a replacement
     Forget {
-        /// Which member
+        /// Member name
         node: String,
-        /// What it alone held is lost: say that you know. Not needed if the others are sure to have
-        /// it all
+        /// Confirm that data held only by this member is lost. Not required if the other members
+        /// are known to have all of it
         #[arg(long)]
         accept_data_loss: bool,
         #[command(flatten)]
         common: ChangeArgs,
     },
-    /// Stage another share of the data for a member
+    /// Stage a new weight for a member
     Weight {
-        /// Which member
+        /// Member name
         node: String,
-        /// Its share of the data, relative to the others'
+        /// Its share of the data, relative to the other members
         #[arg(value_name = "WEIGHT")]
         to: NonZeroU32,
         #[command(flatten)]
         common: ChangeArgs,
     },
-    /// Stage another failure domain for a member
+    /// Stage a new zone (failure domain) for a member
     Zone {
-        /// Which member
+        /// Member name
         node: String,
-        /// Replicas go to distinct zones where there are enough
+        /// Zone name; replicas are placed in distinct zones where possible
         #[arg(value_name = "ZONE")]
         to: String,
         #[command(flatten)]
         common: ChangeArgs,
     },
-    /// Go back to the owners before the change under way
+    /// Cancel the change in progress and return to the previous owners
     Cancel {
-        /// Also when some partitions are served by their new owners already
+        /// Cancel even if new owners already serve some partitions
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         common: ChangeArgs,
     },
-    /// Show what is moving, how far it is, and what it waits for
+    /// Show the partition transfers, their progress, and what they are waiting for
     Transfers {
-        /// Wait until nothing moves any more and who has left has ended; tell how far it is
+        /// Report progress until all transfers have finished and departing nodes have exited
         #[arg(long)]
         wait: bool,
         #[command(flatten)]
         admin: AdminArgs,
     },
-    /// Limit how fast partitions move, at the members that answer, and until each of them stops
+    /// Limit the transfer rate on all reachable members, until they restart
     Limit {
-        /// What is limited
+        /// Activity to limit
         #[arg(value_enum)]
         what: Limited,
-        /// Partitions that a node pulls at the same time
+        /// Maximum number of partitions that a node fetches concurrently
         at_once: NonZeroU32,
-        /// Bytes per second of each node, or `none`
+        /// Maximum bytes per second for each node, or `none`
         #[arg(value_parser = rate)]
         bytes_s: Rate,
         #[command(flatten)]
         common: ChangeArgs,
     },
-    /// Make the data directory of a node that is no member any more one of a new node
+    /// Reset the data directory of a former member, so that it can join as a new node
     Rejoin {
-        /// The directory of the node, which must not run
+        /// Data directory of the stopped node
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
-        /// Show what it would do, and do nothing
+        /// Show the result without changing anything
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Make a copied data directory one of a cluster of its own; do so with the copy of each node
+    /// Assign a copied data directory to a new, separate cluster; run this on each node's copy
     Separate {
-        /// What the new cluster is called; the same for every copy
+        /// Name of the new cluster; use the same name for every copy
         #[arg(value_name = "NAME", value_parser = name)]
         name: NodeId,
-        /// The copied directory of a node, which must not run
+        /// Copied data directory of a stopped node
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
         #[command(flatten)]
@@ -153,10 +153,10 @@ pub(in crate::cli) enum Verb {
 /// The arguments of every subcommand that changes the cluster.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ChangeArgs {
-    /// Show what it would do, and do nothing
+    /// Show the result without changing anything
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Wait until nothing moves any more and who has left has ended; tell how far it is
+    /// Report progress until all transfers have finished and departing nodes have exited
     #[arg(long)]
     pub(super) wait: bool,
     #[command(flatten)]
@@ -166,7 +166,7 @@ pub(in crate::cli) struct ChangeArgs {
 /// The subject of `quorate cluster limit`.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 pub(in crate::cli) enum Limited {
-    /// The partitions on their way to new owners
+    /// Partition transfers to new owners
     Transfers,
 }
 
@@ -178,10 +178,10 @@ fn rate(text: &str) -> Result<Rate, &'static str> {
     match (text, text.parse()) {
         ("none", _) => Ok(Rate(None)),
         (_, Ok(bytes)) => Ok(Rate(Some(bytes))),
-        (_, Err(_)) => Err("a positive number of bytes per second, or none"),
+        (_, Err(_)) => Err("must be a positive number of bytes per second, or none"),
     }
 }
 
 fn name(text: &str) -> Result<NodeId, &'static str> {
-    NodeId::new(text).map_err(|_invalid| "1 to 63 of A-Z a-z 0-9 . _ -")
+    NodeId::new(text).map_err(|_invalid| "must be 1 to 63 characters from A-Z a-z 0-9 . _ -")
 }

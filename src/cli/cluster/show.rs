@@ -36,7 +36,7 @@ pub(super) fn plan(plan: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
         writeln!(out, "  {}", cell(Some(change)))?;
     }
     if let Some(error) = plan.get("error") {
-        return writeln!(out, "it cannot be committed: {}", cell(Some(error)));
+        return writeln!(out, "the plan cannot be committed: {}", cell(Some(error)));
     }
     let nodes = list(plan, "nodes");
     let rows = nodes.iter().map(|node| {
@@ -53,11 +53,16 @@ pub(super) fn plan(plan: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
         "{moving} partitions move, about {total} in about {seconds} s"
     )?;
     partition_warnings(plan, out)?;
-    let unreachable = "these do not answer and yet get partitions, for the others are too few; \
-        the change waits for them: ";
-    let silent = "these did not answer, so the figures leave them out: ";
+    let unreachable = "unreachable, but assigned partitions because too few other members remain; \
+        the change waits for: ";
+    let silent = "unreachable, and not included in the figures: ";
     node_list(plan, "silent", silent, out)?;
-    node_list(plan, "spared", "these do not answer and get nothing: ", out)?;
+    node_list(
+        plan,
+        "spared",
+        "unreachable, and assigned no partitions: ",
+        out,
+    )?;
     node_list(plan, "waits_for", unreachable, out)?;
     // Standard error is unbuffered, and must not overtake this output.
     out.flush()?;
@@ -69,7 +74,7 @@ pub(super) fn plan(plan: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     if !flag(plan, "dry_run") {
         writeln!(
             streams.stderr,
-            "to make it so: quorate cluster commit --epoch {epoch} --without {without}"
+            "to apply this plan: quorate cluster commit --epoch {epoch} --without {without}"
         )?;
     }
     Ok(())
@@ -92,13 +97,13 @@ pub(super) fn partition_warnings(plan: &Value, out: &mut dyn Write) -> io::Resul
         "left with fewer replicas until they have moved".to_owned()
     };
     for (field, text) in [
-        ("zones_violated", "with fewer zones than there could be"),
+        ("zones_violated", "in fewer zones than possible"),
         ("under_replicated", short.as_str()),
         (
             "below_read_quorum",
-            "left with fewer replicas than a read needs until they have moved",
+            "left with fewer replicas than the read quorum until they have moved",
         ),
-        ("lost", "that nobody else holds: LOST"),
+        ("lost", "without any other replica: LOST"),
     ] {
         let partitions = list(plan, field);
         if !partitions.is_empty() {
@@ -133,15 +138,15 @@ pub(super) fn made(made: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     let (epoch, moving) = (number(made, "epoch"), number(made, "moving"));
     let out = &mut *streams.data;
     if made.get("changed") == Some(&Value::Bool(false)) {
-        writeln!(out, "there is nothing to change; epoch {epoch}")?;
+        writeln!(out, "nothing to change; the ring stays at epoch {epoch}")?;
     } else if flag(made, "dry_run") {
         let next = epoch.saturating_add(1);
         return writeln!(
             out,
-            "it would make epoch {next}, in which {moving} partitions move"
+            "the change would create epoch {next} and move {moving} partitions"
         );
     } else {
-        writeln!(out, "epoch {epoch} is in force")?;
+        writeln!(out, "the ring is now at epoch {epoch}")?;
     }
     if moving > 0 {
         writeln!(
@@ -162,7 +167,7 @@ pub(super) fn limited(limits: &Value, streams: &mut Streams<'_>) -> io::Result<(
     );
     writeln!(
         streams.data,
-        "at most {at_once} partitions at a time and {rate} bytes a second each: {nodes}"
+        "at most {at_once} partitions at a time and {rate} bytes per second on each of: {nodes}"
     )?;
     node_list(limits, "silent", "no answer from ", streams.data)
 }
@@ -176,7 +181,7 @@ pub(super) fn transfers(shown: &Value, streams: &mut Streams<'_>) -> io::Result<
             let node = cell(Some(node));
             writeln!(
                 out,
-                "{node} has left, and ends once others have what it keeps for them"
+                "{node} has left, and exits once it has delivered its hints"
             )?;
         }
     } else {
@@ -205,7 +210,7 @@ pub(super) fn transfers(shown: &Value, streams: &mut Streams<'_>) -> io::Result<
         let (keys, seconds) = (number(kept, "keys"), number(kept, "seconds_left"));
         writeln!(
             out,
-            "{node} keeps an old copy of {left} partitions ({keys} keys) for {seconds} s more"
+            "{node} keeps an old copy of {left} partitions ({keys} keys) for another {seconds} s"
         )?;
     }
     Ok(())
@@ -214,8 +219,12 @@ pub(super) fn transfers(shown: &Value, streams: &mut Streams<'_>) -> io::Result<
 /// Prints the last line of `--wait`.
 pub(super) fn at_rest(shown: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     let epoch = number(shown, "epoch");
-    writeln!(streams.data, "done; epoch {epoch} is at rest")?;
-    let unsure = "these have left too, and may still hand over hints; ask a member: ";
+    writeln!(
+        streams.data,
+        "done; no partitions are moving in epoch {epoch}"
+    )?;
+    let unsure =
+        "these nodes have also left and may still be delivering hints; check on a member: ";
     node_list(shown, "parting", unsure, streams.data)
 }
 
@@ -224,9 +233,7 @@ pub(super) fn progress(shown: &Value) -> String {
     let parting = list(shown, "parting");
     if number(shown, "moving") == 0 && !parting.is_empty() {
         let them = joined(parting, ", ");
-        return format!(
-            "waiting for {them} to hand over what is kept there for others, and to end"
-        );
+        return format!("waiting for {them} to deliver hints and exit");
     }
     let all = list(shown, "transfers");
     let at = |step: &'static str| {
@@ -251,7 +258,7 @@ pub(super) fn progress(shown: &Value) -> String {
             [] => String::new(),
             them => format!(" (no answer from {})", joined(them, ", ")),
         };
-        format!(", waiting for: the members to agree on the end{silent}")
+        format!(", waiting for: the members to complete the change{silent}")
     };
     let all = all.len();
     format!("{done} of {all} transfers done{unknown}, {rate}/s{waits}")
@@ -301,11 +308,11 @@ mod tests {
             "epoch 4, staged:\n  forget n2",
             "n1    5           8      3      12    2.0 KiB",
             "3 partitions move, about 2.0 KiB in about 1 s",
-            "6 partitions left with fewer replicas than a read needs until they have moved: \
+            "6 partitions left with fewer replicas than the read quorum until they have moved: \
                 1-3, 7, 9-10\n",
-            "1 partitions that nobody else holds: LOST: 9",
-            "these do not answer and get nothing: n5, n6",
-            "the others are too few; the change waits for them: n7",
+            "1 partitions without any other replica: LOST: 9",
+            "unreachable, and assigned no partitions: n5, n6",
+            "too few other members remain; the change waits for: n7",
             "quorate cluster commit --epoch 4 --without n5,n6",
         ] {
             assert!(text.contains(part), "no {part:?} in {text}");
@@ -318,7 +325,10 @@ mod tests {
         );
         shown["dry_run"] = json!(true);
         let text = told(|streams| plan(&shown, streams));
-        assert!(!text.contains("to make it so"), "it is not staged: {text}");
+        assert!(
+            !text.contains("to apply this plan"),
+            "it is not staged: {text}"
+        );
         let nothing = told(|streams| plan(&json!({"epoch": 2, "staged": []}), streams));
         assert_eq!(nothing, "epoch 2: nothing is staged\n");
         let stuck = json!({"epoch": 2, "staged": ["leave n1"], "error": "no member would be left"});
@@ -330,34 +340,36 @@ mod tests {
         let rows = [
             (
                 json!({"epoch": 7, "changed": true, "moving": 0}),
-                "epoch 7 is in force\n",
+                "the ring is now at epoch 7\n",
             ),
             (
                 json!({"epoch": 7, "changed": true, "moving": 3}),
-                "epoch 7 is in force\n3 partitions are moving; see quorate cluster transfers\n",
+                "the ring is now at epoch 7\n3 partitions are moving; see quorate cluster \
+                 transfers\n",
             ),
             (
                 json!({"epoch": 7, "changed": false, "moving": 0}),
-                "there is nothing to change; epoch 7\n",
+                "nothing to change; the ring stays at epoch 7\n",
             ),
             (
                 json!({"epoch": 7, "changed": true, "moving": 3, "dry_run": true}),
-                "it would make epoch 8, in which 3 partitions move\n",
+                "the change would create epoch 8 and move 3 partitions\n",
             ),
             (
                 json!({"epoch": 7, "changed": false, "moving": 0, "dry_run": true}),
-                "there is nothing to change; epoch 7\n",
+                "nothing to change; the ring stays at epoch 7\n",
             ),
         ];
         for (answer, text) in rows {
             assert_eq!(told(|streams| made(&answer, streams)), text, "{answer}");
         }
         let answer = json!({"at_once": 2, "bytes_s": 9, "limited": ["n1", "n2"], "silent": ["n3"]});
-        let text = "at most 2 partitions at a time and 9 bytes a second each: n1, n2\n\
+        let text = "at most 2 partitions at a time and 9 bytes per second on each of: n1, n2\n\
             no answer from n3\n";
         assert_eq!(told(|streams| limited(&answer, streams)), text);
         let answer = json!({"at_once": 2, "bytes_s": null, "limited": ["n1"], "silent": []});
-        let text = "at most 2 partitions at a time and any number of bytes a second each: n1\n";
+        let text =
+            "at most 2 partitions at a time and any number of bytes per second on each of: n1\n";
         assert_eq!(told(|streams| limited(&answer, streams)), text);
     }
 
@@ -378,7 +390,7 @@ mod tests {
         let done = json!({"partition": 7, "step": "flipped"});
         let line = "1 of 2 transfers done, 1 unknown, 0 B/s, waiting for: n5 to answer";
         assert_eq!(progress(&json!({"transfers": [done, dead]})), line);
-        let line = "1 of 1 transfers done, 0 B/s, waiting for: the members to agree on the end";
+        let line = "1 of 1 transfers done, 0 B/s, waiting for: the members to complete the change";
         assert_eq!(progress(&json!({"transfers": [done]})), line);
         let away = json!({"transfers": [done], "silent": ["n2", "n3"]});
         let line = format!("{line} (no answer from n2, n3)");
@@ -387,13 +399,13 @@ mod tests {
         assert_eq!(rest, "epoch 6: nothing is moving\n");
         let parting = json!({"epoch": 6, "moving": 0, "parting": ["n2"]});
         let text = told(|streams| transfers(&parting, streams));
-        assert!(text.contains("\nn2 has left, and ends once"), "{text}");
-        assert!(progress(&parting).starts_with("waiting for n2 to hand over"));
+        assert!(text.contains("\nn2 has left, and exits once"), "{text}");
+        assert!(progress(&parting).starts_with("waiting for n2 to deliver hints"));
         let kept = json!({"node": "n2", "partitions": 9, "keys": 120, "seconds_left": 60});
         let shown = json!({"epoch": 6, "moving": 0, "kept": [kept]});
         let text = told(|streams| transfers(&shown, streams));
         assert!(
-            text.ends_with("\nn2 keeps an old copy of 9 partitions (120 keys) for 60 s more\n"),
+            text.ends_with("\nn2 keeps an old copy of 9 partitions (120 keys) for another 60 s\n"),
             "{text}"
         );
     }

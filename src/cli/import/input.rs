@@ -78,7 +78,9 @@ impl ImportInput {
     ) -> Result<Self, CliError> {
         let text = path.to_string_lossy().to_ascii_lowercase();
         if text.starts_with("redis://") || text.starts_with("rediss://") {
-            return Err(CliError::Usage("put --from before the URL of a Redis"));
+            return Err(CliError::Usage(
+                "to import from Redis, put --from before the URL",
+            ));
         }
         let (source, length): (Box<dyn Read + Send>, _) = if path.as_os_str() == "-" {
             (Box::new(io::stdin()), 0)

@@ -67,12 +67,12 @@ impl RedisTally {
     /// Writes what was not copied.
     pub(super) fn report(&self, out: &mut dyn Write) -> io::Result<()> {
         for (reason, LeftOut { keys, example }) in &self.left_out {
-            writeln!(out, "{keys} left out: {reason}{example}")?;
+            writeln!(out, "{keys} skipped: {reason}{example}")?;
         }
         if self.is_cluster {
             writeln!(
                 out,
-                "this Redis is one shard of a cluster: import from each other primary too"
+                "this Redis server is one shard of a cluster: import from the other primaries too"
             )?;
         }
         Ok(())
@@ -102,8 +102,8 @@ impl RedisSource {
             // The error is not shown, since it may repeat the arguments.
             if let RedisValue::Error(_) = source.call(&auth).await? {
                 return Err(io::Error::other(
-                    "it refuses the user and the password: check them in --from. With \
-                    REDISCLI_AUTH, name a user as redis://USER:@HOST",
+                    "authentication failed: check the user and the password in --from. With \
+                     REDISCLI_AUTH, specify a user as redis://USER:@HOST",
                 ));
             }
         }
@@ -188,7 +188,7 @@ impl RedisSource {
                 b"set" => Some(ValueType::Set),
                 other => {
                     let other = printable(&String::from_utf8_lossy(other));
-                    self.leave_out(format!("of the type {other}"), &name);
+                    self.leave_out(format!("of type {other}"), &name);
                     continue;
                 }
             };
@@ -345,14 +345,14 @@ fn check_refused_info(why: &str, url: &RedisUrl) -> io::Result<()> {
     }
     url.database.map(drop).ok_or_else(|| {
         io::Error::other(format!(
-            "it does not list its databases ({}): name one, as in --from redis://HOST/0",
+            "it does not list its databases ({}): specify one, as in --from redis://HOST/0",
             printable(why.trim_end())
         ))
     })
 }
 
 async fn in_time<T>(time: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let late = |_elapsed| Err(io::Error::other("no answer in time; --timeout allows more"));
+    let late = |_elapsed| Err(io::Error::other("no answer in time; increase --timeout"));
     timeout(time, step).await.unwrap_or_else(late)
 }
 
@@ -385,5 +385,5 @@ fn unexpected(answer: &RedisValue) -> io::Error {
     if let RedisValue::Error(why) = answer {
         return io::Error::other(format!("it answered: {}", printable(why)));
     }
-    io::Error::other("its answer is not one that Redis gives")
+    io::Error::other("its response is not in the Redis protocol")
 }

@@ -20,7 +20,7 @@ pub(super) fn of(status: &Value) -> Vec<String> {
         "Not all well"
     };
     let verdict = match members.len() {
-        0 => format!("{verdict}: {node} is in no cluster yet"),
+        0 => format!("{verdict}: {node} has not joined a cluster yet"),
         all => format!("{verdict}: {ready} of {all} nodes ready"),
     };
     let others = members.iter().filter(|m| cell(m.get("name")) != node);
@@ -42,8 +42,8 @@ fn state(of: &Value) -> String {
 /// The advice for a member that the node cannot reach.
 fn unreachable_member(name: &str, node: &str) -> String {
     format!(
-        "{name} does not answer {node}: start it again. If it is gone for good: \
-         quorate cluster replace {name} NEW, or quorate cluster forget {name}"
+        "{name} does not answer {node}: restart it. If it is permanently lost: quorate cluster \
+         replace {name} NEW, or quorate cluster forget {name}"
     )
 }
 
@@ -66,7 +66,7 @@ fn clock(member: &Value, node: &str) -> Option<String> {
     let name = cell(member.get("name"));
     let how = if lead > 0 { "ahead of" } else { "behind" };
     Some(format!(
-        "the clock of {name} is {seconds} s {how} that of {node}: see that both are synchronised"
+        "the clock of {name} is {seconds} s {how} that of {node}: synchronise both clocks"
     ))
 }
 
@@ -81,14 +81,14 @@ fn own_problems(status: &Value, node: &str) -> Vec<String> {
     }
     if flag(at(status, "/ring"), "under_replicated") {
         wrong.push(
-            "the cluster has fewer members than a key is to have replicas: add nodes, as \
-             quorate cluster join tells"
+            "the cluster has fewer members than replicas per key: add nodes; see quorate cluster \
+             join"
                 .to_owned(),
         );
     }
     let takes = match at(status, "/disk/space").as_str() {
-        Some("full") => Some("full: it takes no writes until there is space"),
-        Some("low") => Some("nearly full: make room, or make it larger"),
+        Some("full") => Some("full: writes are refused until space is freed"),
+        Some("low") => Some("nearly full: free some space, or enlarge the disk"),
         Some(_) | None => None,
     };
     wrong.extend(takes.map(|why| format!("the disk of {node} is {why}")));
@@ -96,7 +96,8 @@ fn own_problems(status: &Value, node: &str) -> Vec<String> {
     let damaged = number(store, "damaged").saturating_sub(number(store, "mended"));
     if damaged > 0 {
         wrong.push(format!(
-            "damaged records of {node}: {damaged}; they are replaced once their other owners answer"
+            "damaged records on {node}: {damaged}; they are repaired once their other owners \
+             answer"
         ));
     }
     let files = at(status, "/credentials").as_object().into_iter().flatten();
@@ -112,7 +113,7 @@ fn in_progress(status: &Value) -> Vec<String> {
     let moving = number(ring, "moving");
     if moving > 0 {
         lines.push(format!(
-            "partitions on their way to new owners: {moving}; see quorate cluster transfers"
+            "partitions moving to new owners: {moving}; see quorate cluster transfers"
         ));
     }
     for staged in list(ring, "staged") {
@@ -122,7 +123,7 @@ fn in_progress(status: &Value) -> Vec<String> {
     for down in list(ring, "down") {
         let name = cell(Some(down));
         lines.push(format!(
-            "requests are steered round {name}, until quorate cluster up {name}"
+            "requests are routed around {name}; to undo this: quorate cluster up {name}"
         ));
     }
     let holders = list(at(status, "/level"), "held_back_by").iter();
@@ -130,7 +131,7 @@ fn in_progress(status: &Value) -> Vec<String> {
     if !holders.is_empty() {
         lines.push(format!(
             "the feature level is {}, so PATCH is refused; it rises once these nodes run this \
-             release and answer: {}",
+             release and are reachable: {}",
             cell(status.pointer("/level/name")),
             holders.join(", ")
         ));
@@ -201,7 +202,7 @@ mod tests {
                 "/store/damaged",
                 json!(5),
                 "Not all well: 3 of 3 nodes ready",
-                "- damaged records of n1: 3; ",
+                "- damaged records on n1: 3; ",
             ),
             (
                 "/disk/space",
@@ -219,7 +220,7 @@ mod tests {
                 "/ring/moving",
                 json!(7),
                 well,
-                "- partitions on their way to new owners: 7; see quorate cluster transfers",
+                "- partitions moving to new owners: 7; see quorate cluster transfers",
             ),
             (
                 "/ring/staged",
@@ -232,13 +233,13 @@ mod tests {
                 json!(["n2", "n3"]),
                 well,
                 "- the feature level is plain, so PATCH is refused; it rises once these nodes run \
-                 this release and answer: n2, n3",
+                 this release and are reachable: n2, n3",
             ),
             (
                 "/ring/down",
                 json!(["n2"]),
                 well,
-                "- requests are steered round n2, until quorate cluster up n2",
+                "- requests are routed around n2; to undo this: quorate cluster up n2",
             ),
         ];
         for (path, value, verdict, line) in rows {
@@ -257,7 +258,7 @@ mod tests {
         status["tombstones"] = json!(12);
         let lines = [
             "Not all well: 2 of 3 nodes ready",
-            "- n3 does not answer n1: start it again. If it is gone for good: \
+            "- n3 does not answer n1: restart it. If it is permanently lost: \
              quorate cluster replace n3 NEW, or quorate cluster forget n3",
             "- while a member does not answer, all nodes keep the tombstones of deleted and \
              expired keys; n1 has 12",
@@ -272,7 +273,7 @@ mod tests {
         });
         let shown = of(&status);
         let lines = [
-            "Not all well: n1 is in no cluster yet",
+            "Not all well: n1 has not joined a cluster yet",
             "- n1 is NEW: getting it",
         ];
         assert_eq!(shown, lines);

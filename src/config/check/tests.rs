@@ -64,11 +64,11 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "redis = \"0.0.0.0:6379\"",
-        "--redis 0.0.0.0:6379 is not a loopback address: it needs --client-tokens-file",
+        "--redis 0.0.0.0:6379 is not a loopback address: set --client-tokens-file",
     ),
     (
         "redis = \"0.0.0.0:6379\"\nredis-without-tokens = true",
-        "--redis 0.0.0.0:6379 is not a loopback address: nodes that other",
+        "--redis 0.0.0.0:6379 is not a loopback address, so --cluster-secret-file",
     ),
     ("replicas = 0", "--replicas must be at least 1"),
     ("read-quorum = 0", "--read-quorum must be at least 1"),
@@ -87,8 +87,8 @@ const REFUSED: &[(&str, &str)] = &[
         "replicas = 2\nwrite-quorum = 3",
         "--write-quorum 3 is more than --replicas 2",
     ),
-    ("zone = \"\"", "--zone \"\": a zone is"),
-    ("zone = \"a b\"", "--zone \"a b\": a zone is"),
+    ("zone = \"\"", "--zone \"\": a zone must be"),
+    ("zone = \"a b\"", "--zone \"a b\": a zone must be"),
     (
         "client = \"8080\"",
         "--client \"8080\": must be an IP address",
@@ -119,35 +119,37 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "client = \"0.0.0.0:1\"",
-        "--client is 0.0.0.0:1, which nobody can connect to: say with --advertise-client",
+        "--client is 0.0.0.0:1, which other machines cannot connect to: set a reachable address \
+         with --advertise-client",
     ),
     (
         "peer = \"[::]:1\"",
-        "--peer is [::]:1, which nobody can connect to: say with --advertise-peer",
+        "--peer is [::]:1, which other machines cannot connect to: set a reachable address with \
+         --advertise-peer",
     ),
     (
         "advertise-peer = \"0.0.0.0:1\"",
-        "--advertise-peer is 0.0.0.0:1, which nobody",
+        "--advertise-peer is 0.0.0.0:1, which other machines cannot",
     ),
     (
         "client = \"10.0.0.1:1\"",
-        "--client 10.0.0.1:1 is not a loopback address: nodes that",
+        "--client 10.0.0.1:1 is not a loopback address, so --cluster-secret-file",
     ),
     (
         "peer = \"10.0.0.1:1\"",
-        "--peer 10.0.0.1:1 is not a loopback address: nodes that",
+        "--peer 10.0.0.1:1 is not a loopback address, so --cluster-secret-file",
     ),
     (
         "advertise-peer = \"n1:1\"",
-        "--advertise-peer n1:1 is not a loopback address: nodes",
+        "--advertise-peer n1:1 is not a loopback address, so --cluster-secret-file",
     ),
     (
         "advertise-admin = \"n1:1\"",
-        "--advertise-admin n1:1 is not a loopback address: nodes",
+        "--advertise-admin n1:1 is not a loopback address, so --cluster-secret-file",
     ),
     (
         "admin = \"10.0.0.1:1\"",
-        "--admin 10.0.0.1:1 is not a loopback address: it needs --admin-token",
+        "--admin 10.0.0.1:1 is not a loopback address, so --admin-token",
     ),
     (
         "cluster-secret-file = \"no/such\"",
@@ -169,8 +171,8 @@ fn a_node_has_a_name_and_a_directory_of_its_own_or_the_defaults() {
     assert_eq!(config.name.as_str(), machine_name());
     assert_eq!(config.data_dir.to_str(), Some("quorate-data"));
     let rows = [
-        (settings("").named("a/b"), "--name \"a/b\": a name is"),
-        (settings("").named(""), "--name \"\": a name is"),
+        (settings("").named("a/b"), "--name \"a/b\": a name must be"),
+        (settings("").named(""), "--name \"\": a name must be"),
     ];
     for (settings, want) in rows {
         let got = check(settings).unwrap_err().to_string();
@@ -253,20 +255,20 @@ fn secrets_are_trimmed_long_enough_text_and_open_the_other_addresses() {
         ),
         (
             b"fedcba9876543210\n0123456789abcde\n",
-            "line 2 holds 15 bytes, must be at least 16",
+            "line 2 has 15 bytes, but must have at least 16",
         ),
         (b"\xFF\xFE0\x001\0", "in UTF-16: save it as UTF-8"),
         (
             b"0123456789abcde\n\n",
-            "holds 15 bytes, must be at least 16",
+            "has 15 bytes, but must have at least 16",
         ),
         (
             b"0123456789 abcdef",
-            "line 1 must be visible ASCII without spaces",
+            "line 1 must be printable ASCII without spaces",
         ),
         (
             b"0123456789\xffabcdef",
-            "line 1 must be visible ASCII without spaces",
+            "line 1 must be printable ASCII without spaces",
         ),
     ];
     for (content, want) in rows {

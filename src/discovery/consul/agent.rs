@@ -42,7 +42,7 @@ pub enum ConsulError {
         message: String,
     },
     /// The answer is incomplete, or is not from Consul.
-    #[error("the answer of Consul at {0} makes no sense")]
+    #[error("invalid response from Consul at {0}")]
     Unreadable(String),
 }
 

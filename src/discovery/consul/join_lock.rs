@@ -21,7 +21,7 @@ const LOCK_DELAY: u64 = 1;
 /// A call of the `consul` crate failed. The crate reports every refusal as invalid JSON, so the
 /// cause is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("Consul does not answer, or refuses")]
+#[error("Consul is unreachable or refused the request")]
 pub(super) struct NoAnswer;
 
 /// Holds the lock that lets one new node go ahead at a time.

@@ -126,15 +126,17 @@ impl Handler<Retire> for Consul {
             if let Some(task) = registering
                 && let Err(failed) = task.await
             {
-                warn!(log, "the registration has failed"; "error.message" => %failed);
+                warn!(log, "Consul registration failed"; "error.message" => %failed);
             }
             let Some(id) = id else { return };
             let path = format!(
                 "/v1/agent/service/maintenance/{id}?enable=true&reason=The+node+shuts+down"
             );
             match agent.put(&path).await {
-                Ok(()) => info!(log, "out of rotation in Consul"),
-                Err(error) => warn!(log, "not taken out of rotation"; "error.message" => %error),
+                Ok(()) => info!(log, "removed from rotation in Consul"),
+                Err(error) => {
+                    warn!(log, "removal from rotation in Consul failed"; "error.message" => %error);
+                }
             }
         })
     }
@@ -153,7 +155,7 @@ impl Handler<Depart> for Consul {
             }
             let path = format!("/v1/agent/service/deregister/{}", entry::id(settings));
             if let Err(error) = Agent::new(settings.consul.clone()).put(&path).await {
-                warn!(log, "still registered in Consul"; "error.message" => %error);
+                warn!(log, "Consul deregistration failed"; "error.message" => %error);
             }
         })
     }

@@ -85,7 +85,7 @@ async fn remove_stale_agent(context: &ConsulContext) -> Result<(), ConsulError> 
         agent.put_json("/v1/catalog/deregister", &old).await?;
         info!(
             log,
-            "removed what the catalogue knew of an earlier agent of this machine"
+            "stale Consul entries of this machine's previous agent removed"
         );
     }
     Ok(())

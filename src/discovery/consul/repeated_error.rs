@@ -26,7 +26,7 @@ impl RepeatedError {
         let log = &self.log;
         match &error {
             Some(why) if self.last != error => {
-                warn!(log, "Consul unavailable; the node goes on with what it knows";
+                warn!(log, "Consul unavailable; using the last known nodes";
                     "quorate.consul.step" => self.step, "error.message" => why);
             }
             None if self.last.is_some() => {

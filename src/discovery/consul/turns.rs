@@ -110,7 +110,7 @@ impl LockTurn {
                 self.held_since = Some(now);
             }
             (Some(_), false) => {
-                warn!(log, "the join lock is lost"; "event.action" => "lock-lost",
+                warn!(log, "join lock lost"; "event.action" => "lock-lost",
                     "service.state" => %state);
                 self.held_since = None;
             }

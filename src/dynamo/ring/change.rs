@@ -215,24 +215,29 @@ impl std::error::Error for PlanError {}
 impl std::fmt::Display for PlanError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::AlreadyFounded => f.write_str("a ring exists already"),
+            Self::AlreadyFounded => f.write_str("a ring already exists"),
             Self::NoRing => f.write_str("there is no ring to change"),
             Self::NoMembers => f.write_str("a ring needs at least one member"),
             Self::NameTaken(id) => write!(f, "the name {id} belongs to another data directory"),
-            Self::AlreadyMember(id) => write!(f, "{id} is a member already"),
+            Self::AlreadyMember(id) => write!(f, "{id} is already a member"),
             Self::NotMember(id) => write!(f, "{id} is not a member"),
-            Self::StillMoving => f.write_str("partitions of the change before are still moving"),
+            Self::StillMoving => f.write_str("partitions of the previous change are still moving"),
             Self::NotMoving => f.write_str("no partition is moving"),
-            Self::Departed(id) => write!(f, "the data of {id} has left this cluster"),
+            Self::Departed(id) => write!(
+                f,
+                "the data directory of {id} was removed from this cluster"
+            ),
             Self::NobodyLeft => f.write_str("no member would be left"),
-            Self::Conflict(id) => write!(f, "two changes of {id} do not go together"),
-            Self::NothingToChange => f.write_str("it is so already"),
-            Self::CannotCancel => f.write_str("this change can only go forward"),
-            Self::Flipped => f.write_str("some partitions are served by their new owners already"),
+            Self::Conflict(id) => write!(f, "two changes for {id} conflict"),
+            Self::NothingToChange => f.write_str("there is nothing to change"),
+            Self::CannotCancel => f.write_str("this change cannot be cancelled"),
+            Self::Flipped => f.write_str("some partitions are already served by their new owners"),
             Self::TooManyRules => {
-                f.write_str("there are 64 rules of expiry already; unset some first")
+                f.write_str("the limit of 64 expiry rules is reached; unset one first")
             }
-            Self::TooMuchStaged => f.write_str("too much is staged; commit or revert it first"),
+            Self::TooMuchStaged => {
+                f.write_str("too many changes are staged; commit or revert them first")
+            }
         }
     }
 }

@@ -211,7 +211,8 @@ async fn expire(api: Api, Json(wanted): Json<Expire>) -> Answer {
     } = wanted;
     let is_time = |seconds: &u64| (1..=LONGEST_TTL).contains(seconds);
     if prefix.len() > MAX_KEY_BYTES || ![default, max].iter().flatten().all(is_time) {
-        let why = "a prefix is no longer than a key, and a time is a second to a hundred years";
+        let why = "`prefix` must be at most 1024 bytes, and `default` and `max` from one second \
+            to 100 years";
         return Err(Code::FieldInvalid.about(why));
     }
     let (ring, life) = (api.ring()?, api.node.life());
@@ -326,8 +327,8 @@ fn refuse_loss(
     let fewer = left_below(ring, &next, usize::MAX, |_| true).len();
     let none = left_below(ring, &next, 1, holds_data).len();
     Err(Code::DataLossNotAccepted.saying(format!(
-        "{fewer} partitions would be left with fewer replicas, and {none} with none: say that you \
-         accept it"
+        "{fewer} partitions would be left with fewer replicas, and {none} with none. To proceed, \
+         pass --accept-data-loss, or set accept_data_loss in the request"
     )))
 }
 
@@ -374,6 +375,6 @@ async fn propose(
 }
 
 fn ring_changed(epoch: u64) -> ApiError {
-    let message = format!("The ring is at epoch {epoch} now: look at the plan again");
+    let message = format!("The ring has changed to epoch {epoch}: review the plan again");
     Code::RingChanged.saying(message)
 }

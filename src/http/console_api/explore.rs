@@ -135,13 +135,13 @@ fn value_shown(value: &ShownValue<'_>, room: &mut usize) -> Value {
 /// Why a replica shows nothing, in an operator's words.
 fn why(fault: Fault) -> &'static str {
     match fault {
-        Fault::StaleRing | Fault::RingBehind => "has another ring; look again",
+        Fault::StaleRing | Fault::RingBehind => "has a different ring; try again",
         Fault::NotOwner => "does not own the partition",
-        Fault::NotReady => "has not pulled the partition yet",
-        Fault::Flipped => "has given the partition over to its new owners",
-        Fault::Overloaded | Fault::Postponed => "has too much to do",
-        Fault::StorageFull | Fault::HintsFull => "is full",
-        Fault::Damaged => "has a damaged record, which will be mended",
+        Fault::NotReady => "has not fetched the partition yet",
+        Fault::Flipped => "has handed the partition over to its new owners",
+        Fault::Overloaded | Fault::Postponed => "is overloaded",
+        Fault::StorageFull | Fault::HintsFull => "is out of space",
+        Fault::Damaged => "has a damaged record, which will be repaired",
         Fault::Unreachable | Fault::Broken | Fault::TimedOut => "does not answer",
     }
 }

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use crate::clock::Stamp;
 use crate::dynamo::key::Key;
 use crate::dynamo::version::{
     Body, Clock, Context, Edit, Shape, ShownValue, SlotEdit, State, ValueType,
 };
 use crate::http::api_error::{ApiError, Code, excerpt};
 use crate::http::request_parts::key_of;
-use crate::http::{body, change, timestamp};
+use crate::http::{body, change};
 use crate::limits::{LONGEST_TTL, Limits};
 use crate::wire::export::{BadLine, ExportLine};
 use crate::wire::value;
@@ -39,13 +40,13 @@ pub(super) enum Making {
 type Compared = (Option<ValueType>, Vec<u8>, u64);
 
 fn invalid(why: impl std::fmt::Display) -> ApiError {
-    Code::BodyInvalid.saying(format!("no record: {why}"))
+    Code::BodyInvalid.saying(format!("invalid record: {why}"))
 }
 
 /// Removes the values that have expired, and refuses one that lasts too long.
 pub(super) fn drop_expired(values: &mut Vec<NewValue>, now: u64) -> Result<(), ApiError> {
     if (values.iter()).any(|value| value.expires > Some(now + LONGEST_TTL * 1000)) {
-        return Err(invalid("expires is over a hundred years away"));
+        return Err(invalid("`expires` is more than 100 years in the future"));
     }
     values.retain(|value| value.expires.is_none_or(|end| end > now));
     Ok(())
@@ -87,7 +88,7 @@ pub(super) fn record(line: &Bytes, limits: &Limits) -> Result<(Key, Vec<NewValue
 }
 
 fn expiry(text: &str) -> Result<u64, ApiError> {
-    timestamp::parse(text).ok_or_else(|| {
+    text.parse().map(|Stamp(millis)| millis).map_err(|_not_a_time| {
         let got = excerpt(text.as_bytes());
         invalid(format!(
             "`expires` must be an RFC 3339 timestamp such as 2030-01-01T00:00:00Z, got \"{got}\""

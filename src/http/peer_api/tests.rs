@@ -150,9 +150,9 @@ async fn a_node_of_another_major_version_is_told_that_they_cannot_work_together(
     let ours = format!("runs quorate {}", env!("CARGO_PKG_VERSION"));
     for part in [
         ours.as_str(),
-        "versions 1 and 2 of",
-        "the caller version 3",
-        "cannot work together",
+        "protocol versions 1 and 2,",
+        "the caller uses version 3",
+        "are incompatible",
     ] {
         assert!(text.contains(part), "no {part:?} in {text}");
     }

@@ -48,19 +48,20 @@ pub(crate) struct BenchOptions {
 /// The operation to measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum BenchOp {
-    /// Writes, each with the clock of the key's last one
+    /// Writes, each with the clock of the key's previous write
     Put,
     /// Reads
     Get,
-    /// Half of each
+    /// Equal numbers of reads and writes
     Mixed,
     /// Pages of 100 keys
     List,
-    /// Writes at /kv/, without a clock; connections share keys if there are fewer of those
+    /// Writes at /kv/, without a clock; connections share keys if there are fewer keys than
+    /// connections
     Kv,
     /// Additions to one counter, bench-counter; fails unless all sums differ
     Add,
-    /// Insertions into one set, bench-set, of members that it has: its size stays the same
+    /// Insertions of existing members into one set, bench-set, so that its size is constant
     Insert,
 }
 

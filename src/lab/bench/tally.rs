@@ -246,7 +246,7 @@ impl BenchReport {
             writeln!(out, "{count} × {what}")?;
         }
         if self.unsent > 0 {
-            writeln!(out, "{} were due and never sent", self.unsent)?;
+            writeln!(out, "{} scheduled operations were never sent", self.unsent)?;
         }
         if self.repeated_sums == Some(0) {
             writeln!(out, "all sums differ")?;
@@ -308,7 +308,7 @@ mod tests {
             "250 operations/s over 4 s",
             "\nput  1000",
             "2 × 503",
-            "3 were due",
+            "3 scheduled operations",
             "\n0       900    0       ",
             "\n1       0      1       0.00    0.00    0.00",
             "\n2       100    0       ",

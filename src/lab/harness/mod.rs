@@ -268,7 +268,7 @@ pub(super) async fn not_ready(
 pub(super) fn fake_time(days: i8) -> Result<[(&'static str, String); 3], Error> {
     let library = FAKE_TIME.into_iter().find(|path| Path::new(path).exists());
     let library = library.ok_or(Error::Usage(
-        "--nemesis clock needs libfaketime, which is not there: install it (apt install faketime)",
+        "--nemesis clock requires libfaketime: install it (apt install faketime)",
     ))?;
     Ok([
         ("LD_PRELOAD", library.to_owned()),

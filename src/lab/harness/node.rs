@@ -312,7 +312,7 @@ mod tests {
         let port = taken.local_addr().unwrap().port();
         let nodes = layout(1, port).unwrap();
         let text = nodes[0].check_ports().unwrap_err().to_string();
-        assert!(text.contains(&format!("port {port}, n1's")), "{text}");
+        assert!(text.contains(&format!("port {port} for n1")), "{text}");
         assert!(text.contains("--base-port"), "{text}");
     }
 

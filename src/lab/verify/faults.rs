@@ -148,7 +148,7 @@ impl Faults<'_, '_> {
         }
         writeln!(
             self.streams.stderr,
-            "{} keeps its disk: not all is repaired since the last loss",
+            "{} keeps its disk: the previous loss is not fully repaired yet",
             self.cluster.name(node)
         )?;
         Ok(milder)

@@ -232,7 +232,8 @@ impl History {
 
     /// Parses and adds a line. `number` is its line number, for errors.
     pub(super) fn add_text(&mut self, number: usize, text: &str) -> Result<(), Error> {
-        let invalid = |why| Error::History(format!("line {number} is not of a history: {why}"));
+        let invalid =
+            |why| Error::History(format!("line {number} is not a valid history line: {why}"));
         self.add(serde_json::from_str(text).map_err(invalid)?);
         Ok(())
     }

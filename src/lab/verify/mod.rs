@@ -96,7 +96,8 @@ async fn run_and_check(
 ) -> Result<(), Error> {
     if options.workloads.contains(&Workload::W12) && !options.endpoints.is_empty() {
         return Err(Error::Usage(
-            "W12 needs the Redis listeners of the run's own cluster: leave out W12 or --endpoints",
+            "W12 requires the Redis listeners of a cluster that verify starts: omit W12 or \
+             --endpoints",
         ));
     }
     let skipped = support::skip_unsupported(&mut options, streams).await?;
@@ -107,7 +108,7 @@ async fn run_and_check(
     }
     if options.nodes < LEAST_TO_CHANGE && kinds.iter().any(|kind| kind.changes_members()) {
         return Err(Error::Usage(
-            "members change only where there are three at least",
+            "membership faults require at least three nodes",
         ));
     }
     let temporary = || std::env::temp_dir().join(format!("quorate-verify-{}", std::process::id()));
@@ -172,7 +173,7 @@ async fn with_faults(
     let is_missing = |kind: &FaultKind| steps.iter().all(|step| step.kind != *kind);
     if kinds.iter().any(is_missing) {
         return Err(Error::Usage(
-            "the time is too short for every fault: allow ten seconds for each, or name fewer",
+            "the run is too short for all faults: allow ten seconds for each, or choose fewer",
         ));
     }
     let at = dir.display();
@@ -203,7 +204,7 @@ async fn with_faults(
     // After an unfinished change the harness does not know who the owners are.
     let compares = stuck.is_none() && !options.converge.is_zero();
     if kinds.iter().any(|kind| kind.changes_members()) {
-        writeln!(streams.stderr, "waiting until nothing moves")?;
+        writeln!(streams.stderr, "waiting for partition transfers to finish")?;
         let began = Instant::now();
         let within = stuck.as_ref().map_or(OVER_WITHIN, |_| Duration::ZERO);
         let mut restless = still_moving(&cluster, within).await;

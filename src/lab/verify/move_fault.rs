@@ -27,7 +27,7 @@ pub(super) async fn inject(
     fault: &MoveFault,
     record: &mut RecordedFault,
 ) -> Result<bool, Error> {
-    "nobody: it was over too soon".clone_into(&mut record.target);
+    "none: the change finished too soon".clone_into(&mut record.target);
     slow_down(cluster, operator, true).await;
     let deadline = Instant::now() + OVER_WITHIN;
     let (mut most, mut had_effect) = (0, false);
@@ -125,7 +125,7 @@ async fn during_commit(
     sleep(fault.hold).await;
     restart(cluster, operator, node)?;
     record.target = format!(
-        "{}, the {} of {}, {} ms after it was asked for{}",
+        "{}, the {} of {}, {} ms after it was requested{}",
         cluster.name(node),
         role.name(),
         describe(cluster, operator.change),

@@ -214,7 +214,7 @@ impl Operator {
         }
         let what = describe(cluster, self.change);
         Ok(Some(if is_over {
-            format!("{what}: who left has not ended")
+            format!("{what}: the departing node has not exited")
         } else {
             let RingStatus { epoch, moving, .. } = last.ring;
             format!("{what}: {moving} partitions are moving in epoch {epoch}")

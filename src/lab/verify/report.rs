@@ -57,8 +57,8 @@ pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History)
     let n = &report.counts;
     writeln!(
         out,
-        "{} operations on {} keys: {} done, {} surely not, {} unknown; {} of {} during faults are \
-         known\n{} acknowledged writes, {} strict reads, {} final reads",
+        "{} operations on {} keys: {} succeeded, {} failed, {} unknown; {} of {} during faults \
+         have a known result\n{} acknowledged writes, {} strict reads, {} final reads",
         n.operations,
         n.keys,
         n.ok,
@@ -104,9 +104,9 @@ pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History)
         writeln!(out, "\nVOID: {reason}")?;
     }
     match report.verdict {
-        Verdict::Ok => return writeln!(out, "\nOK: no promise was broken"),
-        Verdict::Violated => writeln!(out, "\nVIOLATED: {violations} times")?,
-        Verdict::Void => writeln!(out, "\nVOID: the run shows nothing")?,
+        Verdict::Ok => return writeln!(out, "\nOK: no guarantee was violated"),
+        Verdict::Violated => writeln!(out, "\nVIOLATED: {violations} violation(s)")?,
+        Verdict::Void => writeln!(out, "\nVOID: the run is inconclusive")?,
     }
     match &history.run {
         Some(run) => writeln!(out, "Again: {}", run.command),
@@ -153,13 +153,13 @@ mod tests {
         let rows: [(&str, &[&str]); 2] = [
             (
                 "[\"a\"]",
-                &["equal 1.5 s after", "\nOK: no promise was broken\n"],
+                &["equal 1.5 s after", "\nOK: no guarantee was violated\n"],
             ),
             (
                 "[]",
                 &[
                     "\nLOST (P1, P2)",
-                    "\nVIOLATED: 1 times\nAgain: quorate verify --seed 9\n",
+                    "\nVIOLATED: 1 violation(s)\nAgain: quorate verify --seed 9\n",
                 ],
             ),
         ];
@@ -182,10 +182,10 @@ mod tests {
         let rest = r#"{"line":"rest","after":60000000,"restless":["leave n2: 7 partitions are moving in epoch 3"]}"#;
         history.add_text(9, rest).unwrap();
         let text = printed(&history);
-        let stuck = "\nSTUCK (P9): although nothing failed any more: leave n2: 7 partitions are \
-                     moving in epoch 3\n";
+        let stuck = "\nSTUCK (P9): the cluster did not settle after the last fault: leave n2: 7 \
+                     partitions are moving in epoch 3\n";
         assert!(text.contains(stuck), "{text}");
-        assert!(text.contains("\nVIOLATED: 1 times\n"), "{text}");
+        assert!(text.contains("\nVIOLATED: 1 violation(s)\n"), "{text}");
         history.rest = Some(Rest::default());
         assert!(printed(&history).contains("\nOK: "));
     }

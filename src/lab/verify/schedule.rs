@@ -30,40 +30,40 @@ const LEAST_MEMBERS: usize = 2;
 /// What can be done to a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum FaultKind {
-    /// No fault at all
+    /// No faults
     None,
-    /// SIGKILL to one node, started again later
+    /// SIGKILL to one node, which is restarted later
     Kill,
     /// SIGSTOP to one node, SIGCONT later
     Pause,
-    /// SIGKILL to one node, its data directory removed, started again under its name
+    /// SIGKILL to one node, which is restarted under its name with an empty data directory
     Wipe,
-    /// SIGKILL to every node in turn, each started again at once
+    /// SIGKILL to every node in turn, each restarted immediately
     RestartStorm,
     /// One node runs with its wall clock a day off (needs libfaketime)
     Clock,
-    /// Some nodes cannot reach some others: two halves, one way only, one node alone, or a ring of
-    /// overlapping majorities
+    /// A network partition: two halves, one-way, one isolated node, or a ring of overlapping
+    /// majorities
     Partition,
     /// The links of one node are slow
     Slow,
-    /// The links of one node lose their connections
+    /// The links of one node drop their connections
     Lossy,
     /// A new node joins
     Join,
-    /// One node hands over what it owns, and leaves
+    /// One node hands over its partitions and leaves
     Leave,
-    /// A new node takes the place of one that leaves
+    /// A new node replaces one that leaves
     Replace,
-    /// SIGKILL to one node, which is forgotten and never comes back
+    /// SIGKILL to one node, which is then removed permanently
     Forget,
-    /// Members change; in the middle, SIGKILL to a node that gives, to one that receives or to the
-    /// one that proposed it, which is started again later
+    /// SIGKILL to a sending, receiving or proposing node during a membership change; it is
+    /// restarted later
     KillDuringMove,
-    /// Members change; in the middle, some nodes cannot reach some others, and every other time one
-    /// of those that take part is killed meanwhile
+    /// A network partition during a membership change; every second time a participating node is
+    /// also killed
     PartitionDuringMove,
-    /// One node dies at a step of a write, at another step each time, and is started again later
+    /// One node crashes at a step of a write, a different step each time, and is restarted later
     KillDuringWrite,
     /// Several nodes join or leave in one commit, and one of the receivers is slow
     Reshape,

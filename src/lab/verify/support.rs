@@ -52,7 +52,7 @@ pub(super) async fn skip_unsupported(
     options.workloads.retain(|it| it.value_type().is_none());
     if options.workloads.is_empty() {
         return Err(Error::Usage(
-            "the cluster is too old for all of --workloads: upgrade it, or name one of W1 to W7",
+            "the cluster is too old for all of --workloads: upgrade it, or choose from W1 to W7",
         ));
     }
     Ok(names)

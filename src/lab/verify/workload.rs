@@ -20,7 +20,7 @@ pub(crate) enum Workload {
     W2,
     /// Create, delete, create again
     W3,
-    /// A counter: a map of each client's count, siblings merged
+    /// A counter kept as a map of each client's count, with siblings merged
     W4,
     /// Many keys, each written once and read later
     W5,
@@ -28,11 +28,11 @@ pub(crate) enum Workload {
     W6,
     /// Races of writes without a clock, with and without conditions
     W7,
-    /// A counter that the store adds to, and that is reset
+    /// A server-side counter, with additions and resets
     W8,
-    /// A set whose members the store inserts and removes
+    /// A server-side set, with insertions and removals
     W9,
-    /// A map whose fields the store sets, adds to and removes
+    /// A server-side map, whose fields are set, incremented and removed
     W10,
     /// Sessions as maps that expire, are renewed, and end with a delete
     W11,

@@ -26,7 +26,8 @@ const META_SEPARATED: &str = "separated";
 #[error("{0}")]
 pub struct SeparationError(Cause);
 
-const NO_CLUSTER: &str = "the data directory belongs to no cluster yet: start its node as it is";
+const NO_CLUSTER: &str =
+    "the data directory belongs to no cluster yet: start its node without separating it";
 
 /// A data directory's cluster before and after a separation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,8 +108,8 @@ impl DataDirectory {
     pub(super) fn refused_copy(path: &Path, why: &str) -> DirectoryError {
         let (at, copy) = (path.display(), path.join(COPY));
         DirectoryError(format!(
-            "data directory {at}: {why}. If the original was stopped for good, and this copy takes its \
-            place, remove the file {}",
+            "data directory {at}: {why}. If the original was stopped permanently and this copy \
+             replaces it, remove the file {}",
             copy.display()
         ))
     }

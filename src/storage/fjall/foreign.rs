@@ -21,7 +21,7 @@ pub(super) fn move_aside(folder: &Path) -> Result<Vec<(PathBuf, PathBuf)>, Engin
         Ok(to) => Ok((from, to)),
         Err(why) => Err(broken(format!(
             "{} is not a file of this node, and cannot be moved to {}: {why}. The stored data is \
-            not affected. End any program that has it open, remove it, and start the node again",
+             not affected. Stop any program that has it open, remove it, and restart the node",
             from.display(),
             aside.display()
         ))),

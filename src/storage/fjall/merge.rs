@@ -92,7 +92,7 @@ impl FullMerge {
             self.abandoned = self.written();
         }
         match self.abandoned {
-            Some(_) => Err(io::Error::other("the merge of all tables gives way")),
+            Some(_) => Err(io::Error::other("the full compaction was interrupted")),
             None => Ok(()),
         }
     }

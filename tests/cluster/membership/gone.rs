@@ -36,7 +36,7 @@ fn a_receiver_that_died_is_shown_counted_and_forgotten_and_the_change_goes_on() 
     for more in [&[][..], &["--dry-run"]] {
         let (code, out, err) = try_operator(&cluster, &[&["cancel"], more].concat());
         assert_eq!(code, 1, "{out}{err}");
-        let told = "some partitions are served by their new owners already";
+        let told = "some partitions are already served by their new owners";
         assert!(err.contains(told), "{err}");
     }
     eventually(TIME, "the status says whom the move waits for", || {
@@ -65,8 +65,8 @@ fn a_change_gives_nothing_to_a_member_that_does_not_answer() {
         let (code, out, err) = try_operator(&cluster, &commit);
         assert_eq!(code, 1, "{out}{err}");
         for told in [
-            "look at the plan again",
-            "these do not answer and get nothing: n3",
+            "review the plan again",
+            "unreachable, and assigned no partitions: n3",
         ] {
             assert!(err.contains(told), "{err}");
         }
@@ -143,7 +143,7 @@ fn a_leave_outlives_a_restart_of_all_and_leaves_its_hints_to_the_other_owners() 
     let status = cluster.nodes[1].wait_exit(TIME);
     let said = cluster.nodes[1].log_text();
     assert!(
-        status.success() && said.contains("hints handed over"),
+        status.success() && said.contains("hints delivered"),
         "{said}"
     );
     cluster.nodes[2].spawn();

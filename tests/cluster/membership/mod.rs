@@ -228,7 +228,10 @@ fn seed_defect_16_a_node_leaves_under_load_and_every_key_and_sibling_stays() {
             cluster.nodes[0].limit_transfers("4", "none");
             let waited = try_operator(cluster, &["transfers", "--wait"]);
             let (code, out, err) = leaving.join().expect("an operator");
-            assert!(err.contains("waiting for somebody to commit it"), "{err}");
+            assert!(
+                err.contains("waiting for the change to be committed"),
+                "{err}"
+            );
             let (_, _, progress) = &waited;
             assert!(progress.contains(" transfers done, "), "{progress}");
             for (code, out, err) in [(code, out, err), waited] {
@@ -356,7 +359,7 @@ fn a_plan_that_has_changed_since_it_was_shown_is_not_committed() {
         &["commit", "--epoch", &shown["epoch"].to_string()],
     );
     assert_eq!(code, 1);
-    let told = ["look at the plan again", "weight n3 2"];
+    let told = ["review the plan again", "weight n3 2"];
     assert!(told.iter().all(|part| err.contains(part)), "{err}");
     let epoch = shown["epoch"].to_string();
     let (code, _, err) = try_operator(&cluster, &["commit", "--epoch", &epoch, "--dry-run"]);

@@ -174,7 +174,7 @@ fn p7_a_node_that_comes_back_after_it_was_taken_out_hands_no_old_hints_over() {
         cluster.nodes[3].wait_exit(TIME);
         let log = cluster.nodes[3].log_text().split_off(told_before);
         assert!(log.contains("n4 left the cluster in epoch"), "{log}");
-        assert!(!log.contains("hints handed over"), "{log}");
+        assert!(!log.contains("hints delivered"), "{log}");
         for (key, _) in &told {
             let read = client.get(&cluster.nodes[0].url(key));
             assert_eq!(read.status, 404, "{key} came back: {read:?}");

@@ -32,7 +32,7 @@ fn of_two_operators_who_commit_at_once_one_gets_the_epoch() {
     for (code, out, err) in both.iter().filter(|(_, out, _)| !is_heard(out)) {
         // If the other operator's ring had already arrived, the epoch was already committed.
         let late = *code == 0 && out.contains("\"changed\":false");
-        let told = *code == 1 && err.contains("look at the plan again");
+        let told = *code == 1 && err.contains("review the plan again");
         let shown = err.contains("nothing is staged") || err.contains("weight n3 2");
         assert!(late || told && shown || none_agreed, "{both:?}");
     }
@@ -84,7 +84,7 @@ fn an_operator_who_is_late_is_told_if_the_commit_was_another_one() {
     assert!(code == 0 && out.contains("\"changed\":false"), "{out}{err}");
     let (code, out, err) = commit("n3");
     assert!(
-        code == 1 && err.contains("look at the plan again"),
+        code == 1 && err.contains("review the plan again"),
         "{out}{err}"
     );
     let freed = ["limit", "transfers", "8", "none", "--wait"];

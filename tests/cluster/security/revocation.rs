@@ -37,7 +37,7 @@ fn the_last_token_of_a_file_can_be_revoked() {
     });
     let (_, status, _) = node.command_line(&["status", "-o", "table"]);
     assert!(status.starts_with("Not all well"), "{status}");
-    assert!(status.contains("nobody is admitted"), "{status}");
+    assert!(status.contains("every request is refused"), "{status}");
     assert!(node.stop().success());
     node.spawn();
     node.wait_ready(SOON);

@@ -37,7 +37,7 @@ impl PeerParts {
         match self.send(id, batch, deadline, attempt).await {
             Ok(results) => results,
             Err(error) => {
-                debug!(self.log, "a batch failed"; "quorate.peer" => %id,
+                debug!(self.log, "batch failed"; "quorate.peer" => %id,
                     "error.message" => %error);
                 vec![Err(Fault::from(&error)); batch.ops.len()]
             }
@@ -147,7 +147,7 @@ impl PeerParts {
 
     async fn fetch_ring(&self, id: &NodeId, deadline: Instant) {
         if let Err(error) = self.try_fetch_ring(id, deadline).await {
-            debug!(self.log, "a newer ring was not fetched"; "quorate.peer" => %id,
+            debug!(self.log, "fetching a newer ring failed"; "quorate.peer" => %id,
                 "error.message" => %error);
         }
     }
@@ -161,7 +161,7 @@ impl PeerParts {
         match self.ring_keeper.send(InstallRing(ring)).await {
             Ok(Ok(_epoch)) => Ok(()),
             Ok(Err(refused)) => {
-                debug!(self.log, "a peer's ring was refused"; "quorate.peer" => %id,
+                debug!(self.log, "ring from a peer refused"; "quorate.peer" => %id,
                     "error.message" => ?refused);
                 Ok(())
             }
@@ -178,7 +178,7 @@ impl PeerParts {
         let deadline = deadline.min(Instant::now() + RING_TIME);
         let pushed = self.post(id, "/peer/v1/ring", body, deadline).await;
         if let Err(error) = &pushed {
-            debug!(self.log, "a ring was not taken"; "quorate.peer" => %id,
+            debug!(self.log, "ring not installed"; "quorate.peer" => %id,
                 "error.message" => %error);
         }
         pushed.is_ok()

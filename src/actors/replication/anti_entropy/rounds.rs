@@ -121,7 +121,7 @@ impl Rounds {
 impl Comparison<'_> {
     async fn run(mut self, now: Duration, roots: &[Option<Digest>]) {
         if let Err(error) = self.compare_roots(now, roots).await {
-            debug!(self.node.log, "a comparison ended early"; "quorate.peer" => %self.peer,
+            debug!(self.node.log, "anti-entropy comparison aborted"; "quorate.peer" => %self.peer,
                 "error.message" => %error);
         }
     }

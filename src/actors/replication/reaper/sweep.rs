@@ -75,7 +75,7 @@ impl Sweeps {
             let owned = |p: &Partition| ring.placement(*p).owners.contains(&view.me);
             for partition in full.into_iter().map(|(p, _)| p).filter(owned) {
                 if let Err(why) = self.sweep_one(&view, &ring, partition, steady).await {
-                    debug!(self.node.log, "tombstones stay for now";
+                    debug!(self.node.log, "tombstone removal postponed";
                         "quorate.partition" => partition.number(), "error.message" => %why);
                     *blocked.entry(status_text(&why)).or_default() += 1;
                 }
@@ -249,7 +249,7 @@ impl TombstonePass<'_> {
         for owner in self.owners().iter().filter(|id| **id != self.view.me) {
             let to = (self.ring, owner);
             let reply: ReapReply = self.node.ask(to, "/peer/v1/reap", &call, CALL_TIME).await?;
-            debug!(self.node.log, "an owner forgot deletes"; "quorate.peer" => %owner,
+            debug!(self.node.log, "an owner removed tombstones"; "quorate.peer" => %owner,
                 "quorate.keys.count" => reply.gone);
         }
         let gone = self.node.store.send(Reap(due)).await;

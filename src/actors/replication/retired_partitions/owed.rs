@@ -38,7 +38,7 @@ pub(super) async fn send_unsent(node: &NodeContext) {
             // If this is not saved, the partition is sent again.
             Ok(()) => drop(node.note(ring.epoch, partition, ReplicaEvent::Sent).await),
             Err(why) => {
-                debug!(node.log, "a partition is still to be given to its owners";
+                debug!(node.log, "sending a partition to its owners postponed";
                         "quorate.partition" => partition.number(), "error.message" => %why);
             }
         }

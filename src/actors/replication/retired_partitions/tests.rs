@@ -240,7 +240,7 @@ async fn p1_what_nobody_has_pulled_is_given_to_the_owners_once() {
     let status = rounds(a, Duration::ZERO).run().await;
     let waits = status.waiting_for.unwrap();
     assert!(
-        waits.ends_with("to take it") && status.removed == 0,
+        waits.ends_with("to receive it") && status.removed == 0,
         "{waits}"
     );
     let partition = key("k0").hash().partition();

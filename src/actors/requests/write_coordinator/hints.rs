@@ -30,12 +30,12 @@ impl MissedWrite {
         for keeper in &self.missed.keepers {
             match self.ask(keeper).await {
                 Ok(()) => {
-                    debug!(self.log.open(), "a hint is kept for an owner that missed a write";
+                    debug!(self.log.open(), "hint stored for an owner that missed a write";
                         "event.action" => "hint", "quorate.peer" => %keeper,
                         "quorate.owner" => %owner);
                     return;
                 }
-                Err(fault) => debug!(self.log.open(), "a hint was not taken";
+                Err(fault) => debug!(self.log.open(), "storing a hint failed";
                     "quorate.peer" => %keeper, "quorate.owner" => %owner,
                     "quorate.fault" => ?fault),
             }

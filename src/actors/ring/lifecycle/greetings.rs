@@ -189,7 +189,7 @@ impl Lifecycle {
             Refusal::NameContested { .. } => self.rollback.contested(self.started.elapsed()),
             // Only a member is trusted here. Otherwise a copy could make the original exit.
             why if why.is_of_copy() && !self.is_member_address(address) => {
-                warn!(self.node.log, "a node that is no member takes this one for a copy";
+                warn!(self.node.log, "a non-member reports this node as a copy";
                     "quorate.address.peer" => address, "error.message" => %why);
                 return;
             }

@@ -69,8 +69,10 @@ impl Lifecycle {
             let ring = node.peers.post(peer, path, vec![], to, HELLO_TIME).await;
             match ring.and_then(|bytes| decode_ring(&bytes).or(Err(PeerClientError::Broken))) {
                 Ok(ring) => install(&node, ring).await,
-                Err(error) => debug!(node.log, "no ring came"; "quorate.address.peer" => peer,
-                    "error.message" => %error),
+                Err(error) => {
+                    debug!(node.log, "fetching the ring failed"; "quorate.address.peer" => peer,
+                    "error.message" => %error);
+                }
             }
         });
     }
@@ -116,8 +118,8 @@ fn decoded<T: serde::de::DeserializeOwned>(
 
 pub(super) async fn install(node: &NodeContext, ring: Ring) {
     match node.ring_keeper.send(InstallRing(ring)).await {
-        Ok(Ok(epoch)) => debug!(node.log, "a ring is in force"; "quorate.ring.epoch" => epoch),
-        Ok(Err(why)) => warn!(node.log, "a ring was refused"; "error.message" => %why),
-        Err(_closed) => debug!(node.log, "the ring keeper is gone"),
+        Ok(Ok(epoch)) => debug!(node.log, "ring installed"; "quorate.ring.epoch" => epoch),
+        Ok(Err(why)) => warn!(node.log, "ring refused"; "error.message" => %why),
+        Err(_closed) => debug!(node.log, "the ring keeper has stopped"),
     }
 }

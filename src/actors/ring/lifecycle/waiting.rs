@@ -98,7 +98,7 @@ impl Lifecycle {
                 warn!(self.node.log, "greeting refused by another node";
                     "quorate.address.peer" => address, "error.message" => message);
             }
-            Some(error) => debug!(self.node.log, "no answer to a hello";
+            Some(error) => debug!(self.node.log, "no response to a greeting";
                 "quorate.address.peer" => address, "error.message" => %error),
             None => {}
         }

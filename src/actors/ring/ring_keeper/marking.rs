@@ -35,7 +35,7 @@ impl RingKeeper {
                 Ok(true) => info!(log, "data directory marked; older releases now refuse it";
                     "event.action" => "directory-marked", "quorate.ring.level" => %level),
                 Err(why) => {
-                    error!(log, "the data directory cannot be marked for the feature level";
+                    error!(log, "marking the data directory for the feature level failed";
                         "quorate.ring.level" => %level, "error.message" => %why);
                     return Err(KeeperError::NotStored);
                 }

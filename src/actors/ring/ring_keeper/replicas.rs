@@ -206,7 +206,7 @@ impl RingKeeper {
         self.stored(vec![note(&view)], move |act| {
             let was_recovering = act.view().recovering().next().is_some();
             if was_recovering && view.recovering().next().is_none() {
-                info!(act.log, "every partition is recovered"; "event.action" => "recovery-ended");
+                info!(act.log, "all partitions recovered"; "event.action" => "recovery-ended");
             }
             act.publisher.publish(view);
             reply
@@ -263,7 +263,7 @@ impl Handler<BeginRecovery> for RingKeeper {
                 view = next;
             }
         }
-        warn!(self.log, "the store has gone back in time; its partitions are pulled anew";
+        warn!(self.log, "the store was rolled back; fetching its partitions again";
             "event.action" => "recovery-begun", "quorate.partitions" => view.recovering().count());
         let suspension = VoteSuspension::default();
         let notes: Notes = vec![super::vote_suspension::note(&suspension), note(&view)];

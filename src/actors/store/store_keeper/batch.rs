@@ -153,7 +153,7 @@ impl<'a> GroupCommit<'a> {
             CrashPoint::Received.pass();
             entry.check_undamaged()?;
             let incoming = decode_state(&write.state).map_err(|why| {
-                error!(batch.store.log, "a replica sent a state that cannot be read";
+                error!(batch.store.log, "unreadable record state from a replica";
                     "error.message" => why.to_string());
                 Fault::Unreachable
             })?;

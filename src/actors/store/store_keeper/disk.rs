@@ -31,7 +31,7 @@ impl Store {
         let hints = HintTally::read(&*self.engine)?;
         self.note_hints(hints, Instant::now());
         (self.unsynced, self.outdated) = (false, false);
-        info!(self.log, "store opened again"; "quorate.incarnation" => %identity.incarnation,
+        info!(self.log, "store reopened"; "quorate.incarnation" => %identity.incarnation,
             "quorate.boot" => identity.boot, "quorate.found" => ?found);
         Ok(())
     }
@@ -45,8 +45,8 @@ impl StoreKeeper {
             EngineError::Interrupted(why) => {
                 // If it was outdated already, the next disk check retries.
                 if !std::mem::replace(&mut self.store.outdated, true) {
-                    warn!(self.store.log, "the disk became full during a write; the store is \
-                        opened again"; "error.message" => %why);
+                    warn!(self.store.log, "the disk became full during a write; reopening the \
+                        store"; "error.message" => %why);
                     self.resume();
                 }
                 Fault::Broken
@@ -112,15 +112,21 @@ impl StoreKeeper {
     ) {
         let (log, was) = (&self.store.log, self.store.disk.map(|disk| disk.space));
         match (was.unwrap_or(Space::Ample), space) {
-            (Space::Ample, Space::Low) => warn!(log, "the disk is nearly full; writes will be \
-                refused when less than the reserve is free"; "event.action" => "disk-low",
-                "quorate.disk.free" => free, "quorate.disk.reserve" => reserve),
-            (Space::Ample | Space::Low, Space::Full) => error!(log, "the disk is full; writes are \
-                refused until more than the reserve is free"; "event.action" => "disk-full",
-                "quorate.disk.free" => free, "quorate.disk.reserve" => reserve),
-            (Space::Full, Space::Ample | Space::Low) => info!(log, "there is space on the disk \
-                again; writes are taken"; "event.action" => "disk-freed",
-                "quorate.disk.free" => free, "quorate.disk.reserve" => reserve),
+            (Space::Ample, Space::Low) => {
+                warn!(log, "the disk is nearly full; writes will be refused once free space falls \
+                    below the reserve"; "event.action" => "disk-low",
+                    "quorate.disk.free" => free, "quorate.disk.reserve" => reserve);
+            }
+            (Space::Ample | Space::Low, Space::Full) => {
+                error!(log, "the disk is full; writes are refused until free space exceeds the \
+                    reserve"; "event.action" => "disk-full",
+                    "quorate.disk.free" => free, "quorate.disk.reserve" => reserve);
+            }
+            (Space::Full, Space::Ample | Space::Low) => {
+                info!(log, "disk space available again; accepting writes";
+                    "event.action" => "disk-freed",
+                    "quorate.disk.free" => free, "quorate.disk.reserve" => reserve);
+            }
             (Space::Ample | Space::Low, Space::Ample)
             | (Space::Low, Space::Low)
             | (Space::Full, Space::Full) => {}

@@ -210,8 +210,7 @@ impl Store {
             identity.incarnation = renewed;
             identity.boot = identity.boot.max(boot);
         })?;
-        warn!(self.log, "others know more of this node than it does itself: its store has gone \
-            back in time, and it goes on under a new incarnation";
+        warn!(self.log, "store rollback detected; continuing under a new incarnation";
             "event.action" => "incarnation-renewed",
             "quorate.incarnation_old" => %old, "quorate.incarnation" => %renewed);
         Ok(())

@@ -8,7 +8,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Change, ClusterId, Departed, Departure, Level, Member};
 
 /// The refusal for a removed node.
-pub const NO_MEMBER: &str = "its data directory is no member's any more";
+pub const NO_MEMBER: &str = "its data directory no longer belongs to a member";
 
 /// The lifecycle state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,27 +183,28 @@ impl fmt::Display for Refusal {
         match self {
             Self::NameTaken { name, holder } => write!(
                 f,
-                "the name {name} is held by the node at {holder}, which has another data directory"
+                "the name {name} is used by the node at {holder}, which has a different data \
+                 directory"
             ),
             Self::NameContested { name, holder } => write!(
                 f,
-                "finding out whether the node at {holder} still answers for {name}"
+                "checking whether the node at {holder} still runs as {name}"
             ),
             Self::Copied { name, original } => write!(
                 f,
-                "the node at {original} answers as {name}, and this data directory is a copy of \
-                    its. To start copies as a cluster of their own: quorate cluster separate"
+                "the node at {original} is running as {name}, and this data directory is a copy \
+                 of that node's. To run copies as a separate cluster: quorate cluster separate"
             ),
             Self::Outdated { name, last_at } => write!(
                 f,
-                "{name} was last at {last_at}, and may have gone on there since this copy of its \
-                    data directory was made. To start copies as a cluster of their own: quorate \
-                    cluster separate"
+                "{name} last ran at {last_at}, and may have kept running there after this copy of \
+                 its data directory was made. To run copies as a separate cluster: quorate \
+                 cluster separate"
             ),
             Self::OtherCluster { at, cluster } => write!(
                 f,
-                "the node at {at} belongs to another cluster, {cluster}; to join that as a new \
-                    member, without the data that is here: quorate cluster rejoin"
+                "the node at {at} belongs to another cluster, {cluster}; to join that cluster as \
+                 a new member, without the local data: quorate cluster rejoin"
             ),
             Self::Departed {
                 name, how, epoch, ..
@@ -214,8 +215,8 @@ impl fmt::Display for Refusal {
             ),
             Self::NotEmpty { name } => write!(
                 f,
-                "{name} is no member, and its data directory holds records; to have it join \
-                    without them: quorate cluster rejoin"
+                "{name} is not a member, and its data directory holds records; to join without \
+                 them: quorate cluster rejoin"
             ),
         }
     }

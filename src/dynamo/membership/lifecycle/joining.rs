@@ -215,12 +215,15 @@ mod tests {
         let moving = after(std::slice::from_ref(&join));
         let gains = moving.gains(&id("n5")).count();
         let mut joiner = life("n5", moving.clone());
-        waits(&joiner, &format!("pulling {gains} partitions"));
-        waits(&life("n6", moving.clone()), "waiting for n5 to pull");
+        waits(&joiner, &format!("fetching {gains} partitions"));
+        waits(&life("n6", moving.clone()), "waiting for n5 to fetch");
         joiner.handle(LifecycleEvent::TransfersDone {
             epoch: moving.move_epoch(),
         });
-        waits(&joiner, "a majority of n1, n2, n3, n4, n5 to end the move");
+        waits(
+            &joiner,
+            "a majority of n1, n2, n3, n4, n5 to complete the change",
+        );
     }
 
     #[test]
@@ -240,7 +243,7 @@ mod tests {
         waits(&joiner, "quorate cluster plan, then commit");
         let reverted = after(&[stage, Change::Revert(None)]);
         joiner.handle(LifecycleEvent::RingChanged(reverted));
-        waits(&joiner, "start it again");
+        waits(&joiner, "restart the node");
     }
 
     #[test]
@@ -290,7 +293,7 @@ mod tests {
         let commit = Change::Commit(vec![leave()]);
         let left = after(&[Change::Stage(leave()), commit, Change::Retire]);
         let mut gone = life("n4", left);
-        waits(&gone, "the hints that it keeps to their owners");
+        waits(&gone, "its hints to their owners");
         gone.handle(LifecycleEvent::KeepsForOthers(false));
         let ends = tick(&mut gone, 1);
         assert!(

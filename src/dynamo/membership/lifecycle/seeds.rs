@@ -49,18 +49,19 @@ impl fmt::Display for SeedOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Member => "is in a cluster",
-            Self::New => "waits too",
+            Self::New => "is also waiting",
             Self::OtherSecret => {
-                "refuses this node: another cluster secret, see --cluster-secret-file of both"
+                "refuses this node: the cluster secrets differ; compare --cluster-secret-file on \
+                 both nodes"
             }
             Self::OtherProtocol => {
-                "refuses this node: another version of the peer protocol, see quorate --version of \
-                both"
+                "refuses this node: the peer protocol versions differ; compare quorate --version \
+                 on both nodes"
             }
-            Self::Stranger => "is not the peer address of a node: see --peer of that node",
+            Self::Stranger => "is not the peer address of a node: check that node's --peer",
             Self::Itself => "is this node",
             Self::Silent => "does not answer",
-            Self::Nowhere => "has no address: see whether the name is right",
+            Self::Nowhere => "does not resolve: check the host name",
         })
     }
 }
@@ -252,8 +253,8 @@ mod tests {
         );
         assert_eq!(
             seeds.to_string(),
-            ": n5:1 has no address: see whether the name is right; n4:1 (10.0.0.4:1) does not \
-            answer; n1:8082 (10.0.0.1:8082) is this node; 10.0.0.2:1 waits too"
+            ": n5:1 does not resolve: check the host name; n4:1 (10.0.0.4:1) does not \
+            answer; n1:8082 (10.0.0.1:8082) is this node; 10.0.0.2:1 is also waiting"
         );
     }
 

@@ -317,12 +317,12 @@ fn half_founded() -> Sim {
 fn one_who_has_promised_waits_for_its_founder_and_says_so() {
     let mut sim = half_founded();
     let waiting = sim.life("n1").waiting_for().unwrap();
-    assert!(waiting.contains("waiting for n3 to promise"));
+    assert!(waiting.contains("waiting for n3 to agree"));
     sim.kill("n1");
     sim.cut = None;
     sim.run(secs(60));
     let waiting = sim.life("n2").waiting_for().unwrap();
-    assert!(waiting.contains("with n1: waiting for it"));
+    assert!(waiting.contains("with n1: waiting for that node"));
     let cluster = sim.life("n2").hello().founding.unwrap().cluster;
     sim.start("n1");
     sim.settle(secs(10)).unwrap();
@@ -429,7 +429,7 @@ fn a_joiner_without_permission_waits_and_goes_once_it_has_it() {
     sim.run(secs(30));
     assert_eq!(sim.life("n4").state(), NodeState::New);
     let waiting = sim.life("n4").waiting_for().unwrap();
-    assert!(waiting.contains("the lock in the catalogue"));
+    assert!(waiting.contains("the join lock in Consul"));
     sim.permit("n4", Permission::ALL);
     sim.settle(secs(30)).unwrap();
     assert_eq!(sim.joined.last(), Some(&id("n4")));
@@ -446,7 +446,7 @@ fn the_first_by_name_founds_only_with_permission_and_the_others_need_none() {
     sim.run(secs(20));
     assert_eq!(sim.ring("n1"), None);
     let waiting = sim.life("n1").waiting_for().unwrap();
-    assert!(waiting.contains("the catalogue of nodes"));
+    assert!(waiting.contains("the list of nodes from discovery"));
     let found = Permission {
         found: true,
         join: false,

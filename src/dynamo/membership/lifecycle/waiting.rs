@@ -10,7 +10,7 @@ impl LifecycleMachine {
     pub fn waiting_for(&self) -> Option<String> {
         let waiting = match self.state() {
             NodeState::Leaving if self.departure().is_some() => {
-                "no member any more: handing the hints that it keeps to their owners"
+                "no longer a member: delivering its hints to their owners"
             }
             NodeState::Ready | NodeState::Leaving => return None,
             NodeState::Pending if self.recovering > 0 => {
@@ -18,7 +18,7 @@ impl LifecycleMachine {
                 return Some(format!("recovering {left} partitions from other owners"));
             }
             NodeState::New if self.join_cancelled => {
-                "its join was reverted or cancelled: to have it join after all, start it again"
+                "its join was reverted or cancelled: restart the node to join again"
             }
             NodeState::New if self.is_staged() && self.is_alone_in_zone_by_mistake() => {
                 "its join is staged, and would give it every partition, because only some nodes \
@@ -31,7 +31,7 @@ impl LifecycleMachine {
             NodeState::New if self.is_moving() => return Some(self.waiting_for_the_move()),
             NodeState::New if self.ring.is_none() => return Some(self.waiting_to_found()),
             NodeState::New if !self.permitted.join => {
-                "waiting for the lock in the catalogue: one new node joins at a time"
+                "waiting for the join lock in Consul: new nodes join one at a time"
             }
             NodeState::New => {
                 let voters = self.voters();
@@ -51,14 +51,16 @@ impl LifecycleMachine {
         let pulling: Vec<NodeId> = pulling.map(|(_, id)| id.clone()).collect();
         if pulling.contains(me) {
             let gains = self.ring.iter().flat_map(|ring| ring.gains(me)).count();
-            return format!("pulling {gains} partitions: quorate cluster transfers");
+            return format!("fetching {gains} partitions: see quorate cluster transfers");
         }
         if pulling.is_empty() {
             let voters = list(&self.voters());
-            return format!("waiting for a majority of {voters} to end the move under way");
+            return format!(
+                "waiting for a majority of {voters} to complete the change in progress"
+            );
         }
         let pulling = list(&pulling);
-        format!("waiting for {pulling} to pull what the move under way gives them")
+        format!("waiting for {pulling} to fetch partitions for the change in progress")
     }
 
     fn waiting_to_found(&self) -> String {
@@ -68,29 +70,29 @@ impl LifecycleMachine {
         let enough = expect.is_some_and(|expect| visible >= expect);
         match (self.promise.kept(), new.into_iter().map(|m| m.id).min()) {
             _ if self.claims.own => {
-                format!("the members are finding out who answers for {}", me.id)
+                format!("the members are checking which process runs as {}", me.id)
             }
             _ if self.ring_heard || self.promise.is_completed() => {
-                "heard of a ring: getting it".to_owned()
+                "found a cluster: fetching its ring".to_owned()
             }
             (Some(kept), _) if !kept.is_by(me) => {
                 let (id, silent) = (
                     &kept.founder,
                     self.silent(std::slice::from_ref(&kept.founder)),
                 );
-                format!("promised to found a cluster with {id}: waiting for it{silent}")
+                format!("agreed to found a cluster with {id}: waiting for that node{silent}")
             }
             (Some(_), _) => {
                 let missing = self.promise.missing(me).into_iter().map(|m| m.id);
                 let missing: Vec<NodeId> = missing.collect();
                 let (all, silent) = (list(&missing), self.silent(&missing));
-                format!("founding a cluster: waiting for {all} to promise{silent}")
+                format!("founding a cluster: waiting for {all} to agree{silent}")
             }
             (None, Some(first)) if enough && first < me.id => {
                 format!("waiting for {first} to found a cluster")
             }
             (None, _) if enough && !self.permitted.found => {
-                "waiting for the catalogue of nodes".to_owned()
+                "waiting for the list of nodes from discovery".to_owned()
             }
             (None, _) => {
                 let Some(expect) = expect else {
@@ -104,7 +106,7 @@ impl LifecycleMachine {
                     1 => "waiting for 1 more node to found a cluster".to_owned(),
                     more => format!("waiting for {more} more nodes to found a cluster"),
                 };
-                format!("{more}, {visible} of {expect} nodes are there{seeds}")
+                format!("{more}, {visible} of {expect} nodes are reachable{seeds}")
             }
         }
     }

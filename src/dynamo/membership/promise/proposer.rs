@@ -60,12 +60,18 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoMajority => f.write_str("too few members answered"),
-            Self::Outbid(by) => write!(f, "outbid by {} in round {}", by.proposer, by.round),
-            Self::CannotFollow(why) => write!(f, "the change does not fit the ring: {why}"),
-            Self::HashesDiffer { node, own, theirs } => {
-                write!(f, "{node} predicts ring {theirs}, not {own}")
+            Self::Outbid(by) => write!(
+                f,
+                "superseded by a proposal of {} in round {}",
+                by.proposer, by.round
+            ),
+            Self::CannotFollow(why) => {
+                write!(f, "the change is invalid for the current ring: {why}")
             }
-            Self::WrongEpoch { current } => write!(f, "the ring is at epoch {current} already"),
+            Self::HashesDiffer { node, own, theirs } => {
+                write!(f, "{node} computed ring {theirs} instead of {own}")
+            }
+            Self::WrongEpoch { current } => write!(f, "the ring is already at epoch {current}"),
         }
     }
 }

@@ -93,7 +93,7 @@ fn staged(ring: &Ring, name: &NodeId) -> Result<Member, ApiError> {
     }
     let name = excerpt(name.as_str().as_bytes());
     Err(Code::NotStaged.saying(format!(
-        "{name} is not staged: start it without --auto-commit and with the cluster's --seeds, and \
-         repeat this when the plan shows it"
+        "{name} is not staged: start it with the cluster's --seeds and without --auto-commit, \
+         then retry when the plan shows it"
     )))
 }

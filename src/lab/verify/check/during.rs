@@ -40,7 +40,7 @@ pub(super) fn repeated(read: &Operation, findings: &mut Findings) {
     for value in read.values.iter().flatten() {
         if !seen.insert(value) {
             findings.note(Breach::Duplicate, read, (value, None), || {
-                format!("{value} is there twice: {}", shows(read))
+                format!("{value} appears twice: {}", shows(read))
             });
         }
     }
@@ -52,20 +52,20 @@ fn foreign(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
         let write = key.writer(value).filter(|w| w.invoked < read.completed);
         if write.is_none() {
             findings.note(Breach::Phantom, read, (value, None), || {
-                format!("nobody had written {value} to this key: {}", shows(read))
+                format!("{value} was never written to this key: {}", shows(read))
             });
         }
         if let Some(write) = write.filter(|write| had_expired(write, read)) {
             findings.note(Breach::Outlived, read, (value, Some(write)), || {
                 let (write, read) = (describe(write), shows(read));
-                format!("{value} had expired before, and is there: written by {write}; {read}")
+                format!("{value} had expired, but was returned: written by {write}; {read}")
             });
         }
         if let Some(write) = write.filter(|w| w.result == ClientOutcome::Fail) {
             findings.note(Breach::Dirty, read, (value, Some(write)), || {
                 let write = describe(write);
                 let read = shows(read);
-                format!("{value} was refused, and is there: written by {write}; {read}")
+                format!("{value} was refused, but was returned: written by {write}; {read}")
             });
         }
     }
@@ -85,7 +85,8 @@ fn beside(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
             }
             findings.note_write(Breach::FalseSibling, read, write, cover, |value| {
                 format!(
-                    "{value}, written by {}, is there beside what replaced it, written by {}: {}",
+                    "{value}, written by {}, was returned together with its replacement, written \
+                     by {}: {}",
                     describe(write),
                     describe(cover),
                     shows(read)
@@ -108,7 +109,7 @@ fn stale(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     for (_, write) in key.among(&due).filter(|(n, _)| !explained.contains(*n)) {
         findings.note_write(Breach::Stale, read, write, write, |value| {
             format!(
-                "{}, and neither {value}, acknowledged before by {}, nor anything that had seen it",
+                "{}, but neither {value}, acknowledged earlier by {}, nor a write that had seen it",
                 shows(read),
                 describe(write)
             )
@@ -145,7 +146,7 @@ fn forgotten(key: &KeyHistory<'_>, before: &Operation, read: &Operation, finding
         }
         findings.note_write(Breach::NonMonotonic, read, write, before, |value| {
             format!(
-                "session {} saw {value} in {}, and then no longer: {}",
+                "session {} saw {value} in {}, but not in a later read: {}",
                 read.session,
                 describe(before),
                 shows(read)

@@ -79,7 +79,7 @@ pub(super) fn compare(
         if first.phase != read.phase && differ(first, read) {
             findings.note(Breach::Flapping, read, ("", Some(first)), || {
                 let (before, after) = (shows(first), shows(read));
-                format!("a node changed its mind: {before}, then {after}")
+                format!("a node's answer changed: {before}, then {after}")
             });
         }
     }
@@ -91,13 +91,13 @@ pub(super) fn check_whole(history: &History, findings: &mut Findings) {
         for key in &convergence.differing {
             let seconds = convergence.after / 1_000_000;
             let text =
-                format!("its owners still hold different records {seconds} s after the heal");
+                format!("its owners still hold different records {seconds} s after the last fault");
             findings.note_whole(Breach::Diverged, key, text);
         }
     }
     let restless = history.rest.as_ref().map(|rest| rest.restless.join("; "));
     if let Some(restless) = restless.filter(|text| !text.is_empty()) {
-        let text = format!("although nothing failed any more: {restless}");
+        let text = format!("the cluster did not settle after the last fault: {restless}");
         findings.note_whole(Breach::Stuck, "", text);
     }
 }

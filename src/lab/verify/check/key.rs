@@ -188,8 +188,8 @@ impl<'a> KeyHistory<'a> {
                 let id = write.id;
                 let source = sources.get(&clock).ok_or_else(|| {
                     Error::History(format!(
-                        "operation {id} uses the clock of operation {clock}, which is none of its \
-                         key"
+                        "operation {id} uses the clock of operation {clock}, which is not an \
+                         operation on its key"
                     ))
                 })?;
                 seen.join(&self.shown(source));

@@ -117,7 +117,7 @@ pub(super) fn is_calm(history: &History, operation: &Operation) -> bool {
 /// Why a single server never gives this answer, whatever came before.
 fn impossible(operation: &Operation) -> Option<&'static str> {
     let Requirement::Exactly(shown) = Requirement::of_values(operation.values.as_deref()?) else {
-        return Some("writes without a clock made a conflict");
+        return Some("writes without a clock created a conflict");
     };
     let is_unfounded = operation.op != ClientAction::Get
         && is_conflict(operation)
@@ -309,12 +309,13 @@ impl<'a> OrderSteps<'a> {
         let next: Vec<&Operation> = next.iter().map(|(_, step)| step.operation).collect();
         let texts: Vec<String> = next.iter().map(|operation| effect(operation)).collect();
         let start = position.last_write.map_or_else(
-            || "The key begins without a value".to_owned(),
-            |write| format!("The longest possible order ends when {}", effect(write)),
+            || "The key starts without a value".to_owned(),
+            |write| format!("The longest valid order ends when {}", effect(write)),
         );
         let ids = next.into_iter().chain(position.last_write).map(|o| o.id);
         let text = format!(
-            "no single server gives these answers. {start}. These cannot all follow: {}",
+            "no single server could give these answers. {start}. These operations cannot all \
+             follow: {}",
             texts.join("; ")
         );
         (ids.collect(), text)

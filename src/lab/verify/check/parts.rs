@@ -191,7 +191,7 @@ impl<'a> ChangedKey<'a> {
         }
         let (breach, other, why) = found;
         findings.note(breach, answer, (name, other), || {
-            format!("{name} {why}, and is there: {}", shows(answer))
+            format!("{name} {why}, but was returned: {}", shows(answer))
         });
     }
 

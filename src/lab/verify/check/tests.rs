@@ -385,7 +385,7 @@ fn a_violation_names_operation_value_clock_and_key() {
     for part in [
         "LOST (P1, P2), key k: b, written by operation 1 (PUT at n1 by session 1, ",
         "with the clock of operation 0), is gone: operation 2 (final GET at n1",
-        "so in 6 answers",
+        "seen in 6 answers",
         "clock: token-1",
     ] {
         assert!(text.contains(part), "{part:?} is not in: {text}");
@@ -399,7 +399,7 @@ fn a_history_that_contradicts_itself_is_refused() {
             put(s, "a", None);
             put(s, "a", None);
         }),
-        ("uses the clock of operation 7, which is none", |s| {
+        ("uses the clock of operation 7, which is not an", |s| {
             put(s, "a", Some(7));
         }),
         ("is a write without a value", |s| {

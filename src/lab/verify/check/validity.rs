@@ -85,7 +85,7 @@ pub(super) fn check(history: &History, counts: &RunCounts) -> Vec<String> {
     }
     let wanted = history.run.iter().flat_map(|run| &run.faults);
     for fault in wanted.filter(|f| !counts.faults.contains_key(*f)) {
-        out.push(format!("the fault {fault} did not bite"));
+        out.push(format!("the fault {fault} had no effect"));
     }
     let (determinate, all) = (counts.ok + counts.fail, counts.operations);
     if is_below(determinate, all, DETERMINATE) {
@@ -156,7 +156,7 @@ mod tests {
         ("no write was acknowledged", |s| {
             get(s, &[]);
         }),
-        ("the fault pause did not bite", |s| {
+        ("the fault pause had no effect", |s| {
             put(s, "a", None);
             s.finals(&["a"]);
             s.history.run = Some(Run {

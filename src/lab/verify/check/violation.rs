@@ -96,7 +96,7 @@ impl fmt::Display for Violation {
         }
         write!(f, ": {}", self.text)?;
         if self.answers > 1 {
-            write!(f, "; so in {} answers", self.answers)?;
+            write!(f, "; seen in {} answers", self.answers)?;
         }
         if let Some(clock) = &self.clock {
             write!(f, "\n  clock: {clock}")?;
