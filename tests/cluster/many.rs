@@ -7,12 +7,13 @@
 )]
 
 use std::thread;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::{Client, Cluster, Node};
+use crate::support::{Client, Cluster, Node, eventually};
 
-/// Sends the items until each has a result that is not a timeout, as a client does.
+/// Sends the items until each has a result that is not worth a retry, as a client does.
 fn served(node: &Node, many: &str, items: Vec<Value>) -> Vec<Value> {
     let (client, url) = (
         Client::new(),
@@ -20,7 +21,7 @@ fn served(node: &Node, many: &str, items: Vec<Value>) -> Vec<Value> {
     );
     let mut results = vec![Value::Null; items.len()];
     let mut open: Vec<(usize, Value)> = items.into_iter().enumerate().collect();
-    for _attempt in 0..30 {
+    eventually(Duration::from_mins(2), "every item is served", || {
         let sent: Vec<&Value> = open.iter().map(|(_, item)| item).collect();
         let answer = match many {
             "read" => client.try_post(&url, &json!({"keys": sent})).unwrap(),
@@ -35,11 +36,9 @@ fn served(node: &Node, many: &str, items: Vec<Value>) -> Vec<Value> {
         open.retain(|(at, _)| {
             results[*at]["status"].as_u64() > Some(500) && results[*at]["outcome"] == "not_applied"
         });
-        if open.is_empty() {
-            return results;
-        }
-    }
-    panic!("{} items were never served", open.len());
+        open.is_empty()
+    });
+    results
 }
 
 #[test]
