@@ -30,6 +30,8 @@ pub enum Mutant {
     HintsDroppedOnRestart,
     /// A hint is forgotten although it has changed since its target acknowledged it.
     HintDroppedUnacknowledged,
+    /// A delivered hint is forgotten between the snapshots of a backup.
+    HintDroppedDuringBackup,
     /// A delete is forgotten although one owner was not asked whether it holds it.
     ReapAtTwoOfThree,
     /// A delete is forgotten although a member does not answer.
@@ -83,7 +85,7 @@ pub const VARIABLE: &str = "MUTANT_OF_QUORATE";
 impl Mutant {
     /// Every one.
     #[cfg(feature = "mutants")]
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 35] = [
         Self::NoSyncBeforeAck,
         Self::EngineIgnoresSync,
         Self::LastWriteWins,
@@ -97,6 +99,7 @@ impl Mutant {
         Self::AnyStatusIsAnAnswer,
         Self::HintsDroppedOnRestart,
         Self::HintDroppedUnacknowledged,
+        Self::HintDroppedDuringBackup,
         Self::ReapAtTwoOfThree,
         Self::SilenceAllowsReaping,
         Self::FirstReplyAnswersRead,
@@ -138,6 +141,7 @@ impl Mutant {
             Self::AnyStatusIsAnAnswer => "any-status-is-an-answer",
             Self::HintsDroppedOnRestart => "hints-dropped-on-restart",
             Self::HintDroppedUnacknowledged => "hint-dropped-unacknowledged",
+            Self::HintDroppedDuringBackup => "hint-dropped-during-backup",
             Self::ReapAtTwoOfThree => "reap-at-two-of-three",
             Self::SilenceAllowsReaping => "silence-allows-reaping",
             Self::FirstReplyAnswersRead => "first-reply-answers-read",

@@ -43,7 +43,7 @@ enum Ended {
 }
 
 /// Each mutant, the rule that it breaks, and the tests that must detect it.
-const RULES: [(Mutant, &str, &[Test]); 34] = [
+const RULES: [(Mutant, &str, &[Test]); 35] = [
     (
         Mutant::NoSyncBeforeAck,
         "P1: W nodes have synced before the 2xx",
@@ -166,6 +166,13 @@ const RULES: [(Mutant, &str, &[Test]); 34] = [
                 "actors::replication::hint_keeper::tests::a_hint_that_is_refused_or_changes_meanwhile_is_sent_again",
             ),
         ],
+    ),
+    (
+        Mutant::HintDroppedDuringBackup,
+        "P13: a backup has every acknowledged write",
+        &[lib(
+            "actors::replication::hint_keeper::tests::a_delivered_hint_stays_until_the_snapshot_of_a_backup_is_taken",
+        )],
     ),
     (
         Mutant::ReapAtTwoOfThree,

@@ -1,12 +1,13 @@
 //! Requests to a node's admin listener.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde_json::Value;
 
 use super::endpoints::{AuthorityArgs, TimeoutArgs, ask, host_port};
 use super::failure::CliError;
-use crate::client::Request;
+use crate::client::{Credentials, Request};
 use crate::terminal::{OutputArgs, Streams};
 
 /// Prints an answer for people.
@@ -37,6 +38,13 @@ pub(super) struct AdminArgs {
 }
 
 impl AdminArgs {
+    /// The addresses, the loaded credentials, and the time for an answer.
+    pub(super) fn connection(&self) -> Result<(&[String], Credentials, Duration), CliError> {
+        let token = self.token_file.as_deref();
+        let credentials = self.authority.credentials(&self.admin, token)?;
+        Ok((&self.admin, credentials, self.timeout.timeout))
+    }
+
     /// Sends a GET, and returns the JSON of its answer.
     pub(super) async fn get(
         &self,
@@ -66,10 +74,8 @@ impl AdminArgs {
         streams: &mut Streams<'_>,
     ) -> Result<Value, CliError> {
         let request = Request::json(method, path, body);
-        let token = self.token_file.as_deref();
-        let credentials = self.authority.credentials(&self.admin, token)?;
-        let how = (&credentials, self.timeout.timeout);
-        let answer = ask(&self.admin, how, &request, streams.stderr).await?;
+        let (endpoints, credentials, timeout) = self.connection()?;
+        let answer = ask(endpoints, (&credentials, timeout), &request, streams.stderr).await?;
         Ok(serde_json::from_slice(&answer.successful()?.body)?)
     }
 }

@@ -19,7 +19,7 @@ use crate::storage::directory::Separation;
 use crate::terminal::{Format, OutputArgs, Streams, line, list};
 
 use args::Limited;
-pub(super) use args::{ChangeArgs, Verb};
+pub(super) use args::{ChangeArgs, Verb, name as node_name};
 
 /// The polling interval of `--wait`.
 const POLL_EVERY: Duration = Duration::from_millis(500);

@@ -9,7 +9,7 @@ use crate::discovery::consul::agent::ConsulError;
 use crate::lab;
 use crate::logging::LogError;
 use crate::node::NodeError;
-use crate::storage::directory::SeparationError;
+use crate::storage::directory::{DirectoryError, SeparationError};
 use crate::wire::clock::ClockError;
 
 /// Why a command failed. Displayed to the person who typed it.
@@ -23,6 +23,14 @@ pub(super) enum CliError {
     Node(#[from] NodeError),
     #[error(transparent)]
     Separation(#[from] SeparationError),
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    /// A backup cannot be taken or used.
+    #[error("{0}")]
+    Backup(String),
+    /// A call to the member of this name failed.
+    #[error("{0}: {1}")]
+    OfMember(String, Box<CliError>),
     /// A file of tokens or certificates is invalid.
     #[error("{0}")]
     Trust(String),
@@ -152,7 +160,7 @@ impl CliError {
                 (401, _) | (403, "forbidden") => 5,
                 _ => 1,
             },
-            Self::InDoubt(why) => why.exit_code(),
+            Self::InDoubt(why) | Self::OfMember(_, why) => why.exit_code(),
             Self::Conflict(_) => 6,
             Self::KeysFailed { exit_code, .. } => *exit_code,
             Self::Node(_)
@@ -173,6 +181,8 @@ impl CliError {
             | Self::Consul(_)
             | Self::Random(_)
             | Self::Separation(_)
+            | Self::Directory(_)
+            | Self::Backup(_)
             | Self::Stream(_) => 1,
         }
     }

@@ -4,6 +4,7 @@
 //! Nothing imports this room. Flags, variables, exit codes and JSON must stay compatible.
 
 mod admin;
+mod backup;
 mod bench;
 mod changes;
 mod clock;
@@ -24,6 +25,7 @@ mod many;
 mod members;
 mod pages;
 mod records;
+mod restore;
 mod ring;
 mod server;
 mod status;
@@ -77,6 +79,8 @@ const TASKS: [(&str, &[&str]); 6] = [
             "members",
             "ring",
             "cluster",
+            "backup",
+            "restore",
             "health",
             "log-level",
             "lb",
@@ -128,6 +132,10 @@ enum Verb {
     /// Change the membership: plan, commit, leave, replace, forget, and more
     #[command(subcommand)]
     Cluster(cluster::Verb),
+    /// Back up every node to a directory, while the cluster serves
+    Backup(backup::Args),
+    /// Create data directories from a backup, or verify it
+    Restore(restore::Args),
     /// Show or set expiry rules for key prefixes
     #[command(subcommand)]
     Expiry(expiry::Verb),
@@ -252,6 +260,8 @@ fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
         Verb::Ring(args) => block_on(ring::run(args, streams)),
         Verb::Lb(lb::Verb::Render(args)) => block_on(lb::run(args, streams)),
         Verb::Cluster(verb) => block_on(cluster::run(verb, streams)),
+        Verb::Backup(args) => block_on(backup::run(args, streams)),
+        Verb::Restore(args) => restore::run(&args, streams),
         Verb::Expiry(verb) => block_on(expiry::run(verb, streams)),
         Verb::LogLevel(args) => block_on(log_level::run(args, streams)),
         Verb::Clock(verb) => clock::run(&verb, streams),

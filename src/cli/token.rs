@@ -42,6 +42,9 @@ pub(super) struct New {
     /// Allow viewing and changing the cluster and its nodes; for --admin-token-file
     #[arg(long)]
     operate: bool,
+    /// Allow taking a backup, which holds every key; for --admin-token-file
+    #[arg(long)]
+    backup: bool,
     /// Key prefix that the token may read or write, percent-encoded (%20 for a space); '*' for all
     /// keys
     prefixes: Vec<String>,
@@ -71,6 +74,7 @@ pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), CliError>
         (args.metrics, Grant::Metrics),
         (args.status, Grant::Status),
         (args.operate, Grant::Operate),
+        (args.backup, Grant::Backup),
     ];
     let grants = wanted.into_iter().filter(|(is_wanted, _)| *is_wanted);
     let grants = grants.map(|(_, grant)| grant).collect();

@@ -1,6 +1,7 @@
 //! The clients of the commands and the testing tools: one for HTTP, and one for Redis.
 
 pub(crate) mod connection;
+pub(crate) mod download;
 pub mod redis;
 pub(crate) mod response;
 

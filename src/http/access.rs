@@ -53,6 +53,8 @@ pub(super) const ADMIN_PATHS: &Table = &[
     ("/replica/", Need::ForKey),
     ("/explore", Need::ForKeyInQuery),
     ("/metrics", Need::Has(Grant::Metrics)),
+    ("/backup", Need::Has(Grant::Backup)),
+    ("/backup/", Need::Has(Grant::Backup)),
     // The console's page holds no data.
     ("/", Need::Nothing),
     ("/console/", Need::Nothing),

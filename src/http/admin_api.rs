@@ -1,6 +1,7 @@
 //! The admin listener, for operators. It listens on loopback or requires a token.
 
 mod api;
+mod backup;
 mod cluster;
 mod metrics;
 pub(super) mod records;
@@ -34,6 +35,7 @@ pub fn app(
 > {
     let log_level = resource("/log-level", "GET, PUT");
     let background = resource("/background", "GET, PUT");
+    let backup = resource("/backup", "GET, POST");
     App::new()
         .app_data(web::Data::from(api.requests.clone()))
         .app_data(web::Data::new(api.access.clone()))
@@ -55,6 +57,8 @@ pub fn app(
                 .get(settings::background)
                 .put(settings::limit_background),
         )
+        .service(backup.get(backup::roster).post(backup::hold))
+        .service(resource("/backup/{hold}", "GET").get(backup::snapshot))
         .service(web::scope("/cluster").configure(cluster::configure))
         .default_service(web::to(nothing_here))
 }

@@ -39,6 +39,8 @@ labels! {
         Figures "/figures",
         Explore "/explore",
         Events "/events",
+        Backup "/backup",
+        Snapshot "/backup/{hold}",
         Other "other",
     }
 }
@@ -119,6 +121,7 @@ impl Route {
             ("/replica/", Self::Replica),
             ("/console/", Self::Console),
             ("/cluster/", Self::Cluster),
+            ("/backup/", Self::Snapshot),
         ];
         let named = Self::ALL.iter().find(|route| route.as_str() == path);
         let below = below.iter().find(|(prefix, _)| path.starts_with(prefix));

@@ -39,6 +39,8 @@ pub enum Grant {
     Status,
     /// View and change the cluster and its nodes
     Operate,
+    /// Take a backup, which holds every key
+    Backup,
 }
 
 /// A caller that has a token.
@@ -228,7 +230,9 @@ impl Caller {
         let grants = words.next().unwrap_or_default();
         let grants = grants.split(',').map(|grant| {
             Grant::from_str(grant, true).map_err(|_unknown| {
-                format!("unknown grant {grant:?}: use read, write, metrics, status or operate")
+                format!(
+                    "unknown grant {grant:?}: use read, write, metrics, status, operate or backup"
+                )
             })
         });
         let prefix = |word: &str| match word {
@@ -310,6 +314,7 @@ impl Grant {
             Self::Metrics => "metrics",
             Self::Status => "status",
             Self::Operate => "operate",
+            Self::Backup => "backup",
         }
     }
 }

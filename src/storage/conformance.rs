@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use super::{Engine, Entry, FjallEngine, KeySource, MemoryEngine, Mutation, Sync};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
+use crate::wire::backup::StoredItem;
 
 /// An engine that can be closed and opened again, if it is of a kind that survives that.
 trait Bench {
@@ -314,6 +315,28 @@ fn follow_the_model(mut bench: impl Bench, batches: Vec<Vec<Op>>) {
     }
 }
 
+fn a_snapshot_has_everything_of_its_moment_and_nothing_later<B: Bench>(new: fn() -> B) {
+    let (bench, target) = (new(), NodeId::new("n2").unwrap());
+    let write = |name: &str, value: &'static str| {
+        let changes = vec![
+            Mutation::Meta("m", value.into()),
+            Mutation::Put(partition(255), key(name), value.into()),
+            Mutation::PutHint(target.clone(), key(name), value.into()),
+        ];
+        bench.engine().commit(changes, Sync::Os).unwrap();
+    };
+    write("a", "old");
+    let snapshot = bench.engine().snapshot().unwrap();
+    write("a", "new");
+    write("b", "new");
+    let expected = [
+        StoredItem::Note("m".to_owned(), "old".into()),
+        StoredItem::Record("a".into(), "old".into()),
+        StoredItem::Hint(target, "a".into(), "old".into()),
+    ];
+    assert_eq!(snapshot.map(Result::unwrap).collect::<Vec<_>>(), expected);
+}
+
 macro_rules! conforms {
     ($engine:ident, $new:expr, $($law:ident),*) => {
         mod $engine {
@@ -334,6 +357,7 @@ macro_rules! conforms {
             hints_are_kept_by_target_apart_from_records,
             pages_of_hints_follow_one_another_and_stay_with_their_target,
             a_scan_shows_the_keys_with_its_prefix_after_any_key,
+            a_snapshot_has_everything_of_its_moment_and_nothing_later,
             batches_behave_like_a_map
         );
     };

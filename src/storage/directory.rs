@@ -8,16 +8,19 @@
 //! records/ the engine's files
 //! left     why this node has left the cluster; while it exists, the directory is not opened
 //! copy     why this directory was found to be a copy; while it exists, it is not opened
+//! restoring  a restore has not finished; while it exists, the directory is not opened
 //! records-kept-1/ …  the engine's files from earlier memberships; nothing reads them
 //! ```
 
 mod decommissioned;
 mod format;
+mod restoration;
 mod separation;
 mod unused;
 
 pub use decommissioned::Readmission;
 pub use format::FormatMarker;
+pub use restoration::{Restoration, create_empty};
 pub use separation::{Separation, SeparationError};
 pub use unused::{META_ACCEPTOR, META_FOUNDING, META_RING, is_unused_cluster};
 
@@ -84,6 +87,7 @@ impl DataDirectory {
     /// [`DirectoryError`]. The directory is then unchanged.
     pub fn open(path: &Path, node: &NodeId, pid: u32) -> Result<Self, DirectoryError> {
         create_private(path).map_err(io_error("create", path))?;
+        restoration::refuse_unfinished(path)?;
         refuse_foreign(path)?;
         let lock = take_lock(path, node, pid)?;
         match read_if_there(&path.join(FORMAT))? {

@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
+use crate::wire::backup::StoredItem;
 
 /// One change of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +46,10 @@ pub enum KeySource {
 
 /// Receives a key and its record, and returns whether to continue.
 pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
+
+/// All that a store held at one moment between two commits: the metadata, then the records, then
+/// the hints. It must not be read further after an error.
+pub type EngineSnapshot = Box<dyn Iterator<Item = Result<StoredItem, EngineError>> + Send>;
 
 /// Stores records by partition and key, hints by target node and key, and metadata by name. The
 /// three are separate.
@@ -102,6 +107,11 @@ pub trait Engine: Send + std::marker::Sync + 'static {
 
     /// A named piece of metadata.
     fn meta(&self, name: &'static str) -> Result<Option<Bytes>, EngineError>;
+
+    /// Takes a snapshot, which includes every returned commit. Commits go on while it is read.
+    fn snapshot(&self) -> Result<EngineSnapshot, EngineError> {
+        Err(EngineError::Broken("it takes no snapshots".into()))
+    }
 
     /// Applies all changes or none.
     ///

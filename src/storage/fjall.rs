@@ -11,10 +11,12 @@ mod foreign;
 mod journal;
 mod layout;
 mod merge;
+mod open_snapshots;
 mod opened;
 mod options;
 mod preallocation;
 mod row_cache;
+mod snapshot;
 mod space;
 mod torn;
 
@@ -261,6 +263,10 @@ impl Engine for FjallEngine {
 
     fn meta(&self, name: &'static str) -> Result<Option<Bytes>, EngineError> {
         self.with(|opened| Ok(opened.meta.get(name)?.map(|value| copied(&value))))
+    }
+
+    fn snapshot(&self) -> Result<super::EngineSnapshot, EngineError> {
+        self.with(snapshot::take)
     }
 
     fn commit(&self, changes: Vec<Mutation>, sync: Sync) -> Result<(), EngineError> {

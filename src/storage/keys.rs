@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::{Entry, KeySource};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
+use crate::wire::backup::StoredItem;
 
 /// Ends the node name in a hint's key. No name contains this byte.
 const NAME_ENDS: u8 = 0;
@@ -75,4 +76,18 @@ pub(super) fn hint(stored: &[u8], hint: Bytes) -> Option<(NodeId, Entry)> {
     let target = NodeId::new(std::str::from_utf8(name).ok()?).ok()?;
     let key = Bytes::copy_from_slice(key.get(1 + size_of::<u16>()..)?);
     Some((target, (Key::new(key).ok()?, hint)))
+}
+
+/// A record as an item of a snapshot; `None` if its stored key is in no partition, like those of an
+/// index that some releases kept.
+pub(super) fn record_item(stored: &[u8], record: Bytes) -> Option<StoredItem> {
+    let (partition, key) = stored.split_first_chunk()?;
+    Partition::new(u16::from_be_bytes(*partition))?;
+    Some(StoredItem::Record(Bytes::copy_from_slice(key), record))
+}
+
+/// A hint as an item of a snapshot; `None` if its stored key is malformed.
+pub(super) fn hint_item(stored: &[u8], record: Bytes) -> Option<StoredItem> {
+    let (target, (key, record)) = hint(stored, record)?;
+    Some(StoredItem::Hint(target, key.as_bytes().clone(), record))
 }

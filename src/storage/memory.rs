@@ -6,9 +6,10 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 
-use super::{Engine, EngineError, Entry, KeySource, Mutation, Sync, Visitor, keys};
+use super::{Engine, EngineError, EngineSnapshot, Entry, KeySource, Mutation, Sync, Visitor, keys};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
+use crate::wire::backup::StoredItem;
 
 /// Records in memory.
 #[derive(Debug, Default)]
@@ -120,6 +121,18 @@ impl Engine for MemoryEngine {
 
     fn meta(&self, name: &'static str) -> Result<Option<Bytes>, EngineError> {
         Ok(self.read().meta.get(name).cloned())
+    }
+
+    fn snapshot(&self) -> Result<EngineSnapshot, EngineError> {
+        let held = self.read();
+        let notes = held.meta.iter();
+        let notes = notes.map(|(name, value)| StoredItem::Note((*name).to_owned(), value.clone()));
+        let records = held.records.iter();
+        let records = records.filter_map(|(key, record)| keys::record_item(key, record.clone()));
+        let hints = held.hints.iter();
+        let hints = hints.filter_map(|(key, record)| keys::hint_item(key, record.clone()));
+        let all: Vec<StoredItem> = notes.chain(records).chain(hints).collect();
+        Ok(Box::new(all.into_iter().map(Ok)))
     }
 
     fn commit(&self, changes: Vec<Mutation>, _sync: Sync) -> Result<(), EngineError> {

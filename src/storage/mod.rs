@@ -4,6 +4,7 @@
 //! An engine can change freely while `conformance.rs` passes and the stored directories in
 //! `tests/golden` open.
 
+mod backup;
 #[cfg(test)]
 mod conformance;
 mod counts;
@@ -17,12 +18,15 @@ mod memory;
 mod place;
 
 pub use crate::config::Durability;
+pub use backup::{META_BOOTS, begin_backup};
 pub use counts::{Counts, Presence};
 pub use directory::{
     DataDirectory, DirectoryError, FormatMarker, META_ACCEPTOR, META_FOUNDING, META_RING,
-    Readmission, Separation, SeparationError, is_unused_cluster,
+    Readmission, Restoration, Separation, SeparationError, create_empty, is_unused_cluster,
 };
-pub use engine::{Disk, Engine, EngineError, Entry, KeySource, Mutation, Space, Sync, Visitor};
+pub use engine::{
+    Disk, Engine, EngineError, EngineSnapshot, Entry, KeySource, Mutation, Space, Sync, Visitor,
+};
 pub use fjall::{FjallEngine, free_space};
 pub use hints::{HintSum, HintTally, hint_bytes};
 pub use identity::{EpochLease, Identity, IdentityError, StartState};

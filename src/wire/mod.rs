@@ -2,6 +2,7 @@
 //!
 //! Add only optional fields, and rename none: `tests/golden` holds the bytes of released versions.
 
+pub mod backup;
 pub mod clock;
 pub mod entropy;
 pub mod export;

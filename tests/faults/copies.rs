@@ -54,13 +54,13 @@ fn holds(node: &Node, key: &str) -> bool {
 
 /// A restore loses a client's last write, but the client still has that write's clock. This clock
 /// must not cover what another client writes after the restore.
-struct Lost {
+pub(crate) struct Lost {
     clocks: Vec<(String, String, String)>,
 }
 
 impl Lost {
     /// Writes one key through each node.
-    fn prepare(cluster: &Cluster) -> Self {
+    pub(crate) fn prepare(cluster: &Cluster) -> Self {
         let client = Client::new();
         let clocks = cluster.nodes.iter().map(|node| {
             let key = format!("lost-at-{}", node.name);
@@ -74,7 +74,7 @@ impl Lost {
     }
 
     /// Writes them again, after the copies were taken.
-    fn lose(&mut self, cluster: &Cluster) {
+    pub(crate) fn lose(&mut self, cluster: &Cluster) {
         for (node, (key, seen, lost)) in cluster.nodes.iter().zip(&mut self.clocks) {
             let put = Client::new().put(&node.url(key), &json!("lost"), seen);
             assert_eq!(put.status, 200, "{put:?}");
@@ -82,7 +82,7 @@ impl Lost {
         }
     }
 
-    fn no_name_is_used_twice(&self, cluster: &Cluster) {
+    pub(crate) fn no_name_is_used_twice(&self, cluster: &Cluster) {
         let client = Client::new();
         for (node, (key, seen, lost)) in cluster.nodes.iter().zip(&self.clocks) {
             for (value, clock) in [("one", seen), ("two", lost)] {

@@ -209,6 +209,7 @@ impl Delivery {
         if acknowledged.is_empty() {
             return true;
         }
+        self.node.records.backup_holds().released().await;
         let target = target.clone();
         let dropped = self.node.store.send(DropHints {
             target,

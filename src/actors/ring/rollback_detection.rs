@@ -13,10 +13,8 @@ use crate::dynamo::membership::rollback_detection::{Boot, BootOrder, KnownBoots}
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
 use crate::storage::identity::{self, META_COPIED};
-use crate::storage::{Engine, EngineError};
+use crate::storage::{Engine, EngineError, META_BOOTS};
 
-/// The metadata key of the other nodes' boot numbers.
-const META_BOOTS: &str = "boots";
 /// How long a restarted node waits for silent nodes to check it for a rollback. A later verdict
 /// still counts, but writes minted and old records replicated meanwhile are at risk
 /// (docs/consistency.md, Deletes).
@@ -54,18 +52,20 @@ impl RollbackDetector {
     /// [`EngineError`], also if the stored state cannot be decoded.
     pub fn restore(engine: &dyn Engine, own: Boot, log: Logger) -> Result<Self, EngineError> {
         let stored: Option<Vec<(u64, Boot)>> = engine.note(META_BOOTS)?;
+        let copied = identity::copied(engine).map_err(|why| EngineError::Broken(Box::new(why)))?;
+        // A restored backup starts with the number of its original, which may be 1.
+        let is_first = own.number <= 1 && copied.is_none();
         Ok(Self {
             own,
             seen: KnownBoots::from_parts(stored.unwrap_or_default()),
             vouched_by: BTreeSet::new(),
-            is_first: own.number <= 1,
+            is_first,
             is_rolled_back: false,
             dismissed: false,
             renewing: false,
             contested: Duration::ZERO,
-            settled: own.number <= 1,
-            copied: identity::copied(engine)
-                .map_err(|error| EngineError::Broken(Box::new(error)))?,
+            settled: is_first,
+            copied,
             log,
         })
     }
@@ -209,7 +209,7 @@ mod tests {
 
     use super::*;
     use crate::dynamo::membership::fixture::{id, ring};
-    use crate::storage::MemoryEngine;
+    use crate::storage::{MemoryEngine, Mutation, Sync};
 
     const NOW: Duration = Duration::ZERO;
 
@@ -222,6 +222,15 @@ mod tests {
     fn a_first_start_is_not_doubted() {
         assert!(!rollback(1).is_doubtful());
         assert!(rollback(2).is_doubtful());
+    }
+
+    #[test]
+    fn a_restored_backup_of_a_first_start_is_doubted() {
+        let (engine, own) = (MemoryEngine::default(), Boot { number: 1, life: 7 });
+        let copied = Mutation::Meta(META_COPIED, identity::copied_bytes(Some(Copied::InUse)));
+        engine.commit(vec![copied], Sync::Os).unwrap();
+        let node = RollbackDetector::restore(&engine, own, Logger::root(Discard, o!()));
+        assert!(node.unwrap().is_doubtful());
     }
 
     #[test]

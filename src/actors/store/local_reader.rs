@@ -1,8 +1,11 @@
 //! Reads of this node's own records, straight from the engine: they do not queue behind the
 //! writer, and see everything that was acknowledged.
 
+mod backup;
 #[cfg(test)]
 mod tests;
+
+pub use backup::SnapshotRefusal;
 
 use std::sync::Arc;
 
@@ -30,6 +33,7 @@ use crate::wire::state::{decode_state, encode_state};
 #[derive(Clone)]
 pub struct LocalRecords {
     engine: Arc<dyn Engine>,
+    backups: backup::Backups,
     damage: DamageBoard,
     next_expiry: NextExpiry,
     /// The nodes that hints are kept for. Finding them in the engine would scan all recently
@@ -80,6 +84,7 @@ impl LocalRecords {
     pub fn new(engine: Arc<dyn Engine>, log: Logger) -> Self {
         Self {
             engine,
+            backups: backup::Backups::default(),
             damage: DamageBoard::default(),
             next_expiry: NextExpiry::default(),
             hinted: Arc::default(),

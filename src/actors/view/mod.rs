@@ -4,6 +4,7 @@
 //! All other rooms import this one, so check the readers of a value before you change its meaning.
 
 pub mod background;
+pub mod backup_holds;
 pub mod cluster_time;
 pub mod damage;
 pub mod deferred;

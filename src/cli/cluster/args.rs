@@ -182,6 +182,6 @@ fn rate(text: &str) -> Result<Rate, &'static str> {
     }
 }
 
-fn name(text: &str) -> Result<NodeId, &'static str> {
+pub(in crate::cli) fn name(text: &str) -> Result<NodeId, &'static str> {
     NodeId::new(text).map_err(|_invalid| "must be 1 to 63 characters from A-Z a-z 0-9 . _ -")
 }

@@ -21,7 +21,7 @@ fn tokens() -> Arc<Watched<Tokens>> {
         let including = match left_out {
             Grant::Metrics => &[Grant::Status, Grant::Operate][..],
             Grant::Status => &[Grant::Operate],
-            Grant::Read | Grant::Write | Grant::Operate => &[],
+            Grant::Read | Grant::Write | Grant::Operate | Grant::Backup => &[],
         };
         let is_other = |grant: &&Grant| *grant != left_out && !including.contains(grant);
         let others: Vec<Grant> = all.iter().filter(is_other).copied().collect();

@@ -40,7 +40,7 @@ pub struct Separation {
 
 /// Derives a new cluster id from the old one and the name, so all copies get the same id
 /// independently. Addresses are cleared, so that the original members are never called.
-fn separate(engine: &dyn Engine, name: &NodeId) -> Result<Separation, Cause> {
+pub(super) fn separate(engine: &dyn Engine, name: &NodeId) -> Result<Separation, Cause> {
     let (Some(ring), Some(identity)) = (engine.meta(META_RING)?, Identity::read(engine)?) else {
         return Err(NO_CLUSTER.into());
     };

@@ -14,6 +14,7 @@ use fjall::{AbstractTree, Database, Error, Keyspace, PersistMode};
 
 use super::blobs::{self, FileSizes};
 use super::failure::{from_io, listen};
+use super::open_snapshots::OpenSnapshots;
 use super::options::{HINTS_MEMTABLE, META_MEMTABLE, RECORDS, Tuning, pinned};
 use super::preallocation::{self, CHUNK, Preallocator, SPARE};
 use super::row_cache::RowCache;
@@ -47,8 +48,10 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// The open database and its keyspaces.
 pub(super) struct Opened {
+    /// First, so that they are dropped before the database.
+    pub(super) snapshots: OpenSnapshots,
     folder: PathBuf,
-    database: Database,
+    pub(super) database: Database,
     pub(super) records: Keyspace,
     pub(super) hints: Keyspace,
     pub(super) meta: Keyspace,
@@ -96,6 +99,7 @@ impl Opened {
         // Immediately, since the truncated part of the journal may be the only free space.
         ahead.prepare(0);
         Ok(Self {
+            snapshots: OpenSnapshots::default(),
             folder: folder.to_owned(),
             database,
             records,

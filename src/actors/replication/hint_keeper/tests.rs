@@ -107,6 +107,20 @@ async fn a_hint_that_is_refused_or_changes_meanwhile_is_sent_again() {
     scene.wait_forgotten().await;
 }
 
+/// The target's snapshot may have been taken before the hint arrived.
+#[actix::test]
+async fn a_delivered_hint_stays_until_the_snapshot_of_a_backup_is_taken() {
+    let mut scene = Scene::new(&["b", "c", "d"], &[]).await;
+    let hold = scene.node.records.backup_holds().begin().unwrap();
+    for target in ["b", "c", "d"] {
+        scene.keep(target, &state(&[7])).await;
+        assert_eq!(scene.told(Ok(())).await.0, target);
+    }
+    assert!(scene.node.records.hint_targets().contains(&id("b")));
+    assert!(scene.node.records.backup_holds().end(hold));
+    scene.wait_forgotten().await;
+}
+
 /// Whether the target lost the partition or left the ring: the owners of now must all have it.
 #[actix::test]
 async fn a_hint_for_a_node_that_is_no_owner_any_more_goes_to_all_that_are() {

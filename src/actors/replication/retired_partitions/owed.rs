@@ -35,8 +35,11 @@ pub(super) async fn send_unsent(node: &NodeContext) {
     };
     for (partition, _) in view.retired().filter(|(_, unsent)| *unsent) {
         match send_partition(node, ring, partition).await {
-            // If this is not saved, the partition is sent again.
-            Ok(()) => drop(node.note(ring.epoch, partition, ReplicaEvent::Sent).await),
+            Ok(()) => {
+                node.records.backup_holds().released().await;
+                // If this is not saved, the partition is sent again.
+                drop(node.note(ring.epoch, partition, ReplicaEvent::Sent).await);
+            }
             Err(why) => {
                 debug!(node.log, "sending a partition to its owners postponed";
                         "quorate.partition" => partition.number(), "error.message" => %why);

@@ -1,0 +1,217 @@
+//! Reads a snapshot of the store for a backup, on a thread of its own and only as fast as the
+//! receiver takes it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rustix::process::setpriority_process;
+use slog::{Logger, info, warn};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use super::LocalRecords;
+use crate::actors::view::backup_holds::{BackupHolds, HOLD_TIME};
+use crate::dynamo::key::Key;
+use crate::dynamo::node_id::NodeId;
+use crate::storage::{EngineSnapshot, begin_backup};
+use crate::wire::backup::{BLOCK_BYTES, BackupBlock, BackupHead, BackupTotals, StoredItem};
+use crate::wire::record::record_parts;
+
+/// The most snapshots that are read at once.
+const MAX_SNAPSHOTS: usize = 4;
+/// Blocks that may wait for the receiver.
+const QUEUED_BLOCKS: usize = 2;
+/// The priority of the reading thread. No client waits for it.
+const NICE: i32 = 10;
+
+/// The backups of a node that are in progress.
+#[derive(Debug, Clone)]
+pub(super) struct Backups {
+    holds: BackupHolds,
+    permits: Arc<Semaphore>,
+}
+
+impl Default for Backups {
+    fn default() -> Self {
+        Self {
+            holds: BackupHolds::default(),
+            permits: Arc::new(Semaphore::new(MAX_SNAPSHOTS)),
+        }
+    }
+}
+
+/// Why no snapshot was taken.
+#[derive(Debug, thiserror::Error)]
+pub enum SnapshotRefusal {
+    /// Too many are being read.
+    #[error("This node is sending {MAX_SNAPSHOTS} backups already: try again when one has ended")]
+    Busy,
+    /// The hold was not in force until the snapshot.
+    #[error("The hold is unknown, used or older than {HOLD_TIME:?}: begin the backup again")]
+    NoHold,
+    /// The store failed.
+    #[error("This node cannot take a snapshot: {0}")]
+    Store(String),
+}
+
+impl LocalRecords {
+    /// The holds of backups on this node.
+    #[must_use]
+    pub fn backup_holds(&self) -> &BackupHolds {
+        &self.backups.holds
+    }
+
+    /// Takes a snapshot, ends the hold, and returns the encoded blocks of this node's backup. Dropping the
+    /// receiver releases the snapshot.
+    pub async fn back_up(
+        &self,
+        node: NodeId,
+        hold: u64,
+        log: Logger,
+    ) -> Result<mpsc::Receiver<Bytes>, SnapshotRefusal> {
+        let permit = self.backups.permits.clone().try_acquire_owned();
+        let (records, (answer, answered)) = (self.clone(), oneshot::channel());
+        let reading = move || {
+            let taken = permit.or(Err(SnapshotRefusal::Busy)).and_then(|permit| {
+                let begun = begin_backup(&*records.engine, node);
+                Ok((permit, begun.map_err(|why| failed(&why))?))
+            });
+            let was_held = records.backups.holds.end(hold);
+            match taken.and_then(|taken| was_held.then_some(taken).ok_or(SnapshotRefusal::NoHold)) {
+                Ok((_permit, (head, items))) => {
+                    let (blocks, receiver) = mpsc::channel(QUEUED_BLOCKS);
+                    // If the caller has gone, this drops the receiver.
+                    drop(answer.send(Ok(receiver)));
+                    records.send_and_log(head, items, &blocks, &log);
+                }
+                Err(refusal) => drop(answer.send(Err(refusal))),
+            }
+        };
+        let thread = std::thread::Builder::new().name("backup".to_owned());
+        thread.spawn(reading).map_err(|why| failed(&why))?;
+        answered.await.map_err(|why| failed(&why))?
+    }
+
+    fn send_and_log(
+        &self,
+        head: BackupHead,
+        items: EngineSnapshot,
+        blocks: &mpsc::Sender<Bytes>,
+        log: &Logger,
+    ) {
+        let _changed = setpriority_process(None, NICE);
+        info!(log, "backup started"; "event.action" => "backup-started",
+            "quorate.ring.epoch" => head.epoch);
+        match self.send_snapshot(head, items, blocks) {
+            Ok(()) => info!(log, "backup sent"; "event.action" => "backup-ended",
+                "event.outcome" => "success"),
+            Err(why) => {
+                warn!(log, "backup aborted"; "event.action" => "backup-ended",
+                    "event.outcome" => "failure", "error.message" => &why);
+                drop(blocks.blocking_send(BackupBlock::Failed(why).encode()));
+            }
+        }
+    }
+
+    fn send_snapshot(
+        &self,
+        head: BackupHead,
+        items: EngineSnapshot,
+        blocks: &mpsc::Sender<Bytes>,
+    ) -> Result<(), String> {
+        let send = |bytes| {
+            let sent = blocks.blocking_send(bytes);
+            sent.or(Err("the receiver has disconnected or lost its grant"))
+        };
+        send(BackupBlock::Head(head).encode())?;
+        let (mut totals, mut block, mut bytes) = (BackupTotals::default(), Vec::new(), 0);
+        for item in items {
+            let item = item.map_err(|why| why.to_string())?;
+            if !totals.count(&item) {
+                self.note_damaged_item(&item);
+            }
+            bytes += item.size();
+            block.push(item);
+            if bytes >= BLOCK_BYTES {
+                send(BackupBlock::Items(std::mem::take(&mut block)).encode())?;
+                bytes = 0;
+            }
+        }
+        send(BackupBlock::Items(block).encode())?;
+        Ok(send(BackupBlock::End(totals).encode())?)
+    }
+
+    /// Has a damaged record repaired. It stays in the backup: a restored node then repairs it too,
+    /// and does not report its key as absent.
+    fn note_damaged_item(&self, item: &StoredItem) {
+        if let StoredItem::Record(key, record) = item
+            && let (Ok(key), Err(why)) = (Key::new(key.clone()), record_parts(record))
+        {
+            self.note_damage(&key, &why);
+        }
+    }
+}
+
+fn failed(why: &dyn std::fmt::Display) -> SnapshotRefusal {
+    SnapshotRefusal::Store(why.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use slog::{Discard, o};
+
+    use super::*;
+    use crate::dynamo::membership::fixture::{id, ring};
+    use crate::storage::{
+        Durability, Engine, Identity, META_RING, MemoryEngine, Mutation, Place, Sync,
+    };
+    use crate::wire::backup::{BACKUP_START, BackupDecoder};
+    use crate::wire::ring::encode_ring;
+
+    /// A member's store with one damaged record.
+    fn store() -> LocalRecords {
+        let (engine, key) = (MemoryEngine::default(), Key::new("k".into()).unwrap());
+        Identity::begin(&engine, Durability::Always, Place::default(), || 1).unwrap();
+        let changes = vec![
+            Mutation::Meta(META_RING, encode_ring(&ring(&["n1"])).unwrap().into()),
+            Mutation::Put(key.hash().partition(), key, "no record".into()),
+        ];
+        engine.commit(changes, Sync::Os).unwrap();
+        LocalRecords::new(Arc::new(engine), Logger::root(Discard, o!()))
+    }
+
+    async fn begin(records: &LocalRecords) -> Result<mpsc::Receiver<Bytes>, SnapshotRefusal> {
+        let hold = records.backup_holds().begin().unwrap();
+        records.back_up(id("n1"), hold, records.log.clone()).await
+    }
+
+    #[tokio::test]
+    async fn a_damaged_record_is_kept_counted_and_reported_for_repair() {
+        let (records, mut decoder) = (store(), BackupDecoder::default());
+        let mut blocks = begin(&records).await.unwrap();
+        decoder.push(BACKUP_START).unwrap();
+        while let Some(bytes) = blocks.recv().await {
+            decoder.push(&bytes).unwrap();
+        }
+        let (_, totals) = decoder.finish().unwrap();
+        assert_eq!((totals.records, totals.damaged), (1, 1));
+        let is_news = records.damage().met(&Key::new("k".into()).unwrap());
+        assert!(!is_news);
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_needs_a_hold_and_a_place_which_a_lost_receiver_frees() {
+        let records = store();
+        let unheld = records.back_up(id("n1"), 7, records.log.clone()).await;
+        assert!(matches!(unheld, Err(SnapshotRefusal::NoHold)));
+        let all = u32::try_from(MAX_SNAPSHOTS).unwrap();
+        let all_ended = async || drop(records.backups.permits.acquire_many(all).await);
+        all_ended().await;
+        let mut unread = Vec::new();
+        for _ in 0..MAX_SNAPSHOTS {
+            unread.push(begin(&records).await.unwrap());
+        }
+        assert!(matches!(begin(&records).await, Err(SnapshotRefusal::Busy)));
+        drop(unread);
+        all_ended().await;
+    }
+}

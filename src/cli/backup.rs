@@ -1,0 +1,170 @@
+//! `quorate backup`: writes a snapshot of every member to a directory, while the cluster serves.
+
+pub(super) mod manifest;
+mod members;
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::fs::{File, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use serde_json::json;
+use sha2::{Digest, Sha256};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::interval;
+
+use super::admin::AdminArgs;
+use super::cluster::node_name;
+use super::failure::CliError;
+use crate::clock::stamp;
+use crate::dynamo::node_id::NodeId;
+use crate::storage::create_empty;
+use crate::terminal::{Progress, Streams};
+use crate::text::hex;
+use manifest::{BackedUpNode, CHECKSUMS, MANIFEST, Manifest, file_name, show_progress};
+use members::{MemberSnapshot, snapshots};
+
+/// How often the progress is offered for display.
+const TICK: Duration = Duration::from_millis(250);
+
+/// The arguments of `backup`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// The directory for the backup; it must be new or empty
+    dir: PathBuf,
+    /// Leave out these members. Writes that only they hold will be missing
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = node_name)]
+    without: Vec<NodeId>,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// The files of a backup that is not complete yet. Dropping it removes them.
+struct UnfinishedBackup<'a> {
+    dir: &'a Path,
+    is_new: bool,
+    files: Vec<PathBuf>,
+}
+
+/// Takes a backup. Nothing is left of one that fails or is interrupted by a signal.
+pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut out = UnfinishedBackup {
+        dir: &args.dir,
+        is_new: create_empty(&args.dir)?,
+        files: Vec::new(),
+    };
+    let manifest = tokio::select! {
+        taken = take(&args, &mut out, streams) => taken?,
+        _ = interrupt.recv() => return Err(CliError::Interrupted),
+        _ = terminate.recv() => return Err(CliError::Interrupted),
+    };
+    (out.is_new, out.files) = (false, Vec::new());
+    let nodes = manifest.nodes.iter().map(|node| (node, None));
+    let more = json!({"backup": args.dir.to_string_lossy()});
+    manifest.report(nodes.collect(), more, args.admin.output, streams)
+}
+
+async fn take(
+    args: &Args,
+    out: &mut UnfinishedBackup<'_>,
+    streams: &mut Streams<'_>,
+) -> Result<Manifest, CliError> {
+    let started = stamp();
+    let (roster, snapshots) = snapshots(&args.admin, &args.without).await?;
+    let expected = snapshots
+        .iter()
+        .map(|snapshot| snapshot.head.estimate)
+        .sum();
+    let (done, mut files) = (Cell::new(0), Vec::new());
+    for snapshot in &snapshots {
+        files.push(out.create(&file_name(&snapshot.head.node))?);
+    }
+    let copies = snapshots.into_iter().zip(&files);
+    let copies = copies.map(|(snapshot, (file, path))| copy(snapshot, file, path, &done));
+    let (mut copies, mut ticks) = (try_join_all(copies), interval(TICK));
+    let mut progress = Progress::new();
+    let outcome = loop {
+        tokio::select! {
+            outcome = &mut copies => break outcome,
+            _ = ticks.tick() => show_progress(&mut progress, done.get(), expected, streams)?,
+        }
+    };
+    progress.end(streams.stderr)?;
+    let (nodes, sums): (Vec<_>, Vec<_>) = outcome?.into_iter().unzip();
+    // Not before all have arrived: a node gives up on a receiver that pauses for long.
+    for (file, path) in &files {
+        file.sync_all().map_err(CliError::file(path))?;
+    }
+    let names = nodes.iter().map(|node| file_name(&node.head.node));
+    let mut sums: BTreeMap<String, String> = names.zip(sums).collect();
+    let manifest = Manifest::new(started, roster, nodes, args.without.clone());
+    let text = serde_json::to_string_pretty(&manifest)? + "\n";
+    sums.insert(MANIFEST.to_owned(), hex(&Sha256::digest(&text)));
+    out.write(MANIFEST, &text)?;
+    let lines = sums.iter().map(|(name, sum)| format!("{sum}  {name}\n"));
+    out.write(CHECKSUMS, &lines.collect::<Vec<_>>().concat())?;
+    Ok(manifest)
+}
+
+/// Writes a member's snapshot to its file. Returns its description and its SHA-256.
+async fn copy(
+    mut snapshot: MemberSnapshot,
+    mut file: &File,
+    path: &Path,
+    done: &Cell<u64>,
+) -> Result<(BackedUpNode, String), CliError> {
+    let (mut sum, mut bytes) = (Sha256::new(), 0);
+    while let Some((piece, items)) = snapshot.next().await? {
+        file.write_all(&piece).map_err(CliError::file(path))?;
+        sum.update(&piece);
+        bytes += piece.len() as u64;
+        done.set(done.get() + items as u64);
+    }
+    let (head, totals) = snapshot.finish()?;
+    let node = BackedUpNode {
+        head,
+        totals,
+        bytes,
+    };
+    Ok((node, hex(&sum.finalize())))
+}
+
+impl UnfinishedBackup<'_> {
+    /// Creates a file that only its owner can read.
+    fn create(&mut self, name: &str) -> Result<(File, PathBuf), CliError> {
+        let (path, mut options) = (self.dir.join(name), OpenOptions::new());
+        let file = options.write(true).create_new(true).mode(0o600).open(&path);
+        let file = file.map_err(CliError::file(&path))?;
+        self.files.push(path.clone());
+        Ok((file, path))
+    }
+
+    /// Writes a small file, and syncs it and the directory.
+    fn write(&mut self, name: &str, text: &str) -> Result<(), CliError> {
+        let (mut file, path) = self.create(name)?;
+        let mut write = || {
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
+            File::open(self.dir)?.sync_all()
+        };
+        write().map_err(CliError::file(&path))
+    }
+}
+
+/// Errors are ignored: a restore refuses whatever remains.
+impl Drop for UnfinishedBackup<'_> {
+    fn drop(&mut self) {
+        for path in self.files.iter().rev() {
+            drop(std::fs::remove_file(path));
+        }
+        if self.is_new {
+            drop(std::fs::remove_dir(self.dir));
+        }
+    }
+}

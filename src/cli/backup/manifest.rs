@@ -1,0 +1,227 @@
+//! The files of a backup, and their verification.
+//!
+//! ```text
+//! n1.backup …    the snapshot of each node; see wire/backup.rs
+//! manifest.json  the cluster, the time and the nodes
+//! SHA256SUMS     the checksums of those, as sha256sum writes them; written last
+//! ```
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use crate::cli::failure::CliError;
+use crate::clock::Stamp;
+use crate::dynamo::node_id::NodeId;
+use crate::terminal::{OutputArgs, Progress, Streams, cell, list, table, with_head};
+use crate::text::hex;
+use crate::wire::backup::{
+    BLOCK_BYTES, BackupDecoder, BackupHead, BackupRoster, BackupTotals, StoredItem,
+};
+
+pub(super) const MANIFEST: &str = "manifest.json";
+pub(super) const CHECKSUMS: &str = "SHA256SUMS";
+/// The version of the directory's layout.
+const FORMAT: u64 = 1;
+
+/// The description of a backup.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::cli) struct Manifest {
+    format: u64,
+    /// The backup has the writes that were acknowledged before this time.
+    started: String,
+    cluster: String,
+    epoch: u64,
+    pub(in crate::cli) nodes: Vec<BackedUpNode>,
+    /// The members that were left out.
+    pub(in crate::cli) without: Vec<NodeId>,
+}
+
+/// The description of one node's file.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::cli) struct BackedUpNode {
+    pub(in crate::cli) head: BackupHead,
+    pub(in crate::cli) totals: BackupTotals,
+    pub(super) bytes: u64,
+}
+
+/// A complete backup whose manifest is intact.
+pub(in crate::cli) struct BackupDirectory {
+    pub(in crate::cli) manifest: Manifest,
+    path: PathBuf,
+    sums: String,
+}
+
+pub(super) fn file_name(node: &NodeId) -> String {
+    format!("{node}.backup")
+}
+
+/// Shows how many of the expected records and hints are done.
+pub(in crate::cli) fn show_progress(
+    progress: &mut Progress,
+    done: u64,
+    expected: u64,
+    streams: &mut Streams<'_>,
+) -> io::Result<()> {
+    let percent = (done * 100 / expected.max(1)).min(100);
+    progress.update(&format!("{done} records"), Some(percent), streams.stderr)
+}
+
+impl Manifest {
+    pub(super) fn new(
+        started: Stamp,
+        roster: BackupRoster,
+        nodes: Vec<BackedUpNode>,
+        without: Vec<NodeId>,
+    ) -> Self {
+        Self {
+            format: FORMAT,
+            started: started.to_string(),
+            cluster: roster.cluster,
+            epoch: roster.epoch,
+            nodes,
+            without,
+        }
+    }
+
+    /// Prints these nodes, each with its data directory if it was restored, and warns of what the
+    /// backup lacks. `more` adds or replaces fields of the report.
+    pub(in crate::cli) fn report(
+        &self,
+        nodes: Vec<(&BackedUpNode, Option<&Path>)>,
+        more: Value,
+        output: OutputArgs,
+        streams: &mut Streams<'_>,
+    ) -> Result<(), CliError> {
+        for node in &self.without {
+            let lacks = "writes that only left-out members held are missing";
+            writeln!(streams.stderr, "{node} is not in this backup: {lacks}")?;
+        }
+        let mut shown = Vec::new();
+        for (node, data_dir) in nodes {
+            let (name, totals) = (&node.head.node, node.totals);
+            if totals.damaged > 0 {
+                writeln!(
+                    streams.stderr,
+                    "{} records or hints were already damaged on {name}; a restored cluster \
+                    repairs such records from their other owners",
+                    totals.damaged
+                )?;
+            }
+            shown.push(json!({
+                "node": name, "records": totals.records, "hints": totals.hints,
+                "damaged": totals.damaged, "bytes": node.bytes,
+                "data_dir": data_dir.map(Path::to_string_lossy),
+            }));
+        }
+        let mut report = json!({
+            "cluster": self.cluster, "epoch": self.epoch, "started": self.started,
+            "nodes": shown, "without": self.without,
+        });
+        if let (Value::Object(fields), Value::Object(more)) = (&mut report, more) {
+            fields.extend(more);
+        }
+        Ok(output.report(&report, show, streams)?)
+    }
+}
+
+fn show(report: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
+    let nodes = list(report, "nodes");
+    let is_restored = nodes
+        .iter()
+        .any(|node| node.get("data_dir").is_some_and(Value::is_string));
+    let mut columns = vec!["node", "records", "hints", "bytes"];
+    let mut head = vec!["NODE", "RECORDS", "HINTS", "BYTES"];
+    if is_restored {
+        columns.push("data_dir");
+        head.push("DATA DIRECTORY");
+    }
+    let row = |node: &Value| columns.iter().map(|name| cell(node.get(name))).collect();
+    table(streams.data, &with_head(&head, nodes.iter().map(row)))?;
+    let [cluster, started] = ["cluster", "started"].map(|name| cell(report.get(name)));
+    let state = if is_restored { "restored" } else { "complete" };
+    writeln!(streams.data, "{state}: cluster {cluster} as of {started}")
+}
+
+impl BackupDirectory {
+    pub(in crate::cli) fn open(path: &Path) -> Result<Self, CliError> {
+        std::fs::read_dir(path).map_err(CliError::file(path))?;
+        let (sums_path, manifest_path) = (path.join(CHECKSUMS), path.join(MANIFEST));
+        let sums = match std::fs::read(&sums_path) {
+            Err(why) if why.kind() == io::ErrorKind::NotFound => Vec::new(),
+            sums => sums.map_err(CliError::file(&sums_path))?,
+        };
+        if sums.is_empty() {
+            return Err(CliError::Backup(format!(
+                "{} is not a complete backup: it lacks {CHECKSUMS}, which is written last. The \
+                backup was interrupted, or this is another directory",
+                path.display()
+            )));
+        }
+        let sums = String::from_utf8_lossy(&sums).into_owned();
+        let text = std::fs::read(&manifest_path).map_err(|why| unusable(&manifest_path, why))?;
+        check_sum(&sums, &manifest_path, &Sha256::digest(&text))?;
+        let invalid = |why| unusable(&manifest_path, why);
+        let fields: Value = serde_json::from_slice(&text).map_err(invalid)?;
+        if fields.get("format") != Some(&FORMAT.into()) {
+            return Err(CliError::Backup(format!(
+                "the backup {} has format {}, and this version of quorate reads format {FORMAT}; \
+                use a newer version",
+                path.display(),
+                cell(fields.get("format"))
+            )));
+        }
+        Ok(Self {
+            manifest: serde_json::from_value(fields).map_err(invalid)?,
+            path: path.to_owned(),
+            sums,
+        })
+    }
+
+    /// Reads a node's items. The file is intact only if the iterator ends without an error.
+    pub(in crate::cli) fn items<'a>(
+        &'a self,
+        node: &BackedUpNode,
+    ) -> Result<impl Iterator<Item = Result<Vec<StoredItem>, CliError>> + use<'a>, CliError> {
+        let path = self.path.join(file_name(&node.head.node));
+        let mut file = File::open(&path).map_err(|why| unusable(&path, why))?;
+        let (mut decoder, mut sum) = (BackupDecoder::default(), Sha256::new());
+        let mut next = move || {
+            let mut piece = Vec::with_capacity(BLOCK_BYTES);
+            let read = (&mut file).take(BLOCK_BYTES as u64).read_to_end(&mut piece);
+            if read.map_err(|why| unusable(&path, why))? == 0 {
+                decoder.finish().map_err(|why| unusable(&path, why))?;
+                return check_sum(&self.sums, &path, &sum.finalize_reset()).map(|()| None);
+            }
+            sum.update(&piece);
+            let items = decoder.push(&piece);
+            items.map(Some).map_err(|why| unusable(&path, why))
+        };
+        Ok(std::iter::from_fn(move || next().transpose()))
+    }
+}
+
+/// Compares a file's checksum with its line in the list.
+fn check_sum(sums: &str, path: &Path, sum: &[u8]) -> Result<(), CliError> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let wanted = format!("{}  {name}", hex(sum));
+    if sums.lines().any(|line| line == wanted) {
+        return Ok(());
+    }
+    Err(unusable(
+        path,
+        format!("its checksum is not the one in {CHECKSUMS}; one of the two files has changed"),
+    ))
+}
+
+fn unusable(path: &Path, why: impl Display) -> CliError {
+    CliError::Backup(format!(
+        "the backup file {} is unusable: {why}. Use another copy of it, or another backup",
+        path.display()
+    ))
+}
