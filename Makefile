@@ -80,6 +80,7 @@ bench-large: rust
 	cargo run --release --example limits -- growth --seconds 15
 	benches/everyday.sh target/release/quorate
 	benches/expiring.sh target/release/quorate
+	benches/watch.sh target/release/quorate
 
 # What faults cost, and how long repair takes; about six minutes after the build.
 faults: rust

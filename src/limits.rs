@@ -43,6 +43,12 @@ pub const LONGEST_TTL: u64 = 36_525 * 86_400;
 /// The default limit of concurrent client operations.
 pub const IN_FLIGHT: u32 = 1024;
 
+/// The most streams and waiting requests of a listener.
+const WATCHERS: usize = 10_000;
+
+/// The longest time for which a request may wait for a change.
+pub const LONGEST_WAIT: Duration = Duration::from_mins(5);
+
 /// Most lines in one request of an import.
 pub const IMPORT_LINES: usize = 1000;
 
@@ -241,6 +247,12 @@ impl Limits {
             ..all
         }
     }
+}
+
+/// The most watchers on a listener with this many connections. They are never evicted, so a quarter
+/// of the connections is kept for other requests.
+pub fn watchers(connections: usize) -> usize {
+    WATCHERS.min(connections - connections / 4)
 }
 
 /// Raises the limit of open files to the allowed maximum, and returns it. Connections count as

@@ -49,6 +49,8 @@ pub enum Mutant {
     ExpiryTakesAll,
     /// A list shows what one node says of a key.
     FirstNodeLists,
+    /// A member does not tell watching nodes of some commits.
+    NoticeDropped,
     /// A node takes its own clock for the cluster's time.
     OwnClockIsTheTime,
     /// The first receiver that has a partition ends the reads of its previous owners.
@@ -85,7 +87,7 @@ pub const VARIABLE: &str = "MUTANT_OF_QUORATE";
 impl Mutant {
     /// Every one.
     #[cfg(feature = "mutants")]
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 36] = [
         Self::NoSyncBeforeAck,
         Self::EngineIgnoresSync,
         Self::LastWriteWins,
@@ -108,6 +110,7 @@ impl Mutant {
         Self::ExpiredIsShown,
         Self::ExpiryTakesAll,
         Self::FirstNodeLists,
+        Self::NoticeDropped,
         Self::OwnClockIsTheTime,
         Self::FirstReceiverEndsReads,
         Self::OwnerIgnoresCondition,
@@ -150,6 +153,7 @@ impl Mutant {
             Self::ExpiredIsShown => "expired-is-shown",
             Self::ExpiryTakesAll => "expiry-takes-all",
             Self::FirstNodeLists => "first-node-lists",
+            Self::NoticeDropped => "notice-dropped",
             Self::OwnClockIsTheTime => "own-clock-is-the-time",
             Self::FirstReceiverEndsReads => "first-receiver-ends-reads",
             Self::OwnerIgnoresCondition => "owner-ignores-condition",

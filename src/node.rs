@@ -39,7 +39,7 @@ use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::replica_router::Quorums;
 use crate::actors::ring::lifecycle::{self, Lifecycle, MeetHandoff, StoredLifecycle};
 use crate::actors::ring::readiness_keeper::{META_SEALED, ReadinessKeeper};
-use crate::actors::ring::ring_keeper::{RestoreError, RingKeeper, Subscribe};
+use crate::actors::ring::ring_keeper::{RestoreError, RingKeeper};
 use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::store_keeper::{self, StoreKeeper, StoreParts};
@@ -48,6 +48,7 @@ use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifePublisher;
 use crate::actors::view::ring_view::{RingPublisher, RingView, View};
+use crate::actors::watch::hub::WatchHub;
 use crate::config::{Config, FoundingRule, Listen, Storage};
 use crate::discovery::{Depart, DiscoveryHandle, Retire};
 use crate::dynamo::membership::lifecycle::{Expect, Me, Refusal};
@@ -138,6 +139,7 @@ pub async fn run(config: Config, log: Logger, logs: LogControl) -> Result<(), No
     join_all(of_clients.into_iter().map(close)).await;
     node.lifecycle.do_send(lifecycle::Drain);
     watcher.do_send(watcher::CloseEvents);
+    node.shared.end_watches();
     handle.stop(end.is_ok()).await;
     if let Ok(Err(failed)) = serving.await {
         error!(log, "a listener failed"; "error.message" => %failed);
@@ -247,6 +249,7 @@ impl Node {
             health,
             reads: ReadCounts::default(),
             background: Background::start(&control.handle()),
+            watches: WatchHub::default(),
             quorums: quorums(config),
             records,
             store,
@@ -277,9 +280,7 @@ impl Node {
             ClusterQuery::new(node, known)
         });
         let presence = discovery::start(&control, config, &shared, &lifecycle);
-        for subscriber in [readiness.clone().recipient(), lifecycle.clone().recipient()] {
-            shared.ring_keeper.do_send(Subscribe(subscriber));
-        }
+        shared.send_rings_to([readiness.clone().recipient(), lifecycle.clone().recipient()]);
         Ok(Self {
             directory,
             shared,

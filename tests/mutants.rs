@@ -8,25 +8,16 @@
     reason = "a failure here fails the test"
 )]
 
+#[path = "mutants/programs.rs"]
+mod programs;
 mod support;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
+use std::collections::BTreeMap;
 use std::io::{Write, stdout};
-use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
 
-use quorate::mutant::{Mutant, VARIABLE};
-use rustix::process::{Pid, Signal, kill_process_group};
-use serde_json::Value;
-use support::process::pause;
-use tempfile::TempDir;
+use programs::Bench;
+use quorate::mutant::Mutant;
 
-/// The features of this build. The tested programs must be built with the same features.
-const FEATURES: &str = "components,mutants";
-/// The most polls of a running test, at fifty per second.
-const LOOKS: usize = 50 * 120;
 /// The program with the library's own tests.
 const LIB: &str = "lib";
 
@@ -43,7 +34,7 @@ enum Ended {
 }
 
 /// Each mutant, the rule that it breaks, and the tests that must detect it.
-const RULES: [(Mutant, &str, &[Test]); 35] = [
+const RULES: [(Mutant, &str, &[Test]); 36] = [
     (
         Mutant::NoSyncBeforeAck,
         "P1: W nodes have synced before the 2xx",
@@ -253,6 +244,19 @@ const RULES: [(Mutant, &str, &[Test]); 35] = [
         )],
     ),
     (
+        Mutant::NoticeDropped,
+        "a watcher ends with what a read shows",
+        &[
+            lib(
+                "dynamo::watch::tests::every_commit_of_a_watched_key_is_followed_by_a_notice_or_a_reset",
+            ),
+            (
+                "commands",
+                "watch::verify_compares_its_mirrors_with_the_final_reads",
+            ),
+        ],
+    ),
+    (
         Mutant::OwnClockIsTheTime,
         "P12: one wrong clock shortens and hides nothing",
         &[
@@ -383,84 +387,6 @@ const NO_FAULT: Test =
 /// A test of the library itself.
 const fn lib(name: &'static str) -> Test {
     (LIB, name)
-}
-
-/// The built test programs.
-struct Bench {
-    programs: BTreeMap<String, PathBuf>,
-    /// The directory for their output.
-    dir: TempDir,
-}
-
-impl Bench {
-    /// Gets the programs' paths from cargo, which has already built them.
-    fn new() -> Self {
-        let mut cargo = Command::new(env!("CARGO"));
-        cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
-        cargo.args(["test", "--no-run", "--message-format=json", "--lib"]);
-        let named = RULES.iter().flat_map(|(_, _, tests)| *tests);
-        let others: BTreeSet<&str> = named.map(|(program, _)| *program).collect();
-        for program in others.into_iter().filter(|program| *program != LIB) {
-            cargo.args(["--test", program]);
-        }
-        let built = cargo.args(["--features", FEATURES]).output().unwrap();
-        assert!(built.status.success(), "{built:?}");
-        let messages = String::from_utf8(built.stdout).unwrap();
-        Self {
-            programs: messages.lines().filter_map(program).collect(),
-            dir: TempDir::new().unwrap(),
-        }
-    }
-
-    /// Runs one test, as the mutant if one is given.
-    fn run(&self, (program, name): Test, mutant: Option<Mutant>) -> Ended {
-        let program = self.programs.get(program).expect("a program with tests");
-        let told = self.dir.path().join("told");
-        let file = File::create(&told).unwrap();
-        let mut test = Command::new(program);
-        test.args([name, "--exact", "--include-ignored"])
-            .current_dir(env!("CARGO_MANIFEST_DIR"))
-            .process_group(0)
-            .env_remove(VARIABLE)
-            .envs(mutant.map(|mutant| (VARIABLE, mutant.name())))
-            .stdout(file)
-            .stderr(Stdio::null());
-        let mut child = test.spawn().unwrap();
-        for _ in 0..LOOKS {
-            if child.try_wait().unwrap().is_some() {
-                return ended(&std::fs::read_to_string(told).unwrap());
-            }
-            pause();
-        }
-        let group = Pid::from_raw(i32::try_from(child.id()).unwrap()).unwrap();
-        kill_process_group(group, Signal::KILL).unwrap();
-        child.wait().unwrap();
-        Ended::Otherwise
-    }
-}
-
-/// Parses a test program's name and path from a line of cargo's output.
-fn program(line: &str) -> Option<(String, PathBuf)> {
-    let message: Value = serde_json::from_str(line).ok()?;
-    let path = message["executable"].as_str()?;
-    let (target, is_test) = (&message["target"], &message["profile"]["test"]);
-    let name = match target["kind"][0].as_str()? {
-        "lib" => LIB,
-        "test" => target["name"].as_str()?,
-        _ => return None,
-    };
-    (is_test == true).then(|| (name.to_owned(), path.into()))
-}
-
-/// Parses the result from the output of a program that ran one test.
-fn ended(told: &str) -> Ended {
-    if told.contains("1 passed; 0 failed") {
-        Ended::Passed
-    } else if told.contains("0 passed; 1 failed") {
-        Ended::Failed
-    } else {
-        Ended::Otherwise
-    }
 }
 
 /// Prints and flushes one line of the table.

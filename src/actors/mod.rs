@@ -14,4 +14,6 @@ pub mod ring;
 
 pub mod replication;
 
+pub mod watch;
+
 pub mod handles;

@@ -32,6 +32,7 @@ mod status;
 mod token;
 mod value_argument;
 mod verify;
+mod watch;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
@@ -65,7 +66,7 @@ const TASKS: [(&str, &[&str]); 6] = [
     (
         "Read and write",
         &[
-            "get", "create", "put", "delete", "keys", "expiry", "export", "import",
+            "get", "create", "put", "delete", "keys", "watch", "expiry", "export", "import",
         ],
     ),
     (
@@ -112,6 +113,8 @@ enum Verb {
     Change(changes::Verb),
     /// List keys, one per line
     Keys(keys::Args),
+    /// Print the keys with a prefix, and then each change
+    Watch(watch::Args),
     /// Export records, one per line
     Export(export::Args),
     /// Import an export, CSV, JSON, the keys of Consul or etcd, or a running Redis server
@@ -251,6 +254,7 @@ fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
         Verb::Delete(args) => block_on(delete::run(args, streams)),
         Verb::Change(verb) => block_on(changes::run(verb, streams)),
         Verb::Keys(args) => block_on(keys::run(args, streams)),
+        Verb::Watch(args) => block_on(watch::run(args, streams)),
         Verb::Export(args) => block_on(export::run(args, streams)),
         Verb::Import(args) => block_on(import::run(args, streams)),
         Verb::Doctor(args) => block_on(doctor::run(args, streams)),

@@ -42,12 +42,7 @@ impl Client {
         let frame = response::frame(&head)?.ok_or(MalformedResponse::StatusLine)?;
         let mut body = vec![0; frame.body];
         reader.read_exact(&mut body).await?;
-        Ok(Err(Answer {
-            status: frame.status,
-            body,
-            acks: None,
-            etag: None,
-        }))
+        Ok(Err(Answer::of(frame.status, body)))
     }
 }
 

@@ -1,7 +1,9 @@
 //! The clients of the commands and the testing tools: one for HTTP, and one for Redis.
 
 pub(crate) mod connection;
+pub(crate) mod differences;
 pub(crate) mod download;
+pub(crate) mod events;
 pub mod redis;
 pub(crate) mod response;
 
@@ -105,6 +107,16 @@ pub(crate) fn random_token() -> Result<String, getrandom::Error> {
 }
 
 impl Answer {
+    /// An answer without the headers of a record.
+    pub(crate) fn of(status: u16, body: Vec<u8>) -> Self {
+        Self {
+            status,
+            body,
+            acks: None,
+            etag: None,
+        }
+    }
+
     /// Whether the node did what was asked.
     pub(crate) fn is_success(&self) -> bool {
         (200..300).contains(&self.status)

@@ -6,6 +6,7 @@ use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
 use tokio::time::Instant;
@@ -37,6 +38,8 @@ pub struct Activity {
     state: AtomicU64,
     /// The time in its key in [`Open`]. It is written under that lock.
     listed: AtomicU64,
+    /// For how many seconds the current request may wait for changes.
+    wait: AtomicU64,
     task: AtomicWaker,
 }
 
@@ -71,6 +74,7 @@ impl Connections {
             start: self.start,
             state: AtomicU64::new(ANSWERING),
             listed: AtomicU64::default(),
+            wait: AtomicU64::default(),
             task: AtomicWaker::new(),
         });
         activity.answered();
@@ -143,9 +147,27 @@ impl Activity {
         self.state.store(ANSWERING, Relaxed);
     }
 
+    /// Marks that the request waits for changes. Its timeouts are longer by this time, and it ends
+    /// when the client closes its side of the connection.
+    pub fn waiting(&self, time: Duration) {
+        self.wait.store(time.as_secs(), Relaxed);
+    }
+
+    /// The time that was given to [`Self::waiting`]; zero for other requests.
+    pub(super) fn wait(&self) -> Duration {
+        Duration::from_secs(self.wait.load(Relaxed))
+    }
+
+    /// Ends the connection, even if it is busy.
+    pub fn abort(&self) {
+        self.state.store(EVICTED, Relaxed);
+        self.task.wake();
+    }
+
     /// Marks that the answer is completely written.
     pub fn answered(&self) {
         if self.state.load(Relaxed) == ANSWERING {
+            self.waiting(Duration::ZERO);
             let now = u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX);
             self.state.store(now.min(EVICTED - 1), Relaxed);
         }

@@ -56,7 +56,7 @@ impl<T> TimedStream<T> {
             let Some(since) = self.begun.into_iter().chain(self.stalled).min() else {
                 return Poll::Pending;
             };
-            let end = since + self.timeout;
+            let end = since + self.timeout + self.permit.activity.wait();
             let alarm = self.alarm.get_or_insert_with(|| Box::pin(sleep_until(end)));
             if alarm.deadline() > end {
                 alarm.as_mut().reset(end);
@@ -86,7 +86,10 @@ impl<T: AsyncRead + Unpin> AsyncRead for TimedStream<T> {
         if let Poll::Ready(over) = this.poll_timeout(cx) {
             return Poll::Ready(Err(over));
         }
-        if read.is_pending() && this.permit.activity.is_evicted(cx) {
+        let activity = &this.permit.activity;
+        let is_closed = read.is_ready() && buf.filled().len() == before && buf.remaining() > 0;
+        let is_abandoned = is_closed && !activity.wait().is_zero();
+        if is_abandoned || read.is_pending() && activity.is_evicted(cx) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         read
@@ -172,6 +175,24 @@ mod tests {
         let start = Instant::now();
         assert!(reads_timed_out(&mut server).await);
         assert_eq!(start.elapsed(), LIMIT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiting_request_has_more_time_and_the_next_one_has_not() {
+        let (mut client, mut server) = connection(64);
+        for wait in [10 * LIMIT, Duration::ZERO] {
+            client.write_u8(b'x').await.unwrap();
+            server.read_u8().await.unwrap();
+            if !wait.is_zero() {
+                server.activity().waiting(wait);
+            }
+            let start = Instant::now();
+            assert!(reads_timed_out(&mut server).await);
+            assert_eq!(start.elapsed(), LIMIT + wait);
+            server.activity().answering();
+            server.write_u8(b'y').await.unwrap();
+            server.flush().await.unwrap();
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -19,6 +19,7 @@ pub mod replica_state;
 pub mod ring;
 pub mod time;
 pub mod version;
+pub mod watch;
 
 /// The seeds that a test runs: some in a quick run, all in `make soak` and `make mutants`.
 #[cfg(test)]

@@ -105,6 +105,8 @@ codes! {
     DeadlineExceeded GATEWAY_TIMEOUT "deadline_exceeded" "The replicas did not answer in time"
     Overloaded SERVICE_UNAVAILABLE "overloaded"
         "This node has reached its limit of concurrent requests"
+    TooManyWatchers SERVICE_UNAVAILABLE "too_many_watchers"
+        "This node has reached its limit of watchers"
     NotReady SERVICE_UNAVAILABLE "not_ready" "This node is not ready to serve"
     StorageFull INSUFFICIENT_STORAGE "storage_full" "The disks of too many replicas are full"
     MemberTooOld NOT_IMPLEMENTED "member_too_old"
@@ -213,6 +215,11 @@ impl ApiError {
         let acks = acks_text(acks).into();
         self.headers.push((HeaderName::from_static(ACKS), acks));
         self
+    }
+
+    /// The body of the answer.
+    pub(super) fn into_line(self) -> bytes::Bytes {
+        self.body.finish()
     }
 
     /// The error's stable name.

@@ -3,6 +3,7 @@
 mod each_key;
 #[cfg(test)]
 mod tests;
+mod watching;
 
 use std::sync::Arc;
 
@@ -26,6 +27,7 @@ use super::plain;
 use super::request::{self, KeyRequest};
 use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::actors::requests::request::{Failure, List, Read, ReadAnswer, Write};
+use crate::dynamo::key::Key;
 use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::version::{Clock, Condition, State, WriteKind};
 use crate::limits::Limits;
@@ -112,6 +114,14 @@ impl ClientApi {
         self.node.await_start().await;
         let clocks = self.clocks()?;
         match asked {
+            KeyRequest::List(list) if listing::is_watch(request) => {
+                Box::pin(self.watch(list, request, clocks)).await
+            }
+            KeyRequest::Wait(read, wanted, time) => {
+                let (key, is_refused) = (read.key.clone(), |state: &State| !wanted.holds(state));
+                let found = Box::pin(self.wait(read, time, is_refused, request)).await?;
+                self.answer_read(&key, found, &wanted, request, &clocks)
+            }
             KeyRequest::List(list) => self.list(list, &clocks).await,
             KeyRequest::Import(import) => {
                 let refusal = |failure| self.refusal(failure, true, |_| String::new());
@@ -155,7 +165,18 @@ impl ClientApi {
         let answer = self.node.read(read).await;
         let answer = answer
             .map_err(|failure| self.refusal(failure, true, |clock| clocks.encode(&key, clock)))?;
-        let clock = clocks.encode(&key, &Clock::of(&answer.state));
+        self.answer_read(&key, answer, wanted, request, clocks)
+    }
+
+    fn answer_read(
+        &self,
+        key: &Key,
+        answer: ReadAnswer,
+        wanted: &Condition,
+        request: &HttpRequest,
+        clocks: &ClockCodec,
+    ) -> Result<HttpResponse, ApiError> {
+        let clock = clocks.encode(key, &Clock::of(&answer.state));
         if !answer.state.is_live() {
             return Err(not_found(clock, answer.acks));
         }

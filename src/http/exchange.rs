@@ -10,6 +10,7 @@ use actix_http::error::PayloadError;
 use actix_http::header::{CONTENT_LENGTH, UPGRADE};
 use actix_http::{ConnectionType, HttpMessage, Method, Payload, Request, Response};
 use actix_service::Service;
+use actix_web::HttpRequest;
 use actix_web::web::Bytes;
 use futures_util::stream::{Stream, StreamExt, poll_fn, unfold};
 
@@ -40,6 +41,12 @@ impl Exchanges {
             payload: Box::pin(body),
         }
     }
+}
+
+/// The state of a request's connection.
+pub(super) fn activity_of(request: &HttpRequest) -> Option<Arc<Activity>> {
+    let exchanges = request.conn_data::<Rc<Exchanges>>();
+    exchanges.map(|exchanges| exchanges.activity.clone())
 }
 
 /// Passes a request to the application.

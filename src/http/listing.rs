@@ -15,7 +15,7 @@ use super::access::caller_of;
 use super::answer::Object;
 use super::api_error::{ApiError, Code, excerpt};
 use super::request_parts::{default_options, parameters, positive};
-use crate::actors::requests::request::{List, ListAnswer};
+use crate::actors::requests::request::{List, ListAnswer, Listed};
 use crate::dynamo::key::MAX_KEY_BYTES;
 use crate::dynamo::listing::KeyRange;
 use crate::dynamo::version::Clock;
@@ -29,17 +29,24 @@ const DEFAULT_LIMIT: usize = 1000;
 /// The largest page. A higher limit is reduced to it.
 const MAX_LIMIT: usize = 10_000;
 
+/// Whether a list request asks for a stream of changes.
+pub(super) fn is_watch(request: &HttpRequest) -> bool {
+    let mut given = parameters(request.query_string()).flatten();
+    given.any(|(name, value)| name == b"watch" && value == b"true")
+}
+
 /// Parses a list request.
 pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return Err(ApiError::method_not_allowed("GET, HEAD"));
     }
 
+    let is_watch = is_watch(request);
     let mut list = List {
         range: KeyRange::default(),
         within: Vec::new(),
         limit: DEFAULT_LIMIT,
-        with_values: false,
+        with_values: is_watch,
         with_estimate: false,
         options: default_options(request),
     };
@@ -56,10 +63,18 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
         match &name[..] {
             b"quorum" => list.options.quorum = Some(positive("quorum", &value)?),
             b"mode" if value == b"strict" => list.options.strict = true,
+            b"limit" | b"after" | b"delimiter" | b"estimate" if is_watch => {
+                let why = format!("{} cannot be used with watch=true", excerpt(&name));
+                return Err(Code::ParameterInvalid.about(why));
+            }
+            b"watch" if value == b"true" || value == b"false" => {}
+            b"watch" => return Err(Code::ParameterInvalid.about("watch must be true or false")),
             b"limit" => list.limit = positive("limit", &value)?.min(MAX_LIMIT),
-            b"values" if value == b"true" => list.with_values = true,
+            b"values" if value == b"true" || value == b"false" => {
+                list.with_values = value == b"true";
+            }
             b"estimate" if value == b"true" => list.with_estimate = true,
-            b"values" | b"estimate" if value == b"false" => {}
+            b"estimate" if value == b"false" => {}
             b"prefix" | b"after" | b"delimiter" if value.len() > MAX_KEY_BYTES => {
                 return Err(invalid());
             }
@@ -96,22 +111,7 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
 
 /// Formats a page. It includes prefixes only if the client asked for them.
 pub(super) fn shown(page: &ListAnswer, with_prefixes: bool, clocks: &ClockCodec) -> Object {
-    let keys = page.keys.iter().map(|listed| {
-        let key = listed.key.as_bytes();
-        let shown = Object::default()
-            .with("key", name(key))
-            .with("siblings", listed.siblings)
-            .with("bytes", listed.bytes);
-        match &listed.state {
-            None => shown
-                .with_types(&listed.types)
-                .with_expiries(listed.expiries.iter().copied()),
-            Some(state) => {
-                let clock = clocks.encode(&listed.key, &Clock::of(state));
-                shown.with_values(state).with_clock(&clock)
-            }
-        }
-    });
+    let keys = page.keys.iter().map(|listed| entry(listed, clocks));
     let mut body = Object::default().with_all("keys", keys);
     if with_prefixes {
         let prefixes: Vec<Value> = page.prefixes.iter().map(|prefix| name(prefix)).collect();
@@ -123,6 +123,23 @@ pub(super) fn shown(page: &ListAnswer, with_prefixes: bool, clocks: &ClockCodec)
     match &page.next {
         None => body,
         Some(next) => body.with("next", name(next)),
+    }
+}
+
+/// Formats one key of a page.
+pub(super) fn entry(listed: &Listed, clocks: &ClockCodec) -> Object {
+    let shown = Object::default()
+        .with("key", name(listed.key.as_bytes()))
+        .with("siblings", listed.siblings)
+        .with("bytes", listed.bytes);
+    match &listed.state {
+        None => shown
+            .with_types(&listed.types)
+            .with_expiries(listed.expiries.iter().copied()),
+        Some(state) => {
+            let clock = clocks.encode(&listed.key, &Clock::of(state));
+            shown.with_values(state).with_clock(&clock)
+        }
     }
 }
 

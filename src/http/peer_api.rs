@@ -32,6 +32,7 @@ use crate::actors::replication::reaper::{AnswerReap, AnswerSteady};
 use crate::actors::replication::transfer_source::GivePage;
 use crate::actors::ring::lifecycle::{FoundCluster, Greet};
 use crate::actors::ring::ring_keeper::{Accept, Predict};
+use crate::actors::store::commit_feed::NOTICES_PATH;
 use crate::actors::view::life_view::GoingDown;
 use crate::actors::view::replica::ReplicaKeys;
 use crate::actors::view::ring_view::InstallRing;
@@ -87,6 +88,7 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
         }
         "/peer/v1/hello" => reply(node.lifecycle.send(Greet(decoded(&body)?)).await?),
         KEYS_PATH => reply(node.scanner.send(ReplicaKeys::now(decoded(&body)?)).await?),
+        NOTICES_PATH => reply(node.notices(&decoded(&body)?).await?),
         "/peer/v1/found" => reply(node.lifecycle.send(FoundCluster(decoded(&body)?)).await?),
         "/peer/v1/ring/get" => Ok(HttpResponse::Ok().body(node.ring().map_err(conflict)?)),
         "/peer/v1/ring" => {

@@ -3,6 +3,8 @@
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use actix_web::HttpRequest;
 use actix_web::http::Method;
 use actix_web::http::header::{CONTENT_RANGE, HeaderMap, HeaderValue};
@@ -23,7 +25,7 @@ use crate::actors::requests::request::{List, Options, Read, Write, WriteOperatio
 use crate::dynamo::coordinator::FOREVER;
 use crate::dynamo::key::Key;
 use crate::dynamo::version::{Body, Clock, Condition, Shape, WriteKind};
-use crate::limits::{LONGEST_TTL, Limits};
+use crate::limits::{LONGEST_TTL, LONGEST_WAIT, Limits};
 use crate::wire::request_id::AskedWrite;
 use crate::wire::value;
 
@@ -43,6 +45,8 @@ pub(super) enum KeyRequest {
     Import(Import),
     /// A read, and the condition for answering with its result.
     Read(Read, Condition),
+    /// The same, after a wait of at most this time for a change.
+    Wait(Read, Condition, Duration),
     /// A write and its clock token. The clocks `latest` and `none` have no token.
     Write(Write, Option<String>),
 }
@@ -77,10 +81,11 @@ pub(super) async fn receive(
         ..default_options(request)
     };
     let Some(kind) = kind else {
-        return Ok(KeyRequest::Read(
-            Read { key, options },
-            condition::of_read(headers)?,
-        ));
+        let (read, wanted) = (Read { key, options }, condition::of_read(headers)?);
+        return Ok(match query.wait.filter(|time| !time.is_zero()) {
+            Some(time) => KeyRequest::Wait(read, wanted, time),
+            None => KeyRequest::Read(read, wanted),
+        });
     };
     let is_plain = plain.is_some();
     let parts = WriteParts {
@@ -205,6 +210,8 @@ pub(super) struct Query {
     clock: Option<String>,
     /// `ttl`: the value's lifetime in seconds.
     ttl: Option<u64>,
+    /// `wait`: how long a read waits for a change.
+    wait: Option<Duration>,
 }
 
 impl Query {
@@ -237,6 +244,7 @@ impl Query {
                     })?;
                     query.ttl.replace(ttl).is_some()
                 }
+                b"wait" if kind.is_none() => query.wait.replace(wait_time(&value)?).is_some(),
                 other => return Err(Code::ParameterUnknown.about(excerpt(other))),
             };
             if is_repeated {
@@ -245,6 +253,17 @@ impl Query {
         }
         Ok(query)
     }
+}
+
+fn wait_time(value: &[u8]) -> Result<Duration, ApiError> {
+    let seconds = str::from_utf8(value).ok().and_then(|n| n.parse().ok());
+    let time = seconds.map(Duration::from_secs);
+    time.filter(|time| *time <= LONGEST_WAIT).ok_or_else(|| {
+        let (most, got) = (LONGEST_WAIT.as_secs(), excerpt(value));
+        Code::ParameterInvalid.about(format_args!(
+            "wait must be a whole number of seconds from 0 to {most}, got \"{got}\""
+        ))
+    })
 }
 
 /// Extracts value and clock from the body and headers of a plain write.

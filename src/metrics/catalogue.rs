@@ -81,6 +81,11 @@ catalogue! {
         "Number of concurrent values returned by a read; 0 means that the key was not found";
     SHED Counter "quorate_shed_operations" ["operation"]
         "Operations refused because the limit of concurrent requests was reached";
+    WATCHERS Gauge "quorate_watchers" ["kind"]
+        "Open watches: key (a request with wait) or prefix (a stream)";
+    WATCH_RESETS Counter "quorate_watch_resets" ["reason"]
+        "Resets sent to streams: slow (the client fell behind) or missed (this node may have \
+         missed a change)";
     REPLICA_CALLS Counter "quorate_replica_calls" ["peer", "call", "outcome"]
         "Calls to other nodes (read batches, write batches and probes), by outcome";
     REPLICA_DURATION Histogram "quorate_replica_call_duration_seconds" ["peer", "call"]

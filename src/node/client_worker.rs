@@ -7,6 +7,8 @@ use crate::actors::requests::action_log::ActionLog;
 use crate::actors::requests::admission::{Admission, Deadlines, InFlight};
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::replica_router::ReplicaRouter;
+use crate::actors::watch::reader::WatchReader;
+use crate::actors::watch::watch_handle::{WatchHandle, WatchPlaces};
 
 /// Builds the [`NodeHandle`] of one worker thread. It must be called on that thread.
 #[derive(Clone)]
@@ -18,6 +20,15 @@ pub(super) struct ClientWorker {
 }
 
 impl ClientWorker {
+    /// The handle for the watchers of one listener.
+    pub(super) fn watches(&self, router: &ReplicaRouter, places: &WatchPlaces) -> WatchHandle {
+        WatchHandle {
+            hub: self.shared.watches.clone(),
+            reader: WatchReader::new(router.clone(), self.deadlines.read),
+            places: places.clone(),
+        }
+    }
+
     /// Starts the admission actor. On the admin listener, the console shares `router`.
     pub(super) fn open(&self, router: ReplicaRouter) -> NodeHandle {
         let shared = &self.shared;

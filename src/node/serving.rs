@@ -16,6 +16,7 @@ use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::handles::watcher::Watcher;
 use crate::actors::requests::admission::{Deadlines, InFlight};
 use crate::actors::requests::handle::NodeHandle;
+use crate::actors::watch::watch_handle::WatchPlaces;
 use crate::clock::monotonic;
 use crate::config::Config;
 use crate::connections::Connections;
@@ -24,7 +25,7 @@ use crate::http::admin_api::AdminApi;
 use crate::http::client_api::ClientApi;
 use crate::http::listener::listen;
 use crate::http::{admin_api, client_api, console_api, peer_api};
-use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES, open_files};
+use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES, open_files, watchers};
 use crate::metrics::redis::RedisCounts;
 use crate::metrics::requests::RequestCounts;
 use crate::resp::table::COMMANDS;
@@ -53,15 +54,7 @@ impl Node {
         let clients = Connections::at_most(limits.client_connections);
         let server = server(config, &limits, &self.shared.log);
 
-        let worker = ClientWorker {
-            shared: self.shared.clone(),
-            in_flight: in_flight.clone(),
-            logs_actions: config.log_actions,
-            deadlines: Deadlines {
-                read: limits.read_deadline,
-                write: limits.write_deadline,
-            },
-        };
+        let worker = self.client_worker(config, &limits, &in_flight);
         let requests = Arc::<RequestCounts>::default();
         let records = self.records(config, &limits, &requests);
         let handle = self.admin_handle(in_flight);
@@ -78,6 +71,7 @@ impl Node {
                 COMMANDS.iter().map(|command| command.name),
             )),
             connections: clients.clone(),
+            watches: self.shared.watches.clone(),
             credentials: config.trust.files(),
         };
         let server = redis::listen(server, sockets.redis, config, &admin, worker.clone())?;
@@ -91,14 +85,21 @@ impl Node {
         let body = limits.body_bytes();
         let client = {
             let (worker, records) = (worker.clone(), records.clone());
-            move || client_api::app(records(worker.open(worker.shared.router("coordinator"))))
+            let places = WatchPlaces::at_most(watchers(limits.client_connections));
+            move || {
+                let router = worker.shared.router("coordinator");
+                let handle = worker.watches(&router, &places);
+                client_api::app(records(worker.open(router))).app_data(handle)
+            }
         };
         let admin = {
             let (shared, watcher) = (self.shared.clone(), watcher.clone());
+            let places = WatchPlaces::at_most(watchers(limits.admin_connections));
             move || {
                 let console = shared.console(watcher.clone());
                 let records = records(worker.open(console.router.clone()));
                 admin_api::app(admin.clone())
+                    .app_data(worker.watches(&console.router, &places))
                     .configure(|config| console_api::configure(config, console, records))
             }
         };
@@ -115,6 +116,23 @@ impl Node {
         let kind = ("peer", Entrance::Peers(self.shared.proof.clone(), refused));
         let server = listen(server, kind, sockets.peer, bounds, streams, peer)?;
         Ok((server.run(), watcher))
+    }
+
+    fn client_worker(
+        &self,
+        config: &Config,
+        limits: &Limits,
+        in_flight: &InFlight,
+    ) -> ClientWorker {
+        ClientWorker {
+            shared: self.shared.clone(),
+            in_flight: in_flight.clone(),
+            logs_actions: config.log_actions,
+            deadlines: Deadlines {
+                read: limits.read_deadline,
+                write: limits.write_deadline,
+            },
+        }
     }
 
     /// Returns a function that builds the client API of one worker.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use actix::{Actor, Addr, Arbiter, ArbiterHandle, Context};
+use actix::{Actor, Addr, Arbiter, ArbiterHandle, Context, Recipient};
 use arc_swap::ArcSwapOption;
 use slog::{Logger, o};
 use tokio::sync::{mpsc, watch};
@@ -24,7 +24,7 @@ use crate::actors::requests::replica_router::{Quorums, ReplicaRouter, RouterShar
 use crate::actors::ring::lifecycle::{Lifecycle, LifecycleParts, StoredLifecycle};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::readiness_keeper::ReadinessKeeper;
-use crate::actors::ring::ring_keeper::RingKeeper;
+use crate::actors::ring::ring_keeper::{RingChanged, RingKeeper, Subscribe};
 use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::{LocalReader, LocalRecords};
 use crate::actors::store::store_keeper::StoreKeeper;
@@ -33,6 +33,8 @@ use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::{LifePublisher, LifeView};
 use crate::actors::view::replica::Replica;
 use crate::actors::view::ring_view::RingView;
+use crate::actors::watch::hub::WatchHub;
+use crate::actors::watch::subscriber::Subscriber;
 use crate::config::Config;
 use crate::discovery::{Consul, Discovery, Seeds};
 use crate::dynamo::membership::lifecycle::{Me, Refusal};
@@ -50,6 +52,7 @@ pub(super) struct Shared {
     pub(super) health: HealthBoard,
     pub(super) reads: ReadCounts,
     pub(super) background: Background,
+    pub(super) watches: WatchHub,
     pub(super) quorums: Quorums,
     pub(super) records: LocalRecords,
     pub(super) store: Addr<StoreKeeper>,
@@ -140,6 +143,10 @@ impl Shared {
         self.start(control, "prober", |node| {
             Prober::new(node.view, node.health, node.peers, node.log)
         });
+        let hub = self.watches.clone();
+        self.start(&Arbiter::new(), "subscriber", |node| {
+            Subscriber::new(node, hub)
+        });
         self.start(background, "recovery", Recovery::new);
         self.start(background, "mender", RecordRepair);
         self.start(background, "expiry", Expiry);
@@ -151,6 +158,19 @@ impl Shared {
         self.start(background, "pulse", move |node| {
             Heartbeat::new(node, logs, keys)
         });
+    }
+
+    /// Tells these actors of every new ring.
+    pub(super) fn send_rings_to(&self, actors: [Recipient<RingChanged>; 2]) {
+        for actor in actors {
+            self.ring_keeper.do_send(Subscribe(actor));
+        }
+    }
+
+    /// Ends the requests of clients and other nodes that wait for changes.
+    pub(super) fn end_watches(&self) {
+        self.watches.close();
+        self.records.commits().close();
     }
 
     pub(super) fn start_watcher(&self, node: AdminHandle) -> Addr<Watcher> {

@@ -419,7 +419,12 @@ fn every_answer_in_the_contract_is_given_and_no_other() {
             .iter()
             .map(|(call, answer)| row(call, answer)),
     );
-    assert_eq!(given, documented());
+    // This node has no watchers. `tests/cluster/watch` gets their refusals from real nodes.
+    let is_of_watchers = |(method, path, _, code): &Row| {
+        code == "too_many_watchers" || method == "GET" && path != "/v1/" && code == "member_too_old"
+    };
+    let others = documented().into_iter().filter(|row| !is_of_watchers(row));
+    assert_eq!(given, others.collect());
 }
 
 #[test]

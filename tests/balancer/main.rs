@@ -20,6 +20,7 @@ mod srv;
 #[path = "../support/mod.rs"]
 mod support;
 mod upgrade;
+mod watch;
 
 use std::time::{Duration, Instant};
 

@@ -11,3 +11,4 @@ mod quorums;
 mod security;
 #[path = "../support/mod.rs"]
 mod support;
+mod watch;

@@ -17,3 +17,4 @@ mod support;
 mod terminal;
 mod values;
 mod verify;
+mod watch;

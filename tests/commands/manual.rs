@@ -46,7 +46,14 @@ fn follow(page: &str, terminals: &mut Terminals) {
     assert!(steps.len() > 2, "{steps:?}");
     for (command, shown) in steps {
         let matches = |typed: &Typed| typed.code == 0 && is_shown(&typed.stdout, shown.trim());
-        let mut reads = ["quorate get ", "quorate keys ", "quorate status "].iter();
+        let mut reads = [
+            "quorate get ",
+            "quorate keys ",
+            "quorate status ",
+            "cat ",
+            "head ",
+        ]
+        .iter();
         let mut typed = terminals.run(command);
         if !matches(&typed) && reads.any(|read| command.starts_with(read)) {
             let what = format!("`{command}` prints {shown}; at first: {typed:?}");
@@ -105,6 +112,13 @@ fn the_page_on_many_keys_shows_what_its_commands_print() {
 fn the_page_on_imports_shows_what_its_commands_print() {
     let page = include_str!("../../docs/import.md");
     follow(page, &mut Terminals::open("--nodes 1"));
+}
+
+#[cfg(feature = "components")]
+#[test]
+fn the_page_on_watching_shows_what_its_commands_print() {
+    let page = include_str!("../../docs/watch.md");
+    follow(page, &mut Terminals::open(""));
 }
 
 #[test]

@@ -301,6 +301,7 @@ fn changes_are_skipped_on_a_cluster_that_is_too_old_for_them() {
         assert_eq!(said["verdict"], "ok", "{said}");
         assert_eq!(said["skipped"], json!(["W8", "W11"]), "{said}");
         assert_eq!(said["counts"]["changed_keys"], 0, "{said}");
+        assert!(said["mirrors_skipped"].is_string(), "{said}");
 
         let mut only = quorate();
         only.arg("verify")

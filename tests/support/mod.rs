@@ -39,6 +39,7 @@ pub mod netns;
 pub mod process;
 pub mod redis;
 pub mod tools;
+pub mod watch;
 
 pub use http::{Answer, Client};
 use process::pause;

@@ -184,13 +184,14 @@ const ROOMS: &[Room] = &[
 ];
 
 /// The rooms of `actors`, each of which imports only those before it.
-const ACTOR_ROOMS: [&str; 7] = [
+const ACTOR_ROOMS: [&str; 8] = [
     "view",
     "store",
     "peers",
     "requests",
     "ring",
     "replication",
+    "watch",
     "handles",
 ];
 

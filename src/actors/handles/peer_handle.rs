@@ -13,13 +13,14 @@ use crate::actors::ring::lifecycle::{Lifecycle, Unrecognised};
 use crate::actors::ring::ring_keeper::{Flip, RingKeeper};
 use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::LocalRecords;
-use crate::actors::store::store_keeper::{Apply, StoreKeeper, StoreOp};
+use crate::actors::store::store_keeper::{Apply, Settle, StoreKeeper, StoreOp};
 use crate::actors::view::life_view::{GoingDown, LifeView};
 use crate::actors::view::replica::{Ahead, ReplicaContext, ReplicaMint, ReplicaRead, ReplicaWrite};
 use crate::actors::view::ring_view::{KeeperError, RingView};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::watch::{NoticeCall, Notices};
 use crate::limits::MAX_REPLY_BYTES;
 use crate::security::peers::PeerIdentity;
 use crate::wire::peer::{Action, Batch, BatchReply, Done, LIVES, Op};
@@ -181,6 +182,12 @@ impl PeerHandle {
         debug!(self.log, "replica request received"; "event.action" => action,
             "trace.id" => trace.as_str(),
             "quorate.key.hash" => KeyNames::Hashed.show(&op.key));
+    }
+
+    /// Waits for commits of the keys that another node watches.
+    pub async fn notices(&self, call: &NoticeCall) -> Result<Notices, GoingDown> {
+        let settle = async || self.store.send(Settle).await;
+        self.records.commits().poll(call, settle).await
     }
 
     /// The ring in force, encoded.

@@ -26,7 +26,6 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{Level, Ring};
 use crate::wire::peer::LISTS;
-use crate::wire::value::length;
 
 /// The remaining nodes are asked this long after the first reply, or after twice this time without
 /// a reply. Hedging cannot help a page that is slow on every node.
@@ -297,19 +296,7 @@ impl ListCoordinator {
             }));
         }
         let state = self.value(&key).await?.state;
-        let values = state.values();
-        let (siblings, bytes) = (
-            values.len(),
-            values.iter().map(|one| length(one.shape)).sum(),
-        );
-        Ok((siblings > 0).then(|| Listed {
-            key,
-            siblings,
-            bytes,
-            expiries: state.expiries(),
-            types: state.types(),
-            state: with_values.then_some(state),
-        }))
+        Ok(Listed::of(key, state, with_values))
     }
 
     async fn value(&self, key: &Key) -> Result<ReadAnswer, Failure> {

@@ -12,6 +12,7 @@ use crate::dynamo::listing::{KeyRange, Page};
 use crate::dynamo::version::{State, Unfit, ValueType};
 use crate::metrics::operations::Outcome;
 use crate::wire::trace::TraceId;
+use crate::wire::value::length;
 
 /// The options of one request.
 #[derive(Debug, Clone)]
@@ -82,6 +83,24 @@ pub struct Listed {
     pub types: Vec<Option<ValueType>>,
     /// The values themselves, if they are wanted.
     pub state: Option<State>,
+}
+
+impl Listed {
+    /// The entry for the result of a read; `None` if it has no value.
+    #[must_use]
+    pub fn of(key: Key, state: State, with_values: bool) -> Option<Self> {
+        let values = state.values();
+        let bytes = values.iter().map(|one| length(one.shape)).sum();
+        let siblings = values.len();
+        (siblings > 0).then(|| Self {
+            key,
+            siblings,
+            bytes,
+            expiries: state.expiries(),
+            types: state.types(),
+            state: with_values.then_some(state),
+        })
+    }
 }
 
 /// Takes a coordinator's one answer, on the coordinator's thread.

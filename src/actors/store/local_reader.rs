@@ -15,6 +15,7 @@ use bytes::Bytes;
 use slog::{Logger, error, warn};
 use tokio::time::Instant;
 
+use crate::actors::store::commit_feed::CommitFeed;
 use crate::actors::view::damage::DamageBoard;
 use crate::actors::view::next_expiry::NextExpiry;
 use crate::actors::view::replica::{ReadReply, ReplicaRead, UNBOUNDED};
@@ -36,6 +37,7 @@ pub struct LocalRecords {
     backups: backup::Backups,
     damage: DamageBoard,
     next_expiry: NextExpiry,
+    commits: CommitFeed,
     /// The nodes that hints are kept for. Finding them in the engine would scan all recently
     /// delivered hints.
     hinted: Arc<ArcSwap<Vec<NodeId>>>,
@@ -87,6 +89,7 @@ impl LocalRecords {
             backups: backup::Backups::default(),
             damage: DamageBoard::default(),
             next_expiry: NextExpiry::default(),
+            commits: CommitFeed::default(),
             hinted: Arc::default(),
             log,
         }
@@ -114,6 +117,12 @@ impl LocalRecords {
     #[must_use]
     pub fn next_expiry(&self) -> &NextExpiry {
         &self.next_expiry
+    }
+
+    /// The keys of recent commits, for watching nodes.
+    #[must_use]
+    pub fn commits(&self) -> &CommitFeed {
+        &self.commits
     }
 
     /// This node's encoded state of a key, regardless of the ring.

@@ -2,6 +2,7 @@
 //!
 //! Grouping and caching can change here alone, as long as no write is answered before its commit.
 
+pub mod commit_feed;
 pub mod key_scanner;
 pub mod local_reader;
 pub mod merging;

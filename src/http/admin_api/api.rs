@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::requests::handle::Readiness;
+use crate::actors::watch::hub::WatchHub;
 use crate::connections::Connections;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
@@ -45,6 +46,8 @@ pub struct AdminApi {
     pub redis: Arc<RedisCounts>,
     /// The connections of the client listener and of the listener for Redis clients.
     pub connections: Arc<Connections>,
+    /// The watchers of all listeners.
+    pub watches: WatchHub,
     /// The node's files of secrets, tokens and certificates.
     pub credentials: Vec<Arc<dyn Look>>,
 }

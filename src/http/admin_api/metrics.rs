@@ -8,9 +8,11 @@ use crate::actors::replication::anti_entropy::EntropyStatus;
 use crate::actors::replication::reaper::ReapingStatus;
 use crate::actors::store::store_keeper::StoreStatus;
 use crate::actors::view::health::Health;
+use crate::actors::watch::hub::WatchHub;
 use crate::clock::stamp;
 use crate::dynamo::key::Partition;
 use crate::dynamo::membership::lifecycle::NodeState;
+use crate::dynamo::watch::ResetReason;
 use crate::http::api_error::ApiError;
 use crate::metrics::calls::{CallKind, CallOutcome};
 use crate::metrics::catalogue as is;
@@ -28,6 +30,7 @@ pub(super) async fn metrics(api: Api) -> Result<HttpResponse, ApiError> {
     counts.each(|labels, count| page.count(is::HTTP_REQUESTS, &labels, count));
     redis(&mut page, &api.redis);
     operations(&mut page, node.in_flight.counts());
+    watches(&mut page, &api.watches);
     work(&mut page, &api, &store);
     stored(&mut page, &store);
     hints(&mut page, &store, api.limits.hint_bytes);
@@ -97,6 +100,15 @@ fn work(page: &mut MetricsPage, api: &Api, store: &StoreStatus) {
     page.count(is::READ_REPAIRS_DROPPED, &[], reads.repairs_dropped);
     page.count(is::READS_HEDGED, &[], reads.hedged);
     page.count(is::READS_WRITTEN_BACK, &[], reads.written_back);
+}
+
+fn watches(page: &mut MetricsPage, hub: &WatchHub) {
+    let (keys, prefixes) = hub.watchers();
+    page.count(is::WATCHERS, &["key"], keys as u64);
+    page.count(is::WATCHERS, &["prefix"], prefixes as u64);
+    for reason in ResetReason::ALL {
+        page.count(is::WATCH_RESETS, &[reason.as_str()], hub.resets(reason));
+    }
 }
 
 fn stored(page: &mut MetricsPage, store: &StoreStatus) {

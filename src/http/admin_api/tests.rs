@@ -79,6 +79,7 @@ pub(super) fn api_of(node: &FakeNode, token: Option<&[u8]>) -> AdminApi {
         redis_address: None,
         redis: Arc::new(crate::metrics::redis::RedisCounts::new([])),
         connections: Connections::at_most(1),
+        watches: crate::actors::watch::hub::WatchHub::default(),
         credentials: Vec::new(),
     }
 }

@@ -1,5 +1,6 @@
 //! The history of a run: one JSON object per line, sufficient to repeat the check.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,7 @@ pub(super) enum HistoryLine {
     Convergence(Convergence),
     Rest(Rest),
     AllUp(AllUp),
+    Mirror(MirrorResult),
 }
 
 /// The parameters of a run.
@@ -201,6 +203,27 @@ pub(super) struct AllUp {
     pub(super) until: u64,
 }
 
+/// The result of comparing a watcher's copy of a prefix with the final reads.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct MirrorResult {
+    pub(super) endpoint: String,
+    pub(super) prefix: String,
+    /// The number of keys that were read.
+    pub(super) keys: usize,
+    pub(super) differing: Vec<MirrorDifference>,
+    /// Why there is no copy to compare.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) skipped: Option<String>,
+}
+
+/// The values of a key in a mirror, and in a read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct MirrorDifference {
+    pub(super) key: String,
+    pub(super) mirrored: BTreeSet<String>,
+    pub(super) read: BTreeSet<String>,
+}
+
 /// The whole history of a run, in any order. Missing parts were not observed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct History {
@@ -210,6 +233,7 @@ pub(super) struct History {
     pub(super) convergence: Option<Convergence>,
     pub(super) rest: Option<Rest>,
     pub(super) all_up: Vec<AllUp>,
+    pub(super) mirrors: Vec<MirrorResult>,
 }
 
 impl History {
@@ -221,6 +245,7 @@ impl History {
             HistoryLine::Convergence(convergence) => self.convergence = Some(convergence),
             HistoryLine::Rest(rest) => self.rest = Some(rest),
             HistoryLine::AllUp(period) => self.all_up.push(period),
+            HistoryLine::Mirror(mirror) => self.mirrors.push(mirror),
         }
     }
 

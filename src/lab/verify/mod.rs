@@ -9,6 +9,7 @@ mod final_reads;
 mod history;
 mod increments;
 mod members;
+mod mirrors;
 mod move_fault;
 mod operator;
 mod recorder;
@@ -24,6 +25,7 @@ mod workload;
 use std::cell::{Cell, RefCell};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
@@ -36,6 +38,7 @@ use crate::terminal::{Format, Streams, line};
 use crate::text;
 use faults::Faults;
 use history::{History, HistoryLine, Rest, Run, RunPhase, micros};
+use mirrors::Mirrors;
 use operator::{OVER_WITHIN, still_moving, until_all_up};
 use recorder::Recorder;
 pub(crate) use schedule::FaultKind;
@@ -135,10 +138,11 @@ async fn run_and_check(
     let result = if options.endpoints.is_empty() {
         with_faults(options, &dir, &recorder, streams).await
     } else {
-        let (endpoints, faults_over) = (RefCell::new(options.endpoints.clone()), Cell::new(true));
-        Sessions::run(options, &endpoints, &faults_over, &recorder).await;
+        let endpoints = Rc::new(RefCell::new(options.endpoints.clone()));
+        let mirrors = Mirrors::start(options, &endpoints);
+        Sessions::run(options, &endpoints, &Cell::new(true), &recorder).await;
         sleep(options.settle).await;
-        read_finally(options, &options.endpoints, &recorder, streams).await
+        read_finally(options, &options.endpoints, mirrors, &recorder, streams).await
     };
     recorder.borrow_mut().finish()?;
     result?;
@@ -186,6 +190,7 @@ async fn with_faults(
     let first = endpoints.borrow().clone();
     support::until_changes_are_taken(&first, &options.credentials).await;
     recorder.borrow_mut().set_all_up(are_up);
+    let mirrors = Mirrors::start(options, &endpoints);
     let failing = async {
         let faults = Faults {
             cluster: &mut cluster,
@@ -222,14 +227,15 @@ async fn with_faults(
         recorder.borrow_mut().record(line);
     }
     let endpoints = endpoints.borrow().clone();
-    read_finally(options, &endpoints, recorder, streams).await?;
+    read_finally(options, &endpoints, mirrors, recorder, streams).await?;
     cluster.check()
 }
 
-/// Reads everything from every node, and again later.
+/// Reads everything from every node, and again later. The mirrors must then show the same.
 async fn read_finally(
     options: &VerifyOptions,
     endpoints: &[String],
+    mirrors: Mirrors,
     recorder: &RefCell<Recorder>,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
@@ -240,6 +246,7 @@ async fn read_finally(
     sleep(options.settle).await;
     writeln!(streams.stderr, "reading them again")?;
     read(RunPhase::Final2).await;
+    mirrors.compare(recorder).await;
     Ok(())
 }
 

@@ -23,6 +23,8 @@ struct JsonReport<'a> {
     convergence_seconds: Option<f64>,
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     skipped: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mirrors_skipped: Option<&'a str>,
 }
 
 /// The report as one JSON object.
@@ -34,11 +36,19 @@ pub(super) fn json(report: &CheckReport, history: &History) -> Result<Vec<u8>, s
         repeat: run.map(|run| run.command.as_str()),
         convergence_seconds: convergence_seconds(history),
         skipped: skipped(history),
+        mirrors_skipped: mirrors_skipped(history),
     })
 }
 
 fn skipped(history: &History) -> &[String] {
     history.run.as_ref().map_or(&[], |run| &run.skipped)
+}
+
+fn mirrors_skipped(history: &History) -> Option<&str> {
+    history
+        .mirrors
+        .iter()
+        .find_map(|one| one.skipped.as_deref())
 }
 
 /// How many seconds it took until all owners were equal; `None` if they never were.
@@ -75,6 +85,12 @@ pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History)
     }
     if n.changed_keys > 0 {
         writeln!(out, "{} keys changed with PATCH", n.changed_keys)?;
+    }
+    if n.mirrored_keys > 0 {
+        writeln!(out, "{} keys compared with watchers", n.mirrored_keys)?;
+    }
+    if let Some(why) = mirrors_skipped(history) {
+        writeln!(out, "skipped: watchers, since {why}")?;
     }
     if let skipped @ [_, ..] = skipped(history) {
         writeln!(

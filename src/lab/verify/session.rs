@@ -82,6 +82,22 @@ fn if_unchanged(op: ClientAction, seen: Option<LastRead>) -> (ClientAction, Basi
     (op, Basis::Condition(Expected::Values(names), etag))
 }
 
+/// The start of a workload's keys. In the run's own cluster, a seed always gives the same keys. An
+/// existing cluster may still hold an earlier run's values.
+pub(super) fn key_prefix(options: &VerifyOptions, workload: Workload) -> String {
+    let run = if options.endpoints.is_empty() {
+        options.seed.to_string()
+    } else {
+        format!("{}-{}", options.seed, std::process::id())
+    };
+    let database = if workload == Workload::W12 {
+        redis::PREFIX
+    } else {
+        ""
+    };
+    format!("{database}verify-{run}-{workload:?}").to_lowercase()
+}
+
 /// One client.
 struct Session<'a> {
     shared: &'a Sessions<'a>,
@@ -115,24 +131,7 @@ impl<'a> Sessions<'a> {
             recorder,
             begin,
         };
-        // In its own cluster, a seed always gives the same keys. An existing cluster may still hold
-        // an earlier run's values.
-        let prefix = if options.endpoints.is_empty() {
-            format!("verify-{seed}")
-        } else {
-            format!("verify-{seed}-{}", std::process::id())
-        };
-        let keys = |workload| {
-            let database = if workload == Workload::W12 {
-                redis::PREFIX
-            } else {
-                ""
-            };
-            Keys::new(
-                format!("{database}{prefix}-{workload:?}").to_lowercase(),
-                workload,
-            )
-        };
+        let keys = |workload| Keys::new(key_prefix(options, workload), workload);
         let workloads = options
             .workloads
             .iter()

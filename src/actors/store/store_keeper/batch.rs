@@ -288,12 +288,18 @@ impl<'a> GroupCommit<'a> {
         let synced = !meta.is_empty();
         let mut changes = records.changes;
         changes.extend(hints.into_iter().chain(meta.iter().cloned()));
+        let watched = self.store.records.commits().keys_of(&changes);
         let committed = match (changes.is_empty(), synced) {
             (true, _) => Ok(()),
             (false, true) => self.store.commit_synced(changes),
             (false, false) => self.store.commit(changes),
         };
         self.store.requests.commit(committed.is_ok());
+        // Reads find hints by their targets. A failed commit may have been written too.
+        if committed.is_ok() {
+            self.store.note_hints(tally, now);
+        }
+        self.store.records.commits().publish(watched);
         match committed {
             Ok(()) => {
                 self.store.counts = records.counts;
@@ -303,7 +309,6 @@ impl<'a> GroupCommit<'a> {
                 for (partition, end) in records.ends {
                     self.store.records.next_expiry().note(partition, [end]);
                 }
-                self.store.note_hints(tally, now);
                 Ok(Committed::All)
             }
             // Other replicas have dots that this node failed to store. It recovers as after a

@@ -85,7 +85,7 @@ pub(super) fn compare(
     }
 }
 
-/// The owners of every key must hold the same, and the ring must come to rest.
+/// The owners of every key must hold the same, the mirrors must match, and the ring must come to rest.
 pub(super) fn check_whole(history: &History, findings: &mut Findings) {
     if let Some(convergence) = &history.convergence {
         for key in &convergence.differing {
@@ -93,6 +93,14 @@ pub(super) fn check_whole(history: &History, findings: &mut Findings) {
             let text =
                 format!("its owners still hold different records {seconds} s after the last fault");
             findings.note_whole(Breach::Diverged, key, text);
+        }
+    }
+    for mirror in &history.mirrors {
+        for one in &mirror.differing {
+            let (at, mirrored, read) = (&mirror.endpoint, &one.mirrored, &one.read);
+            let text =
+                format!("the watcher at {at} ends with {mirrored:?}, but a GET shows {read:?}");
+            findings.note_whole(Breach::Missed, &one.key, text);
         }
     }
     let restless = history.rest.as_ref().map(|rest| rest.restless.join("; "));

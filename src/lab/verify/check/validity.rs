@@ -36,6 +36,8 @@ pub(crate) struct RunCounts {
     pub(crate) ordered_keys: usize,
     /// Keys that clients changed with PATCH.
     pub(crate) changed_keys: usize,
+    /// Keys that were compared with a watcher's mirror.
+    pub(crate) mirrored_keys: usize,
     /// Faults that had an effect, by kind.
     pub(crate) faults: BTreeMap<String, usize>,
 }
@@ -43,8 +45,10 @@ pub(crate) struct RunCounts {
 impl RunCounts {
     pub(super) fn of(history: &History) -> Self {
         let keys: BTreeSet<&str> = history.operations.iter().map(|o| o.key.as_str()).collect();
+        let mirrors = history.mirrors.iter().filter(|one| one.skipped.is_none());
         let mut out = Self {
             keys: keys.len(),
+            mirrored_keys: mirrors.map(|one| one.keys).sum(),
             ..Self::default()
         };
         for operation in &history.operations {

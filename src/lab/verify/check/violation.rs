@@ -38,6 +38,8 @@ pub(super) enum Breach {
     Unavailable,
     /// Writes without a clock and strict reads that no single server could have answered so.
     Unordered,
+    /// A watcher that does not end with what a read shows.
+    Missed,
 }
 
 impl Breach {
@@ -58,6 +60,7 @@ impl Breach {
             Self::Stuck => ("STUCK", "P9"),
             Self::Unavailable => ("UNAVAILABLE", "P9"),
             Self::Unordered => ("UNORDERED", "P14"),
+            Self::Missed => ("MISSED", "watch"),
         }
     }
 }

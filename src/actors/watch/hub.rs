@@ -1,0 +1,219 @@
+//! The watchers of a node. A notice adds a key to their backlogs, and never waits for one of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
+
+use crate::dynamo::key::Key;
+use crate::dynamo::node_id::NodeId;
+use crate::dynamo::watch::{Backlog, Interest, ResetReason, prefixes_of};
+use crate::metrics::counter::Counters;
+
+/// The watchers of all worker threads. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct WatchHub(Arc<HubState>);
+
+#[derive(Debug)]
+struct HubState {
+    /// By key or prefix, then by the address of the inbox.
+    watchers: Mutex<BTreeMap<Bytes, BTreeMap<usize, Arc<Inbox>>>>,
+    /// Changes only under the lock of `watchers`.
+    interest: watch::Sender<Interest>,
+    coverage: watch::Sender<Coverage>,
+    resets: Counters,
+}
+
+/// Whether the members report their commits to this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Coverage {
+    /// A first call to a member is under way.
+    Pending,
+    /// Every member that can be reached does.
+    Established,
+    /// This member's release cannot.
+    TooOld(NodeId),
+    /// This node is shutting down.
+    Closed,
+}
+
+/// The keys that a watcher wants.
+#[derive(Debug)]
+pub(super) enum Topic {
+    /// The key under which it is registered.
+    Key,
+    /// Those with one of these prefixes.
+    Within(Vec<Bytes>),
+}
+
+#[derive(Debug)]
+struct Inbox {
+    name: Bytes,
+    topic: Topic,
+    backlog: Mutex<Backlog>,
+    changed: Notify,
+}
+
+/// Receives the notices for one watcher until it is dropped.
+#[derive(Debug)]
+pub(super) struct WatchRegistration {
+    hub: WatchHub,
+    inbox: Arc<Inbox>,
+    _place: OwnedSemaphorePermit,
+}
+
+impl Default for HubState {
+    fn default() -> Self {
+        Self {
+            watchers: Mutex::default(),
+            interest: watch::Sender::default(),
+            coverage: watch::Sender::new(Coverage::Pending),
+            resets: Counters::new(ResetReason::ALL.len()),
+        }
+    }
+}
+
+impl WatchHub {
+    /// The numbers of requests that wait for a key, and of streams.
+    #[must_use]
+    pub fn watchers(&self) -> (usize, usize) {
+        let watchers = locked(&self.0.watchers);
+        let inboxes = || watchers.values().flat_map(BTreeMap::values);
+        let waiting = inboxes().filter(|i| matches!(i.topic, Topic::Key)).count();
+        (waiting, inboxes().count() - waiting)
+    }
+
+    /// How many resets were sent for this reason.
+    #[must_use]
+    pub fn resets(&self, reason: ResetReason) -> u64 {
+        self.0.resets.at(reason as usize)
+    }
+
+    /// Ends all watches, so that none delays the shutdown.
+    pub fn close(&self) {
+        self.cover(Coverage::Closed);
+    }
+
+    pub(super) fn count_reset(&self, reason: ResetReason) {
+        self.0.resets.count(reason as usize);
+    }
+
+    /// Every later commit is followed by a notice or a reset.
+    pub(super) fn register(
+        &self,
+        name: &[u8],
+        topic: Topic,
+        place: OwnedSemaphorePermit,
+    ) -> WatchRegistration {
+        let inbox = Arc::new(Inbox {
+            name: Bytes::copy_from_slice(name),
+            topic,
+            backlog: Mutex::default(),
+            changed: Notify::new(),
+        });
+        let mut watchers = locked(&self.0.watchers);
+        let same_name = watchers.entry(inbox.name.clone()).or_default();
+        same_name.insert(Arc::as_ptr(&inbox).addr(), inbox.clone());
+        (self.0.interest).send_if_modified(|interest| interest.widen(&inbox.name));
+        WatchRegistration {
+            hub: self.clone(),
+            inbox,
+            _place: place,
+        }
+    }
+
+    /// Passes on the keys that a member has committed.
+    pub(super) fn notify(&self, keys: Vec<Bytes>) {
+        for key in keys.into_iter().filter_map(|key| Key::new(key).ok()) {
+            let watchers = locked(&self.0.watchers);
+            let inboxes = prefixes_of(&watchers, key.as_bytes()).flat_map(BTreeMap::values);
+            for inbox in inboxes.filter(|inbox| inbox.wants(key.as_bytes())) {
+                inbox.update(|backlog| backlog.note(&key));
+            }
+        }
+    }
+
+    /// Makes every watcher read all its keys again.
+    pub(super) fn reset_all(&self) {
+        for inbox in locked(&self.0.watchers).values().flat_map(BTreeMap::values) {
+            inbox.update(|backlog| backlog.require_reset(ResetReason::Missed));
+        }
+    }
+
+    pub(super) fn interest(&self) -> watch::Receiver<Interest> {
+        self.0.interest.subscribe()
+    }
+
+    /// Removes the prefixes of departed watchers from the interest.
+    pub(super) fn narrow_interest(&self) {
+        let (watchers, mut narrow) = (locked(&self.0.watchers), Interest::default());
+        for name in watchers.keys() {
+            narrow.widen(name);
+        }
+        (self.0.interest).send_if_modified(|old| std::mem::replace(old, narrow) != *old);
+    }
+
+    pub(super) fn coverage(&self) -> watch::Receiver<Coverage> {
+        self.0.coverage.subscribe()
+    }
+
+    pub(super) fn cover(&self, now: Coverage) {
+        (self.0.coverage).send_if_modified(|old| {
+            *old != Coverage::Closed && std::mem::replace(old, now) != *old
+        });
+    }
+}
+
+impl Inbox {
+    fn wants(&self, key: &[u8]) -> bool {
+        match &self.topic {
+            Topic::Key => self.name == key,
+            Topic::Within(prefixes) => prefixes.iter().any(|prefix| key.starts_with(prefix)),
+        }
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Backlog)) {
+        change(&mut locked(&self.backlog));
+        self.changed.notify_one();
+    }
+}
+
+impl WatchRegistration {
+    /// Waits until the backlog may have changed.
+    pub(super) async fn changed(&self) {
+        self.inbox.changed.notified().await;
+    }
+
+    /// See [`Backlog::take`].
+    pub(super) fn take(&self, most: usize) -> Result<BTreeSet<Key>, ResetReason> {
+        locked(&self.inbox.backlog).take(most)
+    }
+
+    /// See [`Backlog::require_reset`].
+    pub(super) fn require_reset(&self, reason: ResetReason) {
+        locked(&self.inbox.backlog).require_reset(reason);
+    }
+
+    /// Empties the backlog, before all keys are read.
+    pub(super) fn clear(&self) {
+        *locked(&self.inbox.backlog) = Backlog::default();
+    }
+}
+
+impl Drop for WatchRegistration {
+    fn drop(&mut self) {
+        let mut watchers = locked(&self.hub.0.watchers);
+        let Some(same_name) = watchers.get_mut(&self.inbox.name) else {
+            return;
+        };
+        same_name.remove(&Arc::as_ptr(&self.inbox).addr());
+        if same_name.is_empty() {
+            watchers.remove(&self.inbox.name);
+        }
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,236 @@
+//! One watcher of a prefix: it lists the keys, and then reads those that change. It does nothing
+//! until its client takes the next updates, so a slow client only fills a bounded backlog.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+use super::hub::{WatchHub, WatchRegistration};
+use super::reader::{RECHECK_TIME, WatchReader};
+use crate::actors::requests::request::{Failure, List, ListAnswer, Listed, Read};
+use crate::dynamo::key::Key;
+use crate::dynamo::watch::{Reread, Rereads, ResetReason, SentStates, fingerprint};
+
+/// The most keys on a page of the list.
+const PAGE_KEYS: usize = 1000;
+/// The most changed keys that are read at once.
+const READ_KEYS: usize = 32;
+/// The pause before a failed read or list is repeated.
+const RETRY_TIME: Duration = Duration::from_millis(500);
+/// The watch ends if nothing could be read for this long. Another node may do better.
+const FAILURE_TIME: Duration = Duration::from_secs(10);
+/// The shortest time from `ready` to a reset. Causes that come together then cost one reset.
+const RESET_PAUSE: Duration = Duration::from_millis(500);
+
+/// What a watcher is told.
+#[derive(Debug)]
+pub enum WatchUpdate {
+    /// The state of a key.
+    Put(Box<Listed>),
+    /// The key has no value.
+    Delete(Key),
+    /// All keys were sent.
+    Ready,
+    /// All keys are sent again.
+    Reset(ResetReason),
+}
+
+/// The source of one client's updates.
+#[derive(Debug)]
+pub struct PrefixWatch {
+    hub: WatchHub,
+    reader: WatchReader,
+    notices: WatchRegistration,
+    list: List,
+    pass: WatchPass,
+    updates: Vec<WatchUpdate>,
+}
+
+/// The state since the start or the last reset.
+#[derive(Debug, Default)]
+struct WatchPass {
+    phase: WatchPhase,
+    sent: SentStates,
+    rereads: Rereads<Instant>,
+    /// Set if the watcher may lack keys because too few owners have answered: when to check whether
+    /// they are back.
+    recheck: Option<Instant>,
+    /// How many members were reachable at the start or the last check.
+    reachable: usize,
+}
+
+#[derive(Debug, Default)]
+enum WatchPhase {
+    #[default]
+    Starting,
+    /// The next page begins after this key.
+    Listing(Bytes),
+    /// The list was complete at this time.
+    Following(Instant),
+}
+
+impl PrefixWatch {
+    pub(super) async fn open(
+        hub: WatchHub,
+        reader: WatchReader,
+        notices: WatchRegistration,
+        list: List,
+    ) -> Result<Self, Failure> {
+        let mut watch = Self {
+            hub,
+            reader,
+            notices,
+            list,
+            pass: WatchPass::default(),
+            updates: Vec::new(),
+        };
+        watch.step().await?;
+        Ok(watch)
+    }
+
+    /// Waits for the next updates. If this future is dropped, the watch must be dropped too.
+    ///
+    /// # Errors
+    /// Nothing could be read for [`FAILURE_TIME`].
+    pub async fn next(&mut self) -> Result<Vec<WatchUpdate>, Failure> {
+        let mut failing_since = None;
+        while self.updates.is_empty() {
+            let Err(failure) = self.step().await else {
+                failing_since = None;
+                continue;
+            };
+            if failing_since.get_or_insert_with(Instant::now).elapsed() >= FAILURE_TIME {
+                return Err(failure);
+            }
+            sleep(RETRY_TIME).await;
+        }
+        Ok(std::mem::take(&mut self.updates))
+    }
+
+    async fn step(&mut self) -> Result<(), Failure> {
+        match &self.pass.phase {
+            WatchPhase::Starting => {
+                self.notices.clear();
+                self.pass.reachable = self.reader.reachable_members();
+                self.list_page(None).await
+            }
+            WatchPhase::Listing(after) => self.list_page(Some(after.clone())).await,
+            WatchPhase::Following(since) => {
+                let earliest_reset = *since + RESET_PAUSE;
+                match self.changed_keys().await {
+                    Ok(keys) => return self.read_keys(keys).await,
+                    Err(reason) => {
+                        sleep_until(earliest_reset).await;
+                        self.hub.count_reset(reason);
+                        self.updates.push(WatchUpdate::Reset(reason));
+                        self.pass = WatchPass::default();
+                    }
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Lists from the owners alone if possible, since a page does not tell whether it needed
+    /// fallbacks.
+    async fn list_page(&mut self, after: Option<Bytes>) -> Result<(), Failure> {
+        let mut list = self.list.clone();
+        (list.range.after, list.limit) = (after, PAGE_KEYS);
+        let mut strict = list.clone();
+        strict.options.strict |= self.pass.recheck.is_none();
+        let page = match self.reader.list(strict).await {
+            Err(Failure::QuorumNotMet(..)) if !list.options.strict => {
+                let page = self.reader.list(list).await?;
+                self.pass.recheck = Some(Instant::now() + RECHECK_TIME);
+                page
+            }
+            page => page?,
+        };
+        let ListAnswer { keys, next, .. } = page;
+        for listed in keys {
+            self.schedule(&listed.key, self.reader.expiry(&listed.expiries));
+            // A page without values has no states, so the next read of the key is reported.
+            let state = listed.state.as_ref().map_or(0, fingerprint);
+            self.pass.sent.update(&listed.key, Some(state));
+            self.updates.push(WatchUpdate::Put(Box::new(listed)));
+        }
+        self.pass.phase = next.map_or_else(
+            || {
+                self.updates.push(WatchUpdate::Ready);
+                WatchPhase::Following(Instant::now())
+            },
+            WatchPhase::Listing,
+        );
+        Ok(())
+    }
+
+    /// Waits for keys that were committed or are due.
+    async fn changed_keys(&mut self) -> Result<BTreeSet<Key>, ResetReason> {
+        loop {
+            if self.pass.recheck.is_some_and(|at| at <= Instant::now()) {
+                self.recheck_owners().await;
+            }
+            let mut keys = self.notices.take(READ_KEYS)?;
+            keys.extend(self.pass.rereads.due(Instant::now(), READ_KEYS));
+            if !keys.is_empty() {
+                return Ok(keys);
+            }
+            let times = [self.pass.rereads.first(), self.pass.recheck];
+            match times.into_iter().flatten().min() {
+                Some(at) => drop(timeout_at(at, self.notices.changed()).await),
+                None => self.notices.changed().await,
+            }
+        }
+    }
+
+    /// Requires a reset if a member is back, or every partition has enough owners again.
+    async fn recheck_owners(&mut self) {
+        let mut probe = self.list.clone();
+        (probe.limit, probe.with_values, probe.options.strict) = (1, false, true);
+        let reachable = self.reader.reachable_members();
+        let has_returned = std::mem::replace(&mut self.pass.reachable, reachable) < reachable;
+        if has_returned || self.reader.list(probe).await.is_ok() {
+            self.notices.require_reset(ResetReason::Missed);
+        }
+        self.pass.recheck = Some(Instant::now() + RECHECK_TIME);
+    }
+
+    /// Fails if no key could be read. Each failed key is read again later.
+    async fn read_keys(&mut self, keys: BTreeSet<Key>) -> Result<(), Failure> {
+        let reads = keys.iter().map(|key| {
+            let (key, options) = (key.clone(), self.list.options.clone());
+            self.reader.read(Read { key, options })
+        });
+        let answers = join_all(reads).await;
+        let mut outcome = None;
+        for (key, answer) in keys.into_iter().zip(answers) {
+            let found = match answer {
+                Ok(found) => found,
+                Err(failure) => {
+                    self.schedule(&key, Some((Instant::now() + RETRY_TIME, Reread::Retry)));
+                    outcome.get_or_insert(Err(failure));
+                    continue;
+                }
+            };
+            outcome = Some(Ok(()));
+            self.schedule(&key, self.reader.reread(&found, &self.list.options));
+            let state = found.state.is_live().then(|| fingerprint(&found.state));
+            if self.pass.sent.update(&key, state) {
+                let listed = Listed::of(key.clone(), found.state, self.list.with_values);
+                let put = listed.map(|listed| WatchUpdate::Put(Box::new(listed)));
+                self.updates.push(put.unwrap_or(WatchUpdate::Delete(key)));
+            }
+        }
+        outcome.unwrap_or(Ok(()))
+    }
+
+    /// A dropped expiry is reported when the owners remove the value. A dropped retry needs a reset.
+    fn schedule(&mut self, key: &Key, reread: Option<(Instant, Reread)>) {
+        if self.pass.rereads.set(key, reread) == Some(Reread::Retry) {
+            self.pass.recheck.get_or_insert_with(Instant::now);
+        }
+    }
+}

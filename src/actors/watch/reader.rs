@@ -1,0 +1,163 @@
+//! The reads and lists of watchers. They have limits of their own, and take no place among the
+//! requests in flight.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix::Actor;
+use bytes::Bytes;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::shared_calls::SharedCalls;
+use crate::actors::requests::list_coordinator::ListCoordinator;
+use crate::actors::requests::read_coordinator::ReadCoordinator;
+use crate::actors::requests::replica_router::ReplicaRouter;
+use crate::actors::requests::request::{
+    Applied, Failure, List, ListAnswer, Options, Read, ReadAnswer,
+};
+use crate::dynamo::key::Key;
+use crate::dynamo::node_id::NodeId;
+use crate::dynamo::watch::{Reread, is_provisional};
+
+/// The most reads and lists that one worker thread runs at once for its watchers.
+const READS: usize = 128;
+const LISTS: usize = 2;
+/// How long a read waits for all healthy owners, before it settles for its quorum.
+const ALL_OWNERS_TIME: Duration = Duration::from_millis(250);
+/// The pause before a provisional result is checked.
+pub(super) const RECHECK_TIME: Duration = Duration::from_secs(2);
+/// Bounds on the wait for an expiry. The cluster's time may be corrected meanwhile.
+const EXPIRY_WAIT: (Duration, Duration) = (Duration::from_millis(10), Duration::from_hours(24));
+
+const ABANDONED: Failure = Failure::DeadlineExceeded(Applied::No);
+
+/// Reads for the watchers of one worker thread. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct WatchReader {
+    router: ReplicaRouter,
+    deadline: Duration,
+    reads: Rc<SharedCalls<Question<Key>, Result<ReadAnswer, Failure>>>,
+    lists: Rc<SharedCalls<Question<PageName>, Result<ListAnswer, Failure>>>,
+}
+
+/// What two calls must have in common to share an answer.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Question<T> {
+    subject: T,
+    quorum: Option<usize>,
+    strict: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct PageName {
+    within: Vec<Bytes>,
+    after: Option<Bytes>,
+    limit: usize,
+    with_values: bool,
+}
+
+impl<T> Question<T> {
+    fn new(subject: T, options: &Options) -> Self {
+        Self {
+            subject,
+            quorum: options.quorum,
+            strict: options.strict,
+        }
+    }
+}
+
+impl WatchReader {
+    /// `deadline` is the time for each read and each page.
+    #[must_use]
+    pub fn new(router: ReplicaRouter, deadline: Duration) -> Self {
+        Self {
+            router,
+            deadline,
+            reads: SharedCalls::at_most(READS),
+            lists: SharedCalls::at_most(LISTS),
+        }
+    }
+
+    /// Reads a key from all its healthy owners, or else from a quorum. A notice may come from the
+    /// only owner that has the commit, and the read then repairs the others.
+    pub(super) async fn read(&self, read: Read) -> Result<ReadAnswer, Failure> {
+        let (this, question) = (self.clone(), Question::new(read.key.clone(), &read.options));
+        let call = async move {
+            let healthy = this.healthy_owners(&read.key);
+            if healthy > this.router.read_quorum(read.options.quorum) {
+                let mut wide = read.clone();
+                wide.options.quorum = Some(healthy);
+                if let Ok(found) = this.coordinate(wide, ALL_OWNERS_TIME).await {
+                    return Ok(found);
+                }
+            }
+            this.coordinate(read, this.deadline).await
+        };
+        let answer = self.reads.join(question, call);
+        answer.await.unwrap_or(Err(ABANDONED))
+    }
+
+    /// Lists one page.
+    pub(super) async fn list(&self, list: List) -> Result<ListAnswer, Failure> {
+        let page = PageName {
+            within: list.within.clone(),
+            after: list.range.after.clone(),
+            limit: list.limit,
+            with_values: list.with_values,
+        };
+        let (this, question) = (self.clone(), Question::new(page, &list.options));
+        let call = async move {
+            let deadline = Instant::now() + this.deadline;
+            Box::pin(ListCoordinator::new(this.router, list, deadline).run()).await
+        };
+        let answer = self.lists.join(question, call);
+        answer.await.unwrap_or(Err(ABANDONED))
+    }
+
+    /// When a key must be read again if no notice comes.
+    pub(super) fn reread(
+        &self,
+        found: &ReadAnswer,
+        options: &Options,
+    ) -> Option<(Instant, Reread)> {
+        let expiry = self.expiry(&found.state.expiries());
+        if !is_provisional(found.acks, self.router.read_quorum(options.quorum)) {
+            return expiry;
+        }
+        let recheck = Instant::now() + RECHECK_TIME;
+        let at = expiry.map_or(recheck, |(at, _)| at.min(recheck));
+        Some((at, Reread::Retry))
+    }
+
+    /// When the first of these values expires.
+    pub(super) fn expiry(&self, expiries: &[Option<u64>]) -> Option<(Instant, Reread)> {
+        let first = expiries.iter().flatten().min()?;
+        let left = Duration::from_millis(first.saturating_sub(self.router.time().estimate()));
+        let at = Instant::now() + left.clamp(EXPIRY_WAIT.0, EXPIRY_WAIT.1);
+        Some((at, Reread::Expiry))
+    }
+
+    /// How many members this node can reach.
+    pub(super) fn reachable_members(&self) -> usize {
+        let view = self.router.view();
+        let members = view.ring.iter().flat_map(|ring| &ring.members);
+        members.filter(|one| self.router.reaches(&one.id)).count()
+    }
+
+    fn healthy_owners(&self, key: &Key) -> usize {
+        let (view, partition) = (self.router.view(), key.hash().partition());
+        let owners = view
+            .ring
+            .iter()
+            .flat_map(|r| &r.placement(partition).owners);
+        let is_healthy = |id: &&NodeId| **id == view.me || self.router.prefers(id);
+        owners.filter(is_healthy).count()
+    }
+
+    async fn coordinate(&self, read: Read, time: Duration) -> Result<ReadAnswer, Failure> {
+        let (reply, answer) = oneshot::channel();
+        ReadCoordinator::new(self.router.clone(), read, Instant::now() + time, reply).start();
+        answer.await.unwrap_or(Err(ABANDONED))
+    }
+}

@@ -1,0 +1,191 @@
+//! Polls every member for its commits while this node has watchers. All watchers share these calls.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix::{Actor, AsyncContext, Context, WrapFuture};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use super::hub::{Coverage, WatchHub};
+use crate::actors::peers::call::AskError;
+use crate::actors::peers::client::PeerClientError;
+use crate::actors::ring::node_context::NodeContext;
+use crate::actors::store::commit_feed::{NOTICES_PATH, POLL_TIME};
+use crate::actors::store::store_keeper::Settle;
+use crate::dynamo::node_id::NodeId;
+use crate::dynamo::watch::{LogCursor, NoticeCall, Notices};
+
+/// The interval at which the ring is checked for new members, and a failed call is repeated.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// The interval at which the interest is reduced to the current watchers.
+const NARROW_EVERY: Duration = Duration::from_secs(20);
+/// The time for a call beyond its wait.
+const CALL_MARGIN: Duration = Duration::from_secs(3);
+/// The pause between two calls to a member. Under load, each reply then covers many commits.
+const CALL_PAUSE: Duration = Duration::from_millis(2);
+
+/// One for each node.
+#[derive(Debug, Clone)]
+pub struct Subscriber {
+    node: NodeContext,
+    hub: WatchHub,
+    /// Signals that the state of a subscription has changed.
+    changed: Rc<Notify>,
+}
+
+/// The task that polls one member. It ends when this is dropped.
+struct MemberSubscription {
+    task: JoinHandle<()>,
+    last_call: Rc<Cell<LastCall>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LastCall {
+    None,
+    Answered,
+    Failed,
+    /// The member does not know the call.
+    Unknown,
+}
+
+impl Actor for Subscriber {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        ctx.run_interval(NARROW_EVERY, |this, _| this.hub.narrow_interest());
+        ctx.spawn(self.clone().run().into_actor(self));
+    }
+}
+
+impl Subscriber {
+    /// A subscriber for the watchers of this hub.
+    #[must_use]
+    pub fn new(node: NodeContext, hub: WatchHub) -> Self {
+        let changed = Rc::default();
+        Self { node, hub, changed }
+    }
+
+    async fn run(self) {
+        let mut interest = self.hub.interest();
+        while interest.wait_for(|now| !now.is_empty()).await.is_ok() {
+            let mut subscriptions = BTreeMap::new();
+            while !interest.borrow().is_empty() {
+                self.follow_ring(&mut subscriptions);
+                self.hub.cover(self.coverage(&subscriptions));
+                let _changed_or_over = timeout(CHECK_EVERY, self.changed.notified()).await;
+            }
+            self.hub.cover(Coverage::Pending);
+        }
+    }
+
+    fn follow_ring(&self, subscriptions: &mut BTreeMap<NodeId, MemberSubscription>) {
+        let Some(ring) = self.node.view.load().ring.clone() else {
+            return;
+        };
+        let before = subscriptions.len();
+        subscriptions.retain(|id, _| ring.member(id).is_some());
+        // A member may have left with records that no other node has.
+        if subscriptions.len() < before {
+            self.hub.reset_all();
+        }
+        for member in &ring.members {
+            subscriptions.entry(member.id.clone()).or_insert_with(|| {
+                let last_call = Rc::new(Cell::new(LastCall::None));
+                let task = actix::spawn(self.clone().poll(member.id.clone(), last_call.clone()));
+                MemberSubscription { task, last_call }
+            });
+        }
+    }
+
+    fn coverage(&self, subscriptions: &BTreeMap<NodeId, MemberSubscription>) -> Coverage {
+        let after = |wanted| {
+            let all = subscriptions.iter();
+            all.filter_map(move |(id, one)| (one.last_call.get() == wanted).then_some(id))
+        };
+        if let Some(member) = after(LastCall::Unknown).next() {
+            Coverage::TooOld(member.clone())
+        } else if after(LastCall::None).any(|id| self.node.reaches(id)) {
+            Coverage::Pending
+        } else {
+            Coverage::Established
+        }
+    }
+
+    /// Keeps one call with the current interest waiting at the member. A call with an earlier
+    /// interest is not cancelled, since that would close its connection: the new one ends it.
+    async fn poll(self, member: NodeId, last_call: Rc<Cell<LastCall>>) {
+        let (mut cursor, mut interest) = (LogCursor::default(), self.hub.interest());
+        let (mut calls, mut latest) = (FuturesUnordered::new(), None);
+        loop {
+            let call = NoticeCall {
+                from: self.node.me(),
+                after: cursor.position(),
+                interest: interest.borrow_and_update().clone(),
+            };
+            if calls.is_empty() || calls.len() == 1 && latest.as_ref() != Some(&call) {
+                latest = Some(call.clone());
+                calls.push(self.call(&member, call));
+            }
+            let (call, reply) = tokio::select! {
+                Some(ended) = calls.next() => ended,
+                _ = interest.changed() => continue,
+            };
+            latest.take_if(|latest| *latest == call);
+            let (outcome, pause) = match reply {
+                Ok(reply) => {
+                    // The interest is read after the reply, so it covers all earlier watchers.
+                    let has_missed = cursor.advance(&call, &reply, &interest.borrow());
+                    if has_missed {
+                        self.hub.reset_all();
+                    }
+                    self.hub.notify(reply.keys.unwrap_or_default());
+                    (LastCall::Answered, CALL_PAUSE)
+                }
+                Err(outcome) => (outcome, CHECK_EVERY),
+            };
+            if last_call.replace(outcome) != outcome {
+                self.changed.notify_one();
+            }
+            sleep(pause).await;
+        }
+    }
+
+    async fn call(
+        &self,
+        member: &NodeId,
+        call: NoticeCall,
+    ) -> (NoticeCall, Result<Notices, LastCall>) {
+        let (node, view) = (&self.node, self.node.view.load());
+        let reply = match &view.ring {
+            Some(ring) if *member != view.me => {
+                let asked = node.ask((ring, member), NOTICES_PATH, &call, POLL_TIME + CALL_MARGIN);
+                asked.await.map_err(|error| {
+                    if let AskError::PeerClient(PeerClientError::Refused { status: 404, .. }) =
+                        error
+                    {
+                        LastCall::Unknown
+                    } else {
+                        LastCall::Failed
+                    }
+                })
+            }
+            Some(_) | None => {
+                let own =
+                    (node.records.commits()).poll(&call, async || node.store.send(Settle).await);
+                own.await.or(Err(LastCall::Failed))
+            }
+        };
+        (call, reply)
+    }
+}
+
+impl Drop for MemberSubscription {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}

@@ -1,0 +1,129 @@
+//! The handle by which a listener waits for a key, or watches a prefix.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+
+use super::hub::{Coverage, Topic, WatchHub, WatchRegistration};
+use super::prefix_watch::PrefixWatch;
+use super::reader::WatchReader;
+use crate::actors::requests::request::{Failure, List, Read, ReadAnswer};
+use crate::dynamo::version::State;
+
+/// How long a new stream waits for the first replies of the members. A later one causes a reset.
+const CONTACT_TIME: Duration = Duration::from_secs(1);
+
+/// The watchers that one listener accepts. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct WatchPlaces {
+    free: Arc<Semaphore>,
+    limit: usize,
+}
+
+/// One worker's access to the watchers of its node.
+#[derive(Debug, Clone)]
+pub struct WatchHandle {
+    /// The watchers of all workers.
+    pub hub: WatchHub,
+    /// This worker's reads.
+    pub reader: WatchReader,
+    /// The listener's limit.
+    pub places: WatchPlaces,
+}
+
+/// Why a watch is refused, or ends.
+#[derive(Debug)]
+pub enum WatchEnd {
+    /// The listener has this many watchers, which is its limit.
+    TooMany(usize),
+    /// The node is shutting down.
+    Closed,
+    /// Reads fail, or a member is too old.
+    Failed(Box<Failure>),
+}
+
+impl From<Failure> for WatchEnd {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(Box::new(failure))
+    }
+}
+
+impl WatchPlaces {
+    /// Allows `limit` watchers.
+    #[must_use]
+    pub fn at_most(limit: usize) -> Self {
+        let free = Arc::new(Semaphore::new(limit));
+        Self { free, limit }
+    }
+}
+
+impl WatchHandle {
+    /// Reads a key until its state `is_awaited`. Returns the last state if the time is over or the
+    /// node shuts down.
+    pub async fn wait(
+        &self,
+        read: Read,
+        time: Duration,
+        is_awaited: impl Fn(&State) -> bool,
+    ) -> Result<ReadAnswer, WatchEnd> {
+        let deadline = Instant::now() + time;
+        let notices = self.register(read.key.as_bytes(), Topic::Key)?;
+        let mut found = self.reader.read(read.clone()).await?;
+        while !is_awaited(&found.state) {
+            let reread = self.reader.reread(&found, &read.options);
+            let next = async {
+                let at = reread.map_or(deadline + time, |(at, _)| at);
+                let _notice_or_time = timeout_at(at, notices.changed()).await;
+                notices.clear();
+                self.reader.read(read.clone()).await
+            };
+            found = tokio::select! {
+                next = next => next?,
+                () = sleep_until(deadline) => break,
+                end = self.ended() => match end {
+                    WatchEnd::Closed => break,
+                    WatchEnd::TooMany(_) | WatchEnd::Failed(_) => return Err(end),
+                },
+            };
+        }
+        Ok(found)
+    }
+
+    /// Begins to watch the keys of a list. Its first page is read here, so that a node that cannot
+    /// serve refuses the request.
+    pub async fn watch(&self, list: List) -> Result<PrefixWatch, WatchEnd> {
+        let notices = self.register(&list.range.prefix, Topic::Within(list.within.clone()))?;
+        let mut coverage = self.hub.coverage();
+        let contact = coverage.wait_for(|now| *now != Coverage::Pending);
+        drop(timeout(CONTACT_TIME, contact).await);
+        tokio::select! {
+            biased;
+            end = self.ended() => Err(end),
+            watch = PrefixWatch::open(self.hub.clone(), self.reader.clone(), notices, list) => Ok(watch?),
+        }
+    }
+
+    /// Waits until this node can serve no watcher.
+    pub async fn ended(&self) -> WatchEnd {
+        let mut coverage = self.hub.coverage();
+        loop {
+            match &*coverage.borrow_and_update() {
+                Coverage::TooOld(member) => return Failure::MemberTooOld(member.clone()).into(),
+                Coverage::Closed => return WatchEnd::Closed,
+                Coverage::Pending | Coverage::Established => {}
+            }
+            if coverage.changed().await.is_err() {
+                return pending().await;
+            }
+        }
+    }
+
+    fn register(&self, name: &[u8], topic: Topic) -> Result<WatchRegistration, WatchEnd> {
+        let place = self.places.free.clone().try_acquire_owned();
+        let place = place.or(Err(WatchEnd::TooMany(self.places.limit)))?;
+        Ok(self.hub.register(name, topic, place))
+    }
+}
