@@ -131,6 +131,7 @@ fn a_leave_outlives_a_restart_of_all_and_leaves_its_hints_to_the_other_owners() 
     let epoch = plan["epoch"].to_string();
     operator(&cluster, &["commit", "--epoch", &epoch, "--without", "n3"]);
     cluster.kill_all();
+    let first_run = cluster.nodes[1].log_text().len();
     for node in [0, 1, 3, 4] {
         cluster.nodes[node].spawn();
     }
@@ -141,11 +142,14 @@ fn a_leave_outlives_a_restart_of_all_and_leaves_its_hints_to_the_other_owners() 
     });
     // The leaving node does not wait for n3. The other owners take over its hints for n3.
     let status = cluster.nodes[1].wait_exit(TIME);
-    let said = cluster.nodes[1].log_text();
-    assert!(
-        status.success() && said.contains("hints delivered"),
-        "{said}"
-    );
+    let said = cluster.nodes[1].log_text().split_off(first_run);
+    assert!(status.success(), "{status}: {said}");
+    // It may have done so just before the kill, which then took the log line with it.
+    let at_start = said
+        .lines()
+        .find(|line| line.contains("quorate.hints.pending"));
+    let had_none = at_start.is_some_and(|line| line.contains(r#""quorate.hints.pending":0,"#));
+    assert!(had_none || said.contains("hints-handed-over"), "{said}");
     cluster.nodes[2].spawn();
     cluster.wait_ready();
     are_there(&cluster, &told);
