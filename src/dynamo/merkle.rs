@@ -7,7 +7,7 @@
 
 mod tree;
 
-pub use tree::{Mark, Tree};
+pub use tree::{Mark, PartitionDigests, Tree};
 
 use std::hash::Hasher;
 

@@ -60,6 +60,11 @@ pub trait Engine: Send + std::marker::Sync + 'static {
     /// The record of a key.
     fn get(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError>;
 
+    /// Whether [`Engine::get`] is expected to answer from memory. This call never waits for the disk.
+    fn is_cached(&self, _partition: Partition, _key: &Key) -> bool {
+        true
+    }
+
     /// Visits the records with this prefix in key order, after the given key, without copying them.
     fn scan(
         &self,

@@ -201,6 +201,12 @@ impl Engine for FjallEngine {
         })
     }
 
+    fn is_cached(&self, partition: Partition, key: &Key) -> bool {
+        let has = self.with(|opened| Ok(opened.rows.has(partition, key)));
+        // A closed engine fails at once.
+        has.unwrap_or(true)
+    }
+
     fn scan(
         &self,
         source: &KeySource,

@@ -8,6 +8,7 @@ mod backup;
 #[cfg(test)]
 mod conformance;
 mod counts;
+mod digests;
 pub mod directory;
 mod engine;
 mod fjall;
@@ -20,6 +21,7 @@ mod place;
 pub use crate::config::Durability;
 pub use backup::{META_BOOTS, begin_backup};
 pub use counts::{Counts, Presence};
+pub use digests::{digests_change, stored_digests};
 pub use directory::{
     DataDirectory, DirectoryError, FormatMarker, META_ACCEPTOR, META_FOUNDING, META_RING,
     Readmission, Restoration, Separation, SeparationError, create_empty, is_unused_cluster,

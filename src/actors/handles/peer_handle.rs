@@ -1,6 +1,7 @@
 //! What other nodes may ask of this one, as `http` sees it.
 
 use actix::Addr;
+use futures_util::{StreamExt, stream};
 use slog::{Drain, Level, Logger, debug};
 use tokio::time::Instant;
 
@@ -13,6 +14,7 @@ use crate::actors::ring::lifecycle::{Lifecycle, Unrecognised};
 use crate::actors::ring::ring_keeper::{Flip, RingKeeper};
 use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::LocalRecords;
+use crate::actors::store::read_pool::PARALLEL_READS;
 use crate::actors::store::store_keeper::{Apply, Settle, StoreKeeper, StoreOp};
 use crate::actors::view::life_view::{GoingDown, LifeView};
 use crate::actors::view::replica::{Ahead, ReplicaContext, ReplicaMint, ReplicaRead, ReplicaWrite};
@@ -103,10 +105,9 @@ impl PeerHandle {
     pub async fn batch(&self, batch: Batch) -> Result<BatchReply, GoingDown> {
         let (now, view) = (Instant::now(), self.view.load());
         let mut results: Vec<Option<Result<Done, Fault>>> = Vec::with_capacity(batch.ops.len());
-        let (mut ops, mut reply_size) = (Vec::new(), ReplySize::default());
-        let is_logged = self.log.is_enabled(Level::Debug);
-        for op in batch.ops.iter().filter(|_| is_logged) {
-            self.log_operation(op);
+        let (mut ops, mut cold, mut reply_size) = (Vec::new(), Vec::new(), ReplySize::default());
+        if self.log.is_enabled(Level::Debug) {
+            batch.ops.iter().for_each(|op| self.log_operation(op));
         }
         for Op {
             key,
@@ -124,6 +125,10 @@ impl PeerHandle {
             };
             results.push(match action {
                 Action::Read if reply_size.is_full() => Some(Err(Fault::Postponed)),
+                Action::Read if self.records.is_cold(&key, set) => {
+                    cold.push((results.len(), ReplicaRead { key, context }));
+                    Some(Err(Fault::Postponed))
+                }
                 Action::Read => {
                     let read = ReplicaRead { key, context };
                     let done = self.records.read(&view, &read).map(Done::Read);
@@ -148,14 +153,10 @@ impl PeerHandle {
                 }
             });
         }
-        let heard = batch.heard;
-        let stored = if ops.is_empty() && heard.is_empty() {
-            Vec::new()
-        } else {
-            let apply = Apply { ops, heard };
-            self.store.send(apply).await.or(Err(GoingDown))?
-        };
-
+        if !cold.is_empty() {
+            self.read_cold(cold, &mut results, &mut reply_size).await;
+        }
+        let stored = self.apply(ops, batch.heard).await?;
         // Unlike a read, an applied mint cannot be postponed. Its coordinator treats it as
         // doubtful.
         let mut stored = stored.into_iter().map(|done| match done {
@@ -169,6 +170,36 @@ impl PeerHandle {
             results: results.collect(),
             epoch: self.view.load().epoch(),
         })
+    }
+
+    async fn apply(
+        &self,
+        ops: Vec<StoreOp>,
+        heard: Vec<u128>,
+    ) -> Result<Vec<Result<Done, Fault>>, GoingDown> {
+        if ops.is_empty() && heard.is_empty() {
+            return Ok(Vec::new());
+        }
+        let applied = self.store.send(Apply { ops, heard }).await;
+        applied.or(Err(GoingDown))
+    }
+
+    /// Reads keys from the disk side by side, each into its place in `results`, until the reply is full.
+    async fn read_cold(
+        &self,
+        reads: Vec<(usize, ReplicaRead)>,
+        results: &mut [Option<Result<Done, Fault>>],
+        reply_size: &mut ReplySize,
+    ) {
+        let reads = stream::iter(reads)
+            .map(async |(at, read)| (at, self.records.read_cold(&self.view, read).await));
+        let mut reads = reads.buffer_unordered(PARALLEL_READS);
+        while !reply_size.is_full()
+            && let Some((at, state)) = reads.next().await
+            && let Some(result) = results.get_mut(at)
+        {
+            *result = Some(reply_size.add(state.map(Done::Read)));
+        }
     }
 
     /// Logs an operation of a client. Background work has no trace id and is skipped.

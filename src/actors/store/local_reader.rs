@@ -1,5 +1,6 @@
 //! Reads of this node's own records, straight from the engine: they do not queue behind the
-//! writer, and see everything that was acknowledged.
+//! writer, and see everything that was acknowledged. Those that may wait for the disk run in the
+//! read pool.
 
 mod backup;
 #[cfg(test)]
@@ -7,15 +8,18 @@ mod tests;
 
 pub use backup::SnapshotRefusal;
 
+use std::future::ready;
 use std::sync::Arc;
 
-use actix::{Actor, Context, Handler};
+use actix::{Actor, Context, Handler, Response};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use futures_util::future::Either;
 use slog::{Logger, error, warn};
 use tokio::time::Instant;
 
 use crate::actors::store::commit_feed::CommitFeed;
+use crate::actors::store::read_pool::ReadPool;
 use crate::actors::view::damage::DamageBoard;
 use crate::actors::view::next_expiry::NextExpiry;
 use crate::actors::view::replica::{ReadReply, ReplicaRead, UNBOUNDED};
@@ -41,6 +45,8 @@ pub struct LocalRecords {
     /// The nodes that hints are kept for. Finding them in the engine would scan all recently
     /// delivered hints.
     hinted: Arc<ArcSwap<Vec<NodeId>>>,
+    /// `None` if the engine has no disk.
+    pool: Option<Arc<ReadPool>>,
     log: Logger,
 }
 
@@ -85,6 +91,7 @@ impl LocalRecords {
     #[must_use]
     pub fn new(engine: Arc<dyn Engine>, log: Logger) -> Self {
         Self {
+            pool: engine.disk().and_then(|_| ReadPool::start()).map(Arc::new),
             engine,
             backups: backup::Backups::default(),
             damage: DamageBoard::default(),
@@ -107,10 +114,56 @@ impl LocalRecords {
         }
         let partition = read.key.hash().partition();
         view.admit_read(partition, read.context.epoch, read.context.set)?;
-        if let OwnerSet::Fallback(_) = read.context.set {
-            return self.hinted(&read.key);
+        self.held(&read.key, read.context.set)
+    }
+
+    /// Whether reading the key, as a member of this set, may wait for the disk.
+    #[must_use]
+    pub fn is_cold(&self, key: &Key, set: OwnerSet) -> bool {
+        if let OwnerSet::Fallback(_) = set {
+            return self.pool.is_some() && self.holds_hints();
         }
-        self.state(partition, &read.key)
+        !self.engine.is_cached(key.hash().partition(), key)
+    }
+
+    /// [`Self::read`] in the read pool, under the ring that is in force when its turn comes.
+    pub fn read_cold(
+        &self,
+        view: &RingView,
+        read: ReplicaRead,
+    ) -> impl Future<Output = Result<ReadReply, Fault>> + use<> {
+        let view = view.clone();
+        self.in_pool(move |records| records.read(&view.load(), &read))
+    }
+
+    /// Brings a key into the caches. Its next reader meets any error again.
+    pub(crate) fn prefetch(
+        &self,
+        key: Key,
+        set: OwnerSet,
+    ) -> impl Future<Output = Result<(), Fault>> + use<> {
+        self.in_pool(move |records| records.held(&key, set).map(drop))
+    }
+
+    /// Starts a job that may wait for the disk.
+    pub(crate) fn in_pool<T, F>(&self, job: F) -> impl Future<Output = Result<T, Fault>> + use<T, F>
+    where
+        T: Send + 'static,
+        F: FnOnce(&Self) -> Result<T, Fault> + Send + 'static,
+    {
+        let Some(pool) = &self.pool else {
+            return Either::Left(ready(job(self)));
+        };
+        let records = self.clone();
+        let result = pool.run(move || job(&records));
+        Either::Right(async { result.await.unwrap_or(Err(Fault::Broken)) })
+    }
+
+    fn held(&self, key: &Key, set: OwnerSet) -> Result<ReadReply, Fault> {
+        if let OwnerSet::Fallback(_) = set {
+            return self.hinted(key);
+        }
+        self.peek(key)
     }
 
     /// When the first value of each partition expires.
@@ -130,7 +183,11 @@ impl LocalRecords {
     /// # Errors
     /// [`Fault::Damaged`]; [`Fault::Broken`] when the engine fails.
     pub fn peek(&self, key: &Key) -> Result<ReadReply, Fault> {
-        self.state(key.hash().partition(), key)
+        match self.or_fault(self.record(key.hash().partition(), key))? {
+            Stored::Absent => Ok(None),
+            Stored::Whole(record) => Ok(Some(record.state)),
+            Stored::Damaged => Err(Fault::Damaged),
+        }
     }
 
     /// Whether anything is kept here for another node.
@@ -280,14 +337,6 @@ impl LocalRecords {
         })
     }
 
-    fn state(&self, partition: Partition, key: &Key) -> Result<ReadReply, Fault> {
-        match self.or_fault(self.record(partition, key))? {
-            Stored::Absent => Ok(None),
-            Stored::Whole(record) => Ok(Some(record.state)),
-            Stored::Damaged => Err(Fault::Damaged),
-        }
-    }
-
     /// Registers an unreadable record. It is counted and logged only the first time.
     pub(crate) fn note_damage(&self, key: &Key, why: &dyn std::error::Error) {
         if self.damage.met(key) {
@@ -344,9 +393,12 @@ impl Actor for LocalReader {
 }
 
 impl Handler<ReplicaRead> for LocalReader {
-    type Result = Result<ReadReply, Fault>;
+    type Result = Response<Result<ReadReply, Fault>>;
 
     fn handle(&mut self, read: ReplicaRead, _: &mut Context<Self>) -> Self::Result {
-        self.records.read(&self.view.load(), &read)
+        if self.records.is_cold(&read.key, read.context.set) {
+            return Response::fut(self.records.read_cold(&self.view, read));
+        }
+        Response::reply(self.records.read(&self.view.load(), &read))
     }
 }

@@ -6,4 +6,5 @@ pub mod commit_feed;
 pub mod key_scanner;
 pub mod local_reader;
 pub mod merging;
+pub mod read_pool;
 pub mod store_keeper;

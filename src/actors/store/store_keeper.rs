@@ -8,6 +8,7 @@ mod disk;
 mod expiry;
 mod messages;
 mod minting;
+mod prefetch;
 mod reap;
 mod shrinkage;
 mod status;
@@ -36,13 +37,12 @@ use crate::actors::view::deferred::{Deferred, Reply};
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::replica::{MintReply, ReplicaMint, ReplicaWrite, UNBOUNDED};
 use crate::actors::view::ring_view::RingView;
-use crate::dynamo::merkle::Tree;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::RequestMemory;
 use crate::storage::{
     Counts, Durability, Engine, EngineError, EpochLease, HintSum, HintTally, Identity,
-    IdentityError,
+    IdentityError, stored_digests,
 };
 use crate::wire::peer::Done;
 use batch::GroupCommit;
@@ -96,8 +96,10 @@ pub struct StoreKeeper {
     store: Store,
     view: RingView,
     pending: VecDeque<Work>,
+    /// Work whose records are being read from the disk.
+    prefetching: BTreeMap<u64, Work>,
     commit_due: bool,
-    digest_scan_due: bool,
+    is_scanning: bool,
     ended: Option<StoreEnd>,
     operations: u64,
     hints_delivered: u64,
@@ -131,6 +133,7 @@ impl StoreKeeper {
     }
 
     fn new(parts: StoreParts, lease: EpochLease, counts: Counts, hints: HintTally) -> Self {
+        let tree = stored_digests(&*parts.engine, &parts.identity).unwrap_or_default();
         let mut keeper = Self {
             store: Store {
                 engine: parts.engine,
@@ -138,7 +141,7 @@ impl StoreKeeper {
                 identity: parts.identity,
                 lease,
                 counts,
-                tree: Tree::default(),
+                tree,
                 hints: HintTally::default(),
                 hinted_since: BTreeMap::new(),
                 hint_limit: parts.hint_bytes,
@@ -159,8 +162,9 @@ impl StoreKeeper {
             },
             view: parts.view,
             pending: VecDeque::new(),
+            prefetching: BTreeMap::new(),
             commit_due: false,
-            digest_scan_due: false,
+            is_scanning: false,
             ended: None,
             operations: 0,
             hints_delivered: 0,
@@ -193,8 +197,7 @@ impl StoreKeeper {
         let (reply, deferred) = Deferred::new();
         let work = work(reply);
         self.operations += work.operations() as u64;
-        self.pending.push_back(work);
-        self.schedule_commit(ctx);
+        self.queue_when_cached(work, ctx);
         deferred
     }
 
@@ -270,6 +273,7 @@ impl StoreKeeper {
             self.commit();
         }
         self.store.sync()?;
+        self.store.save_digests()?;
         self.store
             .save_identity(|identity| identity.clean_shutdown = true)
     }

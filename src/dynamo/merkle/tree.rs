@@ -1,11 +1,13 @@
-//! The digests of a whole store. A scan builds them between writes, and each write updates them.
+//! The digests of a whole store. A scan builds them while writes go on, and each write updates them.
 //!
-//! Each partition has a scan cursor. A write before the cursor updates the digests, and a write
-//! after it is left to the scan. So every record counts exactly once, and the scan may pause after
-//! any key.
+//! A write before the scan's cursor updates its digests, and a write after it is left to the scan.
+//! A page is read on another thread, so writes since it was asked for replace what it says. Every
+//! record thus counts exactly once. Digests from the last run serve until the scan replaces them.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Digest, LeafDigests};
-use crate::dynamo::key::{Key, PARTITIONS, Partition};
+use crate::dynamo::key::{Key, Partition};
 
 /// A record's digest, and whether it is live. Tombstones are in the digests too, so that owners
 /// converge on them. All owners reap a tombstone in one sweep, before anti-entropy could compare it
@@ -26,203 +28,211 @@ impl Mark {
     };
 }
 
-/// See the module.
-#[derive(Debug, Clone)]
-pub struct Tree {
-    parts: Vec<Part>,
-    /// How many partitions are not fully scanned.
-    unbuilt: u16,
-    /// Where the search for the next one resumes.
-    next: u16,
-}
-
-#[derive(Debug, Clone, Default)]
-struct Part {
-    scanned: Scanned,
+/// The digests of one partition, and the numbers of its records.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PartitionDigests {
     root: Digest,
     /// How many records there are.
-    records: u64,
+    pub records: u64,
     /// How many of them have a value.
-    values: u64,
+    pub values: u64,
     /// Made with the first record.
     leaves: Option<LeafDigests>,
 }
 
-/// How far the scan of a partition has come.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-enum Scanned {
-    #[default]
-    Nothing,
-    UpTo(Key),
-    Whole,
+/// See the module.
+#[derive(Debug, Clone)]
+pub struct Tree {
+    /// What is known of each partition: from a finished scan, or from the last run.
+    known: Vec<Option<PartitionDigests>>,
+    /// The partitions whose scan has not finished.
+    unscanned: BTreeSet<Partition>,
+    scan: Option<Scan>,
+}
+
+/// The scan of one partition.
+#[derive(Debug, Clone)]
+struct Scan {
+    partition: Partition,
+    /// The last key that `digests` includes.
+    up_to: Option<Key>,
+    digests: PartitionDigests,
+    /// The later keys that were written since the current page was asked for.
+    written: BTreeMap<Key, Mark>,
 }
 
 impl Default for Tree {
     fn default() -> Self {
-        let parts = Partition::all().map(|_| Part::default()).collect();
-        Self {
-            parts,
-            unbuilt: PARTITIONS,
-            next: 0,
-        }
+        Self::from_stored([])
     }
 }
 
 impl Tree {
-    /// Whether a write to this key needs [`Tree::replace`]. The scan will reach the other keys.
-    #[must_use]
-    pub fn covers(&self, key: &Key) -> bool {
-        match &self.part(key.hash().partition()).scanned {
-            Scanned::Nothing => false,
-            Scanned::UpTo(last) => key <= last,
-            Scanned::Whole => true,
+    /// A tree that shows the digests of the last run until each partition is scanned.
+    pub fn from_stored(stored: impl IntoIterator<Item = (Partition, PartitionDigests)>) -> Self {
+        let mut stored: BTreeMap<_, _> = stored.into_iter().collect();
+        Self {
+            known: Partition::all().map(|it| stored.remove(&it)).collect(),
+            unscanned: Partition::all().collect(),
+            scan: None,
         }
     }
 
-    /// Replaces the key's old mark by its new one. Does nothing for a key that the scan has not
-    /// reached.
+    /// Replaces the key's old mark by its new one.
     pub fn replace(&mut self, key: &Key, old: Mark, new: Mark) {
-        if self.covers(key) {
-            let part = self.part_mut(key.hash().partition());
-            part.toggle(key, old.digest ^ new.digest);
-            part.records = part.records.saturating_sub((old.digest != 0).into());
-            part.records += u64::from(new.digest != 0);
-            part.values = part.values.saturating_sub(old.has_value.into());
-            part.values += u64::from(new.has_value);
+        let partition = key.hash().partition();
+        if let Some(Some(known)) = self.known.get_mut(partition.index()) {
+            known.replace(key, old, new);
+        }
+        match &mut self.scan {
+            Some(scan) if scan.partition != partition => {}
+            Some(scan) if Some(key) <= scan.up_to.as_ref() => scan.digests.replace(key, old, new),
+            Some(scan) => drop(scan.written.insert(key.detached(), new)),
+            None => {}
         }
     }
 
-    /// The partition to scan next, and the key to resume after; `None` when all are built.
+    /// Whether every partition is scanned.
+    #[must_use]
+    pub fn is_scanned(&self) -> bool {
+        self.unscanned.is_empty()
+    }
+
+    /// Asks for the next page: its partition, and the key to resume after. Only one page may be
+    /// read at a time. Partitions without digests come first.
     pub fn next_to_build(&mut self) -> Option<(Partition, Option<Key>)> {
-        if self.unbuilt == 0 {
-            return None;
+        if self.scan.is_none() {
+            let unscanned = self.unscanned.iter().copied();
+            self.scan = Some(Scan {
+                partition: unscanned.min_by_key(|it| self.of(*it).is_some())?,
+                up_to: None,
+                digests: PartitionDigests::default(),
+                written: BTreeMap::new(),
+            });
         }
-        loop {
-            let partition = Partition::new(self.next)?;
-            match &self.part(partition).scanned {
-                Scanned::Nothing => return Some((partition, None)),
-                Scanned::UpTo(last) => return Some((partition, Some(last.clone()))),
-                Scanned::Whole => self.next = (self.next + 1) % PARTITIONS,
-            }
-        }
+        let scan = self.scan.as_mut()?;
+        scan.written.clear();
+        Some((scan.partition, scan.up_to.clone()))
     }
 
-    /// Takes in the next records of a partition, in key order, as they are now. `last` says that
-    /// no more follow.
-    pub fn build(&mut self, partition: Partition, page: &[(Key, Mark)], last: bool) {
-        let part = self.part_mut(partition);
-        for (key, mark) in page {
-            part.toggle(key, mark.digest);
-            part.records += u64::from(mark.digest != 0);
-            part.values += u64::from(mark.has_value);
-        }
-        let scanned = match page.last() {
-            _ if last => Scanned::Whole,
-            Some((key, _)) => Scanned::UpTo(key.detached()),
-            None => return,
+    /// Takes in the page that was asked for, in key order. `last` says that no more follow.
+    pub fn build(&mut self, mut page: BTreeMap<Key, Mark>, last: bool) {
+        // Otherwise the partition was forgotten while its page was read.
+        let Some(mut scan) = self.scan.take() else {
+            return;
         };
-        let was = std::mem::replace(&mut part.scanned, scanned);
-        self.unbuilt -= u16::from(last && was != Scanned::Whole);
+        let end = page.last_key_value().map(|(key, _)| key.detached());
+        let written = std::mem::take(&mut scan.written).into_iter();
+        page.extend(written.filter(|(key, _)| last || Some(key) <= end.as_ref()));
+        for (key, mark) in page {
+            scan.digests.replace(&key, Mark::NOTHING, mark);
+        }
+        if !last {
+            scan.up_to = end.or(scan.up_to);
+            self.scan = Some(scan);
+        } else if let Some(known) = self.known.get_mut(scan.partition.index()) {
+            self.unscanned.remove(&scan.partition);
+            *known = Some(scan.digests);
+        }
     }
 
     /// Marks the partition for a rebuild, because its digests may be wrong.
     pub fn forget(&mut self, partition: Partition) {
-        let was = std::mem::take(self.part_mut(partition));
-        self.unbuilt += u16::from(was.scanned == Scanned::Whole);
+        self.known.get_mut(partition.index()).map(Option::take);
+        self.unscanned.insert(partition);
+        self.scan.take_if(|scan| scan.partition == partition);
     }
 
-    /// The digest of the partition; `None` until it is built.
+    /// The digests of the partition; `None` until they are known.
     #[must_use]
-    pub fn root(&self, partition: Partition) -> Option<Digest> {
-        let part = self.part(partition);
-        (part.scanned == Scanned::Whole).then_some(part.root)
-    }
-
-    /// How many records the partition has; `None` until it is built.
-    #[must_use]
-    pub fn records(&self, partition: Partition) -> Option<u64> {
-        self.root(partition)?;
-        Some(self.part(partition).records)
-    }
-
-    /// How many of the partition's records have a value; `None` until it is built.
-    #[must_use]
-    pub fn values(&self, partition: Partition) -> Option<u64> {
-        self.root(partition)?;
-        Some(self.part(partition).values)
-    }
-
-    /// The digests of the partition's leaves; `None` until it is built.
-    #[must_use]
-    pub fn leaves(&self, partition: Partition) -> Option<LeafDigests> {
-        self.root(partition)?;
-        Some(self.part(partition).leaves.clone().unwrap_or_default())
-    }
-
-    #[expect(
-        clippy::indexing_slicing,
-        reason = "a Partition is below PARTITIONS, the table's length"
-    )]
-    fn part(&self, partition: Partition) -> &Part {
-        &self.parts[partition.index()]
-    }
-
-    #[expect(
-        clippy::indexing_slicing,
-        reason = "a Partition is below PARTITIONS, the table's length"
-    )]
-    fn part_mut(&mut self, partition: Partition) -> &mut Part {
-        &mut self.parts[partition.index()]
+    pub fn of(&self, partition: Partition) -> Option<&PartitionDigests> {
+        self.known.get(partition.index())?.as_ref()
     }
 }
 
-impl Part {
-    fn toggle(&mut self, key: &Key, digest: u64) {
-        if digest != 0 {
-            self.root.toggle(digest);
-            let leaves = self.leaves.get_or_insert_default();
-            leaves.toggle(key.hash(), digest);
+impl PartitionDigests {
+    /// Digests as they were stored.
+    #[must_use]
+    pub fn new(leaves: LeafDigests, records: u64, values: u64) -> Self {
+        Self {
+            root: leaves.root(),
+            records,
+            values,
+            leaves: (records > 0).then_some(leaves),
         }
+    }
+
+    /// The digest of the whole partition.
+    #[must_use]
+    pub fn root(&self) -> Digest {
+        self.root
+    }
+
+    /// The digests of its leaves.
+    #[must_use]
+    pub fn leaves(&self) -> LeafDigests {
+        self.leaves.clone().unwrap_or_default()
+    }
+
+    fn replace(&mut self, key: &Key, old: Mark, new: Mark) {
+        let change = old.digest ^ new.digest;
+        if change != 0 {
+            self.root.toggle(change);
+            let leaves = self.leaves.get_or_insert_default();
+            leaves.toggle(key.hash(), change);
+        }
+        self.records = self.records.saturating_sub((old.digest != 0).into());
+        self.records += u64::from(new.digest != 0);
+        self.values = self.values.saturating_sub(old.has_value.into());
+        self.values += u64::from(new.has_value);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use bytes::Bytes;
     use proptest::prelude::*;
 
     use super::*;
     use crate::dynamo::merkle::record_digest;
 
-    type Store = BTreeMap<(Partition, Key), Mark>;
+    type Store = BTreeMap<Key, Mark>;
 
-    fn key(n: u8) -> Key {
-        Key::new(Bytes::from(format!("key{n}"))).unwrap()
+    /// Twelve keys in each of the first two partitions.
+    fn keys() -> &'static [Key] {
+        static KEYS: std::sync::LazyLock<Vec<Key>> = std::sync::LazyLock::new(|| {
+            let of = |partition| {
+                let keys = (0..).map(|n| Key::new(Bytes::from(format!("key{n}"))).unwrap());
+                keys.filter(move |key| key.hash().partition().number() == partition)
+            };
+            of(0).take(12).chain(of(1).take(12)).collect()
+        });
+        &KEYS
     }
 
     /// One step of a store's life.
     #[derive(Debug, Clone)]
     enum Action {
         /// A key gets another record: none, only a delete, or one of two values.
-        Write(u8, u8),
-        /// The scan goes on for so many records.
-        Build(usize),
+        Write(usize, u8),
+        /// The scan asks for a page, reads up to so many records, or delivers them.
+        Scan(usize),
         /// Something in the key's partition is in doubt.
-        Forget(u8),
+        Forget(usize),
+        /// The node stops cleanly, and starts again.
+        Restart,
     }
 
     fn step() -> impl Strategy<Value = Action> {
         prop_oneof![
-            4 => (any::<u8>(), 0..4_u8).prop_map(|(key, value)| Action::Write(key, value)),
-            3 => (1..4_usize).prop_map(Action::Build),
-            1 => any::<u8>().prop_map(Action::Forget),
+            20 => (0..24_usize, 0..4_u8).prop_map(|(key, value)| Action::Write(key, value)),
+            20 => (1..6_usize).prop_map(Action::Scan),
+            2 => (0..24_usize).prop_map(Action::Forget),
+            1 => Just(Action::Restart),
         ]
     }
 
-    fn write(store: &mut Store, tree: &mut Tree, n: u8, value: u8) {
-        let key = key(n);
+    fn write(store: &mut Store, tree: &mut Tree, key: &Key, value: u8) {
         let new = match value {
             0 => Mark::NOTHING,
             value => Mark {
@@ -230,96 +240,110 @@ mod tests {
                 has_value: value > 1,
             },
         };
-        let place = (key.hash().partition(), key.clone());
-        let old = store.insert(place, new).unwrap_or(Mark::NOTHING);
-        tree.replace(&key, old, new);
+        let old = store.insert(key.clone(), new).unwrap_or(Mark::NOTHING);
+        store.retain(|_, mark| *mark != Mark::NOTHING);
+        tree.replace(key, old, new);
     }
 
-    /// A page of the store into the tree; gives whether anything was left to build.
-    fn build(store: &Store, tree: &mut Tree, limit: usize) -> bool {
-        let Some((partition, after)) = tree.next_to_build() else {
-            return false;
-        };
-        let rest = store.iter().filter(|((p, key), _)| {
-            *p == partition && after.as_ref().is_none_or(|after| key > after)
-        });
-        let page: Vec<(Key, Mark)> = rest
-            .take(limit)
-            .map(|((_, k), mark)| (k.clone(), *mark))
-            .collect();
-        tree.build(partition, &page, page.len() < limit);
-        true
+    /// How far the current page has come.
+    #[derive(Default)]
+    enum Page {
+        #[default]
+        None,
+        Asked(Partition, Option<Key>),
+        Read(Store, bool),
     }
 
-    fn from_scratch(store: &Store) -> Tree {
-        let mut tree = Tree::default();
-        while build(store, &mut tree, 1000) {}
-        tree
+    fn scan(page: Page, store: &Store, tree: &mut Tree, limit: usize) -> Page {
+        match page {
+            Page::None => (tree.next_to_build()).map_or(Page::None, |(p, k)| Page::Asked(p, k)),
+            Page::Asked(partition, after) => {
+                let mut rest = store.clone();
+                rest.retain(|key, _| {
+                    key.hash().partition() == partition && Some(key) > after.as_ref()
+                });
+                let last = rest.len() < limit;
+                Page::Read(rest.into_iter().take(limit).collect(), last)
+            }
+            Page::Read(records, last) => {
+                tree.build(records, last);
+                Page::None
+            }
+        }
+    }
+
+    /// Asserts that the known digests are those of the store.
+    fn check(store: &Store, tree: &Tree) {
+        for partition in Partition::all().take(2) {
+            let (mut leaves, mut counts) = (LeafDigests::default(), (0, 0));
+            for (key, mark) in store
+                .iter()
+                .filter(|(k, _)| k.hash().partition() == partition)
+            {
+                leaves.toggle(key.hash(), mark.digest);
+                counts = (counts.0 + 1, counts.1 + u64::from(mark.has_value));
+            }
+            if let Some(known) = tree.of(partition) {
+                assert_eq!((known.records, known.values), counts);
+                assert_eq!(known.root(), leaves.root());
+                assert_eq!(known.leaves(), leaves);
+            }
+        }
+    }
+
+    fn stored(tree: &Tree) -> Tree {
+        Tree::from_stored(Partition::all().filter_map(|it| Some((it, tree.of(it)?.clone()))))
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig { failure_persistence: None, cases: 100, ..ProptestConfig::default() })]
 
         #[test]
-        fn a_tree_built_between_writes_is_the_tree_of_the_store(
-            steps in proptest::collection::vec(step(), 0..600),
+        fn known_digests_are_those_of_the_store_whatever_is_written_during_the_scan(
+            steps in proptest::collection::vec(step(), 0..200),
         ) {
-            let (mut store, mut tree) = (Store::new(), Tree::default());
+            let empty = Partition::all().skip(2).map(|it| (it, PartitionDigests::default()));
+            let (mut store, mut tree, mut page) = (Store::new(), Tree::from_stored(empty), Page::None);
             for step in steps {
                 match step {
-                    Action::Write(n, value) => write(&mut store, &mut tree, n, value),
-                    // Most partitions are empty: many pages, so that the scan gets somewhere.
-                    Action::Build(limit) => for _ in 0..40 { build(&store, &mut tree, limit); },
-                    Action::Forget(n) => tree.forget(key(n).hash().partition()),
+                    Action::Write(n, value) => write(&mut store, &mut tree, &keys()[n], value),
+                    Action::Scan(limit) => page = scan(page, &store, &mut tree, limit),
+                    Action::Forget(n) => tree.forget(keys()[n].hash().partition()),
+                    Action::Restart => (tree, page) = (stored(&tree), Page::None),
                 }
+                check(&store, &tree);
             }
-            while build(&store, &mut tree, 2) {}
-            let scratch = from_scratch(&store);
-            for partition in Partition::all() {
-                prop_assert_eq!(tree.root(partition), scratch.root(partition));
-                prop_assert_eq!(tree.leaves(partition), scratch.leaves(partition));
-                prop_assert_eq!(tree.values(partition), scratch.values(partition));
-                let there = |((of, _), mark): &(&(Partition, Key), &Mark)| {
-                    *of == partition && **mark != Mark::NOTHING
-                };
-                let records = store.iter().filter(there).count() as u64;
-                prop_assert_eq!(tree.records(partition), Some(records));
-                let leaves = tree.leaves(partition).unwrap();
-                prop_assert_eq!(Some(leaves.root()), tree.root(partition));
+            while !tree.is_scanned() {
+                page = scan(page, &store, &mut tree, 2);
             }
+            prop_assert!(Partition::all().all(|it| tree.of(it).is_some()));
+            check(&store, &tree);
         }
     }
 
     #[test]
     fn a_partition_has_no_digest_until_it_is_built() {
         let mut tree = Tree::default();
-        let first = Partition::new(0).unwrap();
-        assert_eq!((tree.root(first), tree.leaves(first)), (None, None));
+        let [first, second] = [0, 1].map(|n| Partition::new(n).unwrap());
+        assert_eq!(tree.of(first), None);
         assert_eq!(tree.next_to_build(), Some((first, None)));
-        tree.build(first, &[], true);
-        assert_eq!(tree.root(first), Some(Digest::default()));
-        assert_eq!(tree.leaves(first), Some(LeafDigests::default()));
-        assert_eq!(
-            tree.next_to_build(),
-            Some((Partition::new(1).unwrap(), None))
-        );
+        tree.build(Store::new(), true);
+        assert_eq!(tree.of(first), Some(&PartitionDigests::default()));
+        assert_eq!(tree.of(second), None);
+        assert_eq!(stored(&tree).next_to_build(), Some((second, None)));
         tree.forget(first);
-        assert_eq!(tree.root(first), None);
+        assert_eq!(tree.of(first), None);
     }
 
     #[test]
-    fn a_record_that_is_only_a_delete_is_in_the_digests_and_has_no_value() {
-        let (mut store, mut tree) = (Store::new(), from_scratch(&Store::new()));
-        let (empty, partition) = (tree.clone(), key(7).hash().partition());
-        let mut roots = Vec::new();
-        for (value, values) in [(2, 1), (1, 0), (3, 1), (1, 0)] {
-            write(&mut store, &mut tree, 7, value);
-            assert_eq!(tree.values(partition), Some(values), "{value}");
-            roots.push(tree.root(partition));
-        }
-        assert!(!roots.contains(&empty.root(partition)));
-        assert_eq!(roots[1], roots[3], "the same delete");
-        write(&mut store, &mut tree, 7, 0);
-        assert_eq!(tree.root(partition), empty.root(partition));
+    fn p11_the_scan_corrects_stored_digests() {
+        let (key, partition) = (&keys()[0], Partition::new(0).unwrap());
+        let mut tree =
+            Tree::from_stored(Partition::all().map(|it| (it, PartitionDigests::default())));
+        write(&mut Store::new(), &mut tree, key, 2);
+        assert_eq!(tree.of(partition).map(|known| known.values), Some(1));
+        assert_eq!(tree.next_to_build(), Some((partition, None)));
+        tree.build(Store::new(), true);
+        assert_eq!(tree.of(partition), Some(&PartitionDigests::default()));
     }
 }

@@ -1,12 +1,15 @@
 //! A cache of small, recently read records.
 //!
-//! Each key belongs to one set of a few rows. A reader holds the set's lock while it reads the tree, and a
-//! commit updates the set after it has changed the tree. So no old record is left when the commit returns.
+//! Each key belongs to one set of a few rows. A commit updates the set after it has changed the tree. A reader
+//! holds no lock while it reads the tree, and adds its row only if the set has not changed meanwhile. So no old
+//! record is left when the commit returns, and no commit waits for a reader's disk.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
+use crate::clock::monotonic;
 use crate::dynamo::key::{Key, KeyHash, Partition};
 use crate::storage::Mutation;
 
@@ -17,22 +20,72 @@ const LARGEST: usize = 768;
 /// The memory of a largest row, with its place in the table.
 const ROW_BYTES: u64 = 1024;
 
+/// For this long after its use, a larger record is expected in the engine's or the system's cache.
+const STILL_IN_MEMORY: Duration = Duration::from_secs(2);
+
+enum Cached {
+    /// `None` if the key has no record.
+    Record(Option<Bytes>),
+    /// The last use of a record that is too large for a row.
+    Large(Instant),
+}
+
 struct CachedRow {
     /// Compared first, since the key's bytes lie elsewhere in memory.
     hash: KeyHash,
     partition: Partition,
     key: Key,
-    record: Bytes,
+    record: Cached,
 }
 
-/// The newest row first.
-type RowSet = [Option<CachedRow>; WAYS];
+#[derive(Default)]
+struct RowSet {
+    /// Rises with each change and each read of the tree.
+    version: u64,
+    /// The newest row first.
+    rows: [Option<CachedRow>; WAYS],
+}
 
 pub(super) struct RowCache(Box<[Mutex<RowSet>]>);
 
-impl CachedRow {
-    fn is(&self, hash: KeyHash, partition: Partition, key: &Key) -> bool {
-        (self.hash, self.partition, &self.key) == (hash, partition, key)
+impl Cached {
+    fn of(key: &Key, record: Option<Bytes>) -> Self {
+        match record {
+            Some(record) if key.as_bytes().len() + record.len() > LARGEST => {
+                Self::Large(monotonic())
+            }
+            record => Self::Record(record),
+        }
+    }
+}
+
+impl RowSet {
+    fn find(&mut self, partition: Partition, key: &Key) -> Option<&mut Cached> {
+        let (mut rows, wanted) = (self.rows.iter_mut().flatten(), (key.hash(), partition, key));
+        let row = rows.find(|row| (row.hash, row.partition, &row.key) == wanted)?;
+        Some(&mut row.record)
+    }
+
+    /// Returns the version before.
+    fn advance(&mut self) -> u64 {
+        self.version += 1;
+        self.version - 1
+    }
+
+    /// Older rows move back, into the first gap or out of the set. A missing key takes a gap or the
+    /// last place, so that an import evicts little.
+    fn insert(&mut self, row: CachedRow) {
+        let is_missing = matches!(row.record, Cached::Record(None));
+        let gap = self.rows.iter().position(Option::is_none);
+        let first = if is_missing {
+            gap.unwrap_or(WAYS - 1)
+        } else {
+            0
+        };
+        let mut moved = Some(row);
+        for place in self.rows.iter_mut().skip(first) {
+            moved = moved.and_then(|row| place.replace(row));
+        }
     }
 }
 
@@ -43,52 +96,64 @@ impl RowCache {
         Self((0..sets).map(|_| Mutex::default()).collect())
     }
 
+    /// Whether a read of the key needs no disk.
+    pub(super) fn has(&self, partition: Partition, key: &Key) -> bool {
+        match self.set(key.hash()).find(partition, key) {
+            Some(Cached::Record(_)) => true,
+            Some(Cached::Large(used)) => used.elapsed() < STILL_IN_MEMORY,
+            None => false,
+        }
+    }
+
     pub(super) fn get_or_read<E>(
         &self,
         partition: Partition,
         key: &Key,
         read: impl FnOnce() -> Result<Option<Bytes>, E>,
     ) -> Result<Option<Bytes>, E> {
-        let hash = key.hash();
-        let mut set = self.set(hash);
-        if let Some(row) = set.iter().flatten().find(|r| r.is(hash, partition, key)) {
-            return Ok(Some(row.record.clone()));
+        let mut set = self.set(key.hash());
+        if let Some(Cached::Record(record)) = set.find(partition, key) {
+            return Ok(record.clone());
         }
+        let version = set.version;
+        drop(set);
         let found = read()?;
-        if let Some(record) = found.clone().filter(|record| fits(key, record)) {
-            let mut moved = Some(CachedRow {
-                hash,
+        let mut set = self.set(key.hash());
+        // Also stops slower readers, which may hold an older record than this one.
+        let is_current = set.advance() == version;
+        match set.find(partition, key) {
+            Some(Cached::Record(record)) => return Ok(record.clone()),
+            Some(Cached::Large(used)) => *used = monotonic(),
+            None if is_current => set.insert(CachedRow {
+                hash: key.hash(),
                 partition,
                 key: key.detached(),
-                record,
-            });
-            // Older rows move back, into the first gap or out of the set.
-            for place in set.iter_mut() {
-                moved = moved.and_then(|row| place.replace(row));
-            }
+                record: Cached::of(key, found.clone()),
+            }),
+            None => {}
         }
         Ok(found)
     }
 
-    /// Applies a committed change. An uncached record is not added, so an import evicts nothing.
+    /// Applies a committed change. An uncached record is not added.
     pub(super) fn update(&self, change: Mutation) {
         let (partition, key, record) = match change {
             Mutation::Put(partition, key, record) => (partition, key, Some(record)),
             Mutation::Remove(partition, key) => (partition, key, None),
             Mutation::PutHint(..) | Mutation::RemoveHint(..) | Mutation::Meta(..) => return,
         };
-        let (hash, mut record) = (key.hash(), record.filter(|record| fits(&key, record)));
-        for place in self.set(hash).iter_mut() {
-            if let Some(row) = place.take_if(|row| row.is(hash, partition, &key)) {
-                *place = record.take().map(|record| CachedRow { record, ..row });
-                return;
-            }
+        let mut set = self.set(key.hash());
+        set.advance();
+        if let Some(cached) = set.find(partition, &key) {
+            *cached = Cached::of(&key, record);
         }
     }
 
     pub(super) fn clear(&self) {
         for set in &self.0 {
-            *set.lock().unwrap_or_else(PoisonError::into_inner) = RowSet::default();
+            let mut set = set.lock().unwrap_or_else(PoisonError::into_inner);
+            set.advance();
+            set.rows = Default::default();
         }
     }
 
@@ -100,10 +165,6 @@ impl RowCache {
         let at = usize::try_from(hash.as_u64() % self.0.len() as u64).unwrap_or(0);
         self.0[at].lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn fits(key: &Key, record: &[u8]) -> bool {
-    key.as_bytes().len() + record.len() <= LARGEST
 }
 
 #[cfg(test)]
@@ -143,6 +204,22 @@ mod tests {
             stale
         });
         assert_eq!(stale, None);
+    }
+
+    /// The commit would deadlock if the reader held the set's lock.
+    #[test]
+    fn a_commit_passes_a_slow_reader_whose_old_record_is_not_kept() {
+        let (cache, partition) = (RowCache::new(1 << 20), Partition::new(0).unwrap());
+        let key = Key::new("k".into()).unwrap();
+        let [old, new] = ["old", "new"].map(|record| Ok::<_, ()>(Some(Bytes::from(record))));
+        let overtaken = || {
+            cache.update(Mutation::Put(partition, key.clone(), "new".into()));
+            old.clone()
+        };
+        assert_eq!(cache.get_or_read(partition, &key, overtaken), old);
+        assert!(!cache.has(partition, &key));
+        assert_eq!(cache.get_or_read(partition, &key, || new.clone()), new);
+        assert!(cache.has(partition, &key));
     }
 
     #[test]

@@ -1,26 +1,31 @@
-//! Maintains the Merkle tree: updates by commits, and the scan that builds it in short slices
-//! between them. After a start, that scan also finds the expiry times.
+//! Maintains the Merkle tree: updates by commits, and the scan that builds it in the read pool.
+//!
+//! The scan follows every start, also when the digests of a clean stop are used meanwhile. It finds
+//! damage and the expiry times.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use actix::{AsyncContext, Context, Handler, Message, MessageResult};
+use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, MessageResult, WrapFuture};
 use bytes::Bytes;
-use tokio::time::Instant;
 
 use super::StoreKeeper;
 use super::store::{StagedRecord, Store, mark, presence};
-use crate::dynamo::key::{Key, PARTITIONS, Partition};
-use crate::dynamo::merkle::{Digest, LeafDigests, Mark, Tree};
-use crate::storage::{Counts, EngineError};
-use crate::wire::record::decode_record;
+use crate::actors::store::local_reader::LocalRecords;
+use crate::clock::monotonic;
+use crate::dynamo::key::{Key, Partition};
+use crate::dynamo::merkle::{Digest, LeafDigests, Mark, PartitionDigests, Tree};
+use crate::dynamo::quorum::Fault;
+use crate::storage::{Counts, EngineError, KeySource, Space, digests_change};
 use crate::wire::state::decode_state;
 
-/// How long a slice of the scan may hold up the commits.
-const SLICE: Duration = Duration::from_millis(1);
-/// The pause between two slices. It leaves most of the thread's time to commits.
-const PAUSE: Duration = Duration::from_millis(3);
-/// Records read at once; few, because a record may be large and a slice ends only between pages.
-const PAGE: usize = 16;
+/// The limits of a page of the scan.
+const PAGE_RECORDS: usize = 1024;
+const PAGE_BYTES: usize = 4 << 20;
+/// The scan pauses for as long as a page took, or this many times as long if it only checks known digests.
+const CHECK_PAUSE: u32 = 7;
+/// Shorter pauses add up until they are worth a timer.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(3);
 
 /// Asks for the digest of every partition, in order; `None` for one that is not built yet.
 #[derive(Debug, Clone, Copy, Message)]
@@ -50,9 +55,20 @@ pub struct GetLeaves(pub Partition);
 #[rtype(result = "()")]
 pub struct RebuildDigests(pub Partition);
 
-#[derive(Message)]
+/// Continues the scan.
+#[derive(Default, Message)]
 #[rtype(result = "()")]
-struct Slice;
+struct NextPage {
+    /// The pause that is not taken yet.
+    owed: Duration,
+}
+
+#[derive(Default)]
+struct ScannedPage {
+    marks: BTreeMap<Key, Mark>,
+    has_more: bool,
+    has_damage: bool,
+}
 
 /// The update of the digests for one changed record.
 pub(super) enum DigestUpdate {
@@ -82,46 +98,46 @@ impl DigestUpdate {
 }
 
 impl Store {
-    /// Builds for one slice.
-    fn build_digests(&mut self) -> Result<(), EngineError> {
-        let until = Instant::now() + SLICE;
-        while let Some((partition, after)) = self.tree.next_to_build() {
-            let found = match self.engine.page(partition, after.as_ref(), PAGE) {
-                Ok(found) => found,
-                // The digests then differ from those of the other owners, which is intended.
-                Err(EngineError::Damaged(_)) => {
-                    self.engine.clear_cache();
-                    Vec::new()
-                }
-                Err(error) => return Err(error),
-            };
-            let last = found.len() < PAGE;
-            let page: Vec<(Key, Mark)> = found.into_iter().map(|e| self.scan_record(e)).collect();
-            self.tree.build(partition, &page, last);
-            if Instant::now() >= until {
-                break;
-            }
+    /// Stores the digests for the next run. They are large, and left out if space is short.
+    pub(super) fn save_digests(&mut self) -> Result<(), EngineError> {
+        let disk = self.engine.disk();
+        if disk.is_some_and(|disk| disk.space != Space::Ample) {
+            return Ok(());
         }
-        Ok(())
+        match self.commit_synced(vec![digests_change(&self.tree, &self.identity)]) {
+            Err(EngineError::Full) => Ok(()),
+            other => other,
+        }
     }
+}
 
-    /// A damaged record counts as missing, so that it is repaired.
-    fn scan_record(&self, (key, record): (Key, Bytes)) -> (Key, Mark) {
-        let mark = match decode_record(record) {
-            Ok(record) => decode_state(&record.state).map_or(Mark::NOTHING, |state| {
-                self.records
-                    .next_expiry()
-                    .note(key.hash().partition(), state.ends());
-                mark(&key, presence(&state), &record.state)
-            }),
-            Err(why) => {
-                self.records.note_damage(&key, &why);
-                self.engine.clear_cache();
-                Mark::NOTHING
-            }
-        };
-        (key, mark)
+/// Reads a partition's next records. A damaged one counts as missing, so that it is repaired.
+fn read_page(
+    records: &LocalRecords,
+    partition: Partition,
+    after: Option<&Key>,
+) -> Result<ScannedPage, Fault> {
+    let (mut page, mut bytes) = (ScannedPage::default(), 0);
+    let visit = |key: &[u8], state: Option<&[u8]>| {
+        let encoded = Bytes::copy_from_slice(state.unwrap_or_default());
+        page.has_damage |= state.is_none();
+        bytes += encoded.len();
+        if let Ok(key) = Key::new(Bytes::copy_from_slice(key)) {
+            let mark = decode_state(&encoded).map_or(Mark::NOTHING, |state| {
+                records.next_expiry().note(partition, state.ends());
+                mark(&key, presence(&state), &encoded)
+            });
+            page.marks.insert(key, mark);
+        }
+        page.has_more = page.marks.len() >= PAGE_RECORDS || bytes >= PAGE_BYTES;
+        !page.has_more
+    };
+    match records.visit(&KeySource::Records(partition), (&[], after), visit) {
+        // The digests then differ from those of the other owners, which is intended.
+        Err(Fault::Damaged) => page.has_damage = true,
+        other => other?,
     }
+    Ok(page)
 }
 
 /// The digest entry of a key with this encoded state; [`Mark::NOTHING`] if it is unreadable.
@@ -133,31 +149,55 @@ pub(crate) fn record_mark(key: &Key, state: &Bytes) -> Mark {
 }
 
 impl StoreKeeper {
-    /// Schedules the next slice, if digests are missing and the store is open.
+    /// Starts the scan, if partitions are left and the store is open.
     pub(super) fn schedule_digest_scan(&mut self, ctx: &mut Context<Self>) {
-        let due = self.ended.is_none() && self.store.tree.next_to_build().is_some();
-        if due && !self.digest_scan_due {
-            self.digest_scan_due = true;
-            ctx.notify_later(Slice, PAUSE);
+        if self.ended.is_none() && !self.store.tree.is_scanned() && !self.is_scanning {
+            self.is_scanning = true;
+            ctx.notify_later(NextPage::default(), SHORTEST_PAUSE);
+        }
+    }
+
+    fn page_read(&mut self, page: ScannedPage, pause: Duration, ctx: &mut Context<Self>) {
+        if page.has_damage {
+            self.store.engine.clear_cache();
+        }
+        self.store.tree.build(page.marks, !page.has_more);
+        if pause < SHORTEST_PAUSE {
+            ctx.notify(NextPage { owed: pause });
+        } else {
+            ctx.notify_later(NextPage::default(), pause);
         }
     }
 }
 
-impl Handler<Slice> for StoreKeeper {
+impl Handler<NextPage> for StoreKeeper {
     type Result = ();
 
-    fn handle(&mut self, _: Slice, ctx: &mut Context<Self>) {
-        self.digest_scan_due = false;
-        if self.ended.is_some() {
+    fn handle(&mut self, NextPage { owed }: NextPage, ctx: &mut Context<Self>) {
+        let next = self.store.tree.next_to_build();
+        let Some((partition, after)) = next.filter(|_| self.ended.is_none()) else {
+            self.is_scanning = false;
             return;
-        }
-        match self.store.build_digests() {
-            Ok(()) => self.schedule_digest_scan(ctx),
-            // After a full disk, the disk check resumes the scan.
-            Err(error) => {
-                self.failed(&error);
-            }
-        }
+        };
+        let is_check = self.store.tree.of(partition).is_some();
+        let read = self.store.records.in_pool(move |records| {
+            let began = monotonic();
+            let page = read_page(records, partition, after.as_ref())?;
+            Ok((page, began.elapsed()))
+        });
+        ctx.spawn(
+            read.into_actor(self)
+                .map(move |read, keeper, ctx| match read {
+                    Ok((page, took)) => {
+                        let pause = if is_check { CHECK_PAUSE * took } else { took };
+                        keeper.page_read(page, owed + pause, ctx);
+                    }
+                    // The engine is reopening. The disk check resumes the scan.
+                    Err(Fault::Overloaded) => keeper.is_scanning = false,
+                    Err(_) => keeper
+                        .end_broken(&EngineError::Broken("a scan of the records failed".into())),
+                }),
+        );
     }
 }
 
@@ -165,9 +205,8 @@ impl Handler<GetRoots> for StoreKeeper {
     type Result = MessageResult<GetRoots>;
 
     fn handle(&mut self, _: GetRoots, _: &mut Context<Self>) -> Self::Result {
-        let mut roots = Vec::with_capacity(usize::from(PARTITIONS));
-        roots.extend(Partition::all().map(|partition| self.store.tree.root(partition)));
-        MessageResult(roots)
+        let root = |partition| self.store.tree.of(partition).map(PartitionDigests::root);
+        MessageResult(Partition::all().map(root).collect())
     }
 }
 
@@ -175,8 +214,8 @@ impl Handler<GetDigest> for StoreKeeper {
     type Result = MessageResult<GetDigest>;
 
     fn handle(&mut self, GetDigest(of): GetDigest, _: &mut Context<Self>) -> Self::Result {
-        let tree = &self.store.tree;
-        MessageResult(tree.root(of).zip(tree.records(of)))
+        let known = self.store.tree.of(of);
+        MessageResult(known.map(|known| (known.root(), known.records)))
     }
 }
 
@@ -184,11 +223,11 @@ impl Handler<GetCounts> for StoreKeeper {
     type Result = MessageResult<GetCounts>;
 
     fn handle(&mut self, _: GetCounts, _: &mut Context<Self>) -> Self::Result {
-        let tree = &self.store.tree;
         let counts = |partition| {
-            let live = tree.values(partition)?;
-            let deleted = tree.records(partition)?.saturating_sub(live);
-            Some(Counts { live, deleted })
+            self.store.tree.of(partition).map(|known| Counts {
+                live: known.values,
+                deleted: known.records.saturating_sub(known.values),
+            })
         };
         MessageResult(Partition::all().map(counts).collect())
     }
@@ -198,7 +237,7 @@ impl Handler<GetLeaves> for StoreKeeper {
     type Result = MessageResult<GetLeaves>;
 
     fn handle(&mut self, GetLeaves(of): GetLeaves, _: &mut Context<Self>) -> Self::Result {
-        MessageResult(self.store.tree.leaves(of))
+        MessageResult(self.store.tree.of(of).map(PartitionDigests::leaves))
     }
 }
 

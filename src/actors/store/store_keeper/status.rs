@@ -63,8 +63,9 @@ impl Handler<GetStoreStatus> for StoreKeeper {
 
     fn handle(&mut self, _: GetStoreStatus, _: &mut Context<Self>) -> Self::Result {
         let store = &self.store;
+        let waiting = self.pending.iter().chain(self.prefetching.values());
         MessageResult(StoreStatus {
-            depth: self.pending.iter().map(Work::operations).sum(),
+            depth: waiting.map(Work::operations).sum(),
             capacity: COMMIT_OPERATIONS,
             operations: self.operations,
             commits: store.commits,

@@ -1,6 +1,7 @@
 //! What the store keeper promises, with an engine that can be held up and made to fail.
 
 mod ahead;
+mod cold;
 mod digests;
 mod durability;
 mod fixture;

@@ -10,6 +10,7 @@ use crate::actors::view::replica::{MintReply, ReplicaMint, ReplicaWrite};
 use crate::crash_point::CrashPoint;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::Reason;
 use crate::storage::EngineError;
 use crate::wire::peer::{Done, mint_size};
@@ -58,6 +59,19 @@ impl Work {
             | Self::Remember(..) => 1,
             Self::Batch(ops, _) => ops.len(),
             Self::DropHints(drop, _) => drop.acknowledged.len(),
+        }
+    }
+
+    /// Visits the keys of writes. Other work has just read its keys.
+    pub(super) fn visit_keys(&self, mut visit: impl FnMut(&Key, OwnerSet)) {
+        match self {
+            Self::Write(write, _) => visit(&write.key, write.context.set),
+            Self::Mint(mint, _) => visit(&mint.key, mint.context.set),
+            Self::Batch(ops, _) => ops.iter().for_each(|op| match op {
+                StoreOp::Write(write) => visit(&write.key, write.context.set),
+                StoreOp::Mint(mint) => visit(&mint.key, mint.context.set),
+            }),
+            Self::Meta(..) | Self::DropHints(..) | Self::Recover(..) | Self::Remember(..) => {}
         }
     }
 

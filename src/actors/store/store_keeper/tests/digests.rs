@@ -70,6 +70,32 @@ async fn digests_follow_writes_before_during_and_after_their_build() {
 }
 
 #[actix::test]
+async fn digests_are_known_at_once_after_a_clean_stop_and_only_then() {
+    let engine = FakeEngine::with_disk();
+    let first = run(engine.clone(), Durability::Always);
+    for n in 0..40 {
+        first.put(&format!("key{n}"), Clock::default()).await;
+    }
+    built(&first).await;
+    let counts = first.keeper.send(GetCounts).await.unwrap();
+    first.keeper.send(CloseStore).await.unwrap().unwrap();
+
+    let no_scans = engine.disk.as_ref().unwrap().write().await;
+    let second = run(engine.clone(), Durability::Always);
+    assert_eq!(second.keeper.send(GetCounts).await.unwrap(), counts);
+    second.put("key7", Clock::default()).await;
+    let roots = built(&second).await;
+    // The second run has crashed.
+    let third = run(engine.clone(), Durability::Always);
+    let unknown = third.keeper.send(GetRoots).await.unwrap();
+    assert!(unknown.iter().all(Option::is_none));
+
+    drop(no_scans);
+    assert_eq!(roots, from_scratch(&second));
+    assert_eq!(roots, built(&third).await);
+}
+
+#[actix::test]
 async fn a_commit_that_was_refused_changes_no_digest() {
     let (engine, run) = always();
     run.put("k", Clock::default()).await;

@@ -28,8 +28,8 @@ use crate::dynamo::version::{
     Actor as Writer, Body, Clock, Context, Dot, Mint, RequestId, Sibling, State, WriteKind,
 };
 use crate::storage::{
-    Counts, Durability, Engine, EngineError, Entry, EpochLease, HintTally, Identity, KeySource,
-    MemoryEngine, Mutation, Place, StartState, Sync, Visitor,
+    Counts, Disk, Durability, Engine, EngineError, Entry, EpochLease, HintTally, Identity,
+    KeySource, MemoryEngine, Mutation, Place, Space, StartState, Sync, Visitor,
 };
 use crate::wire::state::{decode_state, encode_state};
 
@@ -49,11 +49,29 @@ pub(super) struct FakeEngine {
     /// batch, which is there all the same after the engine was opened anew; 4: no space at all.
     pub(super) failure: AtomicU8,
     pub(super) gate: Option<Gate>,
+    /// If set, the engine has a disk, from which it reads the keys that begin with "cold", and all
+    /// scans. They wait while this is locked for writing.
+    pub(super) disk: Option<tokio::sync::RwLock<()>>,
 }
 
 impl Engine for FakeEngine {
     fn get(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError> {
+        if !self.is_cached(partition, key) {
+            self.await_disk();
+        }
         self.inner.get(partition, key)
+    }
+
+    fn is_cached(&self, _: Partition, key: &Key) -> bool {
+        self.disk.is_none() || !key.as_bytes().starts_with(b"cold")
+    }
+
+    fn disk(&self) -> Option<Disk> {
+        self.disk.as_ref().map(|_| Disk {
+            space: Space::Ample,
+            free: 1 << 40,
+            reserve: 0,
+        })
     }
 
     fn scan(
@@ -63,6 +81,7 @@ impl Engine for FakeEngine {
         after: Option<&Key>,
         visit: Visitor<'_>,
     ) -> Result<(), EngineError> {
+        self.await_disk();
         self.inner.scan(source, prefix, after, visit)
     }
 
@@ -134,6 +153,21 @@ impl Engine for FakeEngine {
 }
 
 impl FakeEngine {
+    pub(super) fn with_disk() -> Arc<Self> {
+        let disk = Some(tokio::sync::RwLock::default());
+        Arc::new(Self {
+            disk,
+            ..Self::default()
+        })
+    }
+
+    /// Panics on the thread of an actor, if it would have to wait.
+    fn await_disk(&self) {
+        if let Some(disk) = self.disk.as_ref().filter(|disk| disk.try_read().is_err()) {
+            drop(disk.blocking_read());
+        }
+    }
+
     /// Commits that waited for the disk, commits that did not, and syncs in between.
     pub(super) fn counted(&self) -> (usize, usize, usize) {
         let read = |counter: &AtomicUsize| counter.load(Ordering::SeqCst);
