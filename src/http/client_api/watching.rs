@@ -3,7 +3,7 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use actix_web::http::Method;
@@ -12,7 +12,7 @@ use actix_web::web::{Bytes, Data};
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::stream::poll_fn;
 use tokio::sync::mpsc;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, timeout};
 
 use super::ClientApi;
 use crate::actors::requests::handle::Readiness;
@@ -31,6 +31,8 @@ use crate::wire::clock::ClockCodec;
 
 /// The interval of a stream's comments, and of the check whether a token was revoked.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(8);
+/// Heartbeats fall on multiples of this time, so that one wake-up of a thread serves many streams.
+const HEARTBEAT_STEP_MS: u32 = 250;
 const HEARTBEAT: Bytes = Bytes::from_static(b":\n\n");
 /// The time that a client gets to take the last event, and again to take the end of the stream.
 const CLOSING_TIME: Duration = Duration::from_millis(500);
@@ -140,9 +142,7 @@ impl EventWriter {
 
     /// A node without a quorum hears of no changes, so its watchers must move to another one.
     async fn heartbeats(&self) -> ApiError {
-        let (mut beats, mut was_cut_off) = (interval(HEARTBEAT_INTERVAL), false);
-        beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        beats.tick().await;
+        let (mut beats, mut was_cut_off) = (heartbeat_timer(), false);
         loop {
             beats.tick().await;
             if let Err(refusal) = self.check_grants() {
@@ -198,6 +198,16 @@ impl EventWriter {
         }
         Ok(())
     }
+}
+
+fn heartbeat_timer() -> Interval {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let elapsed = ORIGIN.elapsed();
+    let steps = elapsed.subsec_millis() / HEARTBEAT_STEP_MS;
+    let rounded = Duration::new(elapsed.as_secs(), steps * HEARTBEAT_STEP_MS * 1_000_000);
+    let mut timer = interval_at(*ORIGIN + rounded + HEARTBEAT_INTERVAL, HEARTBEAT_INTERVAL);
+    timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    timer
 }
 
 fn watches(request: &HttpRequest) -> Result<&WatchHandle, ApiError> {
