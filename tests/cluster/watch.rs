@@ -120,10 +120,9 @@ fn a_wait_ends_when_the_key_differs_or_the_time_is_over() {
     assert_eq!(ask("/v1/k?wait=300", ""), 200);
     let first = known();
     assert_eq!(ask("/kv/k?wait=0", &first), 304);
-    assert_eq!(
-        after("/kv/k?wait=3", &first, &|| put(writer, "k2", &json!(1))),
-        304
-    );
+    let mut unchanged = begin(&node.client, "/kv/k?wait=2", &first);
+    put(writer, "k2", &json!(1));
+    assert_eq!(status(&mut unchanged), 304);
     assert_eq!(
         after("/kv/k?wait=300", &first, &|| put(writer, "k", &json!(2))),
         200
