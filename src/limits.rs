@@ -1,6 +1,8 @@
 //! All limits of a node, as `/status` shows them.
 
 mod memory;
+mod pool;
+mod traffic;
 
 use std::time::Duration;
 
@@ -8,7 +10,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Serialize, Serializer};
 
 use crate::dynamo::key::MAX_KEY_BYTES;
-pub use memory::{MIN_MEMORY, MemoryBudget};
+pub use memory::{MIN_MEMORY, MemoryBudget, MemoryLimits};
+pub use pool::{BytePool, PoolCharge, UNCOUNTED_BYTES};
+pub use traffic::Traffic;
 
 /// The longest clock token that is accepted, in bytes.
 pub const MAX_TOKEN_BYTES: usize = 16 * 1024;

@@ -26,6 +26,8 @@ pub enum Mutant {
     HintFaultCountsAsAck,
     /// An HTTP answer of any status counts as success.
     AnyStatusIsAnAnswer,
+    /// Requests never wait for memory.
+    MemoryNeverFull,
     /// A restart drops the hints.
     HintsDroppedOnRestart,
     /// A hint is forgotten although it has changed since its target acknowledged it.
@@ -87,7 +89,7 @@ pub const VARIABLE: &str = "MUTANT_OF_QUORATE";
 impl Mutant {
     /// Every one.
     #[cfg(feature = "mutants")]
-    pub const ALL: [Self; 36] = [
+    pub const ALL: [Self; 37] = [
         Self::NoSyncBeforeAck,
         Self::EngineIgnoresSync,
         Self::LastWriteWins,
@@ -99,6 +101,7 @@ impl Mutant {
         Self::FaultCountsAsAck,
         Self::HintFaultCountsAsAck,
         Self::AnyStatusIsAnAnswer,
+        Self::MemoryNeverFull,
         Self::HintsDroppedOnRestart,
         Self::HintDroppedUnacknowledged,
         Self::HintDroppedDuringBackup,
@@ -142,6 +145,7 @@ impl Mutant {
             Self::FaultCountsAsAck => "fault-counts-as-ack",
             Self::HintFaultCountsAsAck => "hint-fault-counts-as-ack",
             Self::AnyStatusIsAnAnswer => "any-status-is-an-answer",
+            Self::MemoryNeverFull => "memory-never-full",
             Self::HintsDroppedOnRestart => "hints-dropped-on-restart",
             Self::HintDroppedUnacknowledged => "hint-dropped-unacknowledged",
             Self::HintDroppedDuringBackup => "hint-dropped-during-backup",

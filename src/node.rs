@@ -324,8 +324,7 @@ fn open_store(config: &Config, log: &Logger) -> Result<Store, NodeError> {
                 warn!(log, "other users can read the data directory; restrict it with chmod 700";
                     "file.path" => %config.data_dir.display());
             }
-            let memory = crate::limits::MemoryBudget::of_machine();
-            let open = || FjallEngine::with_memory(&directory.records(), memory);
+            let open = || FjallEngine::with_memory(&directory.records(), config.memory);
             let mut engine = open()?;
             for (from, to) in engine.moved_aside() {
                 warn!(log, "foreign file moved out of the store";

@@ -34,7 +34,7 @@ enum Ended {
 }
 
 /// Each mutant, the rule that it breaks, and the tests that must detect it.
-const RULES: [(Mutant, &str, &[Test]); 36] = [
+const RULES: [(Mutant, &str, &[Test]); 37] = [
     (
         Mutant::NoSyncBeforeAck,
         "P1: W nodes have synced before the 2xx",
@@ -133,6 +133,13 @@ const RULES: [(Mutant, &str, &[Test]); 36] = [
         "P6: a 404 is no acknowledgement",
         &[lib(
             "actors::peers::peer::tests::a_status_tells_whether_the_operation_may_have_been_applied",
+        )],
+    ),
+    (
+        Mutant::MemoryNeverFull,
+        "a node stays within --memory",
+        &[lib(
+            "actors::requests::admission::tests::a_request_waits_for_memory_for_half_of_its_time",
         )],
     ),
     (

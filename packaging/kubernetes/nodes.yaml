@@ -104,7 +104,8 @@ spec:
             timeoutSeconds: 2
             failureThreshold: 2
           resources:
-            requests: { cpu: 500m, memory: 512Mi }
+            # The node uses up to half of the limit, and leaves the rest to the page cache.
+            requests: { cpu: 500m, memory: 1Gi }
             limits: { memory: 2Gi }
           securityContext:
             allowPrivilegeEscalation: false

@@ -66,6 +66,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         }
         None => findings.extend(ports(&config)),
     }
+    findings.push(Ok(format!("the node may use {}", config.memory)));
     findings.push(files(open_files()));
     findings.extend(disk(&config.data_dir));
     let own = &config.advertise;

@@ -7,12 +7,15 @@ use std::time::Duration;
 use crate::dynamo::membership::lifecycle::NO_ZONE;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Addresses;
-use crate::limits::{HINT_BYTES, IN_FLIGHT, QUARANTINE_SECONDS, TOMBSTONE_GRACE_SECONDS};
+use crate::limits::{
+    HINT_BYTES, IN_FLIGHT, MIN_MEMORY, MemoryBudget, MemoryLimits, QUARANTINE_SECONDS,
+    TOMBSTONE_GRACE_SECONDS,
+};
 
 use super::address::{HostPort, Listener};
 use super::{
-    Config, ConfigError, DiscoveryMethod, FoundingRule, Listen, LogFormat, Settings, YesNo, consul,
-    trust,
+    ByteSize, Config, ConfigError, DiscoveryMethod, FoundingRule, Listen, LogFormat, Settings,
+    YesNo, consul, trust,
 };
 
 const DEFAULT_REPLICAS: u32 = 3;
@@ -40,6 +43,7 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
         let why = "--log-format off requires --log-file, or nothing would be logged";
         return Err(ConfigError(why.to_owned()));
     }
+    let memory = memory(settings.memory, &mut notices)?;
     Ok(Config {
         name: name("--name", "a name", &own_name(settings.name)?)?,
         zone: name("--zone", "a zone", zone)?.to_string(),
@@ -66,7 +70,8 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
         durability: settings.durability.unwrap_or_default(),
         storage: settings.storage.unwrap_or_default(),
         trust,
-        workers: workers(settings.workers)?,
+        memory,
+        workers: workers(settings.workers, &memory)?,
         max_in_flight: count(
             "--max-in-flight",
             settings.max_in_flight.unwrap_or(IN_FLIGHT),
@@ -118,10 +123,38 @@ fn name(flag: &str, what: &str, value: &str) -> Result<NodeId, ConfigError> {
     NodeId::new(value).map_err(|_invalid| ConfigError(why()))
 }
 
-fn workers(given: Option<u32>) -> Result<NonZeroUsize, ConfigError> {
+fn memory(given: Option<ByteSize>, notices: &mut Vec<String>) -> Result<MemoryBudget, ConfigError> {
+    let limits = MemoryLimits::current();
+    let total = given.map_or_else(|| limits.default_total(), |ByteSize(bytes)| bytes);
+    if given.is_some() && total < MIN_MEMORY {
+        let got = match total >> 20 {
+            0 => format!("{total} bytes"),
+            mib => format!("{mib} MiB"),
+        };
+        return Err(ConfigError(format!(
+            "--memory must be at least {}MiB, got {got}; give a size with its unit, such as 512MiB \
+            or 2GiB",
+            MIN_MEMORY >> 20
+        )));
+    }
+    let memory = MemoryBudget::of(total);
+    if let Some(available) = limits.available().filter(|bytes| *bytes < memory.total) {
+        notices.push(format!(
+            "--memory is {} MiB, but the machine or its cgroup has only {} MiB, so the system may \
+            kill this node under load; lower --memory, or give the node more memory",
+            memory.total >> 20,
+            available >> 20
+        ));
+    }
+    Ok(memory)
+}
+
+/// The standard library counts the cores that the affinity mask and a cgroup's CPU quota allow.
+fn workers(given: Option<u32>, memory: &MemoryBudget) -> Result<NonZeroUsize, ConfigError> {
     let Some(given) = given else {
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        return Ok(NonZeroUsize::new(cores.min(MAX_WORKERS)).unwrap_or(NonZeroUsize::MIN));
+        let workers = cores.min(memory.workers()).min(MAX_WORKERS);
+        return Ok(NonZeroUsize::new(workers).unwrap_or(NonZeroUsize::MIN));
     };
     let workers = count("--workers", given)?;
     if workers.get() > MAX_WORKERS {

@@ -7,6 +7,7 @@ mod address;
 mod check;
 mod consul;
 mod settings;
+mod size;
 mod trust;
 
 use std::net::SocketAddr;
@@ -16,12 +17,14 @@ use std::time::Duration;
 
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Addresses;
+use crate::limits::MemoryBudget;
 
 pub(crate) use address::is_host_port;
 pub use consul::ConsulConfig;
 pub use settings::{
     DiscoveryMethod, Durability, LogFormat, LogLevel, Register, Settings, Storage, YesNo,
 };
+pub use size::ByteSize;
 pub use trust::Trust;
 
 /// Why a node cannot start as configured: the text names the flag and says what to change. Nothing
@@ -69,6 +72,8 @@ pub struct Config {
     pub storage: Storage,
     /// Secrets, tokens and certificates.
     pub trust: Trust,
+    /// Its memory, and the division of it.
+    pub memory: MemoryBudget,
     /// Threads that serve requests.
     pub workers: NonZeroUsize,
     /// Requests in flight beyond which the node answers that it is overloaded.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::ValueEnum;
 use serde::Deserialize;
 
-use super::ConfigError;
+use super::{ByteSize, ConfigError};
 use crate::text;
 
 /// Everything an operator can set for a node. A flag wins over its environment variable, that over
@@ -148,7 +148,12 @@ pub struct Settings {
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     #[serde(skip)]
     pub config: Option<PathBuf>,
-    /// Number of threads that serve requests, at most 512 [default: one per core]
+    /// Memory for caches, memtables and requests in flight, such as 512MiB or 2G; at least 256MiB
+    /// [default: half of the cgroup's limit, or else a quarter of the machine's memory]
+    #[arg(long, env = "QUORATE_MEMORY", value_name = "SIZE")]
+    pub memory: Option<ByteSize>,
+    /// Number of threads that serve requests, at most 512 [default: one per core, at most one per
+    /// 128MiB of --memory]
     #[arg(long, env = "QUORATE_WORKERS", value_name = "N")]
     pub workers: Option<u32>,
     /// Maximum number of concurrent requests; further ones get 503 [default: 1024]
@@ -243,6 +248,7 @@ impl Settings {
             admin_tls_key: self.admin_tls_key.or(below.admin_tls_key),
             allowed_hosts: self.allowed_hosts.or(below.allowed_hosts),
             config: self.config.or(below.config),
+            memory: self.memory.or(below.memory),
             workers: self.workers.or(below.workers),
             max_in_flight: self.max_in_flight.or(below.max_in_flight),
             tombstone_grace: self.tombstone_grace.or(below.tombstone_grace),

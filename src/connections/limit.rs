@@ -3,13 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
 use tokio::time::Instant;
+
+use crate::limits::{PoolCharge, Traffic};
 
 /// A connection's state is one of these, or the time in microseconds at which it became idle.
 const SERVING: u64 = u64::MAX;
@@ -25,6 +27,7 @@ pub struct Connections {
     limit: usize,
     start: Instant,
     open: Mutex<Open>,
+    traffic: Arc<Traffic>,
 }
 
 /// Ordered by the last known idle time. That may be stale, so it is checked again before an
@@ -41,6 +44,10 @@ pub struct Activity {
     /// For how many seconds the current request may wait for changes.
     wait: AtomicU64,
     task: AtomicWaker,
+    /// Whether its request waits for memory.
+    is_paused: AtomicBool,
+    /// The memory of a large answer, until it is written.
+    unsent: Mutex<Option<PoolCharge>>,
 }
 
 /// Counts an open connection against the limit until it is dropped.
@@ -54,11 +61,24 @@ impl Connections {
     /// Allows `limit` connections.
     #[must_use]
     pub fn at_most(limit: usize) -> Arc<Self> {
+        Self::sharing(limit, Arc::default())
+    }
+
+    /// Allows `limit` connections, whose bytes in flight count as this traffic.
+    #[must_use]
+    pub fn sharing(limit: usize, traffic: Arc<Traffic>) -> Arc<Self> {
         Arc::new(Self {
             limit,
+            traffic,
             start: Instant::now(),
             open: Mutex::default(),
         })
+    }
+
+    /// The bytes in flight on the node.
+    #[must_use]
+    pub fn traffic(&self) -> &Arc<Traffic> {
+        &self.traffic
     }
 
     /// The number of open connections, and the limit.
@@ -76,6 +96,8 @@ impl Connections {
             listed: AtomicU64::default(),
             wait: AtomicU64::default(),
             task: AtomicWaker::new(),
+            is_paused: AtomicBool::new(false),
+            unsent: Mutex::default(),
         });
         activity.answered();
         let now = activity.state.load(Relaxed);
@@ -120,6 +142,10 @@ impl ConnectionPermit {
     /// Where the protocol notes that a request begins and is answered.
     pub fn activity(&self) -> Arc<Activity> {
         self.activity.clone()
+    }
+
+    pub(super) fn traffic(&self) -> &Arc<Traffic> {
+        &self.all.traffic
     }
 
     /// Waits until the connection is evicted.
@@ -171,6 +197,23 @@ impl Activity {
             let now = u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX);
             self.state.store(now.min(EVICTED - 1), Relaxed);
         }
+    }
+
+    /// Stops or resumes the reading of the connection.
+    pub fn pause_reading(&self, is_paused: bool) {
+        self.is_paused.store(is_paused, Relaxed);
+        if !is_paused {
+            self.task.wake();
+        }
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.is_paused.load(Relaxed)
+    }
+
+    /// Replaces the charge for the answer that is being written.
+    pub fn set_unsent(&self, charge: Option<PoolCharge>) {
+        *self.unsent.lock().unwrap_or_else(PoisonError::into_inner) = charge;
     }
 
     /// Whether the connection is evicted. If not, an eviction wakes the task.

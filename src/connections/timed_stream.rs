@@ -11,6 +11,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::limit::{Activity, ConnectionPermit};
+use crate::limits::Traffic;
+
+/// The HTTP server reads whatever has arrived into a buffer that never shrinks. After this many bytes
+/// the stream reports that it is not ready, so that the server handles them first.
+const BURST_BYTES: usize = 32 * 1024;
 
 /// Fails with `TimedOut` if a read is not followed by a write in time, or the client does not take
 /// written data. Fails with `ConnectionAborted` if it is evicted while idle.
@@ -22,6 +27,8 @@ pub struct TimedStream<T> {
     begun: Option<Instant>,
     /// Since when the peer has not accepted all written data.
     stalled: Option<Instant>,
+    /// The bytes that were read without a break.
+    burst: usize,
     /// Fires no later than the next possible timeout.
     alarm: Option<Pin<Box<Sleep>>>,
 }
@@ -36,6 +43,7 @@ impl<T> TimedStream<T> {
             timeout,
             begun: None,
             stalled: None,
+            burst: 0,
             alarm: None,
         }
     }
@@ -48,6 +56,11 @@ impl<T> TimedStream<T> {
     /// Where the protocol notes that a request begins and is answered.
     pub fn activity(&self) -> Arc<Activity> {
         self.permit.activity()
+    }
+
+    /// The bytes in flight on the node.
+    pub fn traffic(&self) -> &Arc<Traffic> {
+        self.permit.traffic()
     }
 
     /// Returns an error after the timeout. Otherwise schedules a wake-up for it.
@@ -79,7 +92,18 @@ impl<T: AsyncRead + Unpin> AsyncRead for TimedStream<T> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let before = buf.filled().len();
-        let read = Pin::new(&mut this.inner).poll_read(cx, buf);
+        let read = if this.permit.activity.is_paused() {
+            Poll::Pending
+        } else if this.burst >= BURST_BYTES {
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        } else {
+            Pin::new(&mut this.inner).poll_read(cx, buf)
+        };
+        this.burst = match read {
+            Poll::Ready(_) => this.burst + buf.filled().len() - before,
+            Poll::Pending => 0,
+        };
         if buf.filled().len() > before && this.begun.is_none() {
             this.begun = Some(Instant::now());
         }
@@ -119,6 +143,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for TimedStream<T> {
         let this = self.get_mut();
         this.stalled = None;
         this.permit.activity.answered();
+        this.permit.activity.set_unsent(None);
         Pin::new(&mut this.inner).poll_flush(cx)
     }
 

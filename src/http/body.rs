@@ -4,6 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use actix_web::error::PayloadError;
 use actix_web::http::header::{self, HeaderMap};
 use actix_web::web::{Bytes, BytesMut, Payload};
 use futures_util::StreamExt;
@@ -45,7 +46,12 @@ pub(super) async fn read(
 async fn collect(mut payload: Payload, limit: usize) -> Result<Bytes, ApiError> {
     let mut body = BytesMut::new();
     while let Some(part) = payload.next().await {
-        let part = part.or(Err(Code::BodyIncomplete))?;
+        let part = match part {
+            Ok(part) => part,
+            // The body has waited for memory in vain.
+            Err(PayloadError::Overflow) => return Err(Code::Overloaded.into()),
+            Err(_) => return Err(Code::BodyIncomplete.into()),
+        };
         if body.len() + part.len() > limit {
             return Err(Code::BodyTooLarge.into());
         }

@@ -14,22 +14,58 @@ use actix_web::HttpRequest;
 use actix_web::web::Bytes;
 use futures_util::stream::{Stream, StreamExt, poll_fn, unfold};
 
-use crate::connections::Activity;
+use super::upload::Upload;
+use crate::connections::{Activity, TimedStream};
+use crate::limits::{Traffic, UNCOUNTED_BYTES};
 
 /// The state that the requests of one connection share.
 pub(super) struct Exchanges {
     activity: Arc<Activity>,
+    traffic: Arc<Traffic>,
+    /// The size limit of a body, if bodies wait for memory.
+    body_bytes: Option<usize>,
     /// The last chunked body. While it is held, actix-http closes the connection after an early
     /// answer. Otherwise it would read the body without limit.
     chunks: RefCell<Option<Rc<RefCell<Payload>>>>,
 }
 
 impl Exchanges {
-    pub(super) fn new(activity: Arc<Activity>) -> Rc<Self> {
+    pub(super) fn new<T>(stream: &TimedStream<T>, body_bytes: Option<usize>) -> Rc<Self> {
         Rc::new(Self {
-            activity,
+            activity: stream.activity(),
+            traffic: stream.traffic().clone(),
+            body_bytes,
             chunks: RefCell::default(),
         })
+    }
+
+    /// Makes a large body reserve memory, for as long as the result is kept.
+    fn meter(&self, request: &mut Request) -> Option<Rc<Upload>> {
+        let limit = self.body_bytes?;
+        let is_chunked = request.chunked().unwrap_or(false);
+        let length = if is_chunked {
+            limit
+        } else {
+            announced(request).min(limit)
+        };
+        if length < UNCOUNTED_BYTES {
+            return None;
+        }
+        let upload = Upload::new(self.traffic.requests.clone(), self.activity.clone(), length);
+        let payload = upload.clone().meter(request.take_payload());
+        *request.payload() = payload;
+        Some(upload)
+    }
+
+    /// Notes that an answer of this size is about to be written.
+    fn answering(&self, size: BodySize) {
+        self.activity.answering();
+        if let BodySize::Sized(bytes) = size
+            && let Ok(bytes @ UNCOUNTED_BYTES..) = usize::try_from(bytes)
+        {
+            let charge = self.traffic.answers.charge(bytes);
+            self.activity.set_unsent(Some(charge));
+        }
     }
 
     fn hold(&self, payload: Payload) -> Payload {
@@ -63,6 +99,7 @@ where
     let is_last = exchanges.as_ref().is_some_and(|e| e.activity.serving());
     // No other protocol is supported here, so an upgrade request is answered as a plain one.
     let is_last = is_last || request.head().connection_type() == ConnectionType::Upgrade;
+    let mut upload = None;
     if !matches!(request.payload(), Payload::None) {
         let payload = request.take_payload();
         let is_chunked = request.chunked().unwrap_or(false);
@@ -78,14 +115,16 @@ where
         } else {
             payload
         };
+        upload = exchanges.as_ref().and_then(|e| e.meter(&mut request));
     }
     let answering = app.call(request);
     async move {
         let answer = answering.await.map(Into::<Response<B>>::into);
-        let is_stream = |answer: &Response<B>| answer.body().size() == BodySize::Stream;
+        drop(upload);
+        let size = answer.as_ref().map_or(BodySize::None, |a| a.body().size());
         // A stream is busy until the next request, or until the connection ends.
-        if let Some(exchanges) = exchanges.filter(|_| !answer.as_ref().is_ok_and(is_stream)) {
-            exchanges.activity.answering();
+        if let Some(exchanges) = exchanges.filter(|_| size != BodySize::Stream) {
+            exchanges.answering(size);
         }
         answer.map(|mut answer| {
             if is_last {

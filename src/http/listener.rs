@@ -72,6 +72,8 @@ where
         let stopping = stopping.clone();
         let app = apply_fn_factory(app(), serve::<S::Service, B>);
         let (connections, entrance) = (connections.clone(), entrance.clone());
+        // The batches and transfers of other nodes must not wait for clients.
+        let client_body = streams.is_none().then_some(body_bytes);
         let timeouts = (limits.head_timeout, limits.exchange_timeout);
         let http = HttpService::build()
             .graceful_shutdown_signal(move || {
@@ -82,8 +84,8 @@ where
             .client_request_timeout(limits.head_timeout)
             .client_disconnect_timeout(limits.linger)
             .local_addr(address)
-            .on_connect_ext(|stream: &TimedStream<Stream>, data| {
-                data.insert(Exchanges::new(stream.activity()));
+            .on_connect_ext(move |stream: &TimedStream<Stream>, data| {
+                data.insert(Exchanges::new(stream, client_body));
                 if let Some(key) = stream.inner().peer_key() {
                     data.insert(key);
                 }

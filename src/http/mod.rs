@@ -22,3 +22,4 @@ pub mod peer_api;
 mod plain;
 mod request;
 mod request_parts;
+mod upload;

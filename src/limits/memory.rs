@@ -1,5 +1,7 @@
 //! The division of a node's memory, and the default for its size.
 
+use std::fmt;
+
 use serde::Serialize;
 
 const MIB: u64 = 1024 * 1024;
@@ -7,8 +9,9 @@ const MIB: u64 = 1024 * 1024;
 /// The least memory in which a node can serve the largest requests.
 pub const MIN_MEMORY: u64 = 256 * MIB;
 
-/// The program itself, its threads, the log queue and the digests.
-const FIXED: u64 = 32 * MIB;
+/// The program itself, its threads, the log queue, the digests, and freed memory that the allocator
+/// keeps for a second.
+const FIXED: u64 = 96 * MIB;
 
 /// Memtables that can be in memory at once: one that is filled, two that are flushed, and flushed
 /// ones that a merge or a scan still holds. The pinned filters and indexes take about one more.
@@ -22,6 +25,12 @@ const MAX_ROW_CACHE: u64 = 128 * MIB;
 
 /// More bytes in flight would only wait longer for the disk.
 const MAX_IN_FLIGHT: u64 = 2048 * MIB;
+
+/// A worker queues operations for each other node, so the default has one for this many bytes.
+const BYTES_A_WORKER: u64 = 128 * MIB;
+
+/// One client connection is allowed for this many bytes. An idle one takes about a quarter of them.
+const BYTES_A_CONNECTION: u64 = 64 * 1024;
 
 /// The memory of a node, and its parts. All are in bytes, and the parts add up to the total.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -44,9 +53,10 @@ impl MemoryBudget {
     /// Divides this many bytes, or [`MIN_MEMORY`] if that is more.
     pub fn of(total: u64) -> Self {
         let total = total.max(MIN_MEMORY);
-        let row_cache = (total / 32).min(MAX_ROW_CACHE);
-        let memtables = MEMTABLES * (total / 16).min(MAX_MEMTABLE);
-        let in_flight = (total / 4).min(MAX_IN_FLIGHT);
+        let shared = total - FIXED;
+        let row_cache = (shared / 32).min(MAX_ROW_CACHE);
+        let memtables = MEMTABLES * (shared / 16).min(MAX_MEMTABLE);
+        let in_flight = (shared / 4).min(MAX_IN_FLIGHT);
         let other = FIXED + total / 8;
         Self {
             total,
@@ -58,14 +68,35 @@ impl MemoryBudget {
         }
     }
 
-    /// The default for a node on this machine.
-    pub fn of_machine() -> Self {
-        Self::of(MemoryLimits::read(|path| std::fs::read_to_string(path).ok()).default_total())
-    }
-
     /// The size at which the memtable of the records is flushed.
     pub fn memtable(&self) -> u64 {
         self.memtables / MEMTABLES
+    }
+
+    /// The most workers that a node starts by default.
+    pub fn workers(&self) -> usize {
+        usize::try_from(self.total / BYTES_A_WORKER).unwrap_or(usize::MAX)
+    }
+
+    /// The most connections of clients.
+    pub fn connections(&self) -> usize {
+        usize::try_from(self.total / BYTES_A_CONNECTION).unwrap_or(usize::MAX)
+    }
+}
+
+impl fmt::Display for MemoryBudget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} MiB of memory: {} for the block cache, {} for the row cache, {} for memtables, {} \
+            for requests in flight, {} for the rest",
+            self.total / MIB,
+            self.block_cache / MIB,
+            self.row_cache / MIB,
+            self.memtables / MIB,
+            self.in_flight / MIB,
+            self.other / MIB
+        )
     }
 }
 
@@ -78,13 +109,23 @@ impl Default for MemoryBudget {
 
 /// The memory that the system grants this process, as far as it is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct MemoryLimits {
+pub struct MemoryLimits {
     machine: Option<u64>,
     /// The lowest limit of the process's cgroup and of its parents.
     cgroup: Option<u64>,
 }
 
 impl MemoryLimits {
+    /// The limits of this process.
+    pub fn current() -> Self {
+        Self::read(|path| std::fs::read_to_string(path).ok())
+    }
+
+    /// The most bytes that the process can get.
+    pub fn available(self) -> Option<u64> {
+        self.cgroup.or(self.machine)
+    }
+
     fn read(file: impl Fn(&str) -> Option<String>) -> Self {
         let machine = file("/proc/meminfo").and_then(|text| {
             let total = text.lines().find_map(|l| l.strip_prefix("MemTotal:"))?;
@@ -101,9 +142,9 @@ impl MemoryLimits {
         }
     }
 
-    /// The engine reads through the page cache, which needs the rest. A cgroup with a limit is
-    /// assumed to be the node's own, and a machine to be shared.
-    fn default_total(self) -> u64 {
+    /// The default for a node. The engine reads through the page cache, which needs the rest. A
+    /// cgroup with a limit is assumed to be the node's own, and a machine to be shared.
+    pub fn default_total(self) -> u64 {
         let share = (self.cgroup.map(|limit| limit / 2)).or(self.machine.map(|all| all / 4));
         share.map_or(MemoryBudget::default().total, |share| share / MIB * MIB)
     }
@@ -136,11 +177,11 @@ mod tests {
     fn the_parts_follow_from_the_total_and_add_up_to_it() {
         // In MiB: total, block cache, row cache, memtables, in flight, other.
         let rows = [
-            [256, 24, 8, 96, 64, 64],
-            [512, 80, 16, 192, 128, 96],
-            [1024, 192, 32, 384, 256, 160],
-            [4096, 1632, 128, 768, 1024, 544],
-            [65_536, 54_368, 128, 768, 2048, 8224],
+            [256, 23, 5, 60, 40, 128],
+            [512, 79, 13, 156, 104, 160],
+            [1024, 191, 29, 348, 232, 224],
+            [4096, 1595, 125, 768, 1000, 608],
+            [65_536, 54_304, 128, 768, 2048, 8288],
         ];
         for row in rows {
             let b = MemoryBudget::of(row[0] * MIB);

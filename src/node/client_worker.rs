@@ -43,6 +43,7 @@ impl ClientWorker {
         let (read, write) = (admission.clone().recipient(), admission.clone().recipient());
         let (clocks, is_ready) = (shared.clocks.clone(), shared.is_ready.clone());
         NodeHandle::new(read, write, admission.recipient(), clocks, is_ready)
+            .with_traffic(self.in_flight.traffic().clone())
             .with_life(shared.life.clone())
             .with_time(shared.health.time().clone())
     }

@@ -25,7 +25,7 @@ use crate::http::admin_api::AdminApi;
 use crate::http::client_api::ClientApi;
 use crate::http::listener::listen;
 use crate::http::{admin_api, client_api, console_api, peer_api};
-use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES, open_files, watchers};
+use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES, Traffic, open_files, watchers};
 use crate::metrics::redis::RedisCounts;
 use crate::metrics::requests::RequestCounts;
 use crate::resp::table::COMMANDS;
@@ -50,8 +50,9 @@ impl Node {
     /// Starts the listeners, which share the worker threads.
     pub(super) fn serve(&self, config: &Config, sockets: Sockets) -> Result<Serving, NodeError> {
         let limits = limits(config);
-        let in_flight = InFlight::at_most(limits.in_flight);
-        let clients = Connections::at_most(limits.client_connections);
+        let traffic = Arc::new(Traffic::new(config.memory));
+        let in_flight = InFlight::sharing(limits.in_flight, traffic.clone());
+        let clients = Connections::sharing(limits.client_connections, traffic.clone());
         let server = server(config, &limits, &self.shared.log);
 
         let worker = self.client_worker(config, &limits, &in_flight);
@@ -103,8 +104,8 @@ impl Node {
                     .configure(|config| console_api::configure(config, console, records))
             }
         };
-        let operators = Connections::at_most(limits.admin_connections);
-        let peers = Connections::at_most(limits.peer_connections);
+        let operators = Connections::sharing(limits.admin_connections, traffic.clone());
+        let peers = Connections::sharing(limits.peer_connections, traffic);
         let bounds = (&limits, &clients, body);
         let kind = ("client", entrance(config.trust.client_tls.as_ref()));
         let server = listen(server, kind, sockets.client, bounds, None, client)?;
@@ -230,12 +231,14 @@ fn hosts(config: &Config, advertised: &str) -> Vec<String> {
 }
 
 fn limits(config: &Config) -> Limits {
+    let by_files = Limits::within(open_files(), config.workers.get());
     Limits {
+        client_connections: by_files.client_connections.min(config.memory.connections()),
         in_flight: config.max_in_flight.get(),
         tombstone_grace: config.tombstone_grace,
         quarantine: config.quarantine,
         hint_bytes: config.hint_bytes,
-        ..Limits::within(open_files(), config.workers.get())
+        ..by_files
     }
 }
 

@@ -19,6 +19,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Sleep, sleep, timeout};
 
+use super::metering::ConnectionMeter;
 use super::parser::CommandParser;
 use super::pipeline::{CommandPipeline, CommandWork, PlannedReply};
 use super::reply::RespReply;
@@ -55,6 +56,7 @@ pub(super) struct RespConnection<S> {
     session: RespSession,
     pipeline: CommandPipeline,
     parser: CommandParser,
+    meter: ConnectionMeter,
     input: BytesMut,
     /// Whether `input` holds no complete command.
     needs_input: bool,
@@ -78,6 +80,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
         Self {
             stream,
             activity,
+            meter: ConnectionMeter::new(session.server().connections.traffic().clone()),
             session,
             pipeline,
             parser: CommandParser::default(),
@@ -117,6 +120,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
                 self.pipeline.encode(&mut self.output),
                 self.write(cx),
             ];
+            self.meter.update(&self.pipeline, self.output.len());
             let is_answered = self.pipeline.is_empty() && self.writing != Writing::Unflushed;
             let is_idle = is_answered && self.needs_input;
             if let Some(reason) = self.closing.filter(|_| is_idle) {
@@ -138,6 +142,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
     /// Returns whether anything has happened, as the other steps do.
     fn read(&mut self, cx: &mut Context<'_>) -> bool {
         if self.closing.is_some() || !self.needs_input || !self.has_room() {
+            self.meter.stop_waiting();
+            return false;
+        }
+        let received = self.parser.taken_bytes() + self.input.len();
+        let expected = received.max(self.parser.expected_bytes());
+        if self.meter.poll_room(cx, received, expected).is_pending() {
+            // The client is not the one that is late.
+            self.alarm.take_if(|_| self.writing == Writing::Flushed);
             return false;
         }
         // An idle connection holds no buffer.
@@ -191,6 +203,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             self.closing.get_or_insert(CloseReason::Evicted);
         }
         self.pipeline.push(work, reply, self.session.version());
+        self.meter.command_ends();
+        self.meter.update(&self.pipeline, self.output.len());
     }
 
     fn write(&mut self, cx: &mut Context<'_>) -> bool {
@@ -232,6 +246,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             _ if self.pipeline.is_running() => return Poll::Pending,
             Writing::Unflushed if self.has_room() => (CloseReason::Unread, REDIS_TIMEOUT),
             Writing::Unflushed => (CloseReason::Unread, REDIS_FULL_TIMEOUT),
+            Writing::Flushed if self.meter.is_waiting() => return Poll::Pending,
             Writing::Flushed if is_within_command => (CloseReason::Unfinished, REDIS_TIMEOUT),
             Writing::Flushed | Writing::Broken => return Poll::Pending,
         };
@@ -245,7 +260,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
         } else {
             REDIS_LINE_BYTES
         };
-        self.pipeline.has_room() && self.pipeline.bytes() + self.output.len() < most
+        let is_empty = self.pipeline.is_empty() && self.output.is_empty();
+        self.pipeline.has_room()
+            && self.pipeline.bytes() + self.output.len() < most
+            && (is_empty || !self.meter.is_crowded())
     }
 
     fn discard_input(&mut self) {
@@ -255,6 +273,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
     /// Accepts no further command. The earlier ones are answered.
     fn close(&mut self, reason: CloseReason) {
         self.closing.get_or_insert(reason);
+        self.meter.command_ends();
         self.discard_input();
     }
 

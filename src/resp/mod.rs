@@ -13,6 +13,7 @@ mod hashes;
 mod keys;
 mod keyspace;
 pub mod listener;
+mod metering;
 mod parser;
 mod pipeline;
 pub mod reply;

@@ -101,6 +101,18 @@ impl CommandParser {
         self.missing > 0
     }
 
+    /// The size of the arguments that have been taken from the input.
+    pub(super) fn taken_bytes(&self) -> usize {
+        self.bytes - self.length.unwrap_or(0) + size_of_val(self.arguments.as_slice())
+    }
+
+    /// The size of the whole command, if its remaining arguments are like the announced ones.
+    pub(super) fn expected_bytes(&self) -> usize {
+        let announced = self.arguments.len() + usize::from(self.length.is_some());
+        let all = self.arguments.len() + self.missing;
+        (self.bytes * all / announced.max(1)).min(REDIS_COMMAND_BYTES) + all * size_of::<Bytes>()
+    }
+
     fn argument(
         &mut self,
         input: &mut BytesMut,

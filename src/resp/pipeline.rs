@@ -107,6 +107,11 @@ impl CommandPipeline {
         self.bytes
     }
 
+    /// The number of unanswered commands.
+    pub(super) fn len(&self) -> usize {
+        self.unanswered.len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.unanswered.is_empty()
     }

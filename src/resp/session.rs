@@ -53,6 +53,10 @@ impl RespSession {
         }
     }
 
+    pub(super) fn server(&self) -> &RespServer {
+        &self.server
+    }
+
     pub(super) fn version(&self) -> RespVersion {
         self.version
     }

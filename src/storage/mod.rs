@@ -16,6 +16,7 @@ mod hints;
 pub mod identity;
 mod keys;
 mod memory;
+mod pages;
 mod place;
 
 pub use crate::config::Durability;
@@ -33,4 +34,5 @@ pub use fjall::{FjallEngine, free_space};
 pub use hints::{HintSum, HintTally, hint_bytes};
 pub use identity::{EpochLease, Identity, IdentityError, StartState};
 pub use memory::MemoryEngine;
+pub use pages::BoundedPage;
 pub use place::Place;

@@ -287,7 +287,8 @@ fn await_writes(cluster: &Cluster, round: &str) {
 }
 
 fn cluster_on(disks: &[Disk; 3]) -> Cluster {
-    let mut cluster = Cluster::prepare(3, &[]);
+    // Small memtables, so that the nodes flush and merge.
+    let mut cluster = Cluster::prepare(3, &["--memory", "256MiB"]);
     for (node, disk) in cluster.nodes.iter_mut().zip(disks) {
         node.data = disk.data();
         node.spawn();
@@ -312,7 +313,7 @@ fn p13_a_disk_that_somebody_fills_in_an_instant_ends_no_node_and_loses_nothing()
     let disks = [(); 3].map(|()| Disk::new("700m"));
     let mut cluster = cluster_on(&disks);
     let writers = Writers::start(&cluster, 0);
-    // Tables of 24 MiB, of which four are merged.
+    // Memtables of 10 MiB, of which six are merged.
     eventually(Duration::from_secs(80), "tables are merged", || {
         stored(&cluster) > 120 << 20
     });
@@ -368,7 +369,7 @@ fn p13_clients_that_fill_all_disks_end_no_node_and_are_warned() {
         cluster.nodes.iter().all(warns)
     });
     for disk in &disks {
-        disk.resize("200m");
+        disk.resize("140m");
     }
     let writers = Writers::start(&cluster, 0);
     eventually(Duration::from_secs(40), "the disks are full", || {

@@ -60,7 +60,7 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "connections",
-        may: &["security"],
+        may: &["security", "limits"],
         never: &ASYNC,
     },
     Room {
@@ -142,6 +142,7 @@ const ROOMS: &[Room] = &[
             "terminal",
             "security",
             "text",
+            "limits",
             "crash_point",
         ],
         never: &["actix", "actix_rt", "actix_web", "awc", "fjall"],

@@ -1,11 +1,12 @@
-//! Admits as many requests as the node allows, and starts a coordinator for each.
+//! Admits as many requests as the node allows, and starts a coordinator for each once there is memory
+//! for its record.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use actix::prelude::{Actor, Context, Handler, ResponseFuture};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::actors::requests::action_log::{ActionLog, LoggedOperation};
 use crate::actors::requests::list_coordinator::ListCoordinator;
@@ -19,7 +20,12 @@ use crate::actors::view::background::Background;
 use crate::actors::view::deferred::Deferred;
 use crate::actors::view::replica::UNBOUNDED;
 use crate::dynamo::version::{RequestId, WriteKind};
+use crate::limits::{PoolCharge, Traffic, UNCOUNTED_BYTES};
 use crate::metrics::operations::{Operation, OperationCounts, Outcome};
+use crate::wire::state::size_hint;
+
+/// A list with values reserves memory as this many reads do.
+const READS_OF_A_LIST: usize = 16;
 
 /// Counts the requests in flight on a node, over all its workers, and how they ended.
 #[derive(Debug, Clone)]
@@ -28,10 +34,11 @@ pub struct InFlight {
     limit: usize,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct InFlightCounts {
     now: AtomicUsize,
     counts: OperationCounts,
+    traffic: Arc<Traffic>,
 }
 
 /// How long a client waits at most.
@@ -51,10 +58,24 @@ impl InFlight {
     /// Allows `most` concurrent requests.
     #[must_use]
     pub fn at_most(limit: usize) -> Self {
-        Self {
-            shared: Arc::default(),
-            limit,
-        }
+        Self::sharing(limit, Arc::default())
+    }
+
+    /// Allows `limit` concurrent requests, whose records count as this traffic.
+    #[must_use]
+    pub fn sharing(limit: usize, traffic: Arc<Traffic>) -> Self {
+        let shared = Arc::new(InFlightCounts {
+            now: AtomicUsize::new(0),
+            counts: OperationCounts::default(),
+            traffic,
+        });
+        Self { shared, limit }
+    }
+
+    /// The bytes in flight.
+    #[must_use]
+    pub fn traffic(&self) -> &Arc<Traffic> {
+        &self.shared.traffic
     }
 
     /// The number of requests in flight.
@@ -92,6 +113,12 @@ impl RequestPermit {
     ) {
         let counts = &self.0.counts;
         counts.took(operation, took);
+        if let Some(bytes) = answer
+            .as_ref()
+            .map_or_else(shown_bytes, |a| Some(a.record_bytes()))
+        {
+            self.0.traffic.saw_record(bytes);
+        }
         match answer {
             Ok(answer) => answer.count(operation, counts),
             Err(failure) => counts.ended(operation, failure.outcome()),
@@ -99,12 +126,37 @@ impl RequestPermit {
     }
 }
 
+/// The size of the record that a refusal has judged.
+fn shown_bytes(failure: &Failure) -> Option<usize> {
+    if let Failure::AlreadyExists(state, _)
+    | Failure::ConditionFailed(state, _)
+    | Failure::TooManySiblings(state, _) = failure
+    {
+        return Some(size_hint(state));
+    }
+    matches!(failure, Failure::NotFound(..)).then_some(0)
+}
+
+/// Waits for memory, for at most half of the time until the deadline.
+async fn await_memory(traffic: &Traffic, bytes: usize, deadline: Instant) -> Option<PoolCharge> {
+    let until = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
+    timeout_at(until, traffic.operations.reserve(bytes))
+        .await
+        .ok()
+}
+
 /// A successful answer that updates the operation counters.
 trait CountedAnswer {
+    /// The size of its largest record.
+    fn record_bytes(&self) -> usize;
     fn count(&self, operation: Operation, counts: &OperationCounts);
 }
 
 impl CountedAnswer for ReadAnswer {
+    fn record_bytes(&self) -> usize {
+        size_hint(&self.state)
+    }
+
     fn count(&self, operation: Operation, counts: &OperationCounts) {
         let siblings = self.state.values().len();
         counts.showed(siblings);
@@ -121,6 +173,10 @@ impl CountedAnswer for ReadAnswer {
 }
 
 impl CountedAnswer for WriteAnswer {
+    fn record_bytes(&self) -> usize {
+        self.state.len()
+    }
+
     fn count(&self, operation: Operation, counts: &OperationCounts) {
         if self.acks.hinted > 0 {
             counts.hinted(operation);
@@ -130,6 +186,11 @@ impl CountedAnswer for WriteAnswer {
 }
 
 impl CountedAnswer for ListAnswer {
+    fn record_bytes(&self) -> usize {
+        let largest = self.keys.iter().map(|listed| listed.bytes).max();
+        largest.and_then(|bytes| bytes.try_into().ok()).unwrap_or(0)
+    }
+
     fn count(&self, operation: Operation, counts: &OperationCounts) {
         counts.ended(operation, Outcome::Done);
     }
@@ -189,6 +250,32 @@ impl Admission {
         }
         permit
     }
+
+    /// Starts a coordinator once there is memory for it, which it holds until its answer.
+    fn start_within_memory<T: 'static>(
+        &self,
+        deadline: Instant,
+        ends: AnswerTo<T>,
+        start: impl FnOnce(AnswerTo<T>) + 'static,
+    ) {
+        let bytes = self.in_flight.traffic().operation_bytes();
+        if bytes < UNCOUNTED_BYTES {
+            return start(ends);
+        }
+        let traffic = self.in_flight.traffic();
+        let start = |charge: Option<PoolCharge>| match charge {
+            None => ends.send(Err(Failure::Overloaded)),
+            Some(charge) => start(AnswerTo::new(move |answer| {
+                ends.send(answer);
+                drop(charge);
+            })),
+        };
+        if let charge @ Some(_) = traffic.operations.try_reserve(bytes) {
+            return start(charge);
+        }
+        let traffic = traffic.clone();
+        actix::spawn(async move { start(await_memory(&traffic, bytes, deadline).await) });
+    }
 }
 
 impl Actor for Admission {
@@ -222,7 +309,10 @@ impl Handler<Read> for Admission {
             }
             reply.send(answer);
         });
-        ReadCoordinator::new(self.router.clone(), read, deadline, ends).start();
+        let router = self.router.clone();
+        self.start_within_memory(deadline, ends, move |ends| {
+            ReadCoordinator::new(router, read, deadline, ends).start();
+        });
         deferred
     }
 }
@@ -261,7 +351,10 @@ impl Handler<Write> for Admission {
             }
             reply.send(answer);
         });
-        WriteCoordinator::new(self.router.clone(), write, anonymous, deadline, ends).start();
+        let router = self.router.clone();
+        self.start_within_memory(deadline, ends, move |ends| {
+            WriteCoordinator::new(router, write, anonymous, deadline, ends).start();
+        });
         deferred
     }
 }
@@ -274,11 +367,19 @@ impl Handler<List> for Admission {
             (self.actions.clone(), list.options.clone(), Instant::now());
         let permit = self.take_permit(Operation::List);
         let deadline = began + self.deadlines.read;
+        let traffic = self.in_flight.traffic().clone();
+        let reads = READS_OF_A_LIST.min(list.limit) * usize::from(list.with_values);
+        let bytes = traffic
+            .operation_bytes()
+            .max(reads * traffic.recent_record());
         let listing = ListCoordinator::new(self.router.clone(), list, deadline);
         Box::pin(async move {
             let answer = match permit {
                 Ok(permit) => {
-                    let answer = listing.run().await;
+                    let answer = match await_memory(&traffic, bytes, deadline).await {
+                        Some(_held) => listing.run().await,
+                        None => Err(Failure::Overloaded),
+                    };
                     permit.release(Operation::List, &answer, began.elapsed());
                     answer
                 }
@@ -310,111 +411,4 @@ fn counts_as_served<T>(answer: &Result<T, Failure>) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::time::pause;
-
-    use super::*;
-    use crate::actors::view::background::tests::background;
-    use crate::dynamo::quorum::Fault;
-    use crate::dynamo::version::{State, WriteKind};
-    use crate::testing::fake::{Stage, a_read, a_write, held, minted, settle};
-
-    fn admit(stage: &Stage, limit: usize) -> (actix::Addr<Admission>, InFlight) {
-        let in_flight = InFlight::at_most(limit);
-        let deadlines = Deadlines {
-            read: Duration::from_secs(2),
-            write: Duration::from_secs(4),
-        };
-        let router = stage.router.clone();
-        let shared = (background(), ActionLog::off());
-        let admission = Admission::new(router, in_flight.clone(), deadlines, shared, u128::MAX);
-        (admission.start(), in_flight)
-    }
-
-    fn put() -> Write {
-        a_write(WriteKind::Put)
-    }
-
-    #[actix::test]
-    async fn one_request_too_many_is_refused_before_anything_is_sent() {
-        pause();
-        let mut stage = Stage::new(&["a"], None);
-        let (admission, in_flight) = admit(&stage, 1);
-        let first = actix::spawn(admission.send(put()));
-        let (_, mint, answer) = stage.mint().await;
-        assert_eq!((in_flight.count(), in_flight.capacity()), (1, 1));
-        let write = admission.send(put()).await.unwrap();
-        assert!(matches!(write, Err(Failure::Overloaded)), "{write:?}");
-        let read = admission.send(a_read()).await.unwrap();
-        assert!(matches!(read, Err(Failure::Overloaded)), "{read:?}");
-        settle().await;
-        stage.assert_quiet();
-        assert_eq!(in_flight.count(), 1, "a refusal gives nothing back");
-        answer.send(Ok(minted(&State::default(), &mint))).unwrap();
-        assert!(first.await.unwrap().unwrap().is_ok());
-        assert_eq!(in_flight.count(), 0);
-        let read = actix::spawn(admission.send(a_read()));
-        let (_, _, answer) = stage.read().await;
-        answer.send(Ok(held(&[]))).unwrap();
-        assert!(read.await.unwrap().unwrap().is_ok());
-        assert_eq!(in_flight.count(), 0);
-        let counts = in_flight.counts();
-        let ended = [
-            (Operation::Put, Outcome::Done, 1),
-            (Operation::Put, Outcome::Overloaded, 1),
-            (Operation::Get, Outcome::Overloaded, 1),
-            (Operation::Get, Outcome::NotFound, 1),
-            (Operation::Get, Outcome::Done, 0),
-        ];
-        for (operation, outcome, times) in ended {
-            let counted = counts.outcomes(operation, outcome);
-            assert_eq!(counted, times, "{operation:?} {outcome:?}");
-        }
-        assert_eq!(
-            counts.durations(Operation::Put).count(),
-            1,
-            "of those let in"
-        );
-        assert_eq!(counts.siblings().steps.first(), Some(&1));
-    }
-
-    #[actix::test]
-    async fn the_place_of_a_client_that_went_away_is_given_back_with_the_answer() {
-        pause();
-        let mut stage = Stage::new(&["a"], None);
-        let (admission, in_flight) = admit(&stage, 1);
-        let client = actix::spawn(admission.send(put()));
-        let (_, _, answer) = stage.mint().await;
-        client.abort();
-        settle().await;
-        assert_eq!(in_flight.count(), 1, "the write goes on");
-        answer.send(Err(Fault::Unreachable)).unwrap();
-        settle().await;
-        assert_eq!(in_flight.count(), 0);
-    }
-
-    #[actix::test]
-    async fn a_node_without_a_ring_serves_nobody() {
-        pause();
-        let mut stage = Stage::new(&["a"], None);
-        stage.forget_ring();
-        let (admission, in_flight) = admit(&stage, 1);
-        let write = admission.send(put()).await.unwrap();
-        assert!(matches!(write, Err(Failure::NotServing)), "{write:?}");
-        let read = admission.send(a_read()).await.unwrap();
-        assert!(matches!(read, Err(Failure::NotServing)), "{read:?}");
-        assert_eq!(in_flight.count(), 0);
-        stage.assert_quiet();
-    }
-
-    #[actix::test]
-    async fn requests_without_a_key_of_their_own_are_told_apart() {
-        pause();
-        let mut stage = Stage::new(&["a"], None);
-        let (admission, _) = admit(&stage, 9);
-        let _pending = [put(), put()].map(|write| actix::spawn(admission.send(write)));
-        let (first, second) = (stage.mint().await.1, stage.mint().await.1);
-        assert_ne!(first.mint.request.id, second.mint.request.id);
-        assert!(first.mint.remember.is_none() && second.mint.remember.is_none());
-    }
-}
+mod tests;

@@ -13,12 +13,17 @@ use crate::actors::requests::request::{
 };
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::life_view::{LifePublisher, LifeView};
+use crate::limits::Traffic;
 use crate::wire::clock::ClockCodec;
-use crate::wire::state::decode_state;
+use crate::wire::state::{decode_state, size_hint};
 
 /// Other nodes refuse a restarted node until it has greeted them. Requests wait for that up to this
 /// time after the start, which is within the margin of P6.
 const START_TIME: Duration = Duration::from_millis(450);
+
+/// How long after its arrival a read may start again, once clients have taken other answers. This is
+/// within the margin of P6.
+const REREAD_TIME: Duration = Duration::from_millis(400);
 
 /// The coordinator has ended without an answer, so the outcome is unknown.
 const ABANDONED: Failure = Failure::DeadlineExceeded(Applied::Unknown);
@@ -35,6 +40,7 @@ pub struct NodeHandle {
     time: ClusterTime,
     started: Instant,
     turns: Option<Arc<Semaphore>>,
+    traffic: Arc<Traffic>,
 }
 
 /// Whether the node should be sent requests, and if not, why not.
@@ -89,6 +95,7 @@ impl NodeHandle {
             time: ClusterTime::default(),
             started: Instant::now(),
             turns: None,
+            traffic: Arc::default(),
         }
     }
 
@@ -110,6 +117,36 @@ impl NodeHandle {
     pub fn with_turns(self, turns: Arc<Semaphore>) -> Self {
         let turns = Some(turns);
         Self { turns, ..self }
+    }
+
+    /// Sets the node's bytes in flight.
+    #[must_use]
+    pub fn with_traffic(self, traffic: Arc<Traffic>) -> Self {
+        Self { traffic, ..self }
+    }
+
+    /// The node's bytes in flight.
+    #[must_use]
+    pub fn traffic(&self) -> &Traffic {
+        &self.traffic
+    }
+
+    /// Asks for an answer whose size is known only afterwards. While clients have not taken enough
+    /// of their answers, a large one is dropped and asked for again. Small ones never wait.
+    async fn ask_within_memory<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        ask: impl Fn() -> F,
+        size: fn(&T) -> usize,
+    ) -> Result<T, Failure> {
+        let until = Instant::now() + REREAD_TIME;
+        let bytes = match ask().await? {
+            answer if self.traffic.must_hold_back(size(&answer)) => size(&answer),
+            answer => return Ok(answer),
+        };
+        match Box::pin(timeout_at(until, self.traffic.answers.reserve(bytes))).await {
+            Ok(_room) if Instant::now() <= until => ask().await,
+            Ok(_) | Err(_) => Err(Failure::Overloaded),
+        }
     }
 
     async fn turn(&self) -> Option<SemaphorePermit<'_>> {
@@ -137,7 +174,9 @@ impl NodeHandle {
     /// [`Failure`], with what it means for the request.
     pub async fn read(&self, read: Read) -> Result<ReadAnswer, Failure> {
         let _turn = self.turn().await;
-        self.read.send(read).await.unwrap_or(Err(ABANDONED))
+        let ask = || async { self.read.send(read.clone()).await.unwrap_or(Err(ABANDONED)) };
+        self.ask_within_memory(ask, |found| size_hint(&found.state))
+            .await
     }
 
     /// Changes a key, and returns what a read would show after that.
@@ -167,7 +206,17 @@ impl NodeHandle {
     /// [`Failure`], with what it means for the request.
     pub async fn list(&self, asked: List) -> Result<ListAnswer, Failure> {
         let _turn = self.turn().await;
-        self.list.send(asked).await.unwrap_or(Err(ABANDONED))
+        let ask = || async {
+            self.list
+                .send(asked.clone())
+                .await
+                .unwrap_or(Err(ABANDONED))
+        };
+        let size = |page: &ListAnswer| {
+            let values = page.keys.iter().filter_map(|listed| listed.state.as_ref());
+            values.map(size_hint).sum()
+        };
+        self.ask_within_memory(ask, size).await
     }
 
     /// Makes and checks clocks; `None` until the node belongs to a ring.

@@ -206,9 +206,8 @@ impl LocalRecords {
         after: Option<&Key>,
         limit: usize,
     ) -> Result<RecordPage, Fault> {
-        let found = self.or_fault(self.engine.page(partition, after, limit))?;
-        let full = found.len() == limit;
-        let next_after = found.last().filter(|_| full).map(|(key, _)| key.clone());
+        let found = self.or_fault(self.engine.bounded_page(partition, after, limit))?;
+        let (next_after, found) = (found.next_after(), found.entries);
         let (mut entries, mut damaged) = (Vec::with_capacity(found.len()), 0);
         for (key, record) in found {
             match decode_record(record) {
@@ -289,9 +288,8 @@ impl LocalRecords {
         after: Option<&Key>,
         limit: usize,
     ) -> Result<HintPage, Fault> {
-        let found = self.or_fault(self.engine.hints(target, after, limit))?;
-        let full = found.len() == limit;
-        let next_after = found.last().filter(|_| full).map(|(key, _)| key.clone());
+        let found = self.or_fault(self.engine.bounded_hints(target, after, limit))?;
+        let (next_after, found) = (found.next_after(), found.entries);
         let readable = found.into_iter().map(|(key, record)| {
             let record = self.readable_hint(&key, record);
             (key, record.map(|r| r.state).unwrap_or_default())

@@ -72,6 +72,14 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     ("replicas = 0", "--replicas must be at least 1"),
     ("read-quorum = 0", "--read-quorum must be at least 1"),
+    (
+        "memory = '255M'",
+        "--memory must be at least 256MiB, got 255 MiB; give a size with its unit, such as 512MiB or 2GiB",
+    ),
+    (
+        "memory = 512",
+        "--memory must be at least 256MiB, got 512 bytes; give a size with its unit, such as 512MiB or 2GiB",
+    ),
     ("workers = 0", "--workers must be at least 1"),
     ("workers = 513", "--workers 513: must be from 1 to 512"),
     ("max-in-flight = 0", "--max-in-flight must be at least 1"),
@@ -363,6 +371,7 @@ fn a_file_with_a_byte_order_mark_is_read_and_one_in_utf_16_is_named() {
 fn the_highest_values_of_other_numbers_are_taken() {
     let all = [
         "workers = 512",
+        "memory = '256MiB'",
         "max-in-flight = 4294967295",
         "replicas = 4294967295",
         "write-quorum = 4294967295",

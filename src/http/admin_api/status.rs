@@ -18,6 +18,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
     let ring = view.ring.as_deref();
     let (depth, capacity) = node.in_flight();
     let (open, most) = api.connections.count();
+    let traffic = api.connections.traffic();
     let mut shown = node_and_ring(&api, ring);
     if let (Some(ring), Some(shown)) = (ring, shown.get_mut("ring")) {
         let of_ring = json!({
@@ -39,6 +40,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         "clock_correction_ms": node.health.time().correction(),
         "queues": {
             "client": {"depth": depth, "capacity": capacity},
+            "bytes": {"depth": traffic.used(), "capacity": traffic.memory.in_flight},
             "connections": {"depth": open, "capacity": most},
             "store": {"depth": store.depth, "capacity": store.capacity},
         },
@@ -48,6 +50,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         "hints": store.hints,
         "bytes": store.bytes,
         "disk": store.disk,
+        "memory": traffic.memory,
         "store": {
             "durability": store.durability,
             "operations": store.operations,

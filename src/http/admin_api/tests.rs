@@ -150,6 +150,7 @@ async fn the_status_shows_the_node_its_ring_its_members_and_its_bounds() {
         "ring",
         "members",
         "queues",
+        "memory",
         "background",
         "keys",
         "bytes",

@@ -57,6 +57,10 @@ pub(super) async fn serve(
     let groups = many::parse(request, &body, limits)?;
     api.node.await_start().await;
     api.clocks()?;
+    let keys = groups.iter().map(Vec::len).sum();
+    let room = api.node.traffic().collect(keys, MANY_ANSWER_BYTES);
+    let room = timeout_at(began + limits.write_deadline / 2, room).await;
+    let _room = room.or(Err(Code::Overloaded))?;
     let progress = ManyInProgress {
         api,
         request,

@@ -33,6 +33,7 @@ pub(in crate::http) async fn serve_stream(
     stopping: impl Future<Output = ()>,
 ) -> Result<(), ProtocolError> {
     let (head, activity) = (request.head(), http.io_ref().activity());
+    let requests = http.io_ref().traffic().requests.clone();
     let key = http.io_ref().inner().peer_key();
     let answer = match (check(node, head, key.as_ref()), ws::handshake(head)) {
         _ if request.path() != BATCH_PATH => Response::not_found().drop_body(),
@@ -58,6 +59,8 @@ pub(in crate::http) async fn serve_stream(
         let Some(Frame::Binary(body)) = frame.transpose()? else {
             return Ok(());
         };
+        // Clients of this node wait while the batches of other nodes pile up.
+        let _held = requests.charge(body.len());
         let is_evicted = activity.serving();
         let batch =
             check(node, head, key.as_ref()).and_then(|()| admitted_batch(node, head, &body));

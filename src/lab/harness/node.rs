@@ -11,6 +11,7 @@ use std::thread::available_parallelism;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::lab::Error;
+use crate::limits::{MIN_MEMORY, MemoryLimits};
 
 /// How much of a dead node's log is shown.
 const TAIL_LINES: usize = 20;
@@ -254,10 +255,12 @@ fn address(port: u16) -> String {
 }
 
 /// Defaults for nodes that share a machine. The user's variables and flags override them.
-fn defaults(nodes: usize) -> [(&'static str, String); 4] {
+fn defaults(nodes: usize) -> [(&'static str, String); 5] {
     let cores = available_parallelism().map_or(1, usize::from);
     let workers = (cores / nodes.max(1)).max(1);
+    let memory = MemoryLimits::current().default_total() / nodes.max(1) as u64;
     [
+        ("QUORATE_MEMORY", memory.max(MIN_MEMORY).to_string()),
         ("QUORATE_WORKERS", workers.to_string()),
         ("QUORATE_LOG_FORMAT", "text".to_owned()),
         // These logs are not rotated, and a benchmark would fill the disk.

@@ -72,7 +72,7 @@ impl Tuning {
         let memtable = memory.memtable();
         Self {
             memtable,
-            table: (2 * memtable).min(MAX_TABLE),
+            table: (2 * memtable).clamp(MAX_TABLE / 2, MAX_TABLE),
             rewritten,
         }
     }

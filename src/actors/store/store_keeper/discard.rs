@@ -47,7 +47,10 @@ impl Store {
         for target in self.engine.hint_targets()? {
             let mut after = None;
             loop {
-                let page = self.engine.hints(&target, after.as_ref(), PAGE)?;
+                let page = self
+                    .engine
+                    .bounded_hints(&target, after.as_ref(), PAGE)?
+                    .entries;
                 after = page.last().map(|(key, _)| key.clone());
                 let mut tally = self.hints.clone();
                 let mut changes = Vec::with_capacity(page.len() + 1);
@@ -73,11 +76,12 @@ impl Store {
 
     /// Removes one page of a partition, in one commit.
     fn discard_some(&mut self, partition: Partition) -> Result<Removed, EngineError> {
-        let page = self.engine.page(partition, None, PAGE)?;
+        let page = self.engine.bounded_page(partition, None, PAGE)?;
+        let (is_empty, page) = (!page.is_full, page.entries);
         let mut removed = Removed {
             records: page.len() as u64,
             bytes: 0,
-            is_empty: page.len() < PAGE,
+            is_empty,
         };
         let mut counts = self.counts;
         let mut changes = Vec::with_capacity(page.len() + 1);

@@ -1,0 +1,127 @@
+//! Tests of the admission, with fake replicas and a paused clock.
+
+use tokio::time::pause;
+
+use super::*;
+use crate::actors::view::background::tests::background;
+use crate::dynamo::quorum::Fault;
+use crate::dynamo::version::{State, WriteKind};
+use crate::testing::fake::{Stage, a_read, a_write, held, minted, settle};
+
+fn admit(stage: &Stage, limit: usize) -> (actix::Addr<Admission>, InFlight) {
+    let in_flight = InFlight::at_most(limit);
+    let deadlines = Deadlines {
+        read: Duration::from_secs(2),
+        write: Duration::from_secs(4),
+    };
+    let router = stage.router.clone();
+    let shared = (background(), ActionLog::off());
+    let admission = Admission::new(router, in_flight.clone(), deadlines, shared, u128::MAX);
+    (admission.start(), in_flight)
+}
+
+fn put() -> Write {
+    a_write(WriteKind::Put)
+}
+
+#[actix::test]
+async fn one_request_too_many_is_refused_before_anything_is_sent() {
+    pause();
+    let mut stage = Stage::new(&["a"], None);
+    let (admission, in_flight) = admit(&stage, 1);
+    let first = actix::spawn(admission.send(put()));
+    let (_, mint, answer) = stage.mint().await;
+    assert_eq!((in_flight.count(), in_flight.capacity()), (1, 1));
+    let write = admission.send(put()).await.unwrap();
+    assert!(matches!(write, Err(Failure::Overloaded)), "{write:?}");
+    let read = admission.send(a_read()).await.unwrap();
+    assert!(matches!(read, Err(Failure::Overloaded)), "{read:?}");
+    settle().await;
+    stage.assert_quiet();
+    assert_eq!(in_flight.count(), 1, "a refusal gives nothing back");
+    answer.send(Ok(minted(&State::default(), &mint))).unwrap();
+    assert!(first.await.unwrap().unwrap().is_ok());
+    assert_eq!(in_flight.count(), 0);
+    let read = actix::spawn(admission.send(a_read()));
+    let (_, _, answer) = stage.read().await;
+    answer.send(Ok(held(&[]))).unwrap();
+    assert!(read.await.unwrap().unwrap().is_ok());
+    assert_eq!(in_flight.count(), 0);
+    let counts = in_flight.counts();
+    let ended = [
+        (Operation::Put, Outcome::Done, 1),
+        (Operation::Put, Outcome::Overloaded, 1),
+        (Operation::Get, Outcome::Overloaded, 1),
+        (Operation::Get, Outcome::NotFound, 1),
+        (Operation::Get, Outcome::Done, 0),
+    ];
+    for (operation, outcome, times) in ended {
+        let counted = counts.outcomes(operation, outcome);
+        assert_eq!(counted, times, "{operation:?} {outcome:?}");
+    }
+    assert_eq!(
+        counts.durations(Operation::Put).count(),
+        1,
+        "of those let in"
+    );
+    assert_eq!(counts.siblings().steps.first(), Some(&1));
+}
+
+#[actix::test]
+async fn the_place_of_a_client_that_went_away_is_given_back_with_the_answer() {
+    pause();
+    let mut stage = Stage::new(&["a"], None);
+    let (admission, in_flight) = admit(&stage, 1);
+    let client = actix::spawn(admission.send(put()));
+    let (_, _, answer) = stage.mint().await;
+    client.abort();
+    settle().await;
+    assert_eq!(in_flight.count(), 1, "the write goes on");
+    answer.send(Err(Fault::Unreachable)).unwrap();
+    settle().await;
+    assert_eq!(in_flight.count(), 0);
+}
+
+#[actix::test]
+async fn a_request_waits_for_memory_for_half_of_its_time() {
+    pause();
+    let mut stage = Stage::new(&["a"], None);
+    let (admission, in_flight) = admit(&stage, 9);
+    let others = in_flight.traffic().operations.charge(1 << 30);
+    let began = Instant::now();
+    let refused = admission.send(put()).await.unwrap();
+    assert!(matches!(refused, Err(Failure::Overloaded)), "{refused:?}");
+    assert_eq!(began.elapsed().as_secs(), 2);
+    let read = actix::spawn(admission.send(a_read()));
+    settle().await;
+    stage.assert_quiet();
+    drop(others);
+    stage.read().await.2.send(Ok(held(&[]))).unwrap();
+    assert!(read.await.unwrap().unwrap().is_ok());
+    assert_eq!((in_flight.count(), in_flight.traffic().used()), (0, 0));
+}
+
+#[actix::test]
+async fn a_node_without_a_ring_serves_nobody() {
+    pause();
+    let mut stage = Stage::new(&["a"], None);
+    stage.forget_ring();
+    let (admission, in_flight) = admit(&stage, 1);
+    let write = admission.send(put()).await.unwrap();
+    assert!(matches!(write, Err(Failure::NotServing)), "{write:?}");
+    let read = admission.send(a_read()).await.unwrap();
+    assert!(matches!(read, Err(Failure::NotServing)), "{read:?}");
+    assert_eq!(in_flight.count(), 0);
+    stage.assert_quiet();
+}
+
+#[actix::test]
+async fn requests_without_a_key_of_their_own_are_told_apart() {
+    pause();
+    let mut stage = Stage::new(&["a"], None);
+    let (admission, _) = admit(&stage, 9);
+    let _pending = [put(), put()].map(|write| actix::spawn(admission.send(write)));
+    let (first, second) = (stage.mint().await.1, stage.mint().await.1);
+    assert_ne!(first.mint.request.id, second.mint.request.id);
+    assert!(first.mint.remember.is_none() && second.mint.remember.is_none());
+}

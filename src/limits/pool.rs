@@ -1,0 +1,177 @@
+//! Counts bytes in memory against a limit that all threads share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+use tokio::sync::{Mutex, Notify};
+
+use crate::mutant::Mutant;
+
+/// Charges are rounded down to a multiple of this, so small requests touch no shared counter.
+pub const UNCOUNTED_BYTES: usize = 16 * 1024;
+
+/// A number of bytes in use, and its limit. A reservation is granted while the pool is below its
+/// limit, so one that is larger than the whole pool gets its turn too.
+#[derive(Debug, Clone)]
+pub struct BytePool(Arc<PoolState>);
+
+#[derive(Debug, Default)]
+struct PoolState {
+    limit: usize,
+    used: AtomicUsize,
+    waiting: AtomicUsize,
+    /// Held by the first of the waiting reservations. The lock is fair.
+    queue: Mutex<()>,
+    released: Notify,
+}
+
+/// Bytes that count against a pool until this value is dropped.
+#[derive(Debug)]
+pub struct PoolCharge {
+    pool: BytePool,
+    bytes: usize,
+}
+
+/// Counts a reservation as waiting, however its wait ends.
+struct PoolWaiter<'a>(&'a AtomicUsize);
+
+impl Drop for PoolWaiter<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, SeqCst);
+    }
+}
+
+impl BytePool {
+    /// An empty pool.
+    pub fn new(limit: usize) -> Self {
+        Self(Arc::new(PoolState {
+            limit,
+            ..PoolState::default()
+        }))
+    }
+
+    /// The bytes in use.
+    pub fn used(&self) -> usize {
+        self.0.used.load(SeqCst)
+    }
+
+    /// Whether reservations have to wait.
+    pub fn is_full(&self) -> bool {
+        self.used() >= self.0.limit && !Mutant::MemoryNeverFull.is_chosen()
+    }
+
+    /// Whether it is nearly full. The rest is left for callers that hold nothing yet.
+    pub fn is_crowded(&self) -> bool {
+        self.used() >= self.0.limit / 4 * 3
+    }
+
+    /// Counts bytes that are in memory already, even beyond the limit.
+    pub fn charge(&self, bytes: usize) -> PoolCharge {
+        let mut charge = PoolCharge {
+            pool: self.clone(),
+            bytes: 0,
+        };
+        charge.resize(bytes);
+        charge
+    }
+
+    /// Reserves bytes if that needs no wait.
+    pub fn try_reserve(&self, bytes: usize) -> Option<PoolCharge> {
+        let is_free = || self.0.waiting.load(SeqCst) == 0 && !self.is_full();
+        (bytes < UNCOUNTED_BYTES || is_free()).then(|| self.charge(bytes))
+    }
+
+    /// Reserves bytes, after all earlier reservations. The caller must hold no charge of this pool
+    /// that only its own progress releases.
+    pub async fn reserve(&self, bytes: usize) -> PoolCharge {
+        if let Some(charge) = self.try_reserve(bytes) {
+            return charge;
+        }
+        self.0.waiting.fetch_add(1, SeqCst);
+        let _waiter = PoolWaiter(&self.0.waiting);
+        let _first = self.0.queue.lock().await;
+        while self.is_full() {
+            self.0.released.notified().await;
+        }
+        self.charge(bytes)
+    }
+}
+
+impl PoolCharge {
+    /// Changes the number of bytes, even beyond the limit.
+    pub fn resize(&mut self, bytes: usize) {
+        let (pool, bytes) = (&self.pool.0, bytes - bytes % UNCOUNTED_BYTES);
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        if bytes > before {
+            pool.used.fetch_add(bytes - before, SeqCst);
+        } else if bytes < before {
+            pool.used.fetch_sub(before - bytes, SeqCst);
+            if pool.waiting.load(SeqCst) > 0 {
+                pool.released.notify_one();
+            }
+        }
+    }
+
+    /// Raises the number of bytes to at least this.
+    pub fn grow_to(&mut self, bytes: usize) {
+        self.resize(bytes.max(self.bytes));
+    }
+}
+
+impl Drop for PoolCharge {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::future::poll_immediate;
+
+    use super::*;
+
+    const UNIT: usize = UNCOUNTED_BYTES;
+
+    #[tokio::test]
+    async fn reservations_wait_in_order_while_the_pool_is_full_and_small_ones_never() {
+        let pool = BytePool::new(2 * UNIT);
+        let larger_than_all = pool.reserve(9 * UNIT).await;
+        let mut gives_up = Box::pin(pool.reserve(UNIT));
+        let (mut first, mut second) = (pin!(pool.reserve(2 * UNIT)), pin!(pool.reserve(UNIT)));
+        assert!(poll_immediate(&mut gives_up).await.is_none());
+        assert!(poll_immediate(&mut first).await.is_none());
+        assert!(poll_immediate(&mut second).await.is_none());
+        assert!(pool.try_reserve(UNIT - 1).is_some());
+        drop((larger_than_all, gives_up));
+        assert!(pool.try_reserve(UNIT).is_none(), "others were there first");
+        assert!(poll_immediate(&mut second).await.is_none());
+        let mut first = first.await;
+        assert!(poll_immediate(&mut second).await.is_none());
+        first.resize(UNIT);
+        drop((second.await, first));
+        assert_eq!(pool.used(), 0);
+        assert!(pool.try_reserve(UNIT).is_some());
+    }
+
+    #[test]
+    fn threads_that_race_for_a_pool_all_get_their_turn_and_leave_it_empty() {
+        let pool = BytePool::new(UNIT);
+        let reserve_often = || {
+            let runtime = tokio::runtime::Builder::new_current_thread().build();
+            runtime.unwrap().block_on(async {
+                for _ in 0..2000 {
+                    let _held = pool.reserve(UNIT).await;
+                    tokio::task::yield_now().await;
+                }
+            });
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(reserve_often);
+            }
+        });
+        assert_eq!(pool.used(), 0);
+    }
+}

@@ -1,0 +1,126 @@
+//! The bytes in flight on a node, by the stage that a request has reached.
+//!
+//! Each stage has its own pool, and a request waits only for later stages than those it holds. So
+//! requests never wait for each other in a circle.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use super::VALUE_BYTES;
+use super::memory::MemoryBudget;
+use super::pool::{BytePool, PoolCharge, UNCOUNTED_BYTES};
+
+/// An operation holds about this many copies of its record: one from each replica of a quorum.
+const COPIES: usize = 2;
+
+/// With each small record, the recent size falls by itself divided by this.
+const DECAY: usize = 256;
+
+/// The recent size falls no lower. A node with only small records then writes no shared counter.
+const SMALL_RECORD: usize = 1024;
+
+/// The pools of a node, and what it knows about the size of its records.
+#[derive(Debug)]
+pub struct Traffic {
+    /// The memory from which the limits follow.
+    pub memory: MemoryBudget,
+    /// Request bodies, Redis pipelines and batches of other nodes, until they are answered.
+    pub requests: BytePool,
+    /// Answers that are collected from many keys.
+    collections: BytePool,
+    /// The records of the operations that are being coordinated.
+    pub operations: BytePool,
+    /// Answers that their clients have not taken yet.
+    pub answers: BytePool,
+    /// The size of the largest recent record. A new node assumes large ones.
+    recent: AtomicUsize,
+    /// The size of the largest record since the start.
+    largest: AtomicUsize,
+}
+
+impl Default for Traffic {
+    fn default() -> Self {
+        Self::new(MemoryBudget::default())
+    }
+}
+
+impl Traffic {
+    /// Divides the budget's bytes in flight.
+    pub fn new(memory: MemoryBudget) -> Self {
+        let eighth = usize::try_from(memory.in_flight / 8).unwrap_or(usize::MAX / 8);
+        Self {
+            memory,
+            requests: BytePool::new(2 * eighth),
+            collections: BytePool::new(eighth),
+            operations: BytePool::new(3 * eighth),
+            answers: BytePool::new(2 * eighth),
+            recent: AtomicUsize::new(VALUE_BYTES),
+            largest: AtomicUsize::new(0),
+        }
+    }
+
+    /// The bytes that are held or reserved now.
+    pub fn used(&self) -> usize {
+        let pools = [
+            &self.requests,
+            &self.collections,
+            &self.operations,
+            &self.answers,
+        ];
+        pools.into_iter().map(BytePool::used).sum()
+    }
+
+    /// Notes the size of a record that was read or written. An update may be lost in a race.
+    pub fn saw_record(&self, bytes: usize) {
+        let recent = self.recent_record();
+        let now = bytes.max(recent - recent / DECAY).max(SMALL_RECORD);
+        if now != recent {
+            self.recent.store(now, Relaxed);
+        }
+        if bytes > self.largest.load(Relaxed) {
+            self.largest.fetch_max(bytes, Relaxed);
+        }
+    }
+
+    /// The size to expect of the next records.
+    pub fn recent_record(&self) -> usize {
+        self.recent.load(Relaxed)
+    }
+
+    /// The bytes to reserve for an operation. The size of its record is unknown until it is read,
+    /// and large records that exist may all be asked for at once.
+    pub fn operation_bytes(&self) -> usize {
+        let known = self.largest.load(Relaxed).min(VALUE_BYTES);
+        COPIES * self.recent_record().max(known / 2)
+    }
+
+    /// Waits for room to collect the records of this many keys, in an answer of at most `most` bytes.
+    pub async fn collect(&self, keys: usize, most: usize) -> PoolCharge {
+        let each = self.recent_record() - SMALL_RECORD;
+        let bytes = keys.saturating_mul(each).min(most);
+        // The answer is a second copy.
+        self.collections.reserve(2 * bytes).await
+    }
+
+    /// Whether an answer of this size would add to more than clients have taken in time.
+    pub fn must_hold_back(&self, answer_bytes: usize) -> bool {
+        answer_bytes >= UNCOUNTED_BYTES && self.answers.is_full()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operations_reserve_nothing_until_a_large_record_is_seen_and_then_stay_careful() {
+        let traffic = Traffic::default();
+        let small_ones = || (0..2000).for_each(|_| traffic.saw_record(300));
+        assert_eq!(traffic.operation_bytes(), 2 * VALUE_BYTES);
+        small_ones();
+        assert!(traffic.operation_bytes() < UNCOUNTED_BYTES);
+        traffic.saw_record(4 * VALUE_BYTES);
+        assert_eq!(traffic.operation_bytes(), 8 * VALUE_BYTES);
+        small_ones();
+        assert_eq!(traffic.operation_bytes(), VALUE_BYTES);
+    }
+}

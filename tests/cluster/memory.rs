@@ -1,0 +1,198 @@
+//! `--memory`: real nodes stay within it under large values, and show its division.
+
+#![allow(
+    clippy::indexing_slicing,
+    clippy::unwrap_used,
+    reason = "a failure here fails the test"
+)]
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::thread;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::support::connection::Connection;
+use crate::support::redis::{RedisConnection, encode, start_cluster};
+use crate::support::{Answer, Client, Cluster, Node, eventually};
+
+const MIB: usize = 1 << 20;
+const MEMORY: [&str; 2] = ["--memory", "256MiB"];
+const CLIENTS: usize = 200;
+const PATIENCE: Duration = Duration::from_mins(3);
+
+/// Letters that cannot be compressed, and fill a value of the largest size.
+fn noise() -> String {
+    let mut random = fastrand::Rng::with_seed(7);
+    (0..MIB - 100).map(|_| random.alphanumeric()).collect()
+}
+
+#[track_caller]
+fn assert_within_memory(node: &Node, load: &str) {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+    let peak = status.split_once("VmHWM:").unwrap().1.split_whitespace();
+    let peak = peak.take(1).collect::<String>().parse::<usize>().unwrap() / 1024;
+    eprintln!("{}, {load}: {peak} MiB", node.name);
+    assert!(peak <= 256, "{} took {peak} MiB for {load}", node.name);
+}
+
+/// Repeats a request until it succeeds. A busy machine may miss deadlines.
+fn succeed(connection: &mut Connection, head: &str, body: &str) -> Answer {
+    let is_json = body.starts_with('{');
+    let lines = if is_json {
+        "content-type: application/json\r\n"
+    } else {
+        ""
+    };
+    let mut last = None;
+    eventually(PATIENCE, head, || {
+        last = connection.call(head, lines, body).ok();
+        last.as_ref().is_some_and(|answer| answer.status < 500)
+    });
+    let answer = last.unwrap();
+    // A write that was repeated may have left two values.
+    let is_done = matches!(answer.status, 200 | 300);
+    assert!(is_done, "{head}: {:.200}", answer.body);
+    answer
+}
+
+fn on_many_threads(count: usize, client: impl Fn(usize) + Sync) {
+    thread::scope(|scope| {
+        for n in 0..count {
+            let client = &client;
+            scope.spawn(move || client(n));
+        }
+    });
+}
+
+fn await_nothing_in_flight(node: &Node) {
+    eventually(PATIENCE, "all bytes in flight are released", || {
+        node.status()["queues"]["bytes"]["depth"] == 0
+    });
+}
+
+#[test]
+fn a_node_stays_within_its_memory_under_large_values_of_three_times_its_size() {
+    let (cluster, value) = (Cluster::start_with(1, &MEMORY), noise());
+    let node = &cluster.nodes[0];
+    on_many_threads(CLIENTS, |client| {
+        let mut connection = Connection::to(&node.client);
+        for n in 0..4 {
+            succeed(&mut connection, &format!("PUT /kv/{client}-{n}"), &value);
+        }
+    });
+    assert_within_memory(node, "writes");
+    on_many_threads(CLIENTS, |client| {
+        let mut connection = Connection::to(&node.client);
+        assert!(succeed(&mut connection, &format!("GET /kv/{client}-0"), "").body == value);
+    });
+    assert_within_memory(node, "reads");
+    on_many_threads(CLIENTS / 8, |client| {
+        let keys: Vec<_> = (0..8).map(|n| format!("{}-3", 8 * client + n)).collect();
+        let (mut connection, keys) = (Connection::to(&node.client), json!({"keys": keys}));
+        succeed(&mut connection, "POST /v1/?many=read", &keys.to_string());
+    });
+    assert_within_memory(node, "reads of many keys");
+
+    let never_reads = |client| {
+        let mut stream = TcpStream::connect(&node.client).unwrap();
+        let get = |n| {
+            format!(
+                "GET /kv/{client}-{} HTTP/1.1\r\nhost: localhost\r\n\r\n",
+                n % 4
+            )
+        };
+        let gets: String = (0..15).map(get).collect();
+        stream.write_all(gets.as_bytes()).unwrap();
+        stream
+    };
+    let stuck: Vec<_> = (0..CLIENTS).map(never_reads).collect();
+    eventually(PATIENCE, "large answers are held back", || {
+        Client::new()
+            .get(&format!("http://{}/kv/0-0", node.client))
+            .status
+            == 503
+    });
+    let mut small = Connection::to(&node.client);
+    succeed(&mut small, "PUT /kv/small", "served");
+    assert_eq!(succeed(&mut small, "GET /kv/small", "").body, "served");
+    assert_within_memory(node, "clients that never read");
+    drop(stuck);
+    await_nothing_in_flight(node);
+    assert!(succeed(&mut small, "GET /kv/0-0", "").body == value);
+}
+
+#[test]
+fn replicas_stay_within_their_memory_under_large_values() {
+    let (cluster, value) = (Cluster::start_with(3, &MEMORY), noise());
+    on_many_threads(CLIENTS / 2, |client| {
+        let mut connection = Connection::to(&cluster.nodes[client % 3].client);
+        succeed(&mut connection, &format!("PUT /kv/{client}"), &value);
+        let read = succeed(&mut connection, &format!("GET /kv/{client}"), "");
+        assert!(read.status == 300 || read.body == value);
+    });
+    for node in &cluster.nodes {
+        assert_within_memory(node, "a cluster");
+        await_nothing_in_flight(node);
+    }
+}
+
+#[test]
+fn redis_connections_stay_within_the_memory_of_their_node_together() {
+    const KEYS: usize = 8;
+    let ((cluster, addresses), value) = (start_cluster(1, &MEMORY), noise());
+    on_many_threads(40, |client| {
+        let mut connection = RedisConnection::to(&addresses[0]);
+        connection
+            .0
+            .get_ref()
+            .set_read_timeout(Some(PATIENCE))
+            .unwrap();
+        let keys: Vec<_> = (0..KEYS).map(|n| format!("{client}-{n}")).collect();
+        // A busy machine may miss deadlines, and the pipeline is then sent again.
+        let mut succeed = |commands: Vec<Vec<&str>>, bytes: usize| {
+            eventually(PATIENCE, "a pipeline succeeds", || {
+                for command in &commands {
+                    connection.send_raw(&encode(command));
+                }
+                let answers = commands.iter().map(|_| connection.receive().bytes().len());
+                answers
+                    .filter(|length| !(bytes..=bytes * 101 / 100).contains(length))
+                    .count()
+                    == 0
+            });
+        };
+        succeed(
+            keys.iter().map(|key| vec!["SET", key, &value]).collect(),
+            "+OK\r\n".len(),
+        );
+        succeed(
+            keys.iter().map(|key| vec!["GET", key]).collect(),
+            value.len(),
+        );
+        let mget = ["MGET"].into_iter().chain(keys.iter().map(String::as_str));
+        succeed(vec![mget.collect()], KEYS * value.len());
+    });
+    assert_within_memory(&cluster.nodes[0], "Redis pipelines");
+    await_nothing_in_flight(&cluster.nodes[0]);
+}
+
+#[test]
+fn status_and_doctor_show_the_division() {
+    let cluster = Cluster::start_with(1, &["--memory", "0.5 gb"]);
+    let node = &cluster.nodes[0];
+    let parts = json!({
+        "total": 512 * MIB, "block_cache": 79 * MIB, "row_cache": 13 * MIB,
+        "memtables": 156 * MIB, "in_flight": 104 * MIB, "other": 160 * MIB,
+    });
+    assert_eq!(node.status()["memory"], parts);
+    let (_, table, _) = node.command_line(&["status", "-o", "table"]);
+    assert!(table.contains("memory.block_cache"), "{table}");
+    let mut doctor = std::process::Command::new(&node.program);
+    doctor.args(["doctor", "--client", &node.client, "--data-dir"]);
+    let doctor = doctor.arg(&node.data).env("QUORATE_MEMORY", "512Mi");
+    let report = String::from_utf8(doctor.output().unwrap().stdout).unwrap();
+    let division = "512 MiB of memory: 79 for the block cache, 13 for the row cache, 156 for";
+    assert!(report.contains(division), "{report}");
+}
