@@ -32,6 +32,8 @@ const server = createServer((incoming, outgoing) => {
 function forward(site, path, incoming, outgoing) {
   const { host, origin, referer, ...headers } = incoming.headers;
   const sent = request(cluster[site] + path, { method: incoming.method, headers }, async (answer) => {
+    if (incoming.method === "GET")
+      return pipeline(answer, outgoing.writeHead(answer.statusCode, answer.headers), () => {});
     const body = await buffer(answer).catch(() => {});
     if (!body) return outgoing.destroy();
     if (["PATCH", "DELETE"].includes(incoming.method) && answer.statusCode === 200) noteWrite(site, body);

@@ -86,3 +86,34 @@ test("eight parallel clients add items and remove them again, and none comes bac
   await Promise.all(clients.map(shop));
   for (const client of clients) assert.deepEqual(await client.get("cart", undefined, { quorum: 2 }), { kept: 80 });
 });
+
+test("a mirror in a browser follows what another client writes", { timeout: 120_000 }, async (t) => {
+  const url = await start(t);
+  const browser = await chromium.launch({ executablePath });
+  t.after(() => browser.close());
+  const page = await browser.newPage();
+  await page.goto(url);
+  const writer = new Client(`${url}/east`);
+  await writer.putMany(
+    [
+      ["config/a", 1],
+      ["config/b", 2],
+    ],
+    { quorum: 2 },
+  );
+  const first = await page.evaluate(async () => {
+    const client = new (await import("/quorate/index.js")).Client(`${location.origin}/west`);
+    window.mirror = await client.mirror("config/");
+    const { etag } = await client.read("config/a");
+    return [
+      window.mirror.size,
+      await client.getMany(["config/b"]),
+      await client.wait("config/a", { etag, timeout: 1 }),
+    ];
+  });
+  assert.deepEqual(first, [2, [2], undefined]);
+  await writer.put("config/a", "new");
+  await writer.delete("config/b");
+  await page.waitForFunction(() => window.mirror.get("config/a") === "new" && !window.mirror.has("config/b"));
+  await page.evaluate(() => window.mirror.close());
+});

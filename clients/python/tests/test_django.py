@@ -92,6 +92,16 @@ def test_a_touched_value_outlives_its_first_timeout(cache: Any, monkeypatch: pyt
     assert cache.add("fraction", 2) is True
 
 
+def test_many_keys_take_one_request(cluster: Cluster, wire: Wire) -> None:
+    cache, data = cache_in(cluster, OPTIONS={"deadline": 60}), {str(number): [number] for number in range(20)}
+    cache.delete("first")  # finds out that the cluster is upgraded
+    wire.methods.clear()
+    assert (cache.set_many(data), cache.get_many([*data, "absent"])) == ([], data)
+    cache.delete_many(data)
+    assert wire.methods == ["PATCH", "POST", "PATCH"]
+    assert (cache.set_many({"a": 1}), cache.set_many({"a": 2}, timeout=0), cache.get_many([*data, "a"])) == ([], [], {})
+
+
 def test_touch_writes_no_value(cluster: Cluster, wire: Wire) -> None:
     cache = cache_in(cluster)
     cache.set("page", "text")

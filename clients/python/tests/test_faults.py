@@ -101,7 +101,7 @@ class Busy(BaseHTTPRequestHandler):
 
 
 def test_a_busy_node_is_skipped_for_a_while(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorate._calls.SHORTEST_REST", 30.0)
+    monkeypatch.setattr("quorate._nodes.SHORTEST_REST", 30.0)
     Busy.asked = 0
     with HTTPServer(("127.0.0.1", 0), Busy) as server:
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
@@ -270,7 +270,7 @@ def test_a_change_goes_to_another_node_only_if_it_was_not_applied(cluster: Clust
 
 
 def test_a_change_waits_for_a_slow_node(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorate._calls.PATIENCE", 0.1)
+    monkeypatch.setattr("quorate._nodes.PATIENCE", 0.1)
     pid = cluster.pids[cluster.endpoints[0]]
     os.kill(pid, signal.SIGSTOP)
     threading.Timer(0.3, os.kill, [pid, signal.SIGCONT]).start()

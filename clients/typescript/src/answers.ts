@@ -1,4 +1,5 @@
 import { sumOf } from "./changes.js";
+import type { Request } from "./nodes.js";
 import { decode, fromJson, fromStored } from "./values.js";
 
 /** The kinds of values that the server changes and merges. */
@@ -28,7 +29,7 @@ interface Details {
 
 /** Every failure of a call. */
 export class QuorateError extends Error {
-  override readonly name = "QuorateError";
+  override readonly name: string = "QuorateError";
   /** For programs: a code of the server, or `aborted`, `conflict`, `deadline_exceeded`, `no_answer`. */
   readonly code: string;
   /** `not_applied`: the write never becomes visible. `unknown`: it may be done, or become visible later. */
@@ -118,12 +119,15 @@ function typed(type: string | undefined): Pick<Found, "type"> {
 }
 
 /** Whether a node has carried out the request. A proxy or another server may answer anything. */
-export function isResult(method: string, { status, headers, bytes }: Answer): boolean {
+export function isResult({ method, query, waitsUntil }: Request, { status, headers, bytes }: Answer): boolean {
+  const begins = (text: string) => new TextDecoder().decode(bytes.slice(0, text.length)) === text;
+  if (query?.many) return status === 200 && begins('{"results":[');
+  if (status === 304) return waitsUntil !== undefined;
   if (![200, 201, 300].includes(status)) return false;
   if (method === "PATCH") return headers.has("x-quorate-acks");
   // `fetch` follows a 303 with a GET, which changes nothing.
   if (headers.has("x-quorate-acks")) return headers.has("x-quorate-clock") === (method === "GET");
-  return method === "GET" && new TextDecoder().decode(bytes.slice(0, 9)) === '{"keys":[';
+  return method === "GET" && begins('{"keys":[');
 }
 
 export function errorIn(answer: Answer): QuorateError {

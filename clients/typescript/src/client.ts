@@ -11,12 +11,13 @@ import {
   type ValueType,
 } from "./answers.js";
 import { amountOf, fieldChanges, membersOf, sumOf, type FieldChanges, type Members } from "./changes.js";
-import { mergeOf, randomId, type Merge, type MergeFunction } from "./merges.js";
+import { encoded, keyIn, pathOf, type Key } from "./keys.js";
+import { complete, sendMany, several } from "./many.js";
+import { joined, mergedValue, mergeOf, randomId, type Merge, type MergeFunction } from "./merges.js";
+import { Mirror } from "./mirror.js";
 import { Nodes, wait, type CallOptions, type ClientOptions, type Request } from "./nodes.js";
-import { encode, toJson } from "./values.js";
-
-/** Text, or the bytes of a key that is not UTF-8. */
-export type Key = string | Uint8Array;
+import { encode, toJson, toStored } from "./values.js";
+import { watch, type WatchEvent } from "./watch.js";
 
 export interface WriteOptions extends CallOptions {
   /** Seconds until the value expires. Without it the value stays. */
@@ -37,6 +38,16 @@ export interface Conditions {
   ifMatch?: string;
 }
 
+export interface WaitOptions extends CallOptions {
+  /** The `etag` of a `read`. Without it, the call waits until the key has a value. */
+  etag?: string;
+  /** Milliseconds to wait, rounded up to whole seconds. Without it there is no limit. */
+  timeout?: number;
+}
+
+/** A key, its new value, and its own `ttl`. */
+export type Entry = readonly [key: Key, value: unknown, options?: { ttl?: number }];
+
 export interface Written {
   /** For the next `put` of the key. */
   clock: string;
@@ -47,6 +58,9 @@ export interface Written {
 }
 
 const JSON_BODY = { "content-type": "application/json" };
+
+/** How long one request waits. A longer wait takes several, so that it leaves a node that has gone silent. */
+const LONGEST_WAIT_MS = 20_000;
 
 /** The calls that change each type. */
 const CALLS = { counter: "`add`", set: "`insert` and `remove`", map: "`changeFields`" };
@@ -152,13 +166,7 @@ export class Client {
   get<V>(key: Key, merge: Merge<V>, options?: CallOptions): Promise<V>;
   get<V = any>(key: Key, merge?: MergeFunction<V>, options?: CallOptions): Promise<V | undefined>;
   async get(key: Key, merge?: Merge<any> | MergeFunction<any>, options: CallOptions = {}) {
-    const found = await this.read(key, options);
-    if (!merge && found.values.length > 1) {
-      const details = { code: "conflict", outcome: "not_applied", status: 300, found } as const;
-      throw new QuorateError(`The key has ${found.values.length} conflicting values: pass a merge, or \`read\` them`, details);
-    }
-    const { join, load } = mergeOf(merge ?? ((value) => value));
-    return load(joined(found.values, join));
+    return mergedValue(await this.read(key, options), merge);
   }
 
   /** Returns all that a key holds, with the clock for a `put` that replaces it. Bytes come as a `Blob` with their type. */
@@ -188,6 +196,91 @@ export class Client {
     return existed(this.#write({ method: "DELETE" }, key, options));
   }
 
+  /** Returns the value of each key, as `get` does. Failures are as for `readMany`. */
+  getMany<V>(keys: Iterable<Key>, merge: Merge<V>, options?: CallOptions): Promise<V[]>;
+  getMany<V = any>(keys: Iterable<Key>, merge?: MergeFunction<V>, options?: CallOptions): Promise<(V | undefined)[]>;
+  async getMany(keys: Iterable<Key>, merge?: Merge<any> | MergeFunction<any>, options: CallOptions = {}) {
+    const values = (await this.#readEach(keys, options)).map((found) => {
+      try {
+        return found instanceof QuorateError ? found : mergedValue(found, merge);
+      } catch (error) {
+        if (error instanceof QuorateError) return error;
+        throw error;
+      }
+    });
+    return complete(values, "read");
+  }
+
+  /**
+   * Returns the record of each key, with one request for up to 1000 keys. Each request has its own deadline. If some
+   * keys fail, a `BatchError` has their errors and the results of the others.
+   */
+  async readMany<T = any>(keys: Iterable<Key>, options: CallOptions = {}): Promise<Found<T>[]> {
+    return complete(await this.#readEach(keys, options), "read");
+  }
+
+  #readEach(keys: Iterable<Key>, options: CallOptions): Promise<(Found | QuorateError)[]> {
+    const items = several(keys).map((key) => ({ key, single: () => this.read(key, options) }));
+    return sendMany(this.#nodes, "read", items, (result) => ({ ...listed(result), etag: result.etag ?? "" }), options);
+  }
+
+  /** Writes values, each as `put` does. It is not a transaction: see `readMany` for failures. */
+  async putMany(entries: Iterable<Entry>, options: WriteOptions = {}): Promise<Written[]> {
+    const items = Array.from(entries, async (entry) => {
+      if (!Array.isArray(entry)) throw new TypeError("Each entry must be an array: [key, value]");
+      const [key, value, { ttl = options.ttl } = {}] = entry as Entry;
+      const fields = `"method":"PUT","clock":"latest","ttl":${toJson(ttl ?? null)},"value":${await toStored(value)}`;
+      return { key, fields, single: () => this.put(key, value, { ...options, ttl }) };
+    });
+    const written = ({ clock, siblings = 1, etag = "" }: Written) => ({ clock, siblings, etag });
+    return complete(await sendMany(this.#nodes, "write", await Promise.all(items), written, options), "write");
+  }
+
+  /** Deletes keys, and returns for each whether it had a value. See `readMany` for failures. */
+  async deleteMany(keys: Iterable<Key>, options: CallOptions = {}): Promise<boolean[]> {
+    const fields = '"method":"DELETE"';
+    const items = several(keys).map((key) => ({ key, fields, single: () => this.delete(key, options) }));
+    return complete(await sendMany(this.#nodes, "write", items, ({ status }) => status !== 404, options), "write");
+  }
+
+  /** Waits until a key no longer has the values with the `etag`. Returns its record, or undefined after `timeout`. */
+  async wait<T = any>(key: Key, options: WaitOptions = {}): Promise<Found<T> | undefined> {
+    const { etag, timeout = Infinity } = options;
+    if (etag === NO_TAG) throw new TypeError("A listed record has no etag: `read` the key first");
+    const until = performance.now() + timeout;
+    const request = {
+      method: "GET",
+      path: `/kv/${pathOf(key)}`,
+      headers: { "if-none-match": etag || undefined },
+    } as const;
+    for (;;) {
+      const waitsUntil = Math.min(until, performance.now() + LONGEST_WAIT_MS);
+      try {
+        const answer = await this.#nodes.call({ ...request, waitsUntil }, options);
+        if (answer.status !== 304) return foundIn(answer);
+      } catch (error) {
+        const found = absent(error);
+        if (etag) return found;
+      }
+      if (performance.now() >= until) return undefined;
+      await wait(50, options.signal); // A node that shuts down answers at once.
+    }
+  }
+
+  /**
+   * Yields the keys that begin with `prefix`, and then their changes, until the loop is left or `signal` aborts. It
+   * throws if no node has sent all keys by the deadline. After that it reconnects for as long as it takes, and throws
+   * only if a node refuses it, for example because its token was revoked.
+   */
+  watch<T = any>(prefix: Key = "", options: CallOptions = {}): AsyncGenerator<WatchEvent<T>, void, undefined> {
+    return watch(this.#nodes, prefix, options);
+  }
+
+  /** Loads the keys that begin with `prefix` into a local copy, which stays current until it is closed. */
+  mirror<T = any>(prefix: Key = "", options: CallOptions = {}): Promise<Mirror<T>> {
+    return Mirror.open((signal) => this.watch<T>(prefix, { ...options, signal }), options.signal);
+  }
+
   /** The keys that begin with `prefix` and have a value, in the order of their bytes. */
   async *keys(prefix: Key = "", options: CallOptions = {}): AsyncGenerator<Key, void, undefined> {
     for await (const entry of this.#list(prefix, false, options)) yield keyIn(entry.key);
@@ -213,7 +306,8 @@ export class Client {
   }
 
   #write(request: Omit<Request, "path">, key: Key, options: ChangeOptions & Conditions): Promise<Answer> {
-    if (options.ifMatch === NO_TAG) throw new TypeError("A listed record has no etag: `read` the key, or pass its clock");
+    if (options.ifMatch === NO_TAG)
+      throw new TypeError("A listed record has no etag: `read` the key, or pass its clock");
     const headers = {
       ...request.headers,
       "x-quorate-clock": options.clock,
@@ -241,10 +335,6 @@ export class Client {
   }
 }
 
-function joined<T>(values: T[], join: MergeFunction<T>): T | undefined {
-  return values.length ? values.reduce((a, b) => join(a, b)) : undefined;
-}
-
 /** Turns the error for an absent key into an empty record, and throws any other error again. */
 function absent(error: unknown): Found {
   if (error instanceof QuorateError && error.code === "not_found") return error.found!;
@@ -260,23 +350,4 @@ async function existed(write: Promise<Answer>): Promise<boolean> {
     absent(error);
     return false;
   }
-}
-
-function encoded(key: Key): string {
-  if (typeof key === "string") return encodeURIComponent(key);
-  return Array.from(key, (byte) => `%${byte.toString(16).padStart(2, "0")}`).join("");
-}
-
-function pathOf(key: Key): string {
-  const path = encoded(key);
-  if (!path) throw new TypeError("The key must not be empty");
-  if (/^(\.|%2e){1,2}$/.test(path)) throw new TypeError('The keys "." and ".." cannot be used in a URL: choose another key');
-  return path;
-}
-
-/** Lists write a key that is not UTF-8 percent-encoded. */
-function keyIn(key: string | { encoded: string }): Key {
-  if (typeof key === "string") return key;
-  const bytes = key.encoded.match(/%..|[^%]/g) ?? [];
-  return Uint8Array.from(bytes, (byte) => (byte.length > 1 ? parseInt(byte.slice(1), 16) : byte.charCodeAt(0)));
 }

@@ -1,3 +1,4 @@
+import type { IncomingMessage } from "node:http";
 import { Agent, request, type AgentOptions } from "node:https";
 
 /**
@@ -9,17 +10,30 @@ export function httpsFetch(options: AgentOptions): typeof fetch {
   return (url, { method, headers, body, signal } = {}) =>
     new Promise((resolve, reject) => {
       const init = { agent, method, headers: Object.fromEntries(new Headers(headers)), signal: signal ?? undefined };
-      const sent = request(String(url), init, async (answer) => {
+      const sent = request(String(url), init, (answer) => {
         try {
-          const parts: Buffer[] = [];
-          for await (const part of answer) parts.push(part);
           const status = answer.statusCode!;
           const found = Object.entries(answer.headers).map(([name, value]): [string, string] => [name, String(value)]);
-          resolve(new Response([204, 304].includes(status) ? null : Buffer.concat(parts), { status, headers: found }));
+          const isEmpty = [204, 304].includes(status);
+          if (isEmpty) answer.resume();
+          resolve(new Response(isEmpty ? null : streamOf(answer), { status, headers: found }));
         } catch (error) {
           reject(error);
         }
       });
       sent.on("error", reject).end(body instanceof ArrayBuffer ? new Uint8Array(body) : body);
     });
+}
+
+/** The body of an answer as it arrives. */
+function streamOf(answer: IncomingMessage): ReadableStream<Uint8Array> {
+  const parts = answer[Symbol.asyncIterator]();
+  return new ReadableStream({
+    async pull(controller) {
+      const { done, value } = await parts.next();
+      if (done) controller.close();
+      else controller.enqueue(value);
+    },
+    cancel: () => void answer.destroy(),
+  });
 }

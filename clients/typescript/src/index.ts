@@ -1,6 +1,10 @@
 export { QuorateError, type Found, type ValueType } from "./answers.js";
 export type { FieldChanges, Members } from "./changes.js";
 export * from "./client.js";
+export type { Key } from "./keys.js";
+export { BatchError } from "./many.js";
 export { counter, fields, newest, union, type Merge, type MergeFunction } from "./merges.js";
+export type { Mirror } from "./mirror.js";
 export type { CallOptions, ClientOptions } from "./nodes.js";
 export { ExactNumber } from "./values.js";
+export type { WatchEvent } from "./watch.js";

@@ -10,12 +10,20 @@ export class KeyvStore extends EventEmitter implements KeyvStoreAdapter {
   #namespace?: string;
   /** The key prefixes of all instances of Keyv that share this store. */
   readonly #keyPrefixes = new Set<string>();
+  /** Whether Keyv is of version 6 or later. */
+  #wantsEachResult = false;
 
   /** Records begin with `prefix`. */
   constructor(client: Client, { prefix = "keyv/" } = {}) {
     super();
     this.#client = client;
     this.opts = { prefix, url: "", dialect: "etcd" };
+  }
+
+  /** Keyv asks for this from version 6 on. */
+  get capabilities(): undefined {
+    this.#wantsEachResult = true;
+    return undefined;
   }
 
   get namespace(): string | undefined {
@@ -36,13 +44,46 @@ export class KeyvStore extends EventEmitter implements KeyvStoreAdapter {
 
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
     const [place, earlier] = this.#places(key);
-    await this.#client.put(place, newest.dump(undefined, value), { ttl: ttl ? Math.ceil(ttl / 1000) : undefined });
+    await this.#client.put(place, newest.dump(undefined, value), expiry(ttl));
     if (earlier) await this.#client.delete(earlier);
     return true;
   }
 
   async delete(key: string): Promise<boolean> {
     return (await Promise.all(this.#places(key).map((place) => this.#client.delete(place)))).includes(true);
+  }
+
+  async getMany<T>(keys: string[]): Promise<StoredData<T | undefined>[]> {
+    const found = await this.#atAllPlaces(keys, (places) => this.#client.getMany(places, newest));
+    return found.map((values) => values.find((value) => value !== undefined));
+  }
+
+  async hasMany(keys: string[]): Promise<boolean[]> {
+    return (await this.getMany(keys)).map((stored) => stored !== undefined && !hasExpired(stored));
+  }
+
+  // The type of Keyv 5.6 says that the result is void, but Keyv returns it.
+  async setMany(entries: { key: string; value: unknown; ttl?: number }[]): Promise<any> {
+    const places = entries.map(({ key }) => this.#places(key));
+    await this.#client.putMany(
+      entries.map(({ value, ttl }, i) => [places[i]![0], newest.dump(undefined, value), expiry(ttl)]),
+    );
+    await this.#client.deleteMany(places.flatMap((both) => both.slice(1)));
+    return entries.map(() => true);
+  }
+
+  /** Keyv 5 wants to know whether all keys had a value, and Keyv 6 whether each had. */
+  async deleteMany(keys: string[]): Promise<any> {
+    const deleted = await this.#atAllPlaces(keys, (places) => this.#client.deleteMany(places));
+    const each = deleted.map((results) => results.includes(true));
+    return this.#wantsEachResult ? each : !each.includes(false);
+  }
+
+  /** Makes one call for the places of all keys, and returns the results of each key. */
+  async #atAllPlaces<T>(keys: string[], call: (places: string[]) => Promise<T[]>): Promise<T[][]> {
+    const places = keys.map((key) => this.#places(key));
+    const results = (await call(places.flat())).values();
+    return places.map((own) => own.map(() => results.next().value as T));
   }
 
   async clear(): Promise<void> {
@@ -76,6 +117,16 @@ export class KeyvStore extends EventEmitter implements KeyvStoreAdapter {
   #folder(namespace: string): string {
     return `${this.opts.prefix}:${encodeURIComponent(namespace)}:`;
   }
+}
+
+function expiry(milliseconds: number | undefined): { ttl?: number } {
+  return { ttl: milliseconds ? Math.ceil(milliseconds / 1000) : undefined };
+}
+
+/** Nodes keep a value for whole seconds. Keyv's own serializer ends it with the exact time. */
+function hasExpired(stored: any): boolean {
+  const end = typeof stored === "string" ? /"expires":([\d.]+)}$/.exec(stored)?.[1] : stored?.expires;
+  return Boolean(end) && Date.now() > Number(end);
 }
 
 /** What Keyv puts before the keys of a namespace. */

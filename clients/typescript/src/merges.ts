@@ -1,4 +1,4 @@
-import { QuorateError, refusal } from "./answers.js";
+import { QuorateError, refusal, type Found } from "./answers.js";
 import { fromJson, isObject, toJson } from "./values.js";
 
 /**
@@ -209,4 +209,19 @@ function sorted<T>(entries: Iterable<[string, T]>): [string, T][] {
 /** JSON with sorted fields: equal values have equal texts. */
 function textOf(value: unknown): string {
   return toJson(value, (object) => Object.fromEntries(sorted(Object.entries(object))));
+}
+
+/** The one value that `join` makes of several. */
+export function joined<T>(values: T[], join: MergeFunction<T>): T | undefined {
+  return values.length ? values.reduce((a, b) => join(a, b)) : undefined;
+}
+
+/** What `get` returns for a record. */
+export function mergedValue(found: Found, merge?: Merge<any> | MergeFunction<any>): any {
+  if (!merge && found.values.length > 1) {
+    const message = `The key has ${found.values.length} conflicting values: pass a merge, or \`read\` them`;
+    throw new QuorateError(message, { code: "conflict", outcome: "not_applied", status: 300, found });
+  }
+  const { join, load } = mergeOf(merge ?? ((value) => value));
+  return load(joined(found.values, join));
 }

@@ -20,7 +20,7 @@ export interface CallOptions {
 }
 
 export interface Request {
-  method: "GET" | "PUT" | "PATCH" | "DELETE";
+  method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
   path: string;
   /** Percent-encoded where needed. */
   query?: Record<string, string | number | boolean | undefined>;
@@ -28,6 +28,16 @@ export interface Request {
   body?: RequestInit["body"];
   /** The request must not be repeated after an attempt that may have been applied. */
   once?: boolean;
+  /** The time until which the node may hold a read back. The deadline begins then. */
+  waitsUntil?: number;
+  /** For a request whose body changes between attempts. It replaces `body`. */
+  attempts?: Attempts;
+}
+
+export interface Attempts {
+  body(): string;
+  /** Is told how each attempt has ended, and may turn an answer into an error. */
+  ended(answer: Answer | QuorateError): Answer | QuorateError;
 }
 
 /** Milliseconds that one attempt may take. */
@@ -38,13 +48,16 @@ interface Limits {
   whole: number;
 }
 
-interface Endpoint {
+export interface Endpoint {
   url: string;
   restsUntil: number;
 }
 
 /** How long a read waits for an answer before it asks another node. The time doubles with each attempt. */
 const PATIENCE_MS = 1500;
+
+/** The same for a request with many keys, and for the start of a watch. A node answers within four seconds. */
+export const LONG_PATIENCE_MS = 5000;
 
 /** How long a node is skipped after a failure, if other nodes answer. */
 const REST_MS = 15_000;
@@ -75,36 +88,29 @@ export class Nodes {
 
   /** Sends a request to one node after the other, until one of them gives a final answer or the deadline passes. */
   async call(request: Request, options: CallOptions): Promise<Answer> {
-    const until = this.deadline(options);
-    const path = request.path + queryOf({ ...request.query, quorum: options.quorum, mode: options.strict && "strict" });
-    const headers = new Headers();
-    if (this.#options.token) headers.set("authorization", `Bearer ${this.#options.token}`);
-    for (const [name, value] of Object.entries(request.headers ?? {}))
-      if (value !== undefined) headers.set(name, value);
-    // `fetch` follows a 303 with a GET, whose answer would look like that of a change.
-    const redirect = request.method === "PATCH" ? "manual" : "follow";
-    const init: RequestInit = { method: request.method, headers, body: request.body, redirect };
-
+    const until = this.deadline(options) + 1000 * (secondsToWait(request) ?? 0);
+    this.#headers(request); // An invalid header is the caller's error, not a node's.
     const left = () => Math.max(0, Math.floor(until - performance.now()));
     let failure: QuorateError | undefined;
     let outcome: QuorateError["outcome"] = "not_applied";
     for (let tries = 0; ; tries++) {
       if (!left() || options.signal?.aborted) throw ended(options.signal, outcome, failure);
-      const node = this.#choose(request);
-      const answer = await this.#ask(node.url + path, init, limitsOf(request, tries, left()), options.signal);
+      const node = this.choose(request);
+      const got = await this.#ask(node, request, options, limitsOf(request, tries, left()));
+      const answer = request.attempts?.ended(got) ?? got;
       if (!(answer instanceof QuorateError)) {
-        this.#answered(node);
+        this.answered(node);
         return answer;
       }
       if (answer.outcome === "unknown") outcome = "unknown";
-      if (![0, 502, 503, 504].includes(answer.status)) {
-        this.#answered(node);
+      if (!isOutage(answer)) {
+        this.answered(node);
         // An earlier attempt may be stored on a node that this answer has not heard from.
         throw new QuorateError(answer.message, { ...answer, outcome });
       }
       // An earlier failure tells more than an attempt that the deadline cut short.
       if (!failure || left()) failure = answer;
-      node.restsUntil = performance.now() + REST_MS;
+      this.failed(node);
       if (request.once && outcome === "unknown" && !options.signal?.aborted) throw answer;
       if (this.#nodes.every(({ restsUntil }) => restsUntil > performance.now())) {
         const pause = Math.min(1000, 50 * 2 ** tries) * (0.5 + Math.random());
@@ -113,13 +119,42 @@ export class Nodes {
     }
   }
 
-  #answered(node: Endpoint): void {
+  /** Sends one request to one node. */
+  send(node: Endpoint, request: Request, options: CallOptions, signal: AbortSignal): Promise<Response> {
+    const { method, path, query, body, attempts } = request;
+    const common = { wait: secondsToWait(request), quorum: options.quorum, mode: options.strict && "strict" };
+    // `fetch` follows a 303 with a GET, whose answer would look like that of a change.
+    const redirect = method === "PATCH" ? "manual" : "follow";
+    const init = { method, headers: this.#headers(request), body: attempts?.body() ?? body, redirect, signal } as const;
+    return (this.#options.fetch ?? fetch)(node.url + path + queryOf({ ...query, ...common }), {
+      ...init,
+      cache: "no-store",
+    });
+  }
+
+  #headers(request: Request): Headers {
+    const headers = new Headers();
+    if (this.#options.token) headers.set("authorization", `Bearer ${this.#options.token}`);
+    for (const [name, value] of Object.entries(request.headers ?? {}))
+      if (value !== undefined) headers.set(name, value);
+    return headers;
+  }
+
+  get count(): number {
+    return this.#nodes.length;
+  }
+
+  failed(node: Endpoint): void {
+    node.restsUntil = performance.now() + REST_MS;
+  }
+
+  answered(node: Endpoint): void {
     node.restsUntil = 0;
     this.#latest = node;
   }
 
   /** Returns a random node that did not fail recently. If all failed, returns the one with the oldest failure. */
-  #choose({ once }: Request): Endpoint {
+  choose({ once }: Request): Endpoint {
     // A request that is sent only once fails at a silent node, so it goes where the last answer came from.
     if (once && this.#latest?.restsUntil === 0) return this.#latest;
     const now = performance.now();
@@ -132,30 +167,20 @@ export class Nodes {
     return node;
   }
 
-  async #ask(url: string, init: RequestInit, limits: Limits, signal?: AbortSignal): Promise<Answer | QuorateError> {
+  async #ask(node: Endpoint, request: Request, options: CallOptions, limits: Limits): Promise<Answer | QuorateError> {
+    const { signal } = options;
     const began = performance.now();
     const controller = new AbortController();
     const stop = () => controller.abort();
     const timers = [setTimeout(stop, limits.head), setTimeout(stop, limits.whole)];
     signal?.addEventListener("abort", stop);
     try {
-      const send = this.#options.fetch ?? fetch;
-      const response = await send(url, { ...init, cache: "no-store", signal: controller.signal });
+      const response = await this.send(node, request, options, controller.signal);
       clearTimeout(timers[0]);
-      const answer = { status: response.status, headers: response.headers, bytes: await response.arrayBuffer() };
-      return isResult(init.method!, answer) ? answer : errorIn(answer);
-    } catch (cause: any) {
-      const { code, message, syscall } = cause?.cause ?? cause;
-      const waited = Math.round(performance.now() - began);
-      const reason = controller.signal.aborted ? `timed out after ${waited} ms` : code || message;
-      const isUnsent = NOT_CONNECTED.includes(code) || ["connect", "getaddrinfo"].includes(syscall);
-      const outcome = isUnsent || init.method === "GET" ? "not_applied" : "unknown";
-      return new QuorateError(`No answer from ${new URL(url).origin}: ${reason}`, {
-        code: "no_answer",
-        outcome,
-        status: 0,
-        cause,
-      });
+      const answer = await answerOf(response);
+      return isResult(request, answer) ? answer : errorIn(answer);
+    } catch (cause) {
+      return noAnswer(node, request, cause, controller.signal.aborted ? performance.now() - began : undefined);
     } finally {
       timers.forEach(clearTimeout);
       signal?.removeEventListener("abort", stop);
@@ -163,11 +188,38 @@ export class Nodes {
   }
 }
 
+export async function answerOf(response: Response): Promise<Answer> {
+  return { status: response.status, headers: response.headers, bytes: await response.arrayBuffer() };
+}
+
+/** The error for a connection that failed, or that the client gave up after `waited` milliseconds. */
+export function noAnswer(node: Endpoint, { method }: Request, cause: any, waited?: number): QuorateError {
+  const { code, message, syscall } = cause?.cause ?? cause;
+  const reason = waited === undefined ? code || message : `timed out after ${Math.round(waited)} ms`;
+  const isUnsent = NOT_CONNECTED.includes(code) || ["connect", "getaddrinfo"].includes(syscall);
+  const outcome = isUnsent || method === "GET" ? "not_applied" : "unknown";
+  const details = { code: "no_answer", outcome, status: 0, cause } as const;
+  return new QuorateError(`No answer from ${new URL(node.url).origin}: ${reason}`, details);
+}
+
+/** Whether another node may succeed. */
+export function isOutage({ status }: { status: number }): boolean {
+  return [0, 502, 503, 504].includes(status);
+}
+
+function secondsToWait({ waitsUntil }: Request): number | undefined {
+  return waitsUntil === undefined ? undefined : Math.max(0, Math.ceil((waitsUntil - performance.now()) / 1000));
+}
+
 /** An attempt leaves half of the remaining time to further ones, if there can be any. */
-function limitsOf({ method, once }: Request, tries: number, left: number): Limits {
+function limitsOf(request: Request, tries: number, all: number): Limits {
+  const { method, once, attempts } = request;
+  const held = 1000 * (secondsToWait(request) ?? 0);
+  const left = Math.max(0, all - held);
   const whole = once || left <= 1000 ? left : left / 2;
-  const isShort = method === "GET" || (method === "PATCH" && !once);
-  return { head: isShort ? Math.min(PATIENCE_MS * 2 ** tries, whole) : whole, whole };
+  const isShort = method === "GET" || method === "POST" || (method === "PATCH" && !once);
+  const head = isShort ? Math.min((attempts ? LONG_PATIENCE_MS : PATIENCE_MS) * 2 ** tries, whole) : whole;
+  return { head: held + head, whole: held + whole };
 }
 
 /** Waits for `ms` milliseconds. Ends early when `signal` aborts or `done` resolves. */
@@ -190,7 +242,11 @@ function queryOf(parameters: Record<string, unknown>): string {
   return given.length ? `?${given.map(([name, value]) => `${name}=${value}`).join("&")}` : "";
 }
 
-function ended(signal: AbortSignal | undefined, outcome: QuorateError["outcome"], last?: QuorateError): QuorateError {
+export function ended(
+  signal: AbortSignal | undefined,
+  outcome: QuorateError["outcome"],
+  last?: QuorateError,
+): QuorateError {
   const [code, what] = signal?.aborted
     ? ["aborted", "The call was aborted"]
     : ["deadline_exceeded", "The deadline has passed"];

@@ -10,7 +10,8 @@
  */
 
 import { QuorateError, type Found } from "./answers.js";
-import type { Client, Key } from "./client.js";
+import type { Client } from "./client.js";
+import type { Key } from "./keys.js";
 import { newest } from "./merges.js";
 import { toJson } from "./values.js";
 

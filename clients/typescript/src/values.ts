@@ -53,6 +53,18 @@ export function fromStored(value: any): any {
   return btoa(bytes) === base64 ? decode(type, Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)).buffer) : value;
 }
 
+/** The JSON text that `fromStored` reads as this value. */
+export async function toStored(value: unknown): Promise<string> {
+  const [type, body] = await encode(value);
+  const parsed = typeof body === "string" ? JSON.parse(body) : decode(type, body);
+  // JSON stays as it is, unless it has the form of bytes by chance.
+  if (!(parsed instanceof Blob) && fromStored(parsed) === parsed) {
+    return typeof body === "string" ? body : new TextDecoder().decode(body);
+  }
+  const bytes = typeof body === "string" ? new TextEncoder().encode(body) : new Uint8Array(body);
+  return JSON.stringify({ type, base64: btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")) });
+}
+
 /** The JSON text of a value. `arrange` may replace each of its objects. */
 export function toJson(value: unknown, arrange = (object: object) => object): string {
   const text = JSON.stringify(value, function (this: any, name: string, part: unknown) {

@@ -66,3 +66,31 @@ test.test("Keyv 6 takes the store as well", async () => {
   await a.clear();
   test.expect([await a.get("key"), await b.get("key")]).toEqual([undefined, 2]);
 });
+
+test.test("calls for many keys take one request, and answer as the single calls do", async () => {
+  const methods: unknown[] = [];
+  const counting: typeof fetch = (url, init) => {
+    methods.push(init?.method);
+    return fetch(url, init);
+  };
+  const store = (prefix: string) =>
+    new KeyvStore(new Client(test.inject("endpoints"), { fetch: counting }), { prefix });
+  const entries: { key: string; value: unknown; ttl?: number }[] = [
+    { key: "a", value: 1, ttl: 60_000 },
+    { key: "b", value: { expires: 5 } },
+  ];
+  const five = new Keyv({ store: store("many/5/") });
+  test.expect(await five.setMany(entries)).toEqual([true, true]);
+  test.expect(await five.getMany(["a", "b", "c"])).toEqual([1, { expires: 5 }, undefined]);
+  test.expect(await five.hasMany(["a", "b", "c"])).toEqual([true, true, false]);
+  test.expect([await five.deleteMany(["a", "c"]), await five.deleteMany(["b"])]).toEqual([false, true]);
+  test.expect(methods).toEqual(["PATCH", "POST", "POST", "PATCH", "PATCH"]);
+  await client.put("many/5/keyv:over", newest.dump(undefined, JSON.stringify({ value: 1, expires: Date.now() - 1 })));
+  test.expect(await five.hasMany(["over"])).toEqual([false]);
+
+  const six = new Keyv6({ store: store("many/6/"), namespace: "app" });
+  test.expect(await six.setMany(entries)).toEqual([true, true]);
+  test.expect(await six.getMany(["a", "c"])).toEqual([1, undefined]);
+  test.expect(await six.deleteMany(["a", "c"])).toEqual([true, false]);
+  test.expect(await six.hasMany(["a", "b"])).toEqual([false, true]);
+});

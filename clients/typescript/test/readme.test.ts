@@ -4,9 +4,8 @@ import { promisify } from "node:util";
 import { expect, inject, test } from "vitest";
 import { startCluster } from "./cluster.js";
 
-const [start, merges, adapters, secure] = [...readFileSync("README.md", "utf8").matchAll(/```js\n(.*?)```/gs)].map(
-  ([, code]) => code!,
-);
+const examples = [...readFileSync("README.md", "utf8").matchAll(/```js\n(.*?)```/gs)].map(([, code]) => code!);
+const [adapters, secure] = examples.splice(-2);
 
 /** Runs an example as a user would, and compares what it prints with its comments. */
 async function run(code: string, endpoints: string[]) {
@@ -18,11 +17,11 @@ async function run(code: string, endpoints: string[]) {
     timeout: 20_000,
   });
   expect(stdout.split("\n").slice(0, -1)).toEqual(
-    [...code.matchAll(/^console.log.* \/\/ (.*)$/gm)].map(([, text]) => text),
+    [...code.matchAll(/^ *console.log.* \/\/ (.*)$/gm)].map(([, text]) => text),
   );
 }
 
-test("the first example, and the one of merges", () => run(start! + merges, inject("endpoints")));
+test("the examples of the calls", () => run(examples.join(""), inject("endpoints")));
 
 test("the adapters", async () => {
   const given = `import { Client } from "quorate";

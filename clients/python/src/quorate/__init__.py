@@ -5,20 +5,27 @@ sets and maps; `update` changes any other value.
 """
 
 from . import merges
-from ._answers import Conflict, Key, QuorateError, Record, Unavailable, Written
+from ._answers import BatchError, Conflict, Key, QuorateError, Record, Unavailable, Written
 from ._client import AsyncClient, Client
+from ._mirror import AsyncMirror, Mirror
 from ._values import Blob, ExactNumber
+from ._watch import Event, Watch
 
 __all__ = [
     "AsyncClient",
+    "AsyncMirror",
+    "BatchError",
     "Blob",
     "Client",
     "Conflict",
+    "Event",
     "ExactNumber",
     "Key",
+    "Mirror",
     "QuorateError",
     "Record",
     "Unavailable",
+    "Watch",
     "Written",
     "merges",
 ]

@@ -87,6 +87,20 @@ class Conflict(QuorateError):
         self.record = record
 
 
+class BatchError(QuorateError):
+    """A call for many keys has failed for some or all of them. `code` and `status` are those of the first."""
+
+    def __init__(self, errors: dict[Key, QuorateError], results: dict[Key, Any], outcome: Outcome) -> None:
+        key, first = next(iter(errors.items()))
+        message = f"{len(errors)} of {len(errors) + len(results)} keys failed, first {key!r}: {first.message}"
+        super().__init__(message, first.code, outcome, first.status)
+        self.args = (errors, results, outcome)
+        self.errors = errors
+        """The error of each key that failed, with its own `outcome`."""
+        self.results = results
+        """What the call returns for the other keys."""
+
+
 def record(key: Key, answer: httpx.Response) -> Record:
     """What the answer to a read, or to a write that was refused, says about the key."""
     headers = answer.headers
@@ -112,6 +126,20 @@ def listed_key(name: str | dict[str, str]) -> Key:
     return name if isinstance(name, str) else unquote_to_bytes(name["encoded"])
 
 
+def canonical(key: Key) -> Key:
+    """A key as `listed_key` returns it: bytes only if they are not UTF-8."""
+    try:
+        return key.decode() if isinstance(key, bytes) else key
+    except UnicodeDecodeError:
+        return key
+
+
+def reported(body: dict[str, Any], status: int | None) -> QuorateError:
+    """The exception for an error inside an answer: the result for one of many keys, or the end of a watch."""
+    kind = Unavailable if status in (None, 502, 503, 504) else QuorateError
+    return kind(body["message"], body["code"], body["outcome"], status)
+
+
 def error(key: Key, answer: httpx.Response) -> QuorateError | None:
     """The exception for an answer that is an error, or that no node gave. An absent key is none."""
     status = answer.status_code
@@ -122,6 +150,12 @@ def error(key: Key, answer: httpx.Response) -> QuorateError | None:
     body = _error_body(answer)
     if is_result and status in (409, 412) and body["code"] not in _UNFIT_CHANGE:
         return Conflict(body["message"], body["code"], body["outcome"], status, record(key, answer))
+    return refusal(answer)
+
+
+def refusal(answer: httpx.Response) -> QuorateError:
+    """The exception for an answer that is not the expected result."""
+    status, body = answer.status_code, _error_body(answer)
     message = body.get("message", f"The response is not from a Quorate node: HTTP {status} {answer.reason_phrase}")
     if "location" in answer.headers:
         message += f". It redirects to {answer.headers['location']}: use the address of a node as the endpoint"

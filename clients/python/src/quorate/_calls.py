@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import contextlib
 import math
-import random
 import time
 import uuid
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Generic, TypeVar, Union, cast
@@ -20,78 +19,23 @@ from urllib.parse import quote
 import httpx
 
 from . import _answers, _changes
-from ._answers import Conflict, Key, Outcome, QuorateError, Record, Unavailable, UnknownTag, Written
-from ._values import JSON, Blob, encode, from_json, to_json
+from ._answers import Conflict, Key, QuorateError, Record, UnknownTag, Written
+from ._many import Batch, complete, several
+from ._nodes import Exchange, Node, Nodes, Options, Steps
+from ._values import JSON, Blob, encode, from_json, to_json, to_stored
 from .merges import Merge, MergeLike, ShapeError, merge_of
 
 T = TypeVar("T")
 V = TypeVar("V")
 
-Steps = Generator[Union[httpx.Request, float], Any, T]
-"""A call that ends with a T. It is sent the response to each request that it yields."""
-
 Duration = Union[float, timedelta]
 """A number stands for seconds."""
 
-PATIENCE = 1.5
-"""Seconds after which another node is asked. They double with each attempt."""
-
-SHORTEST_REST, LONGEST_REST = 1.0, 30.0
-"""Seconds for which a node that failed is not asked, if others are there."""
+LONGEST_WAIT = 20
+"""Seconds for which one request waits. A longer wait takes several, so that it leaves a node that has gone silent."""
 
 _TYPES: dict[object, str] = {int: "counter", set: "set", dict: "map"}
 _CALLS = {"counter": "`add`", "set": "`insert` and `remove`", "map": "`change_fields`"}
-
-
-class Node:
-    """One endpoint."""
-
-    def __init__(self, url: str) -> None:
-        self.url = (url if "://" in url else f"http://{url}").rstrip("/")
-        self.rests_until = 0.0
-
-    def works(self) -> None:
-        """Ask this node in its turn again."""
-        self.rests_until = 0.0
-
-    def rest(self, wasted: float) -> None:
-        """Skip this node for ten times as long as it has just kept a call waiting."""
-        self.rests_until = time.monotonic() + min(max(SHORTEST_REST, 10 * wasted), LONGEST_REST)
-
-
-class Nodes:
-    """All endpoints, in an order of preference that is random, so that clients spread over them."""
-
-    def __init__(self, urls: list[str]) -> None:
-        if not urls:
-            raise ValueError("at least one endpoint is required, such as '127.0.0.1:8080'")
-        self._nodes = [Node(url) for url in random.sample(urls, len(urls))]
-
-    def next(self) -> Node:
-        """Return the first node that does not rest; if all do, the one that has rested longest."""
-        now = time.monotonic()
-        node = min(self._nodes, key=lambda node: max(node.rests_until, now))
-        if node.rests_until:  # one call tries it, and others still skip it
-            node.rest(0)
-        return node
-
-    def use_tls(self) -> bool:
-        """Whether any endpoint does."""
-        return any(node.url.startswith("https:") for node in self._nodes)
-
-    def all_rest(self) -> bool:
-        """Whether every node has failed a moment ago."""
-        return all(node.rests_until > time.monotonic() for node in self._nodes)
-
-
-@dataclass(frozen=True)
-class Options:
-    """What holds for every call of a client."""
-
-    deadline: float
-    strict: bool
-    quorum: int | None
-    headers: dict[str, str]
 
 
 @dataclass
@@ -100,6 +44,25 @@ class Page(Generic[T]):
 
     items: list[T]
     next: Steps[Page[T]] | None
+
+
+@dataclass
+class _Poll(Exchange):
+    """A read that the node holds back until the key changes."""
+
+    until: float = 0.0
+
+    def seconds(self) -> int:
+        return math.ceil(min(max(self.until - time.monotonic(), 0), LONGEST_WAIT))
+
+    def request(self, node: Node, timeout: httpx.Timeout) -> httpx.Request:
+        wait = self.seconds()
+        request = super().request(node, httpx.Timeout(timeout.connect, read=wait + (timeout.read or 0)))
+        request.url = request.url.copy_add_param("wait", wait)
+        return request
+
+    def error(self, answer: httpx.Response) -> QuorateError | None:
+        return None if answer.status_code == 304 else super().error(answer)
 
 
 class Call:
@@ -116,12 +79,7 @@ class Call:
         Concurrent values are merged with `merge`; without it they raise `Conflict`.
         """
         record = yield from self.read(key)
-        if not record.values and default is not None:
-            return default
-        if merge is None:
-            return _only(record)
-        kind = merge_of(merge)
-        return kind.load(_joined(kind, record))
+        return value_of(record, default, merge)
 
     def read(self, key: Key) -> Steps[Record]:
         """Return all that a key holds: its values, and the clock for a `put` that replaces them."""
@@ -278,6 +236,71 @@ class Call:
         changed = [value for value, kind in zip(body["value"], types) if kind == _TYPES[result]]
         return result(max(changed)) if changed else result()
 
+    def get_many(self, keys: Iterable[Key], merge: MergeLike[Any] | None = None) -> Steps[dict[Key, Any]]:
+        """Return the values of those keys that have one. `merge` is as for `get`, and failures as for `read_many`."""
+        values: dict[Key, Any] = {}
+        for key, record in (yield from self._read_each(keys)).items():
+            if isinstance(record, QuorateError):
+                values[key] = record
+            elif record.values:
+                try:
+                    values[key] = value_of(record, None, merge)
+                except QuorateError as error:
+                    values[key] = error
+        return complete(values)
+
+    def read_many(self, keys: Iterable[Key]) -> Steps[dict[Key, Record]]:
+        """Return the record of each key, with one request for up to 1000 keys. Each request has its own deadline.
+
+        If some keys fail, `BatchError` has their errors and the results of the others.
+        """
+        return complete((yield from self._read_each(keys)))
+
+    def _read_each(self, keys: Iterable[Key]) -> Steps[dict[Key, Record | QuorateError]]:
+        batch = Batch(self._nodes, self._options, "read", dict.fromkeys(several(keys), ""))
+        return batch.results(
+            lambda key, result: _answers.listed(key, result, result.get("etag", "")),
+            lambda key: self._another().read(key),
+        )
+
+    def put_many(self, values: Mapping[Any, Any], *, ttl: Duration | None = None) -> Steps[dict[Key, Written]]:
+        """Write values, each as `put` does. It is not a transaction: see `read_many` for failures."""
+        fields = ',"method":"PUT","clock":"latest"' + ("" if ttl is None else f',"ttl":{to_json(_whole(ttl))}')
+        items = {key: f'{fields},"value":{to_stored(value)}' for key, value in values.items()}
+        results = yield from Batch(self._nodes, self._options, "write", items).results(
+            lambda _, result: Written(result["clock"], result.get("siblings", 1), result.get("etag", UnknownTag())),
+            lambda key: self._another().put(key, values[key], ttl=ttl),
+        )
+        return complete(results, writes=True)
+
+    def delete_many(self, keys: Iterable[Key]) -> Steps[dict[Key, bool]]:
+        """Delete keys, and return for each whether it had a value. See `read_many` for failures."""
+        items = dict.fromkeys(several(keys), ',"method":"DELETE"')
+        results = yield from Batch(self._nodes, self._options, "write", items).results(
+            lambda _, result: bool(result["status"] != 404), lambda key: self._another().delete(key)
+        )
+        return complete(results, writes=True)
+
+    def wait(self, key: Key, etag: str = "", *, timeout: Duration | None = None) -> Steps[Record | None]:
+        """Wait until a key no longer has the values with this `etag`, and return its record.
+
+        Without `etag`, wait until the key has a value. Return None if nothing has changed after `timeout`, which is
+        rounded up to whole seconds.
+        """
+        if isinstance(etag, UnknownTag):
+            raise ValueError("this result has no etag to wait with: `read` the key first")
+        headers = {**self._options.headers, **({"if-none-match": etag} if etag else {})}
+        path = f"/kv/{_segment(key)}{self._options.query()}"
+        until = time.monotonic() + (math.inf if timeout is None else seconds(timeout))
+        while True:
+            poll = _Poll("GET", path, headers, key=key, until=until)
+            answer = yield from poll.run(self._nodes, time.monotonic() + poll.seconds() + self._options.deadline)
+            if answer.status_code != (304 if etag else 404):
+                return _answers.record(key, answer)
+            if time.monotonic() >= until:
+                return None
+            yield 0.05  # a node that shuts down answers at once
+
     def keys(self, prefix: Key = "") -> Steps[Page[Key]]:
         """Iterate over the keys that have a value and begin with `prefix`, in the order of their bytes.
 
@@ -311,81 +334,28 @@ class Call:
         once: bool = False,
     ) -> Steps[httpx.Response]:
         """Send a request, and return the answer unless it is an error."""
-        options = [query] if query else []
-        if ttl is not None:  # nodes take whole seconds
-            ttl = ttl if isinstance(ttl, str) else seconds(ttl)
-            options.append(f"ttl={math.ceil(ttl) if isinstance(ttl, float) and math.isfinite(ttl) else ttl}")
-        options += [f"quorum={self._options.quorum}"] if self._options.quorum else []
-        options += ["mode=strict"] if self._options.strict else []
         path = "/v1/" if key is None else ("/v1/" if method == "PATCH" else "/kv/") + _segment(key)
-        path += "?" + "&".join(options)
+        path += self._options.query(query, "" if ttl is None else f"ttl={_whole(ttl)}")
         headers = {**self._options.headers, **(headers or {})}
         if method != "GET":  # with the same name in all attempts, the write is done once
             headers["idempotency-key"] = uuid.uuid4().hex
-
-        def request(node: Node, timeout: httpx.Timeout) -> httpx.Request:
-            extensions = {"timeout": timeout.as_dict()}
-            return httpx.Request(method, node.url + path, headers=headers, content=body, extensions=extensions)
-
-        answer = yield from self._ask_nodes(key or "", request, once)
+        answer = yield from Exchange(method, path, headers, body, key or "", once).run(self._nodes, self._ends)
         return answer
 
-    def _ask_nodes(
-        self, key: Key, request: Callable[[Node, httpx.Timeout], httpx.Request], once: bool
-    ) -> Steps[httpx.Response]:
-        """Send a request to one node after the other, until one answers it or the time is over.
+    def _another(self) -> Call:
+        """A call with a deadline of its own."""
+        return Call(self._nodes, self._options)
 
-        With `once`, stop as soon as an attempt may have been applied.
-        """
-        failure: QuorateError | None = None
-        may_be_done = False  # by an attempt that was not answered
-        patience, pause = PATIENCE, 0.02
-        while (left := self._ends - time.monotonic()) > 0:
-            node, began = self._nodes.next(), time.monotonic()
-            share = min(patience, left / 2 if left > 1 else left)
-            # A request that no other node may get has all the remaining time.
-            timeout = httpx.Timeout(left if once else share, connect=share, pool=left)
-            attempt = request(node, timeout)
-            try:
-                answer: httpx.Response = yield attempt
-                error = _answers.error(key, answer)
-            except httpx.TransportError as broken:
-                error = _no_answer(node, broken, attempt.method)
-            if error is None:
-                node.works()
-                return answer
-            may_be_done |= error.outcome == "unknown"
-            if not isinstance(error, Unavailable):
-                node.works()
-                if may_be_done:
-                    error.outcome = "unknown"
-                raise error
-            if failure is None or error.status:  # what a node says tells more than a broken connection
-                failure = error
-            node.rest(time.monotonic() - began)
-            if once and may_be_done:
-                raise error
-            patience *= 2
-            if self._nodes.all_rest():
-                yield min(pause, max(self._ends - time.monotonic(), 0.0))
-                pause = min(2 * pause, 1.0)
-        if failure is None:
-            raise Unavailable("The deadline passed before a request was sent", "deadline_exceeded", "not_applied")
-        failure.outcome = "unknown" if may_be_done else "not_applied"
-        raise failure
+
+def _whole(ttl: Duration | str) -> float | str:
+    """A `ttl` in whole seconds, as the nodes take it."""
+    ttl = ttl if isinstance(ttl, str) else seconds(ttl)
+    return math.ceil(ttl) if isinstance(ttl, float) and math.isfinite(ttl) else ttl
 
 
 def seconds(duration: Duration) -> float:
     """The seconds of a duration."""
     return duration.total_seconds() if isinstance(duration, timedelta) else duration
-
-
-def _no_answer(node: Node, error: httpx.TransportError, method: str) -> Unavailable:
-    """The exception for a connection that failed."""
-    not_sent = isinstance(error, (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout))
-    reason = str(error) or type(error).__name__
-    outcome: Outcome = "not_applied" if not_sent or method == "GET" else "unknown"
-    return Unavailable(f"No answer from {node.url}: {reason}", "no_answer", outcome)
 
 
 def _segment(key: Key) -> str:
@@ -404,6 +374,16 @@ def _conditions(clock: str | None, if_match: str | None) -> dict[str, str]:
     if if_match is not None:
         headers.update({"if-match": if_match} if if_match else {"if-none-match": "*"})
     return headers
+
+
+def value_of(record: Record, default: Any, merge: MergeLike[Any] | None) -> Any:
+    """What `get` returns for a record."""
+    if not record.values and default is not None:
+        return default
+    if merge is None:
+        return _only(record)
+    kind = merge_of(merge)
+    return kind.load(_joined(kind, record))
 
 
 def _plain(record: Record) -> Record:

@@ -15,7 +15,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import httpx
 
-from ._calls import Call, Duration, Nodes, Options, Page, Steps, seconds
+from ._answers import Key, Record
+from ._calls import Call, Duration, Page, seconds
+from ._mirror import AsyncMirror, Mirror
+from ._nodes import Nodes, Options, Steps
+from ._watch import Event, Watch, Watcher, watch_async
 
 if TYPE_CHECKING:
     from typing_extensions import Concatenate, ParamSpec, Self
@@ -66,6 +70,9 @@ class _Settings:
 
     def _call(self) -> Call:
         return Call(self._nodes, self._options)
+
+    def _watcher(self, prefix: Key) -> Watcher:
+        return Watcher(self._nodes, self._options, prefix)
 
     def with_options(
         self, *, deadline: Duration | None = None, strict: bool | None = None, quorum: int | None = None
@@ -131,11 +138,28 @@ class Client(_Settings):
     remove = _now(Call.remove)
     change_fields = _now(Call.change_fields)
     renew = _now(Call.renew)
+    get_many = _now(Call.get_many)
+    read_many = _now(Call.read_many)
+    put_many = _now(Call.put_many)
+    delete_many = _now(Call.delete_many)
     keys = _pages(Call.keys)
     records = _pages(Call.records)
 
+    @_like(Call.wait)
+    def wait(self, key: Key, etag: str = "", *, timeout: Duration | None = None) -> Record | None:
+        with self._transport() as http:  # in the pool, waits would hold up the other calls
+            return self._run_on(http, self._call().wait(key, etag, timeout=timeout))
+
+    def watch(self, prefix: Key = "") -> Watch:
+        """Iterate over the keys that begin with `prefix`, and then over their changes. See `Event`."""
+        return Watch(self._watcher(prefix), self._transport())
+
+    def mirror(self, prefix: Key = "") -> Mirror:
+        """Load the keys that begin with `prefix` into a local copy, which a thread keeps current."""
+        return Mirror(self.watch(prefix))
+
     def close(self) -> None:
-        """Close all connections."""
+        """Close the connections. Watches and mirrors have their own, and are closed separately."""
         self._http.close()
 
     def __enter__(self) -> Self:
@@ -146,11 +170,17 @@ class Client(_Settings):
 
     def _connect(self) -> None:
         self._process = os.getpid()
-        self._http = httpx.HTTPTransport(verify=self._tls, limits=LIMITS, trust_env=False)
+        self._http = self._transport()
+
+    def _transport(self) -> httpx.HTTPTransport:
+        return httpx.HTTPTransport(verify=self._tls, limits=LIMITS, trust_env=False)
 
     def _run(self, steps: Steps[T]) -> T:
         if self._process != os.getpid():  # a fork must not use the connections of its parent
             self._connect()
+        return self._run_on(self._http, steps)
+
+    def _run_on(self, http: httpx.HTTPTransport, steps: Steps[T]) -> T:
         answer = None
         try:
             step = next(steps)
@@ -159,7 +189,7 @@ class Client(_Settings):
                     if isinstance(step, float):
                         time.sleep(step)
                     else:
-                        answer = self._http.handle_request(step)
+                        answer = http.handle_request(step)
                         answer.read()
                 except httpx.TransportError as error:
                     step = steps.throw(error)
@@ -230,8 +260,25 @@ class AsyncClient(_Settings):
     remove = _later(Call.remove)
     change_fields = _later(Call.change_fields)
     renew = _later(Call.renew)
+    get_many = _later(Call.get_many)
+    read_many = _later(Call.read_many)
+    put_many = _later(Call.put_many)
+    delete_many = _later(Call.delete_many)
     keys = _later_pages(Call.keys)
     records = _later_pages(Call.records)
+
+    @_like(Call.wait)
+    async def wait(self, key: Key, etag: str = "", *, timeout: Duration | None = None) -> Record | None:
+        async with self._transport() as http:  # in the pool, waits would hold up the other calls
+            return await self._run_on(http, self._call().wait(key, etag, timeout=timeout))
+
+    def watch(self, prefix: Key = "") -> AsyncGenerator[Event, None]:
+        """Iterate over the keys that begin with `prefix`, and then over their changes. See `Event`."""
+        return watch_async(self._watcher(prefix), self._transport())
+
+    def mirror(self, prefix: Key = "") -> AsyncMirror:
+        """Return a local copy of the keys that begin with `prefix`. `await` or `async with` loads it."""
+        return AsyncMirror(self.watch(prefix))
 
     async def aclose(self) -> None:
         """Close the connections of the running event loop."""
@@ -247,6 +294,9 @@ class AsyncClient(_Settings):
     def _connect(self) -> None:
         self._pools: dict[asyncio.AbstractEventLoop, _Pool] = {}
 
+    def _transport(self) -> httpx.AsyncHTTPTransport:
+        return httpx.AsyncHTTPTransport(verify=self._tls, limits=LIMITS, trust_env=False)
+
     async def _pool(self) -> _Pool:
         """Return the connections of the running event loop. No other loop can use them."""
         loop = asyncio.get_running_loop()
@@ -254,7 +304,7 @@ class AsyncClient(_Settings):
             for other in list(self._pools):
                 if other.is_closed():
                     self._pools.pop(other, None)
-            http = httpx.AsyncHTTPTransport(verify=self._tls, limits=LIMITS, trust_env=False)
+            http = self._transport()
             self._pools[loop] = _Pool(http, asyncio.Semaphore(CONNECTIONS), _close_with_loop(http))
             await self._pools[loop].life.asend(None)
         return self._pools[loop]
@@ -262,9 +312,9 @@ class AsyncClient(_Settings):
     async def _run(self, steps: Steps[T]) -> T:
         pool = await self._pool()
         async with pool.slots:
-            return await self._run_now(pool.http, steps)
+            return await self._run_on(pool.http, steps)
 
-    async def _run_now(self, http: httpx.AsyncHTTPTransport, steps: Steps[T]) -> T:
+    async def _run_on(self, http: httpx.AsyncHTTPTransport, steps: Steps[T]) -> T:
         answer = None
         try:
             step = next(steps)

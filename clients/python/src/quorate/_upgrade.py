@@ -30,7 +30,7 @@ def delete_in_order(client: Client, key: str, marker: Any, has_value: Callable[[
     Nodes of release 0.1.0 refuse such a write if the key has another value by then, but not if it has none. So in a
     cluster that may have such nodes, the value is replaced by a `marker` that `has_value` takes for none.
     """
-    if not _is_upgraded(client, key):
+    if not is_upgraded(client, key):
         record = client.read(key)
         for _ in range(MARKER_ATTEMPTS):
             if not has_value(record):
@@ -48,7 +48,7 @@ def delete_in_order(client: Client, key: str, marker: Any, has_value: Callable[[
     return client.delete(key)
 
 
-def _is_upgraded(client: Client, doomed_key: str) -> bool:
+def is_upgraded(client: Client, doomed_key: str) -> bool:
     """Whether the cluster takes changes. It is tried on a key that is about to be deleted."""
     if client not in _with_upgraded_cluster:
         try:

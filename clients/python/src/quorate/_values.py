@@ -79,6 +79,16 @@ def from_stored(value: Any) -> Any:
     return decode(media, body) if base64.b64encode(body).decode() == text else value
 
 
+def to_stored(value: Any) -> str:
+    """The JSON text that `from_stored` reads as this value."""
+    content_type, body = encode(value, None)
+    if _JSON_TYPE.fullmatch(content_type):
+        parsed, content_type = from_json(body), JSON
+        if from_stored(parsed) is parsed:  # otherwise it has the form of bytes by chance
+            return body.decode()
+    return to_json({"type": content_type, "base64": base64.b64encode(body).decode()})
+
+
 def to_json(value: Any, *, sort: bool = False, field: str | None = None) -> str:
     """The JSON text of a value. With `sort`, equal values have equal texts. Errors name the `field` that holds it."""
     if isinstance(value, dict):

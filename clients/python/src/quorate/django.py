@@ -32,10 +32,10 @@ from django.core.cache import caches
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 
-from ._answers import Conflict, QuorateError, Record, Unavailable
+from ._answers import BatchError, Conflict, Key, QuorateError, Record, Unavailable
 from ._client import Client
 from ._key_space import KeySpace
-from ._upgrade import delete_in_order, needs_whole_write
+from ._upgrade import delete_in_order, is_upgraded, needs_whole_write
 
 _log = logging.getLogger(__name__)
 
@@ -82,6 +82,12 @@ def _current(record: Record) -> _Entry | None:
     entry = max(map(_Entry.of, record.values, record.expires), key=_Entry.rank, default=None)
     is_over = entry is not None and entry.has_own_end and (entry.seconds_left() or 0) <= 0
     return None if is_over else entry
+
+
+def _pickled(value: Any, seconds: float | None) -> bytes:
+    """The stored form of a value that lasts for `seconds` from now."""
+    now = time.time()
+    return pickle.dumps((now, None if seconds is None else now + seconds, value))
 
 
 def _is_whole(seconds: float) -> bool:
@@ -136,13 +142,10 @@ class Cache(BaseCache):  # type: ignore[misc]
 
     def get_many(self, keys: Iterable[str], version: int | None = None) -> dict[str, Any]:
         """Return the values of those keys that have one."""
-        found = {}
-        with self._outage_as_miss():
-            for key in keys:
-                _, entry = self._read(self.make_and_validate_key(key, version))
-                if entry:
-                    found[key] = entry.value
-        return found
+        names = {key: self.make_and_validate_key(key, version) for key in keys}
+        records = self._for_many(lambda: self._client.read_many(names.values()))
+        entries = {key: _current(records[name]) for key, name in names.items() if name in records}
+        return {key: entry.value for key, entry in entries.items() if entry}
 
     def set(self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
         """Write a value."""
@@ -151,12 +154,15 @@ class Cache(BaseCache):  # type: ignore[misc]
 
     def set_many(self, data: dict[str, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> list[str]:
         """Write values, and return the keys that an ignored outage has kept from being written."""
-        done = 0
-        with self._outage_as_miss():
-            for key, value in data.items():
-                self._write(self.make_and_validate_key(key, version), value, self._seconds(timeout))
-                done += 1
-        return list(data)[done:]
+        names = {key: self.make_and_validate_key(key, version) for key in data}
+        seconds = self._seconds(timeout)
+        ttl = _ttl(seconds)
+        if ttl is None or ttl > 0:
+            values = {name: _pickled(data[key], seconds) for key, name in names.items()}
+            done = self._for_many(lambda: self._client.put_many(values, ttl=ttl))
+        else:
+            done = self._delete_many(list(names.values()))
+        return [key for key, name in names.items() if name not in done]
 
     def add(self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Write a value if the key has none, and return whether it was written."""
@@ -194,9 +200,7 @@ class Cache(BaseCache):  # type: ignore[misc]
 
     def delete_many(self, keys: Iterable[str], version: int | None = None) -> None:
         """Delete values."""
-        with self._outage_as_miss():
-            for key in keys:
-                self._delete(self.make_and_validate_key(key, version))
+        self._delete_many([self.make_and_validate_key(key, version) for key in keys])
 
     def clear(self) -> None:
         """Delete the keys of this cache, in all versions, but not those of another cache that has a longer prefix."""
@@ -233,6 +237,25 @@ class Cache(BaseCache):  # type: ignore[misc]
                 raise
             _log.warning("cache unavailable: %s", error)
 
+    def _for_many(self, call: Callable[[], dict[Key, Any]]) -> dict[Key, Any]:
+        """Return the results of a call for many keys, without those of an ignored outage."""
+        try:
+            return call()
+        except BatchError as failed:
+            with self._outage_as_miss():  # any other error goes first
+                raise min(failed.errors.values(), key=lambda error: isinstance(error, Unavailable)) from failed
+            return failed.results
+
+    def _delete_many(self, keys: list[str]) -> dict[Key, Any]:
+        """Delete keys, and return a result for each that is gone."""
+        done: dict[Key, Any] = {}
+        with self._outage_as_miss():
+            if keys and is_upgraded(self._client, keys[0]):
+                return self._for_many(lambda: self._client.delete_many(keys))
+            for key in keys:
+                done[key] = self._delete(key)
+        return done
+
     def _seconds(self, timeout: Any) -> float | None:
         seconds: float | None = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
         return seconds
@@ -249,10 +272,9 @@ class Cache(BaseCache):  # type: ignore[misc]
 
     def _write(self, key: str, value: Any, seconds: float | None, if_match: str | None = None) -> None:
         """Write a value that lasts for `seconds`. Raise `Conflict` if the condition fails."""
-        now, ttl = time.time(), _ttl(seconds)
+        ttl = _ttl(seconds)
         if ttl is None or ttl > 0:
-            pickled = pickle.dumps((now, None if seconds is None else now + seconds, value))
-            self._client.put(key, pickled, if_match=if_match, ttl=ttl)
+            self._client.put(key, _pickled(value, seconds), if_match=if_match, ttl=ttl)
         elif if_match is None:
             self._delete(key)
         else:
