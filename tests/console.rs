@@ -17,6 +17,8 @@ use serde_json::{Value, json};
 mod editing;
 #[path = "console/explorer.rs"]
 mod explorer;
+#[path = "console/live.rs"]
+mod live;
 #[cfg(feature = "extra")]
 #[path = "console/pictures.rs"]
 mod pictures;

@@ -38,7 +38,7 @@ export async function ask(path, request = {}, milliseconds = 10000) {
 
 export const get = async (path, milliseconds = 5000) => JSON.parse(await ask(path, {}, milliseconds));
 
-// Server-sent events, parsed here because EventSource cannot send a token.
+// Server-sent events, parsed here because EventSource cannot send a token. `tell` gets the data and the name of each.
 export async function stream(path, tell, signal) {
   const response = await fetch(path, { headers: headers(), signal, cache: "no-store" });
   if (!response.ok) throw new Refused(response.status, null);
@@ -50,8 +50,9 @@ export async function stream(path, tell, signal) {
     const blocks = (rest + value).split("\n\n");
     rest = blocks.pop();
     for (const block of blocks) {
-      const data = block.split("\n").filter((line) => line.startsWith("data: "));
-      if (data.length > 0) tell(JSON.parse(data.map((line) => line.slice(6)).join("\n")));
+      const field = (name) => block.split("\n").filter((line) => line.startsWith(name)).map((line) => line.slice(name.length));
+      const data = field("data: ");
+      if (data.length > 0) tell(JSON.parse(data.join("\n")), field("event: ")[0]);
     }
   }
 }

@@ -55,6 +55,7 @@ function* requests(bytes) {
 async function imported(file, tell) {
   if (file.size > LARGEST) throw new Error("the file exceeds 256 MiB. Use: quorate import");
   const [total, failures] = [{ created: 0, unchanged: 0, merged: 0 }, []];
+  let hint;
   for (const { body, before } of requests(new Uint8Array(await file.arrayBuffer()))) {
     tell(`${before} lines so far`);
     if (body.length > LINE_BYTES) {
@@ -63,10 +64,12 @@ async function imported(file, tell) {
     }
     const report = JSON.parse(await ask("/v1/?import=merge", { method: "POST", body }));
     for (const name of Object.keys(total)) total[name] += report[name];
+    hint ??= report.hint;
     failures.push(...report.failed.map((one) => `line ${before + one.line}: ${one.message}`));
   }
   const counts = Object.entries(total).map(([name, count]) => `${count} ${name}`).join(", ");
-  tell(failures.length === 0 ? counts : `${counts}, ${failures.length} failed: ${failures.slice(0, FAILURES_SHOWN).join("; ")}`);
+  const failed = failures.length === 0 ? "" : `, ${failures.length} failed: ${failures.slice(0, FAILURES_SHOWN).join("; ")}`;
+  tell(counts + failed + (hint ? ". " + hint : ""));
 }
 
 // The buttons below the keys of a prefix. `changed` is called after an import.

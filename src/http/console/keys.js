@@ -1,8 +1,9 @@
-// The key browser. It groups keys at slashes, like folders.
+// The key browser. It groups keys at slashes, like folders, and follows their changes.
 
 import { escaped, get } from "./api.js";
 import { copies } from "./copies.js";
-import { byId, bytes, make, replace, visible } from "./dom.js";
+import { button, byId, bytes, make, replace, say, visible } from "./dom.js";
+import { Live } from "./live.js";
 
 const AT_ONCE = 100;
 
@@ -15,27 +16,38 @@ export class Keys {
     this.place = byId("keys");
     byId("browse").addEventListener("click", () => {
       const prefix = typed().replace(/%2f/g, "%2F");
-      if (this.place.childElementCount > 0 && prefix === this.prefix) replace(this.place);
+      if (prefix === this.listing?.prefix) this.close();
       else this.enter(prefix);
     });
   }
 
   async enter(prefix) {
-    this.prefix = prefix;
+    this.close();
+    this.listing = { prefix, pages: 1, rows: new Map() };
     this.list = make("ul", { class: "names" });
     this.note = make("p", { class: "note", role: "status" });
+    this.more = button("More", () => {
+      this.listing.pages += 1;
+      this.refresh();
+    });
     replace(this.place, this.way(prefix), this.list, this.note, copies(prefix, () => this.refresh()));
-    await this.more(prefix, null);
+    const listed = this.refresh();
+    this.live = new Live(prefix, () => this.refresh());
+    await listed;
     this.place.querySelector(".names button, nav button")?.focus();
   }
 
-  // Lists the open prefix anew.
+  close() {
+    this.live?.stop();
+    this.listing = null;
+    replace(this.place);
+  }
+
+  // Lists the open prefix again. Loads run one after the other, so an older list never replaces a newer one.
   refresh() {
-    if (this.place.childElementCount === 0) return;
-    const old = this.list;
-    this.list = make("ul", { class: "names" });
-    old.replaceWith(this.list);
-    this.more(this.prefix, null);
+    const listing = this.listing;
+    if (listing) listing.loaded = Promise.resolve(listing.loaded).then(() => this.load(listing));
+    return listing?.loaded;
   }
 
   // The breadcrumbs of a prefix.
@@ -54,29 +66,52 @@ export class Keys {
     return make("button", { type: "button", class: "plain-button", onclick }, make("bdi", {}, text));
   }
 
-  async more(prefix, after) {
-    const list = this.list;
-    const behind = after === null ? "" : "&after=" + escaped(after);
-    let page;
+  async load(listing) {
+    const pages = [];
     try {
-      page = await get(`/v1/?delimiter=%2F&limit=${AT_ONCE}&prefix=${prefix}${behind}`);
+      for (let behind = ""; behind !== null && pages.length < listing.pages;) {
+        pages.push(await get(`/v1/?delimiter=%2F&limit=${AT_ONCE}&prefix=${listing.prefix}${behind}`));
+        behind = pages.at(-1).next === undefined ? null : "&after=" + escaped(pages.at(-1).next);
+      }
     } catch (error) {
-      return replace(this.note, "The keys cannot be listed: " + error.message);
+      if (listing === this.listing) say(this.note, "The keys cannot be listed: " + error.message);
+      return;
     }
-    // The user has opened another prefix in the meantime.
-    if (list !== this.list) return undefined;
-    const folder = visible(name(prefix.match(/^(.*%2F)?/)[0]));
-    const rest = (whole) => (shown(whole).startsWith(folder) ? shown(whole).slice(folder.length) : shown(whole));
-    list.append(...page.prefixes.map((one) =>
-      make("li", {}, this.step(rest(one), () => this.enter(escaped(one))))));
-    list.append(...page.keys.map((one) =>
-      make("li", {}, this.step(rest(one.key) || shown(one.key), () => this.open(one.key)),
-        make("span", { class: one.siblings > 1 ? "busy-text" : "quiet" },
-          one.siblings > 1 ? `${one.siblings} values in conflict` : (one.type ? one.type + " · " : "") + bytes(one.bytes)))));
-    const next = page.next === undefined ? null
-      : make("button", { type: "button", onclick: () => this.more(prefix, page.next) }, "More");
-    return replace(this.note, next ?? (list.childElementCount === 0 ? "No keys." : ""));
+    // The user may have opened another prefix in the meantime.
+    if (listing !== this.listing) return;
+    this.show(listing, pages.flatMap((page) => [...page.prefixes.map((key) => ({ key, isFolder: true })), ...page.keys]));
+    if (pages.at(-1).next === undefined) say(this.note, listing.rows.size === 0 ? "No keys." : "");
+    else if (!this.more.isConnected) replace(this.note, this.more);
   }
+
+  // Rows that stay keep their elements, so that a change takes away neither the focus nor a click.
+  show(listing, entries) {
+    const before = listing.rows;
+    listing.rows = new Map();
+    for (const one of entries) {
+      const row = before.get(escaped(one.key)) ?? this.row(listing.prefix, one);
+      if (!one.isFolder) describe(row.lastChild, one);
+      listing.rows.set(escaped(one.key), row);
+    }
+    for (const [key, row] of before) if (!listing.rows.has(key)) row.remove();
+    let next = this.list.firstChild;
+    for (const row of listing.rows.values()) {
+      if (row === next) next = row.nextSibling;
+      else this.list.insertBefore(row, next);
+    }
+  }
+
+  row(prefix, { key, isFolder }) {
+    const folder = visible(name(prefix.match(/^(.*%2F)?/)[0]));
+    const rest = shown(key).startsWith(folder) ? shown(key).slice(folder.length) : shown(key);
+    if (isFolder) return make("li", {}, this.step(rest, () => this.enter(escaped(key))));
+    return make("li", {}, this.step(rest || shown(key), () => this.open(key)), make("span"));
+  }
+}
+
+function describe(label, one) {
+  label.className = one.siblings > 1 ? "busy-text" : "quiet";
+  say(label, one.siblings > 1 ? `${one.siblings} values in conflict` : (one.type ? one.type + " · " : "") + bytes(one.bytes));
 }
 
 // Decodes a percent-encoded name. One that is not UTF-8 stays encoded.

@@ -12,7 +12,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const PAGE: (&str, &str) = ("/", include_str!("../console/index.html"));
 
 /// The files of the page, by their paths.
-const ASSETS: [(&str, &str); 19] = [
+const ASSETS: [(&str, &str); 20] = [
     ("/console/style.css", include_str!("../console/style.css")),
     ("/console/icon.svg", include_str!("../console/icon.svg")),
     ("/console/app.js", include_str!("../console/app.js")),
@@ -29,6 +29,7 @@ const ASSETS: [(&str, &str); 19] = [
     ),
     ("/console/figures.js", include_str!("../console/figures.js")),
     ("/console/keys.js", include_str!("../console/keys.js")),
+    ("/console/live.js", include_str!("../console/live.js")),
     ("/console/members.js", include_str!("../console/members.js")),
     ("/console/record.js", include_str!("../console/record.js")),
     ("/console/ring.js", include_str!("../console/ring.js")),

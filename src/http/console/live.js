@@ -1,0 +1,60 @@
+// Tells the key browser when the keys of a prefix may have changed.
+
+import { stream } from "./api.js";
+
+// A watch begins by sending every key. For a larger prefix, listing one page from time to time costs the nodes less.
+const MOST_KEYS = 10000;
+// How often a prefix is listed while it is not watched, and the shortest time between two lists.
+const POLL_MS = 3000;
+const PAUSE_MS = 300;
+
+const sleep = (milliseconds) => new Promise((go) => setTimeout(go, milliseconds));
+
+export class Live {
+  // `prefix` is percent-encoded. `list` lists it again.
+  constructor(prefix, list) {
+    Object.assign(this, { prefix, list, stopped: new AbortController() });
+    // A browser opens only six connections to a node, for all its tabs together.
+    document.addEventListener("visibilitychange", () => this.connection?.abort(), { signal: this.stopped.signal });
+    this.follow();
+  }
+
+  stop() {
+    this.stopped.abort();
+    this.connection?.abort();
+  }
+
+  async follow() {
+    while (!this.stopped.signal.aborted) {
+      // If the watch fails, the list shows why.
+      if (!document.hidden && !this.isLarge) await this.watch().catch(() => null);
+      await sleep(POLL_MS);
+      if (!document.hidden) this.changed();
+    }
+  }
+
+  watch() {
+    this.connection = new AbortController();
+    let [keys, isReady] = [0, false];
+    return stream(`/v1/?watch=true&values=false&prefix=${this.prefix}`, (_, event) => {
+      if (event === "ready" || event === "reset") [keys, isReady] = [0, event === "ready"];
+      if (isReady) this.changed();
+      else if (event === "put") keys += 1;
+      this.isLarge = keys > MOST_KEYS;
+      if (this.isLarge) this.connection.abort();
+    }, this.connection.signal);
+  }
+
+  // All changes that arrive during one list lead to one more.
+  async changed() {
+    this.isStale = true;
+    if (this.isListing) return;
+    this.isListing = true;
+    while (this.isStale && !this.stopped.signal.aborted) {
+      this.isStale = false;
+      await this.list();
+      await sleep(PAUSE_MS);
+    }
+    this.isListing = false;
+  }
+}
