@@ -92,6 +92,7 @@ fn every_link_leads_somewhere() {
         "clients/python",
         "clients/typescript",
         "clients/example",
+        "clients/config-file",
     ];
     let packages = ["packaging", "packaging/kubernetes"];
     documents.extend(
