@@ -365,6 +365,7 @@ fn a_file_is_imported_and_exported_as_the_commands_do_it_and_a_value_is_given_an
     browser.wait("document.getElementById('keys').innerText.includes('No keys')");
     choose_file(&browser, &format!("\u{feff}{lines}\r\nno record"));
     browser.wait("document.querySelectorAll('.names li').length === 100");
+    browser.wait("document.getElementById('copied').innerText.includes('created')");
     let told = browser.text("#copied");
     let wanted = "1201 created, 0 unchanged, 0 merged, 1 failed: line 1203: invalid record";
     assert!(told.starts_with(wanted), "{told}");
