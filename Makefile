@@ -65,7 +65,7 @@ fix: rust
 
 # A cluster beside what the machine allows, a release, and etcd and Redis if they are installed; about
 # ten minutes after the builds. Fails if a target is missed. RELEASE is any commit.
-RELEASE = 804482d
+RELEASE = 7710563
 bench: rust $(TOOLS)/release-$(RELEASE)
 	cargo build --release
 	cargo run --release --example limits -- --release $(TOOLS)/release-$(RELEASE)/bin/quorate
@@ -74,13 +74,14 @@ $(TOOLS)/release-%:
 	cargo install --locked --git file://$(CURDIR) --rev $$(git rev-parse $*) --root $@.new quorate
 	mv $@.new $@
 
-# With more keys and more nodes; then import, lists, export and expiry of a million records.
+# With more keys and more nodes; a million records on three nodes, and ten million on one; then each feature.
 bench-large: rust
 	cargo build --release
 	cargo run --release --example limits -- growth --seconds 15
 	benches/everyday.sh target/release/quorate
 	benches/expiring.sh target/release/quorate
-	benches/watch.sh target/release/quorate
+	for bench in large cores watch many changes redis; do benches/$$bench.sh target/release/quorate || failed=1; done; \
+		[ -z "$$failed" ]
 
 # What faults cost, and how long repair takes; about six minutes after the build.
 faults: rust

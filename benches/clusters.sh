@@ -35,8 +35,9 @@ cpu() {
 	for node in $(pgrep -P "$1"); do cat "/proc/$node"/task/*/schedstat; done | awk '{ ns += $1 } END { printf "%.3f\n", ns / 1e9 }'
 }
 
+# The number at this path of the first node's status.
 count() {
-	curl -sf "127.0.0.1:$((port + 1))/status" | python3 -c "import json, sys; print(json.load(sys.stdin)['$1'])"
+	curl -sf "127.0.0.1:$((port + 1))/status" | python3 -c "import json, sys; print(json.load(sys.stdin)$(printf "['%s']" "$@"))"
 }
 
 # measure SECONDS FLAGS: runs a load, and prints its operations a second and its median latency in milliseconds.

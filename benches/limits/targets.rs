@@ -1,5 +1,6 @@
 //! Every system in turn, several times over, and each target beside what was measured. A ratio is taken
-//! within a repeat. A target is missed if both quartiles of the repeats miss it.
+//! within a repeat. A target is missed if both quartiles of the repeats miss it. Equal programs would
+//! fail that test in one run of five, so a release is faster only if it wins every repeat by a margin.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -15,6 +16,8 @@ const OURS: &str = "quorate";
 const RELEASE: &str = "quorate, release";
 const BARE: &str = "bare coordinator";
 const ECHO: &str = "echo";
+/// The margin for the ratio of two programs.
+const NOISE: f64 = 0.05;
 
 /// The cells of one system under one load.
 type Row = (&'static str, Load, Vec<Cell>);
@@ -130,7 +133,10 @@ fn verdicts(rows: &[Row], out: &mut String) -> std::fmt::Result {
             None => of(OURS).collect(),
             Some(base) => of(OURS).zip(of(base)).map(|(a, b)| a / b).collect(),
         });
-        let (low, high) = spread.quartiles;
+        let (low, high) = match base {
+            Some(RELEASE) => (spread.least - NOISE, spread.most + NOISE),
+            _ => spread.quartiles,
+        };
         let (target, is_met, was_met) = match bound {
             Bound::AtLeast(n) => (format!("≥ {n}"), spread.median >= n, high >= n),
             Bound::AtMost(n) => (format!("≤ {n}"), spread.median <= n, low <= n),

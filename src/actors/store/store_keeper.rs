@@ -128,6 +128,10 @@ impl StoreKeeper {
         let hints = HintTally::read(&*parts.engine)?;
         parts.records.publish_hint_targets(&hints);
         let thread = Arbiter::new();
+        // For `top -H`, since this thread is the first to saturate.
+        thread.spawn_fn(|| {
+            let _renamed = rustix::thread::set_name(c"store-keeper");
+        });
         let make = move |_: &mut Context<Self>| Self::new(parts, lease, counts, hints);
         Ok(Self::start_in_arbiter(&thread.handle(), make))
     }

@@ -58,6 +58,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
             "syncs": store.syncs,
             "damaged": store.damaged,
             "mended": store.mended,
+            "partitions_without_digests": store.partitions_without_digests,
         },
         "anti_entropy": node.entropy().await?,
         "reaping": node.reaping().await?,

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::work::Work;
 use super::{COMMIT_OPERATIONS, HintStatus, StoreKeeper};
+use crate::dynamo::key::Partition;
 use crate::metrics::histogram::Shown;
 use crate::storage::{Disk, Durability};
 
@@ -32,6 +33,8 @@ pub struct StoreStatus {
     pub keys: u64,
     /// Keys that have only a tombstone.
     pub tombstones: u64,
+    /// Partitions that anti-entropy cannot compare until they are scanned.
+    pub partitions_without_digests: usize,
     /// The hints for each node.
     pub hints: BTreeMap<String, HintStatus>,
     /// Hints that their owners, or all present owners, have acknowledged since the start.
@@ -64,6 +67,7 @@ impl Handler<GetStoreStatus> for StoreKeeper {
     fn handle(&mut self, _: GetStoreStatus, _: &mut Context<Self>) -> Self::Result {
         let store = &self.store;
         let waiting = self.pending.iter().chain(self.prefetching.values());
+        let unknown = Partition::all().filter(|it| store.tree.of(*it).is_none());
         MessageResult(StoreStatus {
             depth: waiting.map(Work::operations).sum(),
             capacity: COMMIT_OPERATIONS,
@@ -72,6 +76,7 @@ impl Handler<GetStoreStatus> for StoreKeeper {
             syncs: store.syncs,
             keys: store.counts.live,
             tombstones: store.counts.deleted,
+            partitions_without_digests: unknown.count(),
             hints: self.hint_status(),
             hints_delivered: self.hints_delivered,
             commit_times: store.times.commits.shown(),
