@@ -235,8 +235,7 @@ impl Node {
         let view = publisher.view();
         let records = LocalRecords::new(engine.clone(), named(log, "local_reader"));
         let health = HealthBoard::new(ClusterTime::unknown());
-        let parts = (view.clone(), health.clone(), identity, config.hint_bytes);
-        let store = start_store(&engine, &records, parts, log)?;
+        let store = start_store(&engine, &records, &view, &health, identity, config, log)?;
         let (control, background) = (Arbiter::new(), low_priority_thread());
         let stored = (&*engine, directory.as_ref());
         let ring_keeper = start_ring_keeper(&control, stored, &identity, publisher, &store, log)?;
@@ -262,7 +261,7 @@ impl Node {
             keys: KeyNames::shown_if(config.log_keys),
             control: control.handle(),
         };
-        let lifecycle = shared.start_lifecycle(&control, config, (me, past, life, exit));
+        let lifecycle = shared.start_lifecycle(&control, config, me, past, life, exit);
         let readiness = shared.start_readiness(&control, ready);
         shared.start_periodic(&control, &background);
         let to = lifecycle.clone().recipient();
@@ -353,17 +352,20 @@ fn seeks_others(config: &Config) -> bool {
 fn start_store(
     engine: &Arc<dyn Engine>,
     records: &LocalRecords,
-    (view, health, identity, hint_bytes): (RingView, HealthBoard, Identity, u64),
+    view: &RingView,
+    health: &HealthBoard,
+    identity: Identity,
+    config: &Config,
     log: &Logger,
 ) -> Result<Addr<StoreKeeper>, IdentityError> {
     let fatal = log.clone();
     StoreKeeper::start(StoreParts {
         engine: engine.clone(),
         records: records.clone(),
-        view,
-        health,
+        view: view.clone(),
+        health: health.clone(),
         identity,
-        hint_bytes,
+        hint_bytes: config.hint_bytes,
         random: Box::new(random_u64),
         on_fatal: Box::new(move |reason| {
             crit!(fatal, "the node is exiting"; "error.message" => reason);

@@ -193,17 +193,22 @@ fn count(flag: &str, value: u32) -> Result<NonZeroUsize, ConfigError> {
 
 /// The client, admin and peer listener.
 fn listeners(settings: &Settings) -> Result<[Listener; 3], ConfigError> {
-    let client = (
-        &settings.client,
-        "127.0.0.1:8080",
-        &settings.advertise_client,
-    );
-    let admin = (&settings.admin, "127.0.0.1:8081", &settings.advertise_admin);
-    let peer = (&settings.peer, "127.0.0.1:8082", &settings.advertise_peer);
     let all = [
-        listener(["--client", "--advertise-client"], client)?,
-        listener(["--admin", "--advertise-admin"], admin)?,
-        listener(["--peer", "--advertise-peer"], peer)?,
+        listener(
+            ["--client", "--advertise-client"],
+            settings.client.as_deref().unwrap_or("127.0.0.1:8080"),
+            settings.advertise_client.as_deref(),
+        )?,
+        listener(
+            ["--admin", "--advertise-admin"],
+            settings.admin.as_deref().unwrap_or("127.0.0.1:8081"),
+            settings.advertise_admin.as_deref(),
+        )?,
+        listener(
+            ["--peer", "--advertise-peer"],
+            settings.peer.as_deref().unwrap_or("127.0.0.1:8082"),
+            settings.advertise_peer.as_deref(),
+        )?,
     ];
     let [client, admin, peer] = &all;
     for (one, other) in [(client, admin), (client, peer), (admin, peer)] {
@@ -256,9 +261,10 @@ fn socket(flag: &str, given: &str, example: &str) -> Result<SocketAddr, ConfigEr
 
 fn listener(
     [flag, advertise_flag]: [&'static str; 2],
-    (listen, default, advertise): (&Option<String>, &str, &Option<String>),
+    listen: &str,
+    advertise: Option<&str>,
 ) -> Result<Listener, ConfigError> {
-    let listen = socket(flag, listen.as_deref().unwrap_or(default), "127.0.0.1:8080")?;
+    let listen = socket(flag, listen, "127.0.0.1:8080")?;
     let (from, advertise) = match advertise {
         Some(value) => (advertise_flag, HostPort::of(advertise_flag, value)?),
         None => (flag, HostPort::from(listen)),

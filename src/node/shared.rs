@@ -69,10 +69,6 @@ pub(super) struct Shared {
     pub(super) control: ArbiterHandle,
 }
 
-/// The lifecycle's own inputs: identity, stored state, its publisher, and the channel for a fatal
-/// refusal.
-pub(super) type LifecycleInputs = (Me, StoredLifecycle, LifePublisher, mpsc::Sender<Refusal>);
-
 impl Shared {
     /// Starts an actor on a thread, with the context that it needs there.
     pub(super) fn start<A: Actor<Context = Context<A>>>(
@@ -110,7 +106,10 @@ impl Shared {
         &self,
         thread: &Arbiter,
         config: &Config,
-        (me, past, publisher, exit): LifecycleInputs,
+        me: Me,
+        past: StoredLifecycle,
+        publisher: LifePublisher,
+        exit: mpsc::Sender<Refusal>,
     ) -> Addr<Lifecycle> {
         let parts = LifecycleParts {
             seeds: config.seeds.clone(),
