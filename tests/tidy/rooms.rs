@@ -32,7 +32,7 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "storage",
-        may: &["dynamo", "wire", "config", "limits"],
+        may: &["dynamo", "wire", "config", "limits", "clock"],
         never: &["actix", "actix_rt", "actix_web", "awc", "tokio"],
     },
     Room {

@@ -47,12 +47,12 @@ pub struct Tree {
     known: Vec<Option<PartitionDigests>>,
     /// The partitions whose scan has not finished.
     unscanned: BTreeSet<Partition>,
-    scan: Option<Scan>,
+    scan: Option<PartitionScan>,
 }
 
 /// The scan of one partition.
 #[derive(Debug, Clone)]
-struct Scan {
+struct PartitionScan {
     partition: Partition,
     /// The last key that `digests` includes.
     up_to: Option<Key>,
@@ -103,7 +103,7 @@ impl Tree {
     pub fn next_to_build(&mut self) -> Option<(Partition, Option<Key>)> {
         if self.scan.is_none() {
             let unscanned = self.unscanned.iter().copied();
-            self.scan = Some(Scan {
+            self.scan = Some(PartitionScan {
                 partition: unscanned.min_by_key(|it| self.of(*it).is_some())?,
                 up_to: None,
                 digests: PartitionDigests::default(),
