@@ -289,6 +289,7 @@ fn a_development_cluster_ends_in_good_order_on_both_signals() {
 }
 
 /// Runs the example commands that the cluster prints.
+#[cfg(feature = "components")]
 #[test]
 fn a_secure_development_cluster_serves_those_whom_it_tells_how() {
     let dir = tempfile::tempdir().unwrap();
@@ -327,6 +328,7 @@ fn a_secure_development_cluster_serves_those_whom_it_tells_how() {
 }
 
 /// Uses the flags that were printed for the first client command and the first operator command.
+#[cfg(feature = "components")]
 fn every_other_command_works_there_too(printed: &str) {
     let flags = |verb: &str| -> Vec<&str> {
         let line = printed.lines().find(|line| line.contains(verb)).unwrap();
