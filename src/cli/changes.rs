@@ -106,7 +106,8 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
     }?;
     let changed: RecordBody = serde_json::from_slice(&answer.body)?;
     if changed.value.is_empty() {
-        writeln!(streams.stderr, "the key is now empty and has no value")?;
+        let why = "changed: the key is now empty, or the token may not read it";
+        writeln!(streams.stderr, "{why}")?;
     }
     record.show_values(&changed, &answer, streams)
 }

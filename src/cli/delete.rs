@@ -108,7 +108,7 @@ impl Args {
         progress.end(streams.stderr)?;
         let scope = match &self.prefix {
             Some(prefix) => format!("with the prefix \"{}\"", printable(prefix)),
-            None => "in the whole cluster".to_owned(),
+            None => "in total".to_owned(),
         };
         let names = match &keys[..] {
             [] => String::new(),

@@ -68,27 +68,47 @@ fn open(path: &Path, resume: bool) -> io::Result<(Option<KeyName>, File)> {
         return Ok((None, file));
     }
     let (mut reader, mut whole, mut last) = (BufReader::new(&file), 0, Vec::new());
-    loop {
+    let incomplete = loop {
         let mut text = Vec::new();
         let length = reader.read_until(b'\n', &mut text)?;
         if text.last() != Some(&b'\n') {
-            break;
+            break text;
         }
         whole += length as u64;
         last = text;
-    }
+    };
     drop(reader);
-    file.set_len(whole)?;
-    if last.is_empty() {
-        return Ok((None, file));
+    let key = serde_json::from_slice(&last)
+        .ok()
+        .map(|ExportLine { key, .. }| key);
+    let begins_a_line = incomplete.iter().zip(br#"{"key":"#).all(|(a, b)| a == b);
+    if !begins_a_line || (key.is_none() && !last.is_empty()) {
+        let why = "the file is not an export, so --resume cannot continue it: name another file";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
-    let ExportLine { key, .. } = serde_json::from_slice(&last)?;
-    Ok((Some(key), file))
+    file.set_len(whole)?;
+    Ok((key, file))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_that_is_no_export_is_left_as_it_is() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for text in [
+            "my notes",
+            "my\nnotes",
+            "notes\n{\"k",
+            "{\"key\":\"a\",\"value\":[1]}\nnote",
+        ] {
+            std::fs::write(&file, text).unwrap();
+            let refused = open(file.path(), true).unwrap_err();
+            assert!(refused.to_string().contains("not an export"), "{refused}");
+            assert_eq!(std::fs::read_to_string(&file).unwrap(), text);
+        }
+    }
 
     #[test]
     fn a_file_goes_on_behind_its_last_whole_line() {

@@ -78,7 +78,8 @@ pub(super) struct Args {
     /// What to do if a key already has different values [default: merge; replace with --from]
     #[arg(long, value_enum)]
     existing: Option<Existing>,
-    /// Start at this line; an interrupted import prints the number
+    /// Start at this line of an export, or this record of another format; an interrupted import
+    /// prints the number
     #[arg(long, value_name = "N", default_value = "1")]
     from_line: NonZeroUsize,
     /// Number of records written concurrently

@@ -14,10 +14,10 @@ use tokio::sync::oneshot;
 pub const PARALLEL_READS: usize = 32;
 
 /// Its threads end when it is dropped.
-pub(super) struct ReadPool(Arc<Mutex<PoolState>>);
+pub(super) struct ReadPool(Arc<Mutex<ReadPoolState>>);
 
 #[derive(Default)]
-struct PoolState {
+struct ReadPoolState {
     jobs: VecDeque<Box<dyn FnOnce() + Send>>,
     /// The thread that worked last is woken first, so that unneeded threads use no memory.
     idle: Vec<Thread>,
@@ -60,11 +60,11 @@ impl Drop for ReadPool {
     }
 }
 
-fn locked(pool: &Mutex<PoolState>) -> MutexGuard<'_, PoolState> {
+fn locked(pool: &Mutex<ReadPoolState>) -> MutexGuard<'_, ReadPoolState> {
     pool.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn wake_one(mut state: MutexGuard<'_, PoolState>) {
+fn wake_one(mut state: MutexGuard<'_, ReadPoolState>) {
     let is_needed = !state.is_waking && !state.jobs.is_empty();
     if is_needed && let Some(thread) = state.idle.pop() {
         state.is_waking = true;
@@ -73,7 +73,7 @@ fn wake_one(mut state: MutexGuard<'_, PoolState>) {
     }
 }
 
-fn add_thread(pool: &Arc<Mutex<PoolState>>, state: &mut PoolState) -> bool {
+fn add_thread(pool: &Arc<Mutex<ReadPoolState>>, state: &mut ReadPoolState) -> bool {
     let (pool, thread) = (
         pool.clone(),
         thread::Builder::new().name("disk-read".into()),
@@ -84,7 +84,7 @@ fn add_thread(pool: &Arc<Mutex<PoolState>>, state: &mut PoolState) -> bool {
     has_started
 }
 
-fn serve(pool: &Arc<Mutex<PoolState>>) {
+fn serve(pool: &Arc<Mutex<ReadPoolState>>) {
     let (me, mut state) = (thread::current(), locked(pool));
     while !state.is_closed {
         state.is_waking = false;
