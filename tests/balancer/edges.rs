@@ -278,11 +278,11 @@ fn nginx_has_the_limits_of_the_nodes() {
     // Clients get the same idle timeout as at a node. Towards nodes, nginx closes an idle
     // connection first.
     let idle = limits.keep_alive.as_secs();
-    let [to_clients, from_nodes] = numbers("keepalive_timeout")[..] else {
+    let [to_clients, from_nodes, from_watched] = numbers("keepalive_timeout")[..] else {
         panic!("{conf}")
     };
     assert_eq!(to_clients, idle);
-    assert!(from_nodes < idle);
+    assert!(from_nodes < idle && from_watched < idle);
     let slowest = limits.write_deadline.max(limits.read_deadline).as_secs();
     for name in ["proxy_read_timeout", "proxy_send_timeout"] {
         assert!(numbers(name)[0] > slowest, "{name}");
