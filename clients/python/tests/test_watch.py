@@ -62,21 +62,21 @@ def test_a_watch_has_the_keys_and_then_their_changes(client: Client) -> None:
 
 def test_the_async_client_waits_watches_and_mirrors(cluster: Cluster) -> None:
     async def work(client: AsyncClient) -> None:
-        waiting = asyncio.create_task(client.wait("async/a"))
-        await client.put("async/a", 1)
+        waiting = asyncio.create_task(client.wait("awaited/a"))
+        await client.put("awaited/a", 1)
         assert (record := await waiting)
         assert record.values == [1]
-        events = client.watch("async/")
-        assert (await events.__anext__()).key == "async/a"
+        events = client.watch("awaited/")
+        assert (await events.__anext__()).key == "awaited/a"
         await events.aclose()
         with pytest.raises(RuntimeError, match="await"):
-            client.mirror("async/").get("async/a")
-        async with client.mirror("async/") as mirror:
-            assert (mirror.get("async/a"), mirror.is_current) == (1, True)
-            await client.add("async/n", 2)
-            await client.delete("async/a")
+            client.mirror("awaited/").get("awaited/a")
+        async with client.mirror("awaited/") as mirror:
+            assert (mirror.get("awaited/a"), mirror.is_current) == (1, True)
+            await client.add("awaited/n", 2)
+            await client.delete("awaited/a")
             async for records in mirror.snapshots():
-                if values(records) == {"async/n": 2}:
+                if values(records) == {"awaited/n": 2}:
                     await mirror.aclose()
         assert (mirror.is_current, len(mirror), len(asyncio.all_tasks())) == (False, 1, 1)
 
