@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # One node with over four times as much data as --memory: import, bytes written, starts, and reads from a slow disk.
-# About ten minutes, and 8 GB in TMPDIR. Needs wrk and a C compiler.
+# About ten minutes, and 8 GB in TMPDIR. Needs wrk and a C compiler. QUORATE_MEMORY applies to the first import.
 #
 #   benches/large.sh PROGRAM [RECORDS [PORT]]
 set -- "$1" "${2:-10000000}" "${@:3}"
@@ -46,7 +46,7 @@ local keys
 function init(words) keys = tonumber(words[1]); math.randomseed(os.time()) end
 function request()
   local n = math.random(keys) - 1
-  return wrk.format("GET", string.format("/v1/%d/%07d", n % 10 + 1, math.floor(n / 10) + 1))
+  return wrk.format("GET", string.format("/v1/%d-%07d", n % 10 + 1, math.floor(n / 10) + 1))
 end
 function done(all, latency)
   local failed = all.errors.status + all.errors.timeout + all.errors.read
@@ -66,22 +66,22 @@ beside() {
 
 serve "an empty node"
 for tenth in {1..10}; do
-	lines "$tenth/" $((records / 10)) >"$work/in"
+	lines "$tenth-" $((records / 10)) >"$work/in"
 	began=$EPOCHREALTIME
 	import
 	took=$(since "$began") first=${first:-$took}
 	awk "BEGIN { printf \"import of tenth $tenth: $took s, %.2f of the first one's rate\n\", $first / $took }"
 done
 written "values of 200 bytes" $((records * 200))
-gets 32 1000 >/dev/null
+stop TERM
+QUORATE_MEMORY=448MiB
+serve "after a clean stop"
 echo "uncached keys in the system's cache, 32 connections: $(gets 32 "$records")"
 gets 32 1000 >/dev/null
 touch "$work/slow"
 beside "cached keys" 1000
 beside "uncached keys at 1 ms a read" "$records"
 rm "$work/slow"
-stop TERM
-serve "after a clean stop"
 stop KILL
 serve "after a kill"
 stop KILL
