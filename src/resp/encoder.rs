@@ -1,6 +1,7 @@
 //! Writes answers in RESP2 or RESP3.
 
-use super::output::RespOutput;
+use bytes::{Bytes, BytesMut};
+
 use super::reply::RespReply;
 
 /// The most bytes that the type, the length and the line ends of one element take.
@@ -15,8 +16,15 @@ pub(super) enum RespVersion {
 }
 
 impl RespVersion {
-    /// Appends an answer to `out`. Each part is freed once it is copied.
-    pub(super) fn encode(self, reply: RespReply, out: &mut RespOutput) {
+    /// Appends an answer to `out`.
+    pub(super) fn encode(self, reply: RespReply, out: &mut BytesMut) {
+        for item in self.begin(reply, out) {
+            self.encode(item, out);
+        }
+    }
+
+    /// Appends an answer without its items, and returns those.
+    pub(super) fn begin(self, reply: RespReply, out: &mut BytesMut) -> Vec<RespReply> {
         match (reply, self) {
             (RespReply::Simple(text), _) => line(b'+', text, out),
             // An error may quote a client's argument, which must not end the line.
@@ -28,38 +36,38 @@ impl RespVersion {
             (RespReply::Null, Self::Two) => head(b'$', -1, out),
             (RespReply::Null, Self::Three) => line(b'_', "", out),
             (RespReply::Array(items), _) | (RespReply::Set(items), Self::Two) => {
-                self.list(b'*', items, out);
+                return list(b'*', items, out);
             }
-            (RespReply::Set(items), Self::Three) => self.list(b'~', items, out),
+            (RespReply::Set(items), Self::Three) => return list(b'~', items, out),
             (RespReply::Map(pairs) | RespReply::Pairs(pairs), Self::Two) => {
-                head(b'*', pairs.len() * 2, out);
-                self.pairs(b"", pairs, out);
+                return list(b'*', flat(pairs), out);
             }
             (RespReply::Map(pairs), Self::Three) => {
                 head(b'%', pairs.len(), out);
-                self.pairs(b"", pairs, out);
+                return flat(pairs);
             }
             (RespReply::Pairs(pairs), Self::Three) => {
-                head(b'*', pairs.len(), out);
-                self.pairs(b"*2\r\n", pairs, out);
+                let nested = |(name, value)| RespReply::Array(vec![name, value]);
+                return list(b'*', pairs.into_iter().map(nested).collect(), out);
             }
         }
+        Vec::new()
     }
+}
 
-    fn list(self, kind: u8, items: Vec<RespReply>, out: &mut RespOutput) {
-        head(kind, items.len(), out);
-        for item in items {
-            self.encode(item, out);
-        }
-    }
+/// Appends the length of a string, and returns the pieces that follow it.
+pub(super) fn begin_string(bytes: Bytes, out: &mut BytesMut) -> [Bytes; 2] {
+    head(b'$', bytes.len(), out);
+    [bytes, Bytes::from_static(b"\r\n")]
+}
 
-    fn pairs(self, before_each: &[u8], pairs: Vec<(RespReply, RespReply)>, out: &mut RespOutput) {
-        for (name, value) in pairs {
-            out.put(before_each);
-            self.encode(name, out);
-            self.encode(value, out);
-        }
-    }
+fn list(kind: u8, items: Vec<RespReply>, out: &mut BytesMut) -> Vec<RespReply> {
+    head(kind, items.len(), out);
+    items
+}
+
+fn flat(pairs: Vec<(RespReply, RespReply)>) -> Vec<RespReply> {
+    pairs.into_iter().flat_map(<[_; 2]>::from).collect()
 }
 
 /// An upper bound of an answer's length in either version.
@@ -79,20 +87,20 @@ pub(super) fn encoded_bytes(reply: &RespReply) -> usize {
     FRAME_BYTES + content
 }
 
-fn line(kind: u8, text: &str, out: &mut RespOutput) {
-    out.put(&[kind]);
-    out.put(text.as_bytes());
-    out.put(b"\r\n");
+fn line(kind: u8, text: &str, out: &mut BytesMut) {
+    out.extend_from_slice(&[kind]);
+    out.extend_from_slice(text.as_bytes());
+    out.extend_from_slice(b"\r\n");
 }
 
-fn head(kind: u8, number: impl itoa::Integer, out: &mut RespOutput) {
+fn head(kind: u8, number: impl itoa::Integer, out: &mut BytesMut) {
     line(kind, itoa::Buffer::new().format(number), out);
 }
 
-fn string(kind: u8, format: &[u8], bytes: &[u8], out: &mut RespOutput) {
+fn string(kind: u8, format: &[u8], bytes: &[u8], out: &mut BytesMut) {
     head(kind, format.len() + bytes.len(), out);
     for part in [format, bytes, b"\r\n"] {
-        out.put(part);
+        out.extend_from_slice(part);
     }
 }
 
@@ -118,13 +126,9 @@ mod tests {
         ];
         for (reply, two, three) in rows {
             for (version, want) in [(RespVersion::Two, two), (RespVersion::Three, three)] {
-                let mut out = RespOutput::default();
+                let mut out = BytesMut::new();
                 version.encode(reply.clone(), &mut out);
-                assert_eq!(
-                    out.first(),
-                    want.replace('|', "\r\n").as_bytes(),
-                    "{version:?}"
-                );
+                assert_eq!(out, want.replace('|', "\r\n").as_bytes(), "{version:?}");
                 assert!(out.len() <= encoded_bytes(&reply), "{reply:?}");
             }
         }

@@ -184,7 +184,7 @@ impl CommandPipeline {
             && let Some(next) = self.unanswered.pop_front_if(is_known)
             && let PlannedReply::Known(reply) = next.reply
         {
-            next.version.encode(reply, out);
+            out.push(next.version, reply, next.bytes);
             self.bytes -= next.bytes;
             self.first += 1;
         }
