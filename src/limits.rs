@@ -11,10 +11,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Serialize, Serializer};
 
 use crate::dynamo::key::MAX_KEY_BYTES;
-pub use memory::{MIN_MEMORY, MemoryBudget, MemoryLimits};
+pub use memory::{MIN_MEMORY, MemoryBudget, MemoryLimits, MemoryPressure};
 pub use pool::{BytePool, PoolCharge, PoolOverdraft, UNCOUNTED_BYTES};
 pub use traffic::Traffic;
-pub use unsent::{UnsentAnswers, UnsentBytes};
+pub use unsent::{STALL_TIME, UnsentAnswers, UnsentBytes};
 
 /// The longest clock token that is accepted, in bytes.
 pub const MAX_TOKEN_BYTES: usize = 16 * 1024;
@@ -69,6 +69,10 @@ pub const MANY_AT_ONCE: usize = 128;
 
 /// The answer to such a request takes no more values once it has this size.
 pub const MANY_ANSWER_BYTES: usize = 16 * 1024 * 1024;
+
+/// Under [`MemoryPressure`], larger answers are cut short or refused, and so are larger queues for
+/// a peer.
+pub const PRESSURE_BYTES: usize = 4 * 1024 * 1024;
 
 /// The most arguments of a Redis command, or of all commands of a transaction.
 pub const REDIS_ARGUMENTS: usize = 100_000;

@@ -28,6 +28,8 @@ pub enum Mutant {
     AnyStatusIsAnAnswer,
     /// Requests never wait for memory.
     MemoryNeverFull,
+    /// A node does not react to its resident memory.
+    PressureIgnored,
     /// A restart drops the hints.
     HintsDroppedOnRestart,
     /// A hint is forgotten although it has changed since its target acknowledged it.
@@ -89,7 +91,7 @@ pub const VARIABLE: &str = "MUTANT_OF_QUORATE";
 impl Mutant {
     /// Every one.
     #[cfg(feature = "mutants")]
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 38] = [
         Self::NoSyncBeforeAck,
         Self::EngineIgnoresSync,
         Self::LastWriteWins,
@@ -102,6 +104,7 @@ impl Mutant {
         Self::HintFaultCountsAsAck,
         Self::AnyStatusIsAnAnswer,
         Self::MemoryNeverFull,
+        Self::PressureIgnored,
         Self::HintsDroppedOnRestart,
         Self::HintDroppedUnacknowledged,
         Self::HintDroppedDuringBackup,
@@ -146,6 +149,7 @@ impl Mutant {
             Self::HintFaultCountsAsAck => "hint-fault-counts-as-ack",
             Self::AnyStatusIsAnAnswer => "any-status-is-an-answer",
             Self::MemoryNeverFull => "memory-never-full",
+            Self::PressureIgnored => "pressure-ignored",
             Self::HintsDroppedOnRestart => "hints-dropped-on-restart",
             Self::HintDroppedUnacknowledged => "hint-dropped-unacknowledged",
             Self::HintDroppedDuringBackup => "hint-dropped-during-backup",

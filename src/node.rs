@@ -2,6 +2,7 @@
 
 mod client_worker;
 mod discovery;
+mod memory_monitor;
 mod panic;
 mod redis;
 mod serving;
@@ -54,6 +55,7 @@ use crate::discovery::{Depart, DiscoveryHandle, Retire};
 use crate::dynamo::membership::lifecycle::{Expect, Me, Refusal};
 use crate::dynamo::membership::rollback_detection::Boot;
 use crate::dynamo::ring::{ClusterId, Member};
+use crate::limits::Traffic;
 use crate::logging::LogControl;
 use crate::security::peers::PeerIdentity;
 use crate::storage::{
@@ -249,6 +251,7 @@ impl Node {
             reads: ReadCounts::default(),
             background: Background::start(&control.handle()),
             watches: WatchHub::default(),
+            traffic: Arc::new(Traffic::new(config.memory)),
             quorums: quorums(config),
             records,
             store,

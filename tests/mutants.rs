@@ -34,7 +34,7 @@ enum Ended {
 }
 
 /// Each mutant, the rule that it breaks, and the tests that must detect it.
-const RULES: [(Mutant, &str, &[Test]); 37] = [
+const RULES: [(Mutant, &str, &[Test]); 38] = [
     (
         Mutant::NoSyncBeforeAck,
         "P1: W nodes have synced before the 2xx",
@@ -140,6 +140,13 @@ const RULES: [(Mutant, &str, &[Test]); 37] = [
         "a node stays within --memory",
         &[lib(
             "actors::requests::admission::tests::a_request_waits_for_memory_for_half_of_its_time",
+        )],
+    ),
+    (
+        Mutant::PressureIgnored,
+        "a node stays within --memory under several loads at once",
+        &[lib(
+            "limits::traffic::tests::under_pressure_pools_are_smaller_and_its_end_wakes_those_that_wait",
         )],
     ),
     (

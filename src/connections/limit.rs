@@ -1,6 +1,7 @@
 //! Limits the connections of one listener. At the limit, a new connection evicts the one that has
-//! been idle longest. A connection with a request is never evicted.
+//! been idle longest. A connection with a request is never evicted for that.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -23,6 +24,10 @@ const RECHECK: u64 = 100_000;
 
 /// The least that a stalled connection counts. Its buffers and its queue of requests are full.
 const STALLED_BYTES: usize = 256 * 1024;
+
+/// The buffers of a new connection hold this much. A connection that needs no more is not closed
+/// for their memory.
+const SMALL_BUFFERS: usize = 8 * 1024;
 
 /// The connections of one listener, across all worker threads.
 #[derive(Debug)]
@@ -52,6 +57,8 @@ pub struct Activity {
     is_paused: AtomicBool,
     /// How many more bytes the body of the current request may have.
     body: AtomicUsize,
+    /// The size of the buffers that only a close frees.
+    buffers: AtomicUsize,
     unsent: UnsentBytes,
 }
 
@@ -115,6 +122,7 @@ impl Connections {
             task: AtomicWaker::new(),
             is_paused: AtomicBool::new(false),
             body: AtomicUsize::new(0),
+            buffers: AtomicUsize::new(0),
             unsent: self.traffic.answers.of_connection(&self.traffic.events),
         });
         activity.answered();
@@ -129,6 +137,26 @@ impl Connections {
             all: self.clone(),
             activity,
         })
+    }
+
+    /// Closes connections with large buffers until the rest holds at most `kept` bytes: those
+    /// that have been idle longest, and then the largest watchers and unfinished uploads.
+    pub fn free_buffers(&self, kept: u64) {
+        let mut large: Vec<_> = (self.lock().values())
+            .map(|one| (one.state.load(Relaxed), one.buffers.load(Relaxed), one))
+            .filter(|(state, bytes, _)| *state != EVICTED && *bytes > SMALL_BUFFERS)
+            .map(|(state, bytes, one)| (state, bytes as u64, one.clone()))
+            .collect();
+        large.sort_by_key(|(state, bytes, _)| (*state, Reverse(*bytes)));
+        let mut total: u64 = large.iter().map(|(_, bytes, _)| bytes).sum();
+        for (state, bytes, one) in large {
+            if total <= kept {
+                return;
+            }
+            if one.close_if_waiting(state) {
+                total -= bytes;
+            }
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Open> {
@@ -256,6 +284,11 @@ impl Activity {
         self.is_paused.load(Relaxed)
     }
 
+    /// Notes the size of the buffers that only a close frees.
+    pub fn set_buffers(&self, bytes: usize) {
+        self.buffers.store(bytes, Relaxed);
+    }
+
     /// The memory of its answers, until they are written.
     pub fn unsent(&self) -> &UnsentBytes {
         &self.unsent
@@ -276,6 +309,18 @@ impl Activity {
             self.task.wake();
         }
         ended.is_ok()
+    }
+
+    /// Ends the connection unless the node is working on its request, and returns whether it did.
+    fn close_if_waiting(&self, state: u64) -> bool {
+        if state < EVICTED {
+            return self.end(state);
+        }
+        let is_waiting = self.body.load(Relaxed) > 0 || !self.wait().is_zero();
+        if is_waiting {
+            self.abort();
+        }
+        is_waiting
     }
 
     fn id(self: &Arc<Self>) -> usize {
@@ -364,6 +409,34 @@ mod tests {
         let _new = connections.admit().unwrap();
         assert!(permits[0].activity.serving());
         assert!(!is_evicted(&permits[0]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn memory_is_taken_from_idle_connections_first_and_never_from_running_requests() {
+        const LARGE: usize = 10 * SMALL_BUFFERS;
+        let (connections, permits) = full(6).await;
+        let [small, running, uploading, watching, ..] = &permits[..] else {
+            panic!("six connections");
+        };
+        for one in &permits {
+            one.activity.set_buffers(LARGE);
+        }
+        small.activity.set_buffers(SMALL_BUFFERS);
+        watching.activity.set_buffers(2 * LARGE);
+        for busy in [running, uploading, watching] {
+            busy.activity.serving();
+        }
+        uploading.activity.await_body(1);
+        watching.activity.waiting(SECOND);
+        let closed_for = |kept: usize| {
+            connections.free_buffers((kept * LARGE) as u64);
+            let closed = (0..6).filter(|at| is_evicted(&permits[*at]));
+            closed.collect::<Vec<_>>()
+        };
+        assert!(closed_for(6).is_empty());
+        assert_eq!(closed_for(5), [4]);
+        assert_eq!(closed_for(3), [3, 4, 5]);
+        assert_eq!(closed_for(0), [2, 3, 4, 5]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -9,8 +9,8 @@ const MIB: u64 = 1024 * 1024;
 /// The least memory in which a node can serve the largest requests.
 pub const MIN_MEMORY: u64 = 256 * MIB;
 
-/// The program itself, its threads, the log queue, the digests, and freed memory that the allocator
-/// keeps for a second.
+/// The program itself, its threads, the log queue, the digests, and the margin for the time in which
+/// a node reacts to [`MemoryPressure`].
 const FIXED: u64 = 96 * MIB;
 
 /// Memtables that can be in memory at once: one that is filled, two that are flushed, and flushed
@@ -49,6 +49,29 @@ pub struct MemoryBudget {
     pub other: u64,
 }
 
+/// How near a node's resident memory is to its budget. The limits of all parts add up to more than
+/// the budget, so the node tightens them when too many are reached at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MemoryPressure {
+    /// The ordinary limits apply.
+    None,
+    /// Large requests get less room, and connections that hold much memory may be closed.
+    High,
+    /// The node also refuses large Redis replies, and closes connections sooner.
+    Critical,
+}
+
+impl MemoryPressure {
+    /// The pressure as the status and the log show it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::High => "high",
+            Self::Critical => "critical",
+        }
+    }
+}
+
 impl MemoryBudget {
     /// Divides this many bytes, or [`MIN_MEMORY`] if that is more.
     pub fn of(total: u64) -> Self {
@@ -66,6 +89,28 @@ impl MemoryBudget {
             in_flight,
             other,
         }
+    }
+
+    /// The bytes that a node with this resident memory can add before it is under pressure.
+    pub fn room(&self, resident: u64) -> u64 {
+        (self.total - self.other / 8 * 5).saturating_sub(resident)
+    }
+
+    /// The pressure at this resident memory. The rest of the budget is for requests that have begun.
+    pub fn pressure(&self, resident: u64) -> MemoryPressure {
+        if self.room(resident) > 0 {
+            MemoryPressure::None
+        } else if resident < self.total - self.other / 8 * 3 {
+            MemoryPressure::High
+        } else {
+            MemoryPressure::Critical
+        }
+    }
+
+    /// The capacity to give the engine's cache. It counts only the bytes of its blocks, and the
+    /// allocator rounds each up by as much as a quarter.
+    pub fn cached_bytes(&self) -> u64 {
+        self.block_cache / 5 * 4
     }
 
     /// The size at which the memtable of the records is flushed.
@@ -172,6 +217,18 @@ fn limit_files(line: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pressure_begins_above_all_parts_but_the_last_and_leaves_a_margin() {
+        use MemoryPressure::{Critical, High, None};
+        let least = MemoryBudget::of(MIN_MEMORY);
+        let pressures = [175, 176, 207, 208, 999].map(|mib| least.pressure(mib * MIB));
+        assert_eq!(pressures, [None, High, High, Critical, Critical]);
+        for budget in (8..20).map(|power| MemoryBudget::of(MIB << power)) {
+            assert!(budget.room(budget.total - budget.other) >= 48 * MIB);
+            assert_eq!(budget.pressure(budget.total - 48 * MIB), Critical);
+        }
+    }
 
     #[test]
     fn the_parts_follow_from_the_total_and_add_up_to_it() {

@@ -1,7 +1,7 @@
 //! Counts bytes in memory against a limit that all threads share.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 
@@ -9,6 +9,9 @@ use crate::mutant::Mutant;
 
 /// Charges are rounded down to a multiple of this, so small requests touch no shared counter.
 pub const UNCOUNTED_BYTES: usize = 16 * 1024;
+
+/// The limit of a reduced pool is divided by this.
+const REDUCTION: usize = 4;
 
 /// A number of bytes in use, and its limit. A reservation is granted while the pool is below its
 /// limit, so one that is larger than the whole pool gets its turn too.
@@ -18,6 +21,7 @@ pub struct BytePool(Arc<PoolState>);
 #[derive(Debug, Default)]
 struct PoolState {
     limit: usize,
+    is_reduced: AtomicBool,
     used: AtomicUsize,
     waiting: AtomicUsize,
     /// Held by the first of the waiting reservations. The lock is fair.
@@ -66,12 +70,26 @@ impl BytePool {
 
     /// Whether reservations have to wait.
     pub fn is_full(&self) -> bool {
-        self.used() >= self.0.limit && !Mutant::MemoryNeverFull.is_chosen()
+        self.used() >= self.limit() && !Mutant::MemoryNeverFull.is_chosen()
     }
 
     /// Whether it is nearly full. The rest is left for callers that hold nothing yet.
     pub fn is_crowded(&self) -> bool {
-        self.used() >= self.0.limit / 4 * 3
+        self.used() >= self.limit() / 4 * 3
+    }
+
+    /// Lowers the limit, or restores it.
+    pub(super) fn set_reduced(&self, is_reduced: bool) {
+        self.0.is_reduced.store(is_reduced, SeqCst);
+        self.0.released.notify_one();
+    }
+
+    fn limit(&self) -> usize {
+        if self.0.is_reduced.load(SeqCst) {
+            self.0.limit / REDUCTION
+        } else {
+            self.0.limit
+        }
     }
 
     /// Counts bytes that are in memory already, even beyond the limit.

@@ -3,12 +3,13 @@
 //! Each stage has its own pool, and a request waits only for later stages than those it holds. So
 //! requests never wait for each other in a circle.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-use super::VALUE_BYTES;
-use super::memory::MemoryBudget;
+use super::memory::{MemoryBudget, MemoryPressure};
 use super::pool::{BytePool, PoolCharge};
 use super::unsent::UnsentAnswers;
+use super::{PRESSURE_BYTES, VALUE_BYTES};
+use crate::mutant::Mutant;
 
 /// A list with values reserves memory as this many reads do.
 const READS_OF_A_LIST: usize = 16;
@@ -48,6 +49,8 @@ pub struct Traffic {
     recent: AtomicUsize,
     /// The size of the largest record since the start.
     largest: AtomicUsize,
+    /// The resident memory of the process; zero if it is not measured.
+    resident: AtomicU64,
 }
 
 impl Default for Traffic {
@@ -74,12 +77,55 @@ impl Traffic {
             retained: BytePool::new(usize::try_from(memory.total / 8).unwrap_or(usize::MAX)),
             recent: AtomicUsize::new(VALUE_BYTES),
             largest: AtomicUsize::new(0),
+            resident: AtomicU64::new(0),
         }
     }
 
     /// The bytes that are held or reserved now.
     pub fn used(&self) -> usize {
-        let pools = [
+        self.pools().into_iter().map(BytePool::used).sum()
+    }
+
+    /// Notes the resident memory of the process, and reduces the pools while it is under pressure.
+    pub fn saw_resident(&self, bytes: u64) {
+        if Mutant::PressureIgnored.is_chosen() {
+            return;
+        }
+        let before = self.pressure();
+        self.resident.store(bytes, Relaxed);
+        if self.pressure() != before {
+            for pool in self.pools().into_iter().chain([&self.retained]) {
+                pool.set_reduced(self.is_under_pressure());
+            }
+        }
+    }
+
+    /// The pressure at the last measurement.
+    pub fn pressure(&self) -> MemoryPressure {
+        self.memory.pressure(self.resident.load(Relaxed))
+    }
+
+    /// Whether the pressure is high or critical.
+    pub fn is_under_pressure(&self) -> bool {
+        self.room() == 0
+    }
+
+    /// The bytes that the node can add before it is under pressure.
+    pub fn room(&self) -> u64 {
+        self.memory.room(self.resident.load(Relaxed))
+    }
+
+    /// This limit, or a lower one while the node is under pressure.
+    pub fn tightened(&self, limit: usize) -> usize {
+        if self.is_under_pressure() {
+            limit.min(PRESSURE_BYTES)
+        } else {
+            limit
+        }
+    }
+
+    fn pools(&self) -> [&BytePool; 7] {
+        [
             &self.transactions,
             &self.requests,
             &self.replies,
@@ -87,8 +133,7 @@ impl Traffic {
             &self.operations,
             &self.answers.pool,
             &self.events.pool,
-        ];
-        pools.into_iter().map(BytePool::used).sum()
+        ]
     }
 
     /// Notes the size of a record that was read or written. An update may be lost in a race.
@@ -132,8 +177,25 @@ impl Traffic {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::future::poll_immediate;
+
     use super::*;
     use crate::limits::UNCOUNTED_BYTES;
+
+    #[tokio::test]
+    async fn under_pressure_pools_are_smaller_and_its_end_wakes_those_that_wait() {
+        let traffic = Traffic::default();
+        let _held = traffic.requests.charge(16 * VALUE_BYTES);
+        assert!(traffic.requests.try_reserve(VALUE_BYTES).is_some());
+        traffic.saw_resident(traffic.room());
+        assert_eq!(traffic.tightened(usize::MAX), PRESSURE_BYTES);
+        assert!(traffic.operations.try_reserve(usize::MAX / 2).is_some());
+        let mut waiting = std::pin::pin!(traffic.requests.reserve(VALUE_BYTES));
+        assert!(poll_immediate(&mut waiting).await.is_none());
+        traffic.saw_resident(0);
+        assert!(poll_immediate(&mut waiting).await.is_some());
+        assert_eq!(traffic.tightened(usize::MAX), usize::MAX);
+    }
 
     #[test]
     fn operations_reserve_nothing_until_a_large_record_is_seen_and_then_stay_careful() {

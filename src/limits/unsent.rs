@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout};
 use super::pool::{BytePool, PoolCharge, UNCOUNTED_BYTES};
 
 /// A client that takes nothing for this long loses its connection if others wait for memory.
-const STALL_TIME: Duration = Duration::from_secs(5);
+pub const STALL_TIME: Duration = Duration::from_secs(5);
 /// The interval of the search for such clients.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -133,13 +133,18 @@ impl UnsentAnswers {
 
     /// Closes stalled connections, the oldest first, until the pool has room.
     pub fn close_stalled(&self) {
+        self.close_stalled_for(STALL_TIME);
+    }
+
+    /// The same for connections that have taken nothing for this long.
+    pub fn close_stalled_for(&self, time: Duration) {
         let (mut ledger, now) = (self.lock(), Instant::now());
         if (ledger.next_search.get(&self.kind)).is_some_and(|next| now < *next) {
             return;
         }
         while self.pool.is_full() {
             match ledger.oldest(|_, holding| holding.kind == self.kind) {
-                Some((id, progress)) if progress + STALL_TIME <= now => ledger.close(id),
+                Some((id, progress)) if progress + time <= now => ledger.close(id),
                 Some(_) | None => {
                     ledger.next_search.insert(self.kind, now + SEARCH_INTERVAL);
                     return;

@@ -103,6 +103,8 @@ fields! {
     "quorate.latency_ms" Long "a peer's smoothed response time",
     "quorate.log.level" Keyword "the new log level",
     "quorate.log.lost" Long "log lines lost since the start",
+    "quorate.memory.pressure" Keyword "`high` or `critical`",
+    "quorate.memory.resident" Long "resident memory in bytes",
     "quorate.owner" Keyword "the owner that a hint is for",
     "quorate.partition" Long "the partition number, 0 to 255",
     "quorate.partitions" Long "number of partitions",

@@ -189,6 +189,8 @@ catalogue! {
     QUEUE_CAPACITY Gauge "quorate_queue_capacity" ["queue"]
         "Queue limit: client (operations in flight), connections (open client connections), store \
          (writes per batch)";
+    MEMORY_PRESSURE Gauge "quorate_memory_pressure" []
+        "How near the resident memory is to --memory: 0 (none), 1 (high), 2 (critical)";
     PROCESS_CPU Counter "process_cpu_seconds" []
         "User and system CPU time in seconds";
     PROCESS_RESIDENT Gauge "process_resident_memory_bytes" []

@@ -37,6 +37,13 @@ impl Process {
         process
     }
 
+    /// Reads the resident memory alone, which takes a few microseconds.
+    pub fn resident() -> Option<u64> {
+        let pages = fs::read_to_string("/proc/self/statm").ok()?;
+        let pages: u64 = pages.split_whitespace().nth(1)?.parse().ok()?;
+        Some(pages * rustix::param::page_size() as u64)
+    }
+
     fn parse(stat: &str, system: &str, (ticks, page): (f64, u64)) -> Self {
         // The name in parentheses may contain any character. Field 3 follows it.
         let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);

@@ -3,13 +3,14 @@
 use std::net::TcpListener;
 use std::sync::Arc;
 
-use actix::Addr;
+use actix::{Actor, Addr, Arbiter};
 use actix_server::ServerBuilder;
 use actix_web::{App, web};
 use slog::{Logger, warn};
 use tokio::sync::Semaphore;
 
 use super::client_worker::ClientWorker;
+use super::memory_monitor::MemoryMonitor;
 use super::shared::named;
 use super::{Node, NodeError, Sockets, redis};
 use crate::actors::handles::admin_handle::AdminHandle;
@@ -19,14 +20,14 @@ use crate::actors::requests::admission::{Deadlines, InFlight};
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::watch::watch_handle::WatchPlaces;
 use crate::clock::monotonic;
-use crate::config::Config;
+use crate::config::{Config, Storage};
 use crate::connections::Connections;
 use crate::http::access::{Access, Audience};
 use crate::http::admin_api::AdminApi;
 use crate::http::client_api::ClientApi;
 use crate::http::listener::{HttpListener, listen};
 use crate::http::{admin_api, client_api, console_api, peer_api};
-use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES, Traffic, open_files, watchers};
+use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES, open_files, watchers};
 use crate::metrics::redis::RedisCounts;
 use crate::metrics::requests::RequestCounts;
 use crate::resp::table::COMMANDS;
@@ -51,9 +52,10 @@ impl Node {
     /// Starts the listeners, which share the worker threads.
     pub(super) fn serve(&self, config: &Config, sockets: Sockets) -> Result<Serving, NodeError> {
         let limits = limits(config);
-        let traffic = Arc::new(Traffic::new(config.memory));
+        let traffic = self.shared.traffic.clone();
         let in_flight = InFlight::sharing(limits.in_flight, traffic.clone());
         let clients = Connections::of_clients(limits.client_connections, traffic.clone());
+        self.monitor_memory(config, clients.clone());
         let server = server(config, &limits, &self.shared.log);
 
         let worker = self.client_worker(config, &limits, &in_flight);
@@ -118,6 +120,14 @@ impl Node {
         let peers = Connections::sharing(limits.peer_connections, traffic);
         let server = self.listen_to_peers(server, sockets.peer, peers, &limits, handle)?;
         Ok((server.run(), watcher))
+    }
+
+    /// Records in memory are outside the budget, so the size of such a node tells nothing.
+    fn monitor_memory(&self, config: &Config, clients: Arc<Connections>) {
+        if config.storage != Storage::Memory {
+            let monitor = MemoryMonitor::new(clients, named(&self.shared.log, "memory"));
+            MemoryMonitor::start_in_arbiter(&Arbiter::new().handle(), |_| monitor);
+        }
     }
 
     fn listen_to_peers(
@@ -209,6 +219,7 @@ impl Node {
         let shared = &self.shared;
         PeerHandle {
             proof: shared.proof.clone(),
+            traffic: shared.traffic.clone(),
             view: shared.view.clone(),
             life: shared.life.clone(),
             records: shared.records.clone(),

@@ -40,6 +40,7 @@ use crate::discovery::{Consul, Discovery, Seeds};
 use crate::dynamo::membership::lifecycle::{Me, Refusal};
 use crate::dynamo::node_id::NodeId;
 use crate::http::console_api::ConsoleApi;
+use crate::limits::Traffic;
 use crate::logging::LogControl;
 use crate::security::peers::PeerIdentity;
 use crate::wire::clock::ClockCodec;
@@ -53,6 +54,7 @@ pub(super) struct Shared {
     pub(super) reads: ReadCounts,
     pub(super) background: Background,
     pub(super) watches: WatchHub,
+    pub(super) traffic: Arc<Traffic>,
     pub(super) quorums: Quorums,
     pub(super) records: LocalRecords,
     pub(super) store: Addr<StoreKeeper>,
@@ -142,9 +144,9 @@ impl Shared {
         self.start(control, "prober", |node| {
             Prober::new(node.view, node.health, node.peers, node.log)
         });
-        let hub = self.watches.clone();
+        let (hub, traffic) = (self.watches.clone(), self.traffic.clone());
         self.start(&Arbiter::new(), "subscriber", |node| {
-            Subscriber::new(node, hub)
+            Subscriber::new(node, hub, traffic)
         });
         self.start(background, "recovery", Recovery::new);
         self.start(background, "mender", RecordRepair);
@@ -196,6 +198,7 @@ impl Shared {
         };
         let log = named(&self.log, logger);
         let parts = PeerParts {
+            traffic: self.traffic.clone(),
             life: self.life.clone(),
             view: self.view.clone(),
             client: self.peers(),

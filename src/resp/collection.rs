@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 
 use tokio::sync::OnceCell;
 
-use crate::limits::{BytePool, PoolCharge, PoolOverdraft, UNCOUNTED_BYTES};
+use crate::limits::{BytePool, PoolCharge, PoolOverdraft, UNCOUNTED_BYTES, VALUE_BYTES};
 
 /// See the module. The concurrent operations of one command share it.
 pub struct ReplyCollection {
@@ -37,6 +37,11 @@ impl ReplyCollection {
             self.charge.borrow_mut().resize(all);
         }
         fits
+    }
+
+    /// Whether it has read more than any single value.
+    pub(super) fn is_large(&self) -> bool {
+        self.read.get() > VALUE_BYTES
     }
 
     /// Waits until this command may grow to its end.

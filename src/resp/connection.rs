@@ -21,7 +21,7 @@ use tokio::time::{Sleep, sleep, timeout};
 
 use super::metering::ConnectionMeter;
 use super::output::RespOutput;
-use super::parser::CommandParser;
+use super::parser::{CommandParser, READ_BYTES};
 use super::pipeline::{CommandPipeline, CommandWork, PlannedReply};
 use super::reply::RespReply;
 use super::session::RespSession;
@@ -31,9 +31,6 @@ use crate::limits::{
     REDIS_BUFFER_BYTES, REDIS_FULL_TIMEOUT, REDIS_LINE_BYTES, REDIS_TIMEOUT, UNCOUNTED_BYTES,
 };
 use crate::metrics::redis::CloseReason;
-
-/// The most bytes of one read.
-const READ_BYTES: usize = 16 * 1024;
 
 /// After this many rounds of reading and writing, other connections get their turn.
 const ROUNDS: usize = 4;
@@ -129,6 +126,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
                 self.write(cx),
             ];
             self.meter.update(&self.pipeline);
+            self.count_buffers();
             let is_answered = self.pipeline.is_empty() && self.writing != Writing::Unflushed;
             let is_idle = is_answered && self.needs_input;
             if let Some(reason) = self.closing.filter(|_| is_idle) {
@@ -221,6 +219,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
         (received, received.max(self.parser.expected_bytes()))
     }
 
+    /// Larger commands and transactions count in the pools, apart from their first bytes.
+    fn count_buffers(&self) {
+        let queued = self.session.queued_bytes().unwrap_or(0);
+        let sizes = [self.command_bytes().0, queued].map(|bytes| bytes.min(2 * UNCOUNTED_BYTES));
+        self.activity.set_buffers(sizes.iter().sum());
+    }
+
     fn count_queued(&mut self, announced: usize) {
         let (queued, is_running) = (self.session.queued_bytes(), self.pipeline.is_running());
         self.transaction.update(queued, announced, is_running);
@@ -259,7 +264,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
         if self.writing == Writing::Broken {
             self.output = RespOutput::default();
         }
-        self.activity.unsent().set(self.output.len());
+        // What is left is stalled, and counts however small it is.
+        let unsent = self.output.len().next_multiple_of(UNCOUNTED_BYTES);
+        self.activity.unsent().set(unsent);
         if self.output.len() < before.0 {
             self.activity.unsent().progress();
             self.alarm = None;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::arguments::{Parsed, TIME_UNKNOWN, fixed};
 use super::collection::ReplyCollection;
@@ -14,7 +14,10 @@ use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Applied, Failure, Options, Read, Write, WriteOperation};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
 use crate::dynamo::version::{Body, CommandError, KeyCommand, NewEnd, Returned, WriteKind};
-use crate::limits::{MAX_REPLY_BYTES, MAX_REPLY_VALUES, REDIS_BUFFER_BYTES, VALUE_BYTES};
+use crate::limits::{
+    MAX_REPLY_BYTES, MAX_REPLY_VALUES, MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES,
+    UNCOUNTED_BYTES, VALUE_BYTES,
+};
 use crate::script::content;
 use crate::script::text::stored_string;
 use crate::security::tokens::{Caller, Grant};
@@ -77,7 +80,7 @@ impl Database {
         let mut until = Instant::now() + PATIENCE;
         loop {
             let outcome = if only_reads {
-                self.read(key.clone(), commands.len()).await
+                self.read(key.clone(), commands.len(), until).await
             } else {
                 self.write(key.clone(), &commands).await
             };
@@ -98,7 +101,17 @@ impl Database {
         }
     }
 
-    async fn read(&self, key: Key, times: usize) -> Result<Vec<Returned>, Failure> {
+    async fn read(&self, key: Key, times: usize, until: Instant) -> Result<Vec<Returned>, Failure> {
+        // The node holds back only large records, but many small ones make a large answer too.
+        let answers = &self.node.traffic().answers;
+        if self
+            .collection
+            .as_ref()
+            .is_some_and(|all| all.is_large() && answers.pool.is_full())
+        {
+            let room = Box::pin(timeout_at(until, answers.reserve(UNCOUNTED_BYTES)));
+            room.await.or(Err(Failure::Overloaded))?;
+        }
         let options = self.options();
         let found = self.node.read(Read { key, options }).await?;
         let found = Returned::Content(content(&found.state));
@@ -147,10 +160,23 @@ impl Database {
         }
     }
 
-    /// The bytes that the earlier commands of a transaction have left for this one's answer.
-    pub(super) fn answer_room(&self) -> usize {
-        let answered = self.collection.as_ref().map(|all| all.answered.get());
-        REDIS_BUFFER_BYTES.saturating_sub(answered.unwrap_or(0))
+    /// Checks the size of an answer that is being collected, with the earlier ones of its transaction.
+    pub(super) fn check_answer(&self, bytes: usize, too_large: RespReply) -> Parsed<()> {
+        let earlier = self.collection.as_ref().map(|all| all.answered.get());
+        match earlier.unwrap_or(0) + bytes {
+            all if bytes > 0 && all > REDIS_BUFFER_BYTES => Err(too_large),
+            all => self.check_memory(all),
+        }
+    }
+
+    /// Refuses to add to an answer of this size if the node has no memory for it.
+    pub(super) fn check_memory(&self, answered: usize) -> Parsed<()> {
+        if answered > PRESSURE_BYTES && self.node.traffic().pressure() == MemoryPressure::Critical {
+            return Err(fixed(
+                "TRYAGAIN this node has no memory for a reply of this size now",
+            ));
+        }
+        Ok(())
     }
 
     /// The record of a key, if the client has the grant for it.
@@ -241,4 +267,37 @@ pub(super) fn failure_reply(failure: &Failure) -> RespReply {
         | Failure::Unfit(..)
         | Failure::RequestReused => format!("ERR the command was refused ({code})"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::actors::requests::admission::tests::node_handle;
+    use crate::testing::fake::Stage;
+
+    #[actix::test]
+    async fn a_large_answer_is_refused_for_now_only_under_critical_pressure() {
+        let database = Database {
+            node: node_handle(&Stage::new(&["a"], None)),
+            number: 0,
+            caller: None,
+            trace: TraceId::given_or_new(None),
+            collection: None,
+        };
+        let traffic = database.node.traffic();
+        let rows = [
+            (traffic.room(), REDIS_BUFFER_BYTES, ""),
+            (u64::MAX, PRESSURE_BYTES, ""),
+            (u64::MAX, PRESSURE_BYTES + 1, "TRYAGAIN"),
+            (u64::MAX, REDIS_BUFFER_BYTES + 1, "ERR"),
+        ];
+        for (resident, bytes, code) in rows {
+            traffic.saw_resident(resident);
+            let refusal = match database.check_answer(bytes, fixed("ERR too large")) {
+                Err(RespReply::Error(text)) => text,
+                Ok(()) | Err(_) => "".into(),
+            };
+            assert_eq!(refusal.split(' ').next(), Some(code), "{bytes}");
+        }
+    }
 }

@@ -12,7 +12,7 @@ use super::database::{Database, KEYS_AT_ONCE, UNKNOWN};
 use super::encoder::encoded_bytes;
 use super::reply::RespReply;
 use super::table::{CommandRun, RespCommand, find};
-use crate::dynamo::version::Returned;
+use crate::dynamo::version::{KeyCommand, Returned};
 use crate::limits::{REDIS_BUFFER_BYTES, UNCOUNTED_BYTES};
 use crate::security::tokens::Grant;
 
@@ -122,30 +122,35 @@ impl Database {
                     Err(error) => Err(error.clone()),
                 };
                 if let Some(reply) = replies.get_mut(place) {
-                    let answer = |returned| bounded_answer(translated, returned, answered);
+                    let answer = |returned| self.bounded_answer(translated, returned, answered);
                     *reply = returned.and_then(answer).unwrap_or_else(|error| error);
                 }
             }
         }
     }
-}
 
-/// Makes the answer to a result, and adds its size to `answered`. Once that has passed the limit of one
-/// answer, values are left out.
-fn bounded_answer(
-    translated: Translated,
-    returned: Returned,
-    answered: &Cell<usize>,
-) -> Parsed<RespReply> {
-    if answered.get() > REDIS_BUFFER_BYTES && matches!(returned, Returned::Content(Some(_))) {
-        return Err(RespReply::too_large());
+    /// Makes the answer to a result, and adds its size to `answered`. Once that has passed the limit of one
+    /// answer, values are left out.
+    fn bounded_answer(
+        &self,
+        translated: Translated,
+        returned: Returned,
+        answered: &Cell<usize>,
+    ) -> Parsed<RespReply> {
+        if answered.get() > REDIS_BUFFER_BYTES && matches!(returned, Returned::Content(Some(_))) {
+            return Err(RespReply::too_large());
+        }
+        // Unlike a read, a write cannot be repeated.
+        if translated.command == KeyCommand::Read {
+            self.check_memory(answered.get())?;
+        }
+        let record = returned.size();
+        let mut reply = (translated.answer)(returned)?;
+        let bytes = encoded_bytes(&reply);
+        if record >= UNCOUNTED_BYTES && bytes < record / 2 {
+            reply.detach();
+        }
+        answered.set(answered.get() + bytes);
+        Ok(reply)
     }
-    let record = returned.size();
-    let mut reply = (translated.answer)(returned)?;
-    let bytes = encoded_bytes(&reply);
-    if record >= UNCOUNTED_BYTES && bytes < record / 2 {
-        reply.detach();
-    }
-    answered.set(answered.get() + bytes);
-    Ok(reply)
 }

@@ -78,11 +78,8 @@ pub(super) async fn keys(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
             // A slice would keep a whole reply of another node alive.
             names.push(RespReply::Bulk(Bytes::copy_from_slice(&name)));
         }
-        if bytes > db.answer_room() {
-            return Err(fixed(
-                "ERR the matching keys exceed 64 MiB in total; use SCAN",
-            ));
-        }
+        let too_many = fixed("ERR the matching keys exceed 64 MiB in total; use SCAN");
+        db.check_answer(bytes, too_many)?;
         if let Some(collection) = &db.collection {
             collection.add(bytes - before).await;
         }

@@ -1,8 +1,8 @@
 //! Reads commands from the bytes of a connection. Clients send them alike in RESP2 and RESP3: as an
 //! array of strings, or inline as a line of words.
 //!
-//! An announced length is checked and never reserved, so memory grows only with the bytes that have
-//! arrived. The result does not depend on how the bytes are split into packets.
+//! An announced length is reserved only after much of the argument has arrived, so memory grows with
+//! the bytes that a client sends. The result does not depend on how the bytes are split into packets.
 
 mod inline;
 #[cfg(test)]
@@ -13,6 +13,9 @@ use memchr::memchr;
 
 use crate::limits::{REDIS_ARGUMENTS, REDIS_COMMAND_BYTES, REDIS_LINE_BYTES};
 use crate::script::text::whole_number;
+
+/// The most bytes of one read.
+pub(super) const READ_BYTES: usize = 16 * 1024;
 
 /// The most arguments before AUTH, as in Redis.
 const ANONYMOUS_ARGUMENTS: usize = 10;
@@ -123,17 +126,26 @@ impl CommandParser {
         {
             self.length = Some(self.announce(line, is_authenticated)?);
         }
+        if let Some(length) = self.length
+            && (REDIS_LINE_BYTES..length).contains(&input.len())
+        {
+            // A buffer that doubles would take several times the argument's size.
+            input.reserve(length + 2 + READ_BYTES - input.len());
+        }
         // Like Redis, it skips the two bytes after an argument unseen.
         let Some(length) = self.length.take_if(|length| input.len() >= *length + 2) else {
             return Ok(None);
         };
+        if length > REDIS_LINE_BYTES {
+            // The buffer has grown for this argument, and becomes its memory.
+            let rest = BytesMut::from(input.get(length + 2..).unwrap_or_default());
+            return Ok(Some(
+                std::mem::replace(input, rest).freeze().split_to(length),
+            ));
+        }
         // A copy, so that a short key does not keep the connection's buffer alive.
         let argument = Bytes::copy_from_slice(input.get(..length).unwrap_or_default());
         input.advance(length + 2);
-        if length > REDIS_LINE_BYTES {
-            // The buffer has grown for this argument.
-            *input = BytesMut::from(&input[..]);
-        }
         Ok(Some(argument))
     }
 

@@ -97,9 +97,7 @@ pub(super) async fn mget(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     while let Some(content) = found.try_next().await? {
         let text = string(content.as_ref()).ok().flatten();
         bytes += text.as_ref().map_or(0, Bytes::len);
-        if bytes > db.answer_room() {
-            return Err(TOO_MUCH);
-        }
+        db.check_answer(bytes, TOO_MUCH)?;
         values.push(bulk_or_null(text));
     }
     Ok(RespReply::Array(values))
@@ -165,9 +163,7 @@ async fn combined(db: &Database, keys: &[Bytes], name: &[u8]) -> Parsed<BTreeSet
         } else {
             all.retain(|member| other.contains(member) != is(name, "sdiff"));
         }
-        if bytes > db.answer_room() {
-            return Err(TOO_MUCH);
-        }
+        db.check_answer(bytes, TOO_MUCH)?;
     }
     Ok(all)
 }

@@ -236,6 +236,7 @@ impl FakeNode {
 
     fn peer_handle_with(&self, grace: Duration) -> PeerHandle {
         PeerHandle {
+            traffic: std::sync::Arc::default(),
             reaper: self.reaper(grace).start(),
             entropy: self.entropy(PATIENCE * 100).start(),
             proof: proof(),

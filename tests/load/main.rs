@@ -10,6 +10,7 @@
 
 mod contention;
 mod memory;
+mod pressure;
 mod replacements;
 mod several;
 #[path = "../support/mod.rs"]

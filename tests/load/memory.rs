@@ -13,18 +13,18 @@ use crate::support::watch::{begin, status};
 use crate::support::{Answer, Client, Cluster, Node, eventually};
 
 const MIB: usize = 1 << 20;
-const MEMORY: [&str; 2] = ["--memory", "256MiB"];
+pub(super) const MEMORY: [&str; 2] = ["--memory", "256MiB"];
 const CLIENTS: usize = 200;
-const PATIENCE: Duration = Duration::from_mins(3);
+pub(super) const PATIENCE: Duration = Duration::from_mins(3);
 
 /// Letters that cannot be compressed, and fill a value of the largest size.
-fn noise() -> String {
+pub(super) fn noise() -> String {
     let mut random = fastrand::Rng::with_seed(7);
     (0..MIB - 100).map(|_| random.alphanumeric()).collect()
 }
 
 #[track_caller]
-fn assert_within_memory(node: &Node, load: &str) {
+pub(super) fn assert_within_memory(node: &Node, load: &str) {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
     let peak = status.split_once("VmHWM:").unwrap().1.split_whitespace();
     let peak = peak.take(1).collect::<String>().parse::<usize>().unwrap() / 1024;
@@ -33,7 +33,7 @@ fn assert_within_memory(node: &Node, load: &str) {
 }
 
 /// Repeats a request until it succeeds. A busy machine may miss deadlines.
-fn succeed(connection: &mut Connection, head: &str, body: &str) -> Answer {
+pub(super) fn succeed(connection: &mut Connection, head: &str, body: &str) -> Answer {
     let is_json = body.starts_with('{');
     let lines = if is_json {
         "content-type: application/json\r\n"
@@ -52,7 +52,7 @@ fn succeed(connection: &mut Connection, head: &str, body: &str) -> Answer {
     answer
 }
 
-fn on_many_threads(count: usize, client: impl Fn(usize) + Sync) {
+pub(super) fn on_many_threads(count: usize, client: impl Fn(usize) + Sync) {
     thread::scope(|scope| {
         for n in 0..count {
             let client = &client;
@@ -61,7 +61,7 @@ fn on_many_threads(count: usize, client: impl Fn(usize) + Sync) {
     });
 }
 
-fn await_nothing_in_flight(node: &Node) {
+pub(super) fn await_nothing_in_flight(node: &Node) {
     eventually(PATIENCE, "all bytes in flight are released", || {
         node.status()["queues"]["bytes"]["depth"] == 0
     });
@@ -191,7 +191,7 @@ fn redis_connections_stay_within_the_memory_of_their_node_together() {
 
 /// Repeats commands until the last answer is accepted. A busy machine may miss deadlines, and a client
 /// that it has not run for seconds may be closed.
-fn until_redis(address: &str, commands: &[Vec<u8>], accepts: impl Fn(&Frame) -> bool) {
+pub(super) fn until_redis(address: &str, commands: &[Vec<u8>], accepts: impl Fn(&Frame) -> bool) {
     eventually(PATIENCE, "the commands succeed", || {
         let mut connection = RedisConnection::to(address);
         let socket = connection.0.get_mut();

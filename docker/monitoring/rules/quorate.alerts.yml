@@ -118,6 +118,14 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B free on its disk"
           description: "Below quorate_disk_reserve_bytes it refuses writes, but still serves reads. Free some disk space."
 
+      - alert: QuorateMemoryPressure
+        expr: avg_over_time(quorate_memory_pressure[10m]) > 0.25
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is often near its --memory"
+          description: "Large requests wait or are refused, and connections are closed. Raise --memory."
+
       - alert: QuorateMoveStuck
         expr: max(quorate_ring_moving_partitions) > 0 and on () (sum(rate(quorate_background_bytes_total{kind="transfers"}[10m])) == 0)
         for: 15m

@@ -73,6 +73,25 @@ tests:
               summary: "a:1 has 48MiB free on its disk"
               description: "Below quorate_disk_reserve_bytes it refuses writes, but still serves reads. Free some disk space."
 
+  - name: memory runs short once, and then for minutes
+    interval: 15s
+    input_series:
+      - series: 'quorate_memory_pressure{job="quorate",instance="a:1"}'
+        values: '0x40 2 0x40 1x40'
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: QuorateMemoryPressure
+      - eval_time: 25m
+        alertname: QuorateMemoryPressure
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a:1
+              job: quorate
+            exp_annotations:
+              summary: "a:1 is often near its --memory"
+              description: "Large requests wait or are refused, and connections are closed. Raise --memory."
+
   - name: a node goes, and another
     interval: 15s
     input_series:

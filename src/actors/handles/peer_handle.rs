@@ -1,5 +1,7 @@
 //! What other nodes may ask of this one, as `http` sees it.
 
+use std::sync::Arc;
+
 use actix::Addr;
 use futures_util::{StreamExt, stream};
 use slog::{Drain, Level, Logger, debug};
@@ -23,7 +25,7 @@ use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::watch::{NoticeCall, Notices};
-use crate::limits::MAX_REPLY_BYTES;
+use crate::limits::{MAX_REPLY_BYTES, Traffic};
 use crate::security::peers::PeerIdentity;
 use crate::wire::peer::{Action, Batch, BatchReply, Done, LIVES, Op};
 use crate::wire::ring::encode_ring;
@@ -34,6 +36,8 @@ use crate::wire::transfer::{DigestReply, FlipCall, FlipReply, PartitionCall};
 pub struct PeerHandle {
     /// The identity that callers must prove.
     pub proof: PeerIdentity,
+    /// The node's memory.
+    pub traffic: Arc<Traffic>,
     /// The ring in force.
     pub view: RingView,
     /// The known process of each member.
@@ -64,12 +68,25 @@ pub struct PeerHandle {
 const SMALL_REPLY: usize = 32 * 1024;
 
 /// The size of a reply so far.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct ReplySize {
     taken: usize,
+    /// The size from which reads are postponed.
+    for_reads: usize,
 }
 
 impl ReplySize {
+    fn new(traffic: &Traffic) -> Self {
+        Self {
+            taken: 0,
+            for_reads: traffic.tightened(MAX_REPLY_BYTES),
+        }
+    }
+
+    fn takes_reads(&self) -> bool {
+        self.taken < self.for_reads
+    }
+
     fn is_full(&self) -> bool {
         self.taken >= MAX_REPLY_BYTES
     }
@@ -105,7 +122,8 @@ impl PeerHandle {
     pub async fn batch(&self, batch: Batch) -> Result<BatchReply, GoingDown> {
         let (now, view) = (Instant::now(), self.view.load());
         let mut results: Vec<Option<Result<Done, Fault>>> = Vec::with_capacity(batch.ops.len());
-        let (mut ops, mut cold, mut reply_size) = (Vec::new(), Vec::new(), ReplySize::default());
+        let (mut ops, mut cold) = (Vec::new(), Vec::new());
+        let mut reply_size = ReplySize::new(&self.traffic);
         if self.log.is_enabled(Level::Debug) {
             batch.ops.iter().for_each(|op| self.log_operation(op));
         }
@@ -124,7 +142,7 @@ impl PeerHandle {
                 trace,
             };
             results.push(match action {
-                Action::Read if reply_size.is_full() => Some(Err(Fault::Postponed)),
+                Action::Read if !reply_size.takes_reads() => Some(Err(Fault::Postponed)),
                 Action::Read if self.records.is_cold(&key, set) => {
                     cold.push((results.len(), ReplicaRead { key, context }));
                     Some(Err(Fault::Postponed))
@@ -195,7 +213,7 @@ impl PeerHandle {
         let reads = stream::iter(reads)
             .map(async |(at, read)| (at, self.records.read_cold(&self.view, read).await));
         let mut reads = reads.buffer_unordered(PARALLEL_READS);
-        while !reply_size.is_full()
+        while reply_size.takes_reads()
             && let Some((at, state)) = reads.next().await
             && let Some(result) = results.get_mut(at)
         {
@@ -296,23 +314,23 @@ mod tests {
             trace: None,
             action: Action::Read,
         });
-        let (epoch, ops) = (5, ops.to_vec());
-        let reply = node
-            .peer_handle()
-            .batch(Batch {
+        let handle = node.peer_handle();
+        for (resident, fitting) in [(0, 4), (handle.traffic.room(), 1)] {
+            handle.traffic.saw_resident(resident);
+            let batch = Batch {
                 ahead: false,
-                epoch,
-                ops,
+                epoch: 5,
+                ops: ops.to_vec(),
                 heard: Vec::new(),
-            })
-            .await
-            .unwrap();
-        let (held, rest) = reply.results.split_at(4);
-        assert!(
-            held.iter()
-                .all(|result| matches!(result, Ok(Done::Read(Some(_)))))
-        );
-        assert_eq!(rest, [Err(Fault::Postponed), Err(Fault::Postponed)]);
+            };
+            let reply = handle.batch(batch).await.unwrap();
+            let (held, rest) = reply.results.split_at(fitting);
+            assert!(
+                held.iter()
+                    .all(|one| matches!(one, Ok(Done::Read(Some(_)))))
+            );
+            assert!(rest.iter().all(|one| *one == Err(Fault::Postponed)));
+        }
     }
 
     /// A copy of b's data directory has b's name, and all that b knows.

@@ -36,6 +36,7 @@ use crate::dynamo::health::Call;
 use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::limits::{MAX_PEER_QUEUE_BYTES, Traffic};
 use crate::wire::peer::Action;
 
 /// The interval between checks of the batches in flight, and so the precision of their deadlines.
@@ -51,6 +52,8 @@ pub struct PeerParts {
     pub view: RingView,
     /// Which nodes take streams.
     pub life: LifeView,
+    /// The node's memory.
+    pub traffic: Arc<Traffic>,
     /// This thread's client.
     pub client: PeerClient,
     /// Receives newer rings from other nodes.
@@ -105,13 +108,14 @@ impl Peer {
 
     fn enqueue(&mut self, call: Call, queued: Queued, ctx: &mut Context<Self>) {
         let reachable = self.health.is_reachable();
+        let limit = self.parts.traffic.tightened(MAX_PEER_QUEUE_BYTES);
         let lane = self.lane(call);
         // The stalled batch will show whether the node is back.
         if !reachable && lane.is_stalled(Instant::now()) {
             queued.reply.answer(Err(Fault::Unreachable));
             return;
         }
-        lane.push(queued);
+        lane.push(queued, limit);
         if !self.flush_is_due {
             self.flush_is_due = true;
             ctx.notify(Flush);

@@ -394,4 +394,4 @@ fn counts_as_served<T>(answer: &Result<T, Failure>) -> bool {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -1,6 +1,7 @@
 //! The watchers of a node. A notice adds a key to their backlogs, and never waits for one of them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -8,8 +9,12 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::watch::{Backlog, Interest, ResetReason, prefixes_of};
+use crate::dynamo::watch::{BACKLOG_KEYS, Backlog, Interest, ResetReason, prefixes_of};
+use crate::limits::Traffic;
 use crate::metrics::counter::Counters;
+
+/// The most keys in a backlog while the node's memory is under pressure.
+const PRESSURE_BACKLOG_KEYS: usize = 64;
 
 /// The watchers of all worker threads. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -23,6 +28,7 @@ struct HubState {
     interest: watch::Sender<Interest>,
     coverage: watch::Sender<Coverage>,
     resets: Counters,
+    registered: AtomicU64,
 }
 
 /// Whether the members report their commits to this node.
@@ -70,6 +76,7 @@ impl Default for HubState {
             interest: watch::Sender::default(),
             coverage: watch::Sender::new(Coverage::Pending),
             resets: Counters::new(ResetReason::ALL.len()),
+            registered: AtomicU64::new(0),
         }
     }
 }
@@ -95,6 +102,11 @@ impl WatchHub {
         self.cover(Coverage::Closed);
     }
 
+    /// The sum of [`Self::watchers`], without a lock.
+    pub(super) fn registered(&self) -> u64 {
+        self.0.registered.load(Relaxed)
+    }
+
     pub(super) fn count_reset(&self, reason: ResetReason) {
         self.0.resets.count(reason as usize);
     }
@@ -116,6 +128,7 @@ impl WatchHub {
         let same_name = watchers.entry(inbox.name.clone()).or_default();
         same_name.insert(Arc::as_ptr(&inbox).addr(), inbox.clone());
         (self.0.interest).send_if_modified(|interest| interest.widen(&inbox.name));
+        self.0.registered.fetch_add(1, Relaxed);
         WatchRegistration {
             hub: self.clone(),
             inbox,
@@ -124,12 +137,17 @@ impl WatchHub {
     }
 
     /// Passes on the keys that a member has committed.
-    pub(super) fn notify(&self, keys: Vec<Bytes>) {
+    pub(super) fn notify(&self, keys: Vec<Bytes>, traffic: &Traffic) {
         for key in keys.into_iter().filter_map(|key| Key::new(key).ok()) {
+            let most = if traffic.is_under_pressure() {
+                PRESSURE_BACKLOG_KEYS
+            } else {
+                BACKLOG_KEYS
+            };
             let watchers = locked(&self.0.watchers);
             let inboxes = prefixes_of(&watchers, key.as_bytes()).flat_map(BTreeMap::values);
             for inbox in inboxes.filter(|inbox| inbox.wants(key.as_bytes())) {
-                inbox.update(|backlog| backlog.note(&key));
+                inbox.update(|backlog| backlog.note(&key, most));
             }
         }
     }
@@ -203,6 +221,7 @@ impl WatchRegistration {
 
 impl Drop for WatchRegistration {
     fn drop(&mut self) {
+        self.hub.0.registered.fetch_sub(1, Relaxed);
         let mut watchers = locked(&self.hub.0.watchers);
         let Some(same_name) = watchers.get_mut(&self.inbox.name) else {
             return;
@@ -216,4 +235,29 @@ impl Drop for WatchRegistration {
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    #[test]
+    fn under_pressure_a_watcher_that_is_a_little_behind_starts_again() {
+        let (hub, traffic) = (WatchHub::default(), Traffic::default());
+        let place = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+        let watcher = hub.register(b"", Topic::Within(vec![Bytes::new()]), place);
+        let keys = (0..=PRESSURE_BACKLOG_KEYS).map(|n| Bytes::from(n.to_string()));
+        let backlog_at = |resident| {
+            traffic.saw_resident(resident);
+            hub.notify(keys.clone().collect(), &traffic);
+            watcher.take(BACKLOG_KEYS).map(|taken| taken.len())
+        };
+        assert_eq!(backlog_at(0), Ok(PRESSURE_BACKLOG_KEYS + 1));
+        assert_eq!(backlog_at(traffic.room()), Err(ResetReason::Slow));
+        assert_eq!(hub.registered(), 1);
+        drop(watcher);
+        assert_eq!(hub.registered(), 0);
+    }
 }

@@ -22,6 +22,8 @@ use crate::limits::{PoolCharge, UNCOUNTED_BYTES};
 const PAGE_KEYS: usize = 1000;
 /// The most changed keys that are read at once.
 const READ_KEYS: usize = 32;
+/// The memory of one such read, and of its event until the client has it.
+const READ_BYTES: u64 = 8 * 1024;
 /// The pause before a failed read or list is repeated.
 const RETRY_TIME: Duration = Duration::from_millis(500);
 /// The watch ends if nothing could be read for this long. Another node may do better.
@@ -55,7 +57,7 @@ pub struct PrefixWatch {
     room: Vec<PoolCharge>,
     /// The size of the result that was dropped in the last step.
     held_back: Option<usize>,
-    /// The memory of the states that were sent.
+    /// The memory of the states that were sent, and of the keys to read again.
     retained: PoolCharge,
 }
 
@@ -108,6 +110,7 @@ impl PrefixWatch {
             updates: Vec::new(),
         };
         watch.step().await?;
+        watch.limit_retained();
         Ok(watch)
     }
 
@@ -118,7 +121,9 @@ impl PrefixWatch {
     pub async fn next(&mut self) -> Result<Vec<WatchUpdate>, Failure> {
         let mut failing_since = None;
         while self.updates.is_empty() {
-            let Err(failure) = self.step().await else {
+            let stepped = self.step().await;
+            self.limit_retained();
+            let Err(failure) = stepped else {
                 failing_since = None;
                 continue;
             };
@@ -128,18 +133,25 @@ impl PrefixWatch {
             sleep(RETRY_TIME).await;
         }
         self.room.clear();
-        self.limit_sent_states();
         Ok(std::mem::take(&mut self.updates))
     }
 
-    /// Forgets the states that were sent, if the node has no room for more. The client may then get
-    /// some events twice.
-    fn limit_sent_states(&mut self) {
-        let has_grown = self.pass.sent.bytes() >= self.retained.bytes() + UNCOUNTED_BYTES;
+    /// Forgets the states that were sent and the later rereads, if the node has no room for more. The
+    /// client may then get some events twice, and hears later of expiries.
+    fn limit_retained(&mut self) {
+        let bytes = |pass: &WatchPass| pass.sent.bytes() + pass.rereads.bytes();
+        let has_grown = bytes(&self.pass) >= self.retained.bytes() + UNCOUNTED_BYTES;
         if has_grown && self.reader.traffic().retained.is_full() {
             self.pass.sent.forget();
+            if self
+                .pass
+                .rereads
+                .shrink_to(self.retained.bytes() + UNCOUNTED_BYTES / 2)
+            {
+                self.pass.recheck.get_or_insert_with(Instant::now);
+            }
         }
-        self.retained.resize(self.pass.sent.bytes());
+        self.retained.resize(bytes(&self.pass));
     }
 
     async fn step(&mut self) -> Result<(), Failure> {
@@ -235,8 +247,9 @@ impl PrefixWatch {
             if self.pass.recheck.is_some_and(|at| at <= Instant::now()) {
                 self.recheck_owners().await;
             }
-            let mut keys = self.notices.take(READ_KEYS)?;
-            keys.extend(self.pass.rereads.due(Instant::now(), READ_KEYS));
+            let most = self.keys_at_once();
+            let mut keys = self.notices.take(most)?;
+            keys.extend(self.pass.rereads.due(Instant::now(), most));
             if !keys.is_empty() {
                 return Ok(keys);
             }
@@ -246,6 +259,12 @@ impl PrefixWatch {
                 None => self.notices.changed().await,
             }
         }
+    }
+
+    /// One commit may wake all watchers, so each takes only its share of the free memory.
+    fn keys_at_once(&self) -> usize {
+        let share = self.reader.traffic().room() / self.hub.registered().max(1);
+        usize::try_from(share / READ_BYTES).map_or(READ_KEYS, |keys| keys.clamp(1, READ_KEYS))
     }
 
     /// Requires a reset if a member is back, or every partition has enough owners again.

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, WrapFuture};
@@ -19,6 +20,7 @@ use crate::actors::store::commit_feed::{NOTICES_PATH, POLL_TIME};
 use crate::actors::store::store_keeper::Settle;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::watch::{LogCursor, NoticeCall, Notices};
+use crate::limits::Traffic;
 
 /// The interval at which the ring is checked for new members, and a failed call is repeated.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -34,6 +36,7 @@ const CALL_PAUSE: Duration = Duration::from_millis(2);
 pub struct Subscriber {
     node: NodeContext,
     hub: WatchHub,
+    traffic: Arc<Traffic>,
     /// Signals that the state of a subscription has changed.
     changed: Rc<Notify>,
 }
@@ -65,9 +68,14 @@ impl Actor for Subscriber {
 impl Subscriber {
     /// A subscriber for the watchers of this hub.
     #[must_use]
-    pub fn new(node: NodeContext, hub: WatchHub) -> Self {
+    pub fn new(node: NodeContext, hub: WatchHub, traffic: Arc<Traffic>) -> Self {
         let changed = Rc::default();
-        Self { node, hub, changed }
+        Self {
+            node,
+            hub,
+            traffic,
+            changed,
+        }
     }
 
     async fn run(self) {
@@ -143,7 +151,8 @@ impl Subscriber {
                     if has_missed {
                         self.hub.reset_all();
                     }
-                    self.hub.notify(reply.keys.unwrap_or_default());
+                    self.hub
+                        .notify(reply.keys.unwrap_or_default(), &self.traffic);
                     (LastCall::Answered, CALL_PAUSE)
                 }
                 Err(outcome) => (outcome, CHECK_EVERY),

@@ -9,7 +9,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::version::State;
 
 /// The most keys in a backlog. A watcher that is further behind starts again.
-pub(super) const BACKLOG_KEYS: usize = 10_000;
+pub const BACKLOG_KEYS: usize = 10_000;
 /// The most keys whose last state is remembered.
 pub(super) const SENT_KEYS: usize = 4096;
 
@@ -59,12 +59,12 @@ impl ResetReason {
 }
 
 impl Backlog {
-    /// Adds a key, unless it is waiting already or a reset is due.
-    pub fn note(&mut self, key: &Key) {
+    /// Adds a key, unless it is waiting already or a reset is due. More than `most` keys make one due.
+    pub fn note(&mut self, key: &Key, most: usize) {
         if self.reset.is_some() || self.queued.contains(key) {
             return;
         }
-        if self.queue.len() >= BACKLOG_KEYS {
+        if self.queue.len() >= most {
             return self.require_reset(ResetReason::Slow);
         }
         self.queued.insert(key.clone());
@@ -90,6 +90,9 @@ impl Backlog {
         let taken: BTreeSet<Key> = self.queue.drain(..most.min(self.queue.len())).collect();
         for key in &taken {
             self.queued.remove(key);
+        }
+        if self.queue.is_empty() {
+            self.queue.shrink_to(most);
         }
         Ok(taken)
     }

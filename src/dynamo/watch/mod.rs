@@ -14,7 +14,7 @@ mod rereads;
 #[cfg(test)]
 mod tests;
 
-pub use backlog::{Backlog, ResetReason, SentStates, fingerprint};
+pub use backlog::{BACKLOG_KEYS, Backlog, ResetReason, SentStates, fingerprint};
 pub use commit_log::{CommitLog, LogCursor, LogPosition, NoticeCall, Notices};
 pub use interest::{Interest, prefixes_of};
 pub use rereads::{Reread, Rereads, is_provisional};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::backlog::{BACKLOG_KEYS, SENT_KEYS};
+use super::backlog::SENT_KEYS;
 use super::commit_log::LOG_BYTES;
 use super::interest::MAX_PREFIXES;
 use super::rereads::REREAD_KEYS;
@@ -170,17 +170,17 @@ fn a_bounded_interest_covers_every_prefix_and_a_map_finds_exactly_the_matching_o
 fn a_backlog_holds_each_key_once_oldest_first_and_overflows_into_a_reset() {
     let mut backlog = Backlog::default();
     for name in ["z", "a", "z"] {
-        backlog.note(&key(name));
+        backlog.note(&key(name), BACKLOG_KEYS);
     }
     assert_eq!(backlog.take(1), Ok([key("z")].into()));
-    backlog.note(&key("z"));
+    backlog.note(&key("z"), BACKLOG_KEYS);
     assert_eq!(backlog.take(1), Ok([key("a")].into()));
     assert_eq!(backlog.take(9), Ok([key("z")].into()));
     for number in 0..BACKLOG_KEYS {
-        backlog.note(&key(number));
+        backlog.note(&key(number), BACKLOG_KEYS);
     }
     assert_eq!(backlog.take(0), Ok([].into()));
-    backlog.note(&key("one more"));
+    backlog.note(&key("one more"), BACKLOG_KEYS);
     backlog.require_reset(ResetReason::Missed);
     assert_eq!(backlog.take(1), Err(ResetReason::Slow));
 }
@@ -225,6 +225,21 @@ fn a_key_has_one_time_and_the_latest_is_dropped_at_the_limit() {
     assert_eq!((dropped, rereads.first()), (Some(Reread::Retry), Some(0)));
     rereads.set(&key("b"), None);
     assert_eq!(rereads.first(), Some(1));
+}
+
+#[test]
+fn rereads_count_their_bytes_and_give_up_the_latest_first() {
+    let mut rereads = Rereads::default();
+    rereads.set(&key("a"), Some((1, Reread::Retry)));
+    let one = rereads.bytes();
+    for (name, at) in [("b", 2), ("c", 3), ("b", 4)] {
+        rereads.set(&key(name), Some((at, Reread::Expiry)));
+    }
+    assert_eq!(rereads.bytes(), 3 * one);
+    assert!(!rereads.shrink_to(2 * one));
+    assert_eq!(rereads.due(9, 9), [key("a"), key("c")].into());
+    assert!(rereads.shrink_to(0), "the watcher must be reset");
+    assert_eq!((rereads.bytes(), rereads.first()), (0, None));
 }
 
 #[test]

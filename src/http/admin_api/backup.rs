@@ -44,8 +44,8 @@ pub(super) async fn snapshot(request: HttpRequest, api: Api, hold: web::Path<Str
         Some(caller) => api.node.log.new(o!("user.name" => caller.name.to_string())),
         None => api.node.log.clone(),
     };
-    let me = api.node.view().me.clone();
-    let blocks = api.node.records.back_up(me, hold, log).await?;
+    let (me, traffic) = (api.node.view().me.clone(), api.connections.traffic());
+    let blocks = api.node.records.back_up(me, hold, traffic, log).await?;
     let blocks = unfold(Some((blocks, request, api)), async |state| {
         let (mut blocks, request, api) = state?;
         let block = blocks.recv().await?;
@@ -73,7 +73,7 @@ fn reason_to_stop(request: &HttpRequest, api: &Api) -> Option<&'static str> {
 impl From<SnapshotRefusal> for ApiError {
     fn from(refusal: SnapshotRefusal) -> Self {
         let code = match refusal {
-            SnapshotRefusal::Busy => Code::Overloaded,
+            SnapshotRefusal::Busy | SnapshotRefusal::NoMemory => Code::Overloaded,
             SnapshotRefusal::NoHold => Code::ParameterInvalid,
             SnapshotRefusal::Store(_) => Code::NotReady,
         };

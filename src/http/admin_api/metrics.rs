@@ -94,6 +94,8 @@ fn work(page: &mut MetricsPage, api: &Api, store: &StoreStatus) {
         page.count(is::QUEUE_DEPTH, &[queue], depth as u64);
         page.count(is::QUEUE_CAPACITY, &[queue], capacity as u64);
     }
+    let pressure = api.connections.traffic().pressure();
+    page.count(is::MEMORY_PRESSURE, &[], pressure as u64);
     page.count(is::LOG_LOST, &[], api.node.logs.lost());
     let reads = api.node.reads();
     page.count(is::READ_REPAIRS, &[], reads.repaired);

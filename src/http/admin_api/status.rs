@@ -51,6 +51,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         "bytes": store.bytes,
         "disk": store.disk,
         "memory": traffic.memory,
+        "memory_pressure": traffic.pressure().as_str(),
         "store": {
             "durability": store.durability,
             "operations": store.operations,

@@ -37,6 +37,7 @@ struct ManyInProgress<'a> {
     last_start: Instant,
     deadline: Instant,
     answer_bytes: Cell<usize>,
+    answer_limit: Cell<usize>,
 }
 
 /// Answers with one result for each item, within the deadline of one write.
@@ -67,6 +68,7 @@ pub(super) async fn serve(
         last_start: began + limits.write_deadline * 3 / 4,
         deadline: began + limits.write_deadline,
         answer_bytes: Cell::new(0),
+        answer_limit: Cell::new(MANY_ANSWER_BYTES),
     };
     let served = stream::iter(groups).map(|group| progress.in_order(group));
     let mut results = served.buffer_unordered(MANY_AT_ONCE).concat().await;
@@ -135,8 +137,11 @@ impl ManyInProgress<'_> {
         }
     }
 
+    /// A full answer stays so when the pressure ends. A later write of a key could otherwise overtake one
+    /// that was refused.
     fn is_full(&self) -> bool {
-        self.answer_bytes.get() >= MANY_ANSWER_BYTES
+        (self.answer_limit).update(|limit| self.api.node.traffic().tightened(limit));
+        self.answer_bytes.get() >= self.answer_limit.get()
     }
 
     /// Converts the answer of a single call to a result.
@@ -183,4 +188,32 @@ fn truncated(mut result: Object, body: &[u8]) -> Object {
         }
     }
     result.with("truncated", true)
+}
+
+#[cfg(test)]
+mod tests {
+    use actix_web::test::TestRequest;
+
+    use super::super::tests::api;
+    use super::*;
+    use crate::limits::PRESSURE_BYTES;
+    use crate::testing::fake::Stage;
+
+    #[actix::test]
+    async fn an_answer_is_full_sooner_under_pressure_and_then_stays_full() {
+        let api = api(&Stage::new(&["a"], None));
+        let progress = ManyInProgress {
+            api: &api,
+            request: &TestRequest::default().to_http_request(),
+            last_start: Instant::now(),
+            deadline: Instant::now(),
+            answer_bytes: Cell::new(PRESSURE_BYTES),
+            answer_limit: Cell::new(MANY_ANSWER_BYTES),
+        };
+        let is_full_at = |resident| {
+            api.node.traffic().saw_resident(resident);
+            progress.is_full()
+        };
+        assert_eq!([0, u64::MAX, 0].map(is_full_at), [false, true, true]);
+    }
 }

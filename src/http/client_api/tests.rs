@@ -2,19 +2,14 @@
 
 use std::sync::Arc;
 
-use actix::Actor;
 use actix_web::ResponseError;
 use actix_web::body::to_bytes;
 use actix_web::test::{TestRequest, call_service, init_service, read_body_json};
-use arc_swap::ArcSwapOption;
 use serde_json::Value;
-use tokio::sync::watch;
 
 use super::*;
-use crate::actors::requests::action_log::ActionLog;
-use crate::actors::requests::admission::{Admission, Deadlines, InFlight};
+use crate::actors::requests::admission::tests::node_handle;
 use crate::actors::requests::request::Applied;
-use crate::actors::view::background::tests::background;
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::ring::ClusterId;
@@ -23,36 +18,11 @@ use crate::dynamo::version::{Clock, State};
 use crate::http::access::Audience;
 use crate::testing::fake::{Stage, key, quiet};
 
-fn api(stage: &Stage) -> ClientApi {
-    let limits = Limits::default();
-    let deadlines = Deadlines {
-        read: limits.read_deadline,
-        write: limits.write_deadline,
-    };
-    let in_flight = InFlight::at_most(9);
-    let router = stage.router.clone();
-    let admission = Admission::new(
-        router,
-        in_flight,
-        deadlines,
-        (background(), ActionLog::off()),
-        1,
-    )
-    .start();
-    let (_tell, readiness) = watch::channel(Readiness::Ready);
-    let clocks = Arc::new(ArcSwapOption::empty());
-    let node = NodeHandle::new(
-        admission.clone().recipient(),
-        admission.clone().recipient(),
-        admission.recipient(),
-        clocks,
-        readiness,
-    );
-    let log = quiet();
+pub(super) fn api(stage: &Stage) -> ClientApi {
     ClientApi {
-        node,
-        limits,
-        log,
+        node: node_handle(stage),
+        limits: Limits::default(),
+        log: quiet(),
         requests: Arc::default(),
         many_turns: Arc::new(Semaphore::new(1)),
         access: Access {

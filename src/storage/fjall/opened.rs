@@ -83,7 +83,7 @@ impl Opened {
             tuning.update_existing(folder).map_err(Error::from)?;
         }
         let database = Database::builder(folder)
-            .cache_size(memory.block_cache)
+            .cache_size(memory.cached_bytes())
             // Above this size, memtables are flushed early so that old journals can be removed.
             .max_journaling_size(tuning.memtable + 2 * JOURNAL)
             .worker_threads_unchecked(if no_workers { 0 } else { WORKERS })

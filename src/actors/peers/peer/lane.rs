@@ -12,7 +12,7 @@ use crate::actors::view::deferred::Reply;
 use crate::actors::view::replica::{MintReply, ReadReply, ReplicaContext};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::limits::{MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE, MAX_PEER_QUEUE_BYTES};
+use crate::limits::{MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE};
 use crate::wire::peer::{Action, Batch, Done, Op};
 
 /// After this time in flight, a batch no longer blocks the next one.
@@ -81,10 +81,10 @@ pub(super) enum ReplyTo {
 }
 
 impl Lane {
-    /// Queues an operation, or refuses it if the queue is full.
-    pub(super) fn push(&mut self, queued: Queued) {
+    /// Queues an operation, or refuses it if the queue would exceed `limit` bytes.
+    pub(super) fn push(&mut self, queued: Queued, limit: usize) {
         let bytes = self.bytes + queued.action.size();
-        let fits = bytes <= MAX_PEER_QUEUE_BYTES || self.queue.is_empty();
+        let fits = bytes <= limit || self.queue.is_empty();
         if !fits || self.queue.len() >= MAX_PEER_QUEUE {
             queued.reply.answer(Err(Fault::Overloaded));
             return;

@@ -47,6 +47,7 @@ impl Bench {
         let board = HealthBoard::default();
         let health = board.of(&id("b"));
         let parts = PeerParts {
+            traffic: Arc::default(),
             life: LifePublisher::default().view(),
             view: node.view.clone(),
             client: PeerClient::new(proof()),

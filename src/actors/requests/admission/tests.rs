@@ -103,6 +103,14 @@ async fn a_request_waits_for_memory_for_half_of_its_time() {
     assert_eq!((in_flight.count(), in_flight.traffic().used()), (0, 0));
 }
 
+/// A ready node whose replicas are those of the stage.
+pub(crate) fn node_handle(stage: &Stage) -> NodeHandle {
+    let (to, _) = admit(stage, 9);
+    let (read, write) = (to.clone().recipient(), to.clone().recipient());
+    let ready = tokio::sync::watch::channel(Readiness::Ready).1;
+    NodeHandle::new(read, write, to.recipient(), Arc::default(), ready)
+}
+
 #[actix::test]
 async fn a_refusal_with_large_values_is_held_back_while_clients_do_not_read() {
     pause();
@@ -113,10 +121,7 @@ async fn a_refusal_with_large_values_is_held_back_while_clients_do_not_read() {
     ] {
         let mut stage = Stage::new(&["a", "b", "c"], None);
         stage.past_the_tenth();
-        let (to, _) = admit(&stage, 9);
-        let (read, write) = (to.clone().recipient(), to.clone().recipient());
-        let ready = tokio::sync::watch::channel(Readiness::Ready).1;
-        let node = NodeHandle::new(read, write, to.recipient(), Arc::default(), ready);
+        let node = node_handle(&stage);
         let (_others, mut found) = (node.traffic().answers.pool.charge(unsent), state(&[7]));
         found.siblings[0].body = Body::Value(vec![b'1'; bytes].into());
         let replicas = async {

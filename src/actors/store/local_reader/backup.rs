@@ -6,18 +6,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rustix::process::setpriority_process;
 use slog::{Logger, info, warn};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::LocalRecords;
 use crate::actors::view::backup_holds::{BackupHolds, HOLD_TIME};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
+use crate::limits::Traffic;
 use crate::storage::{EngineSnapshot, begin_backup};
 use crate::wire::backup::{BLOCK_BYTES, BackupBlock, BackupHead, BackupTotals, StoredItem};
 use crate::wire::record::record_parts;
 
 /// The most snapshots that are read at once.
 const MAX_SNAPSHOTS: usize = 4;
+/// The most memtables that a snapshot keeps after they are flushed.
+const KEPT_MEMTABLES: u64 = 3;
 /// Blocks that may wait for the receiver.
 const QUEUED_BLOCKS: usize = 2;
 /// The priority of the reading thread. No client waits for it.
@@ -39,12 +42,29 @@ impl Default for Backups {
     }
 }
 
+impl Backups {
+    /// The budget has room for the memtables that one snapshot keeps. Further ones need free memory.
+    fn admit(&self, traffic: &Traffic) -> Result<OwnedSemaphorePermit, SnapshotRefusal> {
+        let is_first = self.permits.available_permits() == MAX_SNAPSHOTS;
+        if !is_first && traffic.room() < KEPT_MEMTABLES * traffic.memory.memtable() {
+            return Err(SnapshotRefusal::NoMemory);
+        }
+        let permit = self.permits.clone().try_acquire_owned();
+        permit.or(Err(SnapshotRefusal::Busy))
+    }
+}
+
 /// Why no snapshot was taken.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotRefusal {
     /// Too many are being read.
     #[error("This node is sending {MAX_SNAPSHOTS} backups already: try again when one has ended")]
     Busy,
+    /// Another one is being read, and each keeps memtables.
+    #[error(
+        "This node has no memory for another backup now: try again when the running one has ended"
+    )]
+    NoMemory,
     /// The hold was not in force until the snapshot.
     #[error("The hold is unknown, used or older than {HOLD_TIME:?}: begin the backup again")]
     NoHold,
@@ -66,12 +86,13 @@ impl LocalRecords {
         &self,
         node: NodeId,
         hold: u64,
+        traffic: &Traffic,
         log: Logger,
     ) -> Result<mpsc::Receiver<Bytes>, SnapshotRefusal> {
-        let permit = self.backups.permits.clone().try_acquire_owned();
+        let permit = self.backups.admit(traffic);
         let (records, (answer, answered)) = (self.clone(), oneshot::channel());
         let reading = move || {
-            let taken = permit.or(Err(SnapshotRefusal::Busy)).and_then(|permit| {
+            let taken = permit.and_then(|permit| {
                 let begun = begin_backup(&*records.engine, node);
                 Ok((permit, begun.map_err(|why| failed(&why))?))
             });
@@ -180,8 +201,26 @@ mod tests {
     }
 
     async fn begin(records: &LocalRecords) -> Result<mpsc::Receiver<Bytes>, SnapshotRefusal> {
-        let hold = records.backup_holds().begin().unwrap();
-        records.back_up(id("n1"), hold, records.log.clone()).await
+        begin_with(records, &Traffic::default()).await
+    }
+
+    async fn begin_with(
+        records: &LocalRecords,
+        traffic: &Traffic,
+    ) -> Result<mpsc::Receiver<Bytes>, SnapshotRefusal> {
+        let (hold, log) = (records.backup_holds().begin().unwrap(), records.log.clone());
+        records.back_up(id("n1"), hold, traffic, log).await
+    }
+
+    #[tokio::test]
+    async fn a_second_snapshot_needs_free_memory_and_the_first_does_not() {
+        let (records, traffic) = (store(), Traffic::default());
+        traffic.saw_resident(traffic.room() - traffic.memory.memtable());
+        let _first = begin_with(&records, &traffic).await.unwrap();
+        let second = begin_with(&records, &traffic).await;
+        assert!(matches!(second, Err(SnapshotRefusal::NoMemory)));
+        traffic.saw_resident(0);
+        assert!(begin_with(&records, &traffic).await.is_ok());
     }
 
     #[tokio::test]
@@ -201,7 +240,8 @@ mod tests {
     #[tokio::test]
     async fn a_snapshot_needs_a_hold_and_a_place_which_a_lost_receiver_frees() {
         let records = store();
-        let unheld = records.back_up(id("n1"), 7, records.log.clone()).await;
+        let (traffic, log) = (Traffic::default(), records.log.clone());
+        let unheld = records.back_up(id("n1"), 7, &traffic, log).await;
         assert!(matches!(unheld, Err(SnapshotRefusal::NoHold)));
         let all = u32::try_from(MAX_SNAPSHOTS).unwrap();
         let all_ended = async || drop(records.backups.permits.acquire_many(all).await);

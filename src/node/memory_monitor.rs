@@ -1,0 +1,94 @@
+//! Measures the resident memory of the node, and frees memory when it nears `--memory`.
+//!
+//! The pools count what requests are expected to take. This catches the rest: the buffers of many
+//! connections, the allocator's slack, and several extreme loads at once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, AsyncContext, Context};
+use slog::{Logger, warn};
+use tokio::time::Instant;
+
+use crate::connections::Connections;
+use crate::limits::{MemoryPressure, STALL_TIME};
+use crate::metrics::process::Process;
+
+/// The fastest growth to expect, in bytes a millisecond. It sets the time of the next measurement.
+const GROWTH: u64 = 2 * 1024 * 1024;
+/// Bounds on the time between two measurements.
+const INTERVAL: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
+/// The shortest time between two warnings, unless the pressure has risen.
+const WARN_EVERY: Duration = Duration::from_mins(1);
+
+/// One for each node.
+pub(super) struct MemoryMonitor {
+    clients: Arc<Connections>,
+    log: Logger,
+    /// The last warning.
+    warned: Option<(Instant, MemoryPressure)>,
+}
+
+impl Actor for MemoryMonitor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.measure(ctx);
+    }
+}
+
+impl MemoryMonitor {
+    pub(super) fn new(clients: Arc<Connections>, log: Logger) -> Self {
+        Self {
+            clients,
+            log,
+            warned: None,
+        }
+    }
+
+    fn measure(&mut self, ctx: &mut Context<Self>) {
+        let (memory, mut resident) = (self.clients.traffic().memory, Process::resident());
+        if resident.is_some_and(|bytes| memory.room(bytes) == 0) {
+            return_free_pages();
+            resident = Process::resident();
+        }
+        // The read fails while the process has no free file descriptor.
+        if let Some(resident) = resident {
+            self.react(resident);
+        }
+        let safe = Duration::from_millis(self.clients.traffic().room() / GROWTH);
+        ctx.run_later(safe.clamp(INTERVAL.0, INTERVAL.1), Self::measure);
+    }
+
+    fn react(&mut self, resident: u64) {
+        let traffic = self.clients.traffic();
+        traffic.saw_resident(resident);
+        let (pressure, total) = (traffic.pressure(), traffic.memory.total);
+        let (stall_time, buffers) = match pressure {
+            MemoryPressure::None => return,
+            MemoryPressure::High => (STALL_TIME, total / 8),
+            MemoryPressure::Critical => (STALL_TIME / 5, total / 16),
+        };
+        traffic.answers.close_stalled_for(stall_time);
+        traffic.events.close_stalled_for(stall_time);
+        self.clients.free_buffers(buffers);
+        let is_news = |(at, last): (Instant, _)| pressure > last || at.elapsed() >= WARN_EVERY;
+        if self.warned.is_none_or(is_news) {
+            self.warned = Some((Instant::now(), pressure));
+            warn!(self.log, "memory is nearly used up, so large requests wait or are refused; \
+                raise --memory if this repeats"; "event.action" => "memory-pressure",
+                "quorate.memory.pressure" => pressure.as_str(),
+                "quorate.memory.resident" => resident);
+        }
+    }
+}
+
+/// The allocator keeps free pages for a second, in which large values can free a hundred mebibytes.
+#[expect(
+    unsafe_code,
+    reason = "the allocator's crate has no safe form of this call"
+)]
+fn return_free_pages() {
+    // SAFETY: the function takes no pointer, and any thread may call it at any time.
+    unsafe { libmimalloc_sys::mi_collect(true) }
+}

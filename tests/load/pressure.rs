@@ -1,0 +1,166 @@
+//! `--memory` under loads that no single pool bounds: several extremes at once, and thousands of
+//! connections that each hold a little.
+
+use std::io::{BufRead, Read, Write};
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::thread;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::memory::{
+    MEMORY, PATIENCE, assert_within_memory, await_nothing_in_flight, noise, on_many_threads,
+    succeed, until_redis,
+};
+use crate::support::connection::Connection;
+use crate::support::redis::{Frame, encode, start_cluster};
+use crate::support::watch::{begin, status};
+use crate::support::{Cluster, Node, eventually};
+
+/// More than the usual limit of open files, which the test raises.
+const CONNECTIONS: usize = 2500;
+
+/// Sends bytes on a new connection, which the node may close at any time.
+fn send(address: &str, bytes: &[u8]) -> TcpStream {
+    let mut stream = TcpStream::connect(address).unwrap();
+    let pause = Some(Duration::from_secs(2));
+    stream.set_write_timeout(pause).unwrap();
+    stream.set_read_timeout(pause).unwrap();
+    let _sent_or_closed = stream.write_all(bytes);
+    stream
+}
+
+fn request(head: &str, lines: &str, body: &str) -> Vec<u8> {
+    let length = body.len();
+    format!("{head} HTTP/1.1\r\nhost: localhost\r\ncontent-length: {length}\r\n{lines}\r\n{body}")
+        .into_bytes()
+}
+
+fn await_recovery(node: &Node) {
+    await_nothing_in_flight(node);
+    eventually(PATIENCE, "the pressure ends", || {
+        node.status()["memory_pressure"] == "none"
+    });
+}
+
+#[test]
+fn all_extreme_loads_at_once_stay_within_the_memory_and_small_requests_are_served() {
+    const KEYS: usize = 56;
+    let ((cluster, addresses), value) = (start_cluster(1, &MEMORY), noise());
+    let (node, redis) = (&cluster.nodes[0], &addresses[0]);
+    let keys: Vec<_> = (0..KEYS).map(|n| format!("k{n}")).collect();
+    for key in &keys {
+        until_redis(redis, &[encode(&["SET", key, &value])], |ok| !ok.is_error());
+    }
+    let field = encode(&["HSET", "h", "f", &value[..15_000]]);
+    until_redis(redis, &[field], |answer| !answer.is_error());
+
+    let (mget, set) = (
+        [&["MGET".to_owned()], &*keys].concat(),
+        ["SET", "x", &value],
+    );
+    let (multi, exec) = (encode(&["MULTI"]), encode(&["EXEC"]));
+    let commands = [
+        encode(&mget),
+        [multi, encode(&mget), encode(&set).repeat(15), exec].concat(),
+        encode(&["ECHO", &value.repeat(15)]),
+        encode(&[&["MSET"][..], &["y", &value].repeat(15)].concat()),
+        encode(&["HRANDFIELD", "h", "-4000", "WITHVALUES"]),
+    ];
+    let records: Vec<_> = keys.iter().map(|key| format!("redis/0/{key}")).collect();
+    let (records, is_json) = (
+        json!({"keys": records}),
+        "content-type: application/json\r\n",
+    );
+    let requests = [
+        request("PUT /kv/written", "", &value).repeat(8),
+        request("POST /v1/?many=read", is_json, &records.to_string()),
+        request("GET /v1/?prefix=redis/0/k&values=true", "", "").repeat(8),
+        request("GET /v1/?watch=true&prefix=redis/0/k", "", ""),
+    ];
+    let mut loads: Vec<_> = commands.iter().map(|bytes| (redis, bytes)).collect();
+    loads.extend(requests.iter().map(|bytes| (&node.client, bytes)));
+
+    let is_over = AtomicBool::new(false);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            on_many_threads(6 * loads.len(), |client| {
+                let ((address, bytes), reads) = (loads[client / 6], client % 2 == 0);
+                for _ in 0..6 {
+                    let stream = send(address, bytes);
+                    if reads {
+                        let mut answers = (&stream).take(60 << 20);
+                        let _read_or_closed = std::io::copy(&mut answers, &mut std::io::sink());
+                    } else {
+                        thread::sleep(Duration::from_secs(2));
+                    }
+                }
+            });
+            is_over.store(true, SeqCst);
+        });
+        let mut small = Connection::to(&node.client);
+        eventually(PATIENCE, "the load ends", || {
+            succeed(&mut small, "PUT /kv/small", "served");
+            is_over.load(SeqCst)
+        });
+    });
+    assert_within_memory(node, "all loads at once");
+    await_recovery(node);
+    until_redis(redis, &commands[..1], |answer| {
+        let values = answer.items.iter().filter_map(Frame::string);
+        values.filter(|one| *one == value.as_bytes()).count() == KEYS
+    });
+}
+
+#[test]
+fn connections_with_large_unfinished_requests_are_closed_and_others_stay() {
+    quorate::limits::open_files();
+    let (cluster, value) = (Cluster::start_with(1, &MEMORY), noise());
+    let node = &cluster.nodes[0];
+    let mut waiting = begin(&node.client, "/kv/awaited?wait=300", "");
+    let head = request("GET /kv/a", &format!("x: {}", &value[..120_000]), "");
+    let large = format!("x: {}\r\n", &value[..100_000]);
+    let body = request("PUT /kv/a", &large, &value[..16_000]);
+    for (load, bytes) in [("unfinished heads", head), ("unfinished bodies", body)] {
+        let unfinished = |_| send(&node.client, &bytes[..bytes.len() - 9]);
+        let _held: Vec<_> = (0..CONNECTIONS).map(unfinished).collect();
+        eventually(PATIENCE, "the node warns", || {
+            node.log_text().contains("memory-pressure")
+        });
+        succeed(&mut Connection::to(&node.client), "PUT /kv/small", "served");
+        assert_within_memory(node, load);
+    }
+    succeed(&mut Connection::to(&node.client), "PUT /kv/awaited", "here");
+    assert_eq!(status(&mut waiting), 200);
+    await_recovery(node);
+}
+
+#[test]
+fn watchers_of_many_long_expiring_keys_stay_within_the_memory_and_a_reader_gets_all() {
+    const ROUNDS: usize = 10;
+    const KEYS: usize = 300;
+    let cluster = Cluster::start_with(1, &MEMORY);
+    let (node, long) = (&cluster.nodes[0], "k".repeat(900));
+    let watch = |_| begin(&node.client, "/v1/?watch=true&prefix=k", "");
+    let mut unread: Vec<_> = (0..200).map(watch).collect();
+    assert!(unread.iter_mut().map(status).any(|status| status == 200));
+    let mut writer = Connection::to(&node.client);
+    for round in 0..ROUNDS {
+        let key = |n| format!("{long}{round}-{n}");
+        let write = |n| json!({"method": "PUT", "key": key(n), "value": 1, "ttl": 999});
+        let writes = json!({"writes": (0..KEYS).map(write).collect::<Vec<_>>()}).to_string();
+        eventually(PATIENCE, "all writes are applied", || {
+            let answer = succeed(&mut writer, "PATCH /v1/?many=write", &writes);
+            !answer.body.contains(r#""status":5"#)
+        });
+    }
+    eventually(PATIENCE, "a new watcher gets all keys", || {
+        let lines = watch(0).lines().map_while(Result::ok);
+        let listed = lines.take_while(|line| line != "event: ready");
+        listed.filter(|line| line == "event: put").count() == ROUNDS * KEYS
+    });
+    assert_within_memory(node, "watchers of expiring keys");
+    drop(unread);
+    await_recovery(node);
+}
