@@ -3,6 +3,7 @@
 
 use std::io::{BufRead, Read, Write};
 use std::net::TcpStream;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
 use std::time::Duration;
@@ -82,7 +83,7 @@ fn all_extreme_loads_at_once_stay_within_the_memory_and_small_requests_are_serve
     let mut loads: Vec<_> = commands.iter().map(|bytes| (redis, bytes)).collect();
     loads.extend(requests.iter().map(|bytes| (&node.client, bytes)));
 
-    let is_over = AtomicBool::new(false);
+    let (is_over, unread) = (AtomicBool::new(false), Mutex::new(Vec::new()));
     thread::scope(|scope| {
         scope.spawn(|| {
             on_many_threads(6 * loads.len(), |client| {
@@ -93,7 +94,7 @@ fn all_extreme_loads_at_once_stay_within_the_memory_and_small_requests_are_serve
                         let mut answers = (&stream).take(60 << 20);
                         let _read_or_closed = std::io::copy(&mut answers, &mut std::io::sink());
                     } else {
-                        thread::sleep(Duration::from_secs(2));
+                        unread.lock().unwrap().push(stream);
                     }
                 }
             });
@@ -106,6 +107,7 @@ fn all_extreme_loads_at_once_stay_within_the_memory_and_small_requests_are_serve
         });
     });
     assert_within_memory(node, "all loads at once");
+    drop(unread);
     await_recovery(node);
     until_redis(redis, &commands[..1], |answer| {
         let values = answer.items.iter().filter_map(Frame::string);
@@ -123,12 +125,15 @@ fn connections_with_large_unfinished_requests_are_closed_and_others_stay() {
     let large = format!("x: {}\r\n", &value[..100_000]);
     let body = request("PUT /kv/a", &large, &value[..16_000]);
     for (load, bytes) in [("unfinished heads", head), ("unfinished bodies", body)] {
-        let unfinished = |_| send(&node.client, &bytes[..bytes.len() - 9]);
-        let _held: Vec<_> = (0..CONNECTIONS).map(unfinished).collect();
+        // They arrive as fast as the node serves. One burst can outrun it; see docs/memory.md.
+        let (mut small, mut held) = (Connection::to(&node.client), Vec::new());
+        while held.len() < CONNECTIONS {
+            held.extend((0..5).map(|_| send(&node.client, &bytes[..bytes.len() - 9])));
+            succeed(&mut small, "PUT /kv/small", "served");
+        }
         eventually(PATIENCE, "the node warns", || {
             node.log_text().contains("memory-pressure")
         });
-        succeed(&mut Connection::to(&node.client), "PUT /kv/small", "served");
         assert_within_memory(node, load);
     }
     succeed(&mut Connection::to(&node.client), "PUT /kv/awaited", "here");
@@ -148,11 +153,12 @@ fn watchers_of_many_long_expiring_keys_stay_within_the_memory_and_a_reader_gets_
     let mut writer = Connection::to(&node.client);
     for round in 0..ROUNDS {
         let key = |n| format!("{long}{round}-{n}");
-        let write = |n| json!({"method": "PUT", "key": key(n), "value": 1, "ttl": 999});
+        let write =
+            |n| json!({"method": "PUT", "key": key(n), "value": 1, "ttl": 999, "clock": "latest"});
         let writes = json!({"writes": (0..KEYS).map(write).collect::<Vec<_>>()}).to_string();
         eventually(PATIENCE, "all writes are applied", || {
             let answer = succeed(&mut writer, "PATCH /v1/?many=write", &writes);
-            !answer.body.contains(r#""status":5"#)
+            answer.body.matches(r#""status":2"#).count() == KEYS
         });
     }
     eventually(PATIENCE, "a new watcher gets all keys", || {

@@ -345,7 +345,7 @@ fn rules_work(prometheus: &Prometheus) {
             .iter()
             .flat_map(|g| g["rules"].as_array().unwrap())
             .collect();
-        rules.len() == 23 && rules.iter().all(|rule| rule["health"] == "ok")
+        rules.len() == 24 && rules.iter().all(|rule| rule["health"] == "ok")
     });
     prometheus.comes_to(
         "count(operation:quorate_coordinator_operations:rate1m)",
