@@ -126,9 +126,9 @@ fn connections_with_large_unfinished_requests_are_closed_and_others_stay() {
     let body = request("PUT /kv/a", &large, &value[..16_000]);
     for (load, bytes) in [("unfinished heads", head), ("unfinished bodies", body)] {
         // They arrive as fast as the node serves. One burst can outrun it; see docs/memory.md.
-        let (mut small, mut held) = (Connection::to(&node.client), Vec::new());
-        while held.len() < CONNECTIONS {
-            held.extend((0..5).map(|_| send(&node.client, &bytes[..bytes.len() - 9])));
+        let (mut small, mut unfinished) = (Connection::to(&node.client), Vec::new());
+        while unfinished.len() < CONNECTIONS {
+            unfinished.extend((0..5).map(|_| send(&node.client, &bytes[..bytes.len() - 9])));
             succeed(&mut small, "PUT /kv/small", "served");
         }
         eventually(PATIENCE, "the node warns", || {
@@ -150,14 +150,14 @@ fn watchers_of_many_long_expiring_keys_stay_within_the_memory_and_a_reader_gets_
     let watch = |_| begin(&node.client, "/v1/?watch=true&prefix=k", "");
     let mut unread: Vec<_> = (0..200).map(watch).collect();
     assert!(unread.iter_mut().map(status).any(|status| status == 200));
-    let mut writer = Connection::to(&node.client);
+    let mut client = Connection::to(&node.client);
     for round in 0..ROUNDS {
         let key = |n| format!("{long}{round}-{n}");
         let write =
             |n| json!({"method": "PUT", "key": key(n), "value": 1, "ttl": 999, "clock": "latest"});
         let writes = json!({"writes": (0..KEYS).map(write).collect::<Vec<_>>()}).to_string();
         eventually(PATIENCE, "all writes are applied", || {
-            let answer = succeed(&mut writer, "PATCH /v1/?many=write", &writes);
+            let answer = succeed(&mut client, "PATCH /v1/?many=write", &writes);
             answer.body.matches(r#""status":2"#).count() == KEYS
         });
     }
