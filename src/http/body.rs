@@ -19,12 +19,17 @@ const UTF8: [&str; 3] = ["utf-8", "utf8", "us-ascii"];
 /// This exceeds the fields of any valid request, so the first unknown or repeated field is kept.
 const FIELDS: usize = 16;
 
+/// The length of the body according to the head.
+pub(super) fn announced(headers: &HeaderMap) -> Option<usize> {
+    let length = headers.get(header::CONTENT_LENGTH)?;
+    length.to_str().ok()?.trim().parse().ok()
+}
+
 /// Whether the head announces a body beyond the limit.
 pub(super) fn announces_too_much(headers: &HeaderMap, limit: usize) -> bool {
-    let announced = headers.get(header::CONTENT_LENGTH);
-    let length = announced.and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
     // A length that is not a number, or overflows `usize`, counts as too large.
-    announced.is_some() && length.is_none_or(|length| length > limit)
+    headers.contains_key(header::CONTENT_LENGTH)
+        && announced(headers).is_none_or(|length| length > limit)
 }
 
 /// The refusal of a body above the limit.

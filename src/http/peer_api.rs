@@ -1,6 +1,7 @@
 //! The peer listener, for calls between nodes. A caller authenticates by TLS, or by a header if TLS
 //! is off. Once the cluster exists, every call carries its id.
 
+mod intake;
 pub(super) mod stream;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ use actix_web::{Error, HttpRequest, HttpResponse, ResponseError, web};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::intake::BatchIntake;
 use super::body;
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::cluster_query::{ClusterQuery, RunQuery};
@@ -69,7 +71,14 @@ async fn serve(request: HttpRequest, payload: web::Payload) -> Result<HttpRespon
     let node = node.ok_or_else(|| CallRefusal::from(GoingDown))?;
     check(node, request.head(), request.conn_data())?;
     let (headers, limit) = (request.headers(), MAX_PEER_MESSAGE_BYTES);
-    let body = body::read(headers, payload, limit, BODY_TIMEOUT).await?;
+    let body = body::read(headers, payload, limit, BODY_TIMEOUT);
+    let mut intake = BatchIntake::new(&node.traffic);
+    let is_batch = request.path() == BATCH_PATH;
+    let batch_bytes = body::announced(headers).filter(|bytes| is_batch && *bytes <= limit);
+    let batch_bytes = batch_bytes.unwrap_or(0);
+    let body = intake.receive(batch_bytes, body).await;
+    let body = body.ok_or_else(no_memory)??;
+    intake.received(batch_bytes);
     Ok(dispatch(node, &request, body).await?)
 }
 
@@ -174,6 +183,12 @@ impl From<MailboxError> for CallRefusal {
 }
 
 type Answer = Result<HttpResponse, CallRefusal>;
+
+/// Unlike a status from 500 on, this tells the caller that nothing was applied.
+fn no_memory() -> CallRefusal {
+    let message = "the node has no memory for this batch now";
+    CallRefusal(StatusCode::TOO_MANY_REQUESTS, message.to_owned())
+}
 
 fn decoded<T: DeserializeOwned>(body: &[u8]) -> Result<T, CallRefusal> {
     rmp_serde::from_slice(body).or(Err(malformed()))

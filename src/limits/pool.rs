@@ -73,6 +73,11 @@ impl BytePool {
         self.used() >= self.limit() && !Mutant::MemoryNeverFull.is_chosen()
     }
 
+    /// The bytes that are left until then.
+    pub fn room(&self) -> usize {
+        self.limit().saturating_sub(self.used())
+    }
+
     /// Whether it is nearly full. The rest is left for callers that hold nothing yet.
     pub fn is_crowded(&self) -> bool {
         self.used() >= self.limit() / 4 * 3

@@ -32,6 +32,10 @@ pub struct Traffic {
     pub transactions: BytePool,
     /// Request bodies, Redis pipelines and batches of other nodes, until they are answered.
     pub requests: BytePool,
+    /// The large ones of those batches. They wait only for this pool.
+    pub batches: BytePool,
+    /// The replies to batches, until they are sent. When it is full, replies hold fewer reads.
+    pub batch_replies: BytePool,
     /// Answers that requests for many keys are collecting.
     collections: BytePool,
     /// The same for Redis commands, whose size is not reserved in advance.
@@ -60,8 +64,8 @@ impl Default for Traffic {
 }
 
 impl Traffic {
-    /// Divides the budget's bytes in flight. The pools of Redis and of watchers add a third, for which
-    /// the budget has room under `other`.
+    /// Divides the budget's bytes in flight. The pools of Redis, of watchers and of replies to batches add
+    /// almost a half, for which the budget has room under `other`.
     pub fn new(memory: MemoryBudget) -> Self {
         let eighth = usize::try_from(memory.in_flight / 8).unwrap_or(usize::MAX / 8);
         let answers = UnsentAnswers::new(2 * eighth, 8 * eighth);
@@ -69,6 +73,8 @@ impl Traffic {
             memory,
             transactions: BytePool::new(eighth / 2),
             requests: BytePool::new(2 * eighth),
+            batches: BytePool::new(2 * eighth),
+            batch_replies: BytePool::new(eighth),
             collections: BytePool::new(eighth),
             replies: BytePool::new(eighth),
             operations: BytePool::new(3 * eighth),
@@ -94,7 +100,11 @@ impl Traffic {
         let before = self.pressure();
         self.resident.store(bytes, Relaxed);
         if self.pressure() != before {
-            for pool in self.pools().into_iter().chain([&self.retained]) {
+            for pool in self
+                .pools()
+                .into_iter()
+                .chain([&self.retained, &self.batches])
+            {
                 pool.set_reduced(self.is_under_pressure());
             }
         }
@@ -124,11 +134,12 @@ impl Traffic {
         }
     }
 
-    fn pools(&self) -> [&BytePool; 7] {
+    fn pools(&self) -> [&BytePool; 8] {
         [
             &self.transactions,
             &self.requests,
             &self.replies,
+            &self.batch_replies,
             &self.collections,
             &self.operations,
             &self.answers.pool,

@@ -7,6 +7,7 @@ pub mod clock;
 pub mod entropy;
 pub mod export;
 pub mod figures;
+pub mod frames;
 pub mod hello;
 pub mod membership;
 pub mod pack;

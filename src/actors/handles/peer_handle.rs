@@ -25,7 +25,7 @@ use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::watch::{NoticeCall, Notices};
-use crate::limits::{MAX_REPLY_BYTES, Traffic};
+use crate::limits::{MAX_REPLY_BYTES, PoolCharge, Traffic};
 use crate::security::peers::PeerIdentity;
 use crate::wire::peer::{Action, Batch, BatchReply, Done, LIVES, Op};
 use crate::wire::ring::encode_ring;
@@ -67,24 +67,37 @@ pub struct PeerHandle {
 /// A result up to this size is returned even if the reply is full.
 const SMALL_REPLY: usize = 32 * 1024;
 
+/// A reply takes reads up to this size however little memory is free, so every batch makes progress.
+const LEAST_REPLY: usize = 256 * 1024;
+
 /// The size of a reply so far.
 #[derive(Debug)]
-struct ReplySize {
+struct ReplySize<'a> {
+    traffic: &'a Traffic,
     taken: usize,
-    /// The size from which reads are postponed.
-    for_reads: usize,
+    charge: PoolCharge,
 }
 
-impl ReplySize {
-    fn new(traffic: &Traffic) -> Self {
+impl<'a> ReplySize<'a> {
+    fn new(traffic: &'a Traffic) -> Self {
         Self {
+            traffic,
             taken: 0,
-            for_reads: traffic.tightened(MAX_REPLY_BYTES),
+            charge: traffic.batch_replies.charge(0),
         }
     }
 
+    /// The bytes that reads may add. Later ones are postponed.
+    fn room(&self) -> usize {
+        // Replies to posted batches count as answers while they are sent.
+        let pools = [&self.traffic.batch_replies, &self.traffic.answers.pool];
+        let free = pools.map(|pool| self.taken + pool.room()).into_iter().min();
+        let limit = free.unwrap_or(0).clamp(LEAST_REPLY, MAX_REPLY_BYTES);
+        limit.saturating_sub(self.taken)
+    }
+
     fn takes_reads(&self) -> bool {
-        self.taken < self.for_reads
+        self.taken < LEAST_REPLY || self.room() > 0
     }
 
     fn is_full(&self) -> bool {
@@ -93,6 +106,7 @@ impl ReplySize {
 
     fn add(&mut self, done: Result<Done, Fault>) -> Result<Done, Fault> {
         self.taken += done.as_ref().map_or(0, Done::size);
+        self.charge.resize(self.taken);
         done
     }
 }
@@ -208,16 +222,19 @@ impl PeerHandle {
         &self,
         reads: Vec<(usize, ReplicaRead)>,
         results: &mut [Option<Result<Done, Fault>>],
-        reply_size: &mut ReplySize,
+        reply_size: &mut ReplySize<'_>,
     ) {
         let reads = stream::iter(reads)
             .map(async |(at, read)| (at, self.records.read_cold(&self.view, read).await));
-        let mut reads = reads.buffer_unordered(PARALLEL_READS);
+        let fitting = reply_size.room() / self.traffic.recent_record();
+        let mut reads = reads.buffer_unordered(fitting.clamp(1, PARALLEL_READS));
         while reply_size.takes_reads()
             && let Some((at, state)) = reads.next().await
             && let Some(result) = results.get_mut(at)
         {
-            *result = Some(reply_size.add(state.map(Done::Read)));
+            let done = state.map(Done::Read);
+            self.traffic.saw_record(done.as_ref().map_or(0, Done::size));
+            *result = Some(reply_size.add(done));
         }
     }
 
@@ -315,8 +332,9 @@ mod tests {
             action: Action::Read,
         });
         let handle = node.peer_handle();
-        for (resident, fitting) in [(0, 4), (handle.traffic.room(), 1)] {
-            handle.traffic.saw_resident(resident);
+        let free = handle.traffic.batch_replies.room();
+        for (unsent, fitting) in [(0, 4), (free - MAX_REPLY_BYTES / 2, 2), (free, 1)] {
+            let _others = handle.traffic.batch_replies.charge(unsent);
             let batch = Batch {
                 ahead: false,
                 epoch: 5,

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use actix_codec::Framed;
 use awc::BoxedSocket;
-use awc::ws::{Codec, Frame, Message, WebsocketsRequest};
+use awc::ws::{Frame, Message, WebsocketsRequest};
 use bytes::Bytes;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use tokio::time::{Instant, timeout};
 
 use crate::dynamo::node_id::NodeId;
-use crate::limits::MAX_PEER_MESSAGE_BYTES;
+use crate::wire::frames::{Arrival, BatchCodec, after_sending};
 
 /// A stream is replaced after this time, before a listener closes it as idle.
 const LIFETIME: Duration = Duration::from_secs(15);
@@ -35,7 +35,7 @@ struct BatchStream {
     node: NodeId,
     address: String,
     opened: Instant,
-    frames: Box<Framed<BoxedSocket, Codec>>,
+    frames: Box<Framed<BoxedSocket, BatchCodec>>,
 }
 
 /// What became of a batch.
@@ -54,16 +54,21 @@ impl StreamPool {
         let Some(mut stream) = self.take(node, address) else {
             return Streamed::Unsent;
         };
+        let bytes = batch.len();
         if stream.frames.send(Message::Binary(batch)).await.is_err() {
             return Streamed::Broken;
         }
-        match stream.frames.next().await {
-            Some(Ok(Frame::Binary(reply))) => {
-                self.keep(stream);
-                Streamed::Reply(reply)
+        *stream.frames = after_sending(*stream.frames, bytes);
+        loop {
+            match stream.frames.next().await {
+                Some(Ok(Arrival::Announced(_))) => {}
+                Some(Ok(Arrival::Frame(Frame::Binary(reply)))) => {
+                    self.keep(stream);
+                    return Streamed::Reply(reply);
+                }
+                Some(Ok(Arrival::Frame(Frame::Close(_)))) => return Streamed::Unsent,
+                Some(Ok(_) | Err(_)) | None => return Streamed::Broken,
             }
-            Some(Ok(Frame::Close(_))) => Streamed::Unsent,
-            Some(Ok(_) | Err(_)) | None => Streamed::Broken,
         }
     }
 
@@ -75,14 +80,13 @@ impl StreamPool {
             return;
         }
         self.not_before.set(Some(opened + OPEN_TIME));
-        let upgrade = upgrade.max_frame_size(MAX_PEER_MESSAGE_BYTES);
         if let Ok(Ok((_, frames))) = timeout(OPEN_TIME, upgrade.connect()).await {
             self.not_before.set(None);
             self.keep(BatchStream {
                 node,
                 address,
                 opened,
-                frames: Box::new(frames),
+                frames: Box::new(frames.into_map_codec(BatchCodec::new)),
             });
         }
     }

@@ -23,6 +23,8 @@ use crate::metrics::histogram::{Histogram, MICROS};
 const TICK: Duration = Duration::from_millis(100);
 /// Units of one kind that may wait before [`Background::is_crowded`].
 pub const CROWD: usize = 256;
+/// A waiting unit counts once more for each of these bytes, since it may hold them in memory.
+const UNIT_BYTES: u64 = 32 * 1024;
 
 /// The handle of the controller; cheap to clone, and usable on any thread.
 #[derive(Debug, Clone)]
@@ -92,11 +94,11 @@ struct Charge {
 }
 
 /// Counts a waiting task until it is dropped.
-struct WaitGuard<'a>(&'a AtomicUsize);
+struct WaitGuard<'a>(&'a AtomicUsize, usize);
 
 impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.0.fetch_sub(self.1, Ordering::Relaxed);
     }
 }
 
@@ -126,8 +128,9 @@ impl Background {
     /// tasks. Dropping the future cancels the wait.
     pub async fn turn(&self, kind: WorkKind, bytes: u64) {
         let waiting = self.waiting_of(kind);
-        waiting.fetch_add(1, Ordering::Relaxed);
-        let _guard = WaitGuard(waiting);
+        let units = usize::try_from(1 + bytes / UNIT_BYTES).unwrap_or(CROWD);
+        waiting.fetch_add(units, Ordering::Relaxed);
+        let _guard = WaitGuard(waiting, units);
         let (waiter, turn) = oneshot::channel();
         self.pacer.do_send(Ask {
             kind,
@@ -351,22 +354,24 @@ pub(crate) mod tests {
     async fn a_crowd_is_known_as_one_and_parts() {
         tokio::time::pause();
         let background = background();
-        let mut crowd = Vec::new();
         background.turn(WorkKind::Repair, FIRST_TO_MEND * 10).await;
-        for _ in 0..CROWD {
+        for (bytes, count) in [(1, CROWD), (1 << 20, 8)] {
+            let mut crowd = Vec::new();
+            for _ in 0..count {
+                assert!(!background.is_crowded(WorkKind::Repair));
+                let background = background.clone();
+                crowd.push(tokio::spawn(async move {
+                    background.turn(WorkKind::Repair, bytes).await;
+                }));
+                tokio::task::yield_now().await;
+            }
+            assert!(background.is_crowded(WorkKind::Repair));
+            assert!(!background.is_crowded(WorkKind::Hints));
+            for one in crowd {
+                one.abort();
+            }
+            settle().await;
             assert!(!background.is_crowded(WorkKind::Repair));
-            let background = background.clone();
-            crowd.push(tokio::spawn(async move {
-                background.turn(WorkKind::Repair, 1).await;
-            }));
-            tokio::task::yield_now().await;
         }
-        assert!(background.is_crowded(WorkKind::Repair));
-        assert!(!background.is_crowded(WorkKind::Hints));
-        for one in crowd {
-            one.abort();
-        }
-        settle().await;
-        assert!(!background.is_crowded(WorkKind::Repair));
     }
 }

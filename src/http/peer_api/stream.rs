@@ -13,11 +13,12 @@ use actix_http::{Request, Response, StatusCode, h1};
 use futures_util::{SinkExt, StreamExt};
 use tokio::time::sleep;
 
+use super::intake::BatchIntake;
 use super::{admitted_batch, check};
 use crate::actors::handles::peer_handle::PeerHandle;
 use crate::connections::TimedStream;
-use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::security::stream::Stream;
+use crate::wire::frames::{Arrival, BatchCodec, after_sending};
 use crate::wire::peer::BATCH_PATH;
 
 /// Closes streams whose caller has gone. A live caller replaces its stream much sooner.
@@ -33,7 +34,6 @@ pub(in crate::http) async fn serve_stream(
     stopping: impl Future<Output = ()>,
 ) -> Result<(), ProtocolError> {
     let (head, activity) = (request.head(), http.io_ref().activity());
-    let requests = http.io_ref().traffic().requests.clone();
     let key = http.io_ref().inner().peer_key();
     let answer = match (check(node, head, key.as_ref()), ws::handshake(head)) {
         _ if request.path() != BATCH_PATH => Response::not_found().drop_body(),
@@ -47,20 +47,27 @@ pub(in crate::http) async fn serve_stream(
     if !is_accepted {
         return Ok(());
     }
-    let mut frames = http.replace_codec(ws::Codec::new().max_size(MAX_PEER_MESSAGE_BYTES));
+    let mut frames = http.replace_codec(BatchCodec::new(ws::Codec::new()));
     let (mut stopping, mut too_old) = (pin!(stopping), pin!(sleep(LIFETIME)));
     loop {
-        let frame = tokio::select! {
+        let mut intake = BatchIntake::new(&node.traffic);
+        let arrival = async {
+            match frames.next().await {
+                Some(Ok(Arrival::Announced(bytes))) => intake.receive(bytes, frames.next()).await,
+                whole => Some(whole),
+            }
+        };
+        let arrival = tokio::select! {
             biased;
-            frame = frames.next() => frame,
+            arrival = arrival => arrival,
             () = &mut stopping => break,
             () = &mut too_old => break,
         };
-        let Some(Frame::Binary(body)) = frame.transpose()? else {
+        let Some(arrival) = arrival else { break };
+        let Some(Arrival::Frame(Frame::Binary(body))) = arrival.transpose()? else {
             return Ok(());
         };
-        // Clients of this node wait while the batches of other nodes pile up.
-        let _held = requests.charge(body.len());
+        intake.received(body.len());
         let is_evicted = activity.serving();
         let batch =
             check(node, head, key.as_ref()).and_then(|()| admitted_batch(node, head, &body));
@@ -71,8 +78,12 @@ pub(in crate::http) async fn serve_stream(
             // No Close frame: the batch may have been applied.
             return Ok(());
         };
+        drop((body, intake));
         activity.answering();
+        let bytes = reply.len();
+        let _unsent = node.traffic.batch_replies.charge(bytes);
         frames.send(Message::Binary(reply.into())).await?;
+        frames = after_sending(frames, bytes);
     }
     frames.send(Message::Close(None)).await
 }

@@ -17,6 +17,9 @@ use crate::wire::pack::{Malformed, MapWriter, Unpacker};
 use crate::wire::state::{decode_state, encode_state};
 use crate::wire::trace::TraceId;
 
+/// The states in a reply up to this size are all slices of it.
+const SHARED_REPLY_BYTES: usize = 64 * 1024;
+
 type Decoded<T> = Result<T, PeerMessageError>;
 
 impl Batch {
@@ -67,7 +70,7 @@ impl BatchReply {
         out
     }
 
-    /// Reads a message; states are slices of it.
+    /// Reads a message.
     pub fn decode(message: &Bytes) -> Decoded<Self> {
         let (mut epoch, mut results) = (None, None);
         Unpacker(message).map(|input, name| {
@@ -246,7 +249,7 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
     input.map(|input, name| {
         match name {
             b"verdict" => verdict = Some(input.text()?),
-            b"state" => state = Some(message.slice_ref(input.bytes()?)),
+            b"state" => state = Some(part_of(message, input.bytes()?)),
             b"clock" => clock = decode_clock(&message.slice_ref(input.bytes()?))?,
             b"siblings" => siblings = input.value()?,
             b"why" => why = Some(input.value()?),
@@ -279,6 +282,16 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
             return Ok(Err(Fault::deserialize(name).or(Err(Malformed))?));
         }
     }))
+}
+
+/// A slice keeps the whole message in memory, for as long as a slow client takes to read its value.
+/// So a small part of a large message is copied.
+fn part_of(message: &Bytes, part: &[u8]) -> Bytes {
+    if message.len() > SHARED_REPLY_BYTES.max(2 * part.len()) {
+        Bytes::copy_from_slice(part)
+    } else {
+        message.slice_ref(part)
+    }
 }
 
 /// Encodes a clock as a state without siblings.

@@ -156,6 +156,21 @@ fn replies_arrive_as_they_were_sent() {
     assert_eq!(BatchReply::decode(&reply.encode().into()).unwrap(), reply);
 }
 
+#[test]
+fn a_small_state_does_not_keep_a_large_reply_in_memory() {
+    for (other, is_shared) in [(1000, true), (1 << 20, false)] {
+        let read = |bytes| Ok(Done::Read(Some(vec![1; bytes].into())));
+        let results = vec![read(100), read(other)];
+        let reply = BatchReply { epoch: 13, results };
+        let message = Bytes::from(reply.encode());
+        let mut decoded = BatchReply::decode(&message).unwrap();
+        assert_eq!(decoded, reply);
+        assert!(!message.is_unique(), "the larger state is not copied");
+        decoded.results.pop();
+        assert_eq!(!message.is_unique(), is_shared);
+    }
+}
+
 /// What this version sends, so that a change of the format is seen.
 #[test]
 fn the_format_on_the_wire_is_frozen() {

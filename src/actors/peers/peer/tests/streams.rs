@@ -122,6 +122,19 @@ async fn a_stream_carries_small_and_large_batches() {
 }
 
 #[actix::test]
+async fn a_large_batch_that_gets_no_memory_is_refused_and_small_ones_pass() {
+    let linked = Linked::with(|node| std::mem::forget(node.traffic.batches.charge(1 << 30))).await;
+    assert_eq!(linked.write("small", &state(&[1])).await, (Ok(()), 0));
+    let mut large = state(&[1]);
+    large.siblings[0].body = Body::Value(vec![b'1'; 70_000].into());
+    // The close of the stream may reach the sender as a reset. The second batch is posted.
+    assert!(linked.write("large", &large).await.0.is_err());
+    let refusal = linked.write("large", &large).await.0.unwrap_err();
+    assert_eq!(Fault::from(&refusal), Fault::Unreachable, "{refusal}");
+    assert_eq!(linked.node.state(&key("large")), None);
+}
+
+#[actix::test]
 async fn a_process_that_is_replaced_can_do_nothing_on_its_open_stream() {
     let linked = Linked::new().await;
     linked.life.publish(Life {
