@@ -14,7 +14,7 @@ use crate::dynamo::key::MAX_KEY_BYTES;
 pub use memory::{MIN_MEMORY, MemoryBudget, MemoryLimits, MemoryPressure};
 pub use pool::{BytePool, PoolCharge, PoolOverdraft, UNCOUNTED_BYTES};
 pub use traffic::Traffic;
-pub use unsent::{STALL_TIME, UnsentAnswers, UnsentBytes};
+pub use unsent::{UnsentAnswers, UnsentBytes};
 
 /// The longest clock token that is accepted, in bytes.
 pub const MAX_TOKEN_BYTES: usize = 16 * 1024;

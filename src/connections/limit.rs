@@ -29,6 +29,10 @@ const STALLED_BYTES: usize = 256 * 1024;
 /// for their memory.
 const SMALL_BUFFERS: usize = 8 * 1024;
 
+/// The HTTP server's read buffer grows no further, and it replaces a larger write buffer when that
+/// is empty.
+const KEPT_BUFFER: usize = 128 * 1024;
+
 /// The connections of one listener, across all worker threads.
 #[derive(Debug)]
 pub struct Connections {
@@ -37,6 +41,8 @@ pub struct Connections {
     open: Mutex<Open>,
     traffic: Arc<Traffic>,
     is_for_clients: bool,
+    /// Whether connections were just closed for their memory.
+    is_freeing: AtomicBool,
 }
 
 /// Ordered by the last known idle time. That may be stale, so it is checked again before an
@@ -57,8 +63,11 @@ pub struct Activity {
     is_paused: AtomicBool,
     /// How many more bytes the body of the current request may have.
     body: AtomicUsize,
-    /// The size of the buffers that only a close frees.
-    buffers: AtomicUsize,
+    /// Whether that body is still incomplete. Its start may have been read with the head.
+    is_uploading: AtomicBool,
+    /// The estimated sizes of the buffers that only a close frees.
+    read_buffer: AtomicUsize,
+    write_buffer: AtomicUsize,
     unsent: UnsentBytes,
 }
 
@@ -94,6 +103,7 @@ impl Connections {
             limit,
             traffic,
             is_for_clients,
+            is_freeing: AtomicBool::new(false),
             start: Instant::now(),
             open: Mutex::default(),
         })
@@ -122,7 +132,9 @@ impl Connections {
             task: AtomicWaker::new(),
             is_paused: AtomicBool::new(false),
             body: AtomicUsize::new(0),
-            buffers: AtomicUsize::new(0),
+            is_uploading: AtomicBool::new(false),
+            read_buffer: AtomicUsize::new(0),
+            write_buffer: AtomicUsize::new(0),
             unsent: self.traffic.answers.of_connection(&self.traffic.events),
         });
         activity.answered();
@@ -140,23 +152,34 @@ impl Connections {
     }
 
     /// Closes connections with large buffers until the rest holds at most `kept` bytes: those
-    /// that have been idle longest, and then the largest watchers and unfinished uploads.
+    /// that have been idle longest, and then the largest watchers and unfinished uploads. Running
+    /// requests are neither closed nor counted.
     pub fn free_buffers(&self, kept: u64) {
         let mut large: Vec<_> = (self.lock().values())
-            .map(|one| (one.state.load(Relaxed), one.buffers.load(Relaxed), one))
-            .filter(|(state, bytes, _)| *state != EVICTED && *bytes > SMALL_BUFFERS)
+            .map(|one| (one.state.load(Relaxed), one.buffers(), one))
+            .filter(|(state, bytes, one)| *bytes > SMALL_BUFFERS && one.is_waiting(*state))
             .map(|(state, bytes, one)| (state, bytes as u64, one.clone()))
             .collect();
         large.sort_by_key(|(state, bytes, _)| (*state, Reverse(*bytes)));
         let mut total: u64 = large.iter().map(|(_, bytes, _)| bytes).sum();
+        self.is_freeing.store(total > kept, Relaxed);
         for (state, bytes, one) in large {
-            if total <= kept {
-                return;
-            }
-            if one.close_if_waiting(state) {
+            if total > kept && one.end(state) {
                 total -= bytes;
             }
         }
+    }
+
+    /// Ends the pause that [`Self::free_buffers`] may have begun.
+    pub fn resume_reading(&self) {
+        self.is_freeing.store(false, Relaxed);
+    }
+
+    /// Whether a connection that has read this much of a request must let others go first. A closed
+    /// connection frees its memory at its next turn, and thousands of others could grow before that.
+    #[must_use]
+    pub fn must_yield(&self, received: usize) -> bool {
+        received >= SMALL_BUFFERS && self.is_freeing.load(Relaxed)
     }
 
     fn lock(&self) -> MutexGuard<'_, Open> {
@@ -198,6 +221,10 @@ impl ConnectionPermit {
         self.all.is_for_clients
     }
 
+    pub(super) fn must_yield(&self, received: usize) -> bool {
+        self.all.must_yield(received)
+    }
+
     /// Notes that the other side does not take these bytes now.
     pub(super) fn stalled(&self, bytes: usize) {
         if self.is_of_client() {
@@ -228,6 +255,7 @@ impl Activity {
     /// Marks that up to this many bytes of the request's body have yet to be read.
     pub fn await_body(&self, bytes: usize) {
         self.body.store(bytes, Relaxed);
+        self.is_uploading.store(bytes > 0, Relaxed);
     }
 
     /// What is left of those bytes; `None` if no request is in progress.
@@ -236,7 +264,8 @@ impl Activity {
     }
 
     pub(super) fn body_arrived(&self, bytes: usize) {
-        self.await_body(self.body.load(Relaxed).saturating_sub(bytes));
+        let left = self.body.load(Relaxed).saturating_sub(bytes);
+        self.body.store(left, Relaxed);
     }
 
     /// Marks that the answer is about to be written.
@@ -284,9 +313,32 @@ impl Activity {
         self.is_paused.load(Relaxed)
     }
 
-    /// Notes the size of the buffers that only a close frees.
-    pub fn set_buffers(&self, bytes: usize) {
-        self.buffers.store(bytes, Relaxed);
+    /// The size of the buffers that only a close frees.
+    pub fn buffers(&self) -> usize {
+        self.read_buffer.load(Relaxed) + self.write_buffer.load(Relaxed)
+    }
+
+    /// Notes the size of the input that a Redis connection holds.
+    pub fn set_input(&self, bytes: usize) {
+        self.read_buffer.store(bytes, Relaxed);
+    }
+
+    /// Notes that the HTTP server has read this much without an answer.
+    pub(super) fn has_read(&self, bytes: usize) {
+        if bytes > SMALL_BUFFERS {
+            let grown = KEPT_BUFFER.min(2 * bytes);
+            self.read_buffer.fetch_max(grown, Relaxed);
+        }
+    }
+
+    /// Notes that the HTTP server writes this much at once.
+    pub fn writes(&self, bytes: usize) {
+        if bytes > KEPT_BUFFER {
+            self.write_buffer.store(0, Relaxed);
+        } else if bytes > SMALL_BUFFERS {
+            let grown = KEPT_BUFFER.min(2 * bytes);
+            self.write_buffer.fetch_max(grown, Relaxed);
+        }
     }
 
     /// The memory of its answers, until they are written.
@@ -300,27 +352,21 @@ impl Activity {
         self.state.load(Relaxed) == EVICTED
     }
 
-    /// Evicts the connection if it is still idle, and returns whether it did.
-    fn end(&self, idle_since: u64) -> bool {
+    /// Evicts the connection if it is still in this state, and returns whether it did.
+    fn end(&self, state: u64) -> bool {
         let ended = self
             .state
-            .compare_exchange(idle_since, EVICTED, Relaxed, Relaxed);
+            .compare_exchange(state, EVICTED, Relaxed, Relaxed);
         if ended.is_ok() {
             self.task.wake();
         }
         ended.is_ok()
     }
 
-    /// Ends the connection unless the node is working on its request, and returns whether it did.
-    fn close_if_waiting(&self, state: u64) -> bool {
-        if state < EVICTED {
-            return self.end(state);
-        }
-        let is_waiting = self.body.load(Relaxed) > 0 || !self.wait().is_zero();
-        if is_waiting {
-            self.abort();
-        }
-        is_waiting
+    /// Whether it is open, and waits for its client or for changes.
+    fn is_waiting(&self, state: u64) -> bool {
+        let is_unhurried = self.is_uploading.load(Relaxed) || !self.wait().is_zero();
+        state < EVICTED || state > EVICTED && is_unhurried
     }
 
     fn id(self: &Arc<Self>) -> usize {
@@ -419,10 +465,10 @@ mod tests {
             panic!("six connections");
         };
         for one in &permits {
-            one.activity.set_buffers(LARGE);
+            one.activity.set_input(LARGE);
         }
-        small.activity.set_buffers(SMALL_BUFFERS);
-        watching.activity.set_buffers(2 * LARGE);
+        small.activity.set_input(SMALL_BUFFERS);
+        watching.activity.set_input(2 * LARGE);
         for busy in [running, uploading, watching] {
             busy.activity.serving();
         }
@@ -433,10 +479,12 @@ mod tests {
             let closed = (0..6).filter(|at| is_evicted(&permits[*at]));
             closed.collect::<Vec<_>>()
         };
-        assert!(closed_for(6).is_empty());
-        assert_eq!(closed_for(5), [4]);
-        assert_eq!(closed_for(3), [3, 4, 5]);
+        assert!(closed_for(5).is_empty() && !connections.must_yield(LARGE));
+        assert_eq!(closed_for(4), [4]);
+        assert!(connections.must_yield(LARGE) && !connections.must_yield(1000));
+        assert_eq!(closed_for(2), [3, 4, 5]);
         assert_eq!(closed_for(0), [2, 3, 4, 5]);
+        assert!(closed_for(0).len() == 4 && !connections.must_yield(LARGE));
     }
 
     #[tokio::test(start_paused = true)]

@@ -20,9 +20,6 @@ const BURST_BYTES: usize = 32 * 1024;
 /// The same for the start of a client's request, so that its buffer is small while it waits for memory.
 const FIRST_BURST_BYTES: usize = 4 * 1024;
 
-/// The server's read buffer grows no further, and it does not keep a larger write buffer.
-const KEPT_BUFFER_BYTES: usize = 128 * 1024;
-
 /// Fails with `TimedOut` if a read is not followed by a write in time, or the client does not take
 /// written data. Fails with `ConnectionAborted` if it is evicted while idle, or if the memory of its
 /// unsent data is needed.
@@ -38,8 +35,8 @@ pub struct TimedStream<T> {
     burst: usize,
     /// The bytes that were read since the last write.
     received: usize,
-    /// The most bytes that the server's read buffer and its write buffer have held.
-    buffers: (usize, usize),
+    /// Whether the server has begun to write its buffer.
+    is_writing: bool,
     ahead: ReadAhead,
     /// Fires no later than the next possible timeout.
     alarm: Option<Pin<Box<Sleep>>>,
@@ -57,7 +54,7 @@ impl<T> TimedStream<T> {
             stalled: None,
             burst: 0,
             received: 0,
-            buffers: (0, 0),
+            is_writing: false,
             ahead: ReadAhead::default(),
             alarm: None,
         }
@@ -87,14 +84,9 @@ impl<T> TimedStream<T> {
         } else {
             BURST_BYTES
         };
-        self.burst >= most || self.burst > 0 && self.ahead.holds_bytes()
-    }
-
-    fn count_buffers(&mut self, written: usize) {
-        let grown = |before: usize, now: usize| before.max(now.min(KEPT_BUFFER_BYTES));
-        let (read, write) = self.buffers;
-        self.buffers = (grown(read, self.received), grown(write, written));
-        (self.permit.activity).set_buffers(self.buffers.0 + self.buffers.1);
+        self.burst >= most
+            || self.burst > 0 && self.ahead.holds_bytes()
+            || self.permit.must_yield(self.received)
     }
 
     /// Returns an error after the timeout. Otherwise schedules a wake-up for it.
@@ -137,7 +129,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for TimedStream<T> {
             Pin::new(&mut this.inner).poll_read(cx, buf)
         };
         this.received += buf.filled().len() - before;
-        this.count_buffers(0);
+        this.permit.activity.has_read(this.received);
         this.burst = match read {
             Poll::Ready(_) => this.burst + buf.filled().len() - before,
             Poll::Pending => 0,
@@ -166,7 +158,9 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for TimedStream<T> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         (this.begun, this.received) = (None, 0);
-        this.count_buffers(buf.len());
+        if !std::mem::replace(&mut this.is_writing, true) {
+            this.permit.activity.writes(buf.len());
+        }
         let written = Pin::new(&mut this.inner).poll_write(cx, buf);
         let unsent = this.permit.activity.unsent();
         if written.is_ready() {
@@ -187,7 +181,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for TimedStream<T> {
     /// The protocol flushes when it has nothing left to write.
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        this.stalled = None;
+        (this.stalled, this.is_writing) = (None, false);
         this.permit.activity.answered();
         this.permit.activity.unsent().set(0);
         this.ahead.resume(&this.permit.activity, cx);

@@ -1,13 +1,14 @@
 //! Wraps each request between the connection and the application. It bounds the cases in which
 //! actix-http would let a client hold a connection forever.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Poll;
 
 use actix_http::body::{BodySize, MessageBody};
 use actix_http::error::PayloadError;
-use actix_http::header::{CONTENT_LENGTH, UPGRADE};
+use actix_http::header::UPGRADE;
 use actix_http::{ConnectionType, HttpMessage, Method, Payload, Request, Response};
 use actix_service::Service;
 use actix_web::HttpRequest;
@@ -18,13 +19,6 @@ use super::upload::Upload;
 use crate::connections::{Activity, TimedStream};
 use crate::limits::{PoolCharge, Traffic, UNCOUNTED_BYTES};
 
-/// The size with which actix-http creates the read buffer and the write buffer of a connection.
-const NEW_BUFFER: usize = 8 * 1024;
-/// The read buffer never shrinks. It grows to about this size, since reads come in bursts.
-const KEPT_READ_BUFFER: usize = 96 * 1024;
-/// A write buffer up to this size is kept. A larger one is replaced when it is empty.
-const KEPT_WRITE_BUFFER: usize = 128 * 1024;
-
 /// The state that the requests of one connection share.
 pub(super) struct Exchanges {
     activity: Arc<Activity>,
@@ -34,9 +28,6 @@ pub(super) struct Exchanges {
     /// The last chunked body. While it is held, actix-http closes the connection after an early
     /// answer. Otherwise it would read the body without limit.
     chunks: RefCell<Option<Rc<RefCell<Payload>>>>,
-    /// The estimated sizes of the read buffer and the write buffer, if they have grown.
-    read_buffer: Cell<usize>,
-    write_buffer: Cell<usize>,
     buffers: RefCell<PoolCharge>,
 }
 
@@ -47,8 +38,6 @@ impl Exchanges {
             traffic: stream.traffic().clone(),
             body_bytes,
             chunks: RefCell::default(),
-            read_buffer: Cell::new(0),
-            write_buffer: Cell::new(0),
             buffers: RefCell::new(stream.traffic().retained.charge(0)),
         })
     }
@@ -62,10 +51,6 @@ impl Exchanges {
         } else {
             announced(request).min(limit)
         };
-        if length > NEW_BUFFER {
-            let grown = KEPT_READ_BUFFER.min(2 * length);
-            self.read_buffer.update(|before| before.max(grown));
-        }
         if length < UNCOUNTED_BYTES {
             return None;
         }
@@ -80,26 +65,39 @@ impl Exchanges {
     fn answering(&self, size: BodySize) -> bool {
         self.activity.answering();
         if let BodySize::Sized(bytes) = size
-            && let Ok(bytes @ NEW_BUFFER..) = usize::try_from(bytes)
+            && let Ok(bytes) = usize::try_from(bytes)
         {
             self.activity.unsent().add(bytes);
-            self.write_buffer.update(|before| match bytes {
-                ..=KEPT_WRITE_BUFFER => before.max(KEPT_WRITE_BUFFER.min(2 * bytes)),
-                _ => 0,
-            });
+            self.activity.writes(bytes);
         }
         self.body_bytes.is_none() || self.keep_buffers()
     }
 
     /// Counts buffers that have grown, if the node has room for them. Only a close frees them.
     fn keep_buffers(&self) -> bool {
-        let bytes = self.read_buffer.get() + self.write_buffer.get();
+        let bytes = self.activity.buffers();
         let mut charge = self.buffers.borrow_mut();
         let fits = bytes < charge.bytes() + UNCOUNTED_BYTES || !self.traffic.retained.is_full();
         if fits {
             charge.resize(bytes);
         }
         fits
+    }
+
+    /// The same body, which notes when it is complete.
+    fn await_end(&self, mut payload: Payload, length: usize) -> Payload {
+        let mut activity = Some(self.activity.clone());
+        self.activity.await_body(length);
+        let body = poll_fn(move |cx| {
+            let part = payload.poll_next_unpin(cx);
+            if let Some(activity) = activity.take_if(|_| matches!(part, Poll::Ready(None))) {
+                activity.await_body(0);
+            }
+            part
+        });
+        Payload::Stream {
+            payload: Box::pin(body),
+        }
     }
 
     fn hold(&self, payload: Payload) -> Payload {
@@ -151,7 +149,8 @@ where
         };
         if let Some(exchanges) = &exchanges {
             let length = (!is_chunked).then(|| announced(&request));
-            exchanges.activity.await_body(length.unwrap_or(usize::MAX));
+            let payload = request.take_payload();
+            *request.payload() = exchanges.await_end(payload, length.unwrap_or(usize::MAX));
         }
         upload = exchanges.as_ref().and_then(|e| e.meter(&mut request));
     }
@@ -174,9 +173,7 @@ where
 
 /// The announced length of a body that is not chunked.
 fn announced(request: &Request) -> usize {
-    let length = request.headers().get(CONTENT_LENGTH);
-    let length = length.and_then(|length| length.to_str().ok()?.trim().parse().ok());
-    length.unwrap_or(0)
+    super::body::announced(&request.head().headers).unwrap_or(0)
 }
 
 /// The first `length` bytes after the head. For an upgrade request, actix-http treats the rest of
@@ -197,31 +194,53 @@ fn first(length: usize, payload: Payload) -> impl Stream<Item = Result<Bytes, Pa
 
 #[cfg(test)]
 mod tests {
-    use actix_http::test::TestRequest;
+    use std::task::{Context, Waker};
+
+    use tokio::io::{AsyncReadExt, repeat};
 
     use super::*;
     use crate::connections::Connections;
+    use crate::limits::REDIS_TIMEOUT;
+
+    /// A connection that has read a request of this size.
+    async fn after_reading(connections: &Arc<Connections>, bytes: usize) -> Rc<Exchanges> {
+        let mut stream = TimedStream::new(repeat(0), connections.admit().unwrap(), REDIS_TIMEOUT);
+        stream.read_exact(&mut vec![0; bytes]).await.unwrap();
+        Exchanges::new(&stream, Some(1 << 20))
+    }
 
     #[tokio::test]
     async fn a_connection_whose_buffers_grow_is_closed_when_too_many_have_large_ones() {
         let connections = Connections::at_most(9);
-        let open = || {
-            let stream = TimedStream::new((), connections.admit().unwrap(), <_>::default());
-            Exchanges::new(&stream, Some(1 << 20))
-        };
-        let is_kept = |connection: &Exchanges, request: usize, answer: u64| {
-            let mut put = TestRequest::default();
-            connection.meter(&mut put.insert_header((CONTENT_LENGTH, request)).finish());
+        let is_kept = async |request: usize, answer: u64| {
+            let connection = after_reading(&connections, request).await;
             connection.answering(BodySize::Sized(answer))
         };
-        let (early, retained) = (open(), &connections.traffic().retained);
-        assert!(is_kept(&early, 100_000, 100_000));
-        assert_eq!(retained.used(), KEPT_READ_BUFFER + KEPT_WRITE_BUFFER);
+        let early = after_reading(&connections, 100_000).await;
+        assert!(early.answering(BodySize::Sized(100_000)));
+        let retained = &connections.traffic().retained;
+        assert_eq!(retained.used(), 256 * 1024);
         let others = retained.charge(1 << 30);
-        assert!(is_kept(&early, 100_000, 100_000));
-        assert!(is_kept(&open(), 1000, 1000) && is_kept(&open(), 0, 1_000_000));
-        assert!(!is_kept(&open(), 12_000, 0) && !is_kept(&open(), 0, 100_000));
+        assert!(early.answering(BodySize::Sized(100_000)));
+        assert!(is_kept(1000, 1000).await && is_kept(0, 1_000_000).await);
+        assert!(!is_kept(12_000, 0).await && !is_kept(0, 100_000).await);
         drop((early, others));
         assert_eq!(retained.used(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_request_is_closed_for_memory_only_until_its_body_is_complete() {
+        for is_complete in [false, true] {
+            let connections = Connections::at_most(1);
+            let stream = TimedStream::new((), connections.admit().unwrap(), REDIS_TIMEOUT);
+            let (exchanges, activity) = (Exchanges::new(&stream, Some(1 << 20)), stream.activity());
+            activity.serving();
+            activity.writes(100_000);
+            let body = exchanges.await_end(Bytes::from("{}").into(), usize::MAX);
+            body.take(1 + usize::from(is_complete)).count().await;
+            connections.free_buffers(0);
+            let is_closed = activity.is_evicted(&Context::from_waker(Waker::noop()));
+            assert_eq!(is_closed, !is_complete);
+        }
     }
 }

@@ -1,8 +1,8 @@
 //! The answers that clients have not taken yet, by connection.
 //!
 //! Reads wait while their pool is full. But the answer to an applied write cannot wait, and a client
-//! that does not read would keep the pool full. So connections are closed in two cases: when their
-//! answers pass a ceiling, and when they have stalled while others wait.
+//! that does not read would keep the pool full. So connections are closed when their answers pass a
+//! ceiling, and when they have stalled while others wait or the node is under pressure.
 //!
 //! Watchers have a pool of their own. They can wait for as long as it takes, so stalled ones would
 //! otherwise refill the pool of the requests again and again.
@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout};
 use super::pool::{BytePool, PoolCharge, UNCOUNTED_BYTES};
 
 /// A client that takes nothing for this long loses its connection if others wait for memory.
-pub const STALL_TIME: Duration = Duration::from_secs(5);
+const STALL_TIME: Duration = Duration::from_secs(5);
 /// The interval of the search for such clients.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -133,23 +133,30 @@ impl UnsentAnswers {
 
     /// Closes stalled connections, the oldest first, until the pool has room.
     pub fn close_stalled(&self) {
-        self.close_stalled_for(STALL_TIME);
-    }
-
-    /// The same for connections that have taken nothing for this long.
-    pub fn close_stalled_for(&self, time: Duration) {
         let (mut ledger, now) = (self.lock(), Instant::now());
         if (ledger.next_search.get(&self.kind)).is_some_and(|next| now < *next) {
             return;
         }
         while self.pool.is_full() {
             match ledger.oldest(|_, holding| holding.kind == self.kind) {
-                Some((id, progress)) if progress + time <= now => ledger.close(id),
+                Some((id, progress)) if progress + STALL_TIME <= now => ledger.close(id),
                 Some(_) | None => {
                     ledger.next_search.insert(self.kind, now + SEARCH_INTERVAL);
                     return;
                 }
             }
+        }
+    }
+
+    /// Closes connections that have taken nothing for this long, the oldest first, until requests and
+    /// watchers together hold at most `kept` bytes.
+    pub fn free_stalled(&self, time: Duration, kept: u64) {
+        let mut ledger = self.lock();
+        while ledger.total as u64 > kept
+            && let Some((id, progress)) = ledger.oldest(|_, _| true)
+            && progress.elapsed() >= time
+        {
+            ledger.close(id);
         }
     }
 
@@ -330,6 +337,17 @@ mod tests {
         all.reserve(UNIT).await;
         assert!((STALL_TIME..2 * STALL_TIME).contains(&start.elapsed()));
         assert_eq!(closed(&connections).len(), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn under_pressure_only_stalled_connections_are_closed_and_only_as_needed() {
+        let all = UnsentAnswers::new(100 * UNIT, 100 * UNIT);
+        let connections = holding(&all, &[9, 1, 1, 1]).await;
+        connections[0].progress();
+        all.free_stalled(Duration::from_secs(2), 11 * UNIT as u64);
+        assert_eq!(closed(&connections), [1]);
+        all.free_stalled(Duration::from_secs(2), 0);
+        assert_eq!(closed(&connections), [1, 2]);
     }
 
     #[tokio::test(start_paused = true)]

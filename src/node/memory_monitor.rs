@@ -11,7 +11,7 @@ use slog::{Logger, warn};
 use tokio::time::Instant;
 
 use crate::connections::Connections;
-use crate::limits::{MemoryPressure, STALL_TIME};
+use crate::limits::MemoryPressure;
 use crate::metrics::process::Process;
 
 /// The fastest growth to expect, in bytes a millisecond. It sets the time of the next measurement.
@@ -53,8 +53,9 @@ impl MemoryMonitor {
             resident = Process::resident();
         }
         // The read fails while the process has no free file descriptor.
-        if let Some(resident) = resident {
-            self.react(resident);
+        match resident {
+            Some(resident) => self.react(resident),
+            None => self.clients.resume_reading(),
         }
         let safe = Duration::from_millis(self.clients.traffic().room() / GROWTH);
         ctx.run_later(safe.clamp(INTERVAL.0, INTERVAL.1), Self::measure);
@@ -65,12 +66,11 @@ impl MemoryMonitor {
         traffic.saw_resident(resident);
         let (pressure, total) = (traffic.pressure(), traffic.memory.total);
         let (stall_time, buffers) = match pressure {
-            MemoryPressure::None => return,
-            MemoryPressure::High => (STALL_TIME, total / 8),
-            MemoryPressure::Critical => (STALL_TIME / 5, total / 16),
+            MemoryPressure::None => return self.clients.resume_reading(),
+            MemoryPressure::High => (Duration::from_secs(1), total / 8),
+            MemoryPressure::Critical => (Duration::from_millis(100), total / 16),
         };
-        traffic.answers.close_stalled_for(stall_time);
-        traffic.events.close_stalled_for(stall_time);
+        traffic.answers.free_stalled(stall_time, buffers / 2);
         self.clients.free_buffers(buffers);
         let is_news = |(at, last): (Instant, _)| pressure > last || at.elapsed() >= WARN_EVERY;
         if self.warned.is_none_or(is_news) {

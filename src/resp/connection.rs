@@ -152,6 +152,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             return false;
         }
         let (received, expected) = self.command_bytes();
+        let held = received + self.session.queued_bytes().unwrap_or(0);
+        if self.session.server().connections.must_yield(held) {
+            cx.waker().wake_by_ref();
+            return false;
+        }
         if self.meter.poll_room(cx, received, expected).is_pending() {
             // The client is not the one that is late.
             self.alarm.take_if(|_| self.writing == Writing::Flushed);
@@ -223,7 +228,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
     fn count_buffers(&self) {
         let queued = self.session.queued_bytes().unwrap_or(0);
         let sizes = [self.command_bytes().0, queued].map(|bytes| bytes.min(2 * UNCOUNTED_BYTES));
-        self.activity.set_buffers(sizes.iter().sum());
+        self.activity.set_input(sizes.iter().sum());
     }
 
     fn count_queued(&mut self, announced: usize) {
