@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use serde_json::json;
 
 use crate::memory::{
@@ -45,28 +46,15 @@ fn await_recovery(node: &Node) {
     });
 }
 
-#[test]
-fn all_extreme_loads_at_once_stay_within_the_memory_and_small_requests_are_served() {
-    const KEYS: usize = 56;
-    let ((cluster, addresses), value) = (start_cluster(1, &MEMORY), noise());
-    let (node, redis) = (&cluster.nodes[0], &addresses[0]);
-    let keys: Vec<_> = (0..KEYS).map(|n| format!("k{n}")).collect();
-    for key in &keys {
-        until_redis(redis, &[encode(&["SET", key, &value])], |ok| !ok.is_error());
-    }
-    let field = encode(&["HSET", "h", "f", &value[..15_000]]);
-    until_redis(redis, &[field], |answer| !answer.is_error());
-
-    let (mget, set) = (
-        [&["MGET".to_owned()], &*keys].concat(),
-        ["SET", "x", &value],
-    );
+/// The largest Redis commands and HTTP requests on these keys. The first command reads them all.
+fn extreme_loads(keys: &[String], value: &str) -> ([Vec<u8>; 5], [Vec<u8>; 4]) {
+    let (mget, set) = ([&["MGET".to_owned()], keys].concat(), ["SET", "x", value]);
     let (multi, exec) = (encode(&["MULTI"]), encode(&["EXEC"]));
     let commands = [
         encode(&mget),
         [multi, encode(&mget), encode(&set).repeat(15), exec].concat(),
         encode(&["ECHO", &value.repeat(15)]),
-        encode(&[&["MSET"][..], &["y", &value].repeat(15)].concat()),
+        encode(&[&["MSET"][..], &["y", value].repeat(15)].concat()),
         encode(&["HRANDFIELD", "h", "-4000", "WITHVALUES"]),
     ];
     let records: Vec<_> = keys.iter().map(|key| format!("redis/0/{key}")).collect();
@@ -75,11 +63,40 @@ fn all_extreme_loads_at_once_stay_within_the_memory_and_small_requests_are_serve
         "content-type: application/json\r\n",
     );
     let requests = [
-        request("PUT /kv/written", "", &value).repeat(8),
+        request("PUT /kv/written", "", value).repeat(8),
         request("POST /v1/?many=read", is_json, &records.to_string()),
         request("GET /v1/?prefix=redis/0/k&values=true", "", "").repeat(8),
         request("GET /v1/?watch=true&prefix=redis/0/k", "", ""),
     ];
+    (commands, requests)
+}
+
+#[test]
+fn all_extreme_loads_at_once_stay_within_the_memory_and_small_requests_are_served() {
+    bear_all_loads(1);
+}
+
+#[test]
+fn so_they_do_on_a_coordinator_of_four_nodes_of_which_one_is_frozen() {
+    bear_all_loads(4);
+}
+
+/// Sends all extreme loads to the first node, while the fourth, if there is one, is frozen.
+fn bear_all_loads(nodes: usize) {
+    const KEYS: usize = 56;
+    let flags = [MEMORY, ["--workers", "2"]].concat();
+    let ((cluster, addresses), value) = (start_cluster(nodes, &flags), noise());
+    let (node, redis) = (&cluster.nodes[0], &addresses[0]);
+    let keys: Vec<_> = (0..KEYS).map(|n| format!("k{n}")).collect();
+    for key in &keys {
+        until_redis(redis, &[encode(&["SET", key, &value])], |ok| !ok.is_error());
+    }
+    let field = encode(&["HSET", "h", "f", &value[..15_000]]);
+    until_redis(redis, &[field], |answer| !answer.is_error());
+    let signal = |signal| cluster.nodes.get(3).map(|fourth| fourth.signal(signal));
+    signal(Signal::STOP);
+
+    let (commands, requests) = extreme_loads(&keys, &value);
     let mut loads: Vec<_> = commands.iter().map(|bytes| (redis, bytes)).collect();
     loads.extend(requests.iter().map(|bytes| (&node.client, bytes)));
 
@@ -106,13 +123,39 @@ fn all_extreme_loads_at_once_stay_within_the_memory_and_small_requests_are_serve
             is_over.load(SeqCst)
         });
     });
-    assert_within_memory(node, "all loads at once");
+    signal(Signal::CONT);
+    for node in &cluster.nodes {
+        assert_within_memory(node, &format!("all loads at once on {nodes}"));
+    }
     drop(unread);
     await_recovery(node);
     until_redis(redis, &commands[..1], |answer| {
         let values = answer.items.iter().filter_map(Frame::string);
         values.filter(|one| *one == value.as_bytes()).count() == KEYS
     });
+}
+
+#[test]
+fn a_small_replica_stays_within_its_memory_beside_nodes_with_much_memory_and_many_workers() {
+    let (mut cluster, value) = (Cluster::prepare(3, &[]), noise());
+    let large = ["--memory", "4GiB", "--workers", "16"];
+    for (node, flags) in cluster.nodes.iter_mut().zip([&MEMORY[..], &large, &large]) {
+        node.extra.extend(flags.iter().map(ToString::to_string));
+    }
+    cluster.spawn_all();
+    cluster.wait_ready();
+    for (method, body) in [("PUT", &*value), ("GET", "")] {
+        on_many_threads(96, |client| {
+            let mut connection = Connection::to(&cluster.nodes[1 + client % 2].client);
+            for n in 0..2 {
+                let head = format!("{method} /kv/{client}-{n}?quorum=3");
+                let answer = succeed(&mut connection, &head, body);
+                assert!(method == "PUT" || answer.status == 300 || answer.body == value);
+            }
+        });
+        assert_within_memory(&cluster.nodes[0], &format!("{method}s of large nodes"));
+    }
+    await_recovery(&cluster.nodes[0]);
 }
 
 #[test]
@@ -125,12 +168,9 @@ fn connections_with_large_unfinished_requests_are_closed_and_others_stay() {
     let large = format!("x: {}\r\n", &value[..100_000]);
     let body = request("PUT /kv/a", &large, &value[..16_000]);
     for (load, bytes) in [("unfinished heads", head), ("unfinished bodies", body)] {
-        // They arrive as fast as the node serves. One burst can outrun it; see docs/memory.md.
-        let (mut small, mut unfinished) = (Connection::to(&node.client), Vec::new());
-        while unfinished.len() < CONNECTIONS {
-            unfinished.extend((0..5).map(|_| send(&node.client, &bytes[..bytes.len() - 9])));
-            succeed(&mut small, "PUT /kv/small", "served");
-        }
+        let unfinished = |_| send(&node.client, &bytes[..bytes.len() - 9]);
+        let _open: Vec<_> = (0..CONNECTIONS).map(unfinished).collect();
+        succeed(&mut Connection::to(&node.client), "PUT /kv/small", "served");
         eventually(PATIENCE, "the node warns", || {
             node.log_text().contains("memory-pressure")
         });

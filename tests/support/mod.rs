@@ -245,7 +245,9 @@ impl Node {
             &self.peer,
         ]);
         command.arg("--data-dir").arg(&self.data);
-        command.args(["--workers", "1"]);
+        if !self.extra.iter().any(|word| word == "--workers") {
+            command.args(["--workers", "1"]);
+        }
         command.env("QUORATE_AUTO_COMMIT", "true");
         if !self.extra.iter().any(|word| word == "consul") {
             // There is no balancer to wait for.
