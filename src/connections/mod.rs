@@ -2,10 +2,12 @@
 //! to make room, and how long a client may take.
 
 mod accept;
+mod activity;
 mod limit;
 mod read_ahead;
 mod timed_stream;
 
 pub use accept::{accept, handshake};
-pub use limit::{Activity, ConnectionPermit, Connections};
+pub use activity::Activity;
+pub use limit::{ConnectionPermit, Connections};
 pub use timed_stream::TimedStream;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use memchr::memmem;
 use tokio::io::{AsyncRead, ReadBuf};
 
-use super::limit::Activity;
+use super::activity::Activity;
 
 /// The most requests that are passed at once.
 const REQUESTS: usize = 16;

@@ -10,7 +10,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::limit::{Activity, ConnectionPermit};
+use super::activity::Activity;
+use super::limit::ConnectionPermit;
 use super::read_ahead::ReadAhead;
 use crate::limits::Traffic;
 
