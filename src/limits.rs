@@ -1,5 +1,6 @@
 //! All limits of a node, as `/status` shows them.
 
+mod allocator;
 mod memory;
 mod pool;
 mod traffic;
@@ -11,6 +12,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Serialize, Serializer};
 
 use crate::dynamo::key::MAX_KEY_BYTES;
+pub use allocator::{PageReturner, SizedAllocator};
 pub use memory::{MIN_MEMORY, MemoryBudget, MemoryLimits, MemoryPressure};
 pub use pool::{BytePool, PoolCharge, PoolOverdraft, UNCOUNTED_BYTES};
 pub use traffic::Traffic;

@@ -2,10 +2,10 @@
 
 use std::process::ExitCode;
 
-/// A node makes many small allocations that another thread frees, for which the system's allocator
-/// keeps asking the kernel.
+use quorate::limits::SizedAllocator;
+
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: SizedAllocator = SizedAllocator;
 
 fn main() -> ExitCode {
     // The allocator gives each thread its own pages. As huge pages of 2 MiB, they would make the

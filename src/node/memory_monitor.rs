@@ -11,7 +11,7 @@ use slog::{Logger, warn};
 use tokio::time::Instant;
 
 use crate::connections::Connections;
-use crate::limits::MemoryPressure;
+use crate::limits::{MemoryPressure, PageReturner};
 use crate::metrics::process::Process;
 
 /// The fastest growth to expect, in bytes a millisecond. It sets the time of the next measurement.
@@ -25,6 +25,7 @@ const WARN_EVERY: Duration = Duration::from_mins(1);
 pub(super) struct MemoryMonitor {
     clients: Arc<Connections>,
     log: Logger,
+    allocator: PageReturner,
     /// The last warning.
     warned: Option<(Instant, MemoryPressure)>,
 }
@@ -42,14 +43,19 @@ impl MemoryMonitor {
         Self {
             clients,
             log,
+            allocator: PageReturner::default(),
             warned: None,
         }
     }
 
     fn measure(&mut self, ctx: &mut Context<Self>) {
         let (memory, mut resident) = (self.clients.traffic().memory, Process::resident());
-        if resident.is_some_and(|bytes| memory.room(bytes) == 0) {
-            return_free_pages();
+        if let Some(bytes) = resident.filter(|bytes| memory.room(*bytes) == 0) {
+            // Returning pages takes time, for which there is no room then.
+            if memory.pressure(bytes) == MemoryPressure::Critical {
+                self.react(bytes);
+            }
+            self.allocator.return_free_pages();
             resident = Process::resident();
         }
         // The read fails while the process has no free file descriptor.
@@ -81,14 +87,4 @@ impl MemoryMonitor {
                 "quorate.memory.resident" => resident);
         }
     }
-}
-
-/// The allocator keeps free pages for a second, in which large values can free a hundred mebibytes.
-#[expect(
-    unsafe_code,
-    reason = "the allocator's crate has no safe form of this call"
-)]
-fn return_free_pages() {
-    // SAFETY: the function takes no pointer, and any thread may call it at any time.
-    unsafe { libmimalloc_sys::mi_collect(true) }
 }

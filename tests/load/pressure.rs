@@ -159,6 +159,27 @@ fn a_small_replica_stays_within_its_memory_beside_nodes_with_much_memory_and_man
 }
 
 #[test]
+fn values_of_mixed_sizes_leave_no_pressure_behind() {
+    const CLIENTS: usize = 32;
+    let flags = [MEMORY, ["--workers", "4"]].concat();
+    let (cluster, value) = (Cluster::start_with(1, &flags), noise());
+    let node = &cluster.nodes[0];
+    on_many_threads(CLIENTS, |client| {
+        let mut random = fastrand::Rng::with_seed(client as u64);
+        let mut connection = Connection::to(&node.client);
+        for n in 0..80 {
+            let least = 8192 << random.usize(0..6);
+            let body = &value[..random.usize(least..2 * least)];
+            succeed(&mut connection, &format!("PUT /kv/{client}-{n}"), body);
+            let earlier = format!("GET /kv/{client}-{}", random.usize(0..=n));
+            succeed(&mut connection, &earlier, "");
+        }
+    });
+    assert_within_memory(node, "mixed sizes");
+    await_recovery(node);
+}
+
+#[test]
 fn connections_with_large_unfinished_requests_are_closed_and_others_stay() {
     quorate::limits::open_files();
     let (cluster, value) = (Cluster::start_with(1, &MEMORY), noise());

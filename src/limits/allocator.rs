@@ -1,0 +1,128 @@
+//! The program's allocator, chosen so that free memory can be returned to the system.
+//!
+//! mimalloc is faster for the many small blocks that another thread frees, and it returns a very large
+//! block whole. But it keeps blocks of the sizes between in runs of up to 4 MiB for each size and thread,
+//! and one live block holds its run. With values of mixed sizes, such runs held a third of `--memory` on
+//! an idle node. So those blocks go to glibc, which can return every free page.
+
+#![expect(unsafe_code, reason = "an allocator has no safe interface")]
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::ops::RangeInclusive;
+
+use mimalloc::MiMalloc;
+use tokio::time::Instant;
+
+/// The sizes that mimalloc 3 keeps in its medium and large pages.
+const MEDIUM_BYTES: RangeInclusive<usize> = 10 * 1024 + 1..=512 * 1024;
+
+/// glibc blocks other threads while it searches for free pages. So a pause follows each search, this
+/// many times as long.
+const TRIM_PAUSE: u32 = 9;
+
+/// See the module.
+#[derive(Debug)]
+pub struct SizedAllocator;
+
+fn is_medium(bytes: usize) -> bool {
+    cfg!(target_env = "gnu") && MEDIUM_BYTES.contains(&bytes)
+}
+
+// SAFETY: a block is freed or resized with the size that it has, so it reaches the allocator that made
+// it. Each call passes its caller's guarantees on unchanged.
+unsafe impl GlobalAlloc for SizedAllocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if is_medium(layout.size()) {
+            unsafe { System.alloc(layout) }
+        } else {
+            unsafe { MiMalloc.alloc(layout) }
+        }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        if is_medium(layout.size()) {
+            unsafe { System.alloc_zeroed(layout) }
+        } else {
+            unsafe { MiMalloc.alloc_zeroed(layout) }
+        }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        if is_medium(layout.size()) {
+            unsafe { System.dealloc(block, layout) }
+        } else {
+            unsafe { MiMalloc.dealloc(block, layout) }
+        }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        match (is_medium(layout.size()), is_medium(size)) {
+            (true, true) => unsafe { System.realloc(block, layout, size) },
+            (false, false) => unsafe { MiMalloc.realloc(block, layout, size) },
+            // SAFETY: the caller guarantees that the new layout is valid. Both blocks hold the bytes
+            // that are copied, and the old one stays if there is no new one.
+            _ => unsafe {
+                let moved = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
+                if !moved.is_null() {
+                    moved.copy_from_nonoverlapping(block, size.min(layout.size()));
+                    self.dealloc(block, layout);
+                }
+                moved
+            },
+        }
+    }
+}
+
+/// Returns free pages to the system. Left alone, mimalloc keeps them for a second, in which large values
+/// can free a hundred mebibytes, and glibc keeps most of them forever.
+#[derive(Debug, Default)]
+pub struct PageReturner {
+    next_trim: Option<Instant>,
+}
+
+impl PageReturner {
+    /// Returns what can be returned now.
+    pub fn return_free_pages(&mut self) {
+        // SAFETY: the function takes no pointer, and any thread may call it at any time.
+        unsafe { libmimalloc_sys::mi_collect(true) };
+        let start = Instant::now();
+        if self.next_trim.is_none_or(|next| next <= start) {
+            #[cfg(target_env = "gnu")]
+            // SAFETY: the same.
+            let _has_returned = unsafe { libc::malloc_trim(0) };
+            self.next_trim = Some(Instant::now() + TRIM_PAUSE * start.elapsed());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::slice::from_raw_parts_mut;
+
+    use super::*;
+
+    #[test]
+    fn a_block_keeps_its_bytes_and_its_alignment_between_any_two_sizes() {
+        let (least, most) = MEDIUM_BYTES.into_inner();
+        let sizes = [1, least - 1, least, most, most + 1, 4 * most];
+        for align in [1, 64, 4096] {
+            for (before, after) in sizes.into_iter().flat_map(|a| sizes.map(|b| (a, b))) {
+                let layout = |size| Layout::from_size_align(size, align).unwrap();
+                let mut content = vec![0; before];
+                // SAFETY: each block is used within its size, and freed once with its layout.
+                unsafe {
+                    let block = SizedAllocator.alloc_zeroed(layout(before));
+                    assert!(from_raw_parts_mut(block, before) == content);
+                    fastrand::Rng::with_seed(41).fill(&mut content);
+                    from_raw_parts_mut(block, before).copy_from_slice(&content);
+                    let block = SizedAllocator.realloc(block, layout(before), after);
+                    PageReturner::default().return_free_pages();
+                    content.truncate(after);
+                    let is_kept = from_raw_parts_mut(block, content.len()) == content;
+                    assert!(is_kept && block.addr() % align == 0, "{before} to {after}");
+                    SizedAllocator.dealloc(block, layout(after));
+                }
+            }
+        }
+    }
+}
