@@ -104,7 +104,7 @@ codes! {
     QuorumNotMet SERVICE_UNAVAILABLE "quorum_not_met" "Too few replicas responded"
     DeadlineExceeded GATEWAY_TIMEOUT "deadline_exceeded" "The replicas did not answer in time"
     Overloaded SERVICE_UNAVAILABLE "overloaded"
-        "This node has reached its limit of concurrent requests"
+        "This node has reached its limit of concurrent requests, or of memory for large ones"
     TooManyWatchers SERVICE_UNAVAILABLE "too_many_watchers"
         "This node has reached its limit of watchers"
     NotReady SERVICE_UNAVAILABLE "not_ready" "This node is not ready to serve"

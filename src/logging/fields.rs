@@ -80,7 +80,7 @@ fields! {
     "quorate.address.peer" Keyword "the peer address",
     "quorate.address.redis" Keyword "the Redis address",
     "quorate.avoided" Boolean "whether an operator has marked a node down",
-    "quorate.boot" Long "the number of this start",
+    "quorate.boot" Long "rises with each start, and every few seconds while the node writes",
     "quorate.boot_seen" Long "the number of a start that a peer remembers",
     "quorate.clock_lead_ms" Long "how far a peer's clock is ahead",
     "quorate.cluster" Keyword "a cluster's id",

@@ -22,6 +22,9 @@ pub(super) const TIME_UNKNOWN: RespReply = fixed(
     "TRYAGAIN this command involves an expiry, and too few other nodes confirm this node's clock",
 );
 
+pub(super) const NO_MEMORY: RespReply =
+    fixed("TRYAGAIN this node has no memory for a reply of this size now");
+
 /// The most members or fields that a command may draw at random.
 const MAX_DRAWN: usize = 100_000;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::arguments::{Parsed, TIME_UNKNOWN, fixed};
+use super::arguments::{NO_MEMORY, Parsed, TIME_UNKNOWN, fixed};
 use super::collection::ReplyCollection;
 use super::reply::RespReply;
 use crate::actors::requests::handle::NodeHandle;
@@ -172,9 +172,7 @@ impl Database {
     /// Refuses to add to an answer of this size if the node has no memory for it.
     pub(super) fn check_memory(&self, answered: usize) -> Parsed<()> {
         if answered > PRESSURE_BYTES && self.node.traffic().pressure() == MemoryPressure::Critical {
-            return Err(fixed(
-                "TRYAGAIN this node has no memory for a reply of this size now",
-            ));
+            return Err(NO_MEMORY);
         }
         Ok(())
     }
@@ -249,7 +247,7 @@ pub(super) fn failure_reply(failure: &Failure) -> RespReply {
         Failure::TimeUnknown => return TIME_UNKNOWN,
         Failure::NotServing => "LOADING this node is not ready to serve".to_owned(),
         Failure::Overloaded => {
-            "TRYAGAIN this node has reached its limit of concurrent requests".to_owned()
+            "TRYAGAIN this node has reached its limit of concurrent requests, or of memory for large ones".to_owned()
         }
         Failure::QuorumNotMet(..) | Failure::DeadlineExceeded(_) => {
             format!("TRYAGAIN too few replicas answered, and nothing was applied ({code})")

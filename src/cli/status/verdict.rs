@@ -111,6 +111,12 @@ fn own_problems(status: &Value, node: &str) -> Vec<String> {
         Some(_) | None => None,
     };
     wrong.extend(takes.map(|why| format!("the disk of {node} is {why}")));
+    if let Some(pressure @ ("high" | "critical")) = at(status, "/memory_pressure").as_str() {
+        wrong.push(format!(
+            "the memory pressure of {node} is {pressure}, so large requests wait or are refused: \
+             raise --memory if this repeats"
+        ));
+    }
     let store = at(status, "/store");
     let damaged = number(store, "damaged").saturating_sub(number(store, "mended"));
     if damaged > 0 {
@@ -179,6 +185,7 @@ mod tests {
             "members": members,
             "store": {"damaged": 2, "mended": 2},
             "disk": {"space": "ample"},
+            "memory_pressure": "none",
         })
     }
 
@@ -197,6 +204,17 @@ mod tests {
             assert_eq!(lines.len(), 1 + usize::from(want.is_some()), "{lines:?}");
             let is_told = lines.concat().contains(want.unwrap_or_default());
             assert!(is_told, "{lead}: {lines:?}");
+        }
+    }
+
+    #[test]
+    fn memory_pressure_is_a_problem() {
+        for pressure in ["high", "critical"] {
+            let mut status = three();
+            status["memory_pressure"] = json!(pressure);
+            let lines = of(&status);
+            assert!(lines[0].starts_with("Not all well"), "{lines:?}");
+            assert!(lines[1].contains(pressure) && lines[1].contains("raise --memory"));
         }
     }
 

@@ -12,6 +12,7 @@ use super::*;
 use crate::actors::requests::handle::Readiness;
 use crate::clock::monotonic;
 use crate::connections::Connections;
+use crate::limits::PRESSURE_BYTES;
 use crate::metrics::redis::RedisCounts;
 use crate::resp::batch::CommandBatch;
 use crate::resp::server::RespServer;
@@ -167,4 +168,23 @@ async fn the_commands_of_a_client_that_has_left_run_to_their_end() {
     let rig = sent(b"PING\r\nINCR k\r\nINCR k\r\n", pending()).await;
     drop(rig.client);
     assert_eq!((rig.serving.await, rig.ran.get()), (CloseReason::Client, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn under_pressure_a_large_echo_is_refused() {
+    let text = "e".repeat(PRESSURE_BYTES + 1);
+    let echo = format!("*2\r\n$4\r\nECHO\r\n${}\r\n{text}\r\n", text.len());
+    for (is_short, start) in [(false, b"$4194305"), (true, b"-TRYAGAI")] {
+        let mut rig = sent(b"", pending()).await;
+        let traffic = rig.connections.traffic();
+        traffic.saw_resident(u64::from(is_short) * traffic.room());
+        let asking = async {
+            rig.client.write_all(echo.as_bytes()).await.unwrap();
+            rig.client.read_u64().await.unwrap().to_be_bytes()
+        };
+        tokio::select! {
+            reason = rig.serving => panic!("closed: {reason:?}"),
+            answer = asking => assert_eq!(&answer, start),
+        }
+    }
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::transaction::{QueuedCommands, Transaction};
 use super::{RespSession, database_number};
 use crate::clock::stamp;
-use crate::resp::arguments::{Parsed, fixed, integer, is, shown, wrong_arity};
+use crate::resp::arguments::{NO_MEMORY, Parsed, fixed, integer, is, shown, wrong_arity};
 use crate::resp::describe;
 use crate::resp::encoder::RespVersion;
 use crate::resp::reply::RespReply;
@@ -53,11 +53,19 @@ pub(super) fn check_subcommand(command: &RespCommand, args: &[Bytes]) -> Parsed<
 }
 
 impl RespSession {
+    /// Unlike the reply of a read, an echo has not waited for memory.
+    fn echo(&self, text: &Bytes) -> Parsed<RespReply> {
+        if text.len() > self.server.connections.traffic().tightened(usize::MAX) {
+            return Err(NO_MEMORY);
+        }
+        Ok(RespReply::Bulk(text.clone()))
+    }
+
     /// Runs a command whose number of arguments has been checked.
     pub(super) fn run(&mut self, name: &str, args: &[Bytes]) -> Parsed<RespReply> {
         match (name, args) {
             ("ping", []) => return Ok(RespReply::Simple("PONG")),
-            ("ping" | "echo", [text]) => return Ok(RespReply::Bulk(text.clone())),
+            ("ping" | "echo", [text]) => return self.echo(text),
             ("hello", _) => return self.hello(args),
             ("client", [asked, rest @ ..]) => return self.client(asked, rest),
             ("config", [_get, patterns @ ..]) => return Ok(self.server.config(patterns)),

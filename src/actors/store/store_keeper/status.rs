@@ -55,7 +55,7 @@ pub struct StoreStatus {
     pub mended: u64,
     /// This node's incarnation, as 16 hexadecimal digits.
     pub incarnation: String,
-    /// The number of this start.
+    /// Rises with each start, and periodically while the node writes.
     pub boot: u64,
     /// `always`, `interval` or `os`.
     pub durability: &'static str,
