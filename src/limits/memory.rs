@@ -100,7 +100,7 @@ impl MemoryBudget {
     pub fn pressure(&self, resident: u64) -> MemoryPressure {
         if self.room(resident) > 0 {
             MemoryPressure::None
-        } else if resident < self.total - self.other / 8 * 3 {
+        } else if resident < self.total - self.other / 2 {
             MemoryPressure::High
         } else {
             MemoryPressure::Critical
@@ -222,11 +222,11 @@ mod tests {
     fn pressure_begins_above_all_parts_but_the_last_and_leaves_a_margin() {
         use MemoryPressure::{Critical, High, None};
         let least = MemoryBudget::of(MIN_MEMORY);
-        let pressures = [175, 176, 207, 208, 999].map(|mib| least.pressure(mib * MIB));
+        let pressures = [175, 176, 191, 192, 999].map(|mib| least.pressure(mib * MIB));
         assert_eq!(pressures, [None, High, High, Critical, Critical]);
         for budget in (8..20).map(|power| MemoryBudget::of(MIB << power)) {
             assert!(budget.room(budget.total - budget.other) >= 48 * MIB);
-            assert_eq!(budget.pressure(budget.total - 48 * MIB), Critical);
+            assert_eq!(budget.pressure(budget.total - 64 * MIB), Critical);
         }
     }
 
