@@ -81,6 +81,38 @@ pub enum Mutant {
     LaterWriteOvertakes,
     /// Expired values are removed without a read of the other owners.
     ExpiryWithoutRead,
+    /// Lifetimes that do not overlap count as one life.
+    AllLivesAreOne,
+    /// A change that knows no lifetime states that its key never ends.
+    SilenceIsPermanent,
+    /// A change does not repeat the lifetime that it knows.
+    NoRestatement,
+    /// A repeated lifetime counts like a stated one.
+    RestatementWins,
+    /// A renewal forgets when its life began.
+    RenewalBeginsAnew,
+    /// A record keeps no life that has ended.
+    EndedLifeIsForgotten,
+    /// An addition is judged by its own time, not by that of its counter.
+    AdditionOutlivesCounter,
+    /// The expiry of a plain integer does not end the additions to it.
+    BaseIsNoLife,
+    /// An item whose writer did not know the time ends with any life.
+    UnstampedIsOld,
+    /// A write is decided at a time before that of a write in its record.
+    SlowClockDecides,
+    /// A relative lifetime is counted from the arrival of its request.
+    LifetimeCountsFromArrival,
+    /// Redis clients see an older concurrent value once the latest has expired.
+    OlderValueReturns,
+    /// Newer offsets evict one that is subtracted from a share.
+    OffsetLeavesItsShare,
+    /// A delete without a clock is answered although it has reached no owner.
+    FallbacksAnswerDelete,
+    /// A delete leaves the values that seem expired.
+    DeleteSparesExpired,
+    /// The read of a Redis client is answered before a quorum holds its result.
+    RedisReadStepsBack,
 }
 
 /// Selects the mutant. It lacks the prefix of a node's settings, because tests remove such
@@ -91,7 +123,7 @@ pub const VARIABLE: &str = "MUTANT_OF_QUORATE";
 impl Mutant {
     /// Every one.
     #[cfg(feature = "mutants")]
-    pub const ALL: [Self; 38] = [
+    pub const ALL: [Self; 54] = [
         Self::NoSyncBeforeAck,
         Self::EngineIgnoresSync,
         Self::LastWriteWins,
@@ -130,6 +162,22 @@ impl Mutant {
         Self::EarlierEndWins,
         Self::LaterWriteOvertakes,
         Self::ExpiryWithoutRead,
+        Self::AllLivesAreOne,
+        Self::SilenceIsPermanent,
+        Self::NoRestatement,
+        Self::RestatementWins,
+        Self::RenewalBeginsAnew,
+        Self::EndedLifeIsForgotten,
+        Self::AdditionOutlivesCounter,
+        Self::BaseIsNoLife,
+        Self::UnstampedIsOld,
+        Self::SlowClockDecides,
+        Self::LifetimeCountsFromArrival,
+        Self::OlderValueReturns,
+        Self::OffsetLeavesItsShare,
+        Self::FallbacksAnswerDelete,
+        Self::DeleteSparesExpired,
+        Self::RedisReadStepsBack,
     ];
 
     /// Its name in [`VARIABLE`].
@@ -175,6 +223,22 @@ impl Mutant {
             Self::EarlierEndWins => "earlier-end-wins",
             Self::LaterWriteOvertakes => "later-write-overtakes",
             Self::ExpiryWithoutRead => "expiry-without-read",
+            Self::AllLivesAreOne => "all-lives-are-one",
+            Self::SilenceIsPermanent => "silence-is-permanent",
+            Self::NoRestatement => "no-restatement",
+            Self::RestatementWins => "restatement-wins",
+            Self::RenewalBeginsAnew => "renewal-begins-anew",
+            Self::EndedLifeIsForgotten => "ended-life-is-forgotten",
+            Self::AdditionOutlivesCounter => "addition-outlives-counter",
+            Self::BaseIsNoLife => "base-is-no-life",
+            Self::UnstampedIsOld => "unstamped-is-old",
+            Self::SlowClockDecides => "slow-clock-decides",
+            Self::LifetimeCountsFromArrival => "lifetime-counts-from-arrival",
+            Self::OlderValueReturns => "older-value-returns",
+            Self::OffsetLeavesItsShare => "offset-leaves-its-share",
+            Self::FallbacksAnswerDelete => "fallbacks-answer-delete",
+            Self::DeleteSparesExpired => "delete-spares-expired",
+            Self::RedisReadStepsBack => "redis-read-steps-back",
         }
     }
 

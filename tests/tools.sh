@@ -5,7 +5,8 @@
 #
 #   tests/tools.sh [NAME…]     consul nginx-1.22 nginx-1.31 consul-template dockerd docker-compose
 #                              busybox nginx-stream redis-server etcd quorate-0.1.0
-#                              quorate-7710563; all by default. On request: quorate-0.3.0
+#                              quorate-7710563 quorate-0.3.3; all by default.
+#                              On request: quorate-0.3.0
 set -eu
 cd "$(dirname "$0")/.."
 mkdir -p target/tools/bin
@@ -138,7 +139,8 @@ get_release() {
 	history archive "$2" | tar -x -C "$source"
 	sed -i 's/^\(name\|default-run\) = "quorate"$/\1 = "quorate-released"/' \
 		"$source/Cargo.toml" "$source/Cargo.lock"
-	printf '\n[lib]\nname = "quorate"\n' >>"$source/Cargo.toml"
+	grep -qx '\[lib\]' "$source/Cargo.toml" || printf '\n[lib]\n' >>"$source/Cargo.toml"
+	sed -i 's/^\[lib\]$/&\nname = "quorate"/' "$source/Cargo.toml"
 	# With today's profile, or no compiled dependency could be used again.
 	sed -i '/^\[profile\.dev/,/^$/d' "$source/Cargo.toml"
 	sed -n '/^\[profile\.dev/,/^$/p' Cargo.toml >>"$source/Cargo.toml"
@@ -167,6 +169,7 @@ need() {
 	redis-server | redis-cli | redis-benchmark) get_redis ;;
 	quorate-0.1.0) get_release "$1" "$release" ;;
 	quorate-0.3.0) get_release "$1" d84ab5cb0e3d2540a980f006da3a31ff5d8025bb ;;
+	quorate-0.3.3) get_release "$1" 3b366dac96896016034acfbbcc70a5003e477fb4 ;;
 	quorate-7710563) get_release "$1" 77105639605e38b2b673e034a4db4139389425c7 ;;
 	*) echo "no such tool: $1" >&2 && exit 2 ;;
 	esac
@@ -177,7 +180,7 @@ if [ $# -eq 0 ]; then
 	set -- consul nginx-1.22 nginx-1.31 consul-template dockerd docker-compose busybox \
 		nginx-stream redis-server etcd
 	# Without the history the tests that need it fail, and say what to do.
-	! history cat-file -e "$release" 2>/dev/null || set -- "$@" quorate-0.1.0 quorate-7710563
+	! history cat-file -e "$release" 2>/dev/null || set -- "$@" quorate-0.1.0 quorate-7710563 quorate-0.3.3
 fi
 for tool in "$@"; do
 	need "$tool"

@@ -54,8 +54,8 @@ pub(super) struct Args {
         value_delimiter = ',',
         value_name = "W1,…",
         // Earlier ones get the spare clients, and races need several.
-        default_value = "w7,w1,w2,w3,w4,w5,w6,w8,w9,w10,w11,w12",
-        default_value_if("endpoints", ArgPredicate::IsPresent, "w7,w1,w2,w3,w4,w5,w6,w8,w9,w10,w11")
+        default_value = "w7,w1,w2,w3,w4,w5,w6,w8,w9,w10,w11,w13,w14,w12",
+        default_value_if("endpoints", ArgPredicate::IsPresent, "w7,w1,w2,w3,w4,w5,w6,w8,w9,w10,w11,w13,w14")
     )]
     workloads: Vec<Workload>,
     /// Faults to inject, in sequence; none disables them
@@ -80,7 +80,7 @@ pub(super) struct Args {
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=64))]
     nodes: u16,
     /// Number of clients, spread over the workloads
-    #[arg(long, default_value_t = 28, value_parser = clap::value_parser!(u32).range(1..=500))]
+    #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=500))]
     sessions: u32,
     /// Time allowed for the replicas to converge after the last fault; 0 skips this check
     #[arg(long, value_parser = seconds_or_none, default_value = "60", value_name = "SECONDS")]

@@ -42,7 +42,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Level;
 use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::security::peers::{PeerKey, life_name};
-use crate::wire::peer::{BATCH_PATH, Batch, FROM_HEADER, KEYS_PATH, PROTOCOL, PROTOCOL_RAISED};
+use crate::wire::peer::{BATCH_PATH, Batch, FROM_HEADER, KEYS_PATH, PROTOCOLS};
 use crate::wire::ring::decode_ring;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -276,12 +276,13 @@ fn check(
 
 fn check_protocol(request: &RequestHead) -> Result<(), CallRefusal> {
     let theirs = header(request, PROTOCOL_HEADER).unwrap_or("none");
-    if [PROTOCOL, PROTOCOL_RAISED].contains(&theirs) {
+    if PROTOCOLS.contains(&theirs) {
         return Ok(());
     }
     let message = format!(
-        "this node runs quorate {VERSION} with peer protocol versions {PROTOCOL} and \
-         {PROTOCOL_RAISED}, but the caller uses version {theirs}: they are incompatible"
+        "this node runs quorate {VERSION} with peer protocol versions {}, but the caller uses \
+         version {theirs}: they are incompatible",
+        PROTOCOLS.join(", ")
     );
     Err(CallRefusal(StatusCode::UPGRADE_REQUIRED, message))
 }

@@ -140,7 +140,8 @@ impl WriteParts {
             let (value, clock) = parse(kind, headers, &body, query.clock, limits)?;
             (WriteOperation::new(key, kind, value), clock)
         };
-        (operation.condition, operation.ttl) = (condition::of_write(headers)?, query.ttl);
+        operation.condition = condition::of_write(headers)?;
+        operation.ttl_ms = query.ttl.map(|seconds| seconds.saturating_mul(1000));
         let says_what_it_replaces =
             !matches!(operation.condition, Condition::Any | Condition::Except(_));
         if kind == WriteKind::Put && clock.is_none() && !says_what_it_replaces {

@@ -21,6 +21,7 @@ pub(super) fn default_options(request: &HttpRequest) -> Options {
     Options {
         quorum: None,
         strict: false,
+        monotonic: false,
         trace: trace_of(request),
         user: caller_of(request).map(|caller| caller.name.clone()),
     }

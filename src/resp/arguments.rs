@@ -7,7 +7,9 @@ use bytes::Bytes;
 
 use super::glob;
 use super::reply::RespReply;
-use crate::dynamo::version::{CommandError, KeyCommand, KeyContent, Returned};
+use crate::dynamo::version::{
+    CommandError, EndCondition, KeyCommand, KeyContent, NewEnd, Returned,
+};
 use crate::limits::LONGEST_TTL;
 use crate::script::string;
 use crate::script::text::whole_number;
@@ -50,6 +52,31 @@ pub(super) struct Translated {
 pub(super) struct TimeUnit {
     pub(super) millis: i64,
     pub(super) is_relative: bool,
+}
+
+/// An end in milliseconds: since 1970, or after the commit of its command.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct StatedEnd {
+    millis: u64,
+    is_relative: bool,
+}
+
+impl StatedEnd {
+    pub(super) fn of_value(self) -> NewEnd {
+        if self.is_relative {
+            NewEnd::In(self.millis)
+        } else {
+            NewEnd::At(self.millis)
+        }
+    }
+
+    pub(super) fn expire(self, condition: EndCondition) -> KeyCommand {
+        if self.is_relative {
+            KeyCommand::ExpireIn(self.millis, condition)
+        } else {
+            KeyCommand::Expire(Some(self.millis), condition)
+        }
+    }
 }
 
 pub(super) const fn fixed(text: &'static str) -> RespReply {
@@ -96,19 +123,25 @@ impl KeyArguments<'_> {
         integer(&self.get(at))
     }
 
-    /// The moment that a number stands for, a hundred years away at most.
-    pub(super) fn moment(&self, number: i64, unit: TimeUnit) -> Parsed<u64> {
+    /// The end that a number stands for, a hundred years away at most.
+    pub(super) fn moment(&self, number: i64, unit: TimeUnit) -> Parsed<StatedEnd> {
         let now = self.now.ok_or(TIME_UNKNOWN)?;
         let base = if unit.is_relative { now } else { 0 };
         let moment = number
             .checked_mul(unit.millis)
             .and_then(|ms| ms.checked_add_unsigned(base));
         let moment = moment.ok_or_else(|| self.invalid_time())?;
-        Ok(moment.max(0).cast_unsigned().min(now + LONGEST_TTL * 1000))
+        let moment = moment.max(0).cast_unsigned().min(now + LONGEST_TTL * 1000);
+        let millis = moment.saturating_sub(base);
+        let is_relative = unit.is_relative;
+        Ok(StatedEnd {
+            millis,
+            is_relative,
+        })
     }
 
     /// The same for the commands on strings, which take only positive numbers.
-    pub(super) fn positive_moment(&self, number: &[u8], unit: TimeUnit) -> Parsed<u64> {
+    pub(super) fn positive_moment(&self, number: &[u8], unit: TimeUnit) -> Parsed<StatedEnd> {
         match integer(number)? {
             ..=0 => Err(self.invalid_time()),
             number => self.moment(number, unit),

@@ -149,6 +149,16 @@ impl Database {
                     end: NewEnd::At(end),
                 },
             ] => put(value, Some(*end)),
+            [
+                KeyCommand::Set {
+                    value,
+                    exists: None,
+                    end: NewEnd::In(millis),
+                },
+            ] => WriteOperation {
+                ttl_ms: Some(*millis),
+                ..put(value, None)
+            },
             [KeyCommand::Delete] => WriteOperation::new(key, WriteKind::Delete, Body::Tombstone),
             _ => WriteOperation::of_commands(key, commands.to_vec()),
         };
@@ -212,6 +222,7 @@ impl Database {
         Options {
             quorum: None,
             strict: false,
+            monotonic: true,
             trace: self.trace,
             user: self.caller.as_ref().map(|caller| caller.name.clone()),
         }

@@ -48,14 +48,20 @@ pub(super) fn expire(asked: KeyArguments<'_>) -> Parsed<Translated> {
         expires: (nx || xx).then_some(xx),
         later: (gt || lt).then_some(gt),
     };
-    Ok(Translated::plain(KeyCommand::Expire(Some(end), condition)))
+    Ok(Translated::plain(end.expire(condition)))
 }
 
 /// `TTL`, `PTTL`, `EXPIRETIME` and `PEXPIRETIME`.
 pub(super) fn ttl(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (now, unit) = (asked.now.ok_or(TIME_UNKNOWN)?, millis(asked.name));
-    let since = if asked.name.ends_with("ttl") { now } else { 0 };
+    let is_relative = asked.name.ends_with("ttl");
     Ok(Translated::read(move |content| {
+        let read_at = content.as_ref().and_then(|content| content.read_at);
+        let since = if is_relative {
+            read_at.unwrap_or(now)
+        } else {
+            0
+        };
         let left = |end: u64| (end.saturating_sub(since).cast_signed() + unit / 2) / unit;
         Ok(RespReply::Integer(
             content.map_or(-2, |content| content.expires.map_or(-1, left)),

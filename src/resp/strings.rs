@@ -46,13 +46,11 @@ impl<'a> SetOptions<'a> {
             Some((word, Some(number))) => {
                 let millis = if word.starts_with(b"p") { 1 } else { 1000 };
                 let is_relative = !word.ends_with(b"at");
-                NewEnd::At(asked.positive_moment(
-                    number,
-                    TimeUnit {
-                        millis,
-                        is_relative,
-                    },
-                )?)
+                let unit = TimeUnit {
+                    millis,
+                    is_relative,
+                };
+                asked.positive_moment(number, unit)?.of_value()
             }
         })
     }
@@ -92,7 +90,7 @@ pub(super) fn set(asked: KeyArguments<'_>) -> Parsed<Translated> {
         Ok(Translated::ok(KeyCommand::Set {
             value: asked.get(1),
             exists: None,
-            end: NewEnd::At(end),
+            end: end.of_value(),
         }))
     };
     let set = |exists, end| KeyCommand::Set {
@@ -131,6 +129,7 @@ pub(super) fn getex(asked: KeyArguments<'_>) -> Parsed<Translated> {
         Ok(NewEnd::Default) => Translated::plain(KeyCommand::Read),
         Ok(NewEnd::Keep) => exchange(KeyCommand::Expire(None, persists)),
         Ok(NewEnd::At(end)) => exchange(KeyCommand::Expire(Some(end), EndCondition::default())),
+        Ok(NewEnd::In(millis)) => exchange(KeyCommand::ExpireIn(millis, EndCondition::default())),
         Err(error) if asked.now.is_none() => return Err(error),
         // Redis looks at the number only if the key holds a string.
         Err(error) => Translated::read(|content| {

@@ -6,15 +6,19 @@ use super::text::string_of;
 use crate::dynamo::version::{
     CommandError, FieldValue, HeldValue, KeyContent, Shape, ShownValue, State,
 };
+use crate::mutant::Mutant;
 use crate::wire::value::json;
 
-/// The latest of the values in a state that holds nothing expired. Every node picks the same.
+/// The latest of the values in a state as a reader sees it, unless a later one has expired. Every
+/// node picks the same.
 pub(super) fn latest(state: &State) -> Option<ShownValue<'_>> {
     let values = state.values().into_iter();
-    values.max_by_key(|value| (value.written, value.dot))
+    let latest = values.max_by_key(|value| (value.written, value.dot))?;
+    let is_hidden = latest.written < state.expired_stamp();
+    (!is_hidden || Mutant::OlderValueReturns.is_chosen()).then_some(latest)
 }
 
-/// What a state that holds nothing expired shows.
+/// What a state as a reader sees it shows.
 #[must_use]
 pub fn content(state: &State) -> Option<KeyContent> {
     let ShownValue { shape, expires, .. } = latest(state)?;
@@ -29,7 +33,11 @@ pub fn content(state: &State) -> Option<KeyContent> {
             HeldValue::Map(fields.collect())
         }
     };
-    Some(KeyContent { value, expires })
+    Some(KeyContent {
+        value,
+        expires,
+        read_at: None,
+    })
 }
 
 pub(super) fn field_json(value: FieldValue<'_>) -> Bytes {

@@ -38,9 +38,10 @@ pub struct Script<'a> {
 }
 
 impl Script<'_> {
-    /// Runs the commands in order. One that is refused changes nothing, and stops no other.
+    /// Runs the commands in order, all at the same time. One that is refused changes nothing, and stops no other.
     pub fn run(&mut self, commands: &[KeyCommand]) -> Vec<Returned> {
         let mut bytes = 0;
+        self.bounds = self.bounds.after(&self.state);
         let results = commands.iter().map(|command| {
             if bytes > MAX_REPLY_BYTES {
                 return Returned::Refused(CommandError::TooMuchReturned);
@@ -71,6 +72,10 @@ impl Script<'_> {
             KeyCommand::Restore(content) => self.restore(content).map(|()| 1)?,
             KeyCommand::Delete => self.delete()?.into(),
             KeyCommand::Expire(end, condition) => self.expire(*end, *condition)?.into(),
+            KeyCommand::ExpireIn(millis, condition) => {
+                let end = self.bounds.now.saturating_add(*millis);
+                self.expire(Some(end), *condition)?.into()
+            }
             KeyCommand::Splice(offset, bytes) => self.splice(*offset, bytes)?,
             KeyCommand::Add(field, amount) => self.add(field.as_ref(), *amount)?,
             KeyCommand::AddDecimal(field, amount) => {
@@ -86,7 +91,9 @@ impl Script<'_> {
     }
 
     fn content(&self) -> Option<KeyContent> {
-        content(&self.state.at(self.bounds.now))
+        let mut content = content(&self.state.at(self.bounds.now))?;
+        content.read_at = content.expires.map(|_| self.bounds.now);
+        Some(content)
     }
 
     /// The key's end, `u64::MAX` for never; `None` if the key is absent.
@@ -119,6 +126,7 @@ impl Script<'_> {
         }
         let expires = match (end, self.end()) {
             (NewEnd::Keep, Some(end)) | (NewEnd::At(end), _) => self.allowed(end),
+            (NewEnd::In(millis), _) => self.allowed(self.bounds.now.saturating_add(millis)),
             (NewEnd::Keep | NewEnd::Default, _) => (self.rule)(None),
         };
         self.write(WriteKind::Put, stored_string(value).until(expires), None)
@@ -154,9 +162,10 @@ impl Script<'_> {
         })
     }
 
+    /// Also removes values that are hidden or seem expired: a renewal elsewhere would bring them back.
     fn delete(&mut self) -> Outcome<bool> {
         let exists = self.end().is_some();
-        if exists {
+        if self.state.is_live() {
             self.write(WriteKind::Delete, Body::Tombstone, None)?;
         }
         Ok(exists)
@@ -215,6 +224,9 @@ impl Script<'_> {
 
     fn field(&self, name: &Bytes) -> Outcome<Option<Bytes>> {
         self.check_type(Some(ValueType::Map))?;
+        if self.end().is_none() {
+            return Ok(None);
+        }
         let (shown, name) = (self.state.at(self.bounds.now), name.clone());
         let items = shown.entries.in_slot(&ItemSlot {
             of: ValueType::Map,
@@ -265,13 +277,11 @@ impl Script<'_> {
 
     fn edit(&mut self, edit: &Edit, only_new: bool) -> Outcome<i64> {
         self.check_type(Some(edit.of))?;
-        let shown = self.state.at(self.bounds.now);
+        let (shown, exists) = (self.state.at(self.bounds.now), self.end().is_some());
         let is_there = |name: &Bytes| {
             let name = name.clone();
-            !shown
-                .entries
-                .in_slot(&ItemSlot { of: edit.of, name })
-                .is_empty()
+            let slot = ItemSlot { of: edit.of, name };
+            exists && !shown.entries.in_slot(&slot).is_empty()
         };
         let steps = || edit.steps.iter();
         let changed = steps()
@@ -290,13 +300,19 @@ impl Script<'_> {
         self.apply(Edit { of, steps })
     }
 
+    /// An edit of an absent key creates it anew, without the values that an expired one hides.
     fn apply(&mut self, edit: Edit) -> Outcome<()> {
+        let hides = self.end().is_none() && self.state.at(self.bounds.now).is_live();
         self.change(ValueChange {
             edit: Some(edit),
             expires: (self.rule)(None),
             renews: false,
             latest: self.allowed(u64::MAX),
-            others: OtherValues::Stay,
+            others: if hides {
+                OtherValues::Go
+            } else {
+                OtherValues::Stay
+            },
         })
     }
 
@@ -335,7 +351,8 @@ impl Script<'_> {
         ) {
             Ok(decided) => (self.state, self.minted) = (decided.state, decided.minted),
             Err(Refused::Unfit(why, _)) => return Err(why.into()),
-            // The others need a condition, an absent key, values that stay, or a repetition.
+            Err(Refused::NothingToDelete(_)) => {}
+            // The others need a condition, values that stay, or a repetition.
             Err(_) => return Err(CommandError::TooLarge),
         }
         Ok(())

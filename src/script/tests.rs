@@ -140,3 +140,69 @@ fn a_permanent_value_that_is_appended_to_or_restored_gets_only_the_maximum_of_a_
         assert_eq!(run(&permanent, 2, &[command]).0.expiries(), [Some(1002)]);
     }
 }
+
+#[test]
+fn all_commands_of_a_commit_count_lifetimes_from_its_time() {
+    let expire = KeyCommand::ExpireIn(300, EndCondition::default());
+    let commands = [
+        set("0", NewEnd::In(200)),
+        KeyCommand::Add(None, 1),
+        KeyCommand::Read,
+    ];
+    let (state, returned) = run(&State::default(), 5000, &commands);
+    let Returned::Content(Some(read)) = &returned[2] else {
+        panic!("{returned:?}");
+    };
+    assert_eq!((read.read_at, read.expires), (Some(5000), Some(5200)));
+    assert_eq!(run(&state, 5100, &[expire]).0.expiries(), [Some(5400)]);
+}
+
+#[test]
+fn the_latest_value_decides_also_once_it_has_expired_and_was_removed() {
+    let field = |name: &'static str| {
+        let steps = vec![(name.into(), SlotEdit::Put("1".into()))];
+        KeyCommand::Edit(Edit::of(ValueType::Map, steps).unwrap())
+    };
+    let expire = KeyCommand::Expire(Some(10), EndCondition::default());
+    let old = [
+        set("7", NewEnd::Default),
+        set("x", NewEnd::Default),
+        field("old"),
+    ];
+    let new = [
+        vec![set("8", NewEnd::At(10))],
+        vec![set("y", NewEnd::At(10))],
+        vec![field("new"), expire],
+    ];
+    for (older, later) in old.iter().flat_map(|a| new.iter().map(move |b| (a, b))) {
+        let (old, _) = run(&State::default(), 1, std::slice::from_ref(older));
+        let (new, _) = run(&State::default(), 2, later);
+        let removal = new.removal_of_expired(20, 20).unwrap();
+        let actor = new.context.vector()[0].0;
+        let at = Bounds {
+            now: 20,
+            ..Bounds::NONE
+        };
+        let removed = decide(&new, Some(actor), &removal, at, || actor).unwrap();
+        for both in [sync(&old, &new), sync(&old, &removed.state)] {
+            assert_eq!(content(&both.at(20)), None, "{older:?} {later:?}");
+            assert_eq!(
+                both.at(20).live().len(),
+                old.live().len(),
+                "HTTP clients see it"
+            );
+            for write in [KeyCommand::Add(None, 1), field("old")] {
+                let (after, returned) = run(&both, 21, &[write]);
+                assert_eq!(
+                    (returned, after.at(21).values().len()),
+                    (vec![Returned::Number(1)], 1)
+                );
+            }
+            let (after, returned) = run(&both, 21, &[KeyCommand::Delete]);
+            assert_eq!(
+                (returned, after.is_live()),
+                (vec![Returned::Number(0)], false)
+            );
+        }
+    }
+}

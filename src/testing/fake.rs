@@ -308,6 +308,7 @@ pub(crate) fn options() -> Options {
     Options {
         quorum: None,
         strict: false,
+        monotonic: false,
         trace: TraceId::new("test").unwrap(),
         user: None,
     }

@@ -22,9 +22,9 @@ use crate::dynamo::version::{Mint, Refused, Unfit};
 
 /// Major version of the peer protocol; a node refuses peers of another one.
 pub const PROTOCOL: &str = "1";
-/// The version in the calls of a node whose ring is above the first feature level. The messages are
-/// the same, but older releases refuse it. They would drop the parts of a record that they do not know.
-pub const PROTOCOL_RAISED: &str = "2";
+/// The version in the calls of a node whose ring is at each feature level. The messages are the same,
+/// but older releases refuse it. They would drop the parts of a record that they do not know.
+pub const PROTOCOLS: [&str; 3] = [PROTOCOL, "2", "3"];
 /// The minor version. Nodes understand lower ones, and ignore unknown fields of higher ones. A
 /// feature that cannot be ignored is a capability.
 pub const PROTOCOL_MINOR: u32 = 1;

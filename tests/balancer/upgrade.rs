@@ -1,4 +1,4 @@
-//! A rolling upgrade from each of the first two releases to this build.
+//! A rolling upgrade from the first two releases and the latest to this build.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
 use crate::support::load::{Load, Stop};
-use crate::support::tools::{released, second_release, this_build};
+use crate::support::tools::{latest_release, released, second_release, this_build};
 use crate::support::{Client, Cluster, Node, eventually};
 use crate::{SOON, USERS, after_requests, assert_unnoticed, await_rotation};
 
@@ -65,7 +65,7 @@ fn an_upgrade_from_the_second_release_under_verify_fails_no_request_and_raises_t
         let _stop = Stop(&is_over);
         scope.spawn(|| {
             while !is_over.load(Ordering::SeqCst) {
-                verify(&address, &history);
+                verify(&address, "w7,w1,w2,w3,w4,w5,w6", &history);
             }
         });
         load.during(1, || {
@@ -83,11 +83,32 @@ fn an_upgrade_from_the_second_release_under_verify_fails_no_request_and_raises_t
     load.check(&address);
 }
 
+#[test]
+fn an_upgrade_from_the_latest_release_under_verify_fails_no_request_and_raises_the_level() {
+    let mut upgrade = Upgrade::from(&latest_release(), None);
+    let (address, new) = (upgrade.balancer.address.clone(), this_build());
+    let history = upgrade.cluster.dir.path().join("history.jsonl");
+    let (load, is_over) = (Load::at(&address), AtomicBool::new(false));
+    thread::scope(|scope| {
+        let _stop = Stop(&is_over);
+        scope.spawn(|| {
+            while !is_over.load(Ordering::SeqCst) {
+                verify(&address, "w7,w6,w8,w10,w11,w13,w14", &history);
+            }
+        });
+        load.during(1, || {
+            (0..3).for_each(|n| upgrade.switch(n, &new, &load));
+            upgrade.reaches_the_level(&load);
+        });
+    });
+    load.check(&address);
+}
+
 /// Runs the history checker for some seconds. It must find no violation and no failed request.
-fn verify(address: &str, history: &Path) {
+fn verify(address: &str, workloads: &str, history: &Path) {
     let mut command = Command::new(this_build());
     command.args(["verify", "--endpoints", address, "--sessions", "9"]);
-    command.args(["--workloads", "w7,w1,w2,w3,w4,w5,w6"]);
+    command.args(["--workloads", workloads]);
     command.args(["--seconds", "8", "--settle", "0.1", "--history"]);
     let ended = command.arg(history).output().unwrap();
     assert!(ended.status.success(), "{ended:?}");
@@ -164,7 +185,7 @@ impl Upgrade {
     fn reaches_the_level(&self, load: &Load) {
         for node in &self.cluster.nodes {
             eventually(SOON, "the level has risen", || {
-                node.status()["level"]["name"] == "operations"
+                node.status()["level"]["name"] == "lifetimes"
             });
         }
         after_requests(load, 100);

@@ -12,8 +12,9 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::support::keys::{are_there, store};
-use crate::support::tools::{released, second_release, this_build};
-use crate::support::{Client, Cluster, Node, copy_tree, eventually};
+use crate::support::redis::RedisConnection;
+use crate::support::tools::{latest_release, released, second_release, this_build};
+use crate::support::{Client, Cluster, Node, copy_tree, eventually, free_address};
 
 const TIME: Duration = Duration::from_mins(1);
 
@@ -43,7 +44,7 @@ fn switch(cluster: &mut Cluster, n: usize, program: &Path) {
 
 fn is_marked(node: &Node) -> bool {
     let format = std::fs::read_to_string(node.data.join("format")).unwrap();
-    format.ends_with("format 2\n")
+    format.ends_with("format 3\n")
 }
 
 fn comes_to(node: &Node, level: &str, held_back_by: &[&str]) {
@@ -96,16 +97,16 @@ fn the_level_rises_after_the_last_upgrade_and_only_then_is_there_no_way_back() {
 
     switch(&mut cluster, 1, &new);
     for node in &cluster.nodes {
-        comes_to(node, "operations", &[]);
-        assert!(is_marked(node) && has_metric(node, "quorate_ring_level 1"));
+        comes_to(node, "lifetimes", &[]);
+        assert!(is_marked(node) && has_metric(node, "quorate_ring_level 2"));
     }
     assert!(cluster.nodes[2].stop().success());
-    for program in [released(), old] {
+    for program in [released(), old, latest_release()] {
         cluster.nodes[2].program = program;
         let refused = cluster.nodes[2].command().output().unwrap();
         let said = String::from_utf8([refused.stdout, refused.stderr].concat()).unwrap();
         assert!(!refused.status.success(), "{said}");
-        assert!(said.contains("has format 2"), "{said}");
+        assert!(said.contains("has format 3"), "{said}");
     }
     restores_a_backup_from_before_the_upgrade(&mut cluster, &backup);
     are_there(&cluster, &told);
@@ -118,7 +119,7 @@ fn restores_a_backup_from_before_the_upgrade(cluster: &mut Cluster, backup: &Pat
     copy_tree(backup, &n3.data);
     start_as(n3, &second_release());
     comes_to_log(n3, "upgrade the caller to quorate");
-    comes_to_log(&cluster.nodes[0], "the caller version 2");
+    comes_to_log(&cluster.nodes[0], "the caller version 3");
     let (client, counter) = (Client::new(), cluster.nodes[0].url("visits"));
     assert_eq!(client.patch(&counter, &json!({"add": 7})).status, 200);
     let from_all = format!("{counter}?quorum=3");
@@ -126,7 +127,7 @@ fn restores_a_backup_from_before_the_upgrade(cluster: &mut Cluster, backup: &Pat
     assert_eq!(cluster.nodes[2].status()["ring"]["epoch"], 1);
 
     switch(cluster, 2, &this_build());
-    comes_to(&cluster.nodes[2], "operations", &[]);
+    comes_to(&cluster.nodes[2], "lifetimes", &[]);
     assert!(is_marked(&cluster.nodes[2]));
     cluster.wait_ready();
     eventually(TIME, "all three have the counter", || {
@@ -142,7 +143,7 @@ fn a_new_cluster_begins_at_the_level_and_only_this_release_may_join_it() {
         let added = Client::new().patch(&node.url(&node.name), &json!({"add": 1}));
         assert_eq!(added.status, 200, "{added:?}");
         let status = node.status();
-        assert_eq!(status["level"]["name"], "operations");
+        assert_eq!(status["level"]["name"], "lifetimes");
         assert_eq!(status["ring"]["epoch"], 1);
         assert!(is_marked(node));
     }
@@ -152,6 +153,64 @@ fn a_new_cluster_begins_at_the_level_and_only_this_release_may_join_it() {
     assert_eq!(joiner.status()["ring"], json!(null));
     switch(&mut cluster, 2, &this_build());
     assert!(is_marked(&cluster.nodes[2]));
+}
+
+/// Commands with lifetimes pass between both programs, and what they wrote keeps its lifetime.
+#[test]
+fn lifetimes_of_the_latest_release_hold_during_its_upgrade_and_afterwards() {
+    let (mut cluster, addresses) = (Cluster::prepare(3, &[]), [(); 3].map(|()| free_address()));
+    for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
+        node.program = latest_release();
+        node.extra.extend(["--redis".to_owned(), address.clone()]);
+    }
+    cluster.spawn_all();
+    let ask = |at: usize, line: &str| {
+        let words: Vec<&str> = line.split(' ').collect();
+        let answer = RedisConnection::to(&addresses[at % 3]).ask(&words);
+        assert!(!answer.is_error(), "{line}: {}", answer.text());
+        answer.integer().unwrap_or(-9)
+    };
+    for upgraded in 0..=3 {
+        cluster.wait_ready();
+        let level = if upgraded < 3 {
+            "operations"
+        } else {
+            "lifetimes"
+        };
+        for node in &cluster.nodes {
+            eventually(TIME, level, || node.status()["level"]["name"] == level);
+        }
+        for (at, key) in (0..12).map(|n| (n, format!("{upgraded}-{n}"))) {
+            ask(at, &format!("HSET s{key} user ada"));
+            ask(at, &format!("EXPIRE s{key} 3600"));
+            ask(at, &format!("SET n{key} 5 EX 3600 NX"));
+            ask(at, &format!("HSET gone{key} user ada"));
+            ask(at, &format!("PEXPIRE gone{key} 1"));
+        }
+        for (at, round) in (0..12).flat_map(|n| (0..=upgraded).map(move |round| (n, round))) {
+            let key = format!("{round}-{at}");
+            ask(at + 1, &format!("HSET s{key} seen{upgraded} 1"));
+            let expected =
+                [2 + upgraded - round, 6 + upgraded - round, 1].map(|n| n.try_into().unwrap());
+            eventually(TIME, "the key expires", || {
+                ask(at, &format!("HEXISTS gone{key} user")) == 0
+            });
+            ask(at + 1, &format!("HSET gone{key} seen 1"));
+            let lines = ["HLEN s", "INCR n", "HLEN gone"];
+            assert_eq!(
+                lines.map(|line| ask(at + 2, &format!("{line}{key}"))),
+                expected
+            );
+            let left = ["s", "n", "gone"].map(|name| ask(at, &format!("TTL {name}{key}")));
+            assert!(
+                matches!(left, [3000..=3600, 3000..=3600, -1]),
+                "{key}: {left:?}"
+            );
+        }
+        if upgraded < 3 {
+            switch(&mut cluster, upgraded, &this_build());
+        }
+    }
 }
 
 /// The status of a write with an expiry at n1, and the member that it blames.

@@ -9,6 +9,7 @@
 mod access;
 mod bad_input;
 mod keyspace;
+mod lifetimes;
 mod listener;
 mod node;
 mod pipelines;

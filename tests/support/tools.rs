@@ -38,6 +38,12 @@ pub fn second_release() -> PathBuf {
     installed("bin/quorate-7710563", by)
 }
 
+/// The program of the latest release.
+pub fn latest_release() -> PathBuf {
+    let by = "git fetch --unshallow; tests/tools.sh quorate-0.3.3";
+    installed("bin/quorate-0.3.3", by)
+}
+
 /// The path of a file that the project installs. It does not depend on cargo's build directory. If
 /// the file is missing, fails the test and names the command that installs it.
 pub fn installed(path: &str, by: &str) -> PathBuf {

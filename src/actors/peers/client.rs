@@ -35,7 +35,7 @@ use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::mutant::Mutant;
 use crate::security::peers::{ClusterKeys, PeerIdentity, life_name};
 use crate::security::stream::Stream;
-use crate::wire::peer::{BATCH_PATH, FROM_HEADER, PROTOCOL, PROTOCOL_RAISED};
+use crate::wire::peer::{BATCH_PATH, FROM_HEADER, PROTOCOLS};
 
 /// The connector's input.
 type Target = ConnectInfo<Uri>;
@@ -277,13 +277,10 @@ impl PeerClient {
 
     fn headers(&self, address: &str, to: To<'_>) -> impl Iterator<Item = (&'static str, String)> {
         let level = self.view.as_ref().map(|view| view.load().level());
-        let protocol = match level.unwrap_or_default() {
-            Level::Plain => PROTOCOL,
-            Level::Operations => PROTOCOL_RAISED,
-        };
+        let protocol = PROTOCOLS.get(usize::from(level.unwrap_or_default().number()));
         let headers = [
             ("host", Some(address.to_owned())),
-            (PROTOCOL_HEADER, Some(protocol.to_owned())),
+            (PROTOCOL_HEADER, protocol.map(ToString::to_string)),
             (LEVEL_HEADER, Some(Level::NEWEST.number().to_string())),
             (
                 PROOF_HEADER,

@@ -51,13 +51,12 @@ impl ReadCoordinator {
         reply: impl Into<AnswerTo<ReadAnswer>>,
     ) -> Self {
         let needed = router.read_quorum(read.options.quorum);
-        Self::with(
-            router,
-            read,
-            (ReadPurpose::Client, needed),
-            deadline,
-            reply.into(),
-        )
+        let purpose = if read.options.monotonic {
+            ReadPurpose::Monotonic
+        } else {
+            ReadPurpose::Client
+        };
+        Self::with(router, read, (purpose, needed), deadline, reply.into())
     }
 
     /// A coordinator for the read before a write. It asks R owners, and settles for the write's own
@@ -65,7 +64,7 @@ impl ReadCoordinator {
     #[must_use]
     pub fn for_write(
         router: ReplicaRouter,
-        read: Read,
+        (read, needs_owner): (Read, bool),
         deadline: Instant,
         reply: impl Into<AnswerTo<ReadAnswer>>,
     ) -> Self {
@@ -74,7 +73,7 @@ impl ReadCoordinator {
         Self::with(
             router,
             read,
-            (ReadPurpose::Write { least }, needed),
+            (ReadPurpose::Write { least, needs_owner }, needed),
             deadline,
             reply.into(),
         )
@@ -231,8 +230,9 @@ impl ReadCoordinator {
         let Some(reply) = self.reply.take() else {
             return;
         };
+        let is_for_client = !matches!(self.purpose, ReadPurpose::Write { .. });
         match answer {
-            Ok(found) if self.purpose == ReadPurpose::Client && found.state.has_ends() => {
+            Ok(found) if is_for_client && found.state.has_ends() => {
                 let time = self.node.router.time().clone();
                 actix::spawn(async move {
                     let now = time.wait().await.ok_or(Failure::TimeUnknown);

@@ -22,6 +22,8 @@ pub struct Options {
     pub quorum: Option<usize>,
     /// Owners only, and fresh reads.
     pub strict: bool,
+    /// While all owners answer, a read never shows less than an earlier one.
+    pub monotonic: bool,
     /// Follows the request through every node and log line.
     pub trace: TraceId,
     /// The authenticated user, if any.

@@ -97,7 +97,7 @@ impl WriteCoordinator {
                     let known = async move { time.wait().await }.into_actor(self);
                     ctx.spawn(known.map(|_, act, ctx| act.on(WriteEvent::TimeAwaited, ctx)));
                 }
-                WriteCommand::Read => self.read_first(ctx),
+                WriteCommand::Read { needs_owner } => self.read_first(needs_owner, ctx),
                 WriteCommand::Mint {
                     target,
                     epoch,
@@ -153,9 +153,10 @@ impl WriteCoordinator {
         }
     }
 
-    fn read_first(&self, ctx: &mut Context<Self>) {
+    fn read_first(&self, needs_owner: bool, ctx: &mut Context<Self>) {
         let ((sender, found), router) = (oneshot::channel(), self.node.router.clone());
-        ReadCoordinator::for_write(router, self.read.clone(), self.deadline, sender).start();
+        let read = (self.read.clone(), needs_owner);
+        ReadCoordinator::for_write(router, read, self.deadline, sender).start();
         ctx.spawn(found.into_actor(self).map(|found, act, ctx| {
             act.on(
                 WriteEvent::Read(found.unwrap_or(Err(Failure::NotServing))),

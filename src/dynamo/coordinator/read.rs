@@ -4,7 +4,7 @@
 //! | phase | waits for |
 //! |---|---|
 //! | `Asking` | R replies |
-//! | `WritingBack` | a quorum that holds the result, if the read is strict and its replies differ |
+//! | `WritingBack` | a quorum that holds the result, if the read is strict or monotonic and its replies differ |
 //! | `Draining` | the remaining replies, after the answer. Stale replicas are then repaired |
 
 mod fallbacks;
@@ -22,6 +22,7 @@ use crate::dynamo::quorum::{Acks, Decision, Fault, ReadQuorum, Shortfall, WriteB
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::{OwnerSet, Placement};
 use crate::dynamo::version::State;
+use crate::mutant::Mutant;
 
 /// The most restarts of one read after a change of the ring or a flip of its partition.
 pub const MAX_RESTARTS: u32 = 8;
@@ -143,7 +144,20 @@ impl ReadMachine {
     }
 
     fn writes_back(&self) -> bool {
-        self.settings.is_strict && self.settings.purpose == ReadPurpose::Client
+        match self.settings.purpose {
+            ReadPurpose::Client => self.settings.is_strict,
+            ReadPurpose::Monotonic => {
+                self.quorum.acks().hinted == 0 && !Mutant::RedisReadStepsBack.is_chosen()
+            }
+            ReadPurpose::Write { .. } => false,
+        }
+    }
+
+    /// Whether the read needs an owner's reply, and only fallbacks have answered.
+    fn lacks_owner(&self) -> bool {
+        let needs_owner =
+            matches!(self.settings.purpose, ReadPurpose::Write { needs_owner, .. } if needs_owner);
+        needs_owner && !self.quorum.has_owner()
     }
 
     fn placement(&self) -> Option<&Placement> {
@@ -242,7 +256,7 @@ impl<K: Knowledge> ReadStep<'_, K> {
             self.hedge();
             return self.set_timer(pause * 2);
         }
-        if !self.read.is_answered() {
+        if !self.read.is_answered() && !self.answer_without_write_back() {
             self.answer(Err(Failure::DeadlineExceeded(Applied::No)));
         }
         self.read.open = 0;
@@ -290,11 +304,32 @@ impl<K: Knowledge> ReadStep<'_, K> {
             return;
         }
         match self.read.quorum.decide() {
+            Decision::Done if self.read.lacks_owner() => self.await_owner(),
             Decision::Done if self.read.writes_back() => self.write_back(),
             Decision::Done => self.answer_with_replies(),
             Decision::Failed(shortfall) => self.fall_short(shortfall),
             Decision::Wait => {}
         }
+    }
+
+    /// Fails unless an owner may still reply. Every reachable owner is asked before any fallback.
+    fn await_owner(&mut self) {
+        let (read, node) = (&*self.read, self.node);
+        let is_owner = |id: &NodeId| read.fallbacks.role(id).is_none() && node.reaches(id);
+        if !read.awaited.iter().any(is_owner) {
+            self.fall_short(Shortfall { needed: 1, got: 0 });
+        }
+    }
+
+    /// Answers a monotonic read whose write-back has failed. Returns whether it is one.
+    fn answer_without_write_back(&mut self) -> bool {
+        let (ReadPhase::WritingBack(back, acks), ReadPurpose::Monotonic) =
+            (&self.read.phase, self.read.settings.purpose)
+        else {
+            return false;
+        };
+        self.answer(Ok(ReadAnswer::of(back.merged.clone(), *acks)));
+        true
     }
 
     fn answer_with_replies(&mut self) {
@@ -303,7 +338,7 @@ impl<K: Knowledge> ReadStep<'_, K> {
             self.out.push(ReadCommand::NoteIncoming);
         }
         let (acks, settings) = (read.quorum.acks(), read.settings);
-        let is_settled = settings.purpose != ReadPurpose::Client
+        let is_settled = matches!(settings.purpose, ReadPurpose::Write { .. })
             && acks.home >= settings.write_quorum
             && read.placement().is_some_and(|row| row.incoming.is_none())
             && !read.quorum.differs();
@@ -326,6 +361,9 @@ impl<K: Knowledge> ReadStep<'_, K> {
             .write_back(placement, read.settings.write_quorum);
         let acks = read.quorum.acks();
         if !back.is_owed {
+            if read.set == OwnerSet::Incoming {
+                self.out.push(ReadCommand::NoteIncoming);
+            }
             return self.answer(Ok(ReadAnswer::of(back.merged, acks)));
         }
         let calls = back
@@ -355,7 +393,10 @@ impl<K: Knowledge> ReadStep<'_, K> {
         if self.find_other_owners() {
             return self.ask_anew();
         }
-        if let ReadPurpose::Write { least } = self.read.settings.purpose
+        if self.answer_without_write_back() {
+            return;
+        }
+        if let ReadPurpose::Write { least, .. } = self.read.settings.purpose
             && self.read.quorum.settle_for(least)
         {
             self.ask_needed();

@@ -29,7 +29,7 @@ use self::replicating::Replication;
 use super::{Applied, Failure, Knowledge, ReadAnswer, WriteFeature};
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::replica_state::View;
-use crate::dynamo::version::{Condition, RequestId, WriteKind};
+use crate::dynamo::version::{Condition, KeyCommand, RequestId, WriteKind};
 
 /// The most changes of the ring that one write follows.
 pub const MAX_RING_CHANGES: u32 = 8;
@@ -76,6 +76,8 @@ struct WriteProgress {
     read: Option<ReadAnswer>,
     /// Set once an attempt may have been applied unseen: until when it could replace newer values.
     doubt: Option<Duration>,
+    /// The cluster's time from which a relative lifetime was counted.
+    counted_from: Option<u64>,
 }
 
 /// The handling of one event.
@@ -100,6 +102,7 @@ impl WriteMachine {
             ring_changes: 0,
             read: None,
             doubt: None,
+            counted_from: None,
         };
         let write = &mut progress;
         let phase = WriteStep { write, node, out }.begin();
@@ -156,10 +159,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             let member = member.unwrap_or_else(|| view.me.clone());
             return self.fail(Failure::MemberTooOld(member));
         }
-        let expiring = view
-            .ring
-            .as_ref()
-            .filter(|ring| operation.expiry(ring, 0).is_some());
+        let expiring = view.ring.as_ref().filter(|ring| operation.needs_time(ring));
         let exact = operation.is_exact().then_some(WriteFeature::Exact);
         let mut needs = exact
             .into_iter()
@@ -171,9 +171,9 @@ impl<K: Knowledge> WriteStep<'_, K> {
             let Some(now) = self.node.cluster_time() else {
                 return self.await_time(None);
             };
-            operation.fix_expiry(ring, now);
+            self.write.counted_from = operation.fix_expiry(ring, now);
         }
-        if operation.reads_first() {
+        if self.write.operation.reads_first() {
             self.read()
         } else {
             self.plan()
@@ -186,7 +186,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
     }
 
     fn read(&mut self) -> WritePhase {
-        self.out.push(WriteCommand::Read);
+        let operation = &self.write.operation;
+        let has_time = operation.commands.iter().any(KeyCommand::has_time);
+        let now = has_time.then(|| self.node.cluster_time()).flatten();
+        let needs_owner = operation.deletes_all(now.unwrap_or(0));
+        self.out.push(WriteCommand::Read { needs_owner });
         WritePhase::Reading
     }
 

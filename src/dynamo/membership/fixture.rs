@@ -36,7 +36,7 @@ pub(crate) fn ring(names: &[&str]) -> Ring {
         replicas: 3,
         members: names.iter().map(|n| member(n)).collect(),
     };
-    plan(None, &found).unwrap().at_level(Level::Operations)
+    plan(None, &found).unwrap().at_level(Level::NEWEST)
 }
 
 /// Numbers that look random and depend on the seed alone (splitmix64).

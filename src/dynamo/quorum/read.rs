@@ -269,6 +269,12 @@ impl ReadQuorum {
         }
     }
 
+    /// Whether one of the owners that are read has replied.
+    #[must_use]
+    pub fn has_owner(&self) -> bool {
+        !self.replies.is_empty()
+    }
+
     /// The faults so far.
     #[must_use]
     pub fn faults(&self) -> &[Fault] {

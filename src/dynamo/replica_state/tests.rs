@@ -31,7 +31,7 @@ pub(crate) fn ring(owners: &[&str], incoming: Option<&[&str]>) -> Ring {
         placements: vec![placement; usize::from(PARTITIONS)],
         membership: MembershipState::default(),
     }
-    .at_level(Level::Operations)
+    .at_level(Level::NEWEST)
 }
 
 /// The partitions of which something is so.

@@ -16,16 +16,28 @@ pub enum Level {
     Plain,
     /// Values as bytes, times of writing, counters, sets, maps and renewals.
     Operations,
+    /// Lifetimes as intervals, and relative ones in commands.
+    Lifetimes,
 }
 
 impl Level {
     /// The highest level that this program reads.
-    pub const NEWEST: Self = Self::Operations;
+    pub const NEWEST: Self = Self::Lifetimes;
 
     /// Its place among the levels, from 0.
     #[must_use]
     pub const fn number(self) -> u8 {
         self as u8
+    }
+
+    /// The level with this number, or the newest one if the number is higher.
+    #[must_use]
+    pub const fn up_to(number: u8) -> Self {
+        match number {
+            0 => Self::Plain,
+            1 => Self::Operations,
+            _ => Self::Lifetimes,
+        }
     }
 
     /// Whether it is the first level, which stored forms and messages leave out.
@@ -40,6 +52,7 @@ impl std::fmt::Display for Level {
         f.write_str(match self {
             Self::Plain => "plain",
             Self::Operations => "operations",
+            Self::Lifetimes => "lifetimes",
         })
     }
 }

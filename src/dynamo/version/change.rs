@@ -5,8 +5,8 @@ use bytes::Bytes;
 use super::expiry::latest;
 use super::shown::{base_plus, plus};
 use super::{
-    Bounds, Content, CounterShare, Dot, Entries, FieldValue, Item, ItemSlot, Lifetime, Shape,
-    ShownValue, State, ValueType,
+    BEFORE_INTERVALS, Bounds, Content, CounterShare, Dot, Entries, FieldValue, Item, ItemSlot,
+    Lifetime, Shape, ShownValue, State, Terms, ValueType,
 };
 use crate::mutant::Mutant;
 
@@ -140,8 +140,8 @@ impl Edit {
         ItemSlot { of: self.of, name }
     }
 
-    fn apply(&self, entries: &mut Entries, dot: Dot, written: u64) -> Result<(), Unfit> {
-        let (mut new, mut offsets) = (Vec::new(), Vec::new());
+    fn apply(&self, state: &mut State, dot: Dot, bounds: Bounds) -> Result<(), Unfit> {
+        let (mut new, mut offsets, entries) = (Vec::new(), Vec::new(), &state.entries);
         for (name, step) in &self.steps {
             let slot = self.slot(name);
             let there = entries.in_slot(&slot);
@@ -153,16 +153,25 @@ impl Edit {
                 SlotEdit::Put(json) => Some(Content::Value(json.clone())),
                 SlotEdit::Remove => None,
             };
-            if !matches!(step, SlotEdit::Add(_)) {
+            let born = if matches!(step, SlotEdit::Add(_)) {
+                state.birth_of_counter(there, self.of == ValueType::Counter, bounds.now)
+            } else {
                 offsets.extend(there.iter().filter_map(Item::offset));
-            }
+                bounds.now
+            };
             new.extend(content.map(|content| Item {
                 slot,
                 dot,
-                written,
+                written: bounds.written,
+                born: if bounds.has_intervals {
+                    born
+                } else {
+                    BEFORE_INTERVALS
+                },
                 content,
             }));
         }
+        let entries = &mut state.entries;
         entries.items.retain(|item| !self.replaces(item, dot));
         entries.items.extend(new);
         (entries.items).sort_by(|a, b| (&a.slot, a.dot).cmp(&(&b.slot, b.dot)));
@@ -212,17 +221,23 @@ impl ValueChange {
     ///
     /// # Errors
     /// [`Unfit`]. The state must then be discarded.
-    pub(super) fn apply(&self, state: &mut State, dot: Dot, bounds: Bounds) -> Result<(), Unfit> {
-        let values = state.values();
+    pub(super) fn apply(
+        &self,
+        state: &mut State,
+        dot: Dot,
+        (terms, bounds): (&Terms, Bounds),
+    ) -> Result<(), Unfit> {
+        let (values, now) = (state.values(), bounds.now);
         let known = latest(values.iter().map(|value| value.expires));
-        let expires = known.filter(|_| !self.renews).unwrap_or(self.expires);
-        let expires = expires.into_iter().chain(self.latest).min();
+        let [wanted, most] = [self.expires, self.latest].map(|end| terms.end_at(now, end));
+        let expires = known.filter(|_| !self.renews).unwrap_or(wanted);
+        let expires = expires.into_iter().chain(most).min();
         if let Some(edit) = &self.edit {
             if self.others == OtherValues::MustFit {
                 edit.check_type(&values)?;
             }
             let before = size(&state.entries);
-            edit.apply(&mut state.entries, dot, bounds.written)?;
+            edit.apply(state, dot, bounds)?;
             edit.check_sums(state)?;
             // A key that a merge has taken beyond a limit may still change and shrink.
             let (count, bytes) = size(&state.entries);
@@ -232,15 +247,19 @@ impl ValueChange {
         } else if Mutant::RenewalRewrites.is_chosen() {
             rewrite(state, dot);
         }
-        let mut renewed: Vec<u128> = state.siblings.iter().map(|s| s.request.id).collect();
-        renewed.sort_unstable();
-        renewed.dedup();
-        let lifetime = state.is_live().then_some(Lifetime {
-            dot,
-            expires,
-            renewed,
-        });
-        state.entries.lifetimes = lifetime.into_iter().collect();
+        if !bounds.has_intervals {
+            let lifetime = state.is_live().then(|| Lifetime {
+                renewed: state.requests(),
+                ..Lifetime::new(dot, 0, expires)
+            });
+            state.entries.lifetimes = lifetime.into_iter().collect();
+        } else if !state.is_live() {
+            state.drop_running_life(now);
+        } else if expires != known.flatten() || self.renews && now > 0 {
+            state.state_lifetime(dot, now, expires, known.is_none() && !self.renews);
+        } else if now > 0 {
+            state.restate_lifetime(dot, now);
+        }
         Ok(())
     }
 }

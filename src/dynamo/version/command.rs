@@ -29,6 +29,8 @@ pub enum KeyCommand {
     Delete,
     /// Sets the key's end, or removes it. Returns 1 if it did.
     Expire(Option<u64>, EndCondition),
+    /// The same with an end so many milliseconds after the commit.
+    ExpireIn(u64, EndCondition),
     /// Writes bytes into a string at an offset, or else at its end. Returns the new length.
     Splice(Option<usize>, Bytes),
     /// Adds to a string, or to the field of this name. Returns the sum.
@@ -51,6 +53,8 @@ pub enum NewEnd {
     Keep,
     /// This moment.
     At(u64),
+    /// So many milliseconds after the commit.
+    In(u64),
 }
 
 /// What a key's end must be for a new one to replace it.
@@ -69,6 +73,9 @@ pub struct KeyContent {
     pub value: HeldValue,
     /// When it expires.
     pub expires: Option<u64>,
+    /// If it expires and a commit has read it: the time of that commit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_at: Option<u64>,
 }
 
 /// The value of a [`KeyContent`].
@@ -132,18 +139,42 @@ impl KeyCommand {
         matches!(
             self,
             Self::Expire(Some(_), _)
+                | Self::ExpireIn(..)
                 | Self::Set {
-                    end: NewEnd::At(_),
+                    end: NewEnd::At(_) | NewEnd::In(_),
                     ..
                 }
         )
+    }
+
+    /// Whether it deletes its key at `now`.
+    #[must_use]
+    pub fn deletes(&self, now: u64) -> bool {
+        if let Self::Exchange(command) = self {
+            return command.deletes(now);
+        }
+        matches!(self, Self::Delete | Self::ExpireIn(0, _))
+            || matches!(self, Self::Expire(Some(end), _) if *end <= now)
+    }
+
+    /// Turns a lifetime into the moment at which it ends if it begins `now`.
+    pub fn count_from(&mut self, now: u64) {
+        if let Self::Exchange(command) = self {
+            command.count_from(now);
+        } else if let Self::ExpireIn(millis, condition) = *self {
+            *self = Self::Expire(Some(now.saturating_add(millis)), condition);
+        } else if let Self::Set { end, .. } = self
+            && let NewEnd::In(millis) = *end
+        {
+            *end = NewEnd::At(now.saturating_add(millis));
+        }
     }
 
     /// About how many bytes it takes.
     #[must_use]
     pub fn size(&self) -> usize {
         64 + match self {
-            Self::Read | Self::Delete | Self::Expire(..) => 0,
+            Self::Read | Self::Delete | Self::Expire(..) | Self::ExpireIn(..) => 0,
             Self::Exchange(command) => command.size(),
             Self::Set { value, .. } | Self::Splice(_, value) => value.len(),
             Self::Restore(content) => content.size(),

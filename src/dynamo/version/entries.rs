@@ -5,10 +5,10 @@ use std::cmp::{Ordering, Reverse};
 
 use bytes::Bytes;
 
-use super::{Actor, Context, Dot};
+use super::{Actor, Context, Dot, Lifetime};
 use crate::mutant::Mutant;
 
-/// How many offsets of each actor are kept. A bound by count keeps the merge associative.
+/// How many of each actor's latest offsets are kept. An older one stays only beside its share.
 pub const MAX_OFFSETS: usize = 16;
 
 /// The type of a value that merges.
@@ -58,6 +58,9 @@ pub struct Item {
     pub dot: Dot,
     /// The time of writing, in milliseconds since 1970.
     pub written: u64,
+    /// The time that decides with which life it ends: that of its writing, or for a share that at
+    /// which its counter began. It may be [`UNSTAMPED`](super::UNSTAMPED).
+    pub born: u64,
     /// The content.
     pub content: Content,
 }
@@ -92,24 +95,12 @@ pub struct Offset {
     pub share: CounterShare,
 }
 
-/// The end of a key's life, as one change has stated it. Of concurrent ends the latest counts.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Lifetime {
-    /// The change.
-    pub dot: Dot,
-    /// When the key expires; `None` for never.
-    pub expires: Option<u64>,
-    /// The plain values for which this end replaces their own. They are named by their requests, so
-    /// that all attempts of one write end together.
-    pub renewed: Vec<u128>,
-}
-
 /// What a record holds beside its plain values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Entries {
     /// Sorted by slot and dot.
     pub items: Vec<Item>,
-    /// Sorted by dot.
+    /// Sorted by [`Lifetime::place`].
     pub lifetimes: Vec<Lifetime>,
     /// The latest for each actor and slot, sorted by both.
     pub offsets: Vec<Offset>,
@@ -157,30 +148,42 @@ impl Entries {
         Some((share.sum).saturating_sub(removed.map_or(0, |offset| offset.share.sum)))
     }
 
-    /// Removes the items and lifetimes that a write replaces. `read` is what the read before the write
-    /// has found: it may hold a replaced share that has gone on here.
-    pub(super) fn remove(&mut self, replaced: &Context, read: Option<&Self>) {
+    /// Removes items. `read` is what the read before the write has found: it may hold a replaced
+    /// share that has gone on here.
+    pub(super) fn remove(&mut self, is_gone: impl Fn(&Item) -> bool, read: Option<&Self>) {
         let known = [&*self].into_iter().chain(read).flat_map(|one| &one.items);
-        let offsets = known.filter(|item| replaced.covers(item.dot));
-        self.add_offsets(offsets.filter_map(Item::offset).collect());
-        self.items.retain(|item| !replaced.covers(item.dot));
-        (self.lifetimes).retain(|lifetime| !replaced.covers(lifetime.dot));
+        let offsets = known.filter(|item| is_gone(item)).filter_map(Item::offset);
+        let offsets = offsets.collect();
+        self.items.retain(|item| !is_gone(item));
+        self.add_offsets(offsets);
     }
 
-    /// Keeps the latest offset for each actor and slot, and of those each actor's latest.
+    /// Keeps the latest offset for each actor and slot. Of those it keeps each actor's latest, and all
+    /// that are subtracted from a share.
     pub(super) fn add_offsets(&mut self, more: Vec<Offset>) {
         if more.is_empty() || Mutant::NoOffsets.is_chosen() {
             return;
         }
-        let all = &mut self.offsets;
+        let mut all = std::mem::take(&mut self.offsets);
         all.extend(more);
         all.sort_by(|a, b| (a.place(), Reverse(a.dot)).cmp(&(b.place(), Reverse(b.dot))));
         all.dedup_by(|a, b| a.place() == b.place());
-        all.sort_by(|a, b| (b.dot, &b.slot).cmp(&(a.dot, &a.slot)));
-        let of_actors = all.chunk_by(|a, b| a.dot.actor == b.dot.actor);
-        let latest = of_actors.flat_map(|own| own.iter().take(MAX_OFFSETS));
-        *all = latest.cloned().collect();
-        all.sort_by(|a, b| a.place().cmp(&b.place()));
+        let (mut kept, older) = latest_and_older(&all);
+        kept.extend(older.into_iter().filter(|offset| self.has_share_of(offset)));
+        kept.sort_by(|a, b| a.place().cmp(&b.place()));
+        self.offsets = kept.into_iter().cloned().collect();
+    }
+
+    /// Each actor's latest [`MAX_OFFSETS`] offsets, and the others.
+    #[must_use]
+    pub fn offsets_by_age(&self) -> (Vec<&Offset>, Vec<&Offset>) {
+        latest_and_older(&self.offsets)
+    }
+
+    fn has_share_of(&self, offset: &Offset) -> bool {
+        let mut shares = self.in_slot(&offset.slot).iter().filter_map(Item::offset);
+        shares.any(|one| one.dot.actor == offset.dot.actor && one.share.run == offset.share.run)
+            && !Mutant::OffsetLeavesItsShare.is_chosen()
     }
 
     /// Merges the entries of two states, each with its context.
@@ -192,7 +195,7 @@ impl Entries {
         let knows = (a_knows, b_knows);
         let mut out = Self {
             items: surviving(items, knows, |item| (&item.slot, item.dot)),
-            lifetimes: surviving(lifetimes, knows, |lifetime| (&(), lifetime.dot)),
+            lifetimes: surviving(lifetimes, knows, |one| (one.place(), one.dot)),
             offsets: a.offsets.clone(),
         };
         out.add_offsets(b.offsets.clone());
@@ -222,12 +225,30 @@ impl Offset {
     }
 }
 
+/// Splits offsets that are sorted by their places, and keeps that order.
+fn latest_and_older(offsets: &[Offset]) -> (Vec<&Offset>, Vec<&Offset>) {
+    let (mut latest, mut older) = (Vec::new(), Vec::new());
+    for own in offsets.chunk_by(|a, b| a.dot.actor == b.dot.actor) {
+        let mut ages: Vec<_> = own.iter().map(|one| (one.dot, &one.slot)).collect();
+        ages.sort_unstable();
+        let oldest = ages.get(own.len().saturating_sub(MAX_OFFSETS));
+        for offset in own {
+            if Some(&(offset.dot, &offset.slot)) >= oldest {
+                latest.push(offset);
+            } else {
+                older.push(offset);
+            }
+        }
+    }
+    (latest, older)
+}
+
 /// The rule of siblings for two sorted lists: an entry stays if both have it, or if the other side
 /// never saw its dot.
-fn surviving<T: Clone, S: Ord>(
-    (a, b): (&Vec<T>, &Vec<T>),
+fn surviving<'a, T: Clone, S: Ord>(
+    (a, b): (&'a Vec<T>, &'a Vec<T>),
     (a_knows, b_knows): (&Context, &Context),
-    place: impl Fn(&T) -> (&S, Dot),
+    place: impl Fn(&'a T) -> (S, Dot),
 ) -> Vec<T> {
     let mut out = Vec::with_capacity(a.len().max(b.len()));
     let (mut a, mut b) = (a.iter().peekable(), b.iter().peekable());

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use super::{Body, Context, Dot, Entries, Mint, RequestId, Sibling, State, Terms, WriteKind};
+use super::{Body, Context, Mint, RequestId, Sibling, State, Terms, WriteKind};
 use crate::mutant::Mutant;
 
 /// The request's fingerprint in a tombstone that covers expired values and no other write.
@@ -18,7 +18,7 @@ impl State {
             |s: &Sibling| s.body == Body::Tombstone && s.request.fingerprint == ONLY_EXPIRED;
         !self.siblings.is_empty()
             && self.siblings.iter().all(is_of_expiry)
-            && self.entries.is_empty()
+            && self.entries.items.is_empty()
     }
 
     /// When a plain value expires: by its latest renewal, or else by its own end.
@@ -44,46 +44,80 @@ impl State {
         if self.ends().all(|end| end > now) || Mutant::ExpiredIsShown.is_chosen() {
             return Cow::Borrowed(self);
         }
-        let mut shown = self.clone();
-        for sibling in &mut shown.siblings {
-            if self.is_over(sibling, now) {
-                sibling.body = Body::Tombstone;
-            }
+        let (mut shown, lives) = (self.clone(), self.lives());
+        for sibling in shown.siblings.iter_mut().filter(|s| self.is_over(s, now)) {
+            sibling.body = Body::Tombstone;
         }
-        if self.entries.are_over(now) {
-            shown.entries.items.clear();
-        }
+        let items = &mut shown.entries.items;
+        let mut expired = items.extract_if(.., |item| lives.end_of(item) <= now);
+        let first = expired.next().map(|item| item.dot);
+        expired.for_each(drop);
+        shown.siblings.extend(first.map(|dot| Sibling {
+            dot,
+            body: Body::Tombstone,
+            request: RequestId::default(),
+            written: 0,
+        }));
+        shown.siblings.sort_unstable_by_key(|s| s.dot);
+        let stamp = self.stamp_of_expired(now);
+        let tombstones = shown
+            .siblings
+            .iter_mut()
+            .filter(|s| s.body.value().is_none());
+        tombstones.for_each(|tombstone| tombstone.written = stamp);
         Cow::Owned(shown)
     }
 
-    /// The writes whose values have expired.
+    /// When the latest value was written that is known to have expired; 0 if there is none. Its
+    /// tombstone keeps that time, and hides older values from a caller that can take just one.
+    #[must_use]
+    pub fn expired_stamp(&self) -> u64 {
+        let tombstones = self.siblings.iter().filter(|s| s.body.value().is_none());
+        tombstones.map(|s| s.written).max().unwrap_or(0)
+    }
+
+    /// The same with the values that have expired at `now`.
+    pub(super) fn stamp_of_expired(&self, now: u64) -> u64 {
+        // A timestamp beyond the value's own end is from a wrong clock.
+        let plain = self.siblings.iter().filter_map(|s| {
+            let end = self.end_of(s).filter(|end| *end <= now)?;
+            Some(s.written.min(end))
+        });
+        let lives = self.lives();
+        let items = self.entries.items.iter().filter_map(|item| {
+            let end = Some(lives.end_of(item)).filter(|end| *end <= now)?;
+            Some(item.born.min(end))
+        });
+        plain.chain(items).fold(self.expired_stamp(), u64::max)
+    }
+
+    /// The writes whose plain values have expired.
     #[must_use]
     pub fn expired(&self, now: u64) -> Context {
-        let is_over = |s: &&Sibling| self.is_over(s, now) || Mutant::ExpiryTakesAll.is_chosen();
-        let mut over: Vec<Dot> = self
-            .siblings
-            .iter()
-            .filter(is_over)
-            .map(|s| s.dot)
-            .collect();
-        if self.entries.are_over(now) {
-            over.extend(self.entries.dots());
-        }
-        Context::from_parts(Vec::new(), over)
+        let over = self.siblings.iter().filter(|s| self.is_over(s, now));
+        Context::from_parts(Vec::new(), over.map(|s| s.dot).collect())
     }
 
     /// The write that removes exactly the values that have expired at `now`, if any have. It is a put
-    /// of a tombstone, because a delete would be refused: no live value may be left.
+    /// of a tombstone, because a delete would answer that it has found nothing.
     #[must_use]
     pub fn removal_of_expired(&self, now: u64, id: u128) -> Option<Mint> {
-        let over = Some(self.expired(now)).filter(|over| !over.is_empty())?;
+        self.ends().find(|end| *end <= now)?;
+        let over = if Mutant::ExpiryTakesAll.is_chosen() {
+            self.context.clone()
+        } else {
+            self.expired(now)
+        };
         let is_all = over == self.context && self.entries.is_empty();
         let fingerprint = if is_all { ONLY_EXPIRED } else { 0 };
         Some(Mint {
             kind: WriteKind::Put,
             seen: over.into(),
             exact: false,
-            terms: Terms::default(),
+            terms: Terms {
+                expired_by: Some(now),
+                ..Terms::default()
+            },
             body: Body::Tombstone,
             request: RequestId { id, fingerprint },
             remember: None,
@@ -91,10 +125,11 @@ impl State {
         })
     }
 
-    /// The expiry times of all values.
+    /// The expiry times of all values, and of the parts of a value that end earlier.
     pub fn ends(&self) -> impl Iterator<Item = u64> + '_ {
         let plain = self.siblings.iter().filter_map(|s| self.end_of(s));
-        plain.chain(self.entries.expires())
+        let items = Some(&self.entries.items).filter(|items| !items.is_empty());
+        plain.chain(items.into_iter().flat_map(|items| self.lives().ends(items)))
     }
 
     /// Whether any value expires.
@@ -110,18 +145,6 @@ impl State {
             return Vec::new();
         }
         self.values().iter().map(|value| value.expires).collect()
-    }
-}
-
-impl Entries {
-    /// When the items expire, if there are any.
-    pub(super) fn expires(&self) -> Option<u64> {
-        let end = latest(self.lifetimes.iter().map(|one| one.expires));
-        end.flatten().filter(|_| !self.items.is_empty())
-    }
-
-    fn are_over(&self, now: u64) -> bool {
-        self.expires().is_some_and(|end| end <= now)
     }
 }
 

@@ -95,6 +95,9 @@ impl RequestMemory {
             Some(earlier) => replay(known(record, mint), minted, mint, earlier),
             None => decide(record, minted, mint, at.bounds, open_epoch),
         }?;
+        if decided.found_nothing {
+            return Ok(decided);
+        }
         let is_keyed = mint.remember == Some(Reason::Keyed);
         let depends_on_record = mint.kind == WriteKind::Create || mint.terms != Terms::default();
         if depends_on_record && (is_keyed || at.is_remote) {

@@ -6,6 +6,7 @@
 
 #[cfg(test)]
 mod algebra;
+mod bounds;
 mod change;
 mod clock;
 mod command;
@@ -15,6 +16,7 @@ mod entries;
 mod expiry;
 #[cfg(test)]
 mod laws;
+mod lifetime;
 mod memory;
 mod request_table;
 mod retries;
@@ -26,6 +28,7 @@ pub(crate) mod tests;
 mod unsynced;
 mod update;
 
+pub use bounds::Bounds;
 pub use change::{Edit, OtherValues, SlotEdit, Unfit, ValueChange};
 pub use clock::Clock;
 pub use command::{
@@ -33,10 +36,9 @@ pub use command::{
 };
 pub use condition::Condition;
 pub use context::Context;
-pub use entries::{
-    Content, CounterShare, Entries, Item, ItemSlot, Lifetime, MAX_OFFSETS, Offset, ValueType,
-};
+pub use entries::{Content, CounterShare, Entries, Item, ItemSlot, MAX_OFFSETS, Offset, ValueType};
 pub use expiry::{ONLY_EXPIRED, most_say_over};
+pub use lifetime::{BEFORE_INTERVALS, Lifetime, UNSTAMPED};
 pub use memory::{Occasion, RequestMemory};
 pub use retries::Moment;
 pub use shown::{FieldValue, Shape, ShownValue, tag_of};
@@ -44,7 +46,7 @@ pub use state::{Body, Reason, Remembered, RequestId, Sibling, State};
 pub use sync::sync;
 pub use unsynced::MOST_ACTORS_AHEAD;
 pub use update::{
-    Bounds, Decided, Mint, Minted, Refused, Terms, WriteKind, decide, is_amnesia, judge, known,
+    Decided, Mint, Minted, Refused, Terms, WriteKind, decide, is_amnesia, judge, known,
 };
 
 use super::node_id::Incarnation;

@@ -1,11 +1,13 @@
 //! The values of a record as a reader sees them.
 
+use std::cell::LazyCell;
 use std::hash::Hasher;
 
 use bytes::Bytes;
 use fnv::FnvHasher;
 
 use super::expiry::latest;
+use super::lifetime::NEVER;
 use super::{Body, Content, Dot, Entries, Item, RequestId, Sibling, State, ValueType};
 
 /// One of the concurrent values of a key.
@@ -74,12 +76,19 @@ impl State {
         &'a self,
         siblings: impl Iterator<Item = &'a Sibling>,
     ) -> Vec<ShownValue<'a>> {
-        let (entries, expires) = (&self.entries, self.entries.expires());
+        let (entries, lives) = (&self.entries, LazyCell::new(|| self.lives()));
+        let expires = |of: ValueType| {
+            let ends = entries.of(of).iter().map(|item| lives.end_of(item));
+            ends.max().filter(|end| *end < NEVER)
+        };
         let added = entries.sum(entries.of(ValueType::Counter));
         let plain = siblings.map(|sibling| {
             let (dot, written, own_end) = (sibling.dot, sibling.written, self.end_of(sibling));
             let (shape, expires) = match added.and_then(|sum| base_plus(&sibling.body, sum)) {
-                Some(total) => (Shape::Counter(total), latest([expires, own_end]).flatten()),
+                Some(total) => {
+                    let ends = [expires(ValueType::Counter), own_end];
+                    (Shape::Counter(total), latest(ends).flatten())
+                }
                 None => (Shape::Plain(&sibling.body), own_end),
             };
             ShownValue {
@@ -102,7 +111,7 @@ impl State {
             if let (Some(shape), Some((written, dot))) = (shape, writes.max()) {
                 values.push(ShownValue {
                     shape,
-                    expires,
+                    expires: expires(of),
                     dot,
                     written,
                 });

@@ -6,7 +6,7 @@ use super::{Context, Dot, Entries};
 
 /// Names a client's request, so that its retries can be recognised. Two attempts of one request
 /// carry the same id; a request without an `Idempotency-Key` gets a random one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct RequestId {
     /// Which request: from the client's `Idempotency-Key`, or random.
     pub id: u128,
@@ -111,6 +111,7 @@ pub struct Sibling {
     /// The request that made it.
     pub request: RequestId,
     /// The time of writing, in milliseconds since 1970; 0 if it is not known. It never removes a value.
+    /// A tombstone has that of the latest expired value that it replaces.
     pub written: u64,
 }
 

@@ -5,6 +5,7 @@
 mod attempts;
 mod changes;
 mod clocks;
+mod lifetimes;
 mod specified;
 
 use crate::dynamo::version::Terms;

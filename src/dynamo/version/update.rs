@@ -8,8 +8,8 @@
 use bytes::Bytes;
 
 use super::{
-    Actor, Body, Clock, Condition, Context, Dot, KeyCommand, OtherValues, Reason, Remembered,
-    RequestId, Returned, Sibling, State, Unfit, ValueChange, sync,
+    Actor, Body, Bounds, Clock, Condition, Context, Dot, Item, KeyCommand, Lifetime, OtherValues,
+    Reason, Remembered, RequestId, Returned, Sibling, State, Unfit, ValueChange, sync,
 };
 use crate::dynamo::node_id::Incarnation;
 use crate::mutant::Mutant;
@@ -66,6 +66,10 @@ pub struct Terms {
     pub change: Option<Box<ValueChange>>,
     /// Or the commands that it runs instead.
     pub commands: Vec<KeyCommand>,
+    /// For a relative lifetime: the cluster's time from which the coordinator has counted it.
+    pub counted_from: Option<u64>,
+    /// For the removal of expired values: the moment up to which they go. It never leaves its node.
+    pub expired_by: Option<u64>,
 }
 
 impl Terms {
@@ -75,36 +79,24 @@ impl Terms {
     pub fn is_too_late(&self, now: u64) -> bool {
         self.deadline.is_some_and(|deadline| now > deadline)
     }
-}
 
-/// The limits on a record's values after a client's write. Merges are unlimited, since their values
-/// were acknowledged already.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Bounds {
-    /// How many live values there may be.
-    pub values: usize,
-    /// How many bytes they may have together.
-    pub bytes: usize,
-    /// The cluster's time in milliseconds since 1970; 0 if unknown. Expired values do not count.
-    pub now: u64,
-    /// How many members or fields there may be.
-    pub entries: usize,
-    /// How many bytes they may have together.
-    pub entry_bytes: usize,
-    /// The time of writing for new values; 0 while members cannot store it.
-    pub written: u64,
-}
+    /// Whether a write without a clock is decided in time to replace every value.
+    fn replaces_all(&self, now: u64) -> bool {
+        let is_in_time =
+            |until: u64| (1..=until).contains(&now) || Mutant::LateAttemptReplaces.is_chosen();
+        self.replaces_until.is_some_and(is_in_time)
+    }
 
-impl Bounds {
-    /// No limits, at a time when nothing has expired.
-    pub const NONE: Self = Self {
-        values: usize::MAX,
-        bytes: usize::MAX,
-        now: 0,
-        entries: usize::MAX,
-        entry_bytes: usize::MAX,
-        written: 0,
-    };
+    /// An end of the write, counted from its decision at `now`. Only a write that cannot be decided
+    /// after its answer is counted anew, or a late attempt would outlive what its client was told.
+    pub(super) fn end_at(&self, now: u64, end: Option<u64>) -> Option<u64> {
+        let is_timely = now > 0 && (self.deadline.is_some() || self.replaces_all(now));
+        let from = self.counted_from.filter(|_| is_timely);
+        match from.filter(|_| !Mutant::LifetimeCountsFromArrival.is_chosen()) {
+            Some(from) => end.map(|end| now.saturating_add(end.saturating_sub(from))),
+            None => end,
+        }
+    }
 }
 
 /// A write that was applied, now or by an earlier attempt.
@@ -118,6 +110,16 @@ pub struct Decided {
     pub answer: Clock,
     /// The write's dot.
     pub dot: Dot,
+    /// Whether it is a delete that has found only expired values. Its answer is that of a refusal.
+    pub found_nothing: bool,
+}
+
+impl Decided {
+    /// The [`Minted::returned`] of this write.
+    #[must_use]
+    pub fn returned(&self) -> Vec<Returned> {
+        Vec::from_iter(self.found_nothing.then_some(Returned::Number(0)))
+    }
 }
 
 /// The minter's report of an applied write.
@@ -131,7 +133,7 @@ pub struct Minted {
     pub siblings: usize,
     /// Whether the new value is the list of the previous values, as a read shows it.
     pub wraps: bool,
-    /// The results of its commands.
+    /// The results of its commands; for a delete that has found only expired values, the number 0.
     pub returned: Vec<Returned>,
 }
 
@@ -168,7 +170,8 @@ pub fn decide(
     if let Some(earlier) = state.written_by(mint.request.id) {
         return replay(state, minted, mint, earlier);
     }
-    let mut answer = judge(&state, mint, bounds.now)?;
+    let bounds = bounds.after(&state);
+    let mut answer = judge(&state, mint, bounds)?;
     if matches!(mint.kind, WriteKind::Create | WriteKind::Put) {
         make_room(&state, mint, bounds, &mut answer)?;
     }
@@ -182,20 +185,30 @@ pub fn decide(
         actor,
         n: state.context.highest(actor) + 1,
     };
-    remove(&mut state, seen, mint.merged.as_deref());
+    let found_nothing = mint.kind == WriteKind::Delete && finds_nothing(&state, mint, bounds.now);
+    let expired_stamp = remove(&mut state, (mint, seen), dot, bounds);
     if let Some(change) = &mint.terms.change {
-        let applied = change.apply(&mut state, dot, bounds);
+        let applied = change.apply(&mut state, dot, (&mint.terms, bounds));
         applied.map_err(|why| Refused::Unfit(why, known(record, mint)))?;
         state.remember_all(own_in_doubt(mint, dot).into_iter().collect());
     } else {
+        let mut request = mint.request;
+        // Like a refusal, such a delete is judged anew if it is repeated.
+        request.id = if found_nothing {
+            !request.id
+        } else {
+            request.id
+        };
+        let expires = mint.terms.end_at(bounds.now, mint.body.expires());
         state.siblings.push(Sibling {
             dot,
-            body: mint.body.clone(),
-            request: mint.request,
-            written: mint.body.value().map_or(0, |_| bounds.written),
+            body: mint.body.until(expires),
+            request,
+            written: mint.body.value().map_or(expired_stamp, |_| bounds.written),
         });
         state.siblings.sort_unstable_by_key(|s| s.dot);
     }
+    (state.entries.lifetimes).sort_unstable_by_key(Lifetime::place);
     state.context.join(seen);
     state.context.add(dot);
     state.learn(&answer.remembered);
@@ -204,7 +217,8 @@ pub fn decide(
     }
     answer.tag = None;
     answer.seen.add(dot);
-    answer.name(own_in_doubt(mint, dot).as_slice());
+    let own = own_in_doubt(mint, dot).filter(|_| !found_nothing);
+    answer.name(own.as_slice());
     answer.keep_latest_requests();
     answer.limit(&state);
     Ok(Decided {
@@ -212,21 +226,27 @@ pub fn decide(
         minted: Some(actor),
         answer,
         dot,
+        found_nothing,
     })
 }
 
-/// Removes what a write replaces. A tombstone holds nothing beyond its dot, which the context keeps,
-/// so every write replaces it. A lifetime goes with the last value that it is for.
-fn remove(state: &mut State, replaced: &Context, read: Option<&State>) {
-    let State {
-        siblings, entries, ..
-    } = state;
-    siblings.retain(|s| s.body.value().is_some() && !replaced.covers(s.dot));
-    entries.remove(replaced, read.map(|read| &read.entries));
-    if entries.items.is_empty() {
-        let is_there = |id: &u128| siblings.iter().any(|s| s.request.id == *id);
-        (entries.lifetimes).retain(|lifetime| lifetime.renewed.iter().any(is_there));
-    }
+/// Removes what the write `dot` replaces, and after a read the items that have expired. Every write
+/// replaces the tombstones, since the context keeps their dots. Returns the
+/// [timestamp](State::expired_stamp) of the expired values, for a new tombstone.
+fn remove(state: &mut State, (mint, replaced): (&Mint, &Context), dot: Dot, at: Bounds) -> u64 {
+    let has_read = mint.merged.is_some() || mint.kind == WriteKind::Change;
+    let expired_by = (mint.terms.expired_by).unwrap_or(if has_read { at.now } else { 0 });
+    let is_tombstone = mint.terms.change.is_none() && mint.body == Body::Tombstone;
+    let stamp = is_tombstone.then(|| state.stamp_of_expired(at.now));
+    let (lives, read) = (state.lives(), mint.merged.as_deref());
+    (state.siblings).retain(|s| s.body.value().is_some() && !replaced.covers(s.dot));
+    let is_gone = |item: &Item| replaced.covers(item.dot) || lives.end_of(item) <= expired_by;
+    state
+        .entries
+        .remove(is_gone, read.map(|read| &read.entries));
+    let ended = lives.last_ended(at.now).filter(|_| at.has_intervals);
+    state.prune_lifetimes(replaced, ended, dot);
+    stamp.unwrap_or(0)
 }
 
 /// Checks that the new value fits beside those that stay. Expired values that are in the way are
@@ -262,11 +282,9 @@ pub fn known(record: &State, mint: &Mint) -> State {
 ///
 /// # Errors
 /// [`Refused`], with the state.
-pub fn judge(state: &State, mint: &Mint, now: u64) -> Result<Clock, Refused> {
-    let is_in_time =
-        |until: u64| (1..=until).contains(&now) || Mutant::LateAttemptReplaces.is_chosen();
-    let change = mint.terms.change.as_deref();
-    let replaces_all = mint.terms.replaces_until.is_some_and(is_in_time)
+pub fn judge(state: &State, mint: &Mint, bounds: Bounds) -> Result<Clock, Refused> {
+    let (now, change) = (bounds.now, mint.terms.change.as_deref());
+    let replaces_all = mint.terms.replaces_all(now)
         || change.is_some_and(|change| change.others == OtherValues::Go);
     let replaced = if replaces_all {
         with_other_attempts(state, &Clock::of(state))
@@ -288,12 +306,28 @@ pub fn judge(state: &State, mint: &Mint, now: u64) -> Result<Clock, Refused> {
     if fails {
         return Err(Refused::AlreadyExists(state.clone()));
     }
-    let is_idle = || !shown.is_live() && state.context.covers_all(&mint.seen.seen);
-    let is_renewal = change.is_some_and(|change| change.edit.is_none());
-    if (mint.kind == WriteKind::Delete || is_renewal) && is_idle() {
+    // What seems expired may have been renewed elsewhere, which must not undo a delete.
+    let removes_expired = || {
+        let values = state.siblings.iter().filter(|s| s.body.value().is_some());
+        let items = state.entries.items.iter().map(|item| item.dot);
+        let mut dots = values.map(|s| s.dot).chain(items);
+        let is_allowed = bounds.has_intervals && !Mutant::DeleteSparesExpired.is_chosen();
+        is_allowed && state.is_live() && dots.any(|dot| replaced.seen.covers(dot))
+    };
+    let needs_value = match mint.kind {
+        WriteKind::Delete => !shown.is_live() && !removes_expired(),
+        WriteKind::Change => change.is_some_and(|change| change.edit.is_none()),
+        WriteKind::Create | WriteKind::Put => false,
+    };
+    if needs_value && finds_nothing(state, mint, now) {
         return Err(Refused::NothingToDelete(state.clone()));
     }
     Ok(replaced)
+}
+
+/// Whether the key has no value, and the write's clock knows of none that the record lacks.
+fn finds_nothing(state: &State, mint: &Mint, now: u64) -> bool {
+    !state.at(now).is_live() && state.context.covers_all(&mint.seen.seen)
 }
 
 /// Whether the new value and the surviving ones exceed the limits. A write that reduces the number
@@ -360,6 +394,7 @@ pub(super) fn replay(
         minted,
         answer,
         dot: earlier.dot,
+        found_nothing: false,
     })
 }
 

@@ -60,6 +60,7 @@ async fn read(records: &ClientApi, key: &Key, trace: TraceId) -> Result<Value, A
         options: Options {
             quorum: None,
             strict: false,
+            monotonic: false,
             trace,
             user: None,
         },

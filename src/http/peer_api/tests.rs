@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::*;
 use crate::testing::fake_node::{FakeNode, proof, ring_of};
 use crate::wire::hello::{HelloReply, Program};
+use crate::wire::peer::PROTOCOL;
 use crate::wire::state::tests::golden;
 
 const PATHS: [&str; 11] = [
@@ -150,7 +151,7 @@ async fn a_node_of_another_major_version_is_told_that_they_cannot_work_together(
     let ours = format!("runs quorate {}", env!("CARGO_PKG_VERSION"));
     for part in [
         ours.as_str(),
-        "protocol versions 1 and 2,",
+        "protocol versions 1, 2, 3,",
         "the caller uses version 3",
         "are incompatible",
     ] {

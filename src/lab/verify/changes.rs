@@ -37,6 +37,14 @@ impl WriteMark {
     }
 }
 
+/// An edit that sets a field which no other write sets.
+pub(super) fn own_field(mark: &WriteMark) -> Edit {
+    let step = SlotEdit::Put(json!(mark.name).to_string().into());
+    let steps = vec![(mark.name.clone().into(), step)];
+    let of = ValueType::Map;
+    Edit { of, steps }
+}
+
 /// Picks an edit of this type. `seen` names the parts that the client has seen last.
 pub(super) fn pick(of: ValueType, mark: &WriteMark, seen: &[String], random: &mut Random) -> Edit {
     let put = |json: String| SlotEdit::Put(json.into());
@@ -54,7 +62,7 @@ pub(super) fn pick(of: ValueType, mark: &WriteMark, seen: &[String], random: &mu
         (ValueType::Set, 0..3) => vec![(own, put(String::new()))],
         (ValueType::Set, 3..5) => vec![(shared, put(String::new()))],
         (ValueType::Set, 5) => vec![(own, put(String::new())), (known, SlotEdit::Remove)],
-        (ValueType::Map, 0) => vec![(own, put(text))],
+        (ValueType::Map, 0) => return own_field(mark),
         (ValueType::Map, 1) => vec![(shared, put(text))],
         (ValueType::Map, 2) => vec![
             (shared, put(text)),

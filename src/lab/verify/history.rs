@@ -275,6 +275,11 @@ impl Operation {
         self.op == ClientAction::Get && self.result == ClientOutcome::Ok
     }
 
+    /// Whether it is a delete that was answered with 404. It may have removed what seemed expired.
+    pub(super) fn found_nothing(&self) -> bool {
+        self.op == ClientAction::Delete && self.answer.starts_with("404")
+    }
+
     /// Whether a node served it: with a success, or with a refusal of the request itself.
     pub(super) fn was_served(&self) -> bool {
         self.result == ClientOutcome::Ok || self.answer.starts_with(['2', '4'])

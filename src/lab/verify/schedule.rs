@@ -67,6 +67,8 @@ pub(crate) enum FaultKind {
     KillDuringWrite,
     /// Several nodes join or leave in one commit, and one of the receivers is slow
     Reshape,
+    /// Two nodes are cut off from the others; for some keys, that side has only fallbacks
+    Split,
 }
 
 /// One fault. Nodes are given by index.
@@ -122,8 +124,8 @@ impl FaultKind {
 
     /// Whether it is done to the links between the nodes.
     pub(super) fn needs_relay(self) -> bool {
-        use FaultKind::{Lossy, Partition, PartitionDuringMove, Slow};
-        matches!(self, Partition | Slow | Lossy | PartitionDuringMove)
+        use FaultKind::{Lossy, Partition, PartitionDuringMove, Slow, Split};
+        matches!(self, Partition | Slow | Lossy | PartitionDuringMove | Split)
     }
 
     /// Whether something fails in the middle of a change.
@@ -308,6 +310,14 @@ fn single(kind: FaultKind, node: usize, nodes: &[usize], random: &mut Random) ->
         FaultKind::Partition => {
             let place = nodes.iter().position(|n| *n == node).unwrap_or(0);
             InjectedFault::Links(partition(nodes, place, random), Treatment::Cut)
+        }
+        FaultKind::Split => {
+            let others: Vec<usize> = nodes.iter().copied().filter(|n| *n != node).collect();
+            let second = others.get(random.below(others.len())).copied();
+            let is_inside = |n: usize| n == node || Some(n) == second && others.len() > 1;
+            let mut cut = links(nodes);
+            cut.retain(|(a, b)| is_inside(*a) != is_inside(*b));
+            InjectedFault::Links(cut, Treatment::Cut)
         }
         FaultKind::Slow => InjectedFault::Links(touching(), Treatment::Slow),
         FaultKind::Lossy => InjectedFault::Links(touching(), Treatment::Lossy),

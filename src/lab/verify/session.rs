@@ -113,6 +113,8 @@ struct Session<'a> {
     writes: u64,
     /// How many turns all clients have taken before on the key of this turn.
     key_uses: usize,
+    /// What it does in this turn.
+    turn: NextOperation,
 }
 
 impl<'a> Sessions<'a> {
@@ -150,6 +152,7 @@ impl<'a> Sessions<'a> {
             seen: HashMap::new(),
             writes: 0,
             key_uses: 0,
+            turn: NextOperation::Read,
         });
         join_all(sessions.map(Session::run)).await;
     }
@@ -179,14 +182,16 @@ impl Session<'_> {
 
     fn pause(&mut self) -> Duration {
         if self.workload != Workload::W7 {
-            return self.random.millis(PAUSE_MS);
+            let is_slow = self.workload.outlasts_lifetimes();
+            return self.random.millis(PAUSE_MS) * (1 + u32::from(is_slow));
         }
         Duration::from_micros(BEAT_MICROS - micros(self.shared.begin.elapsed()) % BEAT_MICROS)
     }
 
     /// Every second client moves between nodes. The others stay with one node, even if it fails.
+    /// A check of lifetimes needs writes on both sides of a cut.
     fn changes_nodes(&self) -> bool {
-        self.number % 2 == 1
+        self.number % 2 == 1 || self.workload.outlasts_lifetimes()
     }
 
     fn change_node(&mut self) {
@@ -204,6 +209,7 @@ impl Session<'_> {
 
     async fn turn(&mut self) {
         let (turn, key) = self.choose();
+        self.turn = turn;
         // A strict read is possible only by REST.
         let is_strict_read = self.strict && turn == NextOperation::Read;
         if let Some(of) = redis::type_of(&key).filter(|_| !is_strict_read) {
@@ -223,7 +229,7 @@ impl Session<'_> {
             NextOperation::Replace => (ClientAction::Put, Basis::Nothing),
             NextOperation::PutIfAbsent => (ClientAction::Put, Basis::expecting(Expected::Absent)),
             NextOperation::IfPresent(op) => (op, Basis::expecting(Expected::Present)),
-            NextOperation::Change => (ClientAction::Patch, Basis::Nothing),
+            NextOperation::Change | NextOperation::LogIn => (ClientAction::Patch, Basis::Nothing),
             NextOperation::Renew => return self.renew(&key).await,
             NextOperation::IfSeen(op) => if_unchanged(op, known),
             NextOperation::IfRead(op) => match self.read(&key).await {
@@ -231,7 +237,11 @@ impl Session<'_> {
                 None => return,
             },
         };
-        self.perform(op, &key, basis).await;
+        let seen = self.perform(op, &key, basis).await;
+        let opens_window = seen.is_some_and(|seen| self.workload.opens_window(&seen.names));
+        if opens_window && op == ClientAction::Patch {
+            self.renew(&key).await;
+        }
     }
 
     async fn redis_turn(&mut self, turn: NextOperation, key: &str, of: ValueType) {
@@ -292,7 +302,11 @@ impl Session<'_> {
             session: self.number,
             key: key.to_owned(),
             op,
-            strict: self.strict || (self.workload == Workload::W7 && op == ClientAction::Get),
+            strict: if self.workload.outlasts_lifetimes() {
+                op == ClientAction::Get
+            } else {
+                self.strict || (self.workload == Workload::W7 && op == ClientAction::Get)
+            },
             listed: op == ClientAction::Get && self.workload.lists(&mut self.random),
             ..Operation::default()
         }
@@ -300,7 +314,7 @@ impl Session<'_> {
 
     async fn renew(&mut self, key: &str) {
         let operation = Operation {
-            ttl: self.workload.ttl(true, &mut self.random),
+            ttl: self.workload.ttl(NextOperation::Renew, &mut self.random),
             ..self.operation(ClientAction::Patch, key)
         };
         let payload = Payload {
@@ -377,7 +391,7 @@ impl Session<'_> {
     /// Makes the operation a write with a lifetime, if the workload has one, and a name of its own.
     fn new_write(&mut self, operation: &mut Operation) -> WriteMark {
         self.writes += 1;
-        operation.ttl = self.workload.ttl(false, &mut self.random);
+        operation.ttl = self.workload.ttl(self.turn, &mut self.random);
         WriteMark::new(format!("s{}.{}", self.number, self.writes), self.key_uses)
     }
 
@@ -399,7 +413,7 @@ impl Session<'_> {
             .seen
             .get(&operation.key)
             .map_or(&[][..], |seen| &seen.names);
-        let edit = changes::pick(of, &mark, seen, &mut self.random);
+        let edit = self.workload.edit(of, &mark, seen, &mut self.random);
         changes::note(&edit, operation);
         edit
     }

@@ -1,4 +1,4 @@
-//! Twelve workloads, each exposing a different way to lose data. Pure.
+//! Fourteen workloads, each exposing a different way to lose data. Pure.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +6,9 @@ use clap::ValueEnum;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::changes::{AMOUNTS, WriteMark};
+use super::changes::{self, AMOUNTS, WriteMark};
 use super::history::ClientAction;
-use crate::dynamo::version::ValueType;
+use crate::dynamo::version::{Edit, ValueType};
 use crate::lab::random::Random;
 
 /// One way to use keys.
@@ -38,9 +38,13 @@ pub(crate) enum Workload {
     W11,
     /// Counters, sets and hashes that Redis clients change and delete
     W12,
+    /// Sessions that expire, and whose changes mostly name no lifetime
+    W13,
+    /// Fixed-window rate limiters: counters that get a lifetime when they are created
+    W14,
 }
 
-/// For how many seconds a value of W6 or W11 lasts.
+/// For how many seconds a value of W6, W11, W13 or W14 lasts.
 const SESSION_SECONDS: u64 = 3;
 
 /// A lifetime that outlasts most runs.
@@ -74,6 +78,8 @@ pub(super) enum NextOperation {
     IfRead(ClientAction),
     /// Changes the counter, the set or the map.
     Change,
+    /// The same with a lifetime, in a workload whose other changes name none.
+    LogIn,
     /// Gives the key a new lifetime.
     Renew,
 }
@@ -107,7 +113,7 @@ impl Workload {
             (Self::W7, 73..76) => NextOperation::IfSeen(ClientAction::Delete),
             (Self::W7, 76..92) => NextOperation::IfRead(ClientAction::Put),
             (Self::W7, 92..) => NextOperation::IfRead(ClientAction::Delete),
-            (Self::W8 | Self::W9 | Self::W10 | Self::W11, _) => {
+            (Self::W8 | Self::W9 | Self::W10 | Self::W11 | Self::W13 | Self::W14, _) => {
                 return self.changing_turn(roll, has_seen);
             }
             (Self::W12, 20..92) => NextOperation::Change,
@@ -123,6 +129,11 @@ impl Workload {
     /// Mostly changes, and some whole values and deletes between them.
     fn changing_turn(self, roll: usize, has_seen: bool) -> NextOperation {
         match (self, roll) {
+            (Self::W13, 20..35) => NextOperation::LogIn,
+            (Self::W14, 20..30) => NextOperation::Create,
+            (Self::W13, 80..90) | (Self::W14, 80..) => NextOperation::Change,
+            (Self::W13, 90..95) => NextOperation::Renew,
+            (Self::W13, 95..) => NextOperation::Delete,
             (Self::W11, 45..55) => NextOperation::IfPresent(ClientAction::Patch),
             (Self::W11, 55..80) | (_, 80..84) => NextOperation::Renew,
             (_, 20..80) => NextOperation::Change,
@@ -138,10 +149,35 @@ impl Workload {
     pub(super) fn value_type(self) -> Option<ValueType> {
         match self {
             Self::W1 | Self::W2 | Self::W3 | Self::W4 | Self::W5 | Self::W6 | Self::W7 => None,
-            Self::W8 | Self::W12 => Some(ValueType::Counter),
+            Self::W8 | Self::W12 | Self::W14 => Some(ValueType::Counter),
             Self::W9 => Some(ValueType::Set),
-            Self::W10 | Self::W11 => Some(ValueType::Map),
+            Self::W10 | Self::W11 | Self::W13 => Some(ValueType::Map),
         }
+    }
+
+    /// Whether its keys are used slowly, so that their lifetimes end between two operations.
+    pub(super) fn outlasts_lifetimes(self) -> bool {
+        matches!(self, Self::W13 | Self::W14)
+    }
+
+    /// Picks an edit of this type. `seen` names the parts that the client has seen last.
+    pub(super) fn edit(
+        self,
+        of: ValueType,
+        mark: &WriteMark,
+        seen: &[String],
+        random: &mut Random,
+    ) -> Edit {
+        if self == Self::W13 {
+            changes::own_field(mark)
+        } else {
+            changes::pick(of, mark, seen, random)
+        }
+    }
+
+    /// Whether a change whose answer shows these parts has opened a window, and must renew its key.
+    pub(super) fn opens_window(self, shown: &[String]) -> bool {
+        self == Self::W14 && shown.len() == 1
     }
 
     /// Whether the next read is made by a list.
@@ -150,17 +186,18 @@ impl Workload {
     }
 
     /// The lifetime in seconds that a write asks for, if any. A renewal always has one.
-    pub(super) fn ttl(self, is_renewal: bool, random: &mut Random) -> Option<u64> {
-        match (self, is_renewal) {
+    pub(super) fn ttl(self, turn: NextOperation, random: &mut Random) -> Option<u64> {
+        match (self, turn) {
+            (Self::W13 | Self::W14, NextOperation::Change) => None,
             (Self::W11, _) if random.below(4) == 0 => Some(LONG_SECONDS),
-            (Self::W6 | Self::W11, _) => Some(SESSION_SECONDS),
-            (_, is_renewal) => is_renewal.then_some(LONG_SECONDS),
+            (Self::W6 | Self::W11 | Self::W13 | Self::W14, _) => Some(SESSION_SECONDS),
+            _ => (turn == NextOperation::Renew).then_some(LONG_SECONDS),
         }
     }
 
     /// The name of a whole value. A counter's is the number that it is set to.
     pub(super) fn name(self, mark: WriteMark) -> String {
-        if self == Self::W8 {
+        if matches!(self, Self::W8 | Self::W14) {
             format!("{:+}", mark.amount)
         } else {
             mark.name
@@ -184,10 +221,17 @@ impl Workload {
                 let most = seen.iter().filter_map(|v| v.get("n")?.as_u64()).max();
                 json!({"w": name, "n": most.unwrap_or(0) + 1})
             }
-            Self::W3 | Self::W6 | Self::W7 | Self::W9 | Self::W10 | Self::W11 | Self::W12 => {
+            Self::W3
+            | Self::W6
+            | Self::W7
+            | Self::W9
+            | Self::W10
+            | Self::W11
+            | Self::W12
+            | Self::W13 => {
                 json!({"w": name})
             }
-            Self::W8 => json!(name.parse::<i64>().ok()),
+            Self::W8 | Self::W14 => json!(name.parse::<i64>().ok()),
             Self::W4 => json!({"w": name, "counts": count(session, seen)}),
             Self::W5 => json!({"w": name, "pad": "x".repeat(100 + name.len() * 37)}),
         }
@@ -213,7 +257,7 @@ fn count(session: u32, seen: &[Value]) -> BTreeMap<String, u64> {
 pub(super) struct Keys {
     prefix: String,
     /// The number and the use count of each active key.
-    slots: [(usize, usize); SLOTS],
+    slots: Vec<(usize, usize)>,
     next: usize,
     max_uses: usize,
 }
@@ -224,21 +268,31 @@ const SLOTS: usize = 3;
 /// Operations on one key: far below the 200 that are checked quickly.
 const USES: usize = 120;
 
+/// The same two for keys that outlast their lifetimes.
+const SLOW_SLOTS: usize = 20;
+const SLOW_USES: usize = 16;
+
 impl Keys {
     /// Creates keys with this prefix.
     pub(super) fn new(prefix: String, workload: Workload) -> Self {
+        let (next, max_uses) = if workload.outlasts_lifetimes() {
+            (SLOW_SLOTS, SLOW_USES)
+        } else {
+            (SLOTS, workload.value_type().map_or(USES, |_| AMOUNTS))
+        };
         Self {
-            max_uses: workload.value_type().map_or(USES, |_| AMOUNTS),
+            max_uses,
             prefix,
-            slots: std::array::from_fn(|n| (n, 0)),
-            next: SLOTS,
+            slots: (0..next).map(|n| (n, 0)).collect(),
+            next,
         }
     }
 
     /// A key in use, and how often it was picked before.
     pub(super) fn pick(&mut self, random: &mut Random) -> (String, usize) {
         let (mut number, mut before) = (0, 0);
-        if let Some((key, uses)) = self.slots.get_mut(random.below(SLOTS)) {
+        let slot = random.below(self.slots.len());
+        if let Some((key, uses)) = self.slots.get_mut(slot) {
             if *uses >= self.max_uses {
                 (*key, *uses) = (self.next, 0);
                 self.next += 1;

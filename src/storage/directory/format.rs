@@ -76,6 +76,7 @@ mod tests {
             (Level::Operations, true, 2),
             (Level::Operations, false, 2),
             (Level::Plain, false, 2),
+            (Level::Lifetimes, true, 3),
         ];
         for (level, rises, format) in rows {
             let opened = DataDirectory::open(dir.path(), &id("n1"), 1).unwrap();

@@ -148,6 +148,7 @@ fn write_mint(mut map: MapWriter<'_>, mint: &Mint) {
     }
     map.number("replaces_until", mint.terms.replaces_until);
     map.number("deadline", mint.terms.deadline);
+    map.number("counted_from", mint.terms.counted_from);
     map.bytes("value", mint.body.value());
     map.number("expires", mint.body.expires());
     map.bytes("media", mint.body.media());
@@ -176,6 +177,7 @@ fn read_mint(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Mint> {
             b"exact" => exact = input.flag()?,
             b"condition" => terms.condition = input.value()?,
             b"replaces_until" => terms.replaces_until = Some(input.number()?),
+            b"counted_from" => terms.counted_from = Some(input.number()?),
             b"deadline" => terms.deadline = Some(input.number()?),
             b"value" => value = Some(message.slice_ref(input.bytes()?)),
             b"expires" => expires = Some(input.number()?),

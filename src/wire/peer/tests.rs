@@ -88,11 +88,10 @@ fn batches_arrive_as_they_were_sent() {
             Action::Mint(Mint {
                 seen: clock(),
                 terms: Terms {
-                    deadline: None,
                     condition: Condition::Exactly(vec![7, u64::MAX]),
                     replaces_until: Some(1 << 41),
-                    change: None,
-                    commands: Vec::new(),
+                    counted_from: Some(1 << 40),
+                    ..Terms::default()
                 },
                 ..mint(WriteKind::Delete, Body::Tombstone, None)
             }),

@@ -4,9 +4,10 @@ use bytes::Bytes;
 
 use super::{StateError, dot_out, read_dot};
 use crate::dynamo::version::{
-    Content, CounterShare, Entries, Item, ItemSlot, Lifetime, MAX_OFFSETS, Offset, ValueType,
+    BEFORE_INTERVALS, Content, Context, CounterShare, Dot, Entries, Item, ItemSlot, Lifetime,
+    Offset, ValueType,
 };
-use crate::wire::pack::{Malformed, MapWriter, RowWriter, Unpacker};
+use crate::wire::pack::{Malformed, MapWriter, RowWriter, Unpacker, write_triple};
 
 /// The parts of an item that holds a value: type, name, dot, time and value.
 const VALUE_PARTS: u8 = 5;
@@ -14,12 +15,21 @@ const VALUE_PARTS: u8 = 5;
 const SHARE_PARTS: u8 = 6;
 /// The parts of an offset: type, name, dot, run and sum.
 const OFFSET_PARTS: u8 = 5;
+/// Added to the type of an item that has one more part after its time: how much earlier it was born.
+const HAS_AGE: u64 = 0x10;
 
 pub(super) fn write(mut map: MapWriter<'_>, entries: &Entries) {
     map.list("items", &entries.items, |out, item| {
         let begin = |out, parts| {
-            let row = write_slot(RowWriter::new(out, parts), &item.slot);
-            row.triple(dot_out(item.dot)).number(item.written)
+            let has_age = item.born != BEFORE_INTERVALS;
+            let row = RowWriter::new(out, parts + u8::from(has_age));
+            let row = write_slot(row, &item.slot, if has_age { HAS_AGE } else { 0 });
+            let row = row.triple(dot_out(item.dot)).number(item.written);
+            if has_age {
+                row.number(item.written.wrapping_sub(item.born))
+            } else {
+                row
+            }
         };
         match &item.content {
             Content::Value(value) => begin(out, VALUE_PARTS).bytes(value),
@@ -35,26 +45,46 @@ pub(super) fn write(mut map: MapWriter<'_>, entries: &Entries) {
             "renewed",
             Some(renewed.collect::<Vec<u8>>()).filter(|ids| !ids.is_empty()),
         );
+        map.number("since", Some(lifetime.since).filter(|since| *since > 0));
+        map.flag("restated", lifetime.is_restated);
+        if !lifetime.includes.is_empty() {
+            map.list(
+                "includes",
+                lifetime.includes.vector(),
+                |out, &(actor, n)| {
+                    write_triple(out, dot_out(Dot { actor, n }));
+                },
+            );
+        }
     });
-    if !entries.offsets.is_empty() {
-        map.list("offsets", &entries.offsets, |out, offset| {
-            let row = write_slot(RowWriter::new(out, OFFSET_PARTS), &offset.slot);
-            write_share(row.triple(dot_out(offset.dot)), offset.share);
-        });
+    // Earlier releases refuse a longer list of offsets, and a merge does not know the feature level.
+    let (latest, older) = entries.offsets_by_age();
+    for (name, offsets) in [("offsets", latest), ("older_offsets", older)] {
+        if !offsets.is_empty() {
+            map.list(name, &offsets, |out, offset| {
+                let row = write_slot(RowWriter::new(out, OFFSET_PARTS), &offset.slot, 0);
+                write_share(row.triple(dot_out(offset.dot)), offset.share);
+            });
+        }
     }
 }
 
 pub(super) fn read(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Entries, Malformed> {
-    let mut entries = Entries::default();
+    let (mut entries, mut older) = (Entries::default(), Vec::new());
     input.map(|input, name| {
         match name {
             b"items" => entries.items = input.list(|input| read_item(input, whole))?,
             b"lifetimes" => entries.lifetimes = input.list(read_lifetime)?,
             b"offsets" => entries.offsets = input.list(|input| read_offset(input, whole))?,
+            b"older_offsets" => older = input.list(|input| read_offset(input, whole))?,
             _ => input.skip()?,
         }
         Ok::<_, Malformed>(())
     })?;
+    if !older.is_empty() {
+        entries.offsets.extend(older);
+        entries.offsets.sort_by(|a, b| a.place().cmp(&b.place()));
+    }
     Ok(entries)
 }
 
@@ -64,8 +94,9 @@ pub(super) fn size_hint(entries: &Entries) -> usize {
         Content::Value(value) => value.len(),
         Content::Share(_) => 24,
     };
-    let items = (entries.items.iter()).map(|item| 48 + item.slot.name.len() + content(item));
-    let lifetimes = (entries.lifetimes.iter()).map(|one| 96 + 16 * one.renewed.len());
+    let items = (entries.items.iter()).map(|item| 57 + item.slot.name.len() + content(item));
+    let lifetimes = (entries.lifetimes.iter())
+        .map(|one| 140 + 16 * one.renewed.len() + 28 * one.includes.entries());
     let offsets = entries.offsets.iter().map(|one| 72 + one.slot.name.len());
     items.chain(lifetimes).chain(offsets).sum()
 }
@@ -76,27 +107,25 @@ pub(super) fn check(entries: &Entries) -> Result<(), StateError> {
         lifetimes,
         offsets,
     } = entries;
-    let mut of_actors = offsets.chunk_by(|a, b| a.dot.actor == b.dot.actor);
     let is_canonical = items.is_sorted_by(|a, b| (&a.slot, a.dot) < (&b.slot, b.dot))
-        && lifetimes.is_sorted_by(|a, b| a.dot < b.dot)
-        && offsets.is_sorted_by(|a, b| a.place() < b.place())
-        && of_actors.all(|own| own.len() <= MAX_OFFSETS);
+        && lifetimes.is_sorted_by(|a, b| a.place() < b.place())
+        && offsets.is_sorted_by(|a, b| a.place() < b.place());
     is_canonical
         .then_some(())
         .ok_or(StateError::NotCanonical("entries"))
 }
 
-fn write_slot<'a>(row: RowWriter<'a>, slot: &ItemSlot) -> RowWriter<'a> {
+fn write_slot<'a>(row: RowWriter<'a>, slot: &ItemSlot, flags: u64) -> RowWriter<'a> {
     let of = match slot.of {
         ValueType::Counter => 0,
         ValueType::Set => 1,
         ValueType::Map => 2,
     };
-    row.number(of).bytes(&slot.name)
+    row.number(of | flags).bytes(&slot.name)
 }
 
-fn read_slot(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<ItemSlot, Malformed> {
-    let of = match input.number()? {
+fn read_slot(of: u64, input: &mut Unpacker<'_>, whole: &Bytes) -> Result<ItemSlot, Malformed> {
+    let of = match of {
         0 => ValueType::Counter,
         1 => ValueType::Set,
         2 => ValueType::Map,
@@ -117,12 +146,19 @@ fn read_share(input: &mut Unpacker<'_>) -> Result<CounterShare, Malformed> {
 }
 
 fn read_item(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Item, Malformed> {
-    let parts = u8::try_from(input.row()?);
+    let (parts, of) = (input.row()?, input.number()?);
+    let (has_age, slot) = (of & HAS_AGE != 0, read_slot(of & !HAS_AGE, input, whole)?);
+    let (dot, written) = (read_dot(input)?, input.number()?);
     Ok(Item {
-        slot: read_slot(input, whole)?,
-        dot: read_dot(input)?,
-        written: input.number()?,
-        content: match parts {
+        slot,
+        dot,
+        written,
+        born: if has_age {
+            written.wrapping_sub(input.number()?)
+        } else {
+            BEFORE_INTERVALS
+        },
+        content: match u8::try_from(parts.saturating_sub(has_age.into())) {
             Ok(VALUE_PARTS) => Content::Value(whole.slice_ref(input.bytes()?)),
             Ok(SHARE_PARTS) => Content::Share(read_share(input)?),
             Ok(_) | Err(_) => return Err(Malformed),
@@ -135,7 +171,7 @@ fn read_offset(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Offset, Malfor
         return Err(Malformed);
     }
     Ok(Offset {
-        slot: read_slot(input, whole)?,
+        slot: read_slot(input.number()?, input, whole)?,
         dot: read_dot(input)?,
         share: read_share(input)?,
     })
@@ -143,10 +179,14 @@ fn read_offset(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Offset, Malfor
 
 fn read_lifetime(input: &mut Unpacker<'_>) -> Result<Lifetime, Malformed> {
     let (mut dot, mut expires, mut renewed) = (None, None, &[][..]);
+    let (mut since, mut is_restated, mut includes) = (0, false, Vec::new());
     input.map(|input, name| {
         match name {
             b"dot" => dot = Some(read_dot(input)?),
             b"expires" => expires = Some(input.number()?),
+            b"since" => since = input.number()?,
+            b"restated" => is_restated = input.flag()?,
+            b"includes" => includes = input.list(|i| read_dot(i).map(|d| (d.actor, d.n)))?,
             b"renewed" => renewed = input.bytes()?,
             _ => input.skip()?,
         }
@@ -155,7 +195,10 @@ fn read_lifetime(input: &mut Unpacker<'_>) -> Result<Lifetime, Malformed> {
     let renewed = renewed.as_chunks().0.iter().copied();
     Ok(Lifetime {
         dot: dot.ok_or(Malformed)?,
+        since,
         expires,
+        is_restated,
         renewed: renewed.map(u128::from_be_bytes).collect(),
+        includes: Context::from_parts(includes, Vec::new()),
     })
 }

@@ -78,9 +78,8 @@ async fn a_renewal_that_only_the_other_owner_has_keeps_the_value() {
     let dot = state(&[2]).siblings[0].dot;
     renewed.context.add(dot);
     renewed.entries.lifetimes.push(Lifetime {
-        dot,
-        expires: None,
         renewed: vec![old.siblings[0].request.id],
+        ..Lifetime::new(dot, 1, None)
     });
     a.write(&key("k"), &old).await;
     b.write(&key("k"), &renewed).await;

@@ -8,7 +8,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Level;
 use crate::dynamo::version::{
     Actor, Body, Bounds, Clock, Condition, Decided, KeyCommand, Mint, Occasion, Reason, State,
-    WriteKind, known,
+    ValueChange, WriteKind, known,
 };
 use crate::limits::{ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX, VALUE_BYTES};
 use crate::script::Script;
@@ -82,10 +82,14 @@ impl GroupCommit<'_> {
         let (commands, mut rings) = (&mint.terms.commands, self.view.ring.iter());
         let has_ends = has_ends
             || commands.iter().any(KeyCommand::has_time)
+            || mint.terms.change.as_deref().is_some_and(names_end)
             || !commands.is_empty()
                 && rings.any(|ring| ring.expiry_of(key.as_bytes(), 0, None).is_some());
         let time = self.store.health.time();
-        let needs_time = has_ends || mint.terms.replaces_until.or(mint.terms.deadline).is_some();
+        let needs_time = has_ends
+            || mint.kind == WriteKind::Change
+            || mint.terms.replaces_until.is_some()
+            || !record.entries.lifetimes.is_empty();
         let now = needs_time.then(|| time.now()).flatten();
         if mint.terms.is_too_late(now.unwrap_or(0)) {
             return Err(Fault::Overloaded);
@@ -95,12 +99,11 @@ impl GroupCommit<'_> {
         if has_ends && is_judged && now.is_none() {
             return Err(Fault::NotReady);
         }
-        let is_stamped =
-            (self.view.ring.as_ref()).is_some_and(|ring| ring.level() >= Level::Operations);
+        let level = self.view.level();
         Ok(Bounds {
             entries: ENTRIES_MAX,
             entry_bytes: VALUE_BYTES,
-            written: if is_stamped {
+            written: if level >= Level::Operations {
                 now.unwrap_or_else(|| time.estimate())
             } else {
                 0
@@ -108,8 +111,13 @@ impl GroupCommit<'_> {
             values: SIBLINGS_MAX,
             bytes: SIBLINGS_BYTES,
             now: now.unwrap_or(0),
+            has_intervals: level >= Level::Lifetimes,
         })
     }
+}
+
+fn names_end(change: &ValueChange) -> bool {
+    change.expires.or(change.latest).is_some()
 }
 
 /// Whether a value is the list of the current values, as a read shows it, apart from white space.
@@ -130,9 +138,11 @@ fn wraps(body: &Body, state: &State) -> bool {
 }
 
 fn minted(entry: &mut StagedRecord, decided: Decided, wraps: bool, now: u64) -> Minted {
+    let returned = decided.returned();
     entry.set_state(decided.state, decided.minted);
     Minted {
         answer: decided.answer,
+        returned,
         wraps,
         ..stored(entry, now)
     }

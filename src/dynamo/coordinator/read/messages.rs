@@ -31,10 +31,15 @@ pub struct ReadSettings {
 pub enum ReadPurpose {
     /// A client. If the read is strict, its result is written back to a quorum before the answer.
     Client,
+    /// A client that has no strict mode. Its result is written back too, unless that fails or owners
+    /// are away. So on a healthy cluster it never sees less than an earlier read.
+    Monotonic,
     /// A write. A value that the read misses becomes a sibling.
     Write {
         /// The number of replies that suffices if no more are available.
         least: usize,
+        /// Whether the replies of fallbacks alone are not enough.
+        needs_owner: bool,
     },
 }
 

@@ -11,7 +11,8 @@ use super::{MintOutcome, WriteCommand, WriteEvent, WritePhase, WriteStep};
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault};
-use crate::dynamo::version::{Condition, Mint, Reason, Refused, WriteKind, judge};
+use crate::dynamo::ring::Level;
+use crate::dynamo::version::{Bounds, Condition, Mint, Reason, Refused, WriteKind, judge};
 use crate::mutant::Mutant;
 
 /// How far two nodes' ideas of the cluster's time may differ.
@@ -116,6 +117,8 @@ impl<K: Knowledge> WriteStep<'_, K> {
         } else if mint.kind == WriteKind::Change {
             mint.terms.deadline = end();
         }
+        let limit = mint.terms.replaces_until.or(mint.terms.deadline);
+        mint.terms.counted_from = limit.and(self.write.counted_from);
         let replaces_until = mint
             .terms
             .replaces_until
@@ -167,7 +170,12 @@ impl<K: Knowledge> WriteStep<'_, K> {
             return None;
         }
         let now = found.state.has_ends().then(|| self.node.cluster_time());
-        judge(&found.state, mint, now.flatten().unwrap_or(0)).err()
+        let bounds = Bounds {
+            now: now.flatten().unwrap_or(0),
+            has_intervals: self.write.view.level() >= Level::Lifetimes,
+            ..Bounds::NONE
+        };
+        judge(&found.state, mint, bounds.after(&found.state)).err()
     }
 
     fn refusal(&self, refused: Refused) -> Failure {

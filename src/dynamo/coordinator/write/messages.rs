@@ -53,7 +53,10 @@ pub enum WriteCommand {
     /// Wait briefly until the cluster's time is known.
     AwaitTime,
     /// Read the key from a quorum.
-    Read,
+    Read {
+        /// Whether an owner must be among its replicas.
+        needs_owner: bool,
+    },
     /// Ask a node to decide the write.
     Mint {
         /// The node.

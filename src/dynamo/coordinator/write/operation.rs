@@ -9,8 +9,9 @@ use crate::dynamo::version::{
     Body, Clock, Condition, KeyCommand, Mint, Reason, Refused, RequestId, State, Terms,
     ValueChange, WriteKind,
 };
+use crate::mutant::Mutant;
 
-/// The `ttl` of a change that makes its key permanent.
+/// The lifetime of a change that makes its key permanent.
 pub const FOREVER: u64 = u64::MAX;
 
 /// One operation on one key.
@@ -30,8 +31,8 @@ pub struct WriteOperation {
     pub change: Option<Box<ValueChange>>,
     /// Or the commands that it runs instead.
     pub commands: Vec<KeyCommand>,
-    /// The lifetime in seconds, from the moment at which the write is coordinated.
-    pub ttl: Option<u64>,
+    /// The lifetime in milliseconds.
+    pub ttl_ms: Option<u64>,
     /// Identifies the write if its client may send it again.
     pub request: Option<RequestId>,
     /// Whether such a repetition is recognised even after the value has been replaced.
@@ -50,7 +51,7 @@ impl WriteOperation {
             body,
             change: None,
             commands: Vec::new(),
-            ttl: None,
+            ttl_ms: None,
             request: None,
             remember: true,
         }
@@ -84,25 +85,45 @@ impl WriteOperation {
 
     /// When the value expires if it is written at `now`, by its own wish and the ring's rule.
     pub(super) fn expiry(&self, ring: &Ring, now: u64) -> Option<u64> {
-        let own = match &self.change {
-            Some(change) => change.expires,
-            None => self.body.value().map(|_| self.body.expires())?,
-        };
-        let wanted = self
-            .ttl
-            .map(|ttl| now.saturating_add(ttl.saturating_mul(1000)));
-        let end = ring.expiry_of(self.key.as_bytes(), now, wanted.or(own));
+        if self.change.is_none() && self.body == Body::Tombstone {
+            return None;
+        }
+        let wanted = self.ttl_ms.map(|ttl| now.saturating_add(ttl));
+        let end = ring.expiry_of(self.key.as_bytes(), now, wanted.or(self.given_end()));
         end.filter(|end| *end < u64::MAX)
     }
 
-    /// Turns the lifetime into a moment.
-    pub(super) fn fix_expiry(&mut self, ring: &Ring, now: u64) {
-        let expires = self.expiry(ring, now);
+    fn given_end(&self) -> Option<u64> {
+        let of_change = self.change.as_ref().and_then(|change| change.expires);
+        of_change.or(self.body.expires())
+    }
+
+    /// Whether it is decided by a time, or by commands that an earlier release may have to run.
+    pub(super) fn needs_time(&self, ring: &Ring) -> bool {
+        self.expiry(ring, 0).is_some()
+            || ring.level() < Level::Lifetimes && self.commands.iter().any(KeyCommand::has_time)
+    }
+
+    /// Turns the lifetime into a moment. Returns `now` if the deciding owner may count it anew.
+    pub(super) fn fix_expiry(&mut self, ring: &Ring, now: u64) -> Option<u64> {
+        let (expires, is_relative) = (self.expiry(ring, now), self.given_end().is_none());
+        for command in &mut self.commands {
+            command.count_from(now);
+        }
         self.body = self.body.until(expires);
         if let Some(change) = &mut self.change {
             let latest = ring.expiry_of(self.key.as_bytes(), now, Some(u64::MAX));
             (change.expires, change.latest) = (expires, latest.filter(|end| *end < u64::MAX));
         }
+        is_relative.then_some(now)
+    }
+
+    /// Whether it deletes whatever its key holds at `now`. Fallbacks alone cannot do that.
+    pub(super) fn deletes_all(&self, now: u64) -> bool {
+        let mut commands = self.commands.iter();
+        let deletes = self.kind == WriteKind::Delete && self.clock.is_none();
+        (deletes || commands.any(|command| command.deletes(now)))
+            && !Mutant::FallbacksAnswerDelete.is_chosen()
     }
 
     /// The least feature level at which members can take part in it.
@@ -164,13 +185,12 @@ impl WriteOperation {
             exact: self.is_exact(),
             terms: Terms {
                 condition: self.condition.clone(),
-                replaces_until: None,
                 commands: self.commands.clone(),
-                deadline: None,
                 change: self.change.clone().map(|mut change| {
-                    change.renews |= self.ttl.is_some();
+                    change.renews |= self.ttl_ms.is_some();
                     change
                 }),
+                ..Terms::default()
             },
             body: self.body.clone(),
             request: self.request.unwrap_or(anonymous),

@@ -9,7 +9,7 @@ use super::{MintOutcome, MissedOwner, WriteCommand, WriteEvent, WritePhase, Writ
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge, WriteAnswer};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault};
-use crate::dynamo::version::{Body, Minted, tag_of};
+use crate::dynamo::version::{Body, Minted, WriteKind, tag_of};
 
 /// How long reachable owners are awaited although hints would meet the quorum. An owner that returns
 /// may be read before it has its hints, and the other owners must then have the write.
@@ -247,6 +247,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
         self.out
             .push(WriteCommand::Answer(match &replication.ruling {
                 Ruling::Refused(failure, _) => Err(failure.clone()),
+                Ruling::Applied(minted)
+                    if operation.kind == WriteKind::Delete && !minted.returned.is_empty() =>
+                {
+                    Err(Failure::NotFound(minted.answer.clone(), quorum.acks()))
+                }
                 Ruling::Applied(minted) => Ok(WriteAnswer {
                     clock: minted.answer.clone(),
                     siblings: minted.siblings,

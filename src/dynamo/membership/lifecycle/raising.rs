@@ -54,11 +54,8 @@ impl LifecycleMachine {
 
     /// The level of a cluster that these nodes found.
     pub(super) fn first_level(&self, founders: &[Member]) -> Level {
-        if founders.iter().all(|m| self.report_of(m).reads_newest()) {
-            Level::NEWEST
-        } else {
-            Level::Plain
-        }
+        let read = founders.iter().map(|member| self.report_of(member).reads);
+        read.min().map_or(Level::NEWEST, Level::up_to)
     }
 
     /// Notes a greeting, also one that will be refused because its sender has left.

@@ -19,7 +19,7 @@ pub(super) fn edit_of(of: ValueType, steps: &[(&str, SlotEdit)]) -> ValueChange 
     }
 }
 
-fn add(amount: i64) -> ValueChange {
+pub(super) fn add(amount: i64) -> ValueChange {
     edit_of(ValueType::Counter, &[("", SlotEdit::Add(amount))])
 }
 
@@ -31,11 +31,11 @@ fn remove(member: &str) -> ValueChange {
     edit_of(ValueType::Set, &[(member, SlotEdit::Remove)])
 }
 
-fn set(name: &str, json: &'static str) -> ValueChange {
+pub(super) fn set(name: &str, json: &'static str) -> ValueChange {
     edit_of(ValueType::Map, &[(name, SlotEdit::Put(json.into()))])
 }
 
-fn until(end: u64, change: ValueChange) -> ValueChange {
+pub(super) fn until(end: u64, change: ValueChange) -> ValueChange {
     ValueChange {
         expires: Some(end),
         renews: true,
@@ -43,7 +43,7 @@ fn until(end: u64, change: ValueChange) -> ValueChange {
     }
 }
 
-fn at(now: u64) -> Bounds {
+pub(super) fn at(now: u64) -> Bounds {
     Bounds {
         now,
         written: now,
@@ -53,14 +53,14 @@ fn at(now: u64) -> Bounds {
     }
 }
 
-fn expiring(value: &str, end: u64) -> Mint {
+pub(super) fn expiring(value: &str, end: u64) -> Mint {
     let mut mint = put(value, &Clock::default());
     mint.body = mint.body.until(Some(end));
     mint
 }
 
 impl Node {
-    fn change(&mut self, now: u64, asked: ValueChange) -> Result<(), Unfit> {
+    pub(super) fn change(&mut self, now: u64, asked: ValueChange) -> Result<(), Unfit> {
         match self.write_beside(&change(0, asked), at(now)) {
             Ok(_) => Ok(()),
             Err(Refused::Unfit(why, _)) => Err(why),
@@ -74,7 +74,7 @@ impl Node {
     }
 
     /// Another node with the same record.
-    fn copy(&self, name: u64) -> Self {
+    pub(super) fn copy(&self, name: u64) -> Self {
         Self {
             state: self.state.clone(),
             ..node(name)
@@ -82,7 +82,7 @@ impl Node {
     }
 }
 
-fn shown(state: &State, now: u64) -> Vec<String> {
+pub(super) fn shown(state: &State, now: u64) -> Vec<String> {
     let state = state.at(now);
     let values = state.values().into_iter();
     values
@@ -90,7 +90,7 @@ fn shown(state: &State, now: u64) -> Vec<String> {
         .collect()
 }
 
-fn merged(a: &Node, b: &Node, now: u64) -> Vec<String> {
+pub(super) fn merged(a: &Node, b: &Node, now: u64) -> Vec<String> {
     shown(&sync(&a.state, &b.state), now)
 }
 

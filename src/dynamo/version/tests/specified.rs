@@ -7,7 +7,7 @@ use super::changes::{change, edit_of};
 use super::*;
 use crate::dynamo::membership::fixture::Dice;
 use crate::dynamo::seeds;
-use crate::dynamo::version::{FieldValue, SlotEdit, ValueChange, ValueType};
+use crate::dynamo::version::{FieldValue, MAX_OFFSETS, SlotEdit, ValueChange, ValueType};
 use crate::wire::state::{decode_state, encode_state};
 
 const NEVER: u64 = u64::MAX;
@@ -131,7 +131,15 @@ fn draw(dice: &mut Dice, fields: usize, history: &[Done], known: &BTreeSet<usize
 }
 
 /// Plays one history, and checks each step if `is_exact`. Returns all states that it went through.
+/// Every second one is from before lifetimes were intervals; only there is the end specified.
 fn play(seed: u64, fields: usize, is_exact: bool) -> Vec<State> {
+    let has_intervals = seed.is_multiple_of(2);
+    let bounds = Bounds {
+        has_intervals,
+        ..Bounds::NONE
+    };
+    let compared =
+        |reading: Reading| reading.map(|(all, end)| (all, (!has_intervals).then_some(end)));
     let (mut dice, mut history) = (Dice(seed), Vec::new());
     let mut replicas: Vec<_> = (1..=4).map(|name| (node(name), BTreeSet::new())).collect();
     let mut earlier = vec![(State::default(), BTreeSet::new())];
@@ -151,7 +159,7 @@ fn play(seed: u64, fields: usize, is_exact: bool) -> Vec<State> {
                     continue;
                 };
                 replica
-                    .write_beside(&mint_of(&done, history.len(), &replica.state), Bounds::NONE)
+                    .write_beside(&mint_of(&done, history.len(), &replica.state), bounds)
                     .unwrap();
                 known.insert(history.len());
                 history.push(done);
@@ -159,8 +167,8 @@ fn play(seed: u64, fields: usize, is_exact: bool) -> Vec<State> {
         }
         if is_exact {
             assert_eq!(
-                read(&replica.state),
-                specified(&history, known),
+                compared(read(&replica.state)),
+                compared(specified(&history, known)),
                 "seed {seed}, step {step}"
             );
         }
@@ -176,17 +184,20 @@ fn every_replica_shows_what_the_operations_that_it_knows_specify() {
     }
 }
 
-/// With 40 fields, more shares are removed than offsets are kept.
+/// With 40 fields, more shares are removed than offsets are kept. An offset then stays only if it
+/// meets its share in time, so the order of merges matters.
 #[test]
 fn merges_of_entries_are_commutative_associative_and_idempotent() {
-    for (seed, fields) in seeds(100).zip([3, 40].into_iter().cycle()) {
+    for (seed, fields) in seeds(100).zip([3, MAX_OFFSETS, 40].into_iter().cycle()) {
         let (states, mut dice) = (play(seed, fields, false), Dice(!seed));
         for _ in 0..10 {
             let [a, b, c] = [(); 3].map(|()| &states[dice.below(states.len())]);
             let both = sync(a, b);
             assert_eq!(both, sync(b, a), "seed {seed}");
             assert_eq!(both, sync(&both, a), "seed {seed}");
-            assert_eq!(sync(&both, c), sync(a, &sync(b, c)), "seed {seed}");
+            if fields <= MAX_OFFSETS {
+                assert_eq!(sync(&both, c), sync(a, &sync(b, c)), "seed {seed}");
+            }
             assert_eq!(
                 decode_state(&encode_state(&both)).unwrap(),
                 both,

@@ -7,12 +7,16 @@ mod lifetime;
 #[cfg(test)]
 mod tests;
 
+use self::lifetime::Birth;
 use super::super::changes::field_of;
 use super::super::history::{ClientAction, ClientOutcome, History, Operation};
 use super::during::{is_firm, repeated};
 use super::key::horizon;
 use super::violation::{Breach, Findings, describe, shows};
 use super::{finals, order};
+
+/// How long after its answer a write has reached all owners if nothing fails.
+const SPREAD_MICROS: u64 = 1_000_000;
 
 /// What one write has added to the key.
 struct ValuePart<'a> {
@@ -22,6 +26,7 @@ struct ValuePart<'a> {
     is_unique: bool,
     /// When W owners surely had it.
     firm_since: u64,
+    birth: Birth,
     /// Before this time it cannot have expired.
     lasts_until: u64,
     /// The writes that may have removed it.
@@ -38,7 +43,7 @@ struct ChangedKey<'a> {
 
 /// Checks the key, and returns whether its changes had to be in one order.
 pub(super) fn check(history: &History, operations: &[&Operation], findings: &mut Findings) -> bool {
-    let key = ChangedKey::new(operations);
+    let key = ChangedKey::new(history, operations);
     for answer in operations.iter().filter(|o| o.values.is_some()) {
         repeated(answer, findings);
         for name in answer.values.iter().flatten() {
@@ -59,6 +64,7 @@ pub(super) fn check(history: &History, operations: &[&Operation], findings: &mut
     let is_calm = operations.iter().all(|o| order::is_calm(history, o));
     if is_calm {
         key.check_order(findings);
+        key.check_redis_reads(findings);
     }
     is_calm
 }
@@ -81,7 +87,8 @@ fn is_settled(answer: &Operation) -> bool {
 }
 
 impl<'a> ValuePart<'a> {
-    fn new(name: &'a str, writer: &'a Operation, operations: &[&'a Operation]) -> Self {
+    fn new(name: &'a str, writer: &'a Operation, history: &History, key: &ChangedKey<'a>) -> Self {
+        let operations = key.operations;
         let is_unique = operations
             .iter()
             .filter(|o| o.adds.iter().any(|it| it == name))
@@ -94,6 +101,7 @@ impl<'a> ValuePart<'a> {
             writer,
             is_unique,
             firm_since: firm.map(|o| o.completed).min().unwrap_or(u64::MAX),
+            birth: Birth::of(name, writer, &key.parts),
             lasts_until: 0,
             removers: Vec::new(),
             sure_removers: Vec::new(),
@@ -110,6 +118,18 @@ impl<'a> ValuePart<'a> {
             part.sure_removers
                 .extend((has && write.is_acked()).then_some(write));
         }
+        // P5: a delete without a clock is answered only if it has reached an owner.
+        let spread = writer.completed.saturating_add(SPREAD_MICROS);
+        let mut periods = history.all_up.iter();
+        let is_everywhere =
+            is_firm(writer) && periods.any(|up| up.from <= writer.invoked && spread <= up.until);
+        let has_found = |o: &&Operation| {
+            let deletes_all = o.op == ClientAction::Delete && (o.clock.is_none() || o.redis);
+            let has_read = part.was_read_by(o) || is_everywhere && spread < o.invoked;
+            deletes_all && has_read && (o.is_acked() || o.found_nothing())
+        };
+        let deletes: Vec<_> = operations.iter().copied().filter(has_found).collect();
+        part.sure_removers.extend(deletes);
         part
     }
 
@@ -148,15 +168,15 @@ fn is_target(name: &str, writer: &Operation, write: &Operation) -> bool {
 }
 
 impl<'a> ChangedKey<'a> {
-    fn new(operations: &'a [&'a Operation]) -> Self {
-        let parts = operations.iter().flat_map(|&writer| {
-            let names = writer.value.iter().chain(&writer.adds);
-            names.map(move |name| ValuePart::new(name, writer, operations))
-        });
-        Self {
-            operations,
-            parts: parts.collect(),
+    fn new(history: &History, operations: &'a [&'a Operation]) -> Self {
+        let parts = Vec::new();
+        let mut key = Self { operations, parts };
+        for &writer in operations {
+            for name in writer.value.iter().chain(&writer.adds) {
+                key.parts.push(ValuePart::new(name, writer, history, &key));
+            }
         }
+        key
     }
 
     fn named(&self, name: &str) -> impl Iterator<Item = &ValuePart<'a>> {
@@ -216,6 +236,24 @@ impl<'a> ChangedKey<'a> {
                         shows(answer)
                     )
                 });
+            }
+        }
+    }
+
+    /// On a healthy cluster, a Redis read shows no less than one that has ended before it.
+    fn check_redis_reads(&self, findings: &mut Findings) {
+        let reads = || self.operations.iter().filter(|o| o.redis && o.is_read());
+        for part in self.parts.iter().filter(|part| part.is_unique) {
+            let shown = reads().filter(|read| is_shown(part.name, read));
+            let Some(first) = shown.min_by_key(|read| read.completed) else {
+                continue;
+            };
+            for read in reads().filter(|read| first.completed < read.invoked) {
+                if !may_hold(read, part.name) && !part.may_be_gone(read.completed) {
+                    findings.note(Breach::NonMonotonic, read, (part.name, Some(first)), || {
+                        format!("{}, and later {}", shows(first), shows(read))
+                    });
+                }
             }
         }
     }

@@ -29,6 +29,8 @@ pub(crate) struct RunCounts {
     pub(crate) while_all_up: usize,
     /// Creates, puts, deletes and changes.
     pub(crate) acked_writes: usize,
+    /// Those of them that only fallbacks acknowledged, with the default W.
+    pub(crate) fallback_writes: usize,
     /// Reads that were answered.
     pub(crate) strict_reads: usize,
     pub(crate) final_reads: usize,
@@ -77,6 +79,7 @@ impl RunCounts {
             self.determinate_in_faults += usize::from(operation.result != ClientOutcome::Info);
         }
         self.acked_writes += usize::from(operation.is_acked());
+        self.fallback_writes += usize::from(operation.is_acked() && operation.hinted > Some(1));
         self.strict_reads += usize::from(operation.is_read() && operation.strict);
     }
 }

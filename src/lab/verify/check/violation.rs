@@ -30,7 +30,8 @@ pub(super) enum Breach {
     Flapping,
     /// A strict read without something acknowledged before it.
     Stale,
-    /// A strict read without something that its session had seen before.
+    /// A strict read without something that its session had seen before, or a Redis read on a
+    /// healthy cluster without something that an earlier one has shown.
     NonMonotonic,
     /// A change of members that never ends.
     Stuck,
@@ -50,7 +51,7 @@ impl Breach {
             Self::Phantom => ("PHANTOM", "P6, P11"),
             Self::Dirty => ("DIRTY", "P6"),
             Self::Resurrected => ("RESURRECTED", "P7"),
-            Self::Outlived => ("OUTLIVED", "P7"),
+            Self::Outlived => ("OUTLIVED", "P7, P16"),
             Self::FalseSibling => ("FALSE SIBLING", "P3"),
             Self::Duplicate => ("DUPLICATE", "P3"),
             Self::Diverged => ("DIVERGED", "P8"),

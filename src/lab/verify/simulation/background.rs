@@ -235,8 +235,6 @@ impl Simulation {
                 self.nodes[node].merge((key, None), &merged);
             }
         }
-        self.nodes
-            .iter_mut()
-            .for_each(|it| it.silent_since = Default::default());
+        self.forget_silence();
     }
 }

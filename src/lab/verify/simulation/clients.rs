@@ -1,7 +1,7 @@
 //! The clients of a run, and what they ask.
 
 use super::exchange::{LastAnswer, request_of};
-use super::{FOUNDERS, KEYS, RINGS, Simulation};
+use super::{FOUNDERS, KEYS, NAMES, RINGS, Simulation};
 use crate::dynamo::coordinator::WriteOperation;
 use crate::dynamo::version::{Body, Condition, ValueChange, WriteKind};
 use crate::lab::verify::changes::{self, AMOUNTS, WriteMark};
@@ -18,6 +18,18 @@ pub(super) enum Scenario {
     Repeated,
     /// Five clients change the keys, as in this workload of `verify`.
     Changes(Workload),
+    /// The same on seven members, with cuts that outlast the lifetimes of the keys.
+    Lifetimes(Workload),
+}
+
+impl Scenario {
+    /// How many nodes are members at first.
+    pub(super) fn members(self) -> usize {
+        match self {
+            Self::Plain | Self::Repeated | Self::Changes(_) => FOUNDERS,
+            Self::Lifetimes(_) => NAMES.len(),
+        }
+    }
 }
 
 /// How a key is written.
@@ -38,6 +50,8 @@ struct SimulatedClient {
     done: usize,
     /// The last answer about each key.
     seen: [Option<LastAnswer>; 2],
+    /// The key whose window it has just opened, and must renew.
+    opened: Option<usize>,
 }
 
 impl Simulation {
@@ -65,7 +79,7 @@ impl Simulation {
     }
 
     fn take_turn(&mut self, mut client: SimulatedClient, uses: [KeyUse; 2]) {
-        if client.done == client.operations {
+        if client.done == client.operations && client.opened.is_none() {
             self.clients -= 1;
             return;
         }
@@ -73,26 +87,45 @@ impl Simulation {
             return self.within(self.pace, move |it| it.take_turn(client, uses));
         }
         let (key, pause) = match self.scenario {
-            Scenario::Plain | Scenario::Changes(_) => (self.random.below(KEYS.len()), self.pace),
+            Scenario::Plain | Scenario::Changes(_) | Scenario::Lifetimes(_) => {
+                (self.random.below(KEYS.len()), self.pace)
+            }
             Scenario::Repeated => (client.session as usize, 10),
         };
-        let node = self.random.below(FOUNDERS);
+        let (renews, key) = (client.opened.is_some(), client.opened.unwrap_or(key));
+        let node = self.random.below(self.scenario.members());
         let mut operation = self.operation(node, key);
         operation.session = client.session;
         operation.strict = self.random.below(2) == 0;
         let seen = client.seen[key].as_ref();
-        let write = if let Scenario::Changes(workload) = self.scenario {
-            self.choose_change(&mut operation, (key, workload), seen)
-        } else {
-            operation.strict |= uses[key] == KeyUse::Ordered;
-            self.choose(&mut operation, (key, uses[key]), seen)
-        };
+        let mut opens = None;
+        let write =
+            if let Scenario::Changes(workload) | Scenario::Lifetimes(workload) = self.scenario {
+                let turn = workload.turn(&mut self.random, seen.is_some());
+                let turn = if renews { NextOperation::Renew } else { turn };
+                opens = (turn == NextOperation::Change).then_some(workload);
+                if workload.outlasts_lifetimes() {
+                    operation.strict = turn == NextOperation::Read;
+                }
+                let write = self.choose_change(&mut operation, (key, workload, turn), seen);
+                operation.redis = workload == Workload::W8 && write.is_none() && !operation.strict;
+                write
+            } else {
+                operation.strict |= uses[key] == KeyUse::Ordered;
+                self.choose(&mut operation, (key, uses[key]), seen)
+            };
         self.perform(
             (node, key),
             operation,
             write,
             Box::new(move |it, seen| {
-                client.done += 1;
+                client.done += usize::from(!renews);
+                let shown = seen.as_ref().and_then(|seen| seen.tag.as_ref());
+                let is_open = opens
+                    .zip(shown)
+                    .is_some_and(|(it, tag)| it.opens_window(&tag.1));
+                client.opened = is_open.then_some(key);
+                let pause = if is_open { 50 } else { pause };
                 client.seen[key] = seen.or(client.seen[key].take());
                 it.within(pause, move |it| it.take_turn(client, uses));
             }),
@@ -149,13 +182,10 @@ impl Simulation {
     fn choose_change(
         &mut self,
         operation: &mut Operation,
-        (key, workload): (usize, Workload),
+        (key, workload, turn): (usize, Workload, NextOperation),
         seen: Option<&LastAnswer>,
     ) -> Option<WriteOperation> {
-        let (turn, number) = (
-            workload.turn(&mut self.random, seen.is_some()),
-            self.writes[key],
-        );
+        let number = self.writes[key];
         if turn == NextOperation::Read || number == AMOUNTS {
             return None;
         }
@@ -164,10 +194,17 @@ impl Simulation {
         let mut write = WriteOperation::new(KEYS[key].clone(), WriteKind::Delete, Body::Tombstone);
         if matches!(turn, NextOperation::Delete | NextOperation::DeleteSeen) {
             operation.op = ClientAction::Delete;
-        } else if matches!(turn, NextOperation::Replace | NextOperation::Write) {
+        } else if matches!(
+            turn,
+            NextOperation::Replace | NextOperation::Write | NextOperation::Create
+        ) {
             let name = operation.value.insert(workload.name(mark));
             write.body = Body::Value(workload.value(name, 0, &[]).to_string().into());
-            (operation.op, write.kind) = (ClientAction::Put, WriteKind::Put);
+            (operation.op, write.kind) = if turn == NextOperation::Create {
+                (ClientAction::Post, WriteKind::Create)
+            } else {
+                (ClientAction::Put, WriteKind::Put)
+            };
         } else {
             let names = seen
                 .and_then(|seen| seen.tag.as_ref())
@@ -175,7 +212,7 @@ impl Simulation {
             let of = workload
                 .value_type()
                 .filter(|_| turn != NextOperation::Renew);
-            let edit = of.map(|of| changes::pick(of, &mark, names, &mut self.random));
+            let edit = of.map(|of| workload.edit(of, &mark, names, &mut self.random));
             if let Some(edit) = &edit {
                 changes::note(edit, operation);
             }
@@ -196,9 +233,10 @@ impl Simulation {
                 (Some(Expected::Present), Condition::SomeValue);
         }
         if write.kind != WriteKind::Delete {
-            write.ttl = workload.ttl(turn == NextOperation::Renew, &mut self.random);
+            operation.ttl = workload.ttl(turn, &mut self.random);
         }
-        (operation.ttl, operation.latest) = (write.ttl, turn == NextOperation::Replace);
+        write.ttl_ms = operation.ttl.map(|seconds| 1000 * seconds);
+        operation.latest = turn == NextOperation::Replace;
         write.request = (self.random.below(5) == 0).then_some(request_of(operation.id));
         Some(write)
     }

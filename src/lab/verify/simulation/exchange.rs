@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use super::clients::Scenario;
 use super::{FOUNDERS, KEYS, NAMES, Simulation, Then};
-use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer, WriteOperation};
+use crate::dynamo::coordinator::{
+    Applied, Failure, ReadAnswer, ReadPurpose, WriteAnswer, WriteOperation,
+};
 use crate::dynamo::quorum::Acks;
 use crate::dynamo::version::{Clock, RequestId, State};
 use crate::lab::verify::changes;
@@ -94,7 +96,7 @@ impl Simulation {
         write: Option<WriteOperation>,
         then: Then<Option<LastAnswer>>,
     ) {
-        let (id, is_strict) = (operation.id, operation.strict);
+        let (id, is_strict, is_redis) = (operation.id, operation.strict, operation.redis);
         let waiting = Rc::new(Cell::new(Some((operation, then))));
         let end = move |it: &mut Self, answer: Answered| {
             if let Some((operation, then)) = waiting.take() {
@@ -129,7 +131,12 @@ impl Simulation {
                 }
                 end(it, Some(answer.map(Shown::Read)));
             };
-            self.read(at, is_strict, Box::new(then));
+            let purpose = if is_redis {
+                ReadPurpose::Monotonic
+            } else {
+                ReadPurpose::Client
+            };
+            self.read(at, (is_strict, purpose), Box::new(then));
         }
     }
 

@@ -147,6 +147,7 @@ fn simulate(scenario: Scenario, seed: u64) -> Simulation {
     let (changes, has_faults) = (seed & CHANGE != 0, seed & FAULTS != 0);
     // Faults take seconds, and so do the lives of sessions.
     let pace = match scenario {
+        Scenario::Lifetimes(_) => 2400,
         Scenario::Changes(Workload::W11) if seed & 0x60 == 0 => 1200,
         Scenario::Plain | Scenario::Repeated | Scenario::Changes(_) if has_faults => 400,
         Scenario::Plain | Scenario::Repeated | Scenario::Changes(_) => 8,
@@ -156,7 +157,9 @@ fn simulate(scenario: Scenario, seed: u64) -> Simulation {
         random: Random::new(seed),
         events: BTreeMap::new(),
         planned: 0,
-        nodes: (0..NAMES.len()).map(SimulatedNode::new).collect(),
+        nodes: (0..NAMES.len())
+            .map(|node| SimulatedNode::new(node, scenario.members()))
+            .collect(),
         has_faults,
         last_ring: if seed & 4 == 0 { 3 } else { 2 },
         awaits_change: changes && seed & 16 == 0,
@@ -172,7 +175,11 @@ fn simulate(scenario: Scenario, seed: u64) -> Simulation {
         observer: Observer::default(),
     };
     let (from, until) = (0, u64::MAX);
-    if has_faults {
+    if let Scenario::Lifetimes(_) = scenario {
+        // In half of the runs the cuts are the only faults.
+        simulation.has_faults = seed & 4 == 0;
+        simulation.plan_long_cuts();
+    } else if has_faults {
         simulation.plan_faults();
     } else {
         simulation.history.all_up.push(AllUp { from, until });
@@ -189,11 +196,12 @@ fn simulate(scenario: Scenario, seed: u64) -> Simulation {
     match scenario {
         Scenario::Plain | Scenario::Changes(_) => simulation.run_clients(5, 10),
         Scenario::Repeated => simulation.run_clients(2, 60),
+        Scenario::Lifetimes(_) => simulation.run_clients(5, if seed & 8 == 0 { 5 } else { 10 }),
     }
-    if let Scenario::Changes(_) = scenario {
-        if has_faults {
-            simulation.change_during_last_cut();
-        }
+    if matches!(scenario, Scenario::Changes(_)) && has_faults {
+        simulation.change_during_last_cut();
+    }
+    if let Scenario::Changes(_) | Scenario::Lifetimes(_) = scenario {
         simulation.let_expire();
     }
     simulation.repair_everything();
@@ -291,6 +299,21 @@ fn p14_changes_of_different_fields_all_stay() {
 #[test]
 fn p14_a_renewal_brings_nothing_back_and_nothing_expires_early() {
     check_changes(Workload::W11);
+}
+
+#[test]
+fn p16_a_session_keeps_its_lifetime_and_stays_expired() {
+    check_seeds(Scenario::Lifetimes(Workload::W13), &[FAULTS], 400);
+}
+
+#[test]
+fn p16_the_window_of_a_limiter_ends_whole() {
+    check_seeds(Scenario::Lifetimes(Workload::W14), &[FAULTS], 400);
+}
+
+#[test]
+fn p16_renewals_of_any_length_hold_in_long_cuts() {
+    check_seeds(Scenario::Lifetimes(Workload::W11), &[FAULTS], 300);
 }
 
 #[test]

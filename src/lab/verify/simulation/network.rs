@@ -4,8 +4,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::background::{numbers, partition};
 use super::{FOUNDERS, NAMES, Simulation, Then};
 use crate::dynamo::quorum::Fault;
+use crate::lab::verify::history::{AllUp, micros};
 
 /// The time allowed for a call of background work.
 const CALL_TIME: Duration = Duration::from_secs(1);
@@ -161,6 +163,44 @@ impl Simulation {
 
     /// Cuts these nodes off for a while, in one direction or both. Some cuts are noticed at once.
     pub(super) fn cut(&mut self, side: &[usize], is_one_way: bool) {
+        self.separate(side, is_one_way);
+        self.within(3000, |simulation| simulation.cuts.clear());
+    }
+
+    /// After a calm beginning, plans two long cuts. The smaller side of most has no owner of a key.
+    pub(super) fn plan_long_cuts(&mut self) {
+        let mut from = Duration::from_millis(500) + self.up_to(2000);
+        let (until, has_faults) = (micros(from), std::mem::take(&mut self.has_faults));
+        self.history.all_up.push(AllUp { from: 0, until });
+        for _ in 0..2 {
+            let ring = self.nodes[0].view.ring.clone().unwrap();
+            let owners = numbers(&ring.placement(partition(self.random.below(2))).owners);
+            let mut side: Vec<usize> = (0..NAMES.len()).filter(|n| !owners.contains(n)).collect();
+            if self.random.below(3) == 0 {
+                side[0] = owners[self.random.below(owners.len())];
+            }
+            let until = from + self.up_to(8000);
+            self.at(from, move |it| {
+                it.has_faults = has_faults && it.clients > 0;
+                it.separate(&side, false);
+                it.notice_cuts();
+            });
+            self.at(until, |it| {
+                it.cuts.clear();
+                it.forget_silence();
+            });
+            from = until + self.up_to(3000);
+        }
+    }
+
+    /// Lets every node take all others for reachable.
+    pub(super) fn forget_silence(&mut self) {
+        for node in &mut self.nodes {
+            node.silent_since = Default::default();
+        }
+    }
+
+    fn separate(&mut self, side: &[usize], is_one_way: bool) {
         for (a, b) in side
             .iter()
             .flat_map(|&a| (0..NAMES.len()).map(move |b| (a, b)))
@@ -173,7 +213,6 @@ impl Simulation {
         if self.strikes(50) {
             self.notice_cuts();
         }
-        self.within(3000, |simulation| simulation.cuts.clear());
     }
 
     pub(super) fn notice_cuts(&mut self) {

@@ -162,11 +162,11 @@ impl Simulation {
     pub(super) fn read(
         &mut self,
         at: (usize, usize),
-        is_strict: bool,
+        (is_strict, purpose): (bool, ReadPurpose),
         then: Then<Result<ReadAnswer, Failure>>,
     ) {
         let origin = self.origin(at, is_strict, READ_TIME);
-        self.start_read(origin, ReadPurpose::Client, then);
+        self.start_read(origin, purpose, then);
     }
 
     fn start_read(
@@ -304,11 +304,16 @@ impl Simulation {
         let key = origin.key;
         match command {
             WriteCommand::AwaitTime => panic!("the time is known"),
-            WriteCommand::Read => {
+            WriteCommand::Read { needs_owner } => {
                 let left = origin.deadline.saturating_sub(self.now);
                 let read = self.origin((origin.node, key), origin.is_strict, left);
                 let then = move |it: &mut Self, found| it.on_write(origin, WriteEvent::Read(found));
-                self.start_read(read, ReadPurpose::Write { least: QUORUM }, Box::new(then));
+                let least = QUORUM;
+                self.start_read(
+                    read,
+                    ReadPurpose::Write { least, needs_owner },
+                    Box::new(then),
+                );
             }
             WriteCommand::Mint {
                 target,

@@ -9,7 +9,7 @@ use super::requests::number_of;
 use super::{FOUNDERS, KEYS, NAMES, RINGS, Simulation, Then};
 use crate::dynamo::coordinator::MintOutcome;
 use crate::dynamo::key::Partition;
-use crate::dynamo::membership::fixture::{id, member};
+use crate::dynamo::membership::fixture::{id, member, ring};
 use crate::dynamo::node_id::{Incarnation, NodeId};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::View;
@@ -101,10 +101,22 @@ pub(super) struct SimulatedNode {
     busy_until: Duration,
 }
 
+/// Each node's view if all are members, so that a side of a cut can have only fallbacks.
+static WIDE_VIEWS: LazyLock<[Arc<View>; NAMES.len()]> = LazyLock::new(|| {
+    let ring = Arc::new(ring(&NAMES));
+    let view = |name| View::without_ring(id(name)).under(ring.clone(), member(name).data_id);
+    NAMES.map(view).map(Arc::new)
+});
+
 impl SimulatedNode {
-    pub(super) fn new(node: usize) -> Self {
+    pub(super) fn new(node: usize, members: usize) -> Self {
+        let views = if members == FOUNDERS {
+            &FIRST_VIEWS[..]
+        } else {
+            &WIDE_VIEWS[..]
+        };
         Self {
-            view: FIRST_VIEWS[node].clone(),
+            view: views[node].clone(),
             records: BTreeMap::new(),
             previous: BTreeMap::new(),
             next_epoch: 1,
@@ -294,7 +306,7 @@ impl Simulation {
             answer: decided.answer.clone(),
             siblings: decided.state.live().len(),
             wraps: false,
-            returned: Vec::new(),
+            returned: decided.returned(),
         };
         if !matches!(call.early, EarlyReport::Nowhere) && self.strikes(4) {
             self.within(1, move |simulation| simulation.crash(node));

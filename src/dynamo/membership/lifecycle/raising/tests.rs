@@ -13,7 +13,7 @@ const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const OLD: LevelReport = report(0, 0);
 const NEW: LevelReport = report(1, 0);
 const MARKED: LevelReport = report(1, 1);
-const MARK: Effect = Effect::MarkDirectory(Level::Operations);
+const MARK: Effect = Effect::MarkDirectory(Level::NEWEST);
 
 const fn report(reads: u8, marked: u8) -> LevelReport {
     LevelReport { reads, marked }
@@ -80,10 +80,10 @@ fn a_node_marks_once_all_read_the_level_and_proposes_it_once_all_have_marked() {
     n1.waits(&all, &["n2", "n3"]);
     assert_eq!(n1.hears(&all), [MARK]);
     assert_eq!(n1.0.hello().level, NEW);
-    n1.0.handle(LifecycleEvent::Marked(Level::Operations));
+    n1.0.handle(LifecycleEvent::Marked(Level::NEWEST));
     assert_eq!(n1.0.hello().level, MARKED);
     n1.waits(&[("n2", MARKED)], &["n3"]);
-    let change = Change::Raise(Level::Operations);
+    let change = Change::Raise(Level::NEWEST);
     let proposal = Effect::Propose { epoch: 2, change };
     assert_eq!(n1.hears(&[("n3", MARKED)]), [proposal]);
 }
@@ -123,7 +123,7 @@ fn an_older_node_holds_the_level_back_while_it_is_staged_or_hands_over_its_hints
 
 #[test]
 fn a_cluster_is_founded_at_the_level_that_all_founders_read() {
-    for (third, level) in [(NEW, Level::Operations), (OLD, Level::Plain)] {
+    for (third, level) in [(NEW, Level::NEWEST), (OLD, Level::Plain)] {
         let effects = Upgraded::under(None).hears(&[("n2", NEW), ("n3", third)]);
         let [Effect::KeepFounding(founding)] = effects.as_slice() else {
             panic!("{effects:?}")
@@ -155,7 +155,7 @@ fn the_level_rises_despite_losses_and_kills_but_not_while_a_member_is_away() {
         sim.run(Duration::from_mins(1));
         for name in NAMES {
             let ring = sim.ring(name).unwrap();
-            assert_eq!(ring.level(), Level::Operations, "seed {seed}");
+            assert_eq!(ring.level(), Level::NEWEST, "seed {seed}");
             let (hello, cluster) = (sim.life(name).hello(), ring.cluster);
             let stamp = Some(RingStamp { cluster, epoch: 2 });
             assert_eq!((hello.state, hello.ring), (NodeState::Ready, stamp));

@@ -27,12 +27,18 @@ fn hinted(operation: &mut Operation) {
     (operation.strict, operation.hinted) = (false, Some(1));
 }
 
+/// Makes it a delete in the default mode that was answered with 404.
+fn not_found(operation: &mut Operation) {
+    (operation.strict, operation.result) = (false, ClientOutcome::Fail);
+    operation.answer = "404 not_found".to_owned();
+}
+
 fn calm(script: &mut Script) {
     let (from, until) = (0, u64::MAX);
     script.history.all_up.push(AllUp { from, until });
 }
 
-const ROWS: [(&str, Write, &[Breach]); 24] = [
+const ROWS: [(&str, Write, &[Breach]); 32] = [
     (
         "an unknown addition may count or not",
         |s| {
@@ -240,6 +246,94 @@ const ROWS: [(&str, Write, &[Breach]); 24] = [
             s.finals(&[]);
         },
         &[Breach::Lost],
+    ),
+    (
+        "a write without a lifetime brings an expired field back",
+        |s| {
+            change(s, "a=x", "a", "a=x").ttl = Some(3);
+            s.wait(5);
+            hinted(change(s, "b=y", "b", "b=y"));
+            s.finals(&["a=x", "b=y"]);
+        },
+        &[Breach::Outlived],
+    ),
+    (
+        "a life that has ended takes a later field",
+        |s| {
+            change(s, "a=x", "a", "a=x").ttl = Some(3);
+            s.wait(5);
+            hinted(change(s, "b=y", "b", "b=y"));
+            s.finals(&[]);
+        },
+        &[Breach::Lost],
+    ),
+    (
+        "a field outlives the lifetime that its writer has missed",
+        |s| {
+            change(s, "a=x", "a", "a=x").ttl = Some(3);
+            hinted(change(s, "b=y", "b", "b=y"));
+            s.wait(5);
+            s.finals(&["b=y"]);
+        },
+        &[Breach::Outlived],
+    ),
+    (
+        "a field outlives the lifetime that its writer knew and a delete took",
+        |s| {
+            change(s, "a=x", "a", "a=x").ttl = Some(3);
+            s.op(ClientAction::Delete, |_| {});
+            hinted(change(s, "b=y", "b", "a=x b=y"));
+            s.wait(5);
+            s.finals(&["b=y"]);
+        },
+        &[Breach::Outlived],
+    ),
+    (
+        "a limiter never ends because one side has missed its lifetime",
+        |s| {
+            change(s, "+1", "", "+1");
+            change(s, "", "", "+1").ttl = Some(3);
+            s.wait(5);
+            hinted(change(s, "-3", "", "+1 -3"));
+            s.finals(&["-3"]);
+        },
+        &[Breach::Outlived],
+    ),
+    (
+        "a delete that has reached no owner answers that the key is absent",
+        |s| {
+            let (from, until) = (0, 2_000_000);
+            s.history.all_up.push(AllUp { from, until });
+            change(s, "a=x", "a", "a=x");
+            s.wait(3);
+            s.op(ClientAction::Delete, not_found);
+            s.finals(&["a=x"]);
+        },
+        &[Breach::Resurrected],
+    ),
+    (
+        "a delete that has missed a renewal removes what seems expired",
+        |s| {
+            change(s, "a=x", "a", "a=x").ttl = Some(3);
+            change(s, "", "", "a=x").ttl = Some(60);
+            s.wait(5);
+            s.op(ClientAction::Delete, not_found);
+            s.finals(&[]);
+        },
+        &[],
+    ),
+    (
+        "a Redis read shows less than an earlier one without faults",
+        |s| {
+            calm(s);
+            change(s, "+1", "", "+1").completed += 100;
+            for shown in ["+1", ""] {
+                s.op(ClientAction::Get, |o| {
+                    (o.redis, o.strict, o.values) = (true, false, Some(names(shown)));
+                });
+            }
+        },
+        &[Breach::NonMonotonic],
     ),
     (
         "two additions have the same result without faults",
