@@ -1,6 +1,8 @@
 //! Commands on both sides of a cut, and beside what REST writes. `tests/programs` compares their answers
 //! with those of Redis.
 
+use std::slice::from_ref;
+
 use super::*;
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::version::sync;
@@ -175,7 +177,7 @@ fn the_latest_value_decides_also_once_it_has_expired_and_was_removed() {
         vec![field("new"), expire],
     ];
     for (older, later) in old.iter().flat_map(|a| new.iter().map(move |b| (a, b))) {
-        let (old, _) = run(&State::default(), 1, std::slice::from_ref(older));
+        let (old, _) = run(&State::default(), 1, from_ref(older));
         let (new, _) = run(&State::default(), 2, later);
         let removal = new.removal_of_expired(20, 20).unwrap();
         let actor = new.context.vector()[0].0;
@@ -203,6 +205,55 @@ fn the_latest_value_decides_also_once_it_has_expired_and_was_removed() {
                 (returned, after.is_live()),
                 (vec![Returned::Number(0)], false)
             );
+        }
+    }
+}
+
+/// Each pair of commands runs on the two sides of a cut, before or after the key's end at 10. The
+/// second side has the key, or has only fallbacks.
+#[test]
+fn p16_no_race_of_two_commands_brings_an_expired_key_back_or_makes_it_permanent() {
+    let field = |name: &'static str, step| {
+        KeyCommand::Edit(Edit::of(ValueType::Map, vec![(name.into(), step)]).unwrap())
+    };
+    let put = |name| field(name, SlotEdit::Put("1".into()));
+    let expire = |millis| KeyCommand::ExpireIn(millis, EndCondition::default());
+    let hash = [
+        put("user"),
+        put("seen"),
+        KeyCommand::Add(Some("n".into()), 1),
+        field("x", SlotEdit::Remove),
+    ];
+    let counter = [100, 1].map(|amount| KeyCommand::Add(None, amount));
+    let base = [set("100", NewEnd::Default), KeyCommand::Add(None, 1)];
+    let has_first = |state: &State| match content(&state.at(16)).map(|it| it.value) {
+        Some(HeldValue::Map(fields)) => fields.iter().any(|(name, _)| name == "user"),
+        Some(HeldValue::Plain(number, _)) => number.len() == 3,
+        Some(HeldValue::Set(_)) | None => false,
+    };
+    for commands in [&hash[..], &counter, &base] {
+        let (start, _) = run(&State::default(), 1, &[commands[0].clone(), expire(9)]);
+        let others = [expire(2), expire(30), KeyCommand::Delete];
+        let moves = commands[1..]
+            .iter()
+            .chain(&others)
+            .flat_map(|it| [(it, 4), (it, 14)]);
+        let pairs = moves
+            .clone()
+            .flat_map(|a| moves.clone().map(move |b| (a, b)));
+        for (((a, at), (b, then)), has_key) in pairs.flat_map(|it| [(it, true), (it, false)]) {
+            let second = if has_key { &start } else { &State::default() };
+            let sides = [(&start, a, at), (second, b, then + 1)];
+            let [one, other] = sides.map(|(state, it, now)| run(state, now, from_ref(it)).0);
+            let both = sync(&one, &other);
+            let what = format!("{a:?} at {at}, {b:?} at {then}, {has_key}: {both:?}");
+            let renews = |(state, it, now): &(&State, _, _)| {
+                state.is_live() && *it == &others[1] && *now < 10
+            };
+            assert!(!has_first(&both) || sides.iter().any(renews), "{what}");
+            let is_blind_beside_delete = !has_key && *a == KeyCommand::Delete;
+            let may_last = at.max(then) > 10 || is_blind_beside_delete;
+            assert!(content(&both.at(2000)).is_none() || may_last, "{what}");
         }
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::support::verify::{run, run_until};
+use crate::support::verify::{count, run, run_until};
 
 /// Replicas must be equal within a minute of the last fault, tombstones included. The final reads,
 /// taken 20 s apart, must be equal too.
@@ -19,6 +19,12 @@ fn p1_p2_p3_p4_p6_p7_p8_hold_while_the_network_splits_and_disks_are_lost() {
         let bit = said["counts"]["faults"][fault].as_u64();
         assert!(bit > Some(0), "{fault}: {said}");
     }
+}
+
+#[test]
+fn p16_holds_for_sessions_and_limiters_while_a_side_has_only_fallbacks() {
+    let words = "--nemesis split --workloads w13,w14 --sessions 12 --settle 1 --seed 16";
+    run_until(words, 20, |said, _| count(said, "fallback_writes") >= 10);
 }
 
 /// The values of this history field for the faults of this kind that took effect.

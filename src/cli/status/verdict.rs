@@ -154,10 +154,15 @@ fn in_progress(status: &Value) -> Vec<String> {
     let holders = list(at(status, "/level"), "held_back_by").iter();
     let holders: Vec<String> = holders.map(|name| cell(Some(name))).collect();
     if !holders.is_empty() {
+        let level = cell(status.pointer("/level/name"));
+        let lack = if level == "plain" {
+            "PATCH is refused"
+        } else {
+            "lifetimes may not survive a failure"
+        };
         lines.push(format!(
-            "the feature level is {}, so PATCH is refused; it rises once these nodes run this \
+            "the feature level is {level}, so {lack}; it rises once these nodes run this \
              release and are reachable: {}",
-            cell(status.pointer("/level/name")),
             holders.join(", ")
         ));
     }

@@ -90,6 +90,10 @@ pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History)
             writeln!(out, "{} {how}", counted(keys, "key"))?;
         }
     }
+    if n.fallback_writes > 0 {
+        let writes = counted(n.fallback_writes, "write");
+        writeln!(out, "{writes} acknowledged by fallbacks alone")?;
+    }
     if let Some(why) = mirrors_skipped(history) {
         writeln!(out, "skipped: watchers, since {why}")?;
     }

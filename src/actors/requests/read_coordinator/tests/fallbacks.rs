@@ -5,6 +5,7 @@ use tokio::time::pause;
 use super::{Stage, has_stopped, held, not_met, start, start_with, state, sync};
 use crate::actors::requests::read_coordinator::ReadCoordinator;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
 use crate::testing::fake::{a_read, at_rest, in_time, settle};
 use actix::Actor;
@@ -116,4 +117,29 @@ async fn a_strict_read_asks_no_fallback() {
     assert_eq!(not_met(outcome.await.unwrap()), (2, 1));
     assert!(has_stopped(&strict).await);
     stage.assert_quiet();
+}
+
+#[actix::test]
+async fn p5_the_read_before_a_delete_waits_for_an_owner_and_fails_without_one() {
+    for from_owner in [Ok(held(&[7])), Err(Fault::Unreachable)] {
+        pause();
+        let mut stage = stage(&["a", "b", "c"], &["d", "e"]);
+        stage.lose(&["b", "c"]);
+        let (reply, mut outcome) = oneshot::channel();
+        let (router, has_owner) = (stage.router.clone(), from_owner.is_ok());
+        ReadCoordinator::for_write(router, (a_read(), true), in_time(4000), reply).start();
+        let (_, _, from_a) = stage.read().await;
+        read_at(&mut stage, "d", standing_for(1), Ok(&[])).await;
+        // The owner is slow, so another fallback is asked.
+        stage.health.of(&id("a")).failed();
+        read_at(&mut stage, "e", standing_for(2), Ok(&[])).await;
+        settle().await;
+        assert!(outcome.try_recv().is_err(), "a may still reply");
+        from_a.send(from_owner).unwrap();
+        match outcome.await.unwrap() {
+            Ok(found) if has_owner => assert_eq!(found.state, state(&[7])),
+            failed => assert_eq!((not_met(failed), has_owner), ((1, 0), false)),
+        }
+        tokio::time::resume();
+    }
 }

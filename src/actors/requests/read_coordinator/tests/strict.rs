@@ -172,3 +172,24 @@ async fn repairs_are_dropped_and_counted_while_too_many_wait_for_their_turn() {
     let totals = stage.router.counts().totals();
     assert_eq!((totals.repaired, totals.repairs_dropped), (0, 1));
 }
+
+#[actix::test]
+async fn a_monotonic_read_waits_for_its_write_back_but_does_not_fail_with_it() {
+    for from_replicas in [Some(Ok(())), Some(Err(Fault::StorageFull)), None] {
+        pause();
+        let (mut stage, mut read, (reply, mut outcome)) = (three(), a_read(), oneshot::channel());
+        read.options.monotonic = true;
+        ReadCoordinator::new(stage.router.clone(), read, in_time(2000), reply).start();
+        for known in [&[7, 8][..], &[7]] {
+            stage.read().await.2.send(Ok(held(known))).unwrap();
+        }
+        let mut silent = vec![stage.write().await.2, stage.write().await.2];
+        settle().await;
+        assert!(outcome.try_recv().is_err(), "one owner holds it");
+        if let Some(result) = from_replicas {
+            silent.drain(..).for_each(|it| it.send(result).unwrap());
+        }
+        assert_eq!(outcome.await.unwrap().unwrap().state, state(&[7, 8]));
+        tokio::time::resume();
+    }
+}
