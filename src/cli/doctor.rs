@@ -25,6 +25,7 @@ use crate::config::{Config, Settings};
 use crate::discovery::names;
 use crate::limits::open_files;
 use crate::security::peers::PeerIdentity;
+use crate::storage::directory::check_mounted;
 use crate::storage::{Disk, Space, free_space};
 use crate::terminal::{OutputArgs, Streams, cell, list};
 
@@ -173,6 +174,9 @@ fn files(limit: usize) -> Finding {
 }
 
 fn disk(data_dir: &Path) -> Vec<Finding> {
+    if let Err(why) = check_mounted(data_dir) {
+        return vec![Err(why.to_string())];
+    }
     let existing = data_dir.ancestors().find(|folder| folder.is_dir());
     let existing = existing.map_or_else(|| PathBuf::from("."), Path::to_owned);
     let at = existing.display();

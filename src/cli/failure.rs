@@ -9,7 +9,7 @@ use crate::discovery::consul::agent::ConsulError;
 use crate::lab;
 use crate::logging::LogError;
 use crate::node::NodeError;
-use crate::storage::directory::{DirectoryError, SeparationError};
+use crate::storage::directory::{DirectoryError, SeparationError, check_links};
 use crate::text::counted;
 use crate::wire::clock::ClockError;
 
@@ -138,11 +138,11 @@ fn refusal(message: &str, code: &str, status: u16, may_appear: bool) -> String {
 }
 
 impl CliError {
-    /// Adds the path to an I/O error.
+    /// Adds the path to an I/O error. A broken link in the path is named as the cause.
     pub(super) fn file(path: &Path) -> impl Fn(io::Error) -> Self + Copy {
         move |source| Self::File {
             path: path.to_owned(),
-            source,
+            source: check_links(path).err().unwrap_or(source),
         }
     }
 

@@ -86,6 +86,7 @@ impl DataDirectory {
     /// # Errors
     /// [`DirectoryError`]. The directory is then unchanged.
     pub fn open(path: &Path, node: &NodeId, pid: u32) -> Result<Self, DirectoryError> {
+        check_mounted(path)?;
         create_private(path).map_err(io_error("create", path))?;
         restoration::refuse_unfinished(path)?;
         refuse_foreign(path)?;
@@ -135,6 +136,7 @@ impl DataDirectory {
 /// Creates a missing directory with access for its owner only. The engine does not set file modes
 /// itself.
 fn create_private(path: &Path) -> io::Result<()> {
+    check_links(path)?;
     if let Some(file) = path.ancestors().find(|one| one.exists() && !one.is_dir()) {
         let why = format!("{} is not a directory", file.display());
         return Err(io::Error::new(io::ErrorKind::NotADirectory, why));
@@ -146,6 +148,27 @@ fn create_private(path: &Path) -> io::Result<()> {
         Err(why) if why.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
         created => created,
     }
+}
+
+/// Refuses a path that leads through a link whose target is missing. The system reports that as
+/// "File exists" or "No such file". The target is never created, since it may belong on another disk.
+pub fn check_links(path: &Path) -> io::Result<()> {
+    // With a slash at its end, a path names the target instead of the link.
+    for link in path.components().as_path().ancestors() {
+        if let (Ok(target), Ok(false)) = (link.read_link(), link.try_exists()) {
+            return Err(io::Error::other(format!(
+                "{} is a link to {}, which does not exist; mount its disk, or correct the link",
+                link.display(),
+                target.display()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a data directory that is on a missing disk, or whose records are.
+pub fn check_mounted(path: &Path) -> Result<(), DirectoryError> {
+    check_links(&path.join(RECORDS)).map_err(io_error("open data directory", path))
 }
 
 /// Adds the operation and the path to an I/O error.
@@ -304,6 +327,28 @@ mod tests {
                 .to_string()
                 .ends_with("/dev/null is not a directory")
         );
+    }
+
+    #[test]
+    fn a_link_to_a_missing_disk_is_named_and_works_once_the_disk_is_there() {
+        let (dir, n1) = (TempDir::new().unwrap(), node("n1"));
+        let [link, disk, split] = ["link", "disk", "split"].map(|name| dir.path().join(name));
+        drop(DataDirectory::open(&split, &n1, 1).unwrap());
+        for at in [&link, &split.join(RECORDS)] {
+            std::os::unix::fs::symlink(&disk, at).unwrap();
+        }
+        let mut errors = vec![create_empty(&link.join("")).unwrap_err().to_string()];
+        for path in [&link, &link.join(""), &link.join("a/b"), &split] {
+            errors.extend([
+                DataDirectory::open(path, &n1, 1).unwrap_err().to_string(),
+                DataDirectory::readmission(path, 1).unwrap_err().to_string(),
+                (DataDirectory::separate(path, &n1, 1).unwrap_err()).to_string(),
+            ]);
+        }
+        let cause = format!("is a link to {}, which does not exist", disk.display());
+        assert!(errors.iter().all(|one| one.contains(&cause)), "{errors:#?}");
+        std::fs::create_dir(&disk).unwrap();
+        DataDirectory::open(&link, &n1, 1).unwrap();
     }
 
     #[track_caller]

@@ -126,3 +126,27 @@ fn the_usual_mistakes_get_an_answer_that_helps() {
     assert_eq!(code, 1);
     assert!(said.contains("without https://"), "{said}");
 }
+
+#[test]
+fn a_link_to_a_missing_disk_is_named_by_every_command() {
+    let cluster = Cluster::prepare(1, &[]);
+    let (node, cause) = (&cluster.nodes[0], "is a link to unmounted/data, which");
+    std::os::unix::fs::symlink("unmounted/data", &node.data).unwrap();
+    let (findings, _) = examined(node, &node.peer);
+    assert!(has(&findings, "change", cause), "{findings:?}");
+    let started = node.command().output().unwrap();
+    let said = [started.stdout, started.stderr].concat();
+    assert!(String::from_utf8(said).unwrap().contains(cause));
+    let link = node.data.to_str().unwrap();
+    let commands: [&[&str]; 5] = [
+        &["backup", link],
+        &["restore", link, "--check"],
+        &["export", "--file", link],
+        &["import", link],
+        &["manual", link],
+    ];
+    for words in commands {
+        let (code, _, said) = node.command_line(words);
+        assert!(code == 1 && said.contains(cause), "{words:?}: {said}");
+    }
+}

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use super::{
-    DataDirectory, DirectoryError, LEFT, RECORDS, io_error, name_in, read_if_there,
+    DataDirectory, DirectoryError, LEFT, RECORDS, check_mounted, io_error, name_in, read_if_there,
     remove_if_there, sync, take_lock, write_whole,
 };
 
@@ -26,6 +26,7 @@ impl DataDirectory {
 
     /// Plans the directory's reuse by a new node of the same name. The result holds its lock.
     pub fn readmission(path: &Path, pid: u32) -> Result<Readmission, DirectoryError> {
+        check_mounted(path)?;
         let node = name_in(path)?;
         let lock = take_lock(path, &node, pid)?;
         let has_records = path.join(RECORDS).exists();

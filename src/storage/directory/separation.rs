@@ -84,6 +84,7 @@ impl DataDirectory {
     /// [`SeparationError`]. The directory is then unchanged.
     pub fn separate(path: &Path, name: &NodeId, pid: u32) -> Result<Separation, SeparationError> {
         let separated = || {
+            super::check_mounted(path)?;
             let records = path.join(RECORDS);
             let node = read_if_there(&path.join(NODE))?;
             let node = node.and_then(|node| NodeId::new(node.trim_end()).ok());
