@@ -7,10 +7,12 @@ mod format;
 mod input;
 mod json;
 mod oddities;
+mod redis_health;
 mod redis_key;
 mod redis_source;
 mod redis_url;
 mod repeats;
+mod sheet;
 mod stores;
 mod table;
 

@@ -86,6 +86,33 @@ fn an_import_says_what_it_does_with_a_file() {
 }
 
 #[test]
+fn an_empty_pipe_fails_an_import_and_an_empty_or_expired_file_is_reported() {
+    let cluster = Cluster::start(1);
+    let expired = r#"{"key":"a","value":[1],"expires":["2001-01-01T00:00:00Z"]}"#;
+    let rows = [
+        ("false | \"$0\" import -", 1, "add --allow-empty"),
+        ("echo | \"$0\" import - --key id", 1, "the input is empty"),
+        ("\"$0\" import <(false)", 1, "the input is empty"),
+        ("true | \"$0\" import - --allow-empty", 0, "0 created"),
+        (": > file; \"$0\" import file", 0, "the input is empty"),
+        (
+            &format!("echo '{expired}' | \"$0\" import -"),
+            0,
+            "has expired",
+        ),
+    ];
+    for (script, code, expected) in rows {
+        let mut shell = Command::new("bash");
+        shell.args(["-c", script, env!("CARGO_BIN_EXE_quorate")]);
+        shell.env("QUORATE_ENDPOINTS", &cluster.nodes[0].client);
+        let output = shell.current_dir(&cluster.dir).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        let is_right = output.status.code() == Some(code) && said.contains(expected);
+        assert!(is_right, "{script}: {output:?}");
+    }
+}
+
+#[test]
 fn a_command_that_retries_says_why_before_it_gives_up() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, r#"{"key":"a","value":[1]}"#).unwrap();

@@ -41,9 +41,10 @@ impl RedisServer {
     pub fn start(extra: &[&str]) -> Self {
         let (address, dir) = (free_address(), tempfile::tempdir().expect("a directory"));
         let (host, port) = address.split_once(':').expect("a port");
+        // A configuration file must be the first argument.
         let child = Command::new("redis-server")
-            .args(["--bind", host, "--port", port, "--save", ""])
             .args(extra)
+            .args(["--bind", host, "--port", port, "--save", ""])
             .current_dir(dir.path())
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -26,6 +26,9 @@ pub(super) struct RecordOptions {
     /// Put this before each key; not for an export
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(super) prefix: String,
+    /// Succeed if standard input or a pipe is empty
+    #[arg(long)]
+    pub(super) allow_empty: bool,
     /// Whether the user has said what to do with a key that has other values.
     #[arg(skip)]
     pub(super) allows_duplicates: bool,
@@ -116,8 +119,11 @@ impl Converted {
         }
     }
 
-    pub(super) fn note(&mut self, note: String) {
-        self.notes.push(note);
+    /// Adds a note, unless it is there already.
+    pub(super) fn note(&mut self, note: &str) {
+        if self.notes.iter().all(|earlier| earlier != note) {
+            self.notes.push(note.to_owned());
+        }
     }
 
     /// Adds a record. Its value is valid JSON, whose line breaks and indentation are removed.

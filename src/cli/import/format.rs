@@ -36,6 +36,8 @@ pub(super) enum FileFormat {
 
 /// A file whose format is known.
 pub(super) enum Recognised {
+    /// It has only white space.
+    Empty,
     Export(Box<dyn BufRead + Send>),
     Other(FileFormat, Converted),
 }
@@ -71,12 +73,15 @@ pub(super) fn recognise(
         return Err(io::Error::other(why));
     }
     let (text, is_windows_1252) = decoded(&bytes).map_err(io::Error::other)?;
+    if text.trim().is_empty() {
+        return Ok(Recognised::Empty);
+    }
     let format = given.unwrap_or_else(|| guess(&text, options));
     let unreadable =
         |why: Unreadable| io::Error::other(format!("read as {}: {why}", format.name()));
     let mut records = Converted::new(options);
     if is_windows_1252 && matches!(format, FileFormat::Csv | FileFormat::Tsv) {
-        records.note("the file is not UTF-8, and was read as Windows-1252".to_owned());
+        records.note("the file is not UTF-8, and was read as Windows-1252");
     } else if is_windows_1252 {
         crate::text::decoded(&bytes).map_err(|why| unreadable(why.to_string()))?;
     }
@@ -136,13 +141,12 @@ fn is_open_json(text: &[u8]) -> bool {
     is_open && !text.trim_ascii().is_empty()
 }
 
-/// Whether a whole file is an export. An empty one is.
+/// Whether a whole file is an export.
 fn is_export(text: &str) -> bool {
     let is_one_document = || serde_json::from_str::<IgnoredAny>(text).is_ok();
     let has_line = || text.lines().any(|line| is_export_line(line.as_bytes()));
     let is_array = text.trim_start().starts_with('[');
-    text.trim().is_empty()
-        || is_export_line(text.trim().as_bytes()) && !text.trim().contains('\n')
+    is_export_line(text.trim().as_bytes()) && !text.trim().contains('\n')
         || !is_array && !is_one_document() && has_line()
 }
 

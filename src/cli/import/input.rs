@@ -22,6 +22,9 @@ use crate::limits::Limits;
 use crate::text::{counted, without_mark};
 use crate::wire::export::ExportLine;
 
+const EMPTY_PIPE: &str = "the input is empty, so nothing was imported: check the command that \
+    writes it, or add --allow-empty";
+
 /// A line of the input and its number.
 pub(super) type Numbered = (usize, Vec<u8>);
 
@@ -85,19 +88,28 @@ impl ImportInput {
                 "to import from Redis, put --from before the URL",
             ));
         }
+        // A pipe has no length.
         let (source, length): (Box<dyn Read + Send>, _) = if path.as_os_str() == "-" {
-            (Box::new(io::stdin()), 0)
+            (Box::new(io::stdin()), None)
         } else {
             let file = File::open(path).map_err(CliError::file(path))?;
-            let length = file.metadata().map_err(CliError::file(path))?.len();
-            (Box::new(file), length)
+            let about = file.metadata().map_err(CliError::file(path))?;
+            (Box::new(file), about.is_file().then_some(about.len()))
         };
         let file = recognise(Box::new(BufReader::new(source)), format, options);
         match file.map_err(CliError::file(path))? {
+            Recognised::Empty if length.is_none() && !options.allow_empty => {
+                Err(io::Error::other(EMPTY_PIPE).into())
+            }
+            Recognised::Empty => {
+                writeln!(stderr, "warning: the input is empty")?;
+                let origin = InputOrigin::Converted { records: 0 };
+                Self::start(origin, cutting, || Ok(std::iter::empty()))
+            }
             Recognised::Export(text) => {
                 let origin = InputOrigin::File {
                     path: path.to_owned(),
-                    length,
+                    length: length.unwrap_or(0),
                 };
                 Self::start(origin, cutting, || Ok(text.split(b'\n')))
             }

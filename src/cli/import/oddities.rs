@@ -4,6 +4,7 @@
 use std::collections::HashSet;
 use std::hash::BuildHasher;
 
+use crate::clock::{Stamp, stamp};
 use crate::wire::export::{ExportLine, SEVERAL_VALUES};
 
 /// The most keys that are remembered to find a repeated one.
@@ -11,6 +12,9 @@ pub(super) const REMEMBERED_KEYS: usize = 3_000_000;
 
 const REPEATED_KEY: &str = "An earlier line has the same key, and --existing decides between their \
     values: merge makes a conflict, replace takes the last, and keep the first";
+
+const EXPIRED: &str = "A value has expired, by this machine's clock. Expired values are not \
+    written, and a record without other values counts as unchanged";
 
 /// What the lines so far have shown.
 #[derive(Default)]
@@ -24,8 +28,12 @@ impl Oddities {
     /// The warnings for this line that were not given before.
     pub(super) fn check(&mut self, number: usize, record: &ExportLine<'_>) -> Vec<String> {
         let hash = self.keys.hasher().hash_one(&record.key);
+        let values = record.values();
+        let mut ends =
+            (values.iter()).filter_map(|one| one.expires.as_ref()?.parse::<Stamp>().ok());
         let kinds = [
-            (record.values().len() > 1, SEVERAL_VALUES),
+            (values.len() > 1, SEVERAL_VALUES),
+            (ends.any(|end| end.0 <= stamp().0), EXPIRED),
             (self.keys.contains(&hash), REPEATED_KEY),
         ];
         if self.keys.len() < REMEMBERED_KEYS {

@@ -1,7 +1,7 @@
 //! Reads the strings, hashes and sets of a running Redis as lines of an import. It only reads, and
 //! in small steps, so that Redis goes on serving its other clients.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use rustls::ClientConfig;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::redis_health::{advice, check_hello, check_info, field_lifetimes};
 use super::redis_key::CopiedValue;
 use super::redis_url::RedisUrl;
 use crate::client::redis::{RedisClient, RedisValue};
@@ -25,6 +26,10 @@ const COUNT: &str = "100";
 /// The lifetime of a key that is absent. That of a key without an end is negative too.
 const GONE: i64 = -2;
 
+const ONE_SHARD: &str =
+    "this Redis server is one shard of a cluster: import from the other primaries too";
+const SHORTENED: &str = "lifetimes of 100 years or more were shortened";
+
 /// What has been read so far.
 #[derive(Debug, Default)]
 pub(super) struct RedisTally {
@@ -34,7 +39,8 @@ pub(super) struct RedisTally {
     pub(super) seen: u64,
     /// For each reason, the number of keys that are left out.
     left_out: BTreeMap<String, LeftOut>,
-    is_cluster: bool,
+    /// What else the copy lacks.
+    notes: BTreeSet<&'static str>,
 }
 
 #[derive(Debug, Default)]
@@ -69,13 +75,7 @@ impl RedisTally {
         for (reason, LeftOut { keys, example }) in &self.left_out {
             writeln!(out, "{keys} skipped: {reason}{example}")?;
         }
-        if self.is_cluster {
-            writeln!(
-                out,
-                "this Redis server is one shard of a cluster: import from the other primaries too"
-            )?;
-        }
-        Ok(())
+        (self.notes.iter()).try_for_each(|note| writeln!(out, "{note}"))
     }
 }
 
@@ -107,15 +107,23 @@ impl RedisSource {
                 ));
             }
         }
-        let info = source.call(&[b"INFO"]).await?;
-        if let RedisValue::Error(why) = &info {
-            check_refused_info(why, url)?;
-        } else {
-            source.note_info(&String::from_utf8_lossy(&string(info)?), url.database);
+        match source.checked_info().await? {
+            Ok(info) => source.note_info(&info, url.database),
+            Err(why) => check_refused_info(&why, url)?,
         }
         let probe = source.call(&[b"PEXPIRETIME", b""]).await?;
         source.has_expiretime = matches!(probe, RedisValue::Integer(_));
         Ok(source)
+    }
+
+    /// Fails unless the server has current data. Returns its `INFO`, or its refusal of that command.
+    async fn checked_info(&mut self) -> io::Result<Result<String, String>> {
+        let info = self.call(&[b"INFO"]).await?;
+        if let RedisValue::Error(why) = info {
+            return check_hello(&self.call(&[b"HELLO", b"2"]).await?).map(|()| Err(why));
+        }
+        let info = String::from_utf8_lossy(&string(info)?).into_owned();
+        check_info(&info).map(|()| Ok(info))
     }
 
     /// Reads the lines of `INFO` such as `db3:keys=7,expires=0`.
@@ -126,7 +134,9 @@ impl RedisSource {
             number.parse::<u32>().ok().zip(keys)
         });
         self.tally.send_modify(|tally| {
-            tally.is_cluster = info.contains("cluster_enabled:1");
+            let is_cluster = info.contains("cluster_enabled:1");
+            tally.notes.extend(is_cluster.then_some(ONE_SHARD));
+            tally.notes.extend(field_lifetimes(info, only));
             for (number, keys) in
                 sizes.filter(|(n, _)| only.is_none_or(|only| *n == u32::from(only)))
             {
@@ -141,7 +151,7 @@ impl RedisSource {
             // Not every server that speaks like Redis counts its keys.
             if self.databases.is_empty() {
                 self.databases
-                    .extend(0..if tally.is_cluster { 1 } else { DATABASES });
+                    .extend(0..if is_cluster { 1 } else { DATABASES });
             }
         });
     }
@@ -149,7 +159,8 @@ impl RedisSource {
     /// The lines of the next keys, which may be none; `None` after the last database.
     pub(super) async fn next_lines(&mut self) -> io::Result<Option<Vec<Vec<u8>>>> {
         let Some(&database) = self.databases.front() else {
-            return Ok(None);
+            // A replica may have lost its primary during the import.
+            return self.checked_info().await.map(|_| None);
         };
         // A connection begins in database 0, and some proxies have no `SELECT`.
         if self.cursor.is_none() && database > 0 {
@@ -243,9 +254,11 @@ impl RedisSource {
             }
             // A day of margin allows for clocks that differ.
             let latest = now + (LONGEST_TTL - 86_400) * 1000;
-            let expires = u64::try_from(end)
-                .ok()
-                .map(|end| end.saturating_add(base).min(latest));
+            let end = u64::try_from(end).ok().map(|end| end.saturating_add(base));
+            if end > Some(latest) {
+                (self.tally).send_modify(|tally| tally.notes.extend([SHORTENED]));
+            }
+            let expires = end.map(|end| end.min(latest));
             match self.value(key, first).await? {
                 Some(value) if value.fits() => {
                     let record = [&prefix_of(database)[..], &key.name].concat();
@@ -383,7 +396,9 @@ fn string(answer: RedisValue) -> io::Result<Bytes> {
 
 fn unexpected(answer: &RedisValue) -> io::Error {
     if let RedisValue::Error(why) = answer {
-        return io::Error::other(format!("it answered: {}", printable(why)));
+        let advice = advice(why).map(|advice| format!("; {advice}"));
+        let (why, advice) = (printable(why), advice.unwrap_or_default());
+        return io::Error::other(format!("it answered: {why}{advice}"));
     }
     io::Error::other("its response is not in the Redis protocol")
 }

@@ -90,9 +90,7 @@ pub(super) fn convert_etcd(text: &str, records: &mut Converted) -> Result<(), Un
     for range in serde_json::Deserializer::from_str(text).into_iter::<EtcdRange>() {
         let range = range.map_err(|error| syntax(&error))?;
         if range.more {
-            records.note(
-                "etcd has more keys than this file: run etcdctl without a limit for all".to_owned(),
-            );
+            records.note("etcd has more keys than this file: run etcdctl without a limit for all");
         }
         for entry in range.kvs {
             let key = bytes(Some(&entry.key), || {
@@ -106,7 +104,7 @@ pub(super) fn convert_etcd(text: &str, records: &mut Converted) -> Result<(), Un
         }
     }
     if !has_values && !records.lines.is_empty() {
-        records.note("all values are empty, as if etcdctl was asked for the keys only".to_owned());
+        records.note("all values are empty, as if etcdctl was asked for the keys only");
     }
     note_count(
         records,
@@ -136,6 +134,6 @@ fn bytes(base64: Option<&str>, what: impl Fn() -> String) -> Result<Vec<u8>, Unr
 
 fn note_count(records: &mut Converted, what: &str, count: usize) {
     if count > 0 {
-        records.note(format!("{what}: {count}"));
+        records.note(&format!("{what}: {count}"));
     }
 }

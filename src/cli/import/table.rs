@@ -2,30 +2,26 @@
 
 use std::collections::BTreeSet;
 
-use csv::{ReaderBuilder, StringRecord};
 use serde_json::json;
 
 use super::converted::{Converted, Unreadable, position, quoted};
+use super::sheet::{Quoting, Sheet, SheetRow};
 
 /// The number of rows in which to look for the header.
 const HEAD_ROWS: usize = 20;
 
 const TOTAL: &str = "a row with the key \"Total\" is imported like the others";
+const REPEATED_HEADER: &str = "rows that repeat the header are left out";
+const LITERAL_QUOTES: &str = "quotes are kept as text, since they do not enclose single cells";
+const REMOVED_QUOTES: &str = "the quotes around cells are removed, as in CSV";
 
-/// A text, and the delimiter with which it is read.
-#[derive(Clone, Copy)]
-struct Sheet<'a> {
-    text: &'a str,
-    delimiter: u8,
-    /// The lines of the file before `text`.
-    lines_before: usize,
-}
-
-/// The row with the names of the columns.
-struct HeaderRow {
+/// A sheet whose header is known.
+struct HeadedSheet<'a> {
+    sheet: Sheet<'a>,
+    /// The row with the names of the columns.
+    header: SheetRow<'a>,
     /// The number of rows above it.
     at: usize,
-    cells: StringRecord,
     has_key: bool,
 }
 
@@ -36,21 +32,21 @@ pub(super) fn convert(
     records: &mut Converted,
 ) -> Result<(), Unreadable> {
     let (text, declared) = without_declaration(text);
-    let lines_before = usize::from(declared.is_some());
     let delimiters = declared.as_ref().map_or(delimiters, std::slice::from_ref);
     let candidates = delimiters.iter().rev().filter_map(|&delimiter| {
         let sheet = Sheet {
             text,
-            delimiter,
-            lines_before,
+            delimiter: char::from(delimiter),
+            first_line: 1 + usize::from(declared.is_some()),
+            has_quoting: true,
+            is_padded: false,
         };
-        Some((sheet, sheet.header(records.options.key_name())?))
+        HeadedSheet::best(sheet, records.options.key_name())
     });
-    let Some((sheet, header)) = candidates.max_by_key(|(_, one)| (one.has_key, one.cells.len()))
-    else {
+    let Some(table) = candidates.max_by_key(|one| (one.has_key, one.header.cells.len())) else {
         return Ok(());
     };
-    let names: Vec<&str> = header.cells.iter().map(str::trim).collect();
+    let names: Vec<&str> = table.header.trimmed().collect();
     let columns = records.options.choose(&names)?;
     let mut seen = BTreeSet::new();
     let repeated = names
@@ -62,38 +58,23 @@ pub(super) fn convert(
             quoted(name)
         ));
     }
-    if header.at > 0 {
-        let line = sheet.line(&header.cells);
-        records.note(format!(
-            "the header is in line {line}; the rows above it are left out"
-        ));
-    }
-    // People who type a table put a space after each delimiter.
-    let is_padded = header.cells.len() > 1
-        && header
-            .cells
-            .iter()
-            .skip(1)
-            .all(|name| name.starts_with(' '));
-    // Files that were joined repeat the header.
-    let rows = sheet
-        .rows()
-        .skip(header.at + 1)
-        .filter(|row| *row != header.cells);
-    for row in rows {
-        let at_line = |why: String| format!("line {} {why}", sheet.line(&row));
-        sheet.check(&row, &names).map_err(at_line)?;
-        let cells: Vec<&str> = row
-            .iter()
-            .map(|cell| if is_padded { cell.trim() } else { cell })
-            .collect();
+    table.note_assumptions(records);
+    for row in table.rows() {
+        // Files that were joined repeat the header.
+        if row.trimmed().eq(table.header.trimmed()) {
+            records.note(REPEATED_HEADER);
+            continue;
+        }
+        let at_line = |why: String| format!("line {} {why}", row.line);
+        table.check(&row).map_err(at_line)?;
+        let cells: Vec<&str> = row.cells.iter().map(|cell| &**cell).collect();
         let key = cells.get(columns.key).map_or("", |key| key.trim());
         if key.is_empty() {
             let why = "has no key: fill it in, remove the row, or choose another column with --key";
             return Err(at_line(why.to_owned()));
         }
-        if key.eq_ignore_ascii_case("total") && records.notes.iter().all(|note| note != TOTAL) {
-            records.note(TOTAL.to_owned());
+        if key.eq_ignore_ascii_case("total") {
+            records.note(TOTAL);
         }
         let value = match columns.value {
             Some(at) => json!(cells.get(at)).to_string(),
@@ -131,40 +112,41 @@ fn object(names: &[&str], cells: &[&str]) -> String {
     format!("{{{}}}", fields.join(","))
 }
 
-fn filled(row: &StringRecord) -> usize {
-    row.iter().filter(|cell| !cell.trim().is_empty()).count()
-}
-
-fn offset(row: &StringRecord) -> usize {
-    let byte = row.position().map_or(0, csv::Position::byte);
-    usize::try_from(byte).unwrap_or(usize::MAX)
-}
-
-impl<'a> Sheet<'a> {
-    /// The rows that are not blank. Reading them from a string cannot fail.
-    fn rows(self) -> impl Iterator<Item = StringRecord> + 'a {
-        let mut builder = ReaderBuilder::new();
-        builder
-            .delimiter(self.delimiter)
-            .has_headers(false)
-            .flexible(true);
-        let rows = builder.from_reader(self.text.as_bytes()).into_records();
-        rows.flatten().filter(|row| filled(row) > 0)
+impl<'a> HeadedSheet<'a> {
+    /// Spreadsheets quote TSV like CSV, and databases do not quote it. It is read without quoting if
+    /// every line is then a whole row, and quoting would fail or join lines.
+    fn best(sheet: Sheet<'a>, key: &str) -> Option<Self> {
+        let with_quoting = Self::of(sheet, key);
+        if sheet.delimiter != '\t' || with_quoting.as_ref().is_some_and(Self::has_a_row_per_line) {
+            return with_quoting;
+        }
+        let has_quoting = false;
+        let literal = Self::of(
+            Sheet {
+                has_quoting,
+                ..sheet
+            },
+            key,
+        );
+        literal.filter(Self::has_a_row_per_line).or(with_quoting)
     }
 
-    /// The first row that names the key and is wider than all above it, which are then a title.
-    /// Without such a row, the first of the widest ones.
-    fn header(self, key: &str) -> Option<HeaderRow> {
-        let mut widest: Option<HeaderRow> = None;
-        for (at, cells) in self.rows().take(HEAD_ROWS).enumerate() {
-            if widest
-                .as_ref()
-                .is_some_and(|above| filled(&above.cells) >= filled(&cells))
-            {
+    /// The header is the first row that names the key and is wider than all above it, which are
+    /// then a title. Without such a row, it is the first of the widest ones.
+    fn of(sheet: Sheet<'a>, key: &str) -> Option<Self> {
+        let mut widest: Option<Self> = None;
+        for (at, header) in sheet.rows().take(HEAD_ROWS).enumerate() {
+            if (widest.as_ref()).is_some_and(|above| above.header.filled() >= header.filled()) {
                 continue;
             }
-            let has_key = position(&cells.iter().collect::<Vec<_>>(), key).is_some();
-            widest = Some(HeaderRow { at, cells, has_key });
+            let names: Vec<&str> = header.cells.iter().map(|cell| &**cell).collect();
+            let (has_key, is_padded) = (position(&names, key).is_some(), header.is_padded);
+            widest = Some(Self {
+                sheet: Sheet { is_padded, ..sheet },
+                header,
+                at,
+                has_key,
+            });
             if has_key {
                 break;
             }
@@ -172,49 +154,60 @@ impl<'a> Sheet<'a> {
         widest
     }
 
-    /// The text from the start of the row on. The reader counts blank lines as part of the next row.
-    fn text_from(self, row: &StringRecord) -> &'a str {
-        let rest = self.text.get(offset(row)..).unwrap_or_default();
-        rest.trim_start_matches(['\r', '\n'])
+    /// The rows below the header.
+    fn rows(&self) -> impl Iterator<Item = SheetRow<'a>> + use<'a> {
+        self.sheet.rows().skip(self.at + 1)
     }
 
-    fn line(self, row: &StringRecord) -> usize {
-        let before = self.text.get(..self.text.len() - self.text_from(row).len());
-        let before = before.unwrap_or_default().replace("\r\n", "\n");
-        self.lines_before + before.matches(['\r', '\n']).count() + 1
+    fn has_a_row_per_line(&self) -> bool {
+        let mut rows = self.sheet.rows().skip(self.at);
+        self.has_key
+            && rows.all(|row| row.quoting < Quoting::SpansLines && self.check(&row).is_ok())
     }
 
-    /// Refuses a row that does not fit the header. The reader also accepts stray quotes, and would
-    /// drop them or join rows, so each cell is compared with its text.
-    fn check(self, row: &StringRecord, names: &[&str]) -> Result<(), Unreadable> {
-        let mut rest = self.text_from(row);
-        for cell in row {
-            let after = if rest.starts_with('"') {
-                rest.strip_prefix(&format!("\"{}\"", cell.replace('"', "\"\"")))
-            } else {
-                rest.strip_prefix(cell)
-            };
+    /// Refuses a row that does not fit the header.
+    fn check(&self, row: &SheetRow<'_>) -> Result<(), Unreadable> {
+        if row.quoting == Quoting::Unclosed {
             let why = "has a quote that is not closed where its cell ends: put the whole cell in \
                 quotes, and double the quotes within it";
-            rest = after.ok_or(why)?.get(1..).unwrap_or_default();
+            return Err(why.to_owned());
         }
-        let needed = names
-            .iter()
-            .rposition(|name| !name.is_empty())
-            .map_or(0, |at| at + 1);
-        if row.len() < needed
-            || row
-                .iter()
-                .skip(names.len())
-                .any(|cell| !cell.trim().is_empty())
+        let (cells, names) = (row.cells.len(), self.header.cells.len());
+        let is_filled = |cell: &str| !cell.is_empty();
+        if self.header.trimmed().skip(cells).any(is_filled)
+            || row.trimmed().skip(names).any(is_filled)
         {
-            let (cells, delimiter) = (row.len(), char::from(self.delimiter));
             return Err(format!(
-                "has another number of cells ({cells}) than the header ({}): complete or remove the \
-                row, or put a cell that contains {delimiter:?} in quotes",
-                names.len()
+                "has another number of cells ({cells}) than the header ({names}): complete or \
+                remove the row, or put a cell that contains {:?} in quotes",
+                self.sheet.delimiter
             ));
         }
         Ok(())
+    }
+
+    /// Notes where the file could have been read in another way.
+    fn note_assumptions(&self, records: &mut Converted) {
+        if self.at > 0 {
+            let line = self.header.line;
+            records.note(&format!(
+                "the header is in line {line}; the rows above it are left out"
+            ));
+        }
+        let mut rows = self.sheet.rows();
+        if !self.sheet.has_quoting {
+            records.note(LITERAL_QUOTES);
+        } else if self.sheet.delimiter == '\t' && rows.any(|row| row.quoting > Quoting::Absent) {
+            records.note(REMOVED_QUOTES);
+        }
+        // Two stray quotes look like one cell, and hide the rows between them.
+        let mut joined = (self.sheet.rows()).filter(|row| row.quoting == Quoting::SpansLines);
+        if let Some(first) = joined.next() {
+            records.note(&format!(
+                "rows with a quoted cell that spans several lines: {}, the first in line {}",
+                1 + joined.count(),
+                first.line
+            ));
+        }
     }
 }

@@ -1,10 +1,13 @@
 //! `quorate import --from redis://`, from Debian's `redis-server`.
 
 use std::process::Command;
+use std::time::Duration;
+
+use rustix::process::Signal;
 
 use crate::support::certificates::Authority;
 use crate::support::redis::{RedisConnection, RedisServer, start_cluster};
-use crate::support::{Client, Cluster, free_address};
+use crate::support::{Client, Cluster, eventually, free_address};
 
 const PASSWORD: &str = "s3cret/@x";
 
@@ -151,6 +154,7 @@ fn an_import_counts_what_it_leaves_out() {
         "1 skipped: hashes over 1 MiB",
         "1 skipped: sets over 1 MiB or 10000 members, such as \"wide\"",
         "2 skipped: in a database above 15",
+        "lifetimes of 100 years or more were shortened",
     ] {
         assert!(
             said.lines().any(|said| said.starts_with(line)),
@@ -203,4 +207,106 @@ fn an_import_logs_in_also_over_tls_and_never_shows_the_password() {
     );
     let three = Client::new().get(&cluster.nodes[0].url("redis%2F3%2Fthree"));
     assert!(three.values() == [3] && three.json()["expires"].is_array());
+}
+
+/// Imports from this server, as the user `ada` if a database is given.
+#[track_caller]
+fn imports(cluster: &Cluster, from: &RedisServer, database: &str, code: i32, expected: &str) {
+    let user = if database.is_empty() { "" } else { "ada:x@" };
+    let url = format!("redis://{user}{}{database}", from.address);
+    let (got, said) = import(cluster, &["--from", &url], "");
+    assert!(got == code && said.contains(expected), "{said}");
+}
+
+fn wait_for_info(redis: &RedisServer, line: &str) {
+    let mut connection = RedisConnection::to(&redis.address);
+    let has_line = || connection.ask(&["INFO"]).text().lines().any(|l| l == line);
+    eventually(Duration::from_mins(1), line, has_line);
+}
+
+/// A primary with the key `a`, and a replica that is in sync with it.
+fn replicated() -> (RedisServer, RedisServer) {
+    let primary = RedisServer::start(&["--repl-diskless-sync-delay", "0"]);
+    run(&mut RedisConnection::to(&primary.address), "SET a 1");
+    let (host, port) = primary.address.split_once(':').unwrap();
+    let replica = RedisServer::start(&["--replicaof", host, port]);
+    wait_for_info(&replica, "master_link_status:up");
+    (primary, replica)
+}
+
+#[test]
+fn a_replica_is_imported_only_while_it_is_in_sync() {
+    let (cluster, (primary, replica)) = (Cluster::start(1), replicated());
+    let mut source = RedisConnection::to(&replica.address);
+    imports(&cluster, &replica, "", 0, "1 created");
+    run(&mut source, "ACL SETUSER ada on >x ~* +@read +select");
+    imports(&cluster, &replica, "/0", 1, "allow the user +info");
+    drop(primary);
+    wait_for_info(&replica, "master_link_status:down");
+    imports(&cluster, &replica, "", 1, "REPLICAOF NO ONE");
+    run(&mut source, "REPLICAOF NO ONE");
+    imports(&cluster, &replica, "", 0, "1 unchanged");
+}
+
+#[test]
+fn an_import_fails_if_its_replica_loses_the_primary_meanwhile() {
+    let (cluster, (primary, replica)) = (Cluster::start(1), replicated());
+    let mut writer = RedisConnection::to(&primary.address);
+    (0..500).for_each(|n| run(&mut writer, &format!("SET k{n} v")));
+    run(&mut writer, "WAIT 1 0");
+    // The import reads only a few keys ahead of the paused node.
+    cluster.nodes[0].signal(Signal::STOP);
+    let from = format!("redis://{}", replica.address);
+    let args = ["--from", &from, "--at-once", "1", "--timeout", "60"];
+    let (code, said) = std::thread::scope(|scope| {
+        let importing = scope.spawn(|| import(&cluster, &args, ""));
+        let mut source = RedisConnection::to(&replica.address);
+        eventually(Duration::from_mins(1), "the import reads", || {
+            (source.ask(&["INFO", "commandstats"]).text()).contains("cmdstat_scan")
+        });
+        drop(primary);
+        wait_for_info(&replica, "master_link_status:down");
+        cluster.nodes[0].signal(Signal::CONT);
+        importing.join().unwrap()
+    });
+    assert!(code == 1 && said.contains("not in sync"), "{said}");
+}
+
+#[test]
+fn a_sentinel_and_a_redis_that_is_loading_are_refused_with_advice() {
+    let cluster = Cluster::start(1);
+    let settings = cluster.dir.path().join("sentinel.conf");
+    std::fs::write(&settings, "").unwrap();
+    let sentinel = RedisServer::start(&[settings.to_str().unwrap(), "--sentinel"]);
+    imports(&cluster, &sentinel, "", 1, "it is a Sentinel");
+
+    let dir = cluster.dir.path().to_str().unwrap();
+    let saving = RedisServer::start(&["--dir", dir, "--rdbcompression", "no"]);
+    let (mut source, value) = (RedisConnection::to(&saving.address), "v".repeat(2000));
+    (0..1000).for_each(|n| run(&mut source, &format!("SET k{n} {value}")));
+    run(&mut source, "SAVE");
+    // It takes 0.1 s for each key, and answers in between.
+    let slowly = "--key-load-delay 100000 --loading-process-events-interval-bytes 1024 --dir";
+    let loading = RedisServer::start(&slowly.split(' ').chain([dir]).collect::<Vec<_>>());
+    imports(&cluster, &loading, "", 1, "still loading");
+}
+
+#[test]
+fn the_acl_rules_that_a_refusal_names_suffice() {
+    let (cluster, redis) = (Cluster::start(1), RedisServer::start(&[]));
+    let mut source = RedisConnection::to(&redis.address);
+    let user = "ACL SETUSER ada on >x +@read +select +info";
+    run(
+        &mut source,
+        &format!("{user}|SELECT 1|SET a 1 EX 900|HSET h a 1|SADD s a"),
+    );
+    imports(
+        &cluster,
+        &redis,
+        "/1",
+        1,
+        "ACL rules ~* +@read +select +info",
+    );
+    run(&mut source, "ACL SETUSER ada ~*");
+    imports(&cluster, &redis, "/1", 0, "3 created");
 }

@@ -1,5 +1,7 @@
 //! Files as people save them, and what becomes of them.
 
+use serde_json::Value;
+
 use super::*;
 
 /// The lines to import and the notes, or the error.
@@ -14,6 +16,7 @@ fn imported(file: &[u8], flags: &str) -> Result<(String, String), String> {
     let words = std::iter::once("import").chain(flags.split_whitespace());
     let Flags { format, options } = clap::Parser::parse_from(words);
     match recognise(Box::new(Cursor::new(file.to_vec())), format, &options) {
+        Ok(Recognised::Empty) => Ok((String::new(), "empty".to_owned())),
         Ok(Recognised::Export(text)) => {
             Ok((io::read_to_string(text).unwrap(), "export".to_owned()))
         }
@@ -135,6 +138,63 @@ fn each_format_is_recognised_and_keeps_its_values() {
 }
 
 #[test]
+fn quotes_swallow_no_rows_unnoticed_and_may_follow_a_space() {
+    // Columns: the file, its values, and its notes.
+    let rows: [(&str, &[&str], &str); 11] = [
+        (
+            "key\tv\na\t\"5 inch\nb\tx\nc\t7\"\nd\ty\n",
+            &["\"5 inch", "x", "7\"", "y"],
+            "kept as text",
+        ),
+        (
+            "key\tv\na\t\"Hi\" there\nb\t\"x\"\n",
+            &["\"Hi\" there", "\"x\""],
+            "kept as text",
+        ),
+        ("key\tv\na\t\"\nb\t\"\n", &["\"", "\""], "kept as text"),
+        (
+            "key\tv\na\t\"x\ny\"\nb\t\"\"\"\"\n",
+            &["x\ny", "\""],
+            "are removed",
+        ),
+        (
+            "\"key\"\t\"v\"\na\t\"x\ty\"\nb\t \"z\"\n",
+            &["x\ty", " \"z\""],
+            "are removed",
+        ),
+        (
+            "key,v\na,\"5 inch\nb,7\"\n",
+            &["5 inch\nb,7"],
+            "lines: 1, the first in line 2",
+        ),
+        (
+            "key, v\n1, \"Ada\"\n2, \"Doe, Jane\" \n",
+            &["Ada", "Doe, Jane"],
+            "",
+        ),
+        (
+            "key,v\n1, \"Ada\"\n2, \"Doe, Jane\"\n3, x\n",
+            &["Ada", "Doe, Jane", " x"],
+            "",
+        ),
+        ("\"key\"; \"v\"\n1; \" a \"\n2;  b \n", &[" a ", "b"], ""),
+        ("key, v\n1, \"Hi\" there\n", &["\"Hi\" there"], ""),
+        ("key,v\n1,a\nkey,v\n", &["a"], "repeat the header"),
+    ];
+    for (file, values, note) in rows {
+        let (lines, notes) = imported(file.as_bytes(), "--value v").unwrap();
+        let value = |line| serde_json::from_str::<Value>(line).unwrap()["value"][0].clone();
+        assert_eq!(
+            lines.lines().map(value).collect::<Vec<_>>(),
+            values,
+            "{file}"
+        );
+        let is_noted = notes.contains(note) && notes.is_empty() == note.is_empty();
+        assert!(is_noted, "{file}: {notes}");
+    }
+}
+
+#[test]
 fn an_export_passes_unchanged_with_its_bad_lines() {
     let line = "{\"key\":\"a\",\"value\":[1]}\n";
     let bad = "{\"key\":\"b\",\"value\":1}\n";
@@ -147,11 +207,7 @@ fn an_export_passes_unchanged_with_its_bad_lines() {
         &bad.repeat(HEAD_LINES),
         "{\"key\":\n",
     ];
-    for file in before
-        .map(|start| format!("{start}{line}{line}"))
-        .into_iter()
-        .chain([String::new()])
-    {
+    for file in before.map(|start| format!("{start}{line}{line}")) {
         assert_eq!(
             imported(file.as_bytes(), ""),
             Ok((file, "export".to_owned()))
@@ -187,9 +243,9 @@ fn an_unreadable_file_gets_one_message_with_its_cause() {
         (b"key,a\n1\n", "", "line 2 has another number of cells (1)"),
         (b"key,a\n1,\"open\n2,b\n", "", "line 2 has a quote"),
         (
-            b"key\ta\n1\t\"Hi\" there\n",
-            "--format tsv",
-            "read as TSV: line 2 has a quote",
+            b"key, a\n1, \"x\ny\"\n2, \"open\n",
+            "",
+            "line 4 has a quote",
         ),
         (
             b"key,a\n1,x\n1,x\n1,y\n",

@@ -1,0 +1,86 @@
+//! Decides whether a Redis server has current data, and explains its errors.
+
+use std::io;
+
+use crate::client::redis::RedisValue;
+
+const SENTINEL: &str = "it is a Sentinel, which has no data: give --from the address of the \
+    primary, which the command SENTINEL MASTERS shows";
+const LOADING: &str = "it is still loading its data: import again when it has finished";
+const LINK_DOWN: &str = "it is a replica that is not in sync with its primary, so its data may be \
+    stale or incomplete: import from the primary, or wait for master_link_status:up in INFO. If the \
+    primary is lost, send REPLICAOF NO ONE to the replica first";
+const LINK_UNKNOWN: &str = "it is a replica, and without INFO its link to the primary cannot be \
+    checked: allow the user +info, or import from the primary";
+const OTHER_SHARD: &str =
+    "another server of the cluster has this key: import from each primary while no slots move";
+const PERMISSIONS: &str = "the user needs the ACL rules ~* +@read +select +info";
+const FIELD_LIFETIMES: &str =
+    "some hashes have fields with their own lifetimes; those lifetimes are not copied";
+
+/// The lines of `INFO` that rule out an import, each with its reason.
+const UNFIT: [(&str, &str); 5] = [
+    ("redis_mode:sentinel", SENTINEL),
+    ("server_mode:sentinel", SENTINEL),
+    ("master_link_status:down", LINK_DOWN),
+    ("loading:1", LOADING),
+    ("async_loading:1", LOADING),
+];
+
+/// Refuses a server by its answer to `INFO`.
+pub(super) fn check_info(info: &str) -> io::Result<()> {
+    let unfit = (UNFIT.iter()).find(|(sign, _)| info.lines().any(|line| line == *sign));
+    unfit.map_or(Ok(()), |(_, why)| Err(io::Error::other(*why)))
+}
+
+/// Refuses a server by its answer to `HELLO`, which needs no permission.
+pub(super) fn check_hello(hello: &RedisValue) -> io::Result<()> {
+    let RedisValue::Array(fields) = hello else {
+        return Ok(());
+    };
+    let has = |name: &'static str, value: &'static str| {
+        let pair = [name, value].map(|text| RedisValue::Bulk(text.into()));
+        fields.chunks(2).any(|field| field == pair)
+    };
+    if has("mode", "sentinel") {
+        return Err(io::Error::other(SENTINEL));
+    }
+    if has("role", "replica") {
+        return Err(io::Error::other(LINK_UNKNOWN));
+    }
+    Ok(())
+}
+
+/// What to do about an error of Redis.
+pub(super) fn advice(error: &str) -> Option<&'static str> {
+    match error.split(' ').next()? {
+        "LOADING" => Some(LOADING),
+        "MASTERDOWN" => Some(LINK_DOWN),
+        "MOVED" | "ASK" => Some(OTHER_SHARD),
+        "NOPERM" => Some(PERMISSIONS),
+        _ => None,
+    }
+}
+
+/// A warning if `INFO` counts hashes whose fields expire, as from Redis 7.4 on, in this database or
+/// else in any.
+pub(super) fn field_lifetimes(info: &str, only: Option<u8>) -> Option<&'static str> {
+    let start = only.map_or_else(|| "db".to_owned(), |number| format!("db{number}:"));
+    let databases = info.lines().filter(|line| line.starts_with(&start));
+    let mut counts = databases.filter_map(|line| line.split_once(",subexpiry="));
+    (counts.any(|(_, count)| !count.starts_with('0'))).then_some(FIELD_LIFETIMES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lifetimes_of_fields_are_reported_for_the_imported_databases() {
+        let info = "db1:keys=2,expires=0,avg_ttl=0,subexpiry=0\r\n\
+            db12:keys=2,expires=0,avg_ttl=0,subexpiry=10\r\n";
+        for (only, is_reported) in [(None, true), (Some(12), true), (Some(1), false)] {
+            assert_eq!(field_lifetimes(info, only).is_some(), is_reported);
+        }
+    }
+}
