@@ -1,9 +1,13 @@
 //! `quorate export`: writes one JSON line for each key, with all its values.
 
+mod from_backup;
+mod sorted_runs;
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use super::backup::manifest::BackupDirectory;
 use super::failure::CliError;
 use super::pages::{RangeArgs, shown};
 use super::records::one_line;
@@ -19,6 +23,12 @@ const PAGE_KEYS: usize = 5_000;
 pub(super) struct Args {
     #[command(flatten)]
     range: RangeArgs,
+    /// Only the key that equals the prefix
+    #[arg(long, requires = "prefix")]
+    exact: bool,
+    /// Read this directory of quorate backup instead of a running cluster
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["quorum", "mode"])]
+    backup: Option<PathBuf>,
     /// Write to this file, which must be new or empty [default: standard output]
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -27,39 +37,104 @@ pub(super) struct Args {
     resume: bool,
 }
 
-/// Exports every record that exists during the whole export.
+/// The destination of the lines.
+struct ExportOutput<'a, 'b> {
+    /// `None` for standard output.
+    file: Option<BufWriter<File>>,
+    streams: &'a mut Streams<'b>,
+    progress: Progress,
+    records: usize,
+}
+
+/// Exports every record that exists during the whole export, or every record of a backup.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    let backup = args.backup.as_deref().map(BackupDirectory::open);
+    let backup = backup.transpose()?;
     let (mut after, mut file) = (None, None);
     if let Some(path) = &args.file {
         let (last_key, opened) =
             open(path, args.resume, &args.range.prefix).map_err(CliError::file(path))?;
         (after, file) = (last_key, Some(BufWriter::new(opened)));
     }
-    let (mut records, mut progress) = (0_usize, Progress::new());
-    let mut pages = args.range.pages(PAGE_KEYS, true, after, &progress)?;
+    let mut out = ExportOutput {
+        file,
+        streams,
+        progress: Progress::new(),
+        records: 0,
+    };
+    let Some(backup) = backup else {
+        from_cluster(&args, after, &mut out).await?;
+        return out.finish();
+    };
+    let after = after.and_then(|key| key.bytes()).unwrap_or_default();
+    let losses = from_backup::export(&backup, |key| args.wants(key) && *key > *after, &mut out)?;
+    out.finish()?;
+    losses.check()
+}
+
+async fn from_cluster(
+    args: &Args,
+    after: Option<KeyName>,
+    out: &mut ExportOutput<'_, '_>,
+) -> Result<(), CliError> {
+    // A key sorts before all others that begin with it.
+    let keys = if args.exact { 1 } else { PAGE_KEYS };
+    let mut pages = args.range.pages(keys, true, after, &out.progress)?;
     while let Some(answer) = pages.next().await? {
-        for record in pages.entries::<ExportLine<'_>>(&answer)? {
-            let record = ExportLine::new(record.key.clone(), record.values());
-            let text = one_line(&serde_json::to_string(&record)?);
-            let out: &mut dyn Write = match &mut file {
-                Some(file) => file,
-                None => streams.data,
-            };
-            line(out, text.as_bytes())?;
-            records += 1;
+        let records = pages.entries::<ExportLine<'_>>(&answer)?;
+        for record in &records {
+            if record.key.bytes().is_some_and(|key| args.wants(&key)) {
+                out.write(&ExportLine::new(record.key.clone(), record.values()))?;
+            }
         }
-        let done = counted(records, "record");
-        progress.update(&done, pages.percent(), streams.stderr)?;
+        if args.exact && !records.is_empty() {
+            break;
+        }
+        out.show_progress(pages.percent())?;
     }
-    if let Some(file) = file {
-        file.into_inner().map_err(io::Error::from)?.sync_all()?;
+    if pages.was_time_unknown {
+        out.warn(
+            "the node does not know the cluster time, so the export may include values that have \
+             expired; an import leaves them out",
+        )?;
     }
-    progress.end(streams.stderr)?;
-    Ok(writeln!(
-        streams.stderr,
-        "{} exported",
-        counted(records, "record")
-    )?)
+    Ok(())
+}
+
+impl Args {
+    fn wants(&self, key: &[u8]) -> bool {
+        let rest = key.strip_prefix(self.range.prefix.as_bytes());
+        rest.is_some_and(|rest| !self.exact || rest.is_empty())
+    }
+}
+
+impl ExportOutput<'_, '_> {
+    fn write(&mut self, record: &ExportLine<'_>) -> Result<(), CliError> {
+        let text = one_line(&serde_json::to_string(record)?);
+        let out: &mut dyn Write = match &mut self.file {
+            Some(file) => file,
+            None => self.streams.data,
+        };
+        self.records += 1;
+        Ok(line(out, text.as_bytes())?)
+    }
+
+    fn show_progress(&mut self, percent: Option<u64>) -> io::Result<()> {
+        let done = counted(self.records, "record");
+        self.progress.update(&done, percent, self.streams.stderr)
+    }
+
+    fn warn(&mut self, text: &str) -> io::Result<()> {
+        self.progress.end(self.streams.stderr)?;
+        writeln!(self.streams.stderr, "{text}")
+    }
+
+    fn finish(mut self) -> Result<(), CliError> {
+        if let Some(file) = self.file.take() {
+            file.into_inner().map_err(io::Error::from)?.sync_all()?;
+        }
+        Ok(self.warn(&format!("{} exported", counted(self.records, "record")))?)
+    }
 }
 
 /// Opens the file, and returns its last key. An incomplete last line is removed.

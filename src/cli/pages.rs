@@ -37,6 +37,10 @@ pub(super) struct Pages {
     /// The estimated total of keys, once a node has sent it.
     estimate: Option<u64>,
     is_estimated: bool,
+    /// Asks a node that does not know the cluster time to answer anyway.
+    time_parameter: Option<&'static str>,
+    /// Whether a node has done so. Its page may have values that have expired.
+    pub(super) was_time_unknown: bool,
 }
 
 #[derive(Deserialize)]
@@ -44,6 +48,8 @@ struct ListBody<T> {
     keys: Vec<T>,
     next: Option<KeyName>,
     estimate: Option<u64>,
+    #[serde(default)]
+    time_unknown: bool,
 }
 
 impl RangeArgs {
@@ -69,6 +75,8 @@ impl RangeArgs {
             listed: 0,
             estimate: None,
             is_estimated: false,
+            time_parameter: with_values.then_some("&time=optional"),
+            was_time_unknown: false,
         })
     }
 }
@@ -79,18 +87,27 @@ impl Pages {
         if self.is_over {
             return Ok(None);
         }
-        let after = self.position().map(|after| format!("&after={after}"));
-        let path = format!("/v1/?{}{}", self.query, after.unwrap_or_default());
         if self.listed > 0 && !std::mem::replace(&mut self.is_estimated, true) {
-            let asked = Request::get(format!("{path}&estimate=true"));
+            let asked = Request::get(self.path() + "&estimate=true");
             let answer = self.client.ask(&asked).await?;
             // An older node does not know the parameter.
             if answer.is_success() {
                 return Ok(Some(answer));
             }
         }
-        let answer = self.client.ask(&Request::get(path)).await?;
+        let mut answer = self.client.ask(&Request::get(self.path())).await?;
+        // An older node does not know `time` either.
+        if answer.status == 400 && self.time_parameter.take().is_some() {
+            answer = self.client.ask(&Request::get(self.path())).await?;
+        }
         answer.successful().map(Some)
+    }
+
+    fn path(&self) -> String {
+        let mut path = format!("/v1/?{}", self.query);
+        path.extend(self.position().map(|after| format!("&after={after}")));
+        path.extend(self.time_parameter);
+        path
     }
 
     /// Parses a page, and moves the cursor past it.
@@ -100,6 +117,7 @@ impl Pages {
     ) -> Result<Vec<T>, CliError> {
         let body: ListBody<T> = serde_json::from_slice(&page.body)?;
         (self.is_over, self.after) = (body.next.is_none(), body.next);
+        self.was_time_unknown |= body.time_unknown;
         let total = body.estimate.map(|left| self.listed + left);
         self.estimate = self.estimate.or(total);
         self.listed += body.keys.len() as u64;

@@ -144,14 +144,18 @@ impl ClientApi {
         }
     }
 
-    async fn list(&self, list: List, clocks: &ClockCodec) -> Result<HttpResponse, ApiError> {
-        let with_prefixes = !list.range.delimiter.is_empty();
+    async fn list(&self, mut list: List, clocks: &ClockCodec) -> Result<HttpResponse, ApiError> {
+        list.without_time = list.without_time && self.node.time().now().is_none();
+        let (with_prefixes, without_time) = (!list.range.delimiter.is_empty(), list.without_time);
         let page = self.node.list(list).await;
         // None of the failures of a list shows a clock.
         let page = page.map_err(|failure| self.refusal(failure, true, |_| String::new()))?;
-        let body = listing::shown(&page, with_prefixes, clocks).finish();
+        let mut body = listing::shown(&page, with_prefixes, clocks);
+        if without_time {
+            body = body.with("time_unknown", true);
+        }
         let mut answer = HttpResponse::Ok();
-        Ok(answer.content_type("application/json").body(body))
+        Ok(answer.content_type("application/json").body(body.finish()))
     }
 
     async fn read(

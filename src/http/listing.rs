@@ -56,6 +56,7 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
         limit: DEFAULT_LIMIT,
         with_values: is_watch,
         with_estimate: false,
+        without_time: false,
         options: default_options(request),
     };
     let (mut given, mut after) = (Vec::new(), None);
@@ -68,7 +69,7 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
         match &name[..] {
             b"quorum" => list.options.quorum = Some(positive("quorum", &value)?),
             b"mode" if value == b"strict" => list.options.strict = true,
-            b"limit" | b"after" | b"delimiter" | b"estimate" if is_watch => {
+            b"limit" | b"after" | b"delimiter" | b"estimate" | b"time" if is_watch => {
                 return Err(invalid("cannot be used with watch=true"));
             }
             b"watch" if value == b"true" || value == b"false" => {}
@@ -78,12 +79,14 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
             }
             b"estimate" if value == b"true" => list.with_estimate = true,
             b"estimate" if value == b"false" => {}
+            b"time" if value == b"optional" => list.without_time = true,
             b"prefix" | b"after" | b"delimiter" if value.len() > MAX_KEY_BYTES => {
                 return Err(invalid("must not be longer than a key, 1024 bytes"));
             }
             b"prefix" => list.range.prefix = value.into(),
             b"after" => after = Some(value.into()),
             b"delimiter" if !value.is_empty() => list.range.delimiter = value.into(),
+            b"time" => return Err(invalid("must be optional")),
             b"mode" => return Err(invalid("must be strict")),
             b"watch" | b"values" | b"estimate" => return Err(invalid("must be true or false")),
             b"delimiter" => return Err(invalid("must not be empty")),

@@ -215,6 +215,7 @@ fn list_of(db: &Database, grant: Grant, pattern: &[u8]) -> Parsed<List> {
         limit: PAGE_KEYS,
         with_values: false,
         with_estimate: false,
+        without_time: false,
         options: db.options(),
     })
 }

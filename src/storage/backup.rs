@@ -50,7 +50,7 @@ pub fn begin_backup(
 }
 
 /// Writes items of a backup to a new store.
-pub(super) fn load(engine: &dyn Engine, items: Vec<StoredItem>) -> Result<(), Cause> {
+pub fn load(engine: &dyn Engine, items: Vec<StoredItem>) -> Result<(), Cause> {
     let key = |bytes| Key::new(bytes).or(Err(not_a_key()));
     let changes = items.into_iter().map(|item| match item {
         // A store has few notes, and the command ends soon.

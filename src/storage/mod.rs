@@ -20,7 +20,7 @@ mod pages;
 mod place;
 
 pub use crate::config::Durability;
-pub use backup::{META_BOOTS, begin_backup};
+pub use backup::{META_BOOTS, begin_backup, load as load_backup};
 pub use counts::{Counts, Presence};
 pub use digests::{digests_change, stored_digests};
 pub use directory::{

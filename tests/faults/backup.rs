@@ -6,6 +6,7 @@
     reason = "a failure here fails the test"
 )]
 
+mod exports;
 mod refusals;
 
 use std::path::Path;

@@ -305,7 +305,8 @@ impl ListCoordinator {
             key: key.clone(),
             options: self.list.options.clone(),
         };
-        ReadCoordinator::new(self.router.clone(), read, self.deadline, reply).start();
+        let read = ReadCoordinator::new(self.router.clone(), read, self.deadline, reply);
+        read.at(self.list.without_time.then_some(0)).start();
         answer
             .await
             .unwrap_or(Err(Failure::DeadlineExceeded(Applied::No)))

@@ -34,6 +34,8 @@ pub struct ReadCoordinator {
     node: RequestKnowledge,
     key: Key,
     purpose: ReadPurpose,
+    /// The time by which values have expired, if it is not the cluster time.
+    now: Option<u64>,
     deadline: Instant,
     reply: Option<AnswerTo<ReadAnswer>>,
     log: RequestLog,
@@ -80,6 +82,12 @@ impl ReadCoordinator {
         )
     }
 
+    /// Judges expiry by this time, if one is given, instead of the cluster time.
+    #[must_use]
+    pub fn at(self, now: Option<u64>) -> Self {
+        Self { now, ..self }
+    }
+
     fn with(
         router: ReplicaRouter,
         read: Read,
@@ -102,6 +110,7 @@ impl ReadCoordinator {
             node,
             key: read.key,
             purpose,
+            now: None,
             deadline,
             reply: Some(reply),
             commands,
@@ -231,15 +240,16 @@ impl ReadCoordinator {
         let Some(reply) = self.reply.take() else {
             return;
         };
-        match answer {
-            Ok(found) if self.purpose == ReadPurpose::Client && found.state.has_ends() => {
+        match (answer, self.now) {
+            (Ok(found), Some(now)) => reply.send(Ok(found.without_expired(now))),
+            (Ok(found), None) if self.purpose == ReadPurpose::Client && found.state.has_ends() => {
                 let time = self.node.router.time().clone();
                 actix::spawn(async move {
                     let now = time.wait().await.ok_or(Failure::TimeUnknown);
                     reply.send(now.map(|now| found.without_expired(now)));
                 });
             }
-            answer => reply.send(answer),
+            (answer, _) => reply.send(answer),
         }
     }
 }

@@ -62,6 +62,8 @@ pub struct List {
     pub with_values: bool,
     /// Whether [`Page::estimate`] is wanted.
     pub with_estimate: bool,
+    /// Whether values are listed without a check of their expiry, which needs the cluster time.
+    pub without_time: bool,
     /// A page shows each key as a read with these options would.
     pub options: Options,
 }

@@ -10,7 +10,7 @@ mod vote_suspension;
 
 pub use marking::MarkDirectory;
 pub use reaping::Forgetting;
-pub use replicas::{BeginRecovery, CopyChanged, Flip};
+pub use replicas::{BeginRecovery, CopyChanged, Flip, stored_view};
 pub use vote_suspension::EpochHeard;
 
 use std::sync::Arc;

@@ -8,7 +8,7 @@
 
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -91,6 +91,15 @@ impl Manifest {
         }
     }
 
+    /// Names the members that the backup lacks.
+    pub(in crate::cli) fn warn_of_left_out(&self, stderr: &mut dyn Write) -> io::Result<()> {
+        for node in &self.without {
+            let lacks = "writes that only left-out members held are missing";
+            writeln!(stderr, "{node} is not in this backup: {lacks}")?;
+        }
+        Ok(())
+    }
+
     /// Prints these nodes, each with its data directory if it was restored, and warns of what the
     /// backup lacks. `more` adds or replaces fields of the report.
     pub(in crate::cli) fn report(
@@ -100,10 +109,7 @@ impl Manifest {
         output: OutputArgs,
         streams: &mut Streams<'_>,
     ) -> Result<(), CliError> {
-        for node in &self.without {
-            let lacks = "writes that only left-out members held are missing";
-            writeln!(streams.stderr, "{node} is not in this backup: {lacks}")?;
-        }
+        self.warn_of_left_out(streams.stderr)?;
         let mut shown = Vec::new();
         for (node, data_dir) in nodes {
             let (name, totals) = (&node.head.node, node.totals);

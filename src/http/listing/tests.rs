@@ -86,6 +86,8 @@ fn any_other_query_is_refused() {
         ("values=yes", Code::ParameterInvalid),
         ("delimiter=", Code::ParameterInvalid),
         ("mode=loose", Code::ParameterInvalid),
+        ("time=now", Code::ParameterInvalid),
+        ("time=optional&watch=true", Code::ParameterInvalid),
         ("quorum=0", Code::ParameterInvalid),
         ("prefix=%zz", Code::ParameterInvalid),
         (&long, Code::ParameterInvalid),

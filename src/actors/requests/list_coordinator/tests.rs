@@ -35,6 +35,7 @@ fn start(stage: &Stage, list: List) -> JoinHandle<Result<ListAnswer, Failure>> {
 fn all() -> List {
     List {
         with_estimate: false,
+        without_time: false,
         range: KeyRange::default(),
         within: vec![Bytes::new()],
         limit: 3,

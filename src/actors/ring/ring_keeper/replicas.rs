@@ -1,6 +1,8 @@
 //! The replica state of each partition. It is saved as one record, together with its ring, before
 //! it is used.
 
+use std::sync::Arc;
+
 use actix::prelude::{Context, Handler, Message};
 use serde::{Deserialize, Serialize};
 use slog::{info, warn};
@@ -9,9 +11,11 @@ use super::{Notes, Reply, RestoreError, RingKeeper, encoded, ready};
 use crate::actors::view::ring_view::{KeeperError, View};
 use crate::dynamo::key::Partition;
 use crate::dynamo::membership::promise::VoteSuspension;
+use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::{Reads, Records, ReplicaEvent, ReplicaState};
 use crate::dynamo::ring::Ring;
-use crate::storage::{Engine, EngineError};
+use crate::storage::{Engine, EngineError, META_RING};
+use crate::wire::ring::decode_ring;
 use crate::wire::transfer::FlipReply;
 
 pub(super) const META_REPLICAS: &str = "replicas";
@@ -115,6 +119,11 @@ impl StoredReplicas {
         ReplicaState::Held(records, reads)
     }
 
+    fn read(engine: &dyn Engine, ring: &Ring, view: &View) -> Result<Self, RestoreError> {
+        let note = engine.note(META_REPLICAS)?;
+        note.map_or_else(|| Self::of_old_notes(engine, ring, view), Ok)
+    }
+
     /// Converts the three metadata records of version 0.1.0.
     fn of_old_notes(engine: &dyn Engine, ring: &Ring, view: &View) -> Result<Self, RestoreError> {
         #[derive(Default, Deserialize)]
@@ -173,10 +182,7 @@ pub(super) fn restore(engine: &dyn Engine, view: &mut View) -> Result<(), Restor
     let Some(ring) = view.ring.clone() else {
         return Ok(());
     };
-    let note = match engine.note(META_REPLICAS)? {
-        Some(note) => note,
-        None => StoredReplicas::of_old_notes(engine, &ring, view)?,
-    };
+    let note = StoredReplicas::read(engine, &ring, view)?;
     for partition in Partition::all() {
         let is_here =
             ring.placement(partition).involves(&view.me) || has_records(engine, partition)?;
@@ -185,6 +191,18 @@ pub(super) fn restore(engine: &dyn Engine, view: &mut View) -> Result<(), Restor
         }
     }
     Ok(())
+}
+
+/// The view of a node that does not run, from its metadata alone. A partition that it does not
+/// hold counts as retired.
+pub fn stored_view(engine: &dyn Engine, me: NodeId, data_id: u64) -> Result<View, RestoreError> {
+    let ring = Arc::new(decode_ring(&engine.meta(META_RING)?.unwrap_or_default())?);
+    let mut view = View::without_ring(me).under(Arc::clone(&ring), data_id);
+    let note = StoredReplicas::read(engine, &ring, &view)?;
+    for partition in Partition::all() {
+        view.set(partition, note.state(partition, &ring, &view));
+    }
+    Ok(view)
 }
 
 fn has_records(engine: &dyn Engine, partition: Partition) -> Result<bool, EngineError> {

@@ -1,0 +1,183 @@
+//! Exports a backup: merges the records and hints of all nodes, as a read of all replicas would.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::io;
+
+use bytes::Bytes;
+
+use super::ExportOutput;
+use super::sorted_runs::SortedRuns;
+use crate::actors::ring::ring_keeper::stored_view;
+use crate::cli::backup::manifest::{BackedUpNode, BackupDirectory, show_progress};
+use crate::cli::failure::CliError;
+use crate::cli::pages::shown;
+use crate::clock::Stamp;
+use crate::dynamo::key::{KeyHash, PARTITIONS, Partition};
+use crate::dynamo::replica_state::{Records, ReplicaState, View};
+use crate::dynamo::version::{State, sync};
+use crate::storage::{MemoryEngine, load_backup};
+use crate::text::counted;
+use crate::wire::backup::StoredItem;
+use crate::wire::export::{ExportLine, KeyName, LineValue};
+use crate::wire::record::decode_record;
+use crate::wire::state::decode_state;
+use crate::wire::value::json;
+
+/// The progress is offered for display after this many keys.
+const PROGRESS_KEYS: usize = 1000;
+
+/// What an export lacks.
+pub(super) struct BackupLosses {
+    /// The partitions of which no node in the backup has a whole copy.
+    partitions: BTreeSet<Partition>,
+    /// The number of keys that have only damaged copies.
+    keys: usize,
+}
+
+impl BackupLosses {
+    /// Fails if anything is lacking.
+    pub(super) fn check(&self) -> Result<(), CliError> {
+        let why = match (self.partitions.len(), self.keys) {
+            (0, 0) => return Ok(()),
+            (0, keys) => format!("no intact copy of {}", counted(keys, "key")),
+            (partitions, _) => format!("no whole copy of {partitions} of {PARTITIONS} partitions"),
+        };
+        Err(CliError::Backup(format!(
+            "the export is incomplete: the backup has {why}. The other records were exported; use \
+             another backup for the rest"
+        )))
+    }
+}
+
+/// Writes the wanted keys. Nothing is written before all files are verified.
+pub(super) fn export(
+    backup: &BackupDirectory,
+    is_wanted: impl Fn(&[u8]) -> bool,
+    out: &mut ExportOutput<'_, '_>,
+) -> Result<BackupLosses, CliError> {
+    let nodes = &backup.manifest.nodes;
+    backup.manifest.warn_of_left_out(out.streams.stderr)?;
+    let views = nodes.iter().map(|node| view_of(backup, node));
+    let views = views.collect::<Result<Vec<_>, _>>()?;
+    let mut runs = SortedRuns::new(&std::env::temp_dir()).map_err(sorting_error)?;
+    let expected = (nodes.iter().map(|n| n.totals.records + n.totals.hints)).sum();
+    let mut done = 0;
+    for (node, view) in nodes.iter().zip(&views) {
+        for items in backup.items(node)? {
+            let items = items?;
+            done += items.len() as u64;
+            let copies = items.into_iter().filter_map(|item| current(view, item));
+            for (key, record) in copies.filter(|(key, _)| is_wanted(key)) {
+                runs.push(key, &record).map_err(sorting_error)?;
+            }
+            show_progress(&mut out.progress, done, expected, out.streams)?;
+        }
+    }
+    let is_lost = |partition: &Partition| !views.iter().any(|view| has_whole(view, *partition));
+    Ok(BackupLosses {
+        partitions: Partition::all().filter(is_lost).collect(),
+        keys: write_merged(runs, out)?,
+    })
+}
+
+/// Reads the metadata at the start of a node's file.
+fn view_of(backup: &BackupDirectory, node: &BackedUpNode) -> Result<View, CliError> {
+    let (engine, head) = (MemoryEngine::default(), &node.head);
+    let unreadable = |why: &dyn std::fmt::Display| {
+        let node = &head.node;
+        CliError::Backup(format!(
+            "cannot read the metadata of {node} in the backup: {why}. Use the release that took it"
+        ))
+    };
+    for items in backup.items(node)? {
+        let is_note = |item: &StoredItem| matches!(item, StoredItem::Note(..));
+        let (notes, records): (Vec<_>, Vec<_>) = items?.into_iter().partition(is_note);
+        load_backup(&engine, notes).map_err(|why| unreadable(&why))?;
+        if !records.is_empty() {
+            break;
+        }
+    }
+    stored_view(&engine, head.node.clone(), head.data_id).map_err(|why| unreadable(&why))
+}
+
+/// The key and the record of an item, unless its node would discard it. Such an old copy may hold
+/// a value whose tombstone was reaped.
+fn current(view: &View, item: StoredItem) -> Option<(Bytes, Bytes)> {
+    match item {
+        StoredItem::Note(..) => None,
+        StoredItem::Hint(_, key, record) => view.trusts_its_hints().then_some((key, record)),
+        StoredItem::Record(key, record) => match view.replica(KeyHash::of(&key).partition()) {
+            ReplicaState::Held(Records::Outdated, _)
+            | ReplicaState::Retired { unsent: false }
+            | ReplicaState::Absent => None,
+            ReplicaState::Held(..) | ReplicaState::Retired { unsent: true } => Some((key, record)),
+        },
+    }
+}
+
+fn has_whole(view: &View, partition: Partition) -> bool {
+    let state = view.replica(partition);
+    !view.stranger && matches!(state, ReplicaState::Held(records, _) if records >= Records::Own)
+}
+
+/// Writes each key that has a value. Returns the number of keys without an intact copy.
+fn write_merged(mut runs: SortedRuns, out: &mut ExportOutput<'_, '_>) -> Result<usize, CliError> {
+    let (mut keys, mut damaged, mut lost) = (0, 0, 0);
+    let mut merge = runs.merge().map_err(sorting_error)?;
+    while let Some((key, records)) = merge.next_key().map_err(sorting_error)? {
+        let (key, copies) = (KeyName::of(&key), records.len());
+        let decoded = |record| decode_state(&decode_record(record).ok()?.state).ok();
+        let states: Vec<State> = records.into_iter().filter_map(decoded).collect();
+        let is_damaged = states.len() < copies;
+        if let Some(state) = states.into_iter().reduce(|a, b| sync(&a, &b)) {
+            damaged += usize::from(is_damaged);
+            // No cluster confirms this machine's clock, so no value has expired.
+            write_state(key, &state.at(0), out)?;
+        } else {
+            lost += 1;
+            out.warn(&format!("{}: every copy is damaged", shown(&key)))?;
+        }
+        keys += 1;
+        if keys % PROGRESS_KEYS == 0 {
+            out.show_progress(None)?;
+        }
+    }
+    if damaged > 0 {
+        out.warn(&format!(
+            "keys with a damaged copy, exported from their other copies: {damaged}"
+        ))?;
+    }
+    Ok(lost)
+}
+
+fn write_state(
+    key: KeyName,
+    state: &State,
+    out: &mut ExportOutput<'_, '_>,
+) -> Result<(), CliError> {
+    let values = state.values();
+    if values.is_empty() {
+        return Ok(());
+    }
+    let texts: Vec<Bytes> = values.iter().map(|value| json(value.shape)).collect();
+    let values = values.iter().zip(&texts).map(|(value, text)| {
+        serde_json::from_slice(text).map(|json| LineValue {
+            json,
+            of: value.shape.value_type(),
+            expires: value.expires.map(|end| Stamp(end).to_string().into()),
+        })
+    });
+    out.write(&ExportLine::new(key, values.collect::<Result<_, _>>()?))
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
+fn sorting_error(why: io::Error) -> CliError {
+    CliError::Backup(format!(
+        "cannot sort the records in {}: {why}; set TMPDIR to a directory with as much free space as \
+         the backup takes",
+        std::env::temp_dir().display()
+    ))
+}
