@@ -34,6 +34,8 @@ pub struct ReadCoordinator {
     node: RequestKnowledge,
     key: Key,
     purpose: ReadPurpose,
+    /// The time by which values have expired, if it is not the cluster time.
+    now: Option<u64>,
     deadline: Instant,
     reply: Option<AnswerTo<ReadAnswer>>,
     log: RequestLog,
@@ -79,6 +81,12 @@ impl ReadCoordinator {
         )
     }
 
+    /// Judges expiry by this time, if one is given, instead of the cluster time.
+    #[must_use]
+    pub fn at(self, now: Option<u64>) -> Self {
+        Self { now, ..self }
+    }
+
     fn with(
         router: ReplicaRouter,
         read: Read,
@@ -101,6 +109,7 @@ impl ReadCoordinator {
             node,
             key: read.key,
             purpose,
+            now: None,
             deadline,
             reply: Some(reply),
             commands,
@@ -231,15 +240,16 @@ impl ReadCoordinator {
             return;
         };
         let is_for_client = !matches!(self.purpose, ReadPurpose::Write { .. });
-        match answer {
-            Ok(found) if is_for_client && found.state.has_ends() => {
+        match (answer, self.now) {
+            (Ok(found), Some(now)) => reply.send(Ok(found.without_expired(now))),
+            (Ok(found), None) if is_for_client && found.state.has_ends() => {
                 let time = self.node.router.time().clone();
                 actix::spawn(async move {
                     let now = time.wait().await.ok_or(Failure::TimeUnknown);
                     reply.send(now.map(|now| found.without_expired(now)));
                 });
             }
-            answer => reply.send(answer),
+            (answer, _) => reply.send(answer),
         }
     }
 }
