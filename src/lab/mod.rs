@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
 use crate::storage::DirectoryError;
+use crate::storage::directory::check_links;
 
 /// Why a tool failed. Displayed to the person who started it.
 #[derive(Debug, thiserror::Error)]
@@ -81,7 +82,7 @@ impl Error {
     fn file(path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| Self::File {
             path: path.to_owned(),
-            source,
+            source: check_links(path).err().unwrap_or(source),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Lifetimes and reads of Redis clients while owners are away, slow, or all there (P16).
 
+use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
@@ -7,10 +8,10 @@ use serde_json::json;
 
 use crate::node::{SOON, talk};
 use crate::support::redis::{RedisConnection, start_cluster};
-use crate::support::{Client, Cluster, eventually};
+use crate::support::{Client, Cluster, Node, eventually};
 
 /// Keys whose owners, in their order, are accepted.
-fn keys(cluster: &Cluster, fits: impl Fn(&[&str]) -> bool) -> impl Iterator<Item = String> {
+fn keys(cluster: &Cluster, fits: fn(&[&str]) -> bool) -> impl Iterator<Item = String> + use<> {
     let (client, admin) = (Client::new(), cluster.nodes[0].admin.clone());
     (0..).map(|n| format!("k{n}")).filter(move |key| {
         let ring = client
@@ -43,7 +44,7 @@ fn p16_writes_that_only_fallbacks_took_bring_nothing_back_and_remove_no_lifetime
     assert_eq!(talk(owner, &before), ":1|:1|+OK|+OK|:1|:1|:100|:1|");
     comes_to(owner, &format!("EXISTS {expired} {counter}"), ":0|");
 
-    cluster.nodes[..3].iter_mut().for_each(|node| node.kill());
+    cluster.nodes[..3].iter_mut().for_each(Node::kill);
     comes_to(fallback, &format!("GET {string}"), "$-1|");
     let during = format!(
         "HSET {expired} seen 1|INCR {counter}|HSET {lasting} seen 1|SET {string} new PX 300"
@@ -127,7 +128,7 @@ fn on_a_healthy_cluster_a_read_never_shows_less_than_an_earlier_one() {
         });
         let writers: Vec<_> = writers.collect();
         let (mut readers, mut last): (Vec<_>, _) = (addresses.iter().map(connect).collect(), 0);
-        while last < 900 && !writers.iter().all(|writer| writer.is_finished()) {
+        while last < 900 && !writers.iter().all(ScopedJoinHandle::is_finished) {
             readers.rotate_left(1);
             let read = readers[0].ask(&["GET", "n"]);
             let text = String::from_utf8_lossy(read.string().unwrap_or(b"0"));

@@ -134,7 +134,7 @@ fn write_merged(mut runs: SortedRuns, out: &mut ExportOutput<'_, '_>) -> Result<
         let is_damaged = states.len() < copies;
         if let Some(state) = states.into_iter().reduce(|a, b| sync(&a, &b)) {
             damaged += usize::from(is_damaged);
-            // No cluster confirms this machine's clock, so no value has expired.
+            // No cluster confirms this machine's clock, so the time is unknown.
             write_state(key, &state.at(0), out)?;
         } else {
             lost += 1;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::expiry::latest;
-use super::shown::{base_plus, plus};
+use super::shown::plus;
 use super::{
     BEFORE_INTERVALS, Bounds, Content, CounterShare, Dot, Entries, FieldValue, Item, ItemSlot,
     Lifetime, Shape, ShownValue, State, Terms, ValueType,
@@ -121,7 +121,7 @@ impl Edit {
     /// A key with a conflict accepts the edit if one of its values does, so that it stays writable.
     fn check_type(&self, values: &[ShownValue<'_>]) -> Result<(), Unfit> {
         let fits = |value: &ShownValue<'_>| match value.shape {
-            Shape::Plain(body) if self.of == ValueType::Counter => base_plus(body, 0).is_some(),
+            Shape::Plain(body) if self.of == ValueType::Counter => body.plus(0).is_some(),
             shape @ (Shape::Plain(_) | Shape::Counter(_) | Shape::Set(_) | Shape::Map(_)) => {
                 shape.value_type() == Some(self.of)
             }

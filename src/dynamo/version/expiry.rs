@@ -39,8 +39,17 @@ impl State {
 
     /// The state as a reader sees it at `now`: expired values read as deleted. Never merge the
     /// result, since all owners must hold the same body for a dot.
+    ///
+    /// If the time is unknown, `now` is 0. The latest birth of an item then stands for it, so that
+    /// the items of an earlier life are never shown with the end of a later one.
     #[must_use]
     pub fn at(&self, now: u64) -> Cow<'_, Self> {
+        let births = self.entries.items.iter().map(|item| item.born);
+        let now = if now > 0 {
+            now
+        } else {
+            births.max().unwrap_or(0)
+        };
         if self.ends().all(|end| end > now) || Mutant::ExpiredIsShown.is_chosen() {
             return Cow::Borrowed(self);
         }

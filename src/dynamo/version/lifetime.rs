@@ -9,7 +9,6 @@
 //! 6. The last life that has ended stays in the record, and ends what arrives late.
 //! 7. A plain integer is a counter's base, and its expiry is a life.
 
-use super::shown::base_plus;
 use super::{Content, Context, Dot, Item, Sibling, State};
 use crate::mutant::Mutant;
 
@@ -44,7 +43,7 @@ pub struct Lifetime {
 
 /// The time from `since` up to but without `end`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Life {
+pub(super) struct KeyLife {
     pub(super) since: u64,
     pub(super) end: u64,
 }
@@ -53,7 +52,7 @@ pub(super) struct Life {
 #[derive(Debug, Default)]
 pub(super) struct Lives {
     /// In order, and without overlaps.
-    all: Vec<Life>,
+    all: Vec<KeyLife>,
     /// The beginning of each lifetime that includes items by their writes, and those writes.
     included: Vec<(u64, Context)>,
 }
@@ -78,13 +77,13 @@ impl Lifetime {
         (self.dot, self.since)
     }
 
-    fn life(&self) -> Life {
+    fn life(&self) -> KeyLife {
         let (since, end) = (self.since, self.expires.unwrap_or(NEVER));
-        Life { since, end }
+        KeyLife { since, end }
     }
 }
 
-impl Life {
+impl KeyLife {
     /// A life that is not empty, even if its end had passed when it was written.
     fn new(since: u64, end: u64) -> Self {
         let since = since.min(end.saturating_sub(1));
@@ -113,12 +112,12 @@ impl Lives {
     }
 
     /// The first life that has not ended at `now`.
-    pub(super) fn running(&self, now: u64) -> Option<Life> {
+    pub(super) fn running(&self, now: u64) -> Option<KeyLife> {
         self.all.iter().copied().find(|life| life.end > now)
     }
 
     /// The last life that has ended at `now`.
-    pub(super) fn last_ended(&self, now: u64) -> Option<Life> {
+    pub(super) fn last_ended(&self, now: u64) -> Option<KeyLife> {
         self.all.iter().copied().rfind(|life| life.end <= now)
     }
 
@@ -149,15 +148,15 @@ impl State {
         let lifetimes = || self.entries.lifetimes.iter();
         let stated = lifetimes().filter(|one| !one.is_restated);
         let bases = self.siblings.iter().filter_map(|s| self.life_of_base(s));
-        let mut all: Vec<Life> = stated.map(Lifetime::life).chain(bases).collect();
+        let mut all: Vec<KeyLife> = stated.map(Lifetime::life).chain(bases).collect();
         let rest = |one: &Lifetime| {
             let (life, yields) = (one.life(), !Mutant::RestatementWins.is_chosen());
             let stated = all.iter().filter(|stated| yields && stated.overlaps(life));
             let since = stated.map(|stated| stated.end).fold(life.since, u64::max);
-            (since < life.end).then_some(Life { since, ..life })
+            (since < life.end).then_some(KeyLife { since, ..life })
         };
         let restated = lifetimes().filter(|one| one.is_restated);
-        let restated: Vec<Life> = restated.filter_map(rest).collect();
+        let restated: Vec<KeyLife> = restated.filter_map(rest).collect();
         all.extend(restated);
         all.sort_unstable();
         all.dedup_by(|later, life| {
@@ -177,10 +176,13 @@ impl State {
         Lives { all, included }
     }
 
-    fn life_of_base(&self, sibling: &Sibling) -> Option<Life> {
+    fn life_of_base(&self, sibling: &Sibling) -> Option<KeyLife> {
         let end = self.end_of(sibling)?;
-        base_plus(&sibling.body, 0).filter(|_| !Mutant::BaseIsNoLife.is_chosen())?;
-        Some(Life::new(sibling.written, end))
+        sibling
+            .body
+            .plus(0)
+            .filter(|_| !Mutant::BaseIsNoLife.is_chosen())?;
+        Some(KeyLife::new(sibling.written, end))
     }
 
     /// The birth of an addition at `now` to a slot that holds these items, none of them expired.
@@ -194,7 +196,7 @@ impl State {
         if Mutant::AdditionOutlivesCounter.is_chosen() {
             return now;
         }
-        let is_base = |s: &&Sibling| has_bases && base_plus(&s.body, 0).is_some();
+        let is_base = |s: &&Sibling| has_bases && s.body.plus(0).is_some();
         let bases = self.siblings.iter().filter(is_base).map(|s| s.written);
         // A permanent base may be older than a life that has ended.
         let ended = self.lives().last_ended(now);
@@ -215,7 +217,7 @@ impl State {
         self.drop_running_life(now);
         let renews = running.filter(|_| !Mutant::RenewalBeginsAnew.is_chosen());
         let since = renews.map_or(now, |life| life.since.min(now));
-        let life = Life::new(since, expires.unwrap_or(NEVER));
+        let life = KeyLife::new(since, expires.unwrap_or(NEVER));
         let lifetime = Lifetime {
             renewed: self.requests(),
             is_restated: yields,
@@ -254,7 +256,7 @@ impl State {
     }
 
     /// A lifetime that ends all items of the record.
-    fn lifetime_of(&self, dot: Dot, life: Life) -> Lifetime {
+    fn lifetime_of(&self, dot: Dot, life: KeyLife) -> Lifetime {
         let is_outside = |item: &&Item| item.born == UNSTAMPED || item.born >= life.end;
         let outside = self.entries.items.iter().filter(is_outside);
         let writes = outside.map(|item| (item.dot.actor, item.dot.n));
@@ -274,7 +276,7 @@ impl State {
 
     /// After the write `dot` has removed values: keeps of the lifetimes those that are still needed.
     /// `ended` is the last life that had ended before the removal, if the record is to keep it.
-    pub(super) fn prune_lifetimes(&mut self, replaced: &Context, ended: Option<Life>, dot: Dot) {
+    pub(super) fn prune_lifetimes(&mut self, replaced: &Context, ended: Option<KeyLife>, dot: Dot) {
         let ended = ended.filter(|_| !Mutant::EndedLifeIsForgotten.is_chosen());
         let (last, lives) = (ended.map_or(0, |life| life.end), self.lives());
         let (items, siblings) = (&self.entries.items, &self.siblings);
@@ -292,7 +294,7 @@ impl State {
         let kept = self.entries.lifetimes.iter().filter(stays).cloned();
         self.entries.lifetimes = kept.collect();
         // The life was that of a base which is gone now.
-        let is_lost = |life: &Life| !self.lives().all.iter().any(|kept| kept.end == life.end);
+        let is_lost = |life: &KeyLife| !self.lives().all.iter().any(|kept| kept.end == life.end);
         if let Some(life) = ended.filter(is_lost) {
             (self.entries.lifetimes).push(Lifetime::new(dot, life.since, life.expires()));
         }

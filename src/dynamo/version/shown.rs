@@ -84,7 +84,7 @@ impl State {
         let added = entries.sum(entries.of(ValueType::Counter));
         let plain = siblings.map(|sibling| {
             let (dot, written, own_end) = (sibling.dot, sibling.written, self.end_of(sibling));
-            let (shape, expires) = match added.and_then(|sum| base_plus(&sibling.body, sum)) {
+            let (shape, expires) = match added.and_then(|sum| sibling.body.plus(sum)) {
                 Some(total) => {
                     let ends = [expires(ValueType::Counter), own_end];
                     (Shape::Counter(total), latest(ends).flatten())
@@ -213,9 +213,11 @@ impl Entries {
     }
 }
 
-/// Like [`plus`] for a plain value. Bytes are no number, whatever they spell.
-pub(super) fn base_plus(body: &Body, number: i128) -> Option<i128> {
-    plus(body.value().filter(|_| body.media().is_none())?, number)
+impl Body {
+    /// Like [`plus`] for a plain value. Bytes are no number, whatever they spell.
+    pub(super) fn plus(&self, number: i128) -> Option<i128> {
+        plus(self.value().filter(|_| self.media().is_none())?, number)
+    }
 }
 
 /// The sum of a value and a number, if the value is a whole number of 64 bits as JSON writes it.

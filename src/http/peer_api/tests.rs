@@ -89,7 +89,7 @@ async fn every_call_shows_the_proof_the_protocol_and_the_cluster() {
     let known = [
         (PROOF_HEADER, &*proof),
         (PROTOCOL_HEADER, PROTOCOL),
-        (LEVEL_HEADER, "1"),
+        (LEVEL_HEADER, "2"),
         (CLUSTER_HEADER, ours),
         (TO_HEADER, "a"),
     ];
@@ -145,14 +145,14 @@ async fn a_node_of_the_minor_version_before_is_greeted_back() {
 #[actix::test]
 async fn a_node_of_another_major_version_is_told_that_they_cannot_work_together() {
     let body = golden(include_str!("../../../tests/golden/hello-call-v1.hex"));
-    let (status, answer) = greeted("3", body).await;
+    let (status, answer) = greeted("4", body).await;
     let text = String::from_utf8(answer.to_vec()).unwrap();
     assert_eq!(status, 426, "{text}");
     let ours = format!("runs quorate {}", env!("CARGO_PKG_VERSION"));
     for part in [
         ours.as_str(),
         "protocol versions 1, 2, 3,",
-        "the caller uses version 3",
+        "the caller uses version 4",
         "are incompatible",
     ] {
         assert!(text.contains(part), "no {part:?} in {text}");

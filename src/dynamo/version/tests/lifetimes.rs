@@ -55,6 +55,11 @@ fn a_write_that_has_missed_an_expiry_brings_nothing_back() {
     ] {
         let late = fallback(10, change);
         assert_eq!(merged(&owner, &late, 11), [expected]);
+        assert_eq!(
+            merged(&owner, &late, 0),
+            [expected],
+            "if the time is unknown"
+        );
         owner.clean_up(20);
         assert_eq!(merged(&owner, &late, 21), [expected]);
     }

@@ -10,8 +10,8 @@ use super::store::{Address, EarlyReport, MintCall};
 use super::{KEYS, NAMES, Simulation, Then};
 use crate::dynamo::coordinator::{
     Failure, Knowledge, MintOutcome, MissedOwner, ReadAnswer, ReadCommand, ReadEvent, ReadMachine,
-    ReadPurpose, ReadSettings, ReplicaCall, WriteAnswer, WriteCommand, WriteEvent, WriteFeature,
-    WriteMachine, WriteOperation, WriteSettings,
+    ReadPurpose, ReadSettings, ReplicaCall, ReplicaTarget, WriteAnswer, WriteCommand, WriteEvent,
+    WriteFeature, WriteMachine, WriteOperation, WriteSettings,
 };
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
@@ -302,6 +302,10 @@ impl Simulation {
 
     fn do_for_write(&mut self, origin: RequestOrigin, command: WriteCommand) {
         let key = origin.key;
+        let address = |target: &ReplicaTarget, epoch| {
+            let set = target.set();
+            (number_of(&target.node), Address { key, epoch, set })
+        };
         match command {
             WriteCommand::AwaitTime => panic!("the time is known"),
             WriteCommand::Read { needs_owner } => {
@@ -322,14 +326,7 @@ impl Simulation {
                 is_early,
                 until,
             } => {
-                let to = (
-                    number_of(&target.node),
-                    Address {
-                        key,
-                        epoch,
-                        set: target.set(),
-                    },
-                );
+                let to = address(&target, epoch);
                 self.ask_minter(origin, to, *mint, is_early, origin.began + until);
             }
             WriteCommand::Replicate {
@@ -338,14 +335,7 @@ impl Simulation {
                 state,
                 until,
             } => {
-                let to = (
-                    number_of(&target.node),
-                    Address {
-                        key,
-                        epoch,
-                        set: target.set(),
-                    },
-                );
+                let to = address(&target, epoch);
                 let state = decode_state(&state).unwrap();
                 self.replicate(
                     origin.node,

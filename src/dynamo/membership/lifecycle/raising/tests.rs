@@ -11,8 +11,9 @@ use crate::dynamo::seeds;
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const OLD: LevelReport = report(0, 0);
-const NEW: LevelReport = report(1, 0);
-const MARKED: LevelReport = report(1, 1);
+const PREVIOUS: LevelReport = report(1, 1);
+const NEW: LevelReport = report(2, 0);
+const MARKED: LevelReport = report(2, 2);
 const MARK: Effect = Effect::MarkDirectory(Level::NEWEST);
 
 const fn report(reads: u8, marked: u8) -> LevelReport {
@@ -74,7 +75,7 @@ fn a_node_marks_once_all_read_the_level_and_proposes_it_once_all_have_marked() {
     let mut n1 = Upgraded::under(Some(plain(&[])));
     n1.waits(&[], &["n2", "n3"]);
     n1.waits(&[("n2", NEW), ("n3", OLD)], &["n3"]);
-    n1.waits(&[("n2", NEW), ("n3", OLD)], &["n3"]);
+    n1.waits(&[("n2", NEW), ("n3", PREVIOUS)], &["n3"]);
     // A later release reads this level too.
     let all = [("n2", NEW), ("n3", report(9, 0))];
     n1.waits(&all, &["n2", "n3"]);
@@ -123,7 +124,11 @@ fn an_older_node_holds_the_level_back_while_it_is_staged_or_hands_over_its_hints
 
 #[test]
 fn a_cluster_is_founded_at_the_level_that_all_founders_read() {
-    for (third, level) in [(NEW, Level::NEWEST), (OLD, Level::Plain)] {
+    for (third, level) in [
+        (NEW, Level::NEWEST),
+        (PREVIOUS, Level::Operations),
+        (OLD, Level::Plain),
+    ] {
         let effects = Upgraded::under(None).hears(&[("n2", NEW), ("n3", third)]);
         let [Effect::KeepFounding(founding)] = effects.as_slice() else {
             panic!("{effects:?}")
