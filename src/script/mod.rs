@@ -101,6 +101,12 @@ impl Script<'_> {
         latest(&self.state.at(self.bounds.now)).map(|value| value.expires.unwrap_or(u64::MAX))
     }
 
+    /// Whether the key seems absent only because its latest value has expired.
+    fn hides_values(&self) -> bool {
+        let shown = self.state.at(self.bounds.now);
+        shown.expired_stamp() > 0 && shown.is_live() && latest(&shown).is_none()
+    }
+
     /// A wanted end, `u64::MAX` for never, within the maximum of the key's rule.
     fn allowed(&self, end: u64) -> Option<u64> {
         (self.rule)(Some(end)).filter(|end| *end < u64::MAX)
@@ -224,7 +230,7 @@ impl Script<'_> {
 
     fn field(&self, name: &Bytes) -> Outcome<Option<Bytes>> {
         self.check_type(Some(ValueType::Map))?;
-        if self.end().is_none() {
+        if self.hides_values() {
             return Ok(None);
         }
         let (shown, name) = (self.state.at(self.bounds.now), name.clone());
@@ -277,11 +283,11 @@ impl Script<'_> {
 
     fn edit(&mut self, edit: &Edit, only_new: bool) -> Outcome<i64> {
         self.check_type(Some(edit.of))?;
-        let (shown, exists) = (self.state.at(self.bounds.now), self.end().is_some());
+        let (shown, hides) = (self.state.at(self.bounds.now), self.hides_values());
         let is_there = |name: &Bytes| {
             let name = name.clone();
             let slot = ItemSlot { of: edit.of, name };
-            exists && !shown.entries.in_slot(&slot).is_empty()
+            !hides && !shown.entries.in_slot(&slot).is_empty()
         };
         let steps = || edit.steps.iter();
         let changed = steps()
@@ -302,13 +308,12 @@ impl Script<'_> {
 
     /// An edit of an absent key creates it anew, without the values that an expired one hides.
     fn apply(&mut self, edit: Edit) -> Outcome<()> {
-        let hides = self.end().is_none() && self.state.at(self.bounds.now).is_live();
         self.change(ValueChange {
             edit: Some(edit),
             expires: (self.rule)(None),
             renews: false,
             latest: self.allowed(u64::MAX),
-            others: if hides {
+            others: if self.hides_values() {
                 OtherValues::Go
             } else {
                 OtherValues::Stay

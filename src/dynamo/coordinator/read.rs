@@ -153,6 +153,11 @@ impl ReadMachine {
         }
     }
 
+    /// Whether the replies are equal, and no move gives the key other owners.
+    fn is_agreed(&self) -> bool {
+        self.placement().is_some_and(|row| row.incoming.is_none()) && !self.quorum.differs()
+    }
+
     /// Whether the read needs an owner's reply, and only fallbacks have answered.
     fn lacks_owner(&self) -> bool {
         let needs_owner =
@@ -305,7 +310,9 @@ impl<K: Knowledge> ReadStep<'_, K> {
         }
         match self.read.quorum.decide() {
             Decision::Done if self.read.lacks_owner() => self.await_owner(),
-            Decision::Done if self.read.writes_back() => self.write_back(),
+            Decision::Done if self.read.writes_back() && !self.read.is_agreed() => {
+                self.write_back()
+            }
             Decision::Done => self.answer_with_replies(),
             Decision::Failed(shortfall) => self.fall_short(shortfall),
             Decision::Wait => {}
@@ -340,8 +347,7 @@ impl<K: Knowledge> ReadStep<'_, K> {
         let (acks, settings) = (read.quorum.acks(), read.settings);
         let is_settled = matches!(settings.purpose, ReadPurpose::Write { .. })
             && acks.home >= settings.write_quorum
-            && read.placement().is_some_and(|row| row.incoming.is_none())
-            && !read.quorum.differs();
+            && read.is_agreed();
         let state = read.quorum.merged();
         self.answer(Ok(ReadAnswer {
             state,
@@ -361,10 +367,7 @@ impl<K: Knowledge> ReadStep<'_, K> {
             .write_back(placement, read.settings.write_quorum);
         let acks = read.quorum.acks();
         if !back.is_owed {
-            if read.set == OwnerSet::Incoming {
-                self.out.push(ReadCommand::NoteIncoming);
-            }
-            return self.answer(Ok(ReadAnswer::of(back.merged, acks)));
+            return self.answer_with_replies();
         }
         let calls = back
             .missing
