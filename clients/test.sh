@@ -35,7 +35,7 @@ quietly() { "$@" >"$TMPDIR/log" 2>&1 || { cat "$TMPDIR/log"; echo "Failed: $*"; 
 
 for folder in typescript example; do
   cmp -s $folder/package-lock.json $folder/node_modules/installed && continue
-  quietly npm ci --prefix $folder
+  quietly npm ci --ignore-scripts --prefix $folder
   cp $folder/package-lock.json $folder/node_modules/installed
 done
 quietly npm run build --prefix typescript

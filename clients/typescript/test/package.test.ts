@@ -1,5 +1,9 @@
-import { execFileSync } from "node:child_process";
-import { expect, test } from "vitest";
+import { execFile, execFileSync } from "node:child_process";
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { promisify } from "node:util";
+import { expect, onTestFinished, test } from "vitest";
 
 const run = (code: string, ...flags: string[]) =>
   execFileSync(process.execPath, [...flags, "--eval", code], { encoding: "utf8" }).trim();
@@ -18,3 +22,20 @@ test("require() and import share their classes wherever Node.js can require ES m
     console.log((QuorateError === require("quorate").QuorateError) === !!process.features.require_module))`;
   expect(run(code)).toBe("true");
 });
+
+test("the command of the README installs a working client from a folder that was never built", async () => {
+  const root = mkdtempSync(join(tmpdir(), "quorate-install-"));
+  onTestFinished(() => rmSync(root, { recursive: true }));
+  const filter = (path: string) => !["dist", "node_modules"].includes(path);
+  cpSync(".", join(root, "clients/typescript"), { recursive: true, filter });
+  const cwd = join(root, "project");
+  mkdirSync(cwd);
+  writeFileSync(join(cwd, "package.json"), "{}");
+  // `npm test` passes its own flags on in these variables.
+  const env = { ...process.env, npm_config_ignore_scripts: "false", npm_config_audit: "false" };
+  const [install] = readFileSync("README.md", "utf8").match(/^npm install [^#]*/m)!;
+  const use = `node -p 'typeof require("quorate").Client' && node -e 'import("quorate")'`;
+  const script = `${install.replace("…", root)} >&2 && rm -r ../clients && ${use}`;
+  const { stdout } = await promisify(execFile)("sh", ["-c", script], { cwd, env });
+  expect(stdout).toBe("function\n");
+}, 180_000);
