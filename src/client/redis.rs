@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use rustls::ClientConfig;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
@@ -57,6 +58,13 @@ impl RedisClient {
     pub async fn connect(address: &str, tls: Option<&Arc<ClientConfig>>) -> io::Result<Self> {
         let stream = BufReader::with_capacity(16 * 1024, open_stream(address, tls).await?);
         Ok(Self { stream })
+    }
+
+    /// Whether the server has closed the connection or sent unexpected bytes. Either makes it
+    /// unusable. Check this before reusing an idle connection: a command that fails after it was sent
+    /// may have been applied, and must not be sent again.
+    pub fn is_spent(&mut self) -> bool {
+        self.stream.fill_buf().now_or_never().is_some()
     }
 
     /// Sends one command, and waits for its reply.
@@ -217,6 +225,25 @@ mod tests {
                 assert!(read_answer(&mut &raw[..end]).await.is_err());
             }
             assert_eq!(answer.unwrap(), RedisAnswer { raw, value });
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_was_closed_or_got_an_unexpected_reply_is_spent() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        for last_words in ["", "-ERR closing\r\n"] {
+            let mut client = RedisClient::connect(&address, None).await.unwrap();
+            let (mut server, _) = listener.accept().await.unwrap();
+            assert!(!client.is_spent());
+            server.write_all(b":1\r\n").await.unwrap();
+            assert_eq!(client.call(&["INCR", "k"]).await.unwrap().value, Integer(1));
+            assert!(!client.is_spent());
+            server.write_all(last_words.as_bytes()).await.unwrap();
+            server.shutdown().await.unwrap();
+            // Waits until that has arrived, and consumes nothing.
+            client.stream.fill_buf().await.unwrap();
+            assert!(client.is_spent(), "{last_words:?}");
         }
     }
 
