@@ -77,7 +77,7 @@ impl FjallEngine {
             memory,
             reserve: AtomicU64::new(space::RESERVE),
             sizes: space::RecentSizes::default(),
-            opened: RwLock::new(Some(open(path, is_full, &memory)?)),
+            opened: RwLock::new(Some(open(path, is_full, &memory, None)?)),
             compaction: Mutex::default(),
             moved_aside,
         })
@@ -137,13 +137,13 @@ impl FjallEngine {
 
     /// Closes the old database completely first. On closing, it writes its buffered journal,
     /// removes the files of merged tables, and releases its lock.
-    fn reopen(&self, no_workers: bool) -> Result<(), EngineError> {
+    fn reopen(&self, no_workers: bool, share: Option<f32>) -> Result<(), EngineError> {
         self.compaction().end();
         let mut opened = self.opened.write().unwrap_or_else(PoisonError::into_inner);
         drop(opened.take());
         await_closed(&self.path)?;
         foreign::move_aside(&self.path)?;
-        *opened = Some(open(&self.path, no_workers, &self.memory)?);
+        *opened = Some(open(&self.path, no_workers, &self.memory, share)?);
         Ok(())
     }
 }
@@ -156,11 +156,16 @@ impl Drop for FjallEngine {
 
 /// Opens the database on a thread with lower priority. The engine's threads, which write and merge
 /// tables, inherit that priority.
-fn open(path: &Path, no_workers: bool, memory: &MemoryBudget) -> Result<Opened, EngineError> {
+fn open(
+    path: &Path,
+    no_workers: bool,
+    memory: &MemoryBudget,
+    share: Option<f32>,
+) -> Result<Opened, EngineError> {
     let opening = || {
         let _changed = setpriority_process(None, NICE);
         journal::inspect(path)?;
-        Opened::open(path, no_workers, memory)
+        Opened::open(path, no_workers, memory, share)
     };
     let opened = thread::scope(|scope| scope.spawn(opening).join());
     opened.unwrap_or_else(|panic| resume_unwind(panic))
@@ -329,6 +334,7 @@ impl Engine for FjallEngine {
     }
 
     fn tend(&self) -> Result<bool, EngineError> {
+        let is_merging = matches!(*self.compaction(), Compaction::Merging(..));
         let current = self.opened.read().unwrap_or_else(PoisonError::into_inner);
         let stopped = match &*current {
             None => true,
@@ -339,17 +345,20 @@ impl Engine for FjallEngine {
         };
         let no_workers = current.as_ref().is_some_and(|opened| opened.no_workers);
         let free = space::free(&self.path).map_err(from_io)?.free;
-        let is_tight = current.as_ref().is_some_and(|o| o.rewrites_too_much(free));
+        let share = current.as_ref().and_then(|opened| {
+            let better = (!is_merging).then(|| opened.better_share(free, self.reserve()));
+            better.flatten().or_else(|| opened.lower_share(free))
+        });
         drop(current);
         let is_full = free < self.reserve();
         if stopped {
             if let Some(journal) = preallocation::newest(&self.path).map_err(from_io)? {
                 torn::rewrite(&journal).map_err(from_io)?;
             }
-        } else if !is_tight && (!no_workers || is_full) {
+        } else if share.is_none() && (!no_workers || is_full) {
             return Ok(false);
         }
-        self.reopen(is_full)?;
+        self.reopen(is_full, share)?;
         Ok(true)
     }
 }

@@ -3,28 +3,36 @@
 //! A merge of tables marks the blobs of replaced records as stale. A later merge removes the files
 //! that are wholly stale. It also rewrites files that are half stale, but only if it includes every
 //! table that refers to them. In a large store only a merge of all tables does.
+//!
+//! A merge rewrites a share of those files, oldest first. The share is fixed while the database is open.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use fjall::{AbstractTree, Guard, Keyspace, KvPair, UserValue};
+use lsm_tree::blob_tree::FragmentationMap;
 
 use super::failure::is_full;
 use super::foreign::{BLOBS, entries};
 use crate::storage::EngineError;
 
-/// The shares of the stale files that one merge may rewrite, each with its divisor.
+/// The shares of the stale files with which the database opens, each with its divisor.
 const SHARES: [(f32, u64); 4] = [(1.0, 1), (0.25, 4), (0.0625, 16), (0.015_625, 64)];
 
 /// The sizes of the records' files, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FileSizes {
     pub(super) tables: u64,
-    blobs: u64,
+    pub(super) blobs: u64,
     /// The part of the blobs that is known to be garbage.
     pub(super) stale: u64,
 }
+
+/// The live bytes of each blob file that is at least half stale, oldest first.
+#[derive(Debug)]
+pub(super) struct StaleFiles(Vec<u64>);
 
 impl FileSizes {
     pub(super) fn of(records: &Keyspace) -> Self {
@@ -43,19 +51,64 @@ impl FileSizes {
         is_much && self.stale.abs_diff(before) > self.tables / 2
     }
 
-    /// The most bytes of blobs that a merge writes, if it rewrites this share of the stale files.
-    pub(super) fn rewritten(self, share: f32) -> u64 {
-        let divisor = SHARES.iter().find(|(known, _)| *known <= share);
-        self.stale.min(self.live()) / divisor.map_or(1, |(_, divisor)| *divisor)
-    }
-
-    /// Whether a merge with this share may fill the disk, and a lower share is possible.
-    pub(super) fn needs_lower_share(self, share: f32, free: u64) -> bool {
-        self.rewritten(share) > free && share_for(self.blobs, free) < share
+    /// The most bytes of blobs that a merge writes, whatever its share.
+    pub(super) fn most_rewritten(self) -> u64 {
+        self.stale.min(self.live())
     }
 
     fn live(self) -> u64 {
         self.blobs.saturating_sub(self.stale)
+    }
+}
+
+impl StaleFiles {
+    /// Reads a part of every table. The engine judges files by their uncompressed bytes, which it does
+    /// not show, so its choice can differ if only some of the records are compressible.
+    pub(super) fn of(records: &Keyspace) -> fjall::Result<Self> {
+        let version = records.tree.current_version();
+        let mut live = BTreeMap::new();
+        for table in version.iter_tables() {
+            for file in table.list_blob_file_references()?.unwrap_or_default() {
+                *live.entry(file.blob_file_id).or_default() += file.on_disk_bytes;
+            }
+        }
+        live.retain(|id, live| {
+            // The engine shows stale bytes only as the sum of a map.
+            let mut alone = FragmentationMap::default();
+            alone.extend(version.gc_stats().get(id).map(|garbage| (*id, *garbage)));
+            alone.stale_bytes() >= *live
+        });
+        Ok(Self(live.into_values().collect()))
+    }
+
+    /// The bytes of blobs that a merge writes with this share.
+    pub(super) fn rewritten(&self, share: f32) -> u64 {
+        self.0.iter().take(self.chosen(share)).sum()
+    }
+
+    /// The share that rewrites as many files as fit in `room`, if `share` chooses none or too many.
+    #[expect(clippy::cast_precision_loss, reason = "files are far fewer than 2^24")]
+    pub(super) fn better_share(&self, share: f32, room: u64) -> Option<f32> {
+        let left = self.0.iter().scan(room, |left, live| {
+            *left = left.checked_sub(*live)?;
+            Some(())
+        });
+        let fitting = left.count();
+        let is_useless = !(1..=fitting).contains(&self.chosen(share));
+        // The half keeps the product from being rounded down to one file less.
+        let better = (fitting as f32 + 0.5) / self.0.len() as f32;
+        (fitting > 0 && is_useless).then_some(better.min(1.0))
+    }
+
+    /// How many files the engine rewrites. It rounds down, so a low share of few files is none.
+    #[expect(
+        clippy::cast_precision_loss,
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "the engine calculates in this way"
+    )]
+    fn chosen(&self, share: f32) -> usize {
+        (self.0.len() as f32 * share) as usize
     }
 }
 
@@ -75,7 +128,7 @@ pub(super) fn entry_of(guard: Guard) -> Result<KvPair, EngineError> {
 }
 
 /// The largest share of the stale files for whose rewriting there is space, however many get stale.
-fn share_for(blobs: u64, free: u64) -> f32 {
+pub(super) fn share_for(blobs: u64, free: u64) -> f32 {
     let [.., lowest] = SHARES;
     let fitting = SHARES.into_iter().find(|(_, d)| blobs / 2 / d <= free);
     fitting.unwrap_or(lowest).0

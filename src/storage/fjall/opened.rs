@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use fjall::{AbstractTree, Database, Error, Keyspace, PersistMode, SeqNo};
 
-use super::blobs::{self, FileSizes};
+use super::blobs::{self, FileSizes, StaleFiles};
 use super::failure::{from_io, listen};
 use super::open_snapshots::OpenSnapshots;
 use super::options::{HINTS_MEMTABLE, META_MEMTABLE, RECORDS, Tuning, pinned};
@@ -68,16 +68,18 @@ pub(super) struct Opened {
 }
 
 impl Opened {
+    /// Without a `share` of the stale blob files to rewrite, it chooses one that is sure to fit.
     pub(super) fn open(
         folder: &Path,
         no_workers: bool,
         memory: &MemoryBudget,
+        share: Option<f32>,
     ) -> Result<Self, EngineError> {
         listen();
         blobs::create_folders(folder).map_err(from_io)?;
         let free = space::free(folder).map_or(u64::MAX, |sizes| sizes.free);
-        let rewritten = blobs::share_to_rewrite(folder, free).map_err(from_io)?;
-        let tuning = Tuning::new(memory, rewritten);
+        let safe = blobs::share_to_rewrite(folder, free).map_err(from_io)?;
+        let tuning = Tuning::new(memory, share.unwrap_or(safe));
         // On a full disk nothing is flushed or merged, and the options wait for the next opening.
         if !no_workers {
             tuning.update_existing(folder).map_err(Error::from)?;
@@ -118,7 +120,7 @@ impl Opened {
     /// Opens a database without workers, so that nothing is flushed or merged unasked.
     #[cfg(test)]
     pub(super) fn for_test(folder: &Path) -> Self {
-        Self::open(folder, true, &MemoryBudget::default()).unwrap()
+        Self::open(folder, true, &MemoryBudget::default(), None).unwrap()
     }
 
     /// Whether a read of the key needs no disk. The memtable holds many more records than the rows do.
@@ -160,7 +162,15 @@ impl Opened {
     /// The most bytes that a merge of all tables writes.
     pub(super) fn full_merge_bytes(&self) -> u64 {
         let sizes = FileSizes::of(&self.records);
-        sizes.tables + sizes.rewritten(self.tuning.rewritten) + self.database.write_buffer_size()
+        sizes.tables + self.rewritten(sizes) + self.database.write_buffer_size()
+    }
+
+    /// The bytes of blobs that such a merge writes. The merge itself reports a table that cannot be read.
+    fn rewritten(&self, sizes: FileSizes) -> u64 {
+        let files = StaleFiles::of(&self.records);
+        files.map_or(sizes.most_rewritten(), |files| {
+            files.rewritten(self.tuning.rewritten)
+        })
     }
 
     /// Whether a merge of all tables would return enough space of blob files.
@@ -168,9 +178,27 @@ impl Opened {
         FileSizes::of(&self.records).is_collection_due(self.stale_before.load(Ordering::Relaxed))
     }
 
-    /// Whether the next merge may rewrite more blobs than fit. Opening anew lowers their share.
-    pub(super) fn rewrites_too_much(&self, free: u64) -> bool {
-        FileSizes::of(&self.records).needs_lower_share(self.tuning.rewritten, free)
+    /// A lower share of the stale blob files, if the next merge may rewrite more than fits.
+    pub(super) fn lower_share(&self, free: u64) -> Option<f32> {
+        let sizes = FileSizes::of(&self.records);
+        let safe = blobs::share_for(sizes.blobs, free);
+        let is_tight = safe < self.tuning.rewritten && sizes.most_rewritten() > free;
+        (is_tight && self.rewritten(sizes) > free).then_some(safe)
+    }
+
+    /// The share with which a merge of all tables can collect much garbage, if the present one cannot.
+    pub(super) fn better_share(&self, free: u64, reserve: u64) -> Option<f32> {
+        let (sizes, share) = (FileSizes::of(&self.records), self.tuning.rewritten);
+        let free = free.saturating_sub(sizes.tables + self.database.write_buffer_size());
+        // At most half, or the merge's own files would make `lower_share` interrupt it.
+        let room = free.saturating_sub(reserve).min(free / 2);
+        let all_fit = share >= 1.0 && sizes.most_rewritten() <= room;
+        if all_fit || !sizes.is_collection_due(0) {
+            return None;
+        }
+        StaleFiles::of(&self.records)
+            .ok()?
+            .better_share(share, room)
     }
 
     /// Starts a new journal if this one has outgrown its size, since a sync of a growing file is

@@ -197,7 +197,7 @@ mod tests {
                     block_cache: 1024,
                     ..MemoryBudget::default()
                 };
-                let opened = Opened::open(dir.path(), false, &memory).unwrap();
+                let opened = Opened::open(dir.path(), false, &memory, None).unwrap();
                 let before = bytes_read_by_this_thread();
                 for n in (0..KEYS).step_by(200) {
                     assert!(opened.records.get(n.to_be_bytes()).unwrap().is_some());
@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn a_table_of_the_last_level_pins_a_small_part_of_its_filter_and_its_index() {
         let dir = tempfile::tempdir().unwrap();
-        let opened = Opened::open(dir.path(), false, &MemoryBudget::default()).unwrap();
+        let opened = Opened::open(dir.path(), false, &MemoryBudget::default(), None).unwrap();
         for n in 0..KEYS {
             opened.records.insert(n.to_be_bytes(), [7; 100]).unwrap();
         }
@@ -238,7 +238,7 @@ mod tests {
     fn a_store_that_is_opened_with_other_memory_has_the_options_of_one_created_with_it() {
         let [created, changed] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let open = |dir: &Path, mib| {
-            let opened = Opened::open(dir, false, &MemoryBudget::of(mib * MIB));
+            let opened = Opened::open(dir, false, &MemoryBudget::of(mib * MIB), None);
             drop(opened.unwrap());
         };
         open(created.path(), 256);
@@ -258,7 +258,7 @@ mod tests {
         let database = Database::builder(earlier.path()).open().unwrap();
         fill(&database.keyspace(RECORDS, Default::default).unwrap());
         drop(database);
-        let opened = Opened::open(earlier.path(), false, &MemoryBudget::default()).unwrap();
+        let opened = Opened::open(earlier.path(), false, &MemoryBudget::default(), None).unwrap();
         assert_eq!(opened.records.len().unwrap() as u64, KEYS);
         drop((opened, Opened::for_test(new.path())));
         let mut expected = stored(new.path());

@@ -87,7 +87,7 @@ mod tests {
         rewrite(&engine, "old");
         let mut snapshot = engine.snapshot().unwrap();
         assert!(snapshot.next().unwrap().is_ok());
-        engine.reopen(false).unwrap();
+        engine.reopen(false, None).unwrap();
         let next = snapshot.next();
         assert!(matches!(next, Some(Err(EngineError::Interrupted(_)))));
     }

@@ -186,18 +186,84 @@ fn garbage_is_collected_when_it_is_much_and_has_changed() {
     }
 }
 
-#[test]
-fn p13_on_a_tight_disk_a_merge_rewrites_only_the_blobs_that_fit() {
-    let sizes = FileSizes {
-        tables: 0,
-        blobs: 6400,
-        stale: 3200,
-    };
-    for free in [50, 199, 200, 799, 800, 3199, 3200, 9000] {
-        assert_eq!(sizes.needs_lower_share(1.0, free), free < 3200);
-        let share = share_for(sizes.blobs, free);
-        assert!(sizes.rewritten(share) <= free, "{free}");
-        assert!(!sizes.needs_lower_share(share, free), "{free}");
+/// A store with three blob files, in each of which 10 of 40 records are live, and one without any.
+fn store_with_stale_files(dir: &TempDir, share: f32) -> FjallEngine {
+    let engine = FjallEngine::open(dir.path()).unwrap();
+    engine.reopen(false, Some(share)).unwrap();
+    for file in 0..4 {
+        let numbers = file * 40..(file + 1) * 40;
+        flush(
+            &engine,
+            numbers.map(|n| Mutation::Put(partition(), key(n), record(n))),
+        );
     }
-    assert!(!sizes.needs_lower_share(share_for(sizes.blobs, 0), 0));
+    let removed = (0..160).filter(|n| n % 4 > 0 || *n < 40);
+    flush(
+        &engine,
+        removed.map(|n| Mutation::Remove(partition(), key(n))),
+    );
+    flush(
+        &engine,
+        std::iter::once(Mutation::Remove(partition(), key(1))),
+    );
+    merge(&engine);
+    engine
+}
+
+#[tokio::test]
+async fn p13_garbage_is_collected_when_the_share_of_a_tight_disk_is_less_than_one_file() {
+    let dir = TempDir::new().unwrap();
+    let engine = store_with_stale_files(&dir, 0.25);
+    let stale = || engine.with(|opened| Ok(FileSizes::of(&opened.records).stale));
+    compact(&engine).await;
+    assert!(stale().unwrap() >= 90 * RECORD, "the engine rounds down");
+    assert!(engine.tend().unwrap());
+    compact(&engine).await;
+    assert_eq!(stale().unwrap(), 0);
+    assert!(!engine.tend().unwrap());
+    for n in (40..160).step_by(4) {
+        assert_eq!(engine.get(partition(), &key(n)).unwrap(), Some(record(n)));
+    }
+}
+
+#[test]
+fn p13_on_a_tight_disk_a_merge_rewrites_the_blob_files_that_fit_and_no_others() {
+    let dir = TempDir::new().unwrap();
+    let engine = store_with_stale_files(&dir, 1.0);
+    let reserve = 100 * RECORD;
+    let shares = |free| {
+        let both = engine.with(|o| Ok((o.lower_share(free), o.better_share(free, reserve))));
+        both.unwrap()
+    };
+    assert_eq!(shares(reserve + 35 * RECORD), (None, None));
+    assert_eq!(shares(25 * RECORD), (Some(0.25), None));
+    let free = reserve + 15 * RECORD;
+    engine.reopen(false, shares(free).1).unwrap();
+    assert_eq!(shares(free), (None, None));
+    merge(&engine);
+    let left = engine.with(|opened| Ok(StaleFiles::of(&opened.records)?));
+    assert_eq!(left.unwrap().0.len(), 2);
+}
+
+#[test]
+fn a_share_is_replaced_if_it_chooses_no_file_or_more_than_fit() {
+    let files = StaleFiles(vec![30, 1, 1, 50, 1]);
+    // The share, the room, and the bytes that the better share rewrites.
+    let rows = [
+        (0.0625, 29, None),
+        (0.0625, 30, Some(30)),
+        (0.0625, 81, Some(32)),
+        (0.0625, 83, Some(83)),
+        (0.25, 83, None),
+        (1.0, 82, Some(82)),
+        (1.0, 83, None),
+    ];
+    for (share, room, expected) in rows {
+        let better = files.better_share(share, room);
+        assert_eq!(
+            better.map(|it| files.rewritten(it)),
+            expected,
+            "{share}, {room}"
+        );
+    }
 }
