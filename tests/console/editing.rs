@@ -8,7 +8,7 @@ use crate::support::connection::Connection;
 use crate::support::{Answer, Cluster, Node, eventually};
 use crate::{PATIENCE, open, tile};
 
-fn page_of(cluster: &Cluster) -> Browser {
+pub(crate) fn page_of(cluster: &Cluster) -> Browser {
     let browser = Browser::start();
     open(&browser, cluster, "");
     browser.wait("!document.getElementById('main').hidden");
@@ -21,7 +21,7 @@ fn call(node: &Node, head: &str, media: &str, body: &str) -> Answer {
     answer.unwrap()
 }
 
-fn write(node: &Node, head: &str, body: &Value) {
+pub(crate) fn write(node: &Node, head: &str, body: &Value) {
     let answer = call(node, head, "application/json", &body.to_string());
     assert_eq!(answer.status, 200, "{answer:?}");
 }
@@ -31,13 +31,13 @@ fn read(node: &Node, path: &str) -> Answer {
 }
 
 /// Replaces the text of a field.
-fn fill(browser: &Browser, field: &str, text: &str) {
+pub(crate) fn fill(browser: &Browser, field: &str, text: &str) {
     browser.click(field);
     browser.eval("document.activeElement.select()");
     browser.write(text);
 }
 
-fn shows(browser: &Browser, selector: &str, text: &str) {
+pub(crate) fn shows(browser: &Browser, selector: &str, text: &str) {
     let (selector, text) = (json!(selector), json!(text));
     browser.wait(&format!(
         "document.querySelector({selector})?.innerText.includes({text}) === true"
@@ -45,20 +45,20 @@ fn shows(browser: &Browser, selector: &str, text: &str) {
 }
 
 /// Waits until the elements have exactly these texts, separated by spaces.
-fn lists(browser: &Browser, selector: &str, texts: &str) {
+pub(crate) fn lists(browser: &Browser, selector: &str, texts: &str) {
     let (selector, texts) = (json!(selector), json!(texts));
     browser.wait(&format!(
         "[...document.querySelectorAll({selector})].map(e => e.innerText).join(' ') === {texts}"
     ));
 }
 
-fn show_key(browser: &Browser, key: &str) {
+pub(crate) fn show_key(browser: &Browser, key: &str) {
     browser.eval("document.getElementById('found').replaceChildren()");
     look_for(browser, key);
     shows(browser, "#found .key", key);
 }
 
-fn confirm(browser: &Browser, button: &str) {
+pub(crate) fn confirm(browser: &Browser, button: &str) {
     browser.click(button);
     browser.wait("document.getElementById('sure').open");
     browser.click("#sure-yes");
@@ -124,6 +124,7 @@ fn text_is_created_edited_as_text_found_by_a_typed_prefix_and_deleted() {
     lists(&browser, ".names button", "old");
     assert_eq!(read(node, "/kv/other").status, 200);
     assert_eq!(browser.complaints(), Vec::<String>::new());
+    fill(&browser, "#first-value", "second");
     write(node, "PUT /kv/notes/new", &json!("first"));
     browser.click("#create");
     shows(&browser, "#refused", "Not written");
@@ -261,12 +262,14 @@ fn conflicts_of_fields_and_of_types_are_shown_and_resolved() {
 
     show_key(&browser, "mixed");
     shows(&browser, "#found h3", "2 values in conflict: set, map");
+    browser.click(".keep");
+    browser.wait("document.getElementById('sure').open");
     write(
         node,
         "PATCH /v1/mixed?ttl=3600",
         &json!({"insert": ["unseen"]}),
     );
-    confirm(&browser, ".keep");
+    browser.click("#sure-yes");
     shows(&browser, "#refused", "the key has changed");
     show_key(&browser, "mixed");
     confirm(&browser, ".keep");

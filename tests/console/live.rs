@@ -1,7 +1,8 @@
-//! The list of keys follows what other clients write.
+//! The list of keys, the open key and an `EventSource` follow what other clients write.
 
 use serde_json::json;
 
+use crate::editing::{confirm, fill, lists, page_of, show_key, shows, write};
 use crate::open;
 use crate::support::browser::Browser;
 use crate::support::http::escaped;
@@ -58,4 +59,68 @@ fn the_list_of_keys_follows_writes_and_keeps_the_focus() {
     write("z", 1);
     listed("m3 B|z1 B");
     assert_eq!(browser.complaints(), Vec::<String>::new());
+}
+
+#[test]
+fn the_open_key_follows_writes_unless_it_is_being_edited() {
+    let cluster = Cluster::start(1);
+    let (node, browser) = (&cluster.nodes[0], page_of(&cluster));
+    browser.eval(WITHOUT_POLLING);
+    show_key(&browser, "ä/k");
+    let put = |value| write(node, "PUT /kv/%C3%A4/k", &json!(value));
+    put("one");
+    shows(&browser, ".sibling pre", "one");
+    browser.click("#lifetime");
+    put("two");
+    shows(&browser, ".sibling pre", "two");
+    assert_eq!(browser.eval("document.activeElement.id"), "lifetime");
+
+    browser.click(".merge summary");
+    fill(&browser, "#merged", "mine");
+    put("theirs");
+    shows(&browser, "#outdated", "This key has changed");
+    assert_eq!(browser.eval("document.activeElement.value"), "mine");
+    // The edit replaces only the value that it began with.
+    confirm(&browser, ".merge button");
+    shows(&browser, "#found h3", "2 values in conflict");
+
+    fill(&browser, "#lifetime", "60");
+    put("three");
+    shows(&browser, "#outdated", "This key has changed");
+    browser.click("#reload");
+    lists(&browser, ".sibling pre", "\"three\"");
+    assert_eq!(Client::new().delete(&node.url("%C3%A4%2Fk")).status, 200);
+    shows(&browser, "#found h3", "no value");
+    assert_eq!(browser.complaints(), Vec::<String>::new());
+}
+
+/// Notes the events of a watch in `seen`.
+const EVENT_SOURCE: &str = "{ window.seen = []; \
+    const source = new EventSource('/v1/?watch=true'); \
+    for (const name of ['put', 'delete', 'ready', 'reset']) \
+        source.addEventListener(name, (e) => seen.push(JSON.parse(e.data).key ?? name)) }";
+
+#[test]
+fn an_event_source_that_reconnects_gets_a_reset() {
+    let mut cluster = Cluster::start(1);
+    let browser = page_of(&cluster);
+    write(&cluster.nodes[0], "PUT /kv/a", &json!(1));
+    browser.eval(EVENT_SOURCE);
+    browser.wait("seen.join() === 'a,ready'");
+    // The page stands still, so that it does not reconnect before the key is deleted.
+    browser.command("Debugger.enable", json!({}));
+    browser.command("Debugger.pause", json!({}));
+    cluster.nodes[0].kill();
+    cluster.nodes[0].spawn();
+    cluster.wait_ready();
+    assert_eq!(Client::new().delete(&cluster.nodes[0].url("a")).status, 200);
+    browser.command("Debugger.disable", json!({}));
+    browser.wait("seen.join() === 'a,ready,reset,ready'");
+
+    // The events of the node go on after the last one that an `EventSource` has.
+    let repeats_the_first = "fetch('/events?after=0', { headers: { 'last-event-id': '1' } }) \
+        .then((answer) => answer.body.getReader().read()) \
+        .then(({ value }) => new TextDecoder().decode(value).includes('id: 1\\n'))";
+    browser.wait("document.getElementById('events').innerText.split('started').length > 1");
+    assert_eq!(browser.eval(repeats_the_first), false);
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use actix_web::http::Method;
-use actix_web::http::header::IF_NONE_MATCH;
+use actix_web::http::header::{ACCEPT, IF_NONE_MATCH};
 use actix_web::web::{Bytes, Data};
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::stream::poll_fn;
@@ -21,6 +21,7 @@ use crate::actors::watch::prefix_watch::{PrefixWatch, WatchUpdate};
 use crate::actors::watch::watch_handle::{WatchEnd, WatchHandle};
 use crate::connections::Activity;
 use crate::dynamo::version::State;
+use crate::dynamo::watch::ResetReason;
 use crate::http::access::{Access, caller_of};
 use crate::http::answer::Object;
 use crate::http::api_error::{ApiError, Code};
@@ -34,6 +35,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(8);
 /// Heartbeats fall on multiples of this time, so that one wake-up of a thread serves many streams.
 const HEARTBEAT_STEP_MS: u32 = 250;
 const HEARTBEAT: Bytes = Bytes::from_static(b":\n\n");
+/// Makes an `EventSource` send `Last-Event-ID` when it reconnects. It is no cursor.
+const EVENT_ID: &[u8] = b"id: 0\n";
 /// The time that a client gets to take the last event, and again to take the end of the stream.
 const CLOSING_TIME: Duration = Duration::from_millis(500);
 
@@ -158,7 +161,7 @@ impl EventWriter {
     }
 
     async fn updates(&self, mut watch: PrefixWatch, connection: Option<&Activity>) -> ApiError {
-        let mut chunk = HEARTBEAT;
+        let (mut chunk, mut opening) = (HEARTBEAT, self.opening());
         loop {
             // `run` notices a client that has gone.
             let _sent_or_gone = self.body.send(chunk).await;
@@ -171,13 +174,28 @@ impl EventWriter {
             if let Err(refusal) = self.check_grants() {
                 return refusal;
             }
-            chunk = self.events(updates);
+            chunk = self.events(std::mem::take(&mut opening), updates);
             connection.inspect(|one| one.unsent().add(chunk.len()));
         }
     }
 
-    fn events(&self, updates: Vec<WatchUpdate>) -> Bytes {
-        let mut out = Vec::new();
+    /// What precedes the first event. An `EventSource` reconnects by itself, and its program learns
+    /// only from a `reset` that it must drop the keys that are not sent again.
+    fn opening(&self) -> Vec<u8> {
+        let headers = self.request.headers();
+        let accepted = headers.get(ACCEPT).and_then(|types| types.to_str().ok());
+        if headers.contains_key("last-event-id") {
+            let reset = WatchUpdate::Reset(ResetReason::Missed);
+            self.events(EVENT_ID.into(), vec![reset]).into()
+        } else if accepted.is_some_and(|types| types.contains("text/event-stream")) {
+            EVENT_ID.into()
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Appends the events to `out`.
+    fn events(&self, mut out: Vec<u8>, updates: Vec<WatchUpdate>) -> Bytes {
         for update in updates {
             let with = |name, value| Object::default().with(name, value).finish();
             let (name, data) = match update {

@@ -1,12 +1,18 @@
-// The key explorer: a key's owners, what each replica holds, and its values side by side.
+// The key explorer: a key's owners, what each replica holds, and its values side by side. It follows their changes.
 
 import { get } from "./api.js";
-import { button, byId, bytes, make, micros, replace, visible } from "./dom.js";
+import { button, byId, bytes, make, micros, replace, say, visible } from "./dom.js";
 import { creation, edit, lifetime } from "./editors.js";
+import { Live, sleep } from "./live.js";
 import { OpenKey } from "./record.js";
 import { swatch } from "./ring.js";
 import { changeable } from "./types.js";
 import { element } from "./values.js";
+
+// The interval of the check whether a click or a write has ended.
+const BUSY_MS = 50;
+
+const state = ({ outcome, siblings }) => JSON.stringify([outcome, siblings]);
 
 export class Explorer {
   // `changed` is called after each write.
@@ -45,15 +51,49 @@ export class Explorer {
   }
 
   async look(key = this.segment(), name = byId("key").value) {
-    if (key === null) return this.tell("Type a key first.");
+    this.live?.stop();
     this.wanted = key;
+    this.found.setAttribute("aria-live", "polite");
+    if (key === null) return this.tell("Type a key first.");
     try {
       const found = await get("/explore?key=" + key);
       // The user may have opened another key in the meantime.
-      if (key === this.wanted) this.show(key, name, found);
+      if (key !== this.wanted) return;
+      this.show(key, name, found);
+      this.live?.stop();
+      this.live = new Live(key, () => this.update(key, name), true);
     } catch (error) {
       if (key === this.wanted) this.tell(error.message);
     }
+  }
+
+  // Shows what other clients have written. An edit keeps its form, and with it the clock of the values that it began with.
+  async update(key, name) {
+    const { signal } = this.live.stopped;
+    const found = await get("/explore?key=" + key).catch((error) => ({ error }));
+    while (!signal.aborted && (this.record.isBusy || this.found.matches(":active"))) await sleep(BUSY_MS);
+    if (signal.aborted) return;
+    if (found.error) return say(this.outdated, "The values may be out of date: " + found.error.message);
+    if (state(found.read) === this.state) return say(this.outdated, "");
+    if (this.inputs() !== this.untouched || this.found.querySelector(".merge[open], #refused:not(:empty)")) {
+      if (this.outdated.childElementCount > 0) return;
+      return replace(this.outdated, "This key has changed. ",
+        button("Drop the edit and reload", () => this.refresh(key, name), { id: "reload" }));
+    }
+    // A screen reader would read the whole key aloud at each change.
+    this.found.setAttribute("aria-live", "off");
+    const focused = this.found.contains(document.activeElement) ? document.activeElement.id : null;
+    this.show(key, name, found);
+    if (focused !== null) this.focus(focused, { preventScroll: true });
+  }
+
+  // The contents of all fields, as text.
+  inputs() {
+    return JSON.stringify([...this.found.querySelectorAll("input, select, textarea")].map((one) => [one.value, one.checked]));
+  }
+
+  focus(id, options) {
+    (byId(id) ?? this.found.querySelector("h3"))?.focus(options);
   }
 
   // Shows a key again after a write, and keeps the focus where it was.
@@ -62,7 +102,7 @@ export class Explorer {
     if (key !== this.wanted) return;
     const focused = document.activeElement.id;
     await this.look(key, name);
-    if (document.activeElement === document.body) (byId(focused) ?? this.found.querySelector("h3"))?.focus();
+    if (document.activeElement === document.body) this.focus(focused);
   }
 
   tell(text) {
@@ -72,6 +112,7 @@ export class Explorer {
   show(key, name, found) {
     const { siblings, outcome, took_us: took, acks } = found.read;
     const record = new OpenKey(key, name, found.read, () => this.refresh(key, name));
+    const outdated = make("p", { id: "outdated", class: "note busy-text", role: "status" });
     const parts = [
       make("h3", { tabindex: "-1" }, make("bdi", { class: "key" }, visible(name)), " ", make("span", { class: "quiet" }, this.verdict(found))),
       make("p", { class: "note" },
@@ -85,7 +126,8 @@ export class Explorer {
     } else if (outcome === "not_found") {
       parts.push(make("div", {}, creation(record), record.alert));
     }
-    replace(this.found, parts, this.replicas(found));
+    replace(this.found, parts, outdated, this.replicas(found));
+    Object.assign(this, { record, outdated, state: state(found.read), untouched: this.inputs() });
   }
 
   verdict(found) {

@@ -1,6 +1,6 @@
-// Tells the key browser when the keys of a prefix may have changed.
+// Tells the key browser and the explorer when their keys may have changed.
 
-import { stream } from "./api.js";
+import { escaped, stream } from "./api.js";
 
 // A watch begins by sending every key. For a larger prefix, listing one page from time to time costs the nodes less.
 const MOST_KEYS = 10000;
@@ -8,12 +8,14 @@ const MOST_KEYS = 10000;
 const POLL_MS = 3000;
 const PAUSE_MS = 300;
 
-const sleep = (milliseconds) => new Promise((go) => setTimeout(go, milliseconds));
+export const sleep = (milliseconds) => new Promise((go) => setTimeout(go, milliseconds));
+
+const byteLength = (encoded) => encoded.replace(/%../g, "_").length;
 
 export class Live {
-  // `prefix` is percent-encoded. `list` lists it again.
-  constructor(prefix, list) {
-    Object.assign(this, { prefix, list, stopped: new AbortController() });
+  // `prefix` is percent-encoded. `list` reads it again. With `isKey`, changes of longer keys are ignored.
+  constructor(prefix, list, isKey = false) {
+    Object.assign(this, { prefix, list, isKey, stopped: new AbortController() });
     // A browser opens only six connections to a node, for all its tabs together.
     document.addEventListener("visibilitychange", () => this.connection?.abort(), { signal: this.stopped.signal });
     this.follow();
@@ -36,10 +38,11 @@ export class Live {
   watch() {
     this.connection = new AbortController();
     let [keys, isReady] = [0, false];
-    return stream(`/v1/?watch=true&values=false&prefix=${this.prefix}`, (_, event) => {
+    return stream(`/v1/?watch=true&values=false&prefix=${this.prefix}`, ({ key }, event) => {
       if (event === "ready" || event === "reset") [keys, isReady] = [0, event === "ready"];
-      if (isReady) this.changed();
-      else if (event === "put") keys += 1;
+      const isOther = this.isKey && key !== undefined && byteLength(escaped(key)) > byteLength(this.prefix);
+      if (isReady && !isOther) this.changed();
+      if (!isReady && event === "put") keys += 1;
       this.isLarge = keys > MOST_KEYS;
       if (this.isLarge) this.connection.abort();
     }, this.connection.signal);

@@ -30,6 +30,10 @@ pub(super) async fn events(
         let number = parameter("after", query)?.parse();
         number.map_err(|_no_number| Code::ParameterInvalid.about("after must be a number"))
     })?;
+    // An `EventSource` reconnects with its first URL, and has the newer number in this header.
+    let last = request.headers().get("last-event-id");
+    let last = last.and_then(|id| id.to_str().ok()?.parse().ok());
+    let after = last.unwrap_or(after);
     let subscribed = watcher.send(SubscribeToEvents { after }).await;
     let Ok(Some(Subscription { recent, coming })) = subscribed else {
         return Err(Code::Overloaded.into());
