@@ -15,23 +15,27 @@ use super::{Outcome, tell};
 /// The load: half reads, half writes.
 const LOAD: &str = "--op mixed --connections 32 --rate 1000 --keys 2000 --seconds 30";
 /// The start and end of the fault, in seconds since the load began.
-const BEGIN: usize = 10;
-const END: usize = 20;
+pub(crate) const BEGIN: usize = 10;
+pub(crate) const END: usize = 20;
 /// Latency must be back to normal this many seconds after the fault begins.
-const DETECTION: usize = 2;
+pub(crate) const DETECTION: usize = 2;
 /// A slow node is paused for most of the time.
 const PAUSED: Duration = Duration::from_millis(90);
 const RUNNING: Duration = Duration::from_millis(10);
 
 /// What happens to the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fault {
+pub(crate) enum Fault {
+    /// SIGTERM, and a new start at the end.
+    Terminated,
+    /// SIGKILL, and a new start at the end.
     Killed,
+    /// SIGSTOP, and SIGCONT at the end.
     Stopped,
     Slow,
 }
 
-/// Measures all three faults. Returns whether the bounds were met.
+/// Measures reads and writes under three faults. Returns whether the bounds were met.
 pub(crate) fn measure() -> Outcome<bool> {
     tell(
         "| fault | success, % | p99 healthy, ms | p99 in the fault's first 2 s, ms | p99 after, ms | ratio \
@@ -65,24 +69,37 @@ fn one(fault: Fault) -> Outcome<Vec<Second>> {
     let mut cluster = Cluster::start(5)?;
     let endpoints = cluster.endpoints(4);
     let load = Load::start(&endpoints, LOAD)?;
-    let at = |second: usize| {
-        load.wait_until(Duration::from_secs(u64::try_from(second).unwrap_or(0)));
-    };
+    inflict(fault, &mut cluster, |due| load.wait_until(due))?;
+    load.finish()
+}
+
+/// Harms the last node from [`BEGIN`] to [`END`]. `wait_until` takes a time since the load began.
+pub(crate) fn inflict(
+    fault: Fault,
+    cluster: &mut Cluster,
+    wait_until: impl Fn(Duration),
+) -> Outcome<()> {
+    let at = |second: usize| wait_until(Duration::from_secs(u64::try_from(second).unwrap_or(0)));
     at(BEGIN);
     match fault {
-        Fault::Killed => {
-            cluster.last()?.kill()?;
+        Fault::Terminated | Fault::Killed => {
+            let is_graceful = fault == Fault::Terminated;
+            cluster.last()?.signal(if is_graceful {
+                Signal::TERM
+            } else {
+                Signal::KILL
+            })?;
             at(END);
-            cluster.start_last()?;
+            cluster.last()?.kill()?;
+            cluster.start_last()
         }
         Fault::Stopped => {
             cluster.last()?.signal(Signal::STOP)?;
             at(END);
-            cluster.last()?.signal(Signal::CONT)?;
+            cluster.last()?.signal(Signal::CONT)
         }
-        Fault::Slow => slowed(cluster.last()?, || at(END))?,
+        Fault::Slow => slowed(cluster.last()?, || at(END)),
     }
-    load.finish()
 }
 
 /// Pauses and resumes the node repeatedly until `over` returns.

@@ -13,6 +13,7 @@
 
 mod availability;
 mod convergence;
+mod increments;
 mod load;
 #[path = "../machine.rs"]
 mod machine;
@@ -36,15 +37,17 @@ fn main() -> Outcome<()> {
     let kept = match words[..] {
         ["availability"] => availability::measure()?,
         ["convergence"] => convergence::measure()?,
+        ["increments"] => increments::measure()?,
         ["membership"] => membership::measure()?,
         [] => [
             convergence::measure()?,
             availability::measure()?,
+            increments::measure()?,
             membership::measure()?,
         ]
         .iter()
         .all(|kept| *kept),
-        _ => return Err("usage: faults [availability|convergence|membership]".into()),
+        _ => return Err("usage: faults [availability|convergence|increments|membership]".into()),
     };
     if kept {
         Ok(())
