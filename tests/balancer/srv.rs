@@ -104,3 +104,27 @@ fn without_a_ready_node_it_says_so(cluster: &Cluster, consul: &Consul, client: &
         client.get(url).status == 200
     });
 }
+
+/// Unlike consul-template, DNS does not keep the last nodes when no check passes.
+#[test]
+fn p5_half_of_the_nodes_serve_every_key_through_the_balancer() {
+    let consul = Consul::start();
+    let mut cluster = Cluster::start_in(&consul, 4);
+    // After a restart, no check can pass merely because the loss is not noticed yet.
+    cluster.kill_all();
+    eventually(SOON, "no check passes", || consul.passing().is_empty());
+    cluster.nodes[..2].iter_mut().for_each(Node::spawn);
+    eventually(SOON, "the checks of both nodes pass", || {
+        consul.passing() == running(&cluster)
+    });
+    let (balancer, client) = (Balancer::start_srv("nginx-1.31", &consul), Client::new());
+    eventually(SOON, "the balancer has found nodes", || {
+        client.get(&balancer.url("/readyz")).status == 200
+    });
+    for key in 0..40 {
+        let url = balancer.url(&format!("/v1/k{key}"));
+        let created = client.post(&url, &json!(key));
+        assert_eq!(created.status, 201, "{created:?}");
+        assert_eq!(client.get(&url).values(), [json!(key)]);
+    }
+}

@@ -112,11 +112,12 @@ impl ReadinessKeeper {
         match self.node.life.load().state {
             _ if self.draining => Readiness::Draining,
             NodeState::New => Readiness::New,
+            // A restarted node is refused until the other nodes have checked its start.
+            _ if !self.node.view.load().doubtful && !self.reaches_quorum() => Readiness::NoQuorum,
             NodeState::Pending => Readiness::Pending,
             NodeState::Leaving => Readiness::Leaving,
             NodeState::Ready if !self.is_whole() => Readiness::Pending,
-            NodeState::Ready if self.reaches_quorums() => Readiness::Ready,
-            NodeState::Ready => Readiness::NoQuorum,
+            NodeState::Ready => Readiness::Ready,
         }
     }
 
@@ -126,18 +127,17 @@ impl ReadinessKeeper {
         !view.doubtful && view.recovering().next().is_none()
     }
 
-    /// Whether most keys have a reachable quorum. Requiring all keys would take every node out of
-    /// rotation when a few owners are down.
-    fn reaches_quorums(&self) -> bool {
+    /// Whether W nodes are reachable, this one included. They suffice for a default write of any key
+    /// (P5), because every member that owns a partition is a fallback for the others.
+    fn reaches_quorum(&self) -> bool {
         let view = self.node.view.load();
         let Some(ring) = &view.ring else { return false };
-        let quorums = self.node.quorums;
-        let reached = |owners: &[_]| {
-            let needed = quorums.read.max(quorums.write).min(owners.len());
-            owners.iter().filter(|id| self.node.reaches(id)).count() >= needed
-        };
-        let within = ring.placements.iter().filter(|row| reached(&row.owners));
-        within.count() * 2 > ring.placements.len()
+        let owners = || ring.placements.iter().map(|row| &row.owners);
+        let replicas = owners().map(Vec::len).max().unwrap_or_default();
+        let reached = ring.members.iter().filter(|member| {
+            self.node.reaches(&member.id) && owners().any(|row| row.contains(&member.id))
+        });
+        reached.count() >= self.node.quorums.write.min(replicas)
     }
 }
 
@@ -188,13 +188,15 @@ mod tests {
     use crate::dynamo::replica_state::tests::id;
     use crate::security::secret::Secret;
     use crate::security::watched::Watched;
-    use crate::testing::fake_node::{FakeNode, ring_of};
+    use crate::testing::fake_node::{FakeNode, PATIENCE, ring_of};
 
     #[actix::test]
     async fn readiness_follows_life_reach_and_the_end() {
         let node = FakeNode::new("a");
-        let members = ["a", "b", "c"].map(|name| (name, "127.0.0.1:1"));
-        let ring = ring_of(&members, &["a", "b", "c"], None);
+        let members = ["a", "b", "c", "d", "e"].map(|name| (name, "127.0.0.1:1"));
+        // `d` owns one partition and is a fallback for the others. `e` owns nothing.
+        let mut ring = ring_of(&members, &["a", "b", "c"], None);
+        ring.placements[0].owners = ["b", "c", "d"].map(id).into();
         node.install(ring.clone()).await;
         let (life, health) = (LifePublisher::default(), HealthBoard::default());
         let context = NodeContext {
@@ -218,20 +220,20 @@ mod tests {
                 processes: std::collections::BTreeMap::new(),
             });
         };
-        let steps: [(&dyn Fn(), Readiness); 6] = [
+        let lose = |names: &[&str]| names.iter().for_each(|n| health.of(&id(n)).failed());
+        let steps: [(&dyn Fn(), Readiness); 7] = [
             (&|| enter(NodeState::New), Readiness::New),
             (&|| enter(NodeState::Pending), Readiness::Pending),
             (&|| enter(NodeState::Ready), Readiness::Ready),
-            (
-                &|| ["b", "c"].iter().for_each(|n| health.of(&id(n)).failed()),
-                Readiness::NoQuorum,
-            ),
-            (&|| health.of(&id("c")).answered(INTERVAL), Readiness::Ready),
+            (&|| lose(&["b", "c", "d"]), Readiness::NoQuorum),
+            (&|| health.of(&id("d")).answered(INTERVAL), Readiness::Ready),
             (&|| enter(NodeState::Leaving), Readiness::Leaving),
+            (&|| lose(&["d"]), Readiness::NoQuorum),
         ];
         for (row, (change, expected)) in steps.into_iter().enumerate() {
             change();
-            readiness.changed().await.unwrap();
+            let changed = tokio::time::timeout(PATIENCE, readiness.changed());
+            changed.await.unwrap().unwrap();
             assert_eq!(*readiness.borrow_and_update(), expected, "step {row}");
         }
         assert!(clocks.load().is_none());
