@@ -55,8 +55,12 @@ pub(super) async fn correlate(
     }
     // A draining node closes each connection after its answer. A client or load balancer then
     // connects to another node, and sends no request on a connection that is about to close.
+    // A node without a quorum closes those whose requests it cannot serve.
     let node = request.app_data::<web::Data<NodeHandle>>();
-    if node.is_some_and(|node| node.readiness() == Readiness::Draining) {
+    let readiness = node.map(|node| node.readiness());
+    if readiness == Some(Readiness::Draining)
+        || readiness == Some(Readiness::NoQuorum) && response.status().is_server_error()
+    {
         let head = response.response_mut().head_mut();
         head.set_connection_type(ConnectionType::Close);
     }

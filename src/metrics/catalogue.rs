@@ -66,9 +66,9 @@ catalogue! {
     REDIS_CONNECTIONS Gauge "quorate_redis_connections" []
         "Open Redis client connections";
     REDIS_CLOSED Counter "quorate_redis_connections_closed" ["reason"]
-        "Closed Redis client connections by reason: client, stopping, evicted (idle at the \
-         limit), refused (all busy), handshake, protocol, http, unfinished (incomplete command), \
-         unread (unread replies)";
+        "Closed Redis client connections by reason: client, stopping, no_quorum, evicted (idle at \
+         the limit), refused (all busy), handshake, protocol, http, unfinished (incomplete \
+         command), unread (unread replies)";
     OPERATIONS Counter "quorate_coordinator_operations" ["operation", "outcome"]
         "Operations coordinated by this node, by type and outcome";
     DURATION Histogram "quorate_coordinator_duration_seconds" ["operation"]

@@ -11,6 +11,8 @@ labels! {
         Client "client",
         /// The node stops.
         Stopping "stopping",
+        /// The node has no quorum, so the client must move to another one.
+        NoQuorum "no_quorum",
         /// It was idle, and a new connection needed its place.
         Evicted "evicted",
         /// All places were taken by busy connections.

@@ -26,6 +26,7 @@ use super::pipeline::{CommandPipeline, CommandWork, PlannedReply};
 use super::reply::RespReply;
 use super::session::RespSession;
 use super::transaction_meter::TransactionMeter;
+use crate::actors::requests::handle::cut_off;
 use crate::connections::Activity;
 use crate::limits::{
     REDIS_BUFFER_BYTES, REDIS_FULL_TIMEOUT, REDIS_LINE_BYTES, REDIS_TIMEOUT, UNCOUNTED_BYTES,
@@ -98,12 +99,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
         }
     }
 
-    /// Serves the client until the connection ends. After `stopping` it answers what it has read.
+    /// Serves the client until the connection ends. After `stopping`, or when the node is cut off, it
+    /// answers what it has read.
     pub(super) async fn serve(mut self, stopping: impl Future<Output = ()>) -> CloseReason {
         let mut stopping = pin!(stopping);
+        let mut cut_off = pin!(cut_off(self.session.server().readiness.clone()));
         let serving = poll_fn(|cx| {
             if self.closing.is_none() && stopping.as_mut().poll(cx).is_ready() {
                 self.closing = Some(CloseReason::Stopping);
+            }
+            if self.closing.is_none() && cut_off.as_mut().poll(cx).is_ready() {
+                self.closing = Some(CloseReason::NoQuorum);
             }
             self.poll_serve(cx)
         });

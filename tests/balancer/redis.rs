@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
 use crate::support::redis::{RedisConnection, encode};
-use crate::support::{Cluster, eventually, free_address};
+use crate::support::{Cluster, Node, eventually, free_address};
 use crate::{SOON, await_rotation};
 
 const INCREMENT: [&str; 2] = ["INCR", "visits"];
@@ -135,4 +135,33 @@ fn redis_clients_reach_a_node_that_dns_names() {
     let mut client = served(&balancer);
     assert_eq!(client.ask(&INCREMENT).integer(), Some(1));
     ends_despite(&balancer, client);
+}
+
+#[test]
+fn the_clients_of_a_node_that_is_cut_off_move_to_a_working_one() {
+    let consul = Consul::start();
+    let mut cluster = Cluster::prepare_in(&consul, 3);
+    let addresses = [(); 3].map(|()| free_address());
+    let secret = |node: &Node| node.data.with_extension("secret");
+    for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
+        let file = secret(node).display().to_string();
+        std::fs::write(&file, "the-secret-of-this-cluster").unwrap();
+        let flags = ["--redis", address, "--cluster-secret-file", &file];
+        node.extra.extend(flags.map(str::to_owned));
+    }
+    cluster.spawn_all();
+    cluster.wait_ready();
+    let balancer = Balancer::start_for_redis("nginx-1.31", "consul-template", &consul, "");
+    await_rotation(&balancer, &cluster);
+    let mut client = served(&balancer);
+    let info = client.ask(&["INFO", "server"]).text();
+    let is_its = |node: &&Node| info.contains(&format!("process_id:{}\r", node.pid()));
+    let node = cluster.nodes.iter().find(is_its).unwrap();
+    // The node keeps running, but no other node talks to it.
+    std::fs::write(secret(node), "the-secret-of-another-cluster").unwrap();
+    let end = client.try_receive().unwrap_err();
+    assert_eq!(end.kind(), std::io::ErrorKind::UnexpectedEof);
+    eventually(SOON, "a new connection is served", || {
+        served(&balancer).ask(&INCREMENT).integer().is_some()
+    });
 }

@@ -1,12 +1,13 @@
 //! The handle by which the listeners read, write and list.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Recipient;
 use arc_swap::ArcSwapOption;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::actors::requests::request::{
     Applied, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer,
@@ -24,6 +25,9 @@ const START_TIME: Duration = Duration::from_millis(450);
 /// How long after its arrival a read may start again, once clients have taken other answers. This is
 /// within the margin of P6.
 const REREAD_TIME: Duration = Duration::from_millis(400);
+
+/// How long a node keeps its clients without a quorum. It spans a lost probe and the next two.
+pub const CUT_OFF_TIME: Duration = Duration::from_secs(3);
 
 /// The coordinator has ended without an answer, so the outcome is unknown.
 const ABANDONED: Failure = Failure::DeadlineExceeded(Applied::Unknown);
@@ -54,7 +58,7 @@ pub enum Readiness {
     Pending,
     /// It is leaving the ring.
     Leaving,
-    /// It cannot reach enough nodes for a quorum.
+    /// It reaches fewer nodes than a write needs.
     NoQuorum,
     /// It is about to stop.
     Draining,
@@ -73,6 +77,20 @@ impl Readiness {
             Self::Draining => "draining",
         }
     }
+}
+
+/// Returns when the node has had no quorum for [`CUT_OFF_TIME`]. Long-lived connections then end,
+/// because a balancer redirects only new ones.
+pub async fn cut_off(mut readiness: watch::Receiver<Readiness>) {
+    let is_cut_off = |now: &Readiness| *now == Readiness::NoQuorum;
+    while readiness.wait_for(is_cut_off).await.is_ok() {
+        let back = readiness.wait_for(|now| !is_cut_off(now));
+        match timeout(CUT_OFF_TIME, back).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(_)) | Err(_) => return,
+        }
+    }
+    pending().await
 }
 
 impl NodeHandle {
@@ -236,6 +254,11 @@ impl NodeHandle {
     #[must_use]
     pub fn readiness(&self) -> Readiness {
         *self.readiness.borrow()
+    }
+
+    /// See [`cut_off`].
+    pub async fn cut_off(&self) {
+        cut_off(self.readiness.clone()).await;
     }
 
     /// Why the node does not serve yet.

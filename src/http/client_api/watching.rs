@@ -2,6 +2,7 @@
 //! with server-sent events.
 
 use std::convert::Infallible;
+use std::future::pending;
 use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -65,9 +66,13 @@ impl ClientApi {
                 headers.contains_key(IF_NONE_MATCH)
             }
         };
+        let mut cut_off = pin!(self.cut_off(read.options.quorum));
         let mut waiting = pin!(watches.wait(read, time, is_awaited));
         loop {
-            let ended = timeout(HEARTBEAT_INTERVAL, &mut waiting).await;
+            let ended = tokio::select! {
+                ended = timeout(HEARTBEAT_INTERVAL, &mut waiting) => ended,
+                error = &mut cut_off => return Err(error),
+            };
             check_token(request)?;
             if let Ok(found) = ended {
                 return found.map_err(|end| self.end_of_watch(end));
@@ -110,6 +115,16 @@ impl ClientApi {
             .streaming(events))
     }
 
+    /// A node without a quorum hears of no changes, so its watchers must move to another one. A
+    /// request with its own quorum stays.
+    async fn cut_off(&self, quorum: Option<usize>) -> ApiError {
+        if quorum.is_some() {
+            return pending().await;
+        }
+        self.node.cut_off().await;
+        ApiError::not_ready(Readiness::NoQuorum)
+    }
+
     fn end_of_watch(&self, end: WatchEnd) -> ApiError {
         match end {
             WatchEnd::TooMany(limit) => Code::TooManyWatchers.saying(format!(
@@ -129,6 +144,7 @@ impl EventWriter {
         let error = tokio::select! {
             () = self.body.closed() => return,
             end = self.watches.ended() => self.api.end_of_watch(end),
+            error = self.api.cut_off(self.list.options.quorum) => error,
             error = self.heartbeats() => error,
             error = self.updates(watch, connection.as_deref()) => error,
         };
@@ -140,19 +156,13 @@ impl EventWriter {
         connection.inspect(|connection| connection.abort());
     }
 
-    /// A node without a quorum hears of no changes, so its watchers must move to another one.
     async fn heartbeats(&self) -> ApiError {
-        let (mut beats, mut was_cut_off) = (heartbeat_timer(), false);
+        let mut beats = heartbeat_timer();
         loop {
             beats.tick().await;
             if let Err(refusal) = self.check_grants() {
                 return refusal;
             }
-            let has_no_quorum = self.api.node.readiness() == Readiness::NoQuorum;
-            if has_no_quorum && was_cut_off && self.list.options.quorum.is_none() {
-                return ApiError::not_ready(Readiness::NoQuorum);
-            }
-            was_cut_off = has_no_quorum;
             let _sent_or_busy = self.body.try_send(HEARTBEAT);
         }
     }

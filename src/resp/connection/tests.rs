@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::*;
-use crate::actors::requests::handle::Readiness;
+use crate::actors::requests::handle::{CUT_OFF_TIME, Readiness};
 use crate::clock::monotonic;
 use crate::connections::Connections;
 use crate::limits::PRESSURE_BYTES;
@@ -24,6 +24,7 @@ const WORK: Duration = Duration::from_mins(1);
 struct ConnectionRig {
     client: DuplexStream,
     connections: Arc<Connections>,
+    readiness: watch::Sender<Readiness>,
     /// The number of commands that have run to their end.
     ran: Rc<Cell<usize>>,
     serving: Pin<Box<dyn Future<Output = CloseReason>>>,
@@ -33,6 +34,7 @@ async fn sent(bytes: &[u8], stopping: impl Future<Output = ()> + 'static) -> Con
     let (mut client, stream) = duplex(1024);
     client.write_all(bytes).await.unwrap();
     let (connections, ran) = (Connections::at_most(1), Rc::new(Cell::new(0)));
+    let readiness = watch::Sender::new(Readiness::Ready);
     let server = RespServer {
         address: ([127, 0, 0, 1], 6379).into(),
         entrance: Entrance::Plain,
@@ -40,7 +42,7 @@ async fn sent(bytes: &[u8], stopping: impl Future<Output = ()> + 'static) -> Con
         tokens: None,
         connections: connections.clone(),
         counts: Arc::new(RedisCounts::new([])),
-        readiness: watch::channel(Readiness::Ready).1,
+        readiness: readiness.subscribe(),
         started: monotonic(),
         appendfsync: "always",
     };
@@ -65,6 +67,7 @@ async fn sent(bytes: &[u8], stopping: impl Future<Output = ()> + 'static) -> Con
     ConnectionRig {
         client,
         connections,
+        readiness,
         ran,
         serving,
     }
@@ -161,6 +164,36 @@ async fn a_stopping_node_answers_what_it_has_read_and_runs_nothing_else() {
     let mut answers = String::new();
     rig.client.read_to_string(&mut answers).await.unwrap();
     assert_eq!((answers, rig.ran.get()), ("+OK\r\n".repeat(3), 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_cut_off_answers_what_it_has_read_and_runs_nothing_else() {
+    let mut rig = sent(b"INCR k\r\nINCR k\r\n", pending()).await;
+    rig.readiness.send_replace(Readiness::NoQuorum);
+    assert!(timeout(WORK / 2, &mut rig.serving).await.is_err());
+    rig.client.write_all(b"INCR k\r\n").await.unwrap();
+    let closed = timeout(4 * WORK, rig.serving).await;
+    assert_eq!(closed, Ok(CloseReason::NoQuorum));
+    let mut answers = String::new();
+    rig.client.read_to_string(&mut answers).await.unwrap();
+    assert_eq!((answers, rig.ran.get()), ("+OK\r\n".repeat(2), 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_lasting_loss_of_the_quorum_closes_an_idle_connection() {
+    let mut rig = sent(b"", pending()).await;
+    for serving in [Readiness::New, Readiness::Pending, Readiness::Leaving] {
+        rig.readiness.send_replace(Readiness::NoQuorum);
+        rig.client.write_all(b"PING\r\n").await.unwrap();
+        let refusal = answers(&mut rig, CUT_OFF_TIME * 3 / 4).await;
+        assert!(refusal.starts_with("-TRYAGAIN"), "{refusal}");
+        rig.readiness.send_replace(serving);
+        rig.client.write_all(b"PING\r\n").await.unwrap();
+        assert_eq!(answers(&mut rig, WORK).await, "+PONG\r\n");
+    }
+    rig.readiness.send_replace(Readiness::NoQuorum);
+    let closed = timeout(CUT_OFF_TIME + LINGER, rig.serving).await;
+    assert_eq!(closed, Ok(CloseReason::NoQuorum));
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::transaction::{QueuedCommands, Transaction};
 use super::{RespSession, database_number};
+use crate::actors::requests::handle::Readiness;
 use crate::clock::stamp;
 use crate::resp::arguments::{NO_MEMORY, Parsed, fixed, integer, is, shown, wrong_arity};
 use crate::resp::describe;
@@ -64,6 +65,12 @@ impl RespSession {
     /// Runs a command whose number of arguments has been checked.
     pub(super) fn run(&mut self, name: &str, args: &[Bytes]) -> Parsed<RespReply> {
         match (name, args) {
+            // Pools and balancers check a connection with it.
+            ("ping", _) if *self.server.readiness.borrow() == Readiness::NoQuorum => {
+                return Err(fixed(
+                    "TRYAGAIN this node reaches too few other nodes; connect to another node",
+                ));
+            }
             ("ping", []) => return Ok(RespReply::Simple("PONG")),
             ("ping" | "echo", [text]) => return self.echo(text),
             ("hello", _) => return self.hello(args),

@@ -4,7 +4,9 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{delete, listed, put};
-use crate::support::watch::{PATIENCE, Watch, metric};
+use crate::support::connection::Connection;
+use crate::support::redis::{RedisConnection, start_cluster};
+use crate::support::watch::{PATIENCE, Watch, begin, metric, status};
 use crate::support::{Client, Cluster, Node, eventually};
 
 const KEYS: usize = 30;
@@ -80,15 +82,30 @@ fn keys_whose_owners_were_unreachable_at_the_start_come_when_they_return() {
 }
 
 #[test]
-fn a_watcher_of_a_node_without_a_quorum_is_sent_away() {
-    let mut cluster = Cluster::start(3);
+fn all_clients_of_a_node_without_a_quorum_are_sent_away() {
+    let (mut cluster, redis) = start_cluster(3, &[]);
     let mut watch = Watch::open(&cluster.nodes[0].client, "prefix=k", "");
     watch.until(&json!({}));
+    let mut waiting = begin(&cluster.nodes[0].client, "/v1/other?wait=300", "");
+    let mut idle = RedisConnection::to(&redis[0]);
+    assert_eq!(idle.ask(&["PING"]).text(), "+PONG\r\n");
     cluster.nodes[1..].iter_mut().for_each(Node::kill);
     let node = &cluster.nodes[0];
-    eventually(PATIENCE, "new watches are refused", || {
-        Client::new().get(&node.url("?watch=true")).status == 503
-    });
+    eventually(PATIENCE, "the node is not ready", || !node.is_ready());
+    assert_eq!(Client::new().get(&node.url("?watch=true")).status, 503);
+    let mut kept = Connection::to(&node.client);
+    for (head, expected, closes) in [("GET /v1/k?quorum=1", 404, false), ("GET /v1/k", 503, true)] {
+        let answer = kept.call(head, "", "").unwrap();
+        let is_closed = answer.header("connection") == "close";
+        assert_eq!((answer.status, is_closed), (expected, closes), "{head}");
+    }
+    let mut again = RedisConnection::to(&redis[0]);
+    assert!(again.ask(&["PING"]).text().starts_with("-TRYAGAIN"));
+    for connection in [&mut idle, &mut again] {
+        let end = connection.try_receive().unwrap_err();
+        assert_eq!(end.kind(), std::io::ErrorKind::UnexpectedEof);
+    }
+    assert_eq!(status(&mut waiting), 503);
     let error = watch.error();
     let code = error["code"].as_str().unwrap();
     assert!(["not_ready", "quorum_not_met"].contains(&code), "{error}");
