@@ -12,6 +12,7 @@ use crate::actors::peers::client::{PeerClientError, To};
 use crate::actors::view::health::Attempt;
 use crate::actors::view::replica::ReplicaKeys;
 use crate::actors::view::ring_view::{InstallRing, View};
+use crate::actors::view::timely::timely;
 use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
@@ -101,48 +102,47 @@ impl PeerParts {
         Ok(results)
     }
 
-    /// Sends a batch, and once more if the connection breaks. The node may then have applied it the first
-    /// time, so no later refusal means that a client's write was not applied. A change is sent only once.
+    /// Sends a batch. If the connection breaks, all operations but the changes are sent once more; a
+    /// change could count twice. The node may have applied the first delivery, so no later refusal means
+    /// that a client's write was not applied.
     async fn deliver(
         &self,
         id: &NodeId,
         batch: &Batch,
         deadline: Instant,
     ) -> Result<BatchReply, PeerClientError> {
-        let body = Bytes::from(batch.encode());
         let view = self.view.load();
         let (address, to) = addressed(&view, id)?;
-        let post = || (self.client).post_once(address, BATCH_PATH, body.clone(), to, deadline);
-        let mut answer = if self.life.load().has(id, STREAMS) {
+        let post = |body| (self.client).post_once(address, BATCH_PATH, body, to, deadline);
+        let body = Bytes::from(batch.encode());
+        let answer = if self.life.load().has(id, STREAMS) {
             let to = (to.cluster, id);
-            self.client
-                .stream_once(address, body.clone(), to, deadline)
-                .await
+            self.client.stream_once(address, body, to, deadline).await
         } else {
-            post().await
+            post(body).await
         };
-        let is_change =
-            |op: &Op| matches!(&op.action, Action::Mint(mint) if mint.kind == WriteKind::Change);
-        let is_repeated = answer == Err(PeerClientError::Broken)
-            && Instant::now() < deadline
-            && !batch.ops.iter().any(is_change);
-        if is_repeated {
-            answer = post().await.or(answer);
+        if answer != Err(PeerClientError::Broken) || Instant::now() >= deadline {
+            return reply_to(batch, &answer?);
         }
-        let mut reply = BatchReply::decode(&answer?).or(Err(PeerClientError::Broken))?;
-        if reply.results.len() != batch.ops.len() {
+        let mut rest = batch.clone();
+        rest.ops.retain(may_repeat);
+        if rest.ops.is_empty() && !batch.ops.is_empty() {
             return Err(PeerClientError::Broken);
         }
-        for (op, result) in batch.ops.iter().zip(&mut reply.results) {
-            let is_applied = matches!(
-                result,
-                Ok(Done::Mint(MintReply::Minted(_) | MintReply::Unsynced(_)))
-            );
-            if is_repeated && !is_applied && matches!(op.action, Action::Mint(_)) {
-                *result = Err(Fault::Broken);
-            }
-        }
-        Ok(reply)
+        let answer = post(rest.encode().into()).await.or(answer)?;
+        let BatchReply { epoch, results } = reply_to(&rest, &answer)?;
+        let mut repeated = results.into_iter();
+        let results = batch.ops.iter().map(|op| {
+            let result = may_repeat(op).then(|| repeated.next()).flatten();
+            let result = result.filter(|result| {
+                use MintReply::{Minted, Unsynced};
+                !matches!(op.action, Action::Mint(_))
+                    || matches!(result, Ok(Done::Mint(Minted(_) | Unsynced(_))))
+            });
+            result.unwrap_or(Err(Fault::Broken))
+        });
+        let results = results.collect();
+        Ok(BatchReply { epoch, results })
     }
 
     async fn fetch_ring(&self, id: &NodeId, deadline: Instant) {
@@ -194,8 +194,21 @@ impl PeerParts {
         let view = self.view.load();
         let (address, to) = addressed(&view, id)?;
         let left = deadline.saturating_duration_since(Instant::now());
-        self.client.post(address, path, body, to, left).await
+        // A client's deadline does not grow with the distance.
+        let answer = timely(deadline, self.client.post(address, path, body, to, left)).await;
+        answer.unwrap_or(Err(PeerClientError::TimedOut))
     }
+}
+
+fn may_repeat(op: &Op) -> bool {
+    !matches!(&op.action, Action::Mint(mint) if mint.kind == WriteKind::Change)
+}
+
+/// Decodes a reply, which must have one result for each operation.
+fn reply_to(batch: &Batch, answer: &Bytes) -> Result<BatchReply, PeerClientError> {
+    let reply = BatchReply::decode(answer).ok();
+    let reply = reply.filter(|reply| reply.results.len() == batch.ops.len());
+    reply.ok_or(PeerClientError::Broken)
 }
 
 fn addressed<'a>(view: &'a View, id: &'a NodeId) -> Result<(&'a str, To<'a>), PeerClientError> {

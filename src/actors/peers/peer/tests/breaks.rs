@@ -2,6 +2,16 @@
 
 use super::*;
 
+impl Bench {
+    fn change(&self) -> Pending<MintReply> {
+        let terms = Terms {
+            change: Some(Box::default()),
+            ..Terms::default()
+        };
+        self.mint_on(terms, Ahead::No)
+    }
+}
+
 #[actix::test]
 async fn p6_a_node_that_dies_before_its_answer_may_have_applied_the_write() {
     let bench = Bench::new().await;
@@ -35,18 +45,29 @@ async fn p6_the_refusal_of_a_second_delivery_says_nothing_about_the_first() {
 #[actix::test]
 async fn a_change_is_not_sent_again_after_its_connection_broke() {
     let mut bench = Bench::new().await;
-    let change = Some(Box::default());
-    let change = bench.mint_on(
-        Terms {
-            change,
-            ..Terms::default()
-        },
-        Ahead::No,
-    );
+    let change = bench.change();
     drop(bench.batch().await);
     assert_eq!(outcome(change).await, Err(Fault::Broken));
     let _next = bench.write("next", PATIENCE);
     assert_eq!(bench.batch().await.0.ops[0].key, key("next"));
+}
+
+#[actix::test]
+async fn the_operations_beside_a_change_are_sent_again_and_get_their_own_results() {
+    let mut bench = Bench::new().await;
+    let (first, refused) = (bench.change(), bench.write("refused", PATIENCE));
+    let (second, stored) = (bench.change(), bench.write("stored", PATIENCE));
+    assert_eq!(bench.batch().await.0.ops.len(), 4);
+    let (again, call) = bench.batch().await;
+    let keys: Vec<_> = again.ops.iter().map(|op| op.key.clone()).collect();
+    assert_eq!(keys, ["refused", "stored"].map(key));
+    let mixed = vec![Err(Fault::Overloaded), Ok(Done::Written)];
+    call.answer(200, results(5, mixed));
+    assert_eq!(outcome(first).await, Err(Fault::Broken));
+    assert_eq!(outcome(refused).await, Err(Fault::Overloaded));
+    assert_eq!(outcome(second).await, Err(Fault::Broken));
+    assert_eq!(outcome(stored).await, Ok(()));
+    assert!(bench.health.is_reachable());
 }
 
 #[actix::test]
