@@ -106,6 +106,7 @@ services:
       LB_REDIS_NODES_PORT: "8083"
       LB_DISCOVERY: "${LB_DISCOVERY:-consul-template}"
       CONSUL_DNS: "${CONSUL_DNS:-127.0.0.1:8600}"
+      LB_CONNECT_TIME: "${LB_CONNECT_TIME:-500}"
       LB_TLS_CERT: "${QUORATE_TLS_NAME:+/secrets/cert.pem}"
       LB_TLS_KEY: "${QUORATE_TLS_NAME:+/secrets/key.pem}"
       LB_NODES_CA: "${QUORATE_TLS_NAME:+/secrets/ca.pem}"

@@ -6,6 +6,7 @@
     reason = "a failure here fails the test"
 )]
 
+mod distance;
 mod revocation;
 
 use std::fs::write;

@@ -27,6 +27,7 @@ pub mod browser;
 pub mod certificates;
 pub mod connection;
 pub mod consul;
+pub mod distance;
 pub mod http;
 pub mod keys;
 pub mod lines;

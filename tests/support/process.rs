@@ -1,5 +1,5 @@
-//! Waits for processes that are not children of the test. This is the only test file that may
-//! sleep, because it polls until a deadline.
+//! Waits for processes that are not children of the test. This file may sleep, because it polls until
+//! a deadline.
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 

@@ -3,8 +3,9 @@
 
 use super::source::Source;
 
-/// Files that may sleep while they wait for an external process, up to a deadline.
-const MAY_SLEEP: [&str; 1] = ["tests/support/process.rs"];
+/// Files that may sleep while they wait for an external process, up to a deadline, or to simulate the
+/// delay of a network.
+const MAY_SLEEP: [&str; 2] = ["tests/support/process.rs", "tests/support/distance.rs"];
 
 /// Words forbidden in every file of the project, comments included.
 const LATER: [&str; 2] = ["TODO", "FIXME"];

@@ -20,9 +20,10 @@ use awc::http::StatusCode;
 use awc::http::Uri;
 use bytes::Bytes;
 use rustls::pki_types::ServerName;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
+use super::distance::Distances;
 use super::streams::{StreamPool, Streamed};
 use crate::actors::view::health::Attempt;
 use crate::actors::view::ring_view::RingView;
@@ -57,7 +58,7 @@ pub const PROOF_HEADER: &str = "x-quorate-proof";
 /// The refusal for a caller with another secret.
 pub const NO_SECRET: &str = "the caller does not have this cluster's secret";
 
-/// The timeout for a new connection. With TLS, it includes the node's part of the handshake.
+/// The timeout for each step of a new connection: TCP, TLS, and TCP again for a node without TLS.
 const CONNECT_TIME: Duration = Duration::from_secs(1);
 /// Idle connections are kept shorter than the listeners keep them (75 s).
 const IDLE_TIME: Duration = Duration::from_secs(15);
@@ -97,6 +98,7 @@ struct PeerPool {
     keys: Arc<ClusterKeys>,
     client: awc::Client,
     streams: StreamPool,
+    distances: Rc<Distances>,
 }
 
 /// Why a call has no answer.
@@ -154,13 +156,15 @@ impl fmt::Debug for PeerClient {
 impl PeerPool {
     fn new(proof: &PeerIdentity) -> Rc<Self> {
         let (tcp, identity) = (names::connector(), proof.clone());
+        let distances = Rc::new(Distances::default());
+        let measured = distances.clone();
         let connect = move |request: Target| {
-            let (tcp, identity) = (tcp.clone(), identity.clone());
-            async move { connect_peer(&tcp, &identity, request).await }
+            let (tcp, identity, measured) = (tcp.clone(), identity.clone(), measured.clone());
+            async move { connect_peer(&tcp, &identity, &measured, request).await }
         };
         let connector = awc::Connector::new()
             .connector(fn_service(connect))
-            .timeout(CONNECT_TIME)
+            .timeout(3 * CONNECT_TIME)
             .conn_keep_alive(IDLE_TIME)
             .limit(MAX_CONNECTIONS);
         let client = awc::ClientBuilder::new()
@@ -173,6 +177,7 @@ impl PeerPool {
             keys: proof.keys(),
             client,
             streams: StreamPool::default(),
+            distances,
         })
     }
 }
@@ -203,9 +208,15 @@ impl PeerClient {
         pool.clone()
     }
 
+    /// The time that a call to this address gets beyond its limit, because of the node's distance.
+    #[must_use]
+    pub fn allowance(&self, address: &str) -> Duration {
+        self.pool().distances.allowance(address)
+    }
+
     /// Posts a message and returns the answer's body. If the connection breaks, it is posted once
     /// more: every message between nodes may be delivered twice. Both attempts share the time
-    /// limit, and the last one's error is returned.
+    /// limit and the [allowance](Self::allowance), and the last one's error is returned.
     pub async fn post(
         &self,
         address: &str,
@@ -214,16 +225,15 @@ impl PeerClient {
         to: To<'_>,
         time: Duration,
     ) -> Result<Bytes, PeerClientError> {
-        let (body, deadline) = (Bytes::from(body), Instant::now() + time);
-        match self
-            .post_once(address, path, body.clone(), to, deadline)
-            .await
-        {
-            Err(PeerClientError::Broken) if Instant::now() < deadline => {
-                self.post_once(address, path, body, to, deadline).await
+        let (body, pool) = (Bytes::from(body), self.pool());
+        let attempts = async {
+            match self.send(address, path, body.clone(), to).await {
+                Err(PeerClientError::Broken) => self.send(address, path, body, to).await,
+                other => other,
             }
-            other => other,
-        }
+        };
+        let outcome = pool.distances.limit(address, time, attempts).await;
+        outcome.unwrap_or(Err(PeerClientError::TimedOut))
     }
 
     /// Posts a message once, for a caller that must know whether it may have been delivered.
@@ -235,14 +245,24 @@ impl PeerClient {
         to: To<'_>,
         deadline: Instant,
     ) -> Result<Bytes, PeerClientError> {
+        let outcome = timely(deadline, self.send(address, path, body, to)).await;
+        outcome.unwrap_or(Err(PeerClientError::TimedOut))
+    }
+
+    async fn send(
+        &self,
+        address: &str,
+        path: &str,
+        body: Bytes,
+        to: To<'_>,
+    ) -> Result<Bytes, PeerClientError> {
         let mut call = self.pool().client.post(format!("http://{address}{path}"));
         for header in self.headers(address, to) {
             call = call.insert_header(header);
         }
         // An invalid address is unreachable.
         let call = call.freeze().or(Err(PeerClientError::Unreachable))?;
-        let outcome = Box::pin(timely(deadline, exchange(call.send_body(body)))).await;
-        outcome.unwrap_or(Err(PeerClientError::TimedOut))
+        Box::pin(exchange(call.send_body(body))).await
     }
 
     /// Sends a batch once to a node that takes streams. If it has to be posted, a stream is opened for the
@@ -306,30 +326,41 @@ impl PeerClient {
 async fn connect_peer(
     tcp: &ConnectorService,
     identity: &PeerIdentity,
+    distances: &Distances,
     target: Target,
 ) -> Result<Connection<Uri, Stream>, TcpConnectError> {
+    let began = Instant::now();
     let (stream, node) = connect_tcp(tcp, target).await?.into_parts();
-    let Some(config) = identity.client() else {
-        return Ok(Connection::new(node, Stream::Plain(stream)));
-    };
+    let address = node.authority().map_or("", |address| address.as_str());
+    distances.note_at_least(address, began.elapsed());
     // Nodes are authenticated by key, not by host name.
     let name = ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into());
-    match TlsConnector::from(config).connect(name, stream).await {
-        Ok(tls) => Ok(Connection::new(node, Stream::Tls(Box::new(tls.into())))),
-        Err(why) if !identity.is_sealed() && lacks_tls(&why) => {
-            let connection = connect_tcp(tcp, Target::new(node)).await?;
-            let (stream, node) = connection.into_parts();
-            Ok(Connection::new(node, Stream::Plain(stream)))
-        }
-        Err(why) => Err(TcpConnectError::Io(why)),
-    }
+    let stream = match identity.client() {
+        None => Stream::Plain(stream),
+        Some(config) => match step(TlsConnector::from(config).connect(name, stream)).await? {
+            Ok(tls) => Stream::Tls(Box::new(tls.into())),
+            Err(why) if !identity.is_sealed() && lacks_tls(&why) => {
+                let connection = connect_tcp(tcp, Target::new(node.clone())).await?;
+                Stream::Plain(connection.into_parts().0)
+            }
+            Err(why) => return Err(TcpConnectError::Io(why)),
+        },
+    };
+    distances.note(address, began.elapsed());
+    Ok(Connection::new(node, stream))
+}
+
+/// Limits one step of a new connection.
+async fn step<F: Future>(step: F) -> Result<F::Output, TcpConnectError> {
+    let outcome = timeout(CONNECT_TIME, step).await;
+    outcome.map_err(|late| TcpConnectError::Io(late.into()))
 }
 
 async fn connect_tcp(
     tcp: &ConnectorService,
     target: Target,
 ) -> Result<Connection<Uri, TcpStream>, TcpConnectError> {
-    let connection = Service::<Target>::call(tcp, target).await?;
+    let connection = step(Service::<Target>::call(tcp, target)).await??;
     connection
         .io_ref()
         .set_nodelay(true)

@@ -5,6 +5,7 @@
 
 pub mod call;
 pub mod client;
+mod distance;
 pub mod peer;
 pub mod prober;
 mod streams;

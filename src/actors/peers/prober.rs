@@ -26,7 +26,7 @@ const HAS_LOSSES: &str = "has losses";
 const TIME: &[u8] = b"time";
 /// Clock skew above this is logged.
 const CLOCKS_DIFFER_MS: u64 = 1_000;
-/// How long an answer may take; shorter than the interval, so that probes never pile up.
+/// How long an answer may take; shorter than the interval, so that probes of a near node never pile up.
 const PROBE_TIME: Duration = Duration::from_millis(900);
 /// The interval of the check for silent and slow nodes.
 pub const REVIEW_INTERVAL: Duration = Duration::from_millis(100);

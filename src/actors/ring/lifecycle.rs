@@ -304,8 +304,11 @@ impl Lifecycle {
         if self.rollback.copied().is_some() && self.rollback.is_known_to_all(&self.me.id, ring) {
             self.rollback.note_copied(None, &self.node.store);
         }
-        let now = self.started.elapsed();
-        if self.rollback.is_settled(&self.me.id, ring, now) {
+        // The verdict of a distant member takes longer, as its greeting does.
+        let addresses = ring.members.iter().map(|member| &member.addresses.peer);
+        let allowance = addresses.map(|at| self.node.peers.allowance(at)).max();
+        let waited = (self.started.elapsed()).saturating_sub(allowance.unwrap_or_default());
+        if self.rollback.is_settled(&self.me.id, ring, waited) {
             // The other nodes know the new addresses. They are saved for the next start too.
             self.announce(&self.me);
             self.node.ring_keeper.do_send(Vouched);

@@ -8,11 +8,19 @@ use super::{CALM, Call, DEAD_AFTER, LONGEST_CALM, Reachability, SILENT_AFTER, ST
 /// How long a node must stay healthy before its recovery time is reset.
 const RESET_AFTER: Duration = Duration::from_mins(1);
 
+/// A call on a new connection with TLS takes three round trips. A distant node is late after this
+/// many, and dead after one more.
+const LATE_ROUND_TRIPS: u32 = 4;
+/// The longest round trip that the limits of silence follow.
+const LONGEST_ROUND_TRIP: Duration = Duration::from_millis(500);
+
 /// Judges one node.
 #[derive(Debug, Clone)]
 pub struct Detector {
     light: CallHistory,
     durable: CallHistory,
+    /// The network's share of a call. It falls at once with a fast answer, and rises slowly.
+    round_trip: Option<Duration>,
     /// Whether the last outcome was a connection failure.
     failed: bool,
     /// When it was last slow or unreachable.
@@ -38,6 +46,7 @@ impl Default for Detector {
         Self {
             light: CallHistory::default(),
             durable: CallHistory::default(),
+            round_trip: None,
             failed: false,
             troubled: None,
             calm: CALM,
@@ -58,13 +67,14 @@ impl Detector {
 
     /// Records the end of a call. Its outcome is recorded separately.
     pub fn ended(&mut self, call: Call, now: Duration) {
+        let late = self.limit(SILENT_AFTER, LATE_ROUND_TRIPS);
         let history = self.history(call);
         history.out = history.out.saturating_sub(1);
         // A call that is abandoned early proves nothing. Otherwise the silence lasts until an
         // answer.
         let brief = history
             .waiting
-            .is_some_and(|t| now.saturating_sub(t) < SILENT_AFTER);
+            .is_some_and(|t| now.saturating_sub(t) < late);
         if history.out == 0 && brief {
             history.waiting = None;
         }
@@ -74,6 +84,10 @@ impl Detector {
     /// Records an answer. It ends the silence of every kind of call.
     pub fn answered(&mut self, call: Call, now: Duration, took: Duration) {
         self.failed = false;
+        if call == Call::Light {
+            let risen = (self.round_trip).map_or(took, |before| (before * 15 + took) / 16);
+            self.round_trip = Some(risen.min(took).min(LONGEST_ROUND_TRIP));
+        }
         self.history(call).pace.note(now, took);
         for history in [&mut self.light, &mut self.durable] {
             history.waiting = history.waiting.filter(|_| history.out > 0).map(|_| now);
@@ -128,9 +142,11 @@ impl Detector {
                 .map_or(Duration::ZERO, |t| now.saturating_sub(t))
         };
         let (light, durable) = (silence(&self.light), silence(&self.durable));
-        let late = light >= SILENT_AFTER || durable >= STUCK_AFTER;
+        let late = light >= self.limit(SILENT_AFTER, LATE_ROUND_TRIPS)
+            || durable >= self.limit(STUCK_AFTER, LATE_ROUND_TRIPS);
+        let dead = light >= self.limit(DEAD_AFTER, LATE_ROUND_TRIPS + 1);
         let slow = self.light.pace.is_slow(now) || self.durable.pace.is_slow(now);
-        self.condition = if self.failed || light >= DEAD_AFTER {
+        self.condition = if self.failed || dead {
             self.trouble(now);
             Reachability::Unreachable
         } else if late || slow {
@@ -143,6 +159,11 @@ impl Detector {
         };
         let is_lost = self.condition == Reachability::Unreachable;
         self.lost = is_lost.then(|| self.lost.unwrap_or(now));
+    }
+
+    /// A limit of silence: `near`, or this many round trips if they take longer.
+    fn limit(&self, near: Duration, round_trips: u32) -> Duration {
+        near.max(self.round_trip.unwrap_or_default() * round_trips)
     }
 
     /// Records a problem. If it recurs soon, the recovery time doubles.

@@ -60,6 +60,31 @@ const STORIES: &[(&str, &[Observation])] = &[
         ],
     ),
     (
+        "a distant node has time for a new connection",
+        &[
+            (0, Answered(Light, 300), Preferred),
+            (1000, Sent(Light), Preferred),
+            (1899, Nothing, Preferred),
+            (1900, Answered(Light, 900), Preferred),
+            (2000, Answered(Light, 300), Preferred),
+            (3000, Sent(Light), Preferred),
+            (4200, Nothing, Slow),
+            (4499, Nothing, Slow),
+            (4500, Nothing, Unreachable),
+        ],
+    ),
+    (
+        "slow answers of a near node do not delay its detection",
+        &[
+            (0, Answered(Light, 700), Preferred),
+            (10, Answered(Light, 1), Preferred),
+            (990, Answered(Light, 700), Preferred),
+            (1000, Sent(Light), Preferred),
+            (1300, Nothing, Slow),
+            (1800, Nothing, Unreachable),
+        ],
+    ),
+    (
         "a refused connection is enough",
         &[
             (0, Failed, Unreachable),
