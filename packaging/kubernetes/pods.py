@@ -376,6 +376,15 @@ def check_redis(kubernetes: Kubernetes) -> None:
     ok("Redis clients count at every pod, with a token only")
 
 
+def check_backup() -> None:
+    """Runs the backup command that the README names."""
+    command = re.search(r"`(quorate backup [^`]*)`", (HERE / "README.md").read_text())[1]
+    # The command runs where the pods' names resolve.
+    if shell(f"unshare --mount sh -euc 'mount --bind {WORK}/hosts /etc/hosts; {command}'"):
+        fail(command)
+    ok("the README's token takes a backup")
+
+
 def check_update(kubernetes: Kubernetes, client: Client) -> None:
     before = set(kubernetes.pods)
     client.write_during(kubernetes.follow, "Update")
@@ -422,6 +431,7 @@ def main(binary):
         fail("the cluster refuses writes")
     client.check("the cluster takes requests")
     check_redis(kubernetes)
+    check_backup()
 
     check_update(kubernetes, client)
     kubernetes.start_pod(0)
