@@ -18,6 +18,7 @@ use awc::SendClientRequest;
 use awc::error::{ConnectError, SendRequestError};
 use awc::http::StatusCode;
 use awc::http::Uri;
+use awc::http::uri::Authority;
 use bytes::Bytes;
 use rustls::pki_types::ServerName;
 use tokio::time::{Instant, timeout};
@@ -331,7 +332,7 @@ async fn connect_peer(
 ) -> Result<Connection<Uri, Stream>, TcpConnectError> {
     let began = Instant::now();
     let (stream, node) = connect_tcp(tcp, target).await?.into_parts();
-    let address = node.authority().map_or("", |address| address.as_str());
+    let address = node.authority().map_or("", Authority::as_str);
     distances.note_at_least(address, began.elapsed());
     // Nodes are authenticated by key, not by host name.
     let name = ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into());

@@ -85,12 +85,11 @@ pub async fn cut_off(mut readiness: watch::Receiver<Readiness>) {
     let is_cut_off = |now: &Readiness| *now == Readiness::NoQuorum;
     while readiness.wait_for(is_cut_off).await.is_ok() {
         let back = readiness.wait_for(|now| !is_cut_off(now));
-        match timeout(CUT_OFF_TIME, back).await {
-            Ok(Ok(_)) => {}
-            Ok(Err(_)) | Err(_) => return,
+        if !matches!(timeout(CUT_OFF_TIME, back).await, Ok(Ok(_))) {
+            return;
         }
     }
-    pending().await
+    pending::<()>().await;
 }
 
 impl NodeHandle {
