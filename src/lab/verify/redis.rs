@@ -46,7 +46,7 @@ impl From<Broken> for NoRedisAnswer {
 }
 
 impl RedisCaller {
-    /// Connects to the node unless there is a connection. Nothing is sent.
+    /// Connects to the node unless there is an open connection. Nothing is sent.
     pub(super) async fn connect(&mut self, node: &str) -> Result<(), Broken> {
         let client = self.take(node).await?;
         self.0.insert(node.to_owned(), client);
@@ -54,7 +54,9 @@ impl RedisCaller {
     }
 
     async fn take(&mut self, node: &str) -> Result<RedisClient, Broken> {
-        if let Some(client) = self.0.remove(node) {
+        if let Some(mut client) = self.0.remove(node)
+            && !client.is_spent()
+        {
             return Ok(client);
         }
         let address = redis_beside(node).unwrap_or_default();
