@@ -1,7 +1,7 @@
 //! Lifetimes and reads of Redis clients while owners are away, slow, or all there (P16).
 
 use std::thread::ScopedJoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::json;
@@ -108,7 +108,7 @@ fn p16_a_transaction_counts_its_lifetime_from_its_commit() {
     cluster.nodes[0].signal(Signal::STOP);
     let lines = format!("MULTI|SET {key} 0 PX 200 NX|INCR {key}|PTTL {key}|EXEC|");
     client.send_raw(lines.replace('|', "\r\n").as_bytes());
-    let began = Instant::now();
+    let began = quorate::clock::monotonic();
     eventually(SOON, "the lifetime would have passed", || {
         began.elapsed() > Duration::from_millis(400)
     });

@@ -311,7 +311,7 @@ impl<K: Knowledge> ReadStep<'_, K> {
         match self.read.quorum.decide() {
             Decision::Done if self.read.lacks_owner() => self.await_owner(),
             Decision::Done if self.read.writes_back() && !self.read.is_agreed() => {
-                self.write_back()
+                self.write_back();
             }
             Decision::Done => self.answer_with_replies(),
             Decision::Failed(shortfall) => self.fall_short(shortfall),
