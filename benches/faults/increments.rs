@@ -77,7 +77,7 @@ fn under_fault(fault: Fault, cluster: &mut Cluster) -> Outcome<Vec<Increment>> {
             .map(|(place, node)| scope.spawn(move || send_all(node, place, began)))
             .collect();
         inflict(fault, cluster, |due| {
-            sleep(due.saturating_sub(began.elapsed()))
+            sleep(due.saturating_sub(began.elapsed()));
         })?;
         let mut sent = Vec::new();
         for connection in connections {
