@@ -18,12 +18,12 @@ const LINGER: Duration = Duration::from_millis(20);
 /// A step of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CrashPoint {
-    /// The minter has given the write its dot. No other node has it.
+    /// The deciding owner has given the write its dot. No other node has it.
     Decided,
-    /// The write is on its way to the other owners. The minter has not stored it.
+    /// The write is on its way to the other owners. The deciding owner has not stored it.
     SentAhead,
     /// The coordinator's own store has synced the write, and has not said so.
-    MinterSynced,
+    DeciderSynced,
     /// A replica has received the write, and has not stored it.
     Received,
     /// A store has synced another node's batch, and has not answered.
@@ -39,7 +39,7 @@ impl CrashPoint {
     pub const ALL: [Self; 7] = [
         Self::Decided,
         Self::SentAhead,
-        Self::MinterSynced,
+        Self::DeciderSynced,
         Self::Received,
         Self::ReplicaSynced,
         Self::QuorumMet,
@@ -52,7 +52,7 @@ impl CrashPoint {
         match self {
             Self::Decided => "decided",
             Self::SentAhead => "sent-ahead",
-            Self::MinterSynced => "minter-synced",
+            Self::DeciderSynced => "minter-synced",
             Self::Received => "received",
             Self::ReplicaSynced => "replica-synced",
             Self::QuorumMet => "quorum-met",

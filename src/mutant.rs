@@ -18,8 +18,8 @@ pub enum Mutant {
     EpochNotReopened,
     /// After a crash, a record keeps an actor whose last writes only other nodes have.
     DotReusedAfterCrash,
-    /// A minter counts for the quorum while it still syncs.
-    MinterCountsUnsynced,
+    /// A deciding owner counts for the quorum while it still syncs.
+    DeciderCountsUnsynced,
     /// Whatever an owner answers is an acknowledgement.
     FaultCountsAsAck,
     /// Whatever a fallback answers is an acknowledgement.
@@ -46,7 +46,7 @@ pub enum Mutant {
     /// owners.
     IncomingOwnersVouch,
     /// One owner's clock is enough to expire a value.
-    OneClockEndsValues,
+    OneClockExpiresValues,
     /// A value is shown after its time.
     ExpiredIsShown,
     /// Expiry also removes concurrent values.
@@ -76,7 +76,7 @@ pub enum Mutant {
     /// A renewal writes the values again.
     RenewalRewrites,
     /// Of concurrent ends the earliest counts.
-    EarlierEndWins,
+    EarlierExpiryWins,
     /// In a request for many keys, a write is attempted after an earlier one of its key has failed.
     LaterWriteOvertakes,
     /// Expired values are removed without a read of the other owners.
@@ -92,7 +92,7 @@ pub enum Mutant {
     /// A renewal forgets when its life began.
     RenewalBeginsAnew,
     /// A record keeps no life that has ended.
-    EndedLifeIsForgotten,
+    ExpiredLifeIsForgotten,
     /// An addition is judged by its own time, not by that of its counter.
     AdditionOutlivesCounter,
     /// The expiry of a plain integer does not end the additions to it.
@@ -131,7 +131,7 @@ impl Mutant {
         Self::LeaseResumedInside,
         Self::EpochNotReopened,
         Self::DotReusedAfterCrash,
-        Self::MinterCountsUnsynced,
+        Self::DeciderCountsUnsynced,
         Self::FaultCountsAsAck,
         Self::HintFaultCountsAsAck,
         Self::AnyStatusIsAnAnswer,
@@ -144,7 +144,7 @@ impl Mutant {
         Self::SilenceAllowsReaping,
         Self::FirstReplyAnswersRead,
         Self::IncomingOwnersVouch,
-        Self::OneClockEndsValues,
+        Self::OneClockExpiresValues,
         Self::ExpiredIsShown,
         Self::ExpiryTakesAll,
         Self::FirstNodeLists,
@@ -159,7 +159,7 @@ impl Mutant {
         Self::RemovalKeepsMember,
         Self::MergeDropsEntries,
         Self::RenewalRewrites,
-        Self::EarlierEndWins,
+        Self::EarlierExpiryWins,
         Self::LaterWriteOvertakes,
         Self::ExpiryWithoutRead,
         Self::AllLivesAreOne,
@@ -167,7 +167,7 @@ impl Mutant {
         Self::NoRestatement,
         Self::RestatementWins,
         Self::RenewalBeginsAnew,
-        Self::EndedLifeIsForgotten,
+        Self::ExpiredLifeIsForgotten,
         Self::AdditionOutlivesCounter,
         Self::BaseIsNoLife,
         Self::UnstampedIsOld,
@@ -192,7 +192,7 @@ impl Mutant {
             Self::LeaseResumedInside => "lease-resumed-inside",
             Self::EpochNotReopened => "epoch-not-reopened",
             Self::DotReusedAfterCrash => "dot-reused-after-crash",
-            Self::MinterCountsUnsynced => "minter-counts-unsynced",
+            Self::DeciderCountsUnsynced => "decider-counts-unsynced",
             Self::FaultCountsAsAck => "fault-counts-as-ack",
             Self::HintFaultCountsAsAck => "hint-fault-counts-as-ack",
             Self::AnyStatusIsAnAnswer => "any-status-is-an-answer",
@@ -205,7 +205,7 @@ impl Mutant {
             Self::SilenceAllowsReaping => "silence-allows-reaping",
             Self::FirstReplyAnswersRead => "first-reply-answers-read",
             Self::IncomingOwnersVouch => "incoming-owners-vouch",
-            Self::OneClockEndsValues => "one-clock-ends-values",
+            Self::OneClockExpiresValues => "one-clock-expires-values",
             Self::ExpiredIsShown => "expired-is-shown",
             Self::ExpiryTakesAll => "expiry-takes-all",
             Self::FirstNodeLists => "first-node-lists",
@@ -220,7 +220,7 @@ impl Mutant {
             Self::RemovalKeepsMember => "removal-keeps-member",
             Self::MergeDropsEntries => "merge-drops-entries",
             Self::RenewalRewrites => "renewal-rewrites",
-            Self::EarlierEndWins => "earlier-end-wins",
+            Self::EarlierExpiryWins => "earlier-expiry-wins",
             Self::LaterWriteOvertakes => "later-write-overtakes",
             Self::ExpiryWithoutRead => "expiry-without-read",
             Self::AllLivesAreOne => "all-lives-are-one",
@@ -228,7 +228,7 @@ impl Mutant {
             Self::NoRestatement => "no-restatement",
             Self::RestatementWins => "restatement-wins",
             Self::RenewalBeginsAnew => "renewal-begins-anew",
-            Self::EndedLifeIsForgotten => "ended-life-is-forgotten",
+            Self::ExpiredLifeIsForgotten => "expired-life-is-forgotten",
             Self::AdditionOutlivesCounter => "addition-outlives-counter",
             Self::BaseIsNoLife => "base-is-no-life",
             Self::UnstampedIsOld => "unstamped-is-old",

@@ -78,7 +78,6 @@ pub enum NodeError {
     /// An address cannot be listened on.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// The address.
         address: SocketAddr,
         /// The cause.
         source: io::Error,

@@ -50,11 +50,9 @@ pub(crate) struct Connection {
 /// A whole answer, valid until the next request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Response<'a> {
-    /// Its status.
     pub(crate) status: u16,
     /// Status line and headers.
     pub(crate) head: &'a [u8],
-    /// Its body.
     pub(crate) body: &'a [u8],
     /// Whether the server closes the connection after this answer.
     pub(crate) close: bool,

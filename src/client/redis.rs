@@ -31,7 +31,6 @@ pub enum RedisValue {
     Bulk(Bytes),
     /// No value.
     Null,
-    /// An array.
     Array(Vec<RedisValue>),
     /// A set of RESP3.
     Set(Vec<RedisValue>),

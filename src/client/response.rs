@@ -11,7 +11,6 @@ const MAX_BODY_BYTES: usize = 128 * 1024 * 1024;
 /// The framing of a response whose head has arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Frame {
-    /// Its status.
     pub(crate) status: u16,
     /// Where its body begins.
     pub(crate) head: usize,

@@ -82,7 +82,6 @@ pub struct KeyReply {
 /// A key with a value on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyFound {
-    /// The key.
     pub key: Bytes,
     /// Equal records have equal digests; 0 if the record cannot be read.
     pub digest: u64,
@@ -101,7 +100,6 @@ pub struct KeyFound {
 /// A key that may have a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
-    /// The key.
     pub key: Key,
     /// The prefix that it is folded into.
     pub prefix: Option<Bytes>,

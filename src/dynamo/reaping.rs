@@ -10,7 +10,7 @@
 //! only expired values need not wait that long.
 //!
 //! Each owner removes only exactly that state. A partial removal loses nothing: a new value is
-//! minted under a new epoch, which no remaining tombstone covers.
+//! decided under a new epoch, which no remaining tombstone covers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -99,10 +99,10 @@ pub fn allowed(
     partition: Partition,
     statuses: &BTreeMap<NodeId, Option<MemberStatus>>,
 ) -> Result<(), Blocked> {
-    let is_heard = |status: &Option<MemberStatus>| {
+    let has_answered = |status: &Option<MemberStatus>| {
         status.is_some() || !Mutant::SilenceAllowsReaping.is_chosen()
     };
-    for (member, status) in statuses.iter().filter(|(_, status)| is_heard(status)) {
+    for (member, status) in statuses.iter().filter(|(_, status)| has_answered(status)) {
         let status = status
             .as_ref()
             .ok_or_else(|| Blocked::Silent(member.clone()))?;
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
     use crate::dynamo::node_id::Incarnation;
     use crate::dynamo::version::{
-        Actor, Body, Bounds, Clock, Mint, RequestId, State, WriteKind, decide, sync,
+        Actor, Body, Bounds, Clock, DecideRequest, RequestId, State, WriteKind, decide, sync,
     };
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -257,7 +257,7 @@ mod tests {
             incarnation: Incarnation(life),
             epoch,
         };
-        let mint = |kind, body, seen: &Clock| Mint {
+        let write_of = |kind, body, seen: &Clock| DecideRequest {
             kind,
             seen: seen.clone(),
             exact: false,
@@ -272,16 +272,16 @@ mod tests {
         };
         let value = || Body::Value(Bytes::from_static(b"1"));
         let create = |request: u128| {
-            let mut mint = mint(WriteKind::Create, value(), &Clock::default());
-            mint.request.id = request;
-            mint
+            let mut write = write_of(WriteKind::Create, value(), &Clock::default());
+            write.request.id = request;
+            write
         };
         let old = decide(&State::default(), None, &create(2), Bounds::NONE, || {
             writer(1, 1)
         })
         .unwrap();
-        let delete = mint(WriteKind::Delete, Body::Tombstone, &Clock::of(&old.state));
-        let left = decide(&old.state, old.minted, &delete, Bounds::NONE, || {
+        let delete = write_of(WriteKind::Delete, Body::Tombstone, &Clock::of(&old.state));
+        let left = decide(&old.state, old.own_actor, &delete, Bounds::NONE, || {
             writer(1, 2)
         })
         .unwrap();
@@ -291,10 +291,10 @@ mod tests {
         let rows = [
             (&none, None, writer(1, 3)),
             (&none, None, writer(2, 1)),
-            (&left.state, left.minted, writer(1, 4)),
+            (&left.state, left.own_actor, writer(1, 4)),
         ];
-        for (record, minted, fresh) in rows {
-            let new = decide(record, minted, &create(3), Bounds::NONE, || fresh).unwrap();
+        for (record, own_actor, fresh) in rows {
+            let new = decide(record, own_actor, &create(3), Bounds::NONE, || fresh).unwrap();
             let met = sync(&new.state, &left.state);
             assert_eq!(met.live().len(), 1, "{fresh:?}");
             let met_old = sync(&met, &old.state);

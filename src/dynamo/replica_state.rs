@@ -219,7 +219,7 @@ pub struct View {
     /// yet, or no longer, that member.
     pub stranger: bool,
     /// Whether other nodes have yet to confirm that the store was not rolled back. Until then this
-    /// node mints nothing and serves no reads.
+    /// node decides nothing and serves no reads.
     pub doubtful: bool,
     /// Whether the store was rolled back. The node may then receive a ring again and not remember
     /// its actions under it.
@@ -388,12 +388,17 @@ impl View {
         }
     }
 
-    /// Whether this node may mint. It must be allowed to merge, and its rollback check must be
-    /// done. An owner of the partition does not mint as a fallback.
+    /// Whether this node may decide. It must be allowed to merge, and its rollback check must be
+    /// done. An owner of the partition does not decide as a fallback.
     ///
     /// # Errors
     /// [`Fault::NotReady`], and those of [`View::admit_write`].
-    pub fn admit_mint(&self, partition: Partition, epoch: u64, set: OwnerSet) -> Result<(), Fault> {
+    pub fn admit_decision(
+        &self,
+        partition: Partition,
+        epoch: u64,
+        set: OwnerSet,
+    ) -> Result<(), Fault> {
         if self.doubtful {
             return Err(Fault::NotReady);
         }

@@ -87,7 +87,6 @@ pub enum Audience {
     Clients,
     /// Clients on this machine.
     LocalClients,
-    /// Operators.
     Operators,
 }
 

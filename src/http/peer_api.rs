@@ -41,7 +41,7 @@ use crate::actors::view::ring_view::InstallRing;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Level;
 use crate::limits::MAX_PEER_MESSAGE_BYTES;
-use crate::security::peers::{PeerKey, life_name};
+use crate::security::peers::{PeerKey, format_process_id};
 use crate::wire::peer::{BATCH_PATH, Batch, FROM_HEADER, KEYS_PATH, PROTOCOLS};
 use crate::wire::ring::decode_ring;
 
@@ -92,7 +92,7 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
         PING_PATH => Ok(HttpResponse::Ok().body(pong(&body, node.view.load().has_losses()))),
         // Identifies this process.
         LIFE_PATH => {
-            let life = node.proof.life().map(life_name);
+            let life = node.proof.life().map(format_process_id);
             Ok(HttpResponse::Ok().body(life.unwrap_or_default()))
         }
         "/peer/v1/hello" => reply(node.lifecycle.send(Greet(decoded(&body)?)).await?),

@@ -15,7 +15,6 @@ pub struct Process {
     pub open_fds: u64,
     /// Their limit, if there is one.
     pub max_fds: Option<u64>,
-    /// Threads.
     pub threads: u64,
     /// When it started, in seconds since 1970.
     pub start_seconds: f64,

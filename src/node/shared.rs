@@ -193,7 +193,7 @@ impl Shared {
         let local = Replica {
             read: reader.recipient(),
             write: self.store.clone().recipient(),
-            mint: self.store.clone().recipient(),
+            decide: self.store.clone().recipient(),
             keys: self.scanner.clone().recipient(),
         };
         let log = named(&self.log, logger);
@@ -214,7 +214,7 @@ impl Shared {
             Replica {
                 read: peer.clone().recipient(),
                 write: peer.clone().recipient(),
-                mint: peer.clone().recipient(),
+                decide: peer.clone().recipient(),
                 keys: peer.recipient(),
             }
         };

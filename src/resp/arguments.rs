@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::glob;
 use super::reply::RespReply;
 use crate::dynamo::version::{
-    CommandError, EndCondition, KeyCommand, KeyContent, NewEnd, Returned,
+    CommandError, ExpiryCondition, KeyCommand, KeyContent, NewExpiry, Returned,
 };
 use crate::limits::LONGEST_TTL;
 use crate::script::string;
@@ -54,23 +54,23 @@ pub(super) struct TimeUnit {
     pub(super) is_relative: bool,
 }
 
-/// An end in milliseconds: since 1970, or after the commit of its command.
+/// An expiry in milliseconds: since 1970, or after the commit of its command.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct StatedEnd {
+pub(super) struct StatedExpiry {
     millis: u64,
     is_relative: bool,
 }
 
-impl StatedEnd {
-    pub(super) fn of_value(self) -> NewEnd {
+impl StatedExpiry {
+    pub(super) fn of_value(self) -> NewExpiry {
         if self.is_relative {
-            NewEnd::In(self.millis)
+            NewExpiry::In(self.millis)
         } else {
-            NewEnd::At(self.millis)
+            NewExpiry::At(self.millis)
         }
     }
 
-    pub(super) fn expire(self, condition: EndCondition) -> KeyCommand {
+    pub(super) fn expire(self, condition: ExpiryCondition) -> KeyCommand {
         if self.is_relative {
             KeyCommand::ExpireIn(self.millis, condition)
         } else {
@@ -123,8 +123,8 @@ impl KeyArguments<'_> {
         integer(&self.get(at))
     }
 
-    /// The end that a number stands for, a hundred years away at most.
-    pub(super) fn moment(&self, number: i64, unit: TimeUnit) -> Parsed<StatedEnd> {
+    /// The expiry that a number stands for, a hundred years away at most.
+    pub(super) fn moment(&self, number: i64, unit: TimeUnit) -> Parsed<StatedExpiry> {
         let now = self.now.ok_or(TIME_UNKNOWN)?;
         let base = if unit.is_relative { now } else { 0 };
         let moment = number
@@ -134,14 +134,14 @@ impl KeyArguments<'_> {
         let moment = moment.max(0).cast_unsigned().min(now + LONGEST_TTL * 1000);
         let millis = moment.saturating_sub(base);
         let is_relative = unit.is_relative;
-        Ok(StatedEnd {
+        Ok(StatedExpiry {
             millis,
             is_relative,
         })
     }
 
     /// The same for the commands on strings, which take only positive numbers.
-    pub(super) fn positive_moment(&self, number: &[u8], unit: TimeUnit) -> Parsed<StatedEnd> {
+    pub(super) fn positive_moment(&self, number: &[u8], unit: TimeUnit) -> Parsed<StatedExpiry> {
         match integer(number)? {
             ..=0 => Err(self.invalid_time()),
             number => self.moment(number, unit),

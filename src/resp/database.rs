@@ -13,7 +13,7 @@ use super::reply::RespReply;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Applied, Failure, Options, Read, Write, WriteOperation};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
-use crate::dynamo::version::{Body, CommandError, KeyCommand, NewEnd, Returned, WriteKind};
+use crate::dynamo::version::{Body, CommandError, KeyCommand, NewExpiry, Returned, WriteKind};
 use crate::limits::{
     MAX_REPLY_BYTES, MAX_REPLY_VALUES, MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES,
     UNCOUNTED_BYTES, VALUE_BYTES,
@@ -139,21 +139,21 @@ impl Database {
                 KeyCommand::Set {
                     value,
                     exists: None,
-                    end: NewEnd::Default,
+                    expiry: NewExpiry::Default,
                 },
             ] => put(value, None),
             [
                 KeyCommand::Set {
                     value,
                     exists: None,
-                    end: NewEnd::At(end),
+                    expiry: NewExpiry::At(expiry),
                 },
-            ] => put(value, Some(*end)),
+            ] => put(value, Some(*expiry)),
             [
                 KeyCommand::Set {
                     value,
                     exists: None,
-                    end: NewEnd::In(millis),
+                    expiry: NewExpiry::In(millis),
                 },
             ] => WriteOperation {
                 ttl_ms: Some(*millis),

@@ -5,14 +5,14 @@ use super::arguments::{
     shown,
 };
 use super::reply::RespReply;
-use crate::dynamo::version::{EndCondition, HeldValue, KeyCommand, KeyContent};
+use crate::dynamo::version::{ExpiryCondition, HeldValue, KeyCommand, KeyContent};
 
 const OPTIONS: [&str; 4] = ["nx", "xx", "gt", "lt"];
 
 /// `EXPIRE`, `PEXPIRE`, `EXPIREAT`, `PEXPIREAT` and `PERSIST`.
 pub(super) fn expire(asked: KeyArguments<'_>) -> Parsed<Translated> {
     if asked.name == "persist" {
-        let condition = EndCondition {
+        let condition = ExpiryCondition {
             expires: Some(true),
             later: None,
         };
@@ -43,12 +43,12 @@ pub(super) fn expire(asked: KeyArguments<'_>) -> Parsed<Translated> {
         millis: millis(asked.name),
         is_relative: !asked.name.ends_with("at"),
     };
-    let end = asked.moment(asked.integer(0)?, unit)?;
-    let condition = EndCondition {
+    let expiry = asked.moment(asked.integer(0)?, unit)?;
+    let condition = ExpiryCondition {
         expires: (nx || xx).then_some(xx),
         later: (gt || lt).then_some(gt),
     };
-    Ok(Translated::plain(end.expire(condition)))
+    Ok(Translated::plain(expiry.expire(condition)))
 }
 
 /// `TTL`, `PTTL`, `EXPIRETIME` and `PEXPIRETIME`.
@@ -62,7 +62,7 @@ pub(super) fn ttl(asked: KeyArguments<'_>) -> Parsed<Translated> {
         } else {
             0
         };
-        let left = |end: u64| (end.saturating_sub(since).cast_signed() + unit / 2) / unit;
+        let left = |expiry: u64| (expiry.saturating_sub(since).cast_signed() + unit / 2) / unit;
         Ok(RespReply::Integer(
             content.map_or(-2, |content| content.expires.map_or(-1, left)),
         ))

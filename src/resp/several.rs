@@ -12,7 +12,7 @@ use super::arguments::{
 use super::database::{Database, KEYS_AT_ONCE};
 use super::reply::RespReply;
 use super::sets::{members, set_reply};
-use crate::dynamo::version::{CommandError, KeyCommand, KeyContent, NewEnd};
+use crate::dynamo::version::{CommandError, KeyCommand, KeyContent, NewExpiry};
 use crate::limits::VALUE_BYTES;
 use crate::script::string;
 use crate::script::text::whole_number;
@@ -87,7 +87,7 @@ fn set(value: &Bytes) -> KeyCommand {
     KeyCommand::Set {
         value: value.clone(),
         exists: None,
-        end: NewEnd::Default,
+        expiry: NewExpiry::Default,
     }
 }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::arguments::{KeyArguments, Parsed, SYNTAX, TimeUnit, Translated, count, fixed, plain};
 use super::reply::RespReply;
-use crate::dynamo::version::{CommandError, EndCondition, KeyCommand, NewEnd, Returned};
+use crate::dynamo::version::{CommandError, ExpiryCondition, KeyCommand, NewExpiry, Returned};
 use crate::script::string;
 use crate::script::text::decimal;
 
@@ -13,8 +13,8 @@ use crate::script::text::decimal;
 struct SetOptions<'a> {
     exists: Option<bool>,
     get: bool,
-    /// The option about the end in lower case, and its number.
-    end: Option<(Vec<u8>, Option<&'a Bytes>)>,
+    /// The option about the expiry in lower case, and its number.
+    expiry: Option<(Vec<u8>, Option<&'a Bytes>)>,
 }
 
 impl<'a> SetOptions<'a> {
@@ -22,15 +22,18 @@ impl<'a> SetOptions<'a> {
     fn parse(words: &'a [Bytes], is_set: bool) -> Parsed<Self> {
         let (mut options, mut words) = (Self::default(), words.iter());
         while let Some(word) = words.next().map(|word| word.to_ascii_lowercase()) {
-            let is_free = options.end.as_ref().is_none_or(|(given, _)| *given == word);
+            let is_free = options
+                .expiry
+                .as_ref()
+                .is_none_or(|(given, _)| *given == word);
             match &word[..] {
                 b"nx" if is_set && options.exists != Some(true) => options.exists = Some(false),
                 b"xx" if is_set && options.exists != Some(false) => options.exists = Some(true),
                 b"get" if is_set => options.get = true,
-                b"keepttl" if is_set && is_free => options.end = Some((word, None)),
-                b"persist" if !is_set && is_free => options.end = Some((word, None)),
+                b"keepttl" if is_set && is_free => options.expiry = Some((word, None)),
+                b"persist" if !is_set && is_free => options.expiry = Some((word, None)),
                 b"ex" | b"px" | b"exat" | b"pxat" if is_free => {
-                    options.end = Some((word, Some(words.next().ok_or(SYNTAX)?)));
+                    options.expiry = Some((word, Some(words.next().ok_or(SYNTAX)?)));
                 }
                 _ => return Err(SYNTAX),
             }
@@ -38,11 +41,11 @@ impl<'a> SetOptions<'a> {
         Ok(options)
     }
 
-    /// `KEEPTTL` and `PERSIST` both give [`NewEnd::Keep`].
-    fn end(&self, asked: KeyArguments<'_>) -> Parsed<NewEnd> {
-        Ok(match &self.end {
-            None => NewEnd::Default,
-            Some((_, None)) => NewEnd::Keep,
+    /// `KEEPTTL` and `PERSIST` both give [`NewExpiry::Keep`].
+    fn expiry(&self, asked: KeyArguments<'_>) -> Parsed<NewExpiry> {
+        Ok(match &self.expiry {
+            None => NewExpiry::Default,
+            Some((_, None)) => NewExpiry::Keep,
             Some((word, Some(number))) => {
                 let millis = if word.starts_with(b"p") { 1 } else { 1000 };
                 let is_relative = !word.ends_with(b"at");
@@ -80,7 +83,7 @@ pub(super) fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
 /// `SET`, and its older forms.
 pub(super) fn set(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let timed = |millis| {
-        let end = asked.positive_moment(
+        let expiry = asked.positive_moment(
             &asked.get(0),
             TimeUnit {
                 millis,
@@ -90,23 +93,23 @@ pub(super) fn set(asked: KeyArguments<'_>) -> Parsed<Translated> {
         Ok(Translated::ok(KeyCommand::Set {
             value: asked.get(1),
             exists: None,
-            end: end.of_value(),
+            expiry: expiry.of_value(),
         }))
     };
-    let set = |exists, end| KeyCommand::Set {
+    let set = |exists, expiry| KeyCommand::Set {
         value: asked.get(0),
         exists,
-        end,
+        expiry,
     };
     match asked.name {
         "setex" => return timed(1000),
         "psetex" => return timed(1),
-        "setnx" => return Ok(Translated::plain(set(Some(false), NewEnd::Default))),
-        "getset" => return Ok(exchange(set(None, NewEnd::Default))),
+        "setnx" => return Ok(Translated::plain(set(Some(false), NewExpiry::Default))),
+        "getset" => return Ok(exchange(set(None, NewExpiry::Default))),
         _ => {}
     }
     let options = SetOptions::parse(asked.from(1), true)?;
-    let command = set(options.exists, options.end(asked)?);
+    let command = set(options.exists, options.expiry(asked)?);
     if options.get {
         return Ok(exchange(command));
     }
@@ -121,15 +124,19 @@ pub(super) fn set(asked: KeyArguments<'_>) -> Parsed<Translated> {
 }
 
 pub(super) fn getex(asked: KeyArguments<'_>) -> Parsed<Translated> {
-    let persists = EndCondition {
+    let persists = ExpiryCondition {
         expires: Some(true),
         later: None,
     };
-    Ok(match SetOptions::parse(asked.rest, false)?.end(asked) {
-        Ok(NewEnd::Default) => Translated::plain(KeyCommand::Read),
-        Ok(NewEnd::Keep) => exchange(KeyCommand::Expire(None, persists)),
-        Ok(NewEnd::At(end)) => exchange(KeyCommand::Expire(Some(end), EndCondition::default())),
-        Ok(NewEnd::In(millis)) => exchange(KeyCommand::ExpireIn(millis, EndCondition::default())),
+    Ok(match SetOptions::parse(asked.rest, false)?.expiry(asked) {
+        Ok(NewExpiry::Default) => Translated::plain(KeyCommand::Read),
+        Ok(NewExpiry::Keep) => exchange(KeyCommand::Expire(None, persists)),
+        Ok(NewExpiry::At(expiry)) => {
+            exchange(KeyCommand::Expire(Some(expiry), ExpiryCondition::default()))
+        }
+        Ok(NewExpiry::In(millis)) => {
+            exchange(KeyCommand::ExpireIn(millis, ExpiryCondition::default()))
+        }
         Err(error) if asked.now.is_none() => return Err(error),
         // Redis looks at the number only if the key holds a string.
         Err(error) => Translated::read(|content| {

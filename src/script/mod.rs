@@ -13,9 +13,9 @@ use bytes::Bytes;
 use self::content::{field_json, latest};
 use self::text::{decimal, decimal_sum, stored_field, stored_string, string_of, whole_number};
 use crate::dynamo::version::{
-    Actor, Body, Bounds, CommandError, Edit, EndCondition, HeldValue, ItemSlot, KeyCommand,
-    KeyContent, Mint, NewEnd, OtherValues, Refused, RequestId, Returned, SlotEdit, State, Terms,
-    ValueChange, ValueType, WriteKind, decide,
+    Actor, Body, Bounds, CommandError, DecideRequest, Edit, ExpiryCondition, HeldValue, ItemSlot,
+    KeyCommand, KeyContent, NewExpiry, OtherValues, Refused, RequestId, Returned, SlotEdit, State,
+    Terms, ValueChange, ValueType, WriteKind, decide,
 };
 use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
 
@@ -26,12 +26,12 @@ pub struct Script<'a> {
     /// The record.
     pub state: State,
     /// This node's actor for the record, if it has one.
-    pub minted: Option<Actor>,
+    pub own_actor: Option<Actor>,
     /// Gives the actor, if the record needs one.
     pub open_epoch: &'a mut dyn FnMut() -> Actor,
     /// The limits, and the cluster's time.
     pub bounds: Bounds,
-    /// The end that the ring's expiry rules make of a wanted one.
+    /// The expiry that the ring's rules make of a wanted one.
     pub rule: &'a dyn Fn(Option<u64>) -> Option<u64>,
     /// The request. Each of its writes gets an id that is derived from this.
     pub request: RequestId,
@@ -62,19 +62,23 @@ impl Script<'_> {
                 self.one(command)?;
                 return Ok(Returned::Content(before));
             }
-            KeyCommand::Set { value, exists, end } => {
-                let is_due = exists.is_none_or(|wanted| wanted == self.end().is_some());
+            KeyCommand::Set {
+                value,
+                exists,
+                expiry,
+            } => {
+                let is_due = exists.is_none_or(|wanted| wanted == self.expiry().is_some());
                 if is_due {
-                    self.set(value.clone(), *end)?;
+                    self.set(value.clone(), *expiry)?;
                 }
                 is_due.into()
             }
             KeyCommand::Restore(content) => self.restore(content).map(|()| 1)?,
             KeyCommand::Delete => self.delete()?.into(),
-            KeyCommand::Expire(end, condition) => self.expire(*end, *condition)?.into(),
+            KeyCommand::Expire(expiry, condition) => self.expire(*expiry, *condition)?.into(),
             KeyCommand::ExpireIn(millis, condition) => {
-                let end = self.bounds.now.saturating_add(*millis);
-                self.expire(Some(end), *condition)?.into()
+                let expiry = self.bounds.now.saturating_add(*millis);
+                self.expire(Some(expiry), *condition)?.into()
             }
             KeyCommand::Splice(offset, bytes) => self.splice(*offset, bytes)?,
             KeyCommand::Add(field, amount) => self.add(field.as_ref(), *amount)?,
@@ -96,8 +100,8 @@ impl Script<'_> {
         Some(content)
     }
 
-    /// The key's end, `u64::MAX` for never; `None` if the key is absent.
-    fn end(&self) -> Option<u64> {
+    /// The key's expiry, `u64::MAX` for never; `None` if the key is absent.
+    fn expiry(&self) -> Option<u64> {
         latest(&self.state.at(self.bounds.now)).map(|value| value.expires.unwrap_or(u64::MAX))
     }
 
@@ -107,9 +111,9 @@ impl Script<'_> {
         shown.expired_stamp() > 0 && shown.is_live() && latest(&shown).is_none()
     }
 
-    /// A wanted end, `u64::MAX` for never, within the maximum of the key's rule.
-    fn allowed(&self, end: u64) -> Option<u64> {
-        (self.rule)(Some(end)).filter(|end| *end < u64::MAX)
+    /// A wanted expiry, `u64::MAX` for never, within the maximum of the key's rule.
+    fn allowed(&self, expiry: u64) -> Option<u64> {
+        (self.rule)(Some(expiry)).filter(|expiry| *expiry < u64::MAX)
     }
 
     /// Checks that the key is absent, or shows a set, a map or else a string.
@@ -126,14 +130,14 @@ impl Script<'_> {
             .ok_or(CommandError::WrongType)
     }
 
-    fn set(&mut self, value: Bytes, end: NewEnd) -> Outcome<()> {
+    fn set(&mut self, value: Bytes, expiry: NewExpiry) -> Outcome<()> {
         if value.len() > VALUE_BYTES {
             return Err(CommandError::TooLarge);
         }
-        let expires = match (end, self.end()) {
-            (NewEnd::Keep, Some(end)) | (NewEnd::At(end), _) => self.allowed(end),
-            (NewEnd::In(millis), _) => self.allowed(self.bounds.now.saturating_add(millis)),
-            (NewEnd::Keep | NewEnd::Default, _) => (self.rule)(None),
+        let expires = match (expiry, self.expiry()) {
+            (NewExpiry::Keep, Some(expiry)) | (NewExpiry::At(expiry), _) => self.allowed(expiry),
+            (NewExpiry::In(millis), _) => self.allowed(self.bounds.now.saturating_add(millis)),
+            (NewExpiry::Keep | NewExpiry::Default, _) => (self.rule)(None),
         };
         self.write(WriteKind::Put, stored_string(value).until(expires), None)
     }
@@ -170,15 +174,15 @@ impl Script<'_> {
 
     /// Also removes values that are hidden or seem expired: a renewal elsewhere would bring them back.
     fn delete(&mut self) -> Outcome<bool> {
-        let exists = self.end().is_some();
+        let exists = self.expiry().is_some();
         if self.state.is_live() {
             self.write(WriteKind::Delete, Body::Tombstone, None)?;
         }
         Ok(exists)
     }
 
-    fn expire(&mut self, end: Option<u64>, condition: EndCondition) -> Outcome<bool> {
-        let wanted = end.unwrap_or(u64::MAX);
+    fn expire(&mut self, expiry: Option<u64>, condition: ExpiryCondition) -> Outcome<bool> {
+        let wanted = expiry.unwrap_or(u64::MAX);
         let holds = |old: u64| {
             condition
                 .expires
@@ -186,7 +190,7 @@ impl Script<'_> {
                 && (condition.later)
                     .is_none_or(|later| if later { wanted > old } else { wanted < old })
         };
-        if !self.end().is_some_and(holds) {
+        if !self.expiry().is_some_and(holds) {
             return Ok(false);
         }
         if wanted <= self.bounds.now {
@@ -214,7 +218,7 @@ impl Script<'_> {
             }
             text.resize(text.len().max(to), 0);
             text.splice(from..to, bytes.iter().copied());
-            self.set(text.clone().into(), NewEnd::Keep)?;
+            self.set(text.clone().into(), NewExpiry::Keep)?;
         }
         Ok(count(text.len()))
     }
@@ -241,10 +245,10 @@ impl Script<'_> {
         Ok(shown.entries.values_in(items).pop().map(field_json))
     }
 
-    /// Replaces the string or the field, and keeps the key's end.
+    /// Replaces the string or the field, and keeps the key's expiry.
     fn replace(&mut self, field: Option<&Bytes>, text: Bytes) -> Outcome<()> {
         match field {
-            None => self.set(text, NewEnd::Keep),
+            None => self.set(text, NewExpiry::Keep),
             Some(name) => self.step(
                 ValueType::Map,
                 name.clone(),
@@ -334,7 +338,7 @@ impl Script<'_> {
     ) -> Outcome<()> {
         self.request.id = self.request.id.wrapping_add(1 << 96);
         let seen = change.is_none().then(|| self.state.context.clone());
-        let mint = Mint {
+        let write = DecideRequest {
             kind,
             seen: seen.unwrap_or_default().into(),
             exact: false,
@@ -349,12 +353,12 @@ impl Script<'_> {
         };
         match decide(
             &self.state,
-            self.minted,
-            &mint,
+            self.own_actor,
+            &write,
             self.bounds,
             &mut self.open_epoch,
         ) {
-            Ok(decided) => (self.state, self.minted) = (decided.state, decided.minted),
+            Ok(decided) => (self.state, self.own_actor) = (decided.state, decided.own_actor),
             Err(Refused::Unfit(why, _)) => return Err(why.into()),
             Err(Refused::NothingToDelete(_)) => {}
             // The others need a condition, values that stay, or a repetition.

@@ -12,7 +12,7 @@ use crate::dynamo::version::tests::sibling;
 fn run(state: &State, now: u64, commands: &[KeyCommand]) -> (State, Vec<Returned>) {
     let mut script = Script {
         state: state.clone(),
-        minted: None,
+        own_actor: None,
         open_epoch: &mut || Actor {
             incarnation: Incarnation(now),
             epoch: 9,
@@ -22,7 +22,7 @@ fn run(state: &State, now: u64, commands: &[KeyCommand]) -> (State, Vec<Returned
             written: now,
             ..Bounds::NONE
         },
-        rule: &|wanted| wanted.map(|end| end.min(now + 1000)),
+        rule: &|wanted| wanted.map(|expiry| expiry.min(now + 1000)),
         request: RequestId {
             id: now.into(),
             fingerprint: 9,
@@ -32,11 +32,11 @@ fn run(state: &State, now: u64, commands: &[KeyCommand]) -> (State, Vec<Returned
     (script.state, returned)
 }
 
-fn set(value: &'static str, end: NewEnd) -> KeyCommand {
+fn set(value: &'static str, expiry: NewExpiry) -> KeyCommand {
     KeyCommand::Set {
         value: value.into(),
         exists: None,
-        end,
+        expiry,
     }
 }
 
@@ -46,11 +46,11 @@ fn shown(state: &State) -> Option<Bytes> {
 
 #[test]
 fn additions_on_both_sides_of_a_cut_add_up_and_of_two_strings_the_later_is_shown() {
-    let (base, _) = run(&State::default(), 1, &[set("100", NewEnd::Default)]);
+    let (base, _) = run(&State::default(), 1, &[set("100", NewExpiry::Default)]);
     let [a, b] = [2, 3].map(|now| run(&base, now, &[KeyCommand::Add(None, 1)]).0);
     assert_eq!(shown(&sync(&a, &b)).unwrap(), "102");
     let [a, b] = [(5, "later"), (4, "earlier")]
-        .map(|(now, text)| run(&base, now, &[set(text, NewEnd::Default)]).0);
+        .map(|(now, text)| run(&base, now, &[set(text, NewExpiry::Default)]).0);
     let both = sync(&a, &b);
     assert_eq!(
         (shown(&both).unwrap(), both.values().len()),
@@ -70,9 +70,9 @@ fn commands_of_one_list_see_each_other_and_a_refused_one_stops_none() {
         add.clone(),
         KeyCommand::Delete,
         add.clone(),
-        set("x", NewEnd::Default),
+        set("x", NewExpiry::Default),
         add.clone(),
-        set("1", NewEnd::Default),
+        set("1", NewExpiry::Default),
         add,
     ];
     let (state, returned) = run(&State::default(), 1, &commands);
@@ -105,13 +105,13 @@ fn ends_follow_the_rule_and_a_key_starts_afresh_after_its_end() {
     let (state, _) = run(
         &State::default(),
         1,
-        &[set("5", NewEnd::At(9000)), KeyCommand::Add(None, 1)],
+        &[set("5", NewExpiry::At(9000)), KeyCommand::Add(None, 1)],
     );
     assert_eq!(state.expiries(), [Some(1001)]);
     let (state, _) = run(
         &state,
         2,
-        &[KeyCommand::Expire(None, EndCondition::default())],
+        &[KeyCommand::Expire(None, ExpiryCondition::default())],
     );
     assert_eq!(state.expiries(), [Some(1002)]);
     let (state, returned) = run(&state, 1002, &[KeyCommand::Add(None, 1)]);
@@ -136,7 +136,7 @@ fn results_are_bounded() {
 
 #[test]
 fn a_permanent_value_that_is_appended_to_or_restored_gets_only_the_maximum_of_a_rule() {
-    let (permanent, _) = run(&State::default(), 1, &[set("a", NewEnd::Default)]);
+    let (permanent, _) = run(&State::default(), 1, &[set("a", NewExpiry::Default)]);
     let restore = KeyCommand::Restore(content(&permanent).unwrap());
     for command in [KeyCommand::Splice(None, "b".into()), restore] {
         assert_eq!(run(&permanent, 2, &[command]).0.expiries(), [Some(1002)]);
@@ -145,9 +145,9 @@ fn a_permanent_value_that_is_appended_to_or_restored_gets_only_the_maximum_of_a_
 
 #[test]
 fn all_commands_of_a_commit_count_lifetimes_from_its_time() {
-    let expire = KeyCommand::ExpireIn(300, EndCondition::default());
+    let expire = KeyCommand::ExpireIn(300, ExpiryCondition::default());
     let commands = [
-        set("0", NewEnd::In(200)),
+        set("0", NewExpiry::In(200)),
         KeyCommand::Add(None, 1),
         KeyCommand::Read,
     ];
@@ -165,15 +165,15 @@ fn the_latest_value_decides_also_once_it_has_expired_and_was_removed() {
         let steps = vec![(name.into(), SlotEdit::Put("1".into()))];
         KeyCommand::Edit(Edit::of(ValueType::Map, steps).unwrap())
     };
-    let expire = KeyCommand::Expire(Some(10), EndCondition::default());
+    let expire = KeyCommand::Expire(Some(10), ExpiryCondition::default());
     let old = [
-        set("7", NewEnd::Default),
-        set("x", NewEnd::Default),
+        set("7", NewExpiry::Default),
+        set("x", NewExpiry::Default),
         field("old"),
     ];
     let new = [
-        vec![set("8", NewEnd::At(10))],
-        vec![set("y", NewEnd::At(10))],
+        vec![set("8", NewExpiry::At(10))],
+        vec![set("y", NewExpiry::At(10))],
         vec![field("new"), expire],
     ];
     for (older, later) in old.iter().flat_map(|a| new.iter().map(move |b| (a, b))) {
@@ -209,7 +209,7 @@ fn the_latest_value_decides_also_once_it_has_expired_and_was_removed() {
     }
 }
 
-/// Each pair of commands runs on the two sides of a cut, before or after the key's end at 10. The
+/// Each pair of commands runs on the two sides of a cut, before or after the key's expiry at 10. The
 /// second side has the key, or has only fallbacks.
 #[test]
 fn p16_no_race_of_two_commands_brings_an_expired_key_back_or_makes_it_permanent() {
@@ -217,7 +217,7 @@ fn p16_no_race_of_two_commands_brings_an_expired_key_back_or_makes_it_permanent(
         KeyCommand::Edit(Edit::of(ValueType::Map, vec![(name.into(), step)]).unwrap())
     };
     let put = |name| field(name, SlotEdit::Put("1".into()));
-    let expire = |millis| KeyCommand::ExpireIn(millis, EndCondition::default());
+    let expire = |millis| KeyCommand::ExpireIn(millis, ExpiryCondition::default());
     let hash = [
         put("user"),
         put("seen"),
@@ -225,7 +225,7 @@ fn p16_no_race_of_two_commands_brings_an_expired_key_back_or_makes_it_permanent(
         field("x", SlotEdit::Remove),
     ];
     let counter = [100, 1].map(|amount| KeyCommand::Add(None, amount));
-    let base = [set("100", NewEnd::Default), KeyCommand::Add(None, 1)];
+    let base = [set("100", NewExpiry::Default), KeyCommand::Add(None, 1)];
     let has_first = |state: &State| match content(&state.at(16)).map(|it| it.value) {
         Some(HeldValue::Map(fields)) => fields.iter().any(|(name, _)| name == "user"),
         Some(HeldValue::Plain(number, _)) => number.len() == 3,

@@ -73,7 +73,7 @@ pub struct PeerIdentity {
 
 /// A process number as it appears in a header.
 #[must_use]
-pub fn life_name(life: u64) -> String {
+pub fn format_process_id(life: u64) -> String {
     format!("{life:016x}")
 }
 

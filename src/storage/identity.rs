@@ -35,7 +35,7 @@ pub(super) const VERSION: u8 = 1;
 pub struct Identity {
     /// A random id, created with the data directory.
     pub data_id: u64,
-    /// The incarnation under which this node mints.
+    /// The incarnation under which this node decides.
     pub incarnation: Incarnation,
     /// The number of starts.
     pub boot: u64,

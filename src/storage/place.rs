@@ -1,4 +1,4 @@
-//! Detects a copied data directory. The original may have minted since, so a copy with the same
+//! Detects a copied data directory. The original may have decided since, so a copy with the same
 //! incarnation would reuse dots.
 
 use std::fs::Metadata;

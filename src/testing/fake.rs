@@ -16,7 +16,8 @@ use crate::actors::view::background::tests::background;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifePublisher;
 use crate::actors::view::replica::{
-    MintReply, Minted, ReadReply, Replica, ReplicaKeys, ReplicaMint, ReplicaRead, ReplicaWrite,
+    AppliedWrite, DecideReply, ReadReply, Replica, ReplicaDecide, ReplicaKeys, ReplicaRead,
+    ReplicaWrite,
 };
 use crate::actors::view::ring_view::{RingPublisher, View};
 use crate::dynamo::coordinator::WriteOperation;
@@ -44,7 +45,7 @@ pub(crate) type Answer<T> = oneshot::Sender<Result<T, Fault>>;
 pub(crate) enum Asked {
     Read(ReplicaRead, Answer<ReadReply>),
     Write(ReplicaWrite, Answer<()>),
-    Mint(ReplicaMint, Answer<MintReply>),
+    Decide(ReplicaDecide, Answer<DecideReply>),
     Keys(ReplicaKeys, Answer<KeyReply>),
 }
 
@@ -90,11 +91,11 @@ impl Handler<ReplicaWrite> for Fake {
     }
 }
 
-impl Handler<ReplicaMint> for Fake {
-    type Result = ResponseFuture<Result<MintReply, Fault>>;
+impl Handler<ReplicaDecide> for Fake {
+    type Result = ResponseFuture<Result<DecideReply, Fault>>;
 
-    fn handle(&mut self, mint: ReplicaMint, _: &mut Self::Context) -> Self::Result {
-        self.ask(|answer| Asked::Mint(mint, answer))
+    fn handle(&mut self, write: ReplicaDecide, _: &mut Self::Context) -> Self::Result {
+        self.ask(|answer| Asked::Decide(write, answer))
     }
 }
 
@@ -125,7 +126,7 @@ impl Stage {
             Replica {
                 read: fake.clone().recipient(),
                 write: fake.clone().recipient(),
-                mint: fake.clone().recipient(),
+                decide: fake.clone().recipient(),
                 keys: fake.recipient(),
             }
         };
@@ -250,11 +251,11 @@ impl Stage {
         }
     }
 
-    /// The next thing that a replica is asked must be a mint.
-    pub(crate) async fn mint(&mut self) -> (String, ReplicaMint, Answer<MintReply>) {
+    /// The next thing that a replica is asked must be a decision.
+    pub(crate) async fn decide_write(&mut self) -> (String, ReplicaDecide, Answer<DecideReply>) {
         match self.next().await {
-            (node, Asked::Mint(mint, answer)) => (node, mint, answer),
-            other => panic!("not a mint: {other:?}"),
+            (node, Asked::Decide(write, answer)) => (node, write, answer),
+            other => panic!("not a decision: {other:?}"),
         }
     }
 
@@ -266,11 +267,11 @@ impl Stage {
         }
     }
 
-    /// Takes all pending calls, and returns the nodes that were asked to mint.
-    pub(crate) fn minters(&mut self) -> Vec<String> {
+    /// Takes all pending calls, and returns the nodes that were asked to decide.
+    pub(crate) fn deciders(&mut self) -> Vec<String> {
         let asked = std::iter::from_fn(|| self.asked.try_recv().ok());
-        let mints = asked.filter(|(_, asked)| matches!(asked, Asked::Mint(..)));
-        mints.map(|(node, _)| node.to_string()).collect()
+        let decisions = asked.filter(|(_, asked)| matches!(asked, Asked::Decide(..)));
+        decisions.map(|(node, _)| node.to_string()).collect()
     }
 
     /// Asserts that no further replica call is pending.
@@ -385,15 +386,15 @@ pub(crate) fn held(lives: &[u64]) -> ReadReply {
     (!lives.is_empty()).then(|| encode_state(&state(lives)))
 }
 
-/// The answer to a mint by a replica with this record and incarnation 9.
-pub(crate) fn minted(record: &State, asked: &ReplicaMint) -> MintReply {
+/// The answer to a decision by a replica with this record and incarnation 9.
+pub(crate) fn applied(record: &State, asked: &ReplicaDecide) -> DecideReply {
     let open = || Writer {
         incarnation: Incarnation(9),
         epoch: 1,
     };
     let Decided { state, answer, .. } =
-        decide(record, None, &asked.mint, Bounds::NONE, open).unwrap();
-    MintReply::Minted(Minted {
+        decide(record, None, &asked.write, Bounds::NONE, open).unwrap();
+    DecideReply::Applied(AppliedWrite {
         siblings: state.live().len(),
         state: encode_state(&state),
         answer,

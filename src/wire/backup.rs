@@ -80,7 +80,6 @@ pub struct BackupTotals {
     pub notes: u64,
     /// Records, including tombstones.
     pub records: u64,
-    /// Hints.
     pub hints: u64,
     /// The records and hints among these that were already damaged in the store.
     pub damaged: u64,

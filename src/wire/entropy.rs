@@ -30,7 +30,6 @@ pub struct RootsReply {
 pub struct LeavesCall {
     /// The epoch that the caller knows.
     pub epoch: u64,
-    /// Partitions.
     pub partitions: Vec<u16>,
 }
 
@@ -48,7 +47,6 @@ pub struct KeysCall {
     pub epoch: u64,
     /// The partition's number.
     pub partition: u16,
-    /// The leaves.
     pub leaves: Vec<u16>,
 }
 

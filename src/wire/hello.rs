@@ -9,7 +9,6 @@ use crate::dynamo::membership::rollback_detection::Boot;
 /// The version and capabilities of a node's program.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Program {
-    /// Its version.
     pub version: String,
     /// The minor version of its peer protocol.
     #[serde(default)]

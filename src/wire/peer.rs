@@ -4,7 +4,7 @@
 mod codec;
 mod size;
 
-pub use size::mint_size;
+pub use size::request_size;
 
 use std::time::Duration;
 
@@ -13,12 +13,12 @@ use bytes::Bytes;
 use super::pack::Malformed;
 use super::state::{StateError, decode_state, encode_state};
 use super::trace::TraceId;
-use crate::dynamo::coordinator::MintOutcome;
+use crate::dynamo::coordinator::DecideOutcome;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
-pub use crate::dynamo::version::Minted;
-use crate::dynamo::version::{Mint, Refused, Unfit};
+pub use crate::dynamo::version::AppliedWrite;
+use crate::dynamo::version::{DecideRequest, Refused, Unfit};
 
 /// Major version of the peer protocol; a node refuses peers of another one.
 pub const PROTOCOL: &str = "1";
@@ -59,9 +59,9 @@ pub struct Batch {
     pub epoch: u64,
     /// What to do, in order.
     pub ops: Vec<Op>,
-    /// Mints whose replies, in earlier batches, have reached their coordinators.
-    pub heard: Vec<u128>,
-    /// Whether all operations are mints that may be answered with [`MintReply::Unsynced`]. An older
+    /// Decisions whose replies, in earlier batches, have reached their coordinators.
+    pub confirmed: Vec<u128>,
+    /// Whether all operations are decisions that may be answered with [`DecideReply::Unsynced`]. An older
     /// node ignores this, and syncs first.
     pub ahead: bool,
 }
@@ -69,7 +69,6 @@ pub struct Batch {
 /// One operation and the time left for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Op {
-    /// The key.
     pub key: Key,
     /// The role in which the node is addressed.
     pub set: OwnerSet,
@@ -93,7 +92,7 @@ pub enum Action {
     /// Merge this encoded state.
     Write(Bytes),
     /// Apply a client's write.
-    Mint(Mint),
+    Decide(DecideRequest),
 }
 
 /// The answer to a [`Batch`]: one result per operation, in order.
@@ -112,18 +111,18 @@ pub enum Done {
     Read(Option<Bytes>),
     /// Merged and durable.
     Written,
-    /// The outcome of a mint.
-    Mint(MintReply),
+    /// The outcome of a decision.
+    Decide(DecideReply),
 }
 
-/// The outcome of a write at its minter.
+/// The outcome of a write at its deciding owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MintReply {
+pub enum DecideReply {
     /// It is durable there.
-    Minted(Minted),
-    /// It is decided, and may be sent to other replicas. The minter does not count for the quorum until
+    Applied(AppliedWrite),
+    /// It is decided, and may be sent to other replicas. The deciding owner does not count for the quorum until
     /// it has acknowledged the state as they do.
-    Unsynced(Minted),
+    Unsynced(AppliedWrite),
     /// A create found a live value, or the write's condition failed; the encoded state.
     AlreadyExists(Bytes),
     /// A delete found nothing; the encoded state.
@@ -136,7 +135,7 @@ pub enum MintReply {
     RequestReused,
 }
 
-impl From<&Refused> for MintReply {
+impl From<&Refused> for DecideReply {
     fn from(refused: &Refused) -> Self {
         match refused {
             Refused::AlreadyExists(state) => Self::AlreadyExists(encode_state(state)),
@@ -148,17 +147,17 @@ impl From<&Refused> for MintReply {
     }
 }
 
-impl MintReply {
+impl DecideReply {
     /// The reply as its coordinator needs it, with the state of a refusal decoded.
-    pub fn decoded(self) -> Result<MintOutcome, StateError> {
+    pub fn decoded(self) -> Result<DecideOutcome, StateError> {
         let (refusal, encoded): (fn(_) -> _, _) = match self {
-            Self::Minted(minted) => return Ok(MintOutcome::Synced(minted)),
-            Self::Unsynced(minted) => return Ok(MintOutcome::Unsynced(minted)),
+            Self::Applied(applied) => return Ok(DecideOutcome::Synced(applied)),
+            Self::Unsynced(applied) => return Ok(DecideOutcome::Unsynced(applied)),
             Self::RequestReused => {
-                return Ok(MintOutcome::Refused(Refused::RequestReused, Bytes::new()));
+                return Ok(DecideOutcome::Refused(Refused::RequestReused, Bytes::new()));
             }
             Self::Unfit(why, state) => {
-                return Ok(MintOutcome::Refused(
+                return Ok(DecideOutcome::Refused(
                     Refused::Unfit(why, decode_state(&state)?),
                     state,
                 ));
@@ -167,7 +166,7 @@ impl MintReply {
             Self::NothingToDelete(state) => (Refused::NothingToDelete, state),
             Self::TooManySiblings(state) => (Refused::TooManySiblings, state),
         };
-        Ok(MintOutcome::Refused(
+        Ok(DecideOutcome::Refused(
             refusal(decode_state(&encoded)?),
             encoded,
         ))

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 pub struct SteadyCall {
     /// The epoch that the caller knows.
     pub epoch: u64,
-    /// Partitions.
     pub partitions: Vec<u16>,
 }
 

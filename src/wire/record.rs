@@ -22,8 +22,8 @@ const LONGEST_HEADER: usize = CHECKED_FROM + 1 + 16;
 /// A stored record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// This node's own actor for the record, if it has minted on it. Local: never sent.
-    pub minted: Option<Actor>,
+    /// This node's own actor for the record, if it has decided a write to it. Local: never sent.
+    pub own_actor: Option<Actor>,
     /// The encoded state, a slice of the record.
     pub state: Bytes,
 }
@@ -47,9 +47,9 @@ pub enum RecordError {
 
 /// The record of an encoded state.
 #[must_use]
-pub fn encode_record(state: &[u8], minted: Option<Actor>) -> Bytes {
+pub fn encode_record(state: &[u8], own_actor: Option<Actor>) -> Bytes {
     let mut out = Vec::with_capacity(LONGEST_HEADER + state.len());
-    put_header(&mut out, minted);
+    put_header(&mut out, own_actor);
     out.extend_from_slice(state);
     seal(out)
 }
@@ -57,9 +57,9 @@ pub fn encode_record(state: &[u8], minted: Option<Actor>) -> Bytes {
 /// The record of a state, without a copy between the two encodings. The encoded state is the
 /// second result, a slice of the first.
 #[must_use]
-pub fn encode_state_record(state: &State, minted: Option<Actor>) -> (Bytes, Bytes) {
+pub fn encode_state_record(state: &State, own_actor: Option<Actor>) -> (Bytes, Bytes) {
     let mut out = Vec::with_capacity(LONGEST_HEADER + size_hint(state));
-    put_header(&mut out, minted);
+    put_header(&mut out, own_actor);
     let header = out.len();
     append_state(&mut out, state);
     let record = seal(out);
@@ -72,10 +72,10 @@ pub fn encode_state_record(state: &State, minted: Option<Actor>) -> (Bytes, Byte
 /// # Errors
 /// [`RecordError`]; never panics, whatever the bytes.
 pub fn decode_record(mut record: Bytes) -> Result<Record, RecordError> {
-    let (minted, state) = record_parts(&record)?;
+    let (own_actor, state) = record_parts(&record)?;
     record.advance(record.len() - state.len());
     Ok(Record {
-        minted,
+        own_actor,
         state: record,
     })
 }
@@ -91,18 +91,18 @@ pub fn record_parts(record: &[u8]) -> Result<(Option<Actor>, &[u8]), RecordError
         return Err(RecordError::Checksum);
     }
     let (&flag, rest) = checked.split_first().ok_or(RecordError::Truncated)?;
-    let (minted, length) = match flag {
+    let (own_actor, length) = match flag {
         WITHOUT_ACTOR => (None, 0),
         WITH_ACTOR => (Some(actor_in(rest).ok_or(RecordError::Truncated)?), 16),
         _ => return Err(RecordError::Header),
     };
-    Ok((minted, rest.split_at(length).1))
+    Ok((own_actor, rest.split_at(length).1))
 }
 
-fn put_header(out: &mut Vec<u8>, minted: Option<Actor>) {
+fn put_header(out: &mut Vec<u8>, own_actor: Option<Actor>) {
     out.put_u8(RECORD_VERSION);
     out.put_u32(0);
-    if let Some(actor) = minted {
+    if let Some(actor) = own_actor {
         out.put_u8(WITH_ACTOR);
         out.put_u64(actor.incarnation.0);
         out.put_u64(actor.epoch);
@@ -141,25 +141,25 @@ mod tests {
         epoch: 65_537,
     };
 
-    fn minted() -> impl Strategy<Value = Option<Actor>> {
+    fn own_actor() -> impl Strategy<Value = Option<Actor>> {
         prop_oneof![Just(None), Just(Some(ACTOR))]
     }
 
     proptest! {
         #[test]
-        fn a_record_reads_back(state: Vec<u8>, minted in minted()) {
-            let record = decode_record(encode_record(&state, minted)).unwrap();
-            assert_eq!((record.minted, record.state.as_ref()), (minted, state.as_slice()));
+        fn a_record_reads_back(state: Vec<u8>, own_actor in own_actor()) {
+            let record = decode_record(encode_record(&state, own_actor)).unwrap();
+            assert_eq!((record.own_actor, record.state.as_ref()), (own_actor, state.as_slice()));
         }
 
         #[test]
         fn a_flipped_bit_or_a_cut_is_noticed(
             state: Vec<u8>,
-            minted in minted(),
+            own_actor in own_actor(),
             at: proptest::sample::Index,
             bit in 0..8_u8,
         ) {
-            let whole = encode_record(&state, minted);
+            let whole = encode_record(&state, own_actor);
             let at = at.index(whole.len());
             let mut flipped = whole.to_vec();
             flipped[at] ^= 1 << bit;
@@ -223,7 +223,7 @@ mod tests {
         assert_eq!(encode_record(&state, Some(ACTOR)), golden);
         let (record, slice) = encode_state_record(&golden_state(), Some(ACTOR));
         assert_eq!((record, slice), (golden.clone(), state.clone()));
-        let minted = Some(ACTOR);
-        assert_eq!(decode_record(golden), Ok(Record { minted, state }));
+        let own_actor = Some(ACTOR);
+        assert_eq!(decode_record(golden), Ok(Record { own_actor, state }));
     }
 }

@@ -249,7 +249,7 @@ fn write_remembered(out: &mut Vec<u8>, remembered: &Remembered) {
     let (mut map, reason) = (MapWriter::new(out), remembered.reason);
     map.triple("dot", dot_out(remembered.dot));
     map.triple("request", request_out(remembered.request));
-    map.flag("brief", matches!(reason, Reason::Afar | Reason::Retried));
+    map.flag("brief", matches!(reason, Reason::Remote | Reason::Retried));
     map.flag(
         "doubtful",
         matches!(reason, Reason::Doubtful | Reason::Retried),
@@ -276,7 +276,7 @@ fn read_remembered(input: &mut Unpacker<'_>) -> Result<Remembered, Malformed> {
         reason: match (brief, doubtful) {
             (true, true) => Reason::Retried,
             (false, true) => Reason::Doubtful,
-            (true, false) => Reason::Afar,
+            (true, false) => Reason::Remote,
             (false, false) if late => Reason::Late,
             (false, false) => Reason::Keyed,
         },

@@ -93,7 +93,6 @@ pub struct Burden {
 /// A node's retired partitions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OldCopies {
-    /// Partitions.
     pub partitions: u64,
     /// Keys with a value in them.
     pub keys: u64,

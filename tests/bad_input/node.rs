@@ -22,7 +22,7 @@ use quorate::dynamo::node_id::{Incarnation, NodeId};
 use quorate::dynamo::quorum::{Acks, Shortfall};
 use quorate::dynamo::ring::ClusterId;
 use quorate::dynamo::version::{
-    self, Bounds, Clock, Mint, Reason, Refused, RequestId, State, decide,
+    self, Bounds, Clock, DecideRequest, Reason, Refused, RequestId, State, decide,
 };
 use quorate::http::access::{Access, Audience};
 use quorate::http::client_api::{self, ClientApi};
@@ -182,7 +182,7 @@ impl Handler<Write> for OneReplica {
     fn handle(&mut self, write: Write, _: &mut Self::Context) -> Self::Result {
         let write = write.operation;
         fail_if_told_to(&write.key)?;
-        let (record, minted) = self.records.entry(write.key.clone()).or_default();
+        let (record, own_actor) = self.records.entry(write.key.clone()).or_default();
         self.requests += 1;
         let anonymous = RequestId {
             id: self.requests,
@@ -196,7 +196,7 @@ impl Handler<Write> for OneReplica {
             return Err(Failure::ConditionFailed(record.clone(), ACKS));
         }
         let now = || Clock::of(record);
-        let mint = Mint {
+        let to_decide = DecideRequest {
             kind: write.kind,
             seen: write.clock.clone().unwrap_or_else(now),
             exact: false,
@@ -220,10 +220,10 @@ impl Handler<Write> for OneReplica {
                 epoch: *epochs,
             }
         };
-        match decide(record, *minted, &mint, BOUNDS, open) {
+        match decide(record, *own_actor, &to_decide, BOUNDS, open) {
             Ok(decided) => {
                 *record = decided.state;
-                *minted = decided.minted;
+                *own_actor = decided.own_actor;
                 Ok(WriteAnswer {
                     clock: decided.answer,
                     siblings: record.values().len(),

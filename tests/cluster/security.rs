@@ -98,11 +98,11 @@ fn a_secret_is_changed_in_three_steps_under_load_and_nobody_notices() {
 }
 
 /// The bytes that one caller has sent.
-type Heard = Arc<Mutex<Vec<u8>>>;
+type Captured = Arc<Mutex<Vec<u8>>>;
 
 /// The bytes that all callers of one node have sent.
 #[derive(Clone, Default)]
-struct Recording(Arc<Mutex<Vec<Heard>>>);
+struct Recording(Arc<Mutex<Vec<Captured>>>);
 
 impl Recording {
     /// Listens on `here` and forwards all traffic to a node.
@@ -110,13 +110,13 @@ impl Recording {
         let (listener, recording) = (TcpListener::bind(here).unwrap(), self.clone());
         spawn(move || {
             for caller in listener.incoming() {
-                let (caller, heard) = (caller.unwrap(), Heard::default());
-                recording.0.lock().unwrap().push(heard.clone());
+                let (caller, captured) = (caller.unwrap(), Captured::default());
+                recording.0.lock().unwrap().push(captured.clone());
                 let Ok(target) = TcpStream::connect(&node) else {
                     continue;
                 };
                 let back = (target.try_clone().unwrap(), caller.try_clone().unwrap());
-                spawn(move || pass_on(caller, target, Some(&heard)));
+                spawn(move || pass_on(caller, target, Some(&captured)));
                 spawn(move || pass_on(back.0, back.1, None));
             }
         });
@@ -125,16 +125,16 @@ impl Recording {
     fn all(&self) -> Vec<Vec<u8>> {
         let all = self.0.lock().unwrap();
         all.iter()
-            .map(|heard| heard.lock().unwrap().clone())
+            .map(|captured| captured.lock().unwrap().clone())
             .collect()
     }
 }
 
-fn pass_on(mut from: TcpStream, mut to: TcpStream, heard: Option<&Mutex<Vec<u8>>>) {
+fn pass_on(mut from: TcpStream, mut to: TcpStream, captured: Option<&Mutex<Vec<u8>>>) {
     let mut bytes = [0; 16 * 1024];
     while let Ok(n @ 1..) = from.read(&mut bytes) {
-        if let Some(heard) = heard {
-            heard.lock().unwrap().extend_from_slice(&bytes[..n]);
+        if let Some(captured) = captured {
+            captured.lock().unwrap().extend_from_slice(&bytes[..n]);
         }
         if to.write_all(&bytes[..n]).is_err() {
             break;
@@ -173,15 +173,15 @@ fn a_recording_of_what_nodes_say_reveals_nothing_and_changes_nothing_when_replay
     write_all("of the second");
     let spoken: usize = recorded.iter().map(Vec::len).sum();
     assert!(spoken > 10_000, "only {spoken} bytes were recorded");
-    for heard in &recorded {
-        let text = String::from_utf8_lossy(heard);
+    for captured in &recorded {
+        let text = String::from_utf8_lossy(captured);
         for word in ["a value of the first round", "x-quorate", "POST"] {
             assert!(!text.contains(word), "{word} can be read");
         }
         let mut again = TcpStream::connect(&own).unwrap();
         again.set_read_timeout(Some(SOON)).unwrap();
         // The node may end the connection at any time.
-        drop(again.write_all(heard));
+        drop(again.write_all(captured));
         drop(again.shutdown(std::net::Shutdown::Write));
         let mut answer = Vec::new();
         drop(again.read_to_end(&mut answer));

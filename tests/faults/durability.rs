@@ -81,7 +81,7 @@ fn p1_sigkill_of_all_nodes_under_load_loses_no_acknowledged_write() {
 }
 
 /// One node is restored from a backup in a running cluster. If it reused dots that it has already
-/// minted, the writes under those dots would be lost silently.
+/// decided, the writes under those dots would be lost silently.
 #[test]
 fn p2_a_node_whose_store_went_back_in_time_loses_no_later_write() {
     let mut cluster = Cluster::start(3);

@@ -153,7 +153,7 @@ fn p5_with_two_of_three_owners_dead_a_fallback_counts_and_what_it_took_comes_hom
 }
 
 #[test]
-fn p5_with_all_owners_dead_fallbacks_mint_and_their_hints_survive_their_own_death() {
+fn p5_with_all_owners_dead_fallbacks_decide_and_their_hints_survive_their_own_death() {
     let mut cluster = Cluster::start(5);
     let client = Client::new();
     let (owners, others) = homes(&cluster, "cart");

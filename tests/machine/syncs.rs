@@ -47,9 +47,9 @@ fn last_sync_began(log: &PathBuf) -> Option<f64> {
     line.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// Creates are minted by a key's first owner, which is another node for two of three coordinators.
+/// Creates are decided by a key's first owner, which is another node for two of three coordinators.
 #[test]
-fn on_slow_disks_all_owners_sync_a_write_at_the_same_time_wherever_it_is_minted() {
+fn on_slow_disks_all_owners_sync_a_write_at_the_same_time_wherever_it_is_decided() {
     const SYNC: Duration = Duration::from_millis(40);
     let delay = format!("inject=fdatasync:delay_enter={}", SYNC.as_micros());
     let (cluster, logs) = traced_cluster(&["-ttt", "-e", &delay]);

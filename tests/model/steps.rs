@@ -33,7 +33,7 @@ impl World {
             Action::Pull { node, from } => self.pull(&mut state, node, from),
             Action::Flip { node, at, answered } => self.flip(&mut state, node, at, answered),
             Action::Bring { node } => self.bring(&mut state, node),
-            Action::Hear { node, from } => state.nodes[usize::from(node)].heard |= 1 << from,
+            Action::Hear { node, from } => state.nodes[usize::from(node)].reported |= 1 << from,
             Action::Crash { node } => {
                 state.crashes = state.crashes.saturating_sub(1);
                 self.crash(&mut state, node);
@@ -56,7 +56,7 @@ impl World {
         let rings = numbered(&state.nodes).map(|(other, it)| (other, it.ring));
         let others: Vec<(u8, u8)> = rings.filter(|(other, _)| *other != node).collect();
         let it = &mut state.nodes[usize::from(node)];
-        (it.seen, it.pulled, it.got, it.heard, it.done) = ((0, 0), 0, 0, 0, false);
+        (it.seen, it.pulled, it.got, it.reported, it.done) = ((0, 0), 0, 0, 0, false);
         match self.scenario.fault {
             Fault::ForgetsPromises => it.acceptor = blank,
             Fault::ForgetsAndFallsSilent => {
@@ -184,7 +184,7 @@ impl World {
             return;
         }
         if !tables.ring(ring).goes_on_from(tables.ring(it.ring)) {
-            (it.verified, it.flips, it.done, it.heard) = (false, 0, false, 0);
+            (it.verified, it.flips, it.done, it.reported) = (false, 0, false, 0);
         }
         drop(tables);
         it.ring = ring;
@@ -304,7 +304,7 @@ impl World {
 
     /// Whether a read under this ring succeeds without the records of the `unheard` nodes. A
     /// coordinator asks the incoming owners only after an owner has reported that it has flipped.
-    fn is_read_without(&self, state: &State, ring: u8, unheard: Bits) -> bool {
+    fn is_read_without(&self, state: &State, ring: u8, missing: Bits) -> bool {
         let mut tables = self.tables();
         let key = tables.facts(ring).key;
         let mut says = |incoming: bool| {
@@ -316,7 +316,7 @@ impl World {
                 let set = usize::from(incoming && key.incoming & 1 << node != 0);
                 let admitted = tables.admits(node, it.ring, it.verified, it.flips);
                 match admitted.reads[set] {
-                    Ok(()) if unheard & 1 << node == 0 => Says::Blind,
+                    Ok(()) if missing & 1 << node == 0 => Says::Blind,
                     Err(Refusal::Flipped) => Says::Flipped,
                     _ => Says::Nothing,
                 }

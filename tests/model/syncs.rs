@@ -1,9 +1,9 @@
 //! The order of syncs in a write, with a crash between any two steps. The model drives the product's
-//! `decide`, `sync`, `may_go_ahead` and `actor_after_crash`.
+//! `decide`, `sync`, `may_send_before_sync` and `actor_after_crash`.
 //!
-//! Two owners mint three writes of one key, each with or without the clock of a read. A sent state
+//! Two owners decide three writes of one key, each with or without the clock of a read. A sent state
 //! arrives at any time, repeatedly, or never, and a third owner may keep it permanently. So every
-//! state that has left the node that minted it counts as acknowledged. There are two crashes. The
+//! state that has left the node that decided it counts as acknowledged. There are two crashes. The
 //! record starts near the limit on actors.
 
 use quorate::dynamo::version::Terms;
@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 
 use quorate::dynamo::node_id::Incarnation;
 use quorate::dynamo::version::{
-    Actor, Body, Bounds, Clock, Dot, MOST_ACTORS_AHEAD, Mint, RequestId, State, WriteKind, decide,
-    sync,
+    Actor, Body, Bounds, Clock, DecideRequest, Dot, MAX_ACTORS_UNSYNCED, RequestId, State,
+    WriteKind, decide, sync,
 };
 use stateright::{Checker, Model, Property};
 
@@ -55,7 +55,7 @@ struct Replicas {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Step {
-    Mint {
+    Decide {
         has_read: bool,
     },
     /// One of [`Replicas::visible`].
@@ -97,18 +97,18 @@ impl Syncs {
     /// Loads the record as the store does.
     fn load(&self, owner: &Owner) -> Record {
         owner.batch.clone().unwrap_or_else(|| {
-            let (state, minted) = owner.disk.clone();
+            let (state, own_actor) = owner.disk.clone();
             let since_crash = if self.0 == Rule::KeepsActor {
                 0
             } else {
                 owner.since_crash
             };
-            let minted = state.actor_after_crash(minted, since_crash);
-            (state, minted)
+            let own_actor = state.actor_after_crash(own_actor, since_crash);
+            (state, own_actor)
         })
     }
 
-    fn mint(&self, world: &mut Replicas, node: usize, has_read: bool) {
+    fn decide_write(&self, world: &mut Replicas, node: usize, has_read: bool) {
         let read = has_read.then(|| (Clock::of(&world.merged()), world.values()));
         let (seen, values) = read.unwrap_or_default();
         let id = world.seen.len() as u128;
@@ -121,7 +121,7 @@ impl Syncs {
             .copied()
             .collect();
         world.seen.push(all);
-        let mint = Mint {
+        let to_decide = DecideRequest {
             kind: WriteKind::Put,
             seen,
             exact: false,
@@ -132,16 +132,16 @@ impl Syncs {
             merged: None,
         };
         let owner = &mut world.owners[node];
-        let (state, minted) = self.load(owner);
+        let (state, own_actor) = self.load(owner);
         let open = || {
             owner.next_epoch += 1;
             actor(node, owner.next_epoch - 1)
         };
-        let decided = decide(&state, minted, &mint, Bounds::NONE, open).expect("a put");
-        if decided.state.may_go_ahead() || self.0 == Rule::AlwaysAhead {
+        let decided = decide(&state, own_actor, &to_decide, Bounds::NONE, open).expect("a put");
+        if decided.state.may_send_before_sync() || self.0 == Rule::AlwaysAhead {
             world.sent.push(decided.state.clone());
         }
-        owner.batch = Some((decided.state, decided.minted));
+        owner.batch = Some((decided.state, decided.own_actor));
     }
 }
 
@@ -175,7 +175,7 @@ impl Model for Syncs {
                 crashes: 0,
             }
         };
-        (MOST_ACTORS_AHEAD - 2..=MOST_ACTORS_AHEAD)
+        (MAX_ACTORS_UNSYNCED - 2..=MAX_ACTORS_UNSYNCED)
             .map(with)
             .collect()
     }
@@ -183,7 +183,7 @@ impl Model for Syncs {
     fn actions(&self, world: &Replicas, actions: &mut Vec<Self::Action>) {
         let mut steps = vec![Step::Sync];
         if world.seen.len() < WRITES {
-            steps.extend([true, false].map(|has_read| Step::Mint { has_read }));
+            steps.extend([true, false].map(|has_read| Step::Decide { has_read }));
             steps.extend((0..world.visible().count()).map(Step::Merge));
             steps.extend((world.crashes < CRASHES).then_some(Step::Crash));
         }
@@ -194,11 +194,11 @@ impl Model for Syncs {
         let mut world = before.clone();
         let owner = &mut world.owners[node];
         match step {
-            Step::Mint { has_read } => self.mint(&mut world, node, has_read),
+            Step::Decide { has_read } => self.decide_write(&mut world, node, has_read),
             Step::Merge(which) => {
-                let (state, minted) = self.load(owner);
+                let (state, own_actor) = self.load(owner);
                 let merged = Some(sync(&state, before.visible().nth(which)?));
-                owner.batch = Some((merged.filter(|merged| *merged != state)?, minted));
+                owner.batch = Some((merged.filter(|merged| *merged != state)?, own_actor));
             }
             Step::Sync => owner.disk = owner.batch.take()?,
             Step::Crash => {

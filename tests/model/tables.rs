@@ -198,7 +198,7 @@ impl Tables {
     pub(crate) fn silence(&mut self, others: impl Iterator<Item = (u8, u8)>) -> u16 {
         let mut silence = VoteSuspension::default();
         for (node, ring) in others {
-            silence.hear(id(node), self.facts(ring).epoch);
+            silence.note_epoch(id(node), self.facts(ring).epoch);
         }
         self.silences.number(Some(silence))
     }
@@ -341,17 +341,17 @@ impl Tables {
 
     /// The change that a node's lifecycle proposes by itself. `done` says whether its own transfers
     /// are done, and `heard` holds the nodes that have reported theirs as done.
-    pub(crate) fn wants(&mut self, node: u8, ring: u8, done: bool, heard: Bits) -> Option<u16> {
-        let (done, heard) = if self.fault == Planted::RetiresUnverified {
+    pub(crate) fn wants(&mut self, node: u8, ring: u8, done: bool, reported: Bits) -> Option<u16> {
+        let (done, reported) = if self.fault == Planted::RetiresUnverified {
             (true, 0b1111)
         } else {
-            (done, heard)
+            (done, reported)
         };
-        let place = (node, ring, done, heard);
+        let place = (node, ring, done, reported);
         if let Some(known) = self.lives.get(&place) {
             return *known;
         }
-        let wanted = wanted(node, self.ring(ring), done, heard);
+        let wanted = wanted(node, self.ring(ring), done, reported);
         let wanted = wanted.map(|change| self.changes.number(change));
         self.lives.insert(place, wanted);
         wanted
@@ -367,7 +367,7 @@ fn ballot((round, node): Rank) -> Option<Ballot> {
 
 /// Runs a lifecycle from this ring for a few simulated seconds with these reports, and returns the
 /// change it proposes.
-fn wanted(node: u8, ring: &Arc<Ring>, done: bool, heard: Bits) -> Option<Change> {
+fn wanted(node: u8, ring: &Arc<Ring>, done: bool, reported: Bits) -> Option<Change> {
     let me = Me {
         member: member(node),
         seeds: 3,
@@ -387,7 +387,7 @@ fn wanted(node: u8, ring: &Arc<Ring>, done: bool, heard: Bits) -> Option<Change>
         dice,
     };
     effects.extend(life.handle(tick(0, 0)));
-    for other in each(heard).filter(|other| *other != node) {
+    for other in each(reported).filter(|other| *other != node) {
         let hello = Hello {
             from: member(other),
             state: NodeState::Ready,
@@ -401,7 +401,7 @@ fn wanted(node: u8, ring: &Arc<Ring>, done: bool, heard: Bits) -> Option<Change>
             fresh: false,
             level: quorate::dynamo::membership::lifecycle::LevelReport::default(),
         };
-        effects.extend(life.handle(LifecycleEvent::Heard(Box::new(hello))));
+        effects.extend(life.handle(LifecycleEvent::HelloReceived(Box::new(hello))));
     }
     for now in [2, 4, 8] {
         effects.extend(life.handle(tick(now, 0)));

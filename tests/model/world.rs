@@ -42,7 +42,7 @@ pub(crate) struct Node {
     /// Whether this node's lifecycle knows that its transfers are done.
     pub(crate) done: bool,
     /// The nodes that have reported that their transfers are done.
-    pub(crate) heard: Bits,
+    pub(crate) reported: Bits,
 }
 
 /// An attempt to change the ring. Its requests may arrive after the proposer has died.
@@ -158,7 +158,7 @@ impl World {
             pulled: 0,
             got: 0,
             done: false,
-            heard: 0,
+            reported: 0,
         };
         let state = State {
             nodes: [node; 4],
@@ -196,7 +196,7 @@ impl World {
         let it = state.nodes[usize::from(node)];
         let mut tables = self.tables();
         let mut out: Vec<u16> = tables
-            .wants(node, it.ring, it.done, it.heard)
+            .wants(node, it.ring, it.done, it.reported)
             .into_iter()
             .collect();
         let has_flipped = state.nodes.iter().any(|it| it.flips != 0);
@@ -220,7 +220,7 @@ impl World {
     /// The end of the move under way, if the node's lifecycle wants it.
     pub(crate) fn ends_of_move(&self, state: &State, node: u8) -> Vec<u16> {
         let it = state.nodes[usize::from(node)];
-        let wanted = self.tables().wants(node, it.ring, it.done, it.heard);
+        let wanted = self.tables().wants(node, it.ring, it.done, it.reported);
         wanted.into_iter().collect()
     }
 
@@ -257,7 +257,7 @@ impl World {
         }
         for (node, it) in there() {
             let tells = |(from, other): &(u8, &Node)| {
-                *from != node && other.done && other.ring == it.ring && it.heard & 1 << from == 0
+                *from != node && other.done && other.ring == it.ring && it.reported & 1 << from == 0
             };
             let all = there().filter(tells);
             out.extend(all.map(|(from, _)| Action::Hear { node, from }));
@@ -281,7 +281,7 @@ impl World {
         let it = state.nodes[usize::from(node)];
         state.attempts.iter().any(mine)
             || it.seen != (0, 0)
-            || it.pulled | it.got | it.heard != 0
+            || it.pulled | it.got | it.reported != 0
             || it.done
             || matches!(
                 self.scenario.fault,

@@ -76,15 +76,15 @@ pub(crate) const RULES: [(Mutant, &str, &[Test]); 54] = [
         ],
     ),
     (
-        Mutant::MinterCountsUnsynced,
+        Mutant::DeciderCountsUnsynced,
         "P1: W nodes have synced before the 2xx",
         &[
             FAULTS,
             lib(
-                "actors::requests::write_coordinator::tests::unsynced::a_minter_counts_only_once_it_has_synced",
+                "actors::requests::write_coordinator::tests::unsynced::a_decider_counts_only_once_it_has_synced",
             ),
             lib(
-                "actors::requests::write_coordinator::tests::unsynced::a_remote_minter_that_replied_before_its_sync_counts_like_any_owner",
+                "actors::requests::write_coordinator::tests::unsynced::a_remote_decider_that_replied_before_its_sync_counts_like_any_owner",
             ),
         ],
     ),
@@ -95,7 +95,7 @@ pub(crate) const RULES: [(Mutant, &str, &[Test]); 54] = [
             FAULTS,
             NO_FAULT,
             lib(
-                "actors::requests::write_coordinator::tests::a_write_that_was_minted_and_found_no_quorum_is_unknown",
+                "actors::requests::write_coordinator::tests::a_write_that_was_decided_and_found_no_quorum_is_unknown",
             ),
         ],
     ),
@@ -132,7 +132,7 @@ pub(crate) const RULES: [(Mutant, &str, &[Test]); 54] = [
             lib("storage::conformance::fjall::hints_are_kept_by_target_apart_from_records"),
             (
                 "faults",
-                "hints::p5_with_all_owners_dead_fallbacks_mint_and_their_hints_survive_their_own_death",
+                "hints::p5_with_all_owners_dead_fallbacks_decide_and_their_hints_survive_their_own_death",
             ),
         ],
     ),
@@ -197,7 +197,7 @@ pub(crate) const RULES: [(Mutant, &str, &[Test]); 54] = [
         ],
     ),
     (
-        Mutant::OneClockEndsValues,
+        Mutant::OneClockExpiresValues,
         "most owners end a value",
         &[
             lib("dynamo::version::expiry::tests::one_wrong_clock_ends_nothing"),
@@ -318,7 +318,7 @@ pub(crate) const RULES: [(Mutant, &str, &[Test]); 54] = [
         &[SESSIONS, SPECIFIED],
     ),
     (
-        Mutant::EarlierEndWins,
+        Mutant::EarlierExpiryWins,
         "nothing expires earlier than its writer was told",
         &[SESSIONS, SPECIFIED],
     ),
@@ -364,7 +364,7 @@ pub(crate) const RULES: [(Mutant, &str, &[Test]); 54] = [
         )],
     ),
     (
-        Mutant::EndedLifeIsForgotten,
+        Mutant::ExpiredLifeIsForgotten,
         "P16: a life ends what arrives late",
         &[LONG_CUTS],
     ),

@@ -19,7 +19,9 @@ use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::read_pool::PARALLEL_READS;
 use crate::actors::store::store_keeper::{Apply, Settle, StoreKeeper, StoreOp};
 use crate::actors::view::life_view::{GoingDown, LifeView};
-use crate::actors::view::replica::{Ahead, ReplicaContext, ReplicaMint, ReplicaRead, ReplicaWrite};
+use crate::actors::view::replica::{
+    Ahead, ReplicaContext, ReplicaDecide, ReplicaRead, ReplicaWrite,
+};
 use crate::actors::view::ring_view::{KeeperError, RingView};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
@@ -175,10 +177,10 @@ impl PeerHandle {
                     ops.push(StoreOp::Write(write.into()));
                     None
                 }
-                Action::Mint(mint) => {
-                    ops.push(StoreOp::Mint(ReplicaMint {
+                Action::Decide(write) => {
+                    ops.push(StoreOp::Decide(ReplicaDecide {
                         key,
-                        mint,
+                        write,
                         context,
                         ahead: if batch.ahead { Ahead::Reply } else { Ahead::No },
                     }));
@@ -189,8 +191,8 @@ impl PeerHandle {
         if !cold.is_empty() {
             self.read_cold(cold, &mut results, &mut reply_size).await;
         }
-        let stored = self.apply(ops, batch.heard).await?;
-        // Unlike a read, an applied mint cannot be postponed. Its coordinator treats it as
+        let stored = self.apply(ops, batch.confirmed).await?;
+        // Unlike a read, an applied write cannot be postponed. Its coordinator treats it as
         // doubtful.
         let mut stored = stored.into_iter().map(|done| match done {
             Ok(done) if reply_size.is_full() && done.size() > SMALL_REPLY => Err(Fault::Broken),
@@ -208,12 +210,12 @@ impl PeerHandle {
     async fn apply(
         &self,
         ops: Vec<StoreOp>,
-        heard: Vec<u128>,
+        confirmed: Vec<u128>,
     ) -> Result<Vec<Result<Done, Fault>>, GoingDown> {
-        if ops.is_empty() && heard.is_empty() {
+        if ops.is_empty() && confirmed.is_empty() {
             return Ok(Vec::new());
         }
-        let applied = self.store.send(Apply { ops, heard }).await;
+        let applied = self.store.send(Apply { ops, confirmed }).await;
         applied.or(Err(GoingDown))
     }
 
@@ -244,7 +246,7 @@ impl PeerHandle {
         let action = match &op.action {
             Action::Read => "replica-read",
             Action::Write(_) => "replica-write",
-            Action::Mint(_) => "replica-mint",
+            Action::Decide(_) => "replica-mint",
         };
         debug!(self.log, "replica request received"; "event.action" => action,
             "trace.id" => trace.as_str(),
@@ -339,7 +341,7 @@ mod tests {
                 ahead: false,
                 epoch: 5,
                 ops: ops.to_vec(),
-                heard: Vec::new(),
+                confirmed: Vec::new(),
             };
             let reply = handle.batch(batch).await.unwrap();
             let (held, rest) = reply.results.split_at(fitting);
@@ -360,11 +362,11 @@ mod tests {
         let (mut handle, life) = (node.peer_handle(), LifePublisher::default());
         handle.life = life.view();
         assert!(handle.recognises("b", Some(7)), "b was not heard yet");
-        let mut heard = Life::clone(&handle.life.load());
-        heard.processes.insert(id("b"), 7);
+        let mut confirmed = Life::clone(&handle.life.load());
+        confirmed.processes.insert(id("b"), 7);
         for (program, silent_one) in [(None, true), (Some(Program::own()), false)] {
-            heard.programs.insert(id("b"), program);
-            life.publish(heard.clone());
+            confirmed.programs.insert(id("b"), program);
+            life.publish(confirmed.clone());
             let rows = [
                 ("b", Some(7), true),
                 ("b", Some(8), false),

@@ -9,7 +9,7 @@ use crate::actors::peers::client::{PeerClient, PeerClientError, To};
 use crate::dynamo::membership::lifecycle::Answerer;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{ClusterId, Member, Ring};
-use crate::security::peers::life_name;
+use crate::security::peers::format_process_id;
 
 /// The path that returns a node's process number.
 pub const LIFE_PATH: &str = "/peer/v1/life";
@@ -56,7 +56,7 @@ pub(crate) async fn who_answers(
     let (at, to) = (&member.addresses.peer, To::node(Some(cluster), &member.id));
     let told = client.post(at, LIFE_PATH, Vec::new(), to, LIFE_TIME).await;
     match told {
-        Ok(told) if told == life_name(life).as_bytes() => Answerer::Itself,
+        Ok(told) if told == format_process_id(life).as_bytes() => Answerer::Itself,
         Ok(_) => Answerer::Another,
         // Version 0.1.0 has no such path.
         Err(PeerClientError::Refused { status: 404, .. }) => Answerer::Untold,

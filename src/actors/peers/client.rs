@@ -35,7 +35,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{ClusterId, Level};
 use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::mutant::Mutant;
-use crate::security::peers::{ClusterKeys, PeerIdentity, life_name};
+use crate::security::peers::{ClusterKeys, PeerIdentity, format_process_id};
 use crate::security::stream::Stream;
 use crate::wire::peer::{BATCH_PATH, FROM_HEADER, PROTOCOLS};
 
@@ -308,7 +308,7 @@ impl PeerClient {
                 self.proof.proof().map(|proof| proof.to_string()),
             ),
             (FROM_HEADER, self.proof.caller().map(NodeId::to_string)),
-            (LIFE_HEADER, self.proof.life().map(life_name)),
+            (LIFE_HEADER, self.proof.life().map(format_process_id)),
             (
                 CLUSTER_HEADER,
                 to.cluster.map(|cluster| cluster.to_string()),

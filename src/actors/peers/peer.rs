@@ -28,7 +28,7 @@ use crate::actors::view::deferred::Deferred;
 use crate::actors::view::health::Health;
 use crate::actors::view::life_view::LifeView;
 use crate::actors::view::replica::{
-    Ahead, MintReply, ReadReply, ReplicaKeys, ReplicaMint, ReplicaRead, ReplicaWrite, UNBOUNDED,
+    Ahead, DecideReply, ReadReply, ReplicaDecide, ReplicaKeys, ReplicaRead, ReplicaWrite, UNBOUNDED,
 };
 use crate::actors::view::ring_view::{InstallRing, RingView};
 use crate::actors::view::timely::is_belated;
@@ -42,7 +42,7 @@ use crate::wire::peer::Action;
 /// The interval between checks of the batches in flight, and so the precision of their deadlines.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 
-/// How long confirmations of mint replies wait for a batch to travel with.
+/// How long confirmations of replies to decisions wait for a batch to travel with.
 const CONFIRM_AFTER: Duration = Duration::from_millis(500);
 
 /// Everything a peer needs besides its name.
@@ -151,7 +151,7 @@ impl Peer {
         self.check_later(ctx);
     }
 
-    /// Confirms mint replies in a batch of their own, if no other one leaves in time.
+    /// Confirms replies to decisions in a batch of their own, if no other one leaves in time.
     fn confirm_later(&mut self, ctx: &mut Context<Self>) {
         if self.writes.has_confirmations() && !self.confirmation_is_due {
             self.confirmation_is_due = true;
@@ -257,16 +257,16 @@ impl Handler<ReplicaWrite> for Peer {
     }
 }
 
-impl Handler<ReplicaMint> for Peer {
-    type Result = Deferred<Result<MintReply, Fault>>;
+impl Handler<ReplicaDecide> for Peer {
+    type Result = Deferred<Result<DecideReply, Fault>>;
 
-    fn handle(&mut self, msg: ReplicaMint, ctx: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, msg: ReplicaDecide, ctx: &mut Self::Context) -> Self::Result {
         let (reply, deferred) = Deferred::new();
         let queued = Queued {
             key: msg.key,
-            action: Action::Mint(msg.mint),
+            action: Action::Decide(msg.write),
             context: msg.context,
-            reply: ReplyTo::Mint {
+            reply: ReplyTo::Decide {
                 reply,
                 ahead: matches!(msg.ahead, Ahead::Reply),
             },

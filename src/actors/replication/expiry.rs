@@ -24,7 +24,7 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
-use crate::dynamo::version::most_say_over;
+use crate::dynamo::version::majority_expired;
 use crate::mutant::Mutant;
 use crate::wire::state::decode_state;
 
@@ -88,10 +88,13 @@ impl Expiry {
             for (key, state) in page.entries {
                 let state = decode_state(&state).unwrap_or_default();
                 let over = state
-                    .ends()
+                    .expiry_times()
                     .filter(|end| self.is_due(ring, partition, *end))
                     .max();
-                next.note(partition, state.ends().filter(|end| Some(*end) > over));
+                next.note(
+                    partition,
+                    state.expiry_times().filter(|end| Some(*end) > over),
+                );
                 match over {
                     Some(end) => due.push((end, key)),
                     None => rest += REST,
@@ -184,7 +187,8 @@ impl Expiry {
         });
         let leads: Vec<Option<i64>> = leads.collect();
         let before = leads.iter().take(place).flatten().count() as u64;
-        now - expires >= SETTLE_MS + TURN_MS * before && most_say_over(expires, stamp().0, &leads)
+        now - expires >= SETTLE_MS + TURN_MS * before
+            && majority_expired(expires, stamp().0, &leads)
     }
 
     /// An owner that misses the change gets it through anti-entropy.

@@ -50,7 +50,6 @@ pub struct GivePage(pub PullCall);
 pub struct GiveDigest {
     /// The epoch that the caller knows.
     pub epoch: u64,
-    /// The partition.
     pub partition: Partition,
 }
 

@@ -242,7 +242,7 @@ impl ReadCoordinator {
         let is_for_client = !matches!(self.purpose, ReadPurpose::Write { .. });
         match (answer, self.now) {
             (Ok(found), Some(now)) => reply.send(Ok(found.without_expired(now))),
-            (Ok(found), None) if is_for_client && found.state.has_ends() => {
+            (Ok(found), None) if is_for_client && found.state.has_expiry() => {
                 let time = self.node.router.time().clone();
                 actix::spawn(async move {
                     let now = time.wait().await.ok_or(Failure::TimeUnknown);

@@ -34,7 +34,6 @@ pub struct Options {
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<ReadAnswer, Failure>")]
 pub struct Read {
-    /// The key.
     pub key: Key,
     /// The request's options.
     pub options: Options,
@@ -76,7 +75,6 @@ pub type ListAnswer = Page<Listed>;
 /// A key that has a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// The key.
     pub key: Key,
     /// How many values it has.
     pub siblings: usize,

@@ -20,7 +20,9 @@ use crate::actors::requests::knowledge::RequestKnowledge;
 use crate::actors::requests::read_coordinator::ReadCoordinator;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
 use crate::actors::requests::request::{AnswerTo, Failure, Read, Write, WriteAnswer};
-use crate::actors::view::replica::{Ahead, MintedAhead, ReplicaContext, ReplicaMint, ReplicaWrite};
+use crate::actors::view::replica::{
+    Ahead, AppliedUnsynced, ReplicaContext, ReplicaDecide, ReplicaWrite,
+};
 use crate::actors::view::timely::timely;
 use crate::crash_point::CrashPoint;
 use crate::dynamo::coordinator::{
@@ -28,7 +30,7 @@ use crate::dynamo::coordinator::{
 };
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Level;
-use crate::dynamo::version::{Mint, RequestId};
+use crate::dynamo::version::{DecideRequest, RequestId};
 use crate::limits::SIBLINGS_WARN;
 use crate::wire::value::for_earlier_releases;
 
@@ -98,15 +100,15 @@ impl WriteCoordinator {
                     ctx.spawn(known.map(|_, act, ctx| act.on(WriteEvent::TimeAwaited, ctx)));
                 }
                 WriteCommand::Read { needs_owner } => self.read_first(needs_owner, ctx),
-                WriteCommand::Mint {
+                WriteCommand::Decide {
                     target,
                     epoch,
-                    mint,
+                    write,
                     is_early,
                     until,
                 } => {
                     let context = self.context(&target, epoch, until);
-                    self.mint(target, *mint, is_early, context, ctx);
+                    self.decide_write(target, *write, is_early, context, ctx);
                 }
                 WriteCommand::Replicate {
                     target,
@@ -165,10 +167,10 @@ impl WriteCoordinator {
         }));
     }
 
-    fn mint(
+    fn decide_write(
         &self,
-        minter: ReplicaTarget,
-        mint: Mint,
+        decider: ReplicaTarget,
+        write: DecideRequest,
         is_early: bool,
         context: ReplicaContext,
         ctx: &mut Context<Self>,
@@ -176,13 +178,13 @@ impl WriteCoordinator {
         let router = &self.node.router;
         let ahead = match is_early {
             false => Ahead::No,
-            true if minter.node == router.view().me => Ahead::Message(ctx.address().recipient()),
+            true if decider.node == router.view().me => Ahead::Message(ctx.address().recipient()),
             true => Ahead::Reply,
         };
         let key = self.read.key.clone();
-        let sent = router.replica(&minter.node).mint.send(ReplicaMint {
+        let sent = router.replica(&decider.node).decide.send(ReplicaDecide {
             key,
-            mint,
+            write,
             context,
             ahead,
         });
@@ -198,7 +200,7 @@ impl WriteCoordinator {
             });
             if let Err(fault) = &outcome {
                 debug!(act.log.open(), "creating a new version failed";
-                    "quorate.peer" => %minter.node,
+                    "quorate.peer" => %decider.node,
                     "quorate.fault" => ?fault);
             }
             act.on(WriteEvent::Decided(outcome), ctx);
@@ -266,10 +268,10 @@ impl Actor for WriteCoordinator {
     }
 }
 
-impl Handler<MintedAhead> for WriteCoordinator {
+impl Handler<AppliedUnsynced> for WriteCoordinator {
     type Result = ();
 
-    fn handle(&mut self, MintedAhead(minted): MintedAhead, ctx: &mut Context<Self>) {
-        self.on(WriteEvent::Syncing(minted), ctx);
+    fn handle(&mut self, AppliedUnsynced(applied): AppliedUnsynced, ctx: &mut Context<Self>) {
+        self.on(WriteEvent::Syncing(applied), ctx);
     }
 }

@@ -167,6 +167,6 @@ async fn send_ring(node: &NodeContext, before: &Ring, members: &[Member], body: 
         let to = To::node(Some(before.cluster), &member.id);
         node.peers.post(peer, "/peer/v1/ring", body, to, PHASE_TIME)
     });
-    let heard = join_all(sent).await.iter().flatten().count();
-    debug!(node.log, "ring sent to the members"; "quorate.ring.reachable" => heard);
+    let reached = join_all(sent).await.iter().flatten().count();
+    debug!(node.log, "ring sent to the members"; "quorate.ring.reachable" => reached);
 }

@@ -11,7 +11,7 @@ mod vote_suspension;
 pub use marking::MarkDirectory;
 pub use reaping::Forgetting;
 pub use replicas::{BeginRecovery, CopyChanged, Flip, stored_view};
-pub use vote_suspension::EpochHeard;
+pub use vote_suspension::EpochReported;
 
 use std::sync::Arc;
 
@@ -78,7 +78,6 @@ pub struct Vouched;
 pub struct Announced {
     /// Which member.
     pub id: NodeId,
-    /// Its addresses.
     pub addresses: Addresses,
 }
 

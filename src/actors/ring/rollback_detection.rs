@@ -16,7 +16,7 @@ use crate::storage::identity::{self, META_COPIED};
 use crate::storage::{Engine, EngineError, META_BOOTS};
 
 /// How long a restarted node waits for silent nodes to check it for a rollback. A later verdict
-/// still counts, but writes minted and old records replicated meanwhile are at risk
+/// still counts, but writes decided and old records replicated meanwhile are at risk
 /// (docs/consistency.md, Deletes).
 const VERDICT_TIME: Duration = Duration::from_secs(2);
 

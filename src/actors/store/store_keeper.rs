@@ -2,12 +2,12 @@
 //! order, syncs them as one batch, and then answers.
 
 mod batch;
+mod deciding;
 mod digests;
 mod discard;
 mod disk;
 mod expiry;
 mod messages;
-mod minting;
 mod prefetch;
 mod reap;
 mod received;
@@ -37,7 +37,7 @@ use tokio::time::Instant;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::view::deferred::{Deferred, Reply};
 use crate::actors::view::health::HealthBoard;
-use crate::actors::view::replica::{MintReply, ReplicaMint, ReplicaWrite, UNBOUNDED};
+use crate::actors::view::replica::{DecideReply, ReplicaDecide, ReplicaWrite, UNBOUNDED};
 use crate::actors::view::ring_view::RingView;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
@@ -49,8 +49,8 @@ use crate::storage::{
 use crate::wire::peer::Done;
 use batch::GroupCommit;
 pub use messages::{
-    Apply, CloseStore, CountOn, DropHints, HintStatus, NoteCluster, NoteClusterError, Recover,
-    RenewIncarnation, SaveMeta, Settle, StoreOp,
+    Apply, CloseStore, DropHints, HintStatus, NoteCluster, NoteClusterError, RaiseBootNumber,
+    Recover, RenewIncarnation, SaveMeta, Settle, StoreOp,
 };
 use shrinkage::Shrinkage;
 use store::{Store, Times};
@@ -323,11 +323,11 @@ impl Handler<ReplicaWrite> for StoreKeeper {
     }
 }
 
-impl Handler<ReplicaMint> for StoreKeeper {
-    type Result = Deferred<Result<MintReply, Fault>>;
+impl Handler<ReplicaDecide> for StoreKeeper {
+    type Result = Deferred<Result<DecideReply, Fault>>;
 
-    fn handle(&mut self, mint: ReplicaMint, ctx: &mut Context<Self>) -> Self::Result {
-        self.queue(|reply| Work::Mint(Box::new(mint), reply), ctx)
+    fn handle(&mut self, write: ReplicaDecide, ctx: &mut Context<Self>) -> Self::Result {
+        self.queue(|reply| Work::Decide(Box::new(write), reply), ctx)
     }
 }
 
@@ -335,7 +335,7 @@ impl Handler<Apply> for StoreKeeper {
     type Result = Deferred<Vec<Result<Done, Fault>>>;
 
     fn handle(&mut self, batch: Apply, ctx: &mut Context<Self>) -> Self::Result {
-        self.store.requests.confirm(&batch.heard);
+        self.store.requests.confirm(&batch.confirmed);
         self.queue(|reply| Work::Batch(batch.ops, reply), ctx)
     }
 }
@@ -406,10 +406,10 @@ impl Handler<RenewIncarnation> for StoreKeeper {
     }
 }
 
-impl Handler<CountOn> for StoreKeeper {
+impl Handler<RaiseBootNumber> for StoreKeeper {
     type Result = Result<u64, Fault>;
 
-    fn handle(&mut self, _: CountOn, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, _: RaiseBootNumber, _: &mut Context<Self>) -> Self::Result {
         if self.ended.is_some() {
             return Err(Fault::Broken);
         }

@@ -49,7 +49,6 @@ pub struct Attempt {
 /// A change of a node's rating since the last review.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HealthChange {
-    /// The node.
     pub node: NodeId,
     /// Its previous rating.
     pub before: Reachability,

@@ -11,8 +11,8 @@ use crate::dynamo::key::Key;
 use crate::dynamo::listing::{KeyCall, KeyReply};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::Mint;
-pub use crate::wire::peer::{MintReply, Minted};
+use crate::dynamo::version::DecideRequest;
+pub use crate::wire::peer::{AppliedWrite, DecideReply};
 use crate::wire::trace::TraceId;
 
 /// The capacity of the mailboxes that requests pass: actix takes 0 for no limit. Admission bounds the
@@ -36,7 +36,6 @@ pub struct ReplicaContext {
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<ReadReply, Fault>")]
 pub struct ReplicaRead {
-    /// The key.
     pub key: Key,
     /// The ring and the deadline.
     pub context: ReplicaContext,
@@ -50,7 +49,6 @@ pub type ReadReply = Option<Bytes>;
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<(), Fault>")]
 pub struct ReplicaWrite {
-    /// The key.
     pub key: Key,
     /// The encoded state.
     pub state: Bytes,
@@ -60,33 +58,31 @@ pub struct ReplicaWrite {
 
 /// Asks the replica to apply a client's write to its record, durably, under a dot of its own.
 #[derive(Debug, Clone, Message)]
-#[rtype(result = "Result<MintReply, Fault>")]
-pub struct ReplicaMint {
-    /// The key.
+#[rtype(result = "Result<DecideReply, Fault>")]
+pub struct ReplicaDecide {
     pub key: Key,
-    /// The write.
-    pub mint: Mint,
+    pub write: DecideRequest,
     /// The ring and the deadline.
     pub context: ReplicaContext,
-    /// Whether the coordinator wants the new state before the minter's sync.
+    /// Whether the coordinator wants the new state before the deciding owner's sync.
     pub ahead: Ahead,
 }
 
-/// How a coordinator gets a new state while the minter still syncs it. A minter may always sync first.
+/// How a coordinator gets a new state while the deciding owner still syncs it. That owner may always sync first.
 #[derive(Debug, Clone)]
 pub enum Ahead {
     /// Not at all.
     No,
     /// In a message from the local store. The reply follows the sync.
-    Message(Recipient<MintedAhead>),
-    /// In the reply of another node, as [`MintReply::Unsynced`].
+    Message(Recipient<AppliedUnsynced>),
+    /// In the reply of another node, as [`DecideReply::Unsynced`].
     Reply,
 }
 
 /// A write is decided and not durable yet. It may be sent to other replicas.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct MintedAhead(pub Minted);
+pub struct AppliedUnsynced(pub AppliedWrite);
 
 /// Asks for the keys with a value of all partitions that the replica serves.
 #[derive(Debug, Clone, Message)]
@@ -114,8 +110,8 @@ pub struct Replica {
     pub read: Recipient<ReplicaRead>,
     /// Merges.
     pub write: Recipient<ReplicaWrite>,
-    /// Mints.
-    pub mint: Recipient<ReplicaMint>,
+    /// Decisions.
+    pub decide: Recipient<ReplicaDecide>,
     /// Lists.
     pub keys: Recipient<ReplicaKeys>,
 }

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     /// The future needs a second step after the timers are over, as an answer in a socket does.
-    async fn heard(stopped_for: Duration, answered_after: Duration) -> bool {
+    async fn is_answered(stopped_for: Duration, answered_after: Duration) -> bool {
         let (sender, receiver) = oneshot::channel();
         let deadline = Instant::now() + Duration::from_secs(1);
         let waiting = actix::spawn(timely(deadline, receiver));
@@ -54,9 +54,9 @@ mod tests {
     async fn only_a_process_that_was_stopped_waits_a_little_longer() {
         pause();
         let milli = Duration::from_millis;
-        assert!(heard(milli(3000), milli(10)).await);
-        assert!(!heard(milli(3000), milli(200)).await);
-        assert!(!heard(milli(1010), milli(10)).await);
-        assert!(heard(milli(500), milli(10)).await);
+        assert!(is_answered(milli(3000), milli(10)).await);
+        assert!(!is_answered(milli(3000), milli(200)).await);
+        assert!(!is_answered(milli(1010), milli(10)).await);
+        assert!(is_answered(milli(500), milli(10)).await);
     }
 }

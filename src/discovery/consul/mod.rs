@@ -44,7 +44,6 @@ pub struct ConsulSettings {
     pub consul: config::ConsulConfig,
     /// The node's name.
     pub name: NodeId,
-    /// Its zone.
     pub zone: String,
     /// Where others reach it.
     pub advertise: Addresses,

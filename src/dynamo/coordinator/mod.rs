@@ -12,7 +12,7 @@ pub use read::{
     MAX_RESTARTS, ReadCommand, ReadEvent, ReadMachine, ReadPurpose, ReadSettings, ReplicaCall,
 };
 pub use write::{
-    FOREVER, MAX_RING_CHANGES, MintOutcome, MissedOwner, ReplicaTarget, WriteCommand, WriteEvent,
+    DecideOutcome, FOREVER, MAX_RING_CHANGES, MissedOwner, ReplicaTarget, WriteCommand, WriteEvent,
     WriteMachine, WriteOperation, WriteSettings,
 };
 

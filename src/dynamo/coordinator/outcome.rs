@@ -45,7 +45,7 @@ impl ReadAnswer {
 pub struct WriteAnswer {
     /// Covers the client's clock and this write.
     pub clock: Clock,
-    /// Live values a read would now show, as far as the minter knows.
+    /// Live values a read would now show, as far as the deciding owner knows.
     pub siblings: usize,
     /// Whether the new value is the list of the previous values.
     pub wraps: bool,

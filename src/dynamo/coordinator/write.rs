@@ -17,7 +17,7 @@ mod operation;
 mod replicating;
 mod slots;
 
-pub use messages::{MintOutcome, MissedOwner, WriteCommand, WriteEvent};
+pub use messages::{DecideOutcome, MissedOwner, WriteCommand, WriteEvent};
 pub use operation::{FOREVER, WriteOperation};
 pub use slots::ReplicaTarget;
 
@@ -198,7 +198,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let operation = &self.write.operation;
         // A put without a condition replaces values whether they have expired or not.
         let is_blind = operation.kind == WriteKind::Put && operation.condition == Condition::Any;
-        if !is_blind && found.state.has_ends() && self.node.cluster_time().is_none() {
+        if !is_blind && found.state.has_expiry() && self.node.cluster_time().is_none() {
             return self.await_time(Some(found));
         }
         self.write.read = Some(found);

@@ -39,7 +39,7 @@ pub enum Reachability {
 pub enum Call {
     /// Answered from memory: pings and reads.
     Light,
-    /// Answered after a sync: writes and mints.
+    /// Answered after a sync: writes and decisions.
     Durable,
 }
 

@@ -1,4 +1,4 @@
-//! What a node serves, takes and mints under which ring.
+//! What a node serves, takes and decides under which ring.
 
 use super::*;
 use crate::dynamo::key::PARTITIONS;
@@ -94,7 +94,7 @@ fn a_fallback_is_a_member_that_owns_nothing_and_stands_for_one_that_does() {
     let p = Partition::new(77).unwrap();
     let no = Err(NotOwner);
     let rows = [
-        // me, epoch, target, read, merge, mint
+        // me, epoch, target, read, merge, decision
         ("d", 5, 0, Ok(()), Ok(()), Ok(())),
         ("d", 5, 2, Ok(()), Ok(()), Ok(())),
         ("d", 4, 0, Err(StaleRing), Err(StaleRing), Err(StaleRing)),
@@ -105,7 +105,7 @@ fn a_fallback_is_a_member_that_owns_nothing_and_stands_for_one_that_does() {
         ("c", 5, 0, no, Ok(()), no),
         ("x", 5, 0, no, no, no),
     ];
-    for (me, epoch, target, read, merge, mint) in rows {
+    for (me, epoch, target, read, merge, write) in rows {
         let mut ring = ring(&["a", "b"], Some(&["b", "c"]));
         let names = ["a", "b", "c", "d", "e"];
         ring.members = names.map(member).to_vec();
@@ -114,10 +114,10 @@ fn a_fallback_is_a_member_that_owns_nothing_and_stands_for_one_that_does() {
         let row = format!("{me} at {epoch} for {target}");
         assert_eq!(view.admit_read(p, epoch, set), read, "{row}: read");
         assert_eq!(view.admit_write(p, epoch, set), merge, "{row}: merge");
-        assert_eq!(view.admit_mint(p, epoch, set), mint, "{row}: mint");
+        assert_eq!(view.admit_decision(p, epoch, set), write, "{row}: decision");
         view.doubtful = true;
         assert_eq!(
-            view.admit_mint(p, epoch, set),
+            view.admit_decision(p, epoch, set),
             Err(Fault::NotReady),
             "{row}"
         );

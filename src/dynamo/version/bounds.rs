@@ -22,7 +22,7 @@ pub struct Bounds {
     pub entry_bytes: usize,
     /// The time of writing for new values; 0 while members cannot store it.
     pub written: u64,
-    /// Whether all members know lifetimes as intervals. Until then a change states one end for all
+    /// Whether all members know lifetimes as intervals. Until then a change states one expiry for all
     /// items, as earlier releases do.
     pub has_intervals: bool,
 }

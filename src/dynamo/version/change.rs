@@ -20,9 +20,9 @@ pub struct ValueChange {
     pub edit: Option<Edit>,
     /// When the key expires if the change creates or renews it; `None` for never.
     pub expires: Option<u64>,
-    /// Whether a key that exists gets that end too.
+    /// Whether a key that exists gets that expiry too.
     pub renews: bool,
-    /// The latest end that an expiry rule allows. It shortens an end that the key would keep.
+    /// The latest expiry that a rule allows. It shortens the one that the key would keep.
     pub latest: Option<u64>,
     /// What becomes of the values that are there.
     pub others: OtherValues,
@@ -229,7 +229,7 @@ impl ValueChange {
     ) -> Result<(), Unfit> {
         let (values, now) = (state.values(), bounds.now);
         let known = latest(values.iter().map(|value| value.expires));
-        let [wanted, most] = [self.expires, self.latest].map(|end| terms.end_at(now, end));
+        let [wanted, most] = [self.expires, self.latest].map(|expiry| terms.expiry_at(now, expiry));
         let expires = known.filter(|_| !self.renews).unwrap_or(wanted);
         let expires = expires.into_iter().chain(most).min();
         if let Some(edit) = &self.edit {

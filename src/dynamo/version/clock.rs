@@ -15,7 +15,7 @@ const MAX_ENTRIES: usize = 256;
 
 /// A client's causal context for one key.
 ///
-/// A request that two owners minted is one write under two dots. A replica cannot recognise that
+/// A request that two owners decided is one write under two dots. A replica cannot recognise that
 /// from the dots, and would keep a replaced value. So the clock names the requests of writes that
 /// may have another attempt.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -42,7 +42,7 @@ impl Clock {
         let mut clock = Self::from(state.context.clone());
         clock.tag = (!state.entries.items.is_empty()).then(|| state.tag());
         clock.name(named.filter(|r| match r.reason {
-            Reason::Keyed | Reason::Late | Reason::Afar => held(r),
+            Reason::Keyed | Reason::Late | Reason::Remote => held(r),
             // Only owners need this entry, and they learn it from each other.
             Reason::Retried => false,
             Reason::Doubtful => true,

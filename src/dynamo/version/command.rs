@@ -20,17 +20,18 @@ pub enum KeyCommand {
         value: Bytes,
         /// Whether the key must exist, or must not.
         exists: Option<bool>,
-        /// The key's end.
-        end: NewEnd,
+        /// The key's expiry.
+        #[serde(rename = "end")]
+        expiry: NewExpiry,
     },
     /// Replaces every value by one that was read from another key.
     Restore(KeyContent),
     /// Removes every value. Returns 1 if there was one.
     Delete,
-    /// Sets the key's end, or removes it. Returns 1 if it did.
-    Expire(Option<u64>, EndCondition),
-    /// The same with an end so many milliseconds after the commit.
-    ExpireIn(u64, EndCondition),
+    /// Sets the key's expiry, or removes it. Returns 1 if it did.
+    Expire(Option<u64>, ExpiryCondition),
+    /// The same with an expiry so many milliseconds after the commit.
+    ExpireIn(u64, ExpiryCondition),
     /// Writes bytes into a string at an offset, or else at its end. Returns the new length.
     Splice(Option<usize>, Bytes),
     /// Adds to a string, or to the field of this name. Returns the sum.
@@ -43,10 +44,10 @@ pub enum KeyCommand {
     EditIfNew(Edit),
 }
 
-/// The end of a string that is set.
+/// The expiry of a string that is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum NewEnd {
+pub enum NewExpiry {
     /// None, or the default of an expiry rule.
     Default,
     /// That of the value which it replaces.
@@ -57,19 +58,18 @@ pub enum NewEnd {
     In(u64),
 }
 
-/// What a key's end must be for a new one to replace it.
+/// What a key's expiry must be for a new one to replace it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EndCondition {
-    /// Whether it must have an end, or must have none.
+pub struct ExpiryCondition {
+    /// Whether it must have an expiry, or must have none.
     pub expires: Option<bool>,
-    /// Whether the new end must be later, or earlier.
+    /// Whether the new expiry must be later, or earlier.
     pub later: Option<bool>,
 }
 
 /// The one value that a key shows to a caller that can take just one, in stored form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyContent {
-    /// The value.
     pub value: HeldValue,
     /// When it expires.
     pub expires: Option<u64>,
@@ -141,7 +141,7 @@ impl KeyCommand {
             Self::Expire(Some(_), _)
                 | Self::ExpireIn(..)
                 | Self::Set {
-                    end: NewEnd::At(_) | NewEnd::In(_),
+                    expiry: NewExpiry::At(_) | NewExpiry::In(_),
                     ..
                 }
         )
@@ -154,7 +154,7 @@ impl KeyCommand {
             return command.deletes(now);
         }
         matches!(self, Self::Delete | Self::ExpireIn(0, _))
-            || matches!(self, Self::Expire(Some(end), _) if *end <= now)
+            || matches!(self, Self::Expire(Some(expiry), _) if *expiry <= now)
     }
 
     /// Turns a lifetime into the moment at which it ends if it begins `now`.
@@ -163,10 +163,10 @@ impl KeyCommand {
             command.count_from(now);
         } else if let Self::ExpireIn(millis, condition) = *self {
             *self = Self::Expire(Some(now.saturating_add(millis)), condition);
-        } else if let Self::Set { end, .. } = self
-            && let NewEnd::In(millis) = *end
+        } else if let Self::Set { expiry, .. } = self
+            && let NewExpiry::In(millis) = *expiry
         {
-            *end = NewEnd::At(now.saturating_add(millis));
+            *expiry = NewExpiry::At(now.saturating_add(millis));
         }
     }
 

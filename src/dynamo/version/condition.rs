@@ -9,9 +9,7 @@ pub enum Condition {
     /// Anything or nothing.
     #[default]
     Any,
-    /// No value.
     NoValue,
-    /// Some value.
     SomeValue,
     /// Exactly the values with one of these tags.
     Exactly(Vec<u64>),

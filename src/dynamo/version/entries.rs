@@ -52,7 +52,6 @@ pub struct ItemSlot {
 /// What one write has left in one slot.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Item {
-    /// The slot.
     pub slot: ItemSlot,
     /// The write. It has one dot, however many slots it writes.
     pub dot: Dot,
@@ -61,7 +60,6 @@ pub struct Item {
     /// The time that decides with which life it ends: that of its writing, or for a share that at
     /// which its counter began. It may be [`UNSTAMPED`](super::UNSTAMPED).
     pub born: u64,
-    /// The content.
     pub content: Content,
 }
 
@@ -87,7 +85,6 @@ pub struct CounterShare {
 /// since counts.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Offset {
-    /// The slot.
     pub slot: ItemSlot,
     /// The last addition that was removed.
     pub dot: Dot,

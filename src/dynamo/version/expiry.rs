@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use super::{Body, Context, Mint, RequestId, Sibling, State, Terms, WriteKind};
+use super::{Body, Context, DecideRequest, RequestId, Sibling, State, Terms, WriteKind};
 use crate::mutant::Mutant;
 
 /// The request's fingerprint in a tombstone that covers expired values and no other write.
@@ -21,27 +21,27 @@ impl State {
             && self.entries.items.is_empty()
     }
 
-    /// When a plain value expires: by its latest renewal, or else by its own end.
+    /// When a plain value expires: by its latest renewal, or else by its own expiry.
     #[must_use]
-    pub fn end_of(&self, sibling: &Sibling) -> Option<u64> {
+    pub fn expiry_of(&self, sibling: &Sibling) -> Option<u64> {
         let renewals = self.entries.lifetimes.iter();
         let renewals = renewals.filter(|one| one.renewed.contains(&sibling.request.id));
-        let end = latest(renewals.map(|one| one.expires));
+        let expiry = latest(renewals.map(|one| one.expires));
         sibling
             .body
             .value()
-            .and(end.unwrap_or(sibling.body.expires()))
+            .and(expiry.unwrap_or(sibling.body.expires()))
     }
 
-    pub(super) fn is_over(&self, sibling: &Sibling, now: u64) -> bool {
-        self.end_of(sibling).is_some_and(|end| end <= now)
+    pub(super) fn has_expired(&self, sibling: &Sibling, now: u64) -> bool {
+        self.expiry_of(sibling).is_some_and(|expiry| expiry <= now)
     }
 
     /// The state as a reader sees it at `now`: expired values read as deleted. Never merge the
     /// result, since all owners must hold the same body for a dot.
     ///
     /// If the time is unknown, `now` is 0. The latest birth of an item then stands for it, so that
-    /// the items of an earlier life are never shown with the end of a later one.
+    /// the items of an earlier life are never shown with the expiry of a later one.
     #[must_use]
     pub fn at(&self, now: u64) -> Cow<'_, Self> {
         let births = self.entries.items.iter().map(|item| item.born);
@@ -50,15 +50,19 @@ impl State {
         } else {
             births.max().unwrap_or(0)
         };
-        if self.ends().all(|end| end > now) || Mutant::ExpiredIsShown.is_chosen() {
+        if self.expiry_times().all(|expiry| expiry > now) || Mutant::ExpiredIsShown.is_chosen() {
             return Cow::Borrowed(self);
         }
         let (mut shown, lives) = (self.clone(), self.lives());
-        for sibling in shown.siblings.iter_mut().filter(|s| self.is_over(s, now)) {
+        for sibling in shown
+            .siblings
+            .iter_mut()
+            .filter(|s| self.has_expired(s, now))
+        {
             sibling.body = Body::Tombstone;
         }
         let items = &mut shown.entries.items;
-        let mut expired = items.extract_if(.., |item| lives.end_of(item) <= now);
+        let mut expired = items.extract_if(.., |item| lives.expiry_of(item) <= now);
         let first = expired.next().map(|item| item.dot);
         expired.for_each(drop);
         shown.siblings.extend(first.map(|dot| Sibling {
@@ -87,15 +91,15 @@ impl State {
 
     /// The same with the values that have expired at `now`.
     pub(super) fn stamp_of_expired(&self, now: u64) -> u64 {
-        // A timestamp beyond the value's own end is from a wrong clock.
+        // A timestamp beyond the value's own expiry is from a wrong clock.
         let plain = self.siblings.iter().filter_map(|s| {
-            let end = self.end_of(s).filter(|end| *end <= now)?;
-            Some(s.written.min(end))
+            let expiry = self.expiry_of(s).filter(|expiry| *expiry <= now)?;
+            Some(s.written.min(expiry))
         });
         let lives = self.lives();
         let items = self.entries.items.iter().filter_map(|item| {
-            let end = Some(lives.end_of(item)).filter(|end| *end <= now)?;
-            Some(item.born.min(end))
+            let expiry = Some(lives.expiry_of(item)).filter(|expiry| *expiry <= now)?;
+            Some(item.born.min(expiry))
         });
         plain.chain(items).fold(self.expired_stamp(), u64::max)
     }
@@ -103,15 +107,15 @@ impl State {
     /// The writes whose plain values have expired.
     #[must_use]
     pub fn expired(&self, now: u64) -> Context {
-        let over = self.siblings.iter().filter(|s| self.is_over(s, now));
+        let over = self.siblings.iter().filter(|s| self.has_expired(s, now));
         Context::from_parts(Vec::new(), over.map(|s| s.dot).collect())
     }
 
     /// The write that removes exactly the values that have expired at `now`, if any have. It is a put
     /// of a tombstone, because a delete would answer that it has found nothing.
     #[must_use]
-    pub fn removal_of_expired(&self, now: u64, id: u128) -> Option<Mint> {
-        self.ends().find(|end| *end <= now)?;
+    pub fn removal_of_expired(&self, now: u64, id: u128) -> Option<DecideRequest> {
+        self.expiry_times().find(|expiry| *expiry <= now)?;
         let over = if Mutant::ExpiryTakesAll.is_chosen() {
             self.context.clone()
         } else {
@@ -119,7 +123,7 @@ impl State {
         };
         let is_all = over == self.context && self.entries.is_empty();
         let fingerprint = if is_all { ONLY_EXPIRED } else { 0 };
-        Some(Mint {
+        Some(DecideRequest {
             kind: WriteKind::Put,
             seen: over.into(),
             exact: false,
@@ -134,49 +138,53 @@ impl State {
         })
     }
 
-    /// The expiry times of all values, and of the parts of a value that end earlier.
-    pub fn ends(&self) -> impl Iterator<Item = u64> + '_ {
-        let plain = self.siblings.iter().filter_map(|s| self.end_of(s));
+    /// The expiry times of all values, and of the parts of a value that expire earlier.
+    pub fn expiry_times(&self) -> impl Iterator<Item = u64> + '_ {
+        let plain = self.siblings.iter().filter_map(|s| self.expiry_of(s));
         let items = Some(&self.entries.items).filter(|items| !items.is_empty());
-        plain.chain(items.into_iter().flat_map(|items| self.lives().ends(items)))
+        plain.chain(
+            items
+                .into_iter()
+                .flat_map(|items| self.lives().expiry_times(items)),
+        )
     }
 
     /// Whether any value expires.
     #[must_use]
-    pub fn has_ends(&self) -> bool {
-        self.ends().next().is_some()
+    pub fn has_expiry(&self) -> bool {
+        self.expiry_times().next().is_some()
     }
 
     /// The expiry time of each of the [`values`](Self::values); empty if none expires.
     #[must_use]
     pub fn expiries(&self) -> Vec<Option<u64>> {
-        if !self.has_ends() {
+        if !self.has_expiry() {
             return Vec::new();
         }
         self.values().iter().map(|value| value.expires).collect()
     }
 }
 
-/// The latest of some ends, if there are any. An end of `None` is never.
+/// The latest of some expiries, if there are any. An expiry of `None` is never.
 #[expect(
     clippy::option_option,
     reason = "no end differs from one that never comes"
 )]
-pub(super) fn latest(ends: impl IntoIterator<Item = Option<u64>>) -> Option<Option<u64>> {
-    let order = |end: &Option<u64>| end.unwrap_or(u64::MAX);
-    if Mutant::EarlierEndWins.is_chosen() {
-        return ends.into_iter().min_by_key(order);
+pub(super) fn latest(expiry_times: impl IntoIterator<Item = Option<u64>>) -> Option<Option<u64>> {
+    let order = |expiry: &Option<u64>| expiry.unwrap_or(u64::MAX);
+    if Mutant::EarlierExpiryWins.is_chosen() {
+        return expiry_times.into_iter().min_by_key(order);
     }
-    ends.into_iter().max_by_key(order)
+    expiry_times.into_iter().max_by_key(order)
 }
 
 /// Whether a value has expired by the clocks of a majority of its owners. `leads` holds each
 /// owner's lead over this node's clock, in milliseconds, if known.
 #[must_use]
-pub fn most_say_over(expires: u64, now: u64, leads: &[Option<i64>]) -> bool {
-    let is_over = |lead: &&i64| now.saturating_add_signed(**lead) >= expires;
-    let agreeing = leads.iter().flatten().filter(is_over).count();
-    2 * agreeing > leads.len() || Mutant::OneClockEndsValues.is_chosen() && now >= expires
+pub fn majority_expired(expires: u64, now: u64, leads: &[Option<i64>]) -> bool {
+    let has_expired = |lead: &&i64| now.saturating_add_signed(**lead) >= expires;
+    let agreeing = leads.iter().flatten().filter(has_expired).count();
+    2 * agreeing > leads.len() || Mutant::OneClockExpiresValues.is_chosen() && now >= expires
 }
 
 #[cfg(test)]
@@ -233,9 +241,17 @@ mod tests {
             (&[Some(0), Some(-1)], false),
             (&[Some(0)], true),
         ];
-        for (leads, is_over) in rows {
-            assert_eq!(most_say_over(1_000, 1_000, leads), is_over, "{leads:?}");
-            assert!(!most_say_over(1_001, 1_000, &[Some(0), Some(0), Some(DAY)]));
+        for (leads, has_expired) in rows {
+            assert_eq!(
+                majority_expired(1_000, 1_000, leads),
+                has_expired,
+                "{leads:?}"
+            );
+            assert!(!majority_expired(
+                1_001,
+                1_000,
+                &[Some(0), Some(0), Some(DAY)]
+            ));
         }
     }
 }

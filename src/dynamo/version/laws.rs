@@ -7,7 +7,8 @@
 use crate::dynamo::seeds;
 
 use super::{
-    Actor, Body, Bounds, Clock, Mint, Reason, Refused, RequestId, State, WriteKind, decide, sync,
+    Actor, Body, Bounds, Clock, DecideRequest, Reason, Refused, RequestId, State, WriteKind,
+    decide, sync,
 };
 use crate::dynamo::key::fmix64;
 use crate::dynamo::node_id::Incarnation;
@@ -43,7 +44,7 @@ struct Exact {
 struct Record {
     state: State,
     exact: Exact,
-    minted: Option<Actor>,
+    own_actor: Option<Actor>,
 }
 
 #[derive(Debug, Default)]
@@ -87,7 +88,7 @@ impl Record {
         Self {
             state: sync(&self.state, &other.state),
             exact: self.exact.sync(other.exact),
-            minted: self.minted,
+            own_actor: self.own_actor,
         }
     }
 
@@ -149,7 +150,7 @@ impl World {
     ) -> Result<Option<Token>, Difference> {
         let (id, bit) = (self.writes, 1_u64 << self.writes);
         let value = (kind != WriteKind::Delete).then(|| id.to_string().into());
-        let mint = Mint {
+        let write = DecideRequest {
             kind,
             seen: seen.clock.clone(),
             exact: kind == WriteKind::Delete && id % 5 == 0,
@@ -170,12 +171,12 @@ impl World {
             epoch,
         };
         let record = &mut node.records[key];
-        let minted = if no_epochs {
+        let own_actor = if no_epochs {
             Some(actor(0))
         } else {
-            record.minted
+            record.own_actor
         };
-        let decided = decide(&record.state, minted, &mint, Bounds::NONE, || {
+        let decided = decide(&record.state, own_actor, &write, Bounds::NONE, || {
             node.epochs += u64::from(!no_epochs);
             actor(node.epochs)
         });
@@ -184,7 +185,7 @@ impl World {
         let is_live = exact.live & !tombstones != 0;
         let is_unseen = exact.live & !tombstones & !seen.exact != 0;
         let refuse = match kind {
-            _ if mint.exact && is_unseen => true,
+            _ if write.exact && is_unseen => true,
             WriteKind::Create => is_live,
             WriteKind::Put | WriteKind::Change => false,
             WriteKind::Delete => !is_live && seen.exact & !exact.known == 0,
@@ -202,7 +203,7 @@ impl World {
                 live: (exact.live & !tombstones & !seen.exact) | bit,
                 known: exact.known | seen.exact | bit,
             },
-            minted: decided.minted,
+            own_actor: decided.own_actor,
         };
         let whole = self.variant == Variant::WholeClock;
         let clock = if whole {
@@ -227,7 +228,7 @@ impl World {
         let record = self.record(to, key);
         if variant == Variant::EpochKeptAfterForgetting && record.state.is_empty() {
             let actors = incoming.state.context.actors();
-            record.minted = actors.filter(|a| a.incarnation == me).max();
+            record.own_actor = actors.filter(|a| a.incarnation == me).max();
         }
         *record = record.sync(&incoming);
         self.check()
@@ -260,7 +261,7 @@ impl World {
         node.records = node.snapshots[choice % node.snapshots.len()].clone();
         if !kept {
             node.incarnation += 1;
-            node.records.iter_mut().for_each(|r| r.minted = None);
+            node.records.iter_mut().for_each(|r| r.own_actor = None);
         }
     }
 

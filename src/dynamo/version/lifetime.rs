@@ -1,6 +1,6 @@
 //! The lifetime of a counter, a set or a map on replicas that miss each other's writes (P16).
 //!
-//! 1. A lifetime is an interval, from `since` up to but without its end.
+//! 1. A lifetime is an interval, from `since` up to but without its expiry.
 //! 2. Intervals that overlap are one *life*, so of concurrent renewals the longest wins.
 //! 3. An item ends with the first life that ends after it was born.
 //! 4. An addition is born with the counter that its writer saw, so a counter ends whole.
@@ -12,7 +12,7 @@
 use super::{Content, Context, Dot, Item, Sibling, State};
 use crate::mutant::Mutant;
 
-/// The end of a life that does not end.
+/// The expiry of a life that never expires.
 pub(super) const NEVER: u64 = u64::MAX;
 
 /// The birth of an item whose writer did not know the cluster's time.
@@ -33,19 +33,19 @@ pub struct Lifetime {
     pub expires: Option<u64>,
     /// Whether the write named no lifetime, and repeated the one that it knew or a rule's default.
     pub is_restated: bool,
-    /// The plain values for which this end replaces their own. They are named by their requests, so
+    /// The plain values for which this expiry replaces their own. They are named by their requests, so
     /// that all attempts of one write end together.
     pub renewed: Vec<u128>,
-    /// The writes of items that end with it although their birth does not say so: it is unknown, or
+    /// The writes of items that expire with it although their birth does not say so: it is unknown, or
     /// by a clock that was ahead (P12).
     pub includes: Context,
 }
 
-/// The time from `since` up to but without `end`.
+/// The time from `since` up to but without `expiry`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct KeyLife {
     pub(super) since: u64,
-    pub(super) end: u64,
+    pub(super) expiry: u64,
 }
 
 /// The lives of one key.
@@ -78,54 +78,54 @@ impl Lifetime {
     }
 
     fn life(&self) -> KeyLife {
-        let (since, end) = (self.since, self.expires.unwrap_or(NEVER));
-        KeyLife { since, end }
+        let (since, expiry) = (self.since, self.expires.unwrap_or(NEVER));
+        KeyLife { since, expiry }
     }
 }
 
 impl KeyLife {
-    /// A life that is not empty, even if its end had passed when it was written.
-    fn new(since: u64, end: u64) -> Self {
-        let since = since.min(end.saturating_sub(1));
-        Self { since, end }
+    /// A life that is not empty, even if its expiry had passed when it was written.
+    fn new(since: u64, expiry: u64) -> Self {
+        let since = since.min(expiry.saturating_sub(1));
+        Self { since, expiry }
     }
 
     fn overlaps(self, other: Self) -> bool {
-        self.since < other.end && other.since < self.end
+        self.since < other.expiry && other.since < self.expiry
     }
 
     fn expires(self) -> Option<u64> {
-        Some(self.end).filter(|end| *end < NEVER)
+        Some(self.expiry).filter(|expiry| *expiry < NEVER)
     }
 }
 
 impl Lives {
     /// When the item expires; [`NEVER`] if it does not.
-    pub(super) fn end_of(&self, item: &Item) -> u64 {
+    pub(super) fn expiry_of(&self, item: &Item) -> u64 {
         let included = self.included.iter();
         let included = included.filter(|(_, writes)| writes.covers(item.first_write()));
         let own = Some(item.born).filter(|born| *born != UNSTAMPED);
         let own = own.or(Mutant::UnstampedIsOld.is_chosen().then_some(0));
         let born = included.map(|(since, _)| *since).chain(own).min();
         let life = born.and_then(|born| self.running(born));
-        life.map_or(NEVER, |life| life.end)
+        life.map_or(NEVER, |life| life.expiry)
     }
 
     /// The first life that has not ended at `now`.
     pub(super) fn running(&self, now: u64) -> Option<KeyLife> {
-        self.all.iter().copied().find(|life| life.end > now)
+        self.all.iter().copied().find(|life| life.expiry > now)
     }
 
     /// The last life that has ended at `now`.
-    pub(super) fn last_ended(&self, now: u64) -> Option<KeyLife> {
-        self.all.iter().copied().rfind(|life| life.end <= now)
+    pub(super) fn last_expired(&self, now: u64) -> Option<KeyLife> {
+        self.all.iter().copied().rfind(|life| life.expiry <= now)
     }
 
-    /// The ends of the lives that end some of these items.
-    pub(super) fn ends(self, items: &[Item]) -> Vec<u64> {
-        let ends = self.all.iter().filter_map(|life| life.expires());
-        let is_used = |end: &u64| items.iter().any(|item| self.end_of(item) == *end);
-        ends.filter(is_used).collect()
+    /// The expiries of the lives that end some of these items.
+    pub(super) fn expiry_times(self, items: &[Item]) -> Vec<u64> {
+        let expiry_times = self.all.iter().filter_map(|life| life.expires());
+        let is_used = |expiry: &u64| items.iter().any(|item| self.expiry_of(item) == *expiry);
+        expiry_times.filter(is_used).collect()
     }
 }
 
@@ -152,20 +152,22 @@ impl State {
         let rest = |one: &Lifetime| {
             let (life, yields) = (one.life(), !Mutant::RestatementWins.is_chosen());
             let stated = all.iter().filter(|stated| yields && stated.overlaps(life));
-            let since = stated.map(|stated| stated.end).fold(life.since, u64::max);
-            (since < life.end).then_some(KeyLife { since, ..life })
+            let since = stated
+                .map(|stated| stated.expiry)
+                .fold(life.since, u64::max);
+            (since < life.expiry).then_some(KeyLife { since, ..life })
         };
         let restated = lifetimes().filter(|one| one.is_restated);
         let restated: Vec<KeyLife> = restated.filter_map(rest).collect();
         all.extend(restated);
         all.sort_unstable();
         all.dedup_by(|later, life| {
-            let is_same = later.since < life.end || Mutant::AllLivesAreOne.is_chosen();
+            let is_same = later.since < life.expiry || Mutant::AllLivesAreOne.is_chosen();
             if is_same {
-                life.end = if Mutant::EarlierEndWins.is_chosen() {
-                    life.end.min(later.end)
+                life.expiry = if Mutant::EarlierExpiryWins.is_chosen() {
+                    life.expiry.min(later.expiry)
                 } else {
-                    life.end.max(later.end)
+                    life.expiry.max(later.expiry)
                 };
             }
             is_same
@@ -177,12 +179,12 @@ impl State {
     }
 
     fn life_of_base(&self, sibling: &Sibling) -> Option<KeyLife> {
-        let end = self.end_of(sibling)?;
+        let expiry = self.expiry_of(sibling)?;
         sibling
             .body
             .plus(0)
             .filter(|_| !Mutant::BaseIsNoLife.is_chosen())?;
-        Some(KeyLife::new(sibling.written, end))
+        Some(KeyLife::new(sibling.written, expiry))
     }
 
     /// The birth of an addition at `now` to a slot that holds these items, none of them expired.
@@ -199,13 +201,13 @@ impl State {
         let is_base = |s: &&Sibling| has_bases && s.body.plus(0).is_some();
         let bases = self.siblings.iter().filter(is_base).map(|s| s.written);
         // A permanent base may be older than a life that has ended.
-        let ended = self.lives().last_ended(now);
-        let earliest = ended.map_or(BEFORE_INTERVALS, |life| life.end);
+        let ended = self.lives().last_expired(now);
+        let earliest = ended.map_or(BEFORE_INTERVALS, |life| life.expiry);
         bases.chain(first).fold(now, u64::min).max(earliest)
     }
 
-    /// Replaces the running life by one with this end, for the items and for all plain values.
-    /// An end that no client has named, such as a rule's default, yields like a restatement.
+    /// Replaces the running life by one with this expiry, for the items and for all plain values.
+    /// An expiry that no client has named, such as a rule's default, yields like a restatement.
     pub(super) fn state_lifetime(
         &mut self,
         dot: Dot,
@@ -226,10 +228,10 @@ impl State {
         self.entries.lifetimes.push(lifetime);
     }
 
-    /// Repeats the running life, if it has an end. The write then ends with it, even if a concurrent
+    /// Repeats the running life, if it has an expiry. The write then ends with it, even if a concurrent
     /// delete takes the lifetime that was stated.
     pub(super) fn restate_lifetime(&mut self, dot: Dot, now: u64) {
-        let Some(life) = self.lives().running(now).filter(|life| life.end < NEVER) else {
+        let Some(life) = self.lives().running(now).filter(|life| life.expiry < NEVER) else {
             if Mutant::SilenceIsPermanent.is_chosen() {
                 self.state_lifetime(dot, now, None, false);
             }
@@ -243,7 +245,7 @@ impl State {
             ..self.lifetime_of(dot, life)
         };
         let lifetimes = &mut self.entries.lifetimes;
-        lifetimes.retain(|one| !one.is_restated || one.life().end <= now);
+        lifetimes.retain(|one| !one.is_restated || one.life().expiry <= now);
         lifetimes.push(lifetime);
     }
 
@@ -257,7 +259,7 @@ impl State {
 
     /// A lifetime that ends all items of the record.
     fn lifetime_of(&self, dot: Dot, life: KeyLife) -> Lifetime {
-        let is_outside = |item: &&Item| item.born == UNSTAMPED || item.born >= life.end;
+        let is_outside = |item: &&Item| item.born == UNSTAMPED || item.born >= life.expiry;
         let outside = self.entries.items.iter().filter(is_outside);
         let writes = outside.map(|item| (item.dot.actor, item.dot.n));
         Lifetime {
@@ -270,23 +272,23 @@ impl State {
     pub(super) fn drop_running_life(&mut self, now: u64) {
         if let Some(running) = self.lives().running(now) {
             let before = running.since.min(now);
-            (self.entries.lifetimes).retain(|one| one.life().end <= before);
+            (self.entries.lifetimes).retain(|one| one.life().expiry <= before);
         }
     }
 
     /// After the write `dot` has removed values: keeps of the lifetimes those that are still needed.
     /// `ended` is the last life that had ended before the removal, if the record is to keep it.
     pub(super) fn prune_lifetimes(&mut self, replaced: &Context, ended: Option<KeyLife>, dot: Dot) {
-        let ended = ended.filter(|_| !Mutant::EndedLifeIsForgotten.is_chosen());
-        let (last, lives) = (ended.map_or(0, |life| life.end), self.lives());
+        let ended = ended.filter(|_| !Mutant::ExpiredLifeIsForgotten.is_chosen());
+        let (last, lives) = (ended.map_or(0, |life| life.expiry), self.lives());
         let (items, siblings) = (&self.entries.items, &self.siblings);
         // A write without a read leaves what has expired, and with it the lives that say so.
-        let has_expired = items.iter().any(|item| lives.end_of(item) <= last);
+        let has_expired = items.iter().any(|item| lives.expiry_of(item) <= last);
         let stays = |one: &&Lifetime| {
             let renews = |id: &u128| siblings.iter().any(|s| s.request.id == *id);
             let (is_used, life) = (one.renewed.iter().any(renews), one.life());
-            if life.end <= last {
-                life.end == last || has_expired || is_used
+            if life.expiry <= last {
+                life.expiry == last || has_expired || is_used
             } else {
                 !replaced.covers(one.dot) && (is_used || !items.is_empty())
             }
@@ -294,7 +296,13 @@ impl State {
         let kept = self.entries.lifetimes.iter().filter(stays).cloned();
         self.entries.lifetimes = kept.collect();
         // The life was that of a base which is gone now.
-        let is_lost = |life: &KeyLife| !self.lives().all.iter().any(|kept| kept.end == life.end);
+        let is_lost = |life: &KeyLife| {
+            !self
+                .lives()
+                .all
+                .iter()
+                .any(|kept| kept.expiry == life.expiry)
+        };
         if let Some(life) = ended.filter(is_lost) {
             (self.entries.lifetimes).push(Lifetime::new(dot, life.since, life.expires()));
         }

@@ -1,4 +1,4 @@
-//! What a minter remembers of recent requests, beside what its records remember.
+//! What a deciding owner remembers of recent requests, beside what its records remember.
 //!
 //! A coordinator without a reply asks the next owner, and a client or balancer the next node. Both
 //! attempts must count as one write. Times are durations since the node's start.
@@ -8,12 +8,12 @@ use std::time::Duration;
 use super::request_table::RequestTable;
 use super::update::{known, replay};
 use super::{
-    Actor, Bounds, Decided, Mint, Moment, Reason, Refused, Remembered, State, Terms, WriteKind,
-    decide,
+    Actor, Bounds, DecideRequest, Decided, Moment, Reason, Refused, Remembered, State, Terms,
+    WriteKind, decide,
 };
 use crate::dynamo::key::KeyHash;
 
-/// A coordinator confirms the reply to a mint long before this.
+/// A coordinator confirms the reply to a decision long before this.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 
 /// A dead node is probed within a second and marked unreachable within another one. A busy node
@@ -31,10 +31,9 @@ const MAX_REQUESTS: usize = 1 << 16;
 /// The size of the table for batches that are sent twice, which happens within a second.
 const MAX_RESENT: usize = 1 << 13;
 
-/// The circumstances of one mint.
+/// The circumstances of one decision.
 #[derive(Debug, Clone, Copy)]
-pub struct Occasion {
-    /// The key.
+pub struct Circumstances {
     pub key: KeyHash,
     /// The limits of the record, and the cluster's time.
     pub bounds: Bounds,
@@ -46,18 +45,18 @@ pub struct Occasion {
     pub lost_since: Option<Duration>,
 }
 
-/// The requests that one node has minted or received lately.
+/// The requests that one node has decided or received lately.
 #[derive(Debug, Default)]
 pub struct RequestMemory {
-    /// Mints for other nodes whose replies are not confirmed yet. Only these become doubtful, when
+    /// Decisions for other nodes whose replies are not confirmed yet. Only these become doubtful, when
     /// they are overdue or the record would forget them. If all did, each clock would name them.
     unconfirmed: RequestTable<Duration, MAX_REQUESTS>,
-    /// Mints whose requests have an `Idempotency-Key`. Their times tell late writes and possible
+    /// Decisions whose requests have an `Idempotency-Key`. Their times tell late writes and possible
     /// retries from the others.
     keyed: RequestTable<Duration, MAX_REQUESTS>,
-    /// When the remembered mints of other nodes arrived here. Without it, every write of a client
+    /// When the remembered decisions of other nodes arrived here. Without it, every write of a client
     /// that changes nodes would seem late, and evict those that are.
-    heard: RequestTable<Duration, MAX_REQUESTS>,
+    received: RequestTable<Duration, MAX_REQUESTS>,
     /// Stored writes with an `Idempotency-Key` that would replace newer values, or be refused, if
     /// they were decided again. The record forgets them after eight more.
     repeatable: RequestTable<Remembered, MAX_REQUESTS>,
@@ -80,29 +79,29 @@ impl RequestMemory {
     )]
     pub fn decide(
         &mut self,
-        (record, minted): (&State, Option<Actor>),
-        mint: &Mint,
-        at: Occasion,
+        (record, own_actor): (&State, Option<Actor>),
+        write: &DecideRequest,
+        at: Circumstances,
         open_epoch: impl FnOnce() -> Actor,
     ) -> Result<Decided, Refused> {
         // Requests for different keys may share an id.
         let (id, place) = (
-            mint.request.id,
-            mint.request.id ^ u128::from(at.key.as_u64()),
+            write.request.id,
+            write.request.id ^ u128::from(at.key.as_u64()),
         );
         let earlier = self.repeatable.of(place).or(self.resendable.of(place));
         let mut decided = match earlier.filter(|earlier| record.context.covers(earlier.dot)) {
-            Some(earlier) => replay(known(record, mint), minted, mint, earlier),
-            None => decide(record, minted, mint, at.bounds, open_epoch),
+            Some(earlier) => replay(known(record, write), own_actor, write, earlier),
+            None => decide(record, own_actor, write, at.bounds, open_epoch),
         }?;
         if decided.found_nothing {
             return Ok(decided);
         }
-        let is_keyed = mint.remember == Some(Reason::Keyed);
-        let depends_on_record = mint.kind == WriteKind::Create || mint.terms != Terms::default();
+        let is_keyed = write.remember == Some(Reason::Keyed);
+        let depends_on_record = write.kind == WriteKind::Create || write.terms != Terms::default();
         if depends_on_record && (is_keyed || at.is_remote) {
-            let (dot, request) = (decided.dot, mint.request);
-            let reason = mint.remember.unwrap_or(Reason::Afar);
+            let (dot, request) = (decided.dot, write.request);
+            let reason = write.remember.unwrap_or(Reason::Remote);
             self.uncommitted.push((
                 place,
                 Remembered {
@@ -115,16 +114,16 @@ impl RequestMemory {
         let state = &mut decided.state;
         if is_keyed {
             self.keyed.add(id, at.now);
-            state.remember_late(mint, |id| self.is_recent(id, at.now));
+            state.remember_late(write, |id| self.is_recent(id, at.now));
             if let Some(lost) = at.lost_since {
-                state.remember_retries(mint, |id| self.moment(id, lost));
+                state.remember_retries(write, |id| self.moment(id, lost));
             }
         }
         let is_overdue = |since| at.now.saturating_sub(since) >= OVERDUE_AFTER;
         state.doubt(|id| self.unconfirmed.of(id).is_some_and(is_overdue));
-        if at.is_remote && mint.remember != Some(Reason::Doubtful) {
+        if at.is_remote && write.remember != Some(Reason::Doubtful) {
             self.unconfirmed.add(id, at.now);
-            state.remember_afar(id, |id| self.unconfirmed.of(id).is_some());
+            state.remember_remote(id, |id| self.unconfirmed.of(id).is_some());
         }
         Ok(decided)
     }
@@ -141,25 +140,25 @@ impl RequestMemory {
     }
 
     /// Notes the remembered requests that another node's state brings to a record.
-    pub fn hear(&mut self, record: &State, incoming: &State, now: Duration) {
+    pub fn note_received(&mut self, record: &State, incoming: &State, now: Duration) {
         let is_news = |r: &&Remembered| incoming.holds(r.dot) && !record.context.covers(r.dot);
         for news in incoming.remembered.iter().filter(is_news) {
-            self.heard.add(news.request.id, now);
+            self.received.add(news.request.id, now);
         }
     }
 
-    /// Notes that the replies to these mints have reached their coordinators.
+    /// Notes that the replies to these decisions have reached their coordinators.
     pub fn confirm(&mut self, ids: &[u128]) {
         self.unconfirmed.forget(ids);
     }
 
-    /// Whether a keyed write was minted or received here within [`LATE_AFTER`].
+    /// Whether a keyed write was decided or received here within [`LATE_AFTER`].
     fn is_recent(&self, id: u128, now: Duration) -> bool {
-        let at = self.keyed.of(id).max(self.heard.of(id));
+        let at = self.keyed.of(id).max(self.received.of(id));
         at.is_some_and(|at| now.saturating_sub(at) < LATE_AFTER)
     }
 
-    /// When a keyed write was minted, relative to the loss of a node that may have applied it too.
+    /// When a keyed write was decided, relative to the loss of a node that may have applied it too.
     fn moment(&self, id: u128, lost: Duration) -> Option<Moment> {
         match lost.checked_sub(self.keyed.of(id)?) {
             None | Some(Duration::ZERO) => Some(Moment::Since),

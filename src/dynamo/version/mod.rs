@@ -32,21 +32,22 @@ pub use bounds::Bounds;
 pub use change::{Edit, OtherValues, SlotEdit, Unfit, ValueChange};
 pub use clock::Clock;
 pub use command::{
-    CommandError, EndCondition, HeldValue, KeyCommand, KeyContent, NewEnd, Returned,
+    CommandError, ExpiryCondition, HeldValue, KeyCommand, KeyContent, NewExpiry, Returned,
 };
 pub use condition::Condition;
 pub use context::Context;
 pub use entries::{Content, CounterShare, Entries, Item, ItemSlot, MAX_OFFSETS, Offset, ValueType};
-pub use expiry::{ONLY_EXPIRED, most_say_over};
+pub use expiry::{ONLY_EXPIRED, majority_expired};
 pub use lifetime::{BEFORE_INTERVALS, Lifetime, UNSTAMPED};
-pub use memory::{Occasion, RequestMemory};
+pub use memory::{Circumstances, RequestMemory};
 pub use retries::Moment;
 pub use shown::{FieldValue, Shape, ShownValue, tag_of};
 pub use state::{Body, Reason, Remembered, RequestId, Sibling, State};
 pub use sync::sync;
-pub use unsynced::MOST_ACTORS_AHEAD;
+pub use unsynced::MAX_ACTORS_UNSYNCED;
 pub use update::{
-    Decided, Mint, Minted, Refused, Terms, WriteKind, decide, is_amnesia, judge, known,
+    AppliedWrite, DecideRequest, Decided, Refused, Terms, WriteKind, decide, is_amnesia, judge,
+    known,
 };
 
 use super::node_id::Incarnation;
@@ -55,16 +56,16 @@ use super::node_id::Incarnation;
 /// the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Actor {
-    /// The incarnation of the minting node.
+    /// The incarnation of the deciding node.
     pub incarnation: Incarnation,
-    /// Drawn from the node's durable counter when it first mints on the record; never reused.
+    /// Drawn from the node's durable counter when it first decides a write to the record; never reused.
     pub epoch: u64,
 }
 
 /// One write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Dot {
-    /// The actor that minted it.
+    /// The actor that decided it.
     pub actor: Actor,
     /// Its number among this actor's writes to the record, from 1.
     pub n: u64,

@@ -78,18 +78,19 @@ impl State {
     ) -> Vec<ShownValue<'a>> {
         let (entries, lives) = (&self.entries, LazyCell::new(|| self.lives()));
         let expires = |of: ValueType| {
-            let ends = entries.of(of).iter().map(|item| lives.end_of(item));
-            ends.max().filter(|end| *end < NEVER)
+            let expiry_times = entries.of(of).iter().map(|item| lives.expiry_of(item));
+            expiry_times.max().filter(|expiry| *expiry < NEVER)
         };
         let added = entries.sum(entries.of(ValueType::Counter));
         let plain = siblings.map(|sibling| {
-            let (dot, written, own_end) = (sibling.dot, sibling.written, self.end_of(sibling));
+            let (dot, written, own_expiry) =
+                (sibling.dot, sibling.written, self.expiry_of(sibling));
             let (shape, expires) = match added.and_then(|sum| sibling.body.plus(sum)) {
                 Some(total) => {
-                    let ends = [expires(ValueType::Counter), own_end];
-                    (Shape::Counter(total), latest(ends).flatten())
+                    let expiry_times = [expires(ValueType::Counter), own_expiry];
+                    (Shape::Counter(total), latest(expiry_times).flatten())
                 }
-                None => (Shape::Plain(&sibling.body), own_end),
+                None => (Shape::Plain(&sibling.body), own_expiry),
             };
             ShownValue {
                 shape,

@@ -84,7 +84,7 @@ impl Body {
         }
     }
 
-    /// The expiry time with which the value was written. A renewal replaces it: see [`State::end_of`].
+    /// The expiry time with which the value was written. A renewal replaces it: see [`State::expiry_of`].
     #[must_use]
     pub fn expires(&self) -> Option<u64> {
         match self {
@@ -128,13 +128,14 @@ pub enum Reason {
     /// timeout on a node whose loss is not noticed yet. A busy client evicts a keyed entry long
     /// before that.
     Late,
-    /// It was minted for another coordinator, which has probably got the reply. If not, the value
+    /// It was decided for another coordinator, which has probably got the reply. If not, the value
     /// may be replaced before the second attempt is made, and only this entry links the two.
-    Afar,
+    #[serde(rename = "afar")]
+    Remote,
     /// Like [`Self::Keyed`], and an unreachable node may have applied it too. The entry must last
     /// until that node returns, however many keyed and late writes follow.
     Retried,
-    /// Its coordinator got no reply to a first attempt, so another owner has minted it too or still
+    /// Its coordinator got no reply to a first attempt, so another owner has decided it too or still
     /// may. Every clock names it, so that an owner with the other attempt replaces that too.
     Doubtful,
 }
@@ -144,7 +145,7 @@ impl Reason {
     pub const ALL: [Self; 5] = [
         Self::Keyed,
         Self::Late,
-        Self::Afar,
+        Self::Remote,
         Self::Retried,
         Self::Doubtful,
     ];
@@ -155,7 +156,7 @@ impl Reason {
     #[must_use]
     pub const fn most(self) -> usize {
         match self {
-            Self::Keyed | Self::Late | Self::Afar => 8,
+            Self::Keyed | Self::Late | Self::Remote => 8,
             // A lost node can turn all keyed and late entries into retried ones, and the next lost
             // node eight more.
             Self::Retried => 24,
@@ -168,7 +169,7 @@ impl Reason {
     #[must_use]
     pub(super) const fn max_in_answer(self) -> usize {
         match self {
-            Self::Keyed | Self::Late | Self::Afar | Self::Retried => 1,
+            Self::Keyed | Self::Late | Self::Remote | Self::Retried => 1,
             Self::Doubtful => 4,
         }
     }
@@ -263,23 +264,26 @@ impl State {
         self.remember_all(named.iter().copied().chain(news).collect());
     }
 
-    /// Remembers a write minted for another coordinator. An evicted entry whose reply is
+    /// Remembers a write decided for another coordinator. An evicted entry whose reply is
     /// unconfirmed becomes doubtful.
-    pub fn remember_afar(&mut self, id: u128, is_unheard: impl Fn(u128) -> bool) {
-        self.note(id, Reason::Afar);
-        let mut unheard = Vec::new();
+    pub fn remember_remote(&mut self, id: u128, is_unconfirmed: impl Fn(u128) -> bool) {
+        self.note(id, Reason::Remote);
+        let mut unconfirmed = Vec::new();
         trim(&mut self.remembered, Reason::most, |r| {
-            if r.reason == Reason::Afar && is_unheard(r.request.id) {
-                unheard.push(doubtful(r));
+            if r.reason == Reason::Remote && is_unconfirmed(r.request.id) {
+                unconfirmed.push(doubtful(r));
             }
         });
-        self.remember_all(unheard);
+        self.remember_all(unconfirmed);
     }
 
     /// Marks writes for other coordinators as doubtful if their confirmation is overdue.
     pub fn doubt(&mut self, is_overdue: impl Fn(u128) -> bool) {
-        let afar = self.remembered.iter().filter(|r| r.reason == Reason::Afar);
-        let overdue = afar.filter(|r| is_overdue(r.request.id)).map(doubtful);
+        let remote = self
+            .remembered
+            .iter()
+            .filter(|r| r.reason == Reason::Remote);
+        let overdue = remote.filter(|r| is_overdue(r.request.id)).map(doubtful);
         self.remember_all(overdue.collect());
     }
 

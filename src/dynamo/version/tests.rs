@@ -12,8 +12,8 @@ use crate::dynamo::version::Terms;
 use bytes::Bytes;
 
 use super::{
-    Actor, Body, Bounds, Clock, Context, Decided, Dot, Mint, Moment, Reason, Refused, RequestId,
-    Sibling, State, WriteKind, decide, is_amnesia, sync, tag_of,
+    Actor, Body, Bounds, Clock, Context, DecideRequest, Decided, Dot, Moment, Reason, Refused,
+    RequestId, Sibling, State, WriteKind, decide, is_amnesia, sync, tag_of,
 };
 use crate::dynamo::node_id::Incarnation;
 
@@ -30,7 +30,7 @@ struct Node {
     name: u64,
     epochs: u64,
     state: State,
-    minted: Option<Actor>,
+    own_actor: Option<Actor>,
 }
 
 /// The first write of this life.
@@ -55,12 +55,12 @@ fn node(name: u64) -> Node {
         name,
         epochs: 0,
         state: State::default(),
-        minted: None,
+        own_actor: None,
     }
 }
 
-fn put(value: &str, seen: &Clock) -> Mint {
-    Mint {
+fn put(value: &str, seen: &Clock) -> DecideRequest {
+    DecideRequest {
         kind: WriteKind::Put,
         seen: seen.clone(),
         exact: false,
@@ -75,8 +75,8 @@ fn put(value: &str, seen: &Clock) -> Mint {
     }
 }
 
-fn delete(name: &str, seen: &Clock) -> Mint {
-    Mint {
+fn delete(name: &str, seen: &Clock) -> DecideRequest {
+    DecideRequest {
         kind: WriteKind::Delete,
         body: Body::Tombstone,
         ..put(name, seen)
@@ -84,50 +84,50 @@ fn delete(name: &str, seen: &Clock) -> Mint {
 }
 
 /// A write that is to replace what its client has seen, and nothing else.
-fn exact(mint: Mint) -> Mint {
-    Mint {
+fn exact(write: DecideRequest) -> DecideRequest {
+    DecideRequest {
         exact: true,
-        ..mint
+        ..write
     }
 }
 
 /// As a coordinator does it, after a quorum read.
-fn create(value: &str, read: &State) -> Mint {
-    Mint {
+fn create(value: &str, read: &State) -> DecideRequest {
+    DecideRequest {
         kind: WriteKind::Create,
         merged: Some(Box::new(read.clone())),
         ..put(value, &Clock::of(read))
     }
 }
 
-fn keyed(mint: Mint) -> Mint {
-    Mint {
+fn keyed(write: DecideRequest) -> DecideRequest {
+    DecideRequest {
         remember: Some(Reason::Keyed),
-        ..mint
+        ..write
     }
 }
 
 /// As a coordinator asks a second owner, when it has not heard from the first.
-fn doubtful(mint: Mint) -> Mint {
-    Mint {
+fn doubtful(write: DecideRequest) -> DecideRequest {
+    DecideRequest {
         remember: Some(Reason::Doubtful),
-        ..mint
+        ..write
     }
 }
 
 impl Node {
-    fn write(&mut self, mint: &Mint) -> Result<Decided, Refused> {
-        self.write_beside(mint, BOUNDS)
+    fn write(&mut self, write: &DecideRequest) -> Result<Decided, Refused> {
+        self.write_beside(write, BOUNDS)
     }
 
-    fn write_beside(&mut self, mint: &Mint, most: Bounds) -> Result<Decided, Refused> {
+    fn write_beside(&mut self, write: &DecideRequest, most: Bounds) -> Result<Decided, Refused> {
         let open = || {
             self.epochs += 1;
             actor(self.name, self.epochs)
         };
-        let decided = decide(&self.state, self.minted, mint, most, open)?;
+        let decided = decide(&self.state, self.own_actor, write, most, open)?;
         self.state = decided.state.clone();
-        self.minted = decided.minted;
+        self.own_actor = decided.own_actor;
         Ok(decided)
     }
 
@@ -165,8 +165,8 @@ fn an_exact_write_replaces_what_its_client_has_seen_or_nothing() {
     let mut a = node(1);
     let nothing = Clock::default();
     let first = a.write(&exact(put("1", &nothing))).unwrap().answer;
-    for mint in [put("2", &nothing), delete("3", &nothing)] {
-        let refused = a.write(&exact(mint)).unwrap_err();
+    for write in [put("2", &nothing), delete("3", &nothing)] {
+        let refused = a.write(&exact(write)).unwrap_err();
         assert_eq!(refused, Refused::AlreadyExists(a.state.clone()));
     }
     let second = a.write(&exact(put("4", &first))).unwrap().answer;
@@ -184,11 +184,11 @@ fn an_exact_write_replaces_what_its_client_has_seen_or_nothing() {
 fn a_tag_names_the_values_whichever_attempt_of_their_requests_is_known() {
     let (mut a, mut b) = (node(1), node(2));
     let empty = a.state.tag();
-    let mint = doubtful(put("1", &Clock::default()));
-    a.write(&mint).unwrap();
-    b.write(&mint).unwrap();
+    let write = doubtful(put("1", &Clock::default()));
+    a.write(&write).unwrap();
+    b.write(&write).unwrap();
     let one = a.state.tag();
-    assert_eq!((b.state.tag(), tag_of([mint.request])), (one, one));
+    assert_eq!((b.state.tag(), tag_of([write.request])), (one, one));
     a.receive(&b);
     assert_eq!(a.state.tag(), one);
     b.put("2", &Clock::default());
@@ -240,18 +240,22 @@ fn seed_defect_07_a_put_with_an_old_clock_becomes_a_sibling() {
 fn seed_defect_08_a_clock_from_the_future_swallows_no_write() {
     let mut a = node(1);
     a.put("1", &NOTHING());
-    let minted = a.minted;
-    let forged = knows(minted.unwrap(), 1 << 53);
+    let own_actor = a.own_actor;
+    let forged = knows(own_actor.unwrap(), 1 << 53);
     assert!(is_amnesia(
         Incarnation(1),
         2,
-        minted,
+        own_actor,
         &a.state.context,
         &forged
     ));
     let forged = Clock::from(forged);
     let next = a.write(&put("2", &forged)).unwrap();
-    assert_ne!(Some(next.dot.actor), minted, "it would be covered already");
+    assert_ne!(
+        Some(next.dot.actor),
+        own_actor,
+        "it would be covered already"
+    );
     a.put("3", &next.answer);
     assert_eq!(a.values(), ["3"]);
     a.put("4", &forged);
@@ -331,7 +335,7 @@ fn one_sibling_too_many_is_refused_and_a_merge_or_a_delete_is_not() {
     assert_eq!(refused, Err(Refused::TooManySiblings(before.clone())));
     assert_eq!(a.state, before);
     a.clone()
-        .write(&delete("gone", &knows(a.minted.unwrap(), 1).into()))
+        .write(&delete("gone", &knows(a.own_actor.unwrap(), 1).into()))
         .unwrap();
     a.put("merged", &Clock::of(&before));
     assert_eq!(a.values(), ["merged"]);
@@ -346,7 +350,7 @@ fn above_the_limit_a_write_that_replaces_one_passes() {
         b.put(&format!("b{value}"), &NOTHING());
     }
     a.receive(&b);
-    a.put("instead", &knows(a.minted.unwrap(), 1).into());
+    a.put("instead", &knows(a.own_actor.unwrap(), 1).into());
     assert_eq!(a.values().len(), 6);
 }
 
@@ -398,7 +402,7 @@ fn a_request_again_does_not_cover_what_was_written_since() {
     let request = keyed(create("value", &a.state));
     a.write(&request).unwrap();
     let since = a.write(&put("since", &NOTHING())).unwrap();
-    let retried = Mint {
+    let retried = DecideRequest {
         merged: Some(Box::new(a.state.clone())),
         seen: Clock::of(&a.state),
         ..request
@@ -423,20 +427,20 @@ fn a_request_id_used_for_something_else_is_refused() {
 fn the_last_eight_keyed_requests_of_an_actor_are_remembered() {
     let mut a = node(1);
     let mut seen = NOTHING();
-    let requests: Vec<Mint> = (0..=Reason::Keyed.most())
+    let requests: Vec<DecideRequest> = (0..=Reason::Keyed.most())
         .map(|i| {
             let request = keyed(put(&i.to_string(), &seen));
             seen = a.write(&request).unwrap().answer;
             request
         })
         .collect();
-    let known = |r: &Mint| a.state.written_by(r.request.id).is_some();
+    let known = |r: &DecideRequest| a.state.written_by(r.request.id).is_some();
     assert!(!known(&requests[0]));
     assert!(requests[1..].iter().all(known));
 }
 
 #[test]
-fn two_attempts_minted_by_two_nodes_are_shown_once_and_covered_together() {
+fn two_attempts_decided_by_two_nodes_are_shown_once_and_covered_together() {
     let (mut a, mut b) = (node(1), node(2));
     let request = put("value", &NOTHING());
     let (one, two) = (a.write(&request).unwrap(), b.write(&request).unwrap());

@@ -1,4 +1,4 @@
-//! What one replica, the minter, does with a client's write to one key.
+//! What one replica, the deciding owner, does with a client's write to one key.
 
 #![expect(
     clippy::result_large_err,
@@ -28,9 +28,9 @@ pub enum WriteKind {
     Change,
 }
 
-/// A client's write on its way to the minter.
+/// A client's write on its way to the deciding owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mint {
+pub struct DecideRequest {
     /// The kind of write.
     pub kind: WriteKind,
     /// Every write its client has seen: the clock it sent, or what a quorum read just saw.
@@ -45,7 +45,7 @@ pub struct Mint {
     pub request: RequestId,
     /// The reason to remember the request after its value is replaced, if any.
     pub remember: Option<Reason>,
-    /// The result of the read before the write, if any. It is merged first, so that a stale minter
+    /// The result of the read before the write, if any. It is merged first, so that a stale deciding owner
     /// decides as the quorum would.
     pub merged: Option<Box<State>>,
 }
@@ -87,14 +87,14 @@ impl Terms {
         self.replaces_until.is_some_and(is_in_time)
     }
 
-    /// An end of the write, counted from its decision at `now`. Only a write that cannot be decided
+    /// An expiry of the write, counted from its decision at `now`. Only a write that cannot be decided
     /// after its answer is counted anew, or a late attempt would outlive what its client was told.
-    pub(super) fn end_at(&self, now: u64, end: Option<u64>) -> Option<u64> {
+    pub(super) fn expiry_at(&self, now: u64, expiry: Option<u64>) -> Option<u64> {
         let is_timely = now > 0 && (self.deadline.is_some() || self.replaces_all(now));
         let from = self.counted_from.filter(|_| is_timely);
         match from.filter(|_| !Mutant::LifetimeCountsFromArrival.is_chosen()) {
-            Some(from) => end.map(|end| now.saturating_add(end.saturating_sub(from))),
-            None => end,
+            Some(from) => expiry.map(|expiry| now.saturating_add(expiry.saturating_sub(from))),
+            None => expiry,
         }
     }
 }
@@ -102,10 +102,10 @@ impl Terms {
 /// A write that was applied, now or by an earlier attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decided {
-    /// The record's new state, to be persisted before it is sent, unless it [`State::may_go_ahead`].
+    /// The record's new state, to be persisted before it is sent, unless it [`State::may_send_before_sync`].
     pub state: State,
-    /// The minter's actor for this record from now on; local, never sent.
-    pub minted: Option<Actor>,
+    /// The deciding owner's actor for this record from now on; local, never sent.
+    pub own_actor: Option<Actor>,
     /// The clock of the answer: the client's clock and this write.
     pub answer: Clock,
     /// The write's dot.
@@ -115,16 +115,16 @@ pub struct Decided {
 }
 
 impl Decided {
-    /// The [`Minted::returned`] of this write.
+    /// The [`AppliedWrite::returned`] of this write.
     #[must_use]
     pub fn returned(&self) -> Vec<Returned> {
         Vec::from_iter(self.found_nothing.then_some(Returned::Number(0)))
     }
 }
 
-/// The minter's report of an applied write.
+/// The deciding owner's report of an applied write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Minted {
+pub struct AppliedWrite {
     /// The record's new state, encoded, for the other owners.
     pub state: Bytes,
     /// The clock of the answer.
@@ -152,59 +152,59 @@ pub enum Refused {
     RequestReused,
 }
 
-/// Applies a write to the minter's record. `minted` is this node's actor for the record, if it has
+/// Applies a write to the deciding owner's record. `own_actor` is this node's actor for the record, if it has
 /// one. Otherwise `open_epoch` is called, at most once, for a new one. A new actor is also needed
-/// when `mint.seen` knows writes of the old one that the record lacks, since they would cover this
+/// when `write.seen` knows writes of the old one that the record lacks, since they would cover this
 /// write. A write that grows a record beyond the bounds is refused; a merge is not.
 ///
 /// # Errors
 /// [`Refused`], and then nothing has changed.
 pub fn decide(
     record: &State,
-    minted: Option<Actor>,
-    mint: &Mint,
+    own_actor: Option<Actor>,
+    write: &DecideRequest,
     bounds: Bounds,
     open_epoch: impl FnOnce() -> Actor,
 ) -> Result<Decided, Refused> {
-    let mut state = known(record, mint);
-    if let Some(earlier) = state.written_by(mint.request.id) {
-        return replay(state, minted, mint, earlier);
+    let mut state = known(record, write);
+    if let Some(earlier) = state.written_by(write.request.id) {
+        return replay(state, own_actor, write, earlier);
     }
     let bounds = bounds.after(&state);
-    let mut answer = judge(&state, mint, bounds)?;
-    if matches!(mint.kind, WriteKind::Create | WriteKind::Put) {
-        make_room(&state, mint, bounds, &mut answer)?;
+    let mut answer = judge(&state, write, bounds)?;
+    if matches!(write.kind, WriteKind::Create | WriteKind::Put) {
+        make_room(&state, write, bounds, &mut answer)?;
     }
     let seen = &answer.seen;
     let in_order = |actor: &Actor| {
         seen.highest(*actor) <= state.context.highest(*actor)
             || Mutant::EpochNotReopened.is_chosen()
     };
-    let actor = minted.filter(in_order).unwrap_or_else(open_epoch);
+    let actor = own_actor.filter(in_order).unwrap_or_else(open_epoch);
     let dot = Dot {
         actor,
         n: state.context.highest(actor) + 1,
     };
-    let found_nothing = mint.kind == WriteKind::Delete && finds_nothing(&state, mint, bounds.now);
-    let expired_stamp = remove(&mut state, (mint, seen), dot, bounds);
-    if let Some(change) = &mint.terms.change {
-        let applied = change.apply(&mut state, dot, (&mint.terms, bounds));
-        applied.map_err(|why| Refused::Unfit(why, known(record, mint)))?;
-        state.remember_all(own_in_doubt(mint, dot).into_iter().collect());
+    let found_nothing = write.kind == WriteKind::Delete && finds_nothing(&state, write, bounds.now);
+    let expired_stamp = remove(&mut state, (write, seen), dot, bounds);
+    if let Some(change) = &write.terms.change {
+        let applied = change.apply(&mut state, dot, (&write.terms, bounds));
+        applied.map_err(|why| Refused::Unfit(why, known(record, write)))?;
+        state.remember_all(own_in_doubt(write, dot).into_iter().collect());
     } else {
-        let mut request = mint.request;
+        let mut request = write.request;
         // Like a refusal, such a delete is judged anew if it is repeated.
         request.id = if found_nothing {
             !request.id
         } else {
             request.id
         };
-        let expires = mint.terms.end_at(bounds.now, mint.body.expires());
+        let expires = write.terms.expiry_at(bounds.now, write.body.expires());
         state.siblings.push(Sibling {
             dot,
-            body: mint.body.until(expires),
+            body: write.body.until(expires),
             request,
-            written: mint.body.value().map_or(expired_stamp, |_| bounds.written),
+            written: write.body.value().map_or(expired_stamp, |_| bounds.written),
         });
         state.siblings.sort_unstable_by_key(|s| s.dot);
     }
@@ -212,18 +212,18 @@ pub fn decide(
     state.context.join(seen);
     state.context.add(dot);
     state.learn(&answer.remembered);
-    if let Some(reason) = mint.remember {
-        state.remember(mint.request.id, reason);
+    if let Some(reason) = write.remember {
+        state.remember(write.request.id, reason);
     }
     answer.tag = None;
     answer.seen.add(dot);
-    let own = own_in_doubt(mint, dot).filter(|_| !found_nothing);
+    let own = own_in_doubt(write, dot).filter(|_| !found_nothing);
     answer.name(own.as_slice());
     answer.keep_latest_requests();
     answer.limit(&state);
     Ok(Decided {
         state,
-        minted: Some(actor),
+        own_actor: Some(actor),
         answer,
         dot,
         found_nothing,
@@ -233,18 +233,23 @@ pub fn decide(
 /// Removes what the write `dot` replaces, and after a read the items that have expired. Every write
 /// replaces the tombstones, since the context keeps their dots. Returns the
 /// [timestamp](State::expired_stamp) of the expired values, for a new tombstone.
-fn remove(state: &mut State, (mint, replaced): (&Mint, &Context), dot: Dot, at: Bounds) -> u64 {
-    let has_read = mint.merged.is_some() || mint.kind == WriteKind::Change;
-    let expired_by = (mint.terms.expired_by).unwrap_or(if has_read { at.now } else { 0 });
-    let is_tombstone = mint.terms.change.is_none() && mint.body == Body::Tombstone;
+fn remove(
+    state: &mut State,
+    (write, replaced): (&DecideRequest, &Context),
+    dot: Dot,
+    at: Bounds,
+) -> u64 {
+    let has_read = write.merged.is_some() || write.kind == WriteKind::Change;
+    let expired_by = (write.terms.expired_by).unwrap_or(if has_read { at.now } else { 0 });
+    let is_tombstone = write.terms.change.is_none() && write.body == Body::Tombstone;
     let stamp = is_tombstone.then(|| state.stamp_of_expired(at.now));
-    let (lives, read) = (state.lives(), mint.merged.as_deref());
+    let (lives, read) = (state.lives(), write.merged.as_deref());
     (state.siblings).retain(|s| s.body.value().is_some() && !replaced.covers(s.dot));
-    let is_gone = |item: &Item| replaced.covers(item.dot) || lives.end_of(item) <= expired_by;
+    let is_gone = |item: &Item| replaced.covers(item.dot) || lives.expiry_of(item) <= expired_by;
     state
         .entries
         .remove(is_gone, read.map(|read| &read.entries));
-    let ended = lives.last_ended(at.now).filter(|_| at.has_intervals);
+    let ended = lives.last_expired(at.now).filter(|_| at.has_intervals);
     state.prune_lifetimes(replaced, ended, dot);
     stamp.unwrap_or(0)
 }
@@ -253,13 +258,13 @@ fn remove(state: &mut State, (mint, replaced): (&Mint, &Context), dot: Dot, at: 
 /// replaced too, but only after a read: this replica alone may have missed a renewal.
 fn make_room(
     state: &State,
-    mint: &Mint,
+    write: &DecideRequest,
     bounds: Bounds,
     replaced: &mut Clock,
 ) -> Result<(), Refused> {
     let is_full =
-        |replaced: &Clock| exceeds(bounds, state, |s| !replaced.seen.covers(s.dot), &mint.body);
-    if mint.merged.is_some() && is_full(replaced) {
+        |replaced: &Clock| exceeds(bounds, state, |s| !replaced.seen.covers(s.dot), &write.body);
+    if write.merged.is_some() && is_full(replaced) {
         replaced.seen.join(&state.expired(bounds.now));
     }
     if is_full(replaced) {
@@ -270,8 +275,8 @@ fn make_room(
 
 /// The record, together with what the read before the write has found.
 #[must_use]
-pub fn known(record: &State, mint: &Mint) -> State {
-    match &mint.merged {
+pub fn known(record: &State, write: &DecideRequest) -> State {
+    match &write.merged {
         Some(merged) => sync(record, merged),
         None => record.clone(),
     }
@@ -282,17 +287,17 @@ pub fn known(record: &State, mint: &Mint) -> State {
 ///
 /// # Errors
 /// [`Refused`], with the state.
-pub fn judge(state: &State, mint: &Mint, bounds: Bounds) -> Result<Clock, Refused> {
-    let (now, change) = (bounds.now, mint.terms.change.as_deref());
-    let replaces_all = mint.terms.replaces_all(now)
+pub fn judge(state: &State, write: &DecideRequest, bounds: Bounds) -> Result<Clock, Refused> {
+    let (now, change) = (bounds.now, write.terms.change.as_deref());
+    let replaces_all = write.terms.replaces_all(now)
         || change.is_some_and(|change| change.others == OtherValues::Go);
     let replaced = if replaces_all {
         with_other_attempts(state, &Clock::of(state))
     } else if change.is_some() {
-        // The end that the change states must not bring back what has expired.
+        // The expiry that the change states must not bring back what has expired.
         with_other_attempts(state, &state.expired(now).into())
     } else {
-        with_other_attempts(state, &mint.seen)
+        with_other_attempts(state, &write.seen)
     };
     let shown = state.at(now);
     let has_others = || {
@@ -300,9 +305,9 @@ pub fn judge(state: &State, mint: &Mint, bounds: Bounds) -> Result<Clock, Refuse
         let mut dots = plain.chain(shown.entries.items.iter().map(|item| item.dot));
         dots.any(|dot| !replaced.seen.covers(dot))
     };
-    let fails = !mint.terms.condition.holds(&shown)
-        || mint.exact && has_others()
-        || mint.kind == WriteKind::Create && shown.is_live();
+    let fails = !write.terms.condition.holds(&shown)
+        || write.exact && has_others()
+        || write.kind == WriteKind::Create && shown.is_live();
     if fails {
         return Err(Refused::AlreadyExists(state.clone()));
     }
@@ -314,20 +319,20 @@ pub fn judge(state: &State, mint: &Mint, bounds: Bounds) -> Result<Clock, Refuse
         let is_allowed = bounds.has_intervals && !Mutant::DeleteSparesExpired.is_chosen();
         is_allowed && state.is_live() && dots.any(|dot| replaced.seen.covers(dot))
     };
-    let needs_value = match mint.kind {
+    let needs_value = match write.kind {
         WriteKind::Delete => !shown.is_live() && !removes_expired(),
         WriteKind::Change => change.is_some_and(|change| change.edit.is_none()),
         WriteKind::Create | WriteKind::Put => false,
     };
-    if needs_value && finds_nothing(state, mint, now) {
+    if needs_value && finds_nothing(state, write, now) {
         return Err(Refused::NothingToDelete(state.clone()));
     }
     Ok(replaced)
 }
 
 /// Whether the key has no value, and the write's clock knows of none that the record lacks.
-fn finds_nothing(state: &State, mint: &Mint, now: u64) -> bool {
-    !state.at(now).is_live() && state.context.covers_all(&mint.seen.seen)
+fn finds_nothing(state: &State, write: &DecideRequest, now: u64) -> bool {
+    !state.at(now).is_live() && state.context.covers_all(&write.seen.seen)
 }
 
 /// Whether the new value and the surviving ones exceed the limits. A write that reduces the number
@@ -344,12 +349,12 @@ fn exceeds(bounds: Bounds, state: &State, survives: impl Fn(&Sibling) -> bool, n
 }
 
 /// Whether an incoming context knows a write of this node that the node itself does not. The store
-/// was then rolled back, and its incarnation must not mint again.
+/// was then rolled back, and its incarnation must not decide again.
 #[must_use]
 pub fn is_amnesia(
     me: Incarnation,
     next_epoch: u64,
-    minted: Option<Actor>,
+    own_actor: Option<Actor>,
     known: &Context,
     incoming: &Context,
 ) -> bool {
@@ -357,7 +362,7 @@ pub fn is_amnesia(
         .actors()
         .filter(|actor| actor.incarnation == me)
         .any(|actor| {
-            let ahead = Some(actor) == minted && incoming.highest(actor) > known.highest(actor);
+            let ahead = Some(actor) == own_actor && incoming.highest(actor) > known.highest(actor);
             actor.epoch >= next_epoch || ahead
         })
 }
@@ -366,32 +371,32 @@ pub fn is_amnesia(
 /// read has found, or the client's next put would overwrite them unseen.
 pub(super) fn replay(
     mut state: State,
-    minted: Option<Actor>,
-    mint: &Mint,
+    own_actor: Option<Actor>,
+    write: &DecideRequest,
     earlier: Remembered,
 ) -> Result<Decided, Refused> {
-    if earlier.request.fingerprint != mint.request.fingerprint {
+    if earlier.request.fingerprint != write.request.fingerprint {
         return Err(Refused::RequestReused);
     }
-    if let Some(reason) = mint.remember {
-        state.remember(mint.request.id, reason);
+    if let Some(reason) = write.remember {
+        state.remember(write.request.id, reason);
     }
     let (own, others): (Vec<&Sibling>, Vec<&Sibling>) =
-        (state.siblings.iter()).partition(|s| s.request.id == mint.request.id);
+        (state.siblings.iter()).partition(|s| s.request.id == write.request.id);
     let newer: Vec<Dot> = (others.iter().map(|s| s.dot).chain(state.entries.dots())).collect();
-    let mut answer = Clock::from(mint.seen.seen.before(&newer));
+    let mut answer = Clock::from(write.seen.seen.before(&newer));
     for dot in own.iter().map(|s| s.dot).chain([earlier.dot]) {
         answer.seen.add(dot);
-        answer.name(own_in_doubt(mint, dot).as_slice());
+        answer.name(own_in_doubt(write, dot).as_slice());
     }
-    let carried = mint.seen.remembered.iter();
+    let carried = write.seen.remembered.iter();
     let carried: Vec<&Remembered> = carried.filter(|r| answer.seen.covers(r.dot)).collect();
     answer.name(carried);
     answer.keep_latest_requests();
     answer.limit(&state);
     Ok(Decided {
         state,
-        minted,
+        own_actor,
         answer,
         dot: earlier.dot,
         found_nothing: false,
@@ -399,11 +404,11 @@ pub(super) fn replay(
 }
 
 /// The entry for this write in the answer's clock, if it may have another attempt.
-fn own_in_doubt(mint: &Mint, dot: Dot) -> Option<Remembered> {
-    mint.remember.map(|reason| Remembered {
+fn own_in_doubt(write: &DecideRequest, dot: Dot) -> Option<Remembered> {
+    write.remember.map(|reason| Remembered {
         dot,
         reason,
-        request: mint.request,
+        request: write.request,
     })
 }
 

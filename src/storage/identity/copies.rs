@@ -9,14 +9,14 @@ use bytes::Bytes;
 use super::{EpochLease, Identity};
 use crate::dynamo::membership::fixture::Dice;
 use crate::dynamo::version::{
-    Actor, Body, Bounds, Clock, Mint, RequestId, State, WriteKind, decide, sync,
+    Actor, Body, Bounds, Clock, DecideRequest, RequestId, State, WriteKind, decide, sync,
 };
 use crate::storage::{Durability, Engine, MemoryEngine, Place, Sync};
 
 const NODES: usize = 3;
 const STEPS: usize = 60;
 const RUNS: u64 = 2000;
-/// Every piece of a node's metadata that decides how it mints.
+/// Every piece of a node's metadata that affects its dots.
 const FACTS: [&str; 3] = ["identity", "epoch_lease", "place"];
 
 /// The numbers of the live writes, and of all known writes.
@@ -29,7 +29,7 @@ struct Exact {
 #[derive(Clone, Default)]
 struct Record {
     state: State,
-    minted: Option<Actor>,
+    own_actor: Option<Actor>,
     exact: Exact,
 }
 
@@ -81,7 +81,7 @@ impl Node {
             self.lease = longer;
         }
         let (record, incarnation) = (&mut self.records[key], self.identity.incarnation);
-        let mint = Mint {
+        let to_decide = DecideRequest {
             kind: WriteKind::Put,
             seen: clock.clone(),
             exact: false,
@@ -94,16 +94,16 @@ impl Node {
             remember: None,
             merged: None,
         };
-        let minted = record
-            .minted
+        let own_actor = record
+            .own_actor
             .filter(|actor| actor.incarnation == incarnation);
         let lease = &mut self.lease;
         let open = || Actor {
             incarnation,
             epoch: lease.take().unwrap(),
         };
-        let done = decide(&record.state, minted, &mint, Bounds::NONE, open).unwrap();
-        (record.state, record.minted) = (done.state, done.minted);
+        let done = decide(&record.state, own_actor, &to_decide, Bounds::NONE, open).unwrap();
+        (record.state, record.own_actor) = (done.state, done.own_actor);
         record.exact.live.retain(|write| !known.contains(write));
         record.exact.live.insert(number);
         let known: BTreeSet<u32> = known.iter().copied().chain([number]).collect();

@@ -8,11 +8,13 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::value::{Error as NameError, StrDeserializer};
 
-use super::{Action, Batch, BatchReply, Done, MintReply, Minted, Op, PeerMessageError};
+use super::{Action, AppliedWrite, Batch, BatchReply, DecideReply, Done, Op, PeerMessageError};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
-use crate::dynamo::version::{Body, Clock, Condition, Mint, Reason, RequestId, State, Terms};
+use crate::dynamo::version::{
+    Body, Clock, Condition, DecideRequest, Reason, RequestId, State, Terms,
+};
 use crate::wire::pack::{Malformed, MapWriter, Unpacker};
 use crate::wire::state::{decode_state, encode_state};
 use crate::wire::trace::TraceId;
@@ -30,30 +32,34 @@ impl Batch {
         let mut map = MapWriter::new(&mut out);
         map.number("epoch", self.epoch);
         map.list("ops", &self.ops, write_op);
-        let heard: Vec<u8> = self.heard.iter().flat_map(|id| id.to_be_bytes()).collect();
-        map.bytes("heard", (!heard.is_empty()).then_some(heard));
+        let confirmed: Vec<u8> = self
+            .confirmed
+            .iter()
+            .flat_map(|id| id.to_be_bytes())
+            .collect();
+        map.bytes("heard", (!confirmed.is_empty()).then_some(confirmed));
         map.flag("ahead", self.ahead);
         out
     }
 
     /// Reads a message; values and states are slices of it.
     pub fn decode(message: &Bytes) -> Decoded<Self> {
-        let (mut epoch, mut ops, mut heard, mut ahead) = (None, None, &[][..], false);
+        let (mut epoch, mut ops, mut confirmed, mut ahead) = (None, None, &[][..], false);
         Unpacker(message).map(|input, name| {
             match name {
                 b"epoch" => epoch = Some(input.number()?),
                 b"ops" => ops = Some(input.list(|input| read_op(input, message))?),
-                b"heard" => heard = input.bytes()?,
+                b"heard" => confirmed = input.bytes()?,
                 b"ahead" => ahead = input.flag()?,
                 _ => input.skip()?,
             }
             Decoded::Ok(())
         })?;
-        let heard = heard.as_chunks().0.iter().copied();
+        let confirmed = confirmed.as_chunks().0.iter().copied();
         Ok(Self {
             epoch: epoch.ok_or(Malformed)?,
             ops: ops.ok_or(Malformed)?,
-            heard: heard.map(u128::from_be_bytes).collect(),
+            confirmed: confirmed.map(u128::from_be_bytes).collect(),
             ahead,
         })
     }
@@ -104,7 +110,7 @@ fn write_op(out: &mut Vec<u8>, op: &Op) {
     match &op.action {
         Action::Read => {}
         Action::Write(state) => map.bytes("state", Some(state)),
-        Action::Mint(mint) => write_mint(map.map("mint"), mint),
+        Action::Decide(write) => write_request_to_decide(map.map("mint"), write),
     }
 }
 
@@ -119,7 +125,7 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
             b"left_ms" => left = Some(Duration::from_millis(input.number()?)),
             b"trace" => trace = TraceId::new(input.text()?),
             b"state" => action = Action::Write(message.slice_ref(input.bytes()?)),
-            b"mint" => action = Action::Mint(read_mint(input, message)?),
+            b"mint" => action = Action::Decide(read_request_to_decide(input, message)?),
             _ => input.skip()?,
         }
         Decoded::Ok(())
@@ -139,33 +145,33 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
     })
 }
 
-fn write_mint(mut map: MapWriter<'_>, mint: &Mint) {
-    map.value("kind", mint.kind);
-    map.bytes("seen", Some(encode_clock(&mint.seen)));
-    map.flag("exact", mint.exact);
-    if mint.terms.condition != Condition::Any {
-        map.value("condition", &mint.terms.condition);
+fn write_request_to_decide(mut map: MapWriter<'_>, write: &DecideRequest) {
+    map.value("kind", write.kind);
+    map.bytes("seen", Some(encode_clock(&write.seen)));
+    map.flag("exact", write.exact);
+    if write.terms.condition != Condition::Any {
+        map.value("condition", &write.terms.condition);
     }
-    map.number("replaces_until", mint.terms.replaces_until);
-    map.number("deadline", mint.terms.deadline);
-    map.number("counted_from", mint.terms.counted_from);
-    map.bytes("value", mint.body.value());
-    map.number("expires", mint.body.expires());
-    map.bytes("media", mint.body.media());
-    if let Some(change) = &mint.terms.change {
+    map.number("replaces_until", write.terms.replaces_until);
+    map.number("deadline", write.terms.deadline);
+    map.number("counted_from", write.terms.counted_from);
+    map.bytes("value", write.body.value());
+    map.number("expires", write.body.expires());
+    map.bytes("media", write.body.media());
+    if let Some(change) = &write.terms.change {
         change::write(map.map("change"), change);
     }
-    if !mint.terms.commands.is_empty() {
-        map.value("commands", &mint.terms.commands);
+    if !write.terms.commands.is_empty() {
+        map.value("commands", &write.terms.commands);
     }
-    map.bytes("request", Some(mint.request.id.to_be_bytes()));
-    map.number("fingerprint", mint.request.fingerprint);
-    map.flag("remember", mint.remember.is_some());
-    map.flag("doubtful", mint.remember == Some(Reason::Doubtful));
-    map.bytes("merged", mint.merged.as_deref().map(encode_state));
+    map.bytes("request", Some(write.request.id.to_be_bytes()));
+    map.number("fingerprint", write.request.fingerprint);
+    map.flag("remember", write.remember.is_some());
+    map.flag("doubtful", write.remember == Some(Reason::Doubtful));
+    map.bytes("merged", write.merged.as_deref().map(encode_state));
 }
 
-fn read_mint(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Mint> {
+fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<DecideRequest> {
     let (mut kind, mut seen, mut id, mut fingerprint) = (None, None, None, None);
     let (mut value, mut expires, mut merged, mut media) = (None, None, None, None);
     let (mut exact, mut remember, mut doubtful) = (false, false, false);
@@ -193,7 +199,7 @@ fn read_mint(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Mint> {
         }
         Decoded::Ok(())
     })?;
-    Ok(Mint {
+    Ok(DecideRequest {
         kind: kind.ok_or(Malformed)?,
         seen: seen.ok_or(Malformed)?,
         exact,
@@ -219,28 +225,29 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
         Err(fault) => return map.value("verdict", fault),
         Ok(Done::Read(state)) => ("read", state.as_ref()),
         Ok(Done::Written) => ("written", None),
-        Ok(Done::Mint(MintReply::Minted(minted))) => ("minted", Some(&minted.state)),
-        Ok(Done::Mint(MintReply::Unsynced(minted))) => ("unsynced", Some(&minted.state)),
-        Ok(Done::Mint(MintReply::AlreadyExists(state))) => ("already_exists", Some(state)),
-        Ok(Done::Mint(MintReply::NothingToDelete(state))) => ("nothing_to_delete", Some(state)),
-        Ok(Done::Mint(MintReply::TooManySiblings(state))) => ("too_many_siblings", Some(state)),
-        Ok(Done::Mint(MintReply::Unfit(why, state))) => {
+        Ok(Done::Decide(DecideReply::Applied(applied))) => ("minted", Some(&applied.state)),
+        Ok(Done::Decide(DecideReply::Unsynced(applied))) => ("unsynced", Some(&applied.state)),
+        Ok(Done::Decide(DecideReply::AlreadyExists(state))) => ("already_exists", Some(state)),
+        Ok(Done::Decide(DecideReply::NothingToDelete(state))) => ("nothing_to_delete", Some(state)),
+        Ok(Done::Decide(DecideReply::TooManySiblings(state))) => ("too_many_siblings", Some(state)),
+        Ok(Done::Decide(DecideReply::Unfit(why, state))) => {
             map.value("why", why);
             ("unfit", Some(state))
         }
-        Ok(Done::Mint(MintReply::RequestReused)) => ("request_reused", None),
+        Ok(Done::Decide(DecideReply::RequestReused)) => ("request_reused", None),
     };
     map.value("verdict", verdict);
     map.bytes("state", state);
-    if let Ok(Done::Mint(MintReply::Minted(minted) | MintReply::Unsynced(minted))) = result {
-        map.bytes("clock", Some(encode_clock(&minted.answer)));
+    if let Ok(Done::Decide(DecideReply::Applied(applied) | DecideReply::Unsynced(applied))) = result
+    {
+        map.bytes("clock", Some(encode_clock(&applied.answer)));
         map.number(
             "siblings",
-            (minted.siblings > 0).then_some(minted.siblings as u64),
+            (applied.siblings > 0).then_some(applied.siblings as u64),
         );
-        map.flag("wraps", minted.wraps);
-        if !minted.returned.is_empty() {
-            map.value("returned", &minted.returned);
+        map.flag("wraps", applied.wraps);
+        if !applied.returned.is_empty() {
+            map.value("returned", &applied.returned);
         }
     }
 }
@@ -262,7 +269,7 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
         Decoded::Ok(())
     })?;
     let or_empty = |state: Option<Bytes>| state.unwrap_or_else(|| encode_state(&State::default()));
-    let minted = |state| Minted {
+    let applied = |state| AppliedWrite {
         state: or_empty(state),
         answer: clock,
         siblings,
@@ -272,13 +279,13 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
     Ok(Ok(match verdict.ok_or(Malformed)? {
         b"read" => Done::Read(state),
         b"written" => Done::Written,
-        b"minted" => Done::Mint(MintReply::Minted(minted(state))),
-        b"unsynced" => Done::Mint(MintReply::Unsynced(minted(state))),
-        b"already_exists" => Done::Mint(MintReply::AlreadyExists(or_empty(state))),
-        b"nothing_to_delete" => Done::Mint(MintReply::NothingToDelete(or_empty(state))),
-        b"too_many_siblings" => Done::Mint(MintReply::TooManySiblings(or_empty(state))),
-        b"unfit" => Done::Mint(MintReply::Unfit(why.ok_or(Malformed)?, or_empty(state))),
-        b"request_reused" => Done::Mint(MintReply::RequestReused),
+        b"minted" => Done::Decide(DecideReply::Applied(applied(state))),
+        b"unsynced" => Done::Decide(DecideReply::Unsynced(applied(state))),
+        b"already_exists" => Done::Decide(DecideReply::AlreadyExists(or_empty(state))),
+        b"nothing_to_delete" => Done::Decide(DecideReply::NothingToDelete(or_empty(state))),
+        b"too_many_siblings" => Done::Decide(DecideReply::TooManySiblings(or_empty(state))),
+        b"unfit" => Done::Decide(DecideReply::Unfit(why.ok_or(Malformed)?, or_empty(state))),
+        b"request_reused" => Done::Decide(DecideReply::RequestReused),
         fault => {
             let name = StrDeserializer::<NameError>::new(str::from_utf8(fault).unwrap_or(""));
             return Ok(Err(Fault::deserialize(name).or(Err(Malformed))?));

@@ -2,27 +2,27 @@
 
 use bytes::Bytes;
 
-use super::{Action, Done, MintReply};
-use crate::dynamo::version::{Edit, KeyCommand, Mint, Returned};
+use super::{Action, DecideReply, Done};
+use crate::dynamo::version::{DecideRequest, Edit, KeyCommand, Returned};
 use crate::wire::state::size_hint;
 
-/// About how many bytes the values in a mint take.
+/// About how many bytes the values of a write to decide take.
 #[must_use]
-pub fn mint_size(mint: &Mint) -> usize {
-    let edit = mint
+pub fn request_size(write: &DecideRequest) -> usize {
+    let edit = write
         .terms
         .change
         .as_ref()
         .and_then(|change| change.edit.as_ref());
-    mint.body.length()
+    write.body.length()
         + edit.map_or(0, Edit::size)
-        + mint
+        + write
             .terms
             .commands
             .iter()
             .map(KeyCommand::size)
             .sum::<usize>()
-        + mint.merged.as_deref().map_or(0, size_hint)
+        + write.merged.as_deref().map_or(0, size_hint)
 }
 
 impl Action {
@@ -32,7 +32,7 @@ impl Action {
         match self {
             Self::Read => 64,
             Self::Write(state) => 64 + state.len(),
-            Self::Mint(mint) => 256 + mint_size(mint),
+            Self::Decide(write) => 256 + request_size(write),
         }
     }
 }
@@ -43,15 +43,16 @@ impl Done {
     pub fn size(&self) -> usize {
         match self {
             Self::Read(state) => 64 + state.as_ref().map_or(0, Bytes::len),
-            Self::Written | Self::Mint(MintReply::RequestReused) => 64,
-            Self::Mint(MintReply::Minted(minted) | MintReply::Unsynced(minted)) => {
-                256 + minted.state.len() + minted.returned.iter().map(Returned::size).sum::<usize>()
+            Self::Written | Self::Decide(DecideReply::RequestReused) => 64,
+            Self::Decide(DecideReply::Applied(applied) | DecideReply::Unsynced(applied)) => {
+                256 + applied.state.len()
+                    + applied.returned.iter().map(Returned::size).sum::<usize>()
             }
-            Self::Mint(
-                MintReply::AlreadyExists(state)
-                | MintReply::NothingToDelete(state)
-                | MintReply::Unfit(_, state)
-                | MintReply::TooManySiblings(state),
+            Self::Decide(
+                DecideReply::AlreadyExists(state)
+                | DecideReply::NothingToDelete(state)
+                | DecideReply::Unfit(_, state)
+                | DecideReply::TooManySiblings(state),
             ) => 256 + state.len(),
         }
     }

@@ -24,7 +24,7 @@ fn clock() -> Clock {
     let remembered = seen.cloud().iter().map(|dot| Remembered {
         dot: *dot,
         reason: Reason::Doubtful,
-        request: mint(WriteKind::Put, Body::Tombstone, None).request,
+        request: decide_request(WriteKind::Put, Body::Tombstone, None).request,
     });
     Clock {
         remembered: remembered.collect(),
@@ -44,12 +44,12 @@ fn op(action: Action, set: OwnerSet) -> Op {
     }
 }
 
-fn mint(kind: WriteKind, body: Body, merged: Option<State>) -> Mint {
+fn decide_request(kind: WriteKind, body: Body, merged: Option<State>) -> DecideRequest {
     let request = RequestId {
         id: u128::MAX - 5,
         fingerprint: 42,
     };
-    Mint {
+    DecideRequest {
         kind,
         seen: context().into(),
         exact: merged.is_some(),
@@ -77,15 +77,15 @@ fn batches_arrive_as_they_were_sent() {
         ),
         op(Action::Write(Bytes::new()), OwnerSet::Current),
         op(
-            Action::Mint(mint(WriteKind::Put, value.clone(), None)),
+            Action::Decide(decide_request(WriteKind::Put, value.clone(), None)),
             OwnerSet::Current,
         ),
         op(
-            Action::Mint(mint(WriteKind::Create, value, Some(merged))),
+            Action::Decide(decide_request(WriteKind::Create, value, Some(merged))),
             OwnerSet::Current,
         ),
         op(
-            Action::Mint(Mint {
+            Action::Decide(DecideRequest {
                 seen: clock(),
                 terms: Terms {
                     condition: Condition::Exactly(vec![7, u64::MAX]),
@@ -93,13 +93,13 @@ fn batches_arrive_as_they_were_sent() {
                     counted_from: Some(1 << 40),
                     ..Terms::default()
                 },
-                ..mint(WriteKind::Delete, Body::Tombstone, None)
+                ..decide_request(WriteKind::Delete, Body::Tombstone, None)
             }),
             OwnerSet::Current,
         ),
     ];
     let batch = Batch {
-        heard: vec![7, u128::MAX],
+        confirmed: vec![7, u128::MAX],
         ahead: true,
         ..batch_of(ops)
     };
@@ -113,31 +113,31 @@ fn replies_arrive_as_they_were_sent() {
         Ok(Done::Read(None)),
         Ok(Done::Read(Some(state.clone()))),
         Ok(Done::Written),
-        Ok(Done::Mint(MintReply::Minted(Minted {
+        Ok(Done::Decide(DecideReply::Applied(AppliedWrite {
             state: state.clone(),
             answer: context().into(),
             siblings: 2,
             wraps: true,
             returned: Vec::new(),
         }))),
-        Ok(Done::Mint(MintReply::Minted(Minted {
+        Ok(Done::Decide(DecideReply::Applied(AppliedWrite {
             state: state.clone(),
             answer: clock(),
             siblings: 2,
             wraps: false,
             returned: Vec::new(),
         }))),
-        Ok(Done::Mint(MintReply::Unsynced(Minted {
+        Ok(Done::Decide(DecideReply::Unsynced(AppliedWrite {
             state: state.clone(),
             answer: clock(),
             siblings: 2,
             wraps: false,
             returned: Vec::new(),
         }))),
-        Ok(Done::Mint(MintReply::AlreadyExists(state.clone()))),
-        Ok(Done::Mint(MintReply::NothingToDelete(state.clone()))),
-        Ok(Done::Mint(MintReply::TooManySiblings(state))),
-        Ok(Done::Mint(MintReply::RequestReused)),
+        Ok(Done::Decide(DecideReply::AlreadyExists(state.clone()))),
+        Ok(Done::Decide(DecideReply::NothingToDelete(state.clone()))),
+        Ok(Done::Decide(DecideReply::TooManySiblings(state))),
+        Ok(Done::Decide(DecideReply::RequestReused)),
         Err(Fault::StaleRing),
         Err(Fault::RingBehind),
         Err(Fault::NotOwner),
@@ -182,7 +182,7 @@ fn the_format_on_the_wire_is_frozen() {
             OwnerSet::Current,
         ),
         op(
-            Action::Mint(mint(WriteKind::Put, value, None)),
+            Action::Decide(decide_request(WriteKind::Put, value, None)),
             OwnerSet::Current,
         ),
     ];
@@ -209,14 +209,14 @@ fn a_batch_names_the_requests_that_its_operations_are_part_of() {
 
 /// A node that does not know the field, or does not receive it, remembers more requests.
 #[test]
-fn a_batch_tells_which_replies_were_heard_and_which_mints_are_second_attempts() {
-    let second = Mint {
+fn a_batch_tells_which_replies_were_confirmed_and_which_decisions_are_second_attempts() {
+    let second = DecideRequest {
         remember: Some(Reason::Doubtful),
-        ..mint(WriteKind::Delete, Body::Tombstone, None)
+        ..decide_request(WriteKind::Delete, Body::Tombstone, None)
     };
     let batch = Batch {
-        heard: vec![258],
-        ..batch_of(vec![op(Action::Mint(second), OwnerSet::Current)])
+        confirmed: vec![258],
+        ..batch_of(vec![op(Action::Decide(second), OwnerSet::Current)])
     };
     let golden = include_str!("../../../tests/golden/batch-heard-v1.hex").trim();
     is_frozen(golden, &batch);
@@ -237,17 +237,17 @@ fn the_format_of_replies_is_frozen_and_unknown_fields_are_skipped() {
     let results = vec![
         Ok(Done::Read(None)),
         Ok(Done::Written),
-        Ok(Done::Mint(MintReply::Minted(Minted {
+        Ok(Done::Decide(DecideReply::Applied(AppliedWrite {
             state: state.clone(),
             answer: Clock::default(),
             siblings: 2,
             wraps: true,
             returned: Vec::new(),
         }))),
-        Ok(Done::Mint(MintReply::AlreadyExists(state.clone()))),
-        Ok(Done::Mint(MintReply::NothingToDelete(state.clone()))),
-        Ok(Done::Mint(MintReply::TooManySiblings(state))),
-        Ok(Done::Mint(MintReply::RequestReused)),
+        Ok(Done::Decide(DecideReply::AlreadyExists(state.clone()))),
+        Ok(Done::Decide(DecideReply::NothingToDelete(state.clone()))),
+        Ok(Done::Decide(DecideReply::TooManySiblings(state))),
+        Ok(Done::Decide(DecideReply::RequestReused)),
         Err(Fault::StaleRing),
     ];
     let fields: &[u8] = b"\xa5epoch\x0d\xa7results\x98\
@@ -270,7 +270,7 @@ fn batch_of(ops: Vec<Op>) -> Batch {
     Batch {
         epoch: 12,
         ops,
-        heard: Vec::new(),
+        confirmed: Vec::new(),
         ahead: false,
     }
 }
@@ -297,8 +297,8 @@ proptest! {
         at: proptest::sample::Index,
         byte: u8,
     ) {
-        let put = mint(WriteKind::Put, Body::Value(Bytes::from_static(b"1")), None);
-        let ops = [Action::Mint(put), Action::Read].map(|action| op(action, OwnerSet::Incoming));
+        let put = decide_request(WriteKind::Put, Body::Value(Bytes::from_static(b"1")), None);
+        let ops = [Action::Decide(put), Action::Read].map(|action| op(action, OwnerSet::Incoming));
         let mut bytes = batch_of(ops.into()).encode();
         let at = at.index(bytes.len());
         assert!(Batch::decode(&Bytes::copy_from_slice(&bytes[..at])).is_err());

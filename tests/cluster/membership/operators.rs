@@ -22,14 +22,14 @@ fn of_two_operators_who_commit_at_once_one_gets_the_epoch() {
         let other = scope.spawn(|| commit(1, "n3"));
         [one, other].map(|operator| operator.join().expect("an operator"))
     });
-    let is_heard = |out: &str| {
+    let is_accepted = |out: &str| {
         let made: Option<Value> = serde_json::from_str(out).ok();
         made.is_some_and(|made| made["changed"] == true)
     };
-    let heard = both.iter().filter(|(_, out, _)| is_heard(out)).count();
+    let accepted = both.iter().filter(|(_, out, _)| is_accepted(out)).count();
     let none_agreed = both.iter().any(|(_, _, err)| err.contains("not_agreed"));
-    assert!(heard == 1 || heard == 0 && none_agreed, "{both:?}");
-    for (code, out, err) in both.iter().filter(|(_, out, _)| !is_heard(out)) {
+    assert!(accepted == 1 || accepted == 0 && none_agreed, "{both:?}");
+    for (code, out, err) in both.iter().filter(|(_, out, _)| !is_accepted(out)) {
         // If the other operator's ring had already arrived, the epoch was already committed.
         let late = *code == 0 && out.contains("\"changed\":false");
         let told = *code == 1 && err.contains("review the plan again");

@@ -18,7 +18,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::WriteKind;
 use crate::wire::peer::{
-    Action, BATCH_PATH, Batch, BatchReply, Done, KEYS_PATH, MintReply, Op, STREAMS,
+    Action, BATCH_PATH, Batch, BatchReply, DecideReply, Done, KEYS_PATH, Op, STREAMS,
 };
 use crate::wire::ring::{decode_ring, encode_ring};
 
@@ -135,9 +135,9 @@ impl PeerParts {
         let results = batch.ops.iter().map(|op| {
             let result = may_repeat(op).then(|| repeated.next()).flatten();
             let result = result.filter(|result| {
-                use MintReply::{Minted, Unsynced};
-                !matches!(op.action, Action::Mint(_))
-                    || matches!(result, Ok(Done::Mint(Minted(_) | Unsynced(_))))
+                use DecideReply::{Applied, Unsynced};
+                !matches!(op.action, Action::Decide(_))
+                    || matches!(result, Ok(Done::Decide(Applied(_) | Unsynced(_))))
             });
             result.unwrap_or(Err(Fault::Broken))
         });
@@ -201,7 +201,7 @@ impl PeerParts {
 }
 
 fn may_repeat(op: &Op) -> bool {
-    !matches!(&op.action, Action::Mint(mint) if mint.kind == WriteKind::Change)
+    !matches!(&op.action, Action::Decide(write) if write.kind == WriteKind::Change)
 }
 
 /// Decodes a reply, which must have one result for each operation.

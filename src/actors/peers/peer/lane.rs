@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::load::BatchLoad;
 use crate::actors::view::deferred::Reply;
-use crate::actors::view::replica::{MintReply, ReadReply, ReplicaContext};
+use crate::actors::view::replica::{DecideReply, ReadReply, ReplicaContext};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::limits::{MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE};
@@ -29,8 +29,8 @@ pub(super) struct Lane {
     bytes: usize,
     flights: Vec<Flight>,
     next_number: u64,
-    /// Mint replies to confirm in the next batch.
-    heard: Vec<u128>,
+    /// Replies to decisions, to confirm in the next batch.
+    confirmed: Vec<u128>,
 }
 
 /// A queued operation and its reply channel.
@@ -73,8 +73,8 @@ pub(super) struct OutgoingBatch {
 pub(super) enum ReplyTo {
     Read(Reply<Result<ReadReply, Fault>>),
     Write(Reply<Result<(), Fault>>),
-    Mint {
-        reply: Reply<Result<MintReply, Fault>>,
+    Decide {
+        reply: Reply<Result<DecideReply, Fault>>,
         /// Whether it may be answered before the sync.
         ahead: bool,
     },
@@ -159,9 +159,9 @@ impl Lane {
         Some(self.start_batch(epoch, (load.into_ops(), waiting), now, deadline))
     }
 
-    /// Whether mint replies are to be confirmed, and no batch is about to leave.
+    /// Whether replies to decisions are to be confirmed, and no batch is about to leave.
     pub(super) fn has_confirmations(&self) -> bool {
-        !self.heard.is_empty() && self.is_idle()
+        !self.confirmed.is_empty() && self.is_idle()
     }
 
     /// A batch of confirmations only.
@@ -181,11 +181,11 @@ impl Lane {
         now: Instant,
         deadline: Instant,
     ) -> OutgoingBatch {
-        let heard = std::mem::take(&mut self.heard);
+        let confirmed = std::mem::take(&mut self.confirmed);
         // A batch has one reply, which must wait for the sync if any operation does.
-        let may_go_ahead =
-            |w: &AwaitedReply| matches!(w.reply, Some(ReplyTo::Mint { ahead: true, .. }));
-        let ahead = !waiting.is_empty() && waiting.iter().all(may_go_ahead);
+        let may_send_before_sync =
+            |w: &AwaitedReply| matches!(w.reply, Some(ReplyTo::Decide { ahead: true, .. }));
+        let ahead = !waiting.is_empty() && waiting.iter().all(may_send_before_sync);
         self.next_number += 1;
         let number = self.next_number;
         self.flights.push(Flight {
@@ -198,7 +198,7 @@ impl Lane {
             batch: Batch {
                 epoch,
                 ops,
-                heard,
+                confirmed,
                 ahead,
             },
             deadline,
@@ -248,9 +248,9 @@ impl Lane {
                     reply,
                 });
             } else if reply.answer(result.clone())
-                && let Action::Mint(mint) = &op.action
+                && let Action::Decide(write) = &op.action
             {
-                self.heard.push(mint.request.id);
+                self.confirmed.push(write.request.id);
             }
         }
         for queued in again.into_iter().rev() {
@@ -313,13 +313,15 @@ impl ReplyTo {
         let is_delivered = match (self, outcome) {
             (Self::Read(reply), Ok(Done::Read(state))) => reply.deliver(Ok(state)).is_ok(),
             (Self::Write(reply), Ok(Done::Written)) => reply.deliver(Ok(())).is_ok(),
-            (Self::Mint { reply, .. }, Ok(Done::Mint(minted))) => reply.deliver(Ok(minted)).is_ok(),
+            (Self::Decide { reply, .. }, Ok(Done::Decide(applied))) => {
+                reply.deliver(Ok(applied)).is_ok()
+            }
             (reply, other) => {
                 let fault = other.err().unwrap_or(Fault::Broken);
                 match reply {
                     Self::Read(reply) => reply.deliver(Err(fault)).is_ok(),
                     Self::Write(reply) => reply.deliver(Err(fault)).is_ok(),
-                    Self::Mint { reply, .. } => reply.deliver(Err(fault)).is_ok(),
+                    Self::Decide { reply, .. } => reply.deliver(Err(fault)).is_ok(),
                 }
             }
         };

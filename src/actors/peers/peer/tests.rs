@@ -17,11 +17,11 @@ use crate::actors::view::life_view::LifePublisher;
 use crate::actors::view::replica::ReplicaContext;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::ring::{OwnerSet, Ring};
-use crate::dynamo::version::{Body, Clock, Mint, RequestId, State, WriteKind};
+use crate::dynamo::version::{Body, Clock, DecideRequest, RequestId, State, WriteKind};
 use crate::limits::{MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE};
-use crate::testing::fake::{key, minted, state};
+use crate::testing::fake::{applied, key, state};
 use crate::testing::fake_node::{Call, FakeNode, PATIENCE, Wire, proof, ring_of};
-use crate::wire::peer::{Batch, BatchReply, Done, Minted};
+use crate::wire::peer::{AppliedWrite, Batch, BatchReply, Done};
 use crate::wire::ring::{decode_ring, encode_ring};
 use crate::wire::state::encode_state;
 
@@ -74,16 +74,16 @@ impl Bench {
         actix::spawn(self.peer.send(write))
     }
 
-    fn mint(&self) -> Pending<MintReply> {
-        self.mint_with(Ahead::No)
+    fn decide_write(&self) -> Pending<DecideReply> {
+        self.request_with(Ahead::No)
     }
 
-    fn mint_with(&self, ahead: Ahead) -> Pending<MintReply> {
-        self.mint_on(Terms::default(), ahead)
+    fn request_with(&self, ahead: Ahead) -> Pending<DecideReply> {
+        self.decide_on(Terms::default(), ahead)
     }
 
-    fn mint_on(&self, terms: Terms, ahead: Ahead) -> Pending<MintReply> {
-        let mint = Mint {
+    fn decide_on(&self, terms: Terms, ahead: Ahead) -> Pending<DecideReply> {
+        let write = DecideRequest {
             kind: terms
                 .change
                 .as_ref()
@@ -101,9 +101,9 @@ impl Bench {
         };
         let context = context(PATIENCE);
         let key = key("k");
-        actix::spawn(self.peer.send(ReplicaMint {
+        actix::spawn(self.peer.send(ReplicaDecide {
             key,
-            mint,
+            write,
             context,
             ahead,
         }))
@@ -183,24 +183,24 @@ async fn a_read_does_not_wait_for_the_writes_before_it() {
 #[actix::test]
 async fn each_operation_gets_its_own_result() {
     let mut bench = Bench::new().await;
-    let (write, mint) = (bench.write("k", PATIENCE), bench.mint());
+    let (write, to_decide) = (bench.write("k", PATIENCE), bench.decide_write());
     let (batch, call) = bench.batch().await;
     assert_eq!(batch.ops.len(), 2, "all that was in the mailbox");
-    let Action::Mint(asked) = batch.ops[1].action.clone() else {
-        panic!("not a mint: {batch:?}")
+    let Action::Decide(asked) = batch.ops[1].action.clone() else {
+        panic!("not a decision: {batch:?}")
     };
-    let asked = ReplicaMint {
+    let asked = ReplicaDecide {
         ahead: Ahead::No,
         key: key("k"),
-        mint: asked,
+        write: asked,
         context: context(PATIENCE),
     };
-    let MintReply::Minted(done) = minted(&State::default(), &asked) else {
-        panic!("a put on nothing is minted")
+    let DecideReply::Applied(done) = applied(&State::default(), &asked) else {
+        panic!("a put on nothing is decided")
     };
     let replies = vec![
         Err(Fault::StorageFull),
-        Ok(Done::Mint(MintReply::Minted(Minted {
+        Ok(Done::Decide(DecideReply::Applied(AppliedWrite {
             state: done.state.clone(),
             answer: done.answer.clone(),
             siblings: 1,
@@ -210,7 +210,7 @@ async fn each_operation_gets_its_own_result() {
     ];
     call.answer(200, results(5, replies));
     assert_eq!(outcome(write).await, Err(Fault::StorageFull));
-    assert_eq!(outcome(mint).await, Ok(MintReply::Minted(done)));
+    assert_eq!(outcome(to_decide).await, Ok(DecideReply::Applied(done)));
 }
 
 #[actix::test]
@@ -221,37 +221,37 @@ async fn a_batch_may_be_answered_before_its_sync_only_if_all_its_operations_may(
         (None, false),
     ] {
         let mut bench = Bench::new().await;
-        let _first = bench.mint_with(Ahead::Reply);
+        let _first = bench.request_with(Ahead::Reply);
         let _write = other.is_none().then(|| bench.write("k", PATIENCE));
-        let _second = other.map(|ahead| bench.mint_with(ahead));
+        let _second = other.map(|ahead| bench.request_with(ahead));
         let (batch, _call) = bench.batch().await;
         assert_eq!((batch.ops.len(), batch.ahead), (2, is_ahead));
     }
 }
 
-/// The minter must know, for as long as it may be asked by the next coordinator.
+/// The deciding owner must know, for as long as it may be asked by the next coordinator.
 #[actix::test]
-async fn the_next_batch_tells_which_mints_were_heard_of() {
+async fn the_next_batch_tells_which_decisions_were_confirmed() {
     let mut bench = Bench::new().await;
-    let mint = bench.mint();
+    let to_decide = bench.decide_write();
     let (first, one) = bench.batch().await;
-    assert!(first.heard.is_empty());
+    assert!(first.confirmed.is_empty());
     let write = bench.write("w", PATIENCE);
     crate::testing::fake::settle().await;
     one.answer(
         200,
-        results(5, vec![Ok(Done::Mint(MintReply::RequestReused))]),
+        results(5, vec![Ok(Done::Decide(DecideReply::RequestReused))]),
     );
-    assert_eq!(outcome(mint).await, Ok(MintReply::RequestReused));
+    assert_eq!(outcome(to_decide).await, Ok(DecideReply::RequestReused));
     let (second, two) = bench.batch().await;
-    assert_eq!((second.ops.len(), second.heard), (1, vec![1]));
+    assert_eq!((second.ops.len(), second.confirmed), (1, vec![1]));
     // Neither a fault nor a reply without a waiting coordinator is confirmed.
-    let (failed, gone) = (bench.mint(), bench.mint());
+    let (failed, gone) = (bench.decide_write(), bench.decide_write());
     crate::testing::fake::settle().await;
     two.answer(200, results(5, vec![Ok(Done::Written)]));
     assert_eq!(outcome(write).await, Ok(()));
     let (third, three) = bench.batch().await;
-    assert_eq!((third.ops.len(), third.heard), (2, Vec::new()));
+    assert_eq!((third.ops.len(), third.confirmed), (2, Vec::new()));
     gone.abort();
     let last = bench.write("w", PATIENCE);
     crate::testing::fake::settle().await;
@@ -261,33 +261,33 @@ async fn the_next_batch_tells_which_mints_were_heard_of() {
             5,
             vec![
                 Err(Fault::TimedOut),
-                Ok(Done::Mint(MintReply::RequestReused)),
+                Ok(Done::Decide(DecideReply::RequestReused)),
             ],
         ),
     );
     assert_eq!(outcome(failed).await, Err(Fault::TimedOut));
     let (fourth, four) = bench.batch().await;
-    assert_eq!((fourth.ops.len(), fourth.heard), (1, Vec::new()));
+    assert_eq!((fourth.ops.len(), fourth.confirmed), (1, Vec::new()));
     four.answer(200, results(5, vec![Ok(Done::Written)]));
     assert_eq!(outcome(last).await, Ok(()));
 }
 
 #[actix::test]
-async fn what_was_heard_travels_alone_when_nothing_follows() {
+async fn a_confirmation_travels_alone_when_nothing_follows() {
     let mut bench = Bench::new().await;
-    let mint = bench.mint();
+    let to_decide = bench.decide_write();
     let (_, call) = bench.batch().await;
     call.answer(
         200,
-        results(5, vec![Ok(Done::Mint(MintReply::RequestReused))]),
+        results(5, vec![Ok(Done::Decide(DecideReply::RequestReused))]),
     );
-    assert_eq!(outcome(mint).await, Ok(MintReply::RequestReused));
+    assert_eq!(outcome(to_decide).await, Ok(DecideReply::RequestReused));
     let (batch, call) = bench.batch().await;
-    assert_eq!((batch.ops.len(), batch.heard), (0, vec![1]));
+    assert_eq!((batch.ops.len(), batch.confirmed), (0, vec![1]));
     call.answer(200, results(5, Vec::new()));
     let write = bench.write("w", PATIENCE);
     let (batch, call) = bench.batch().await;
-    assert_eq!((batch.ops.len(), batch.heard), (1, Vec::new()));
+    assert_eq!((batch.ops.len(), batch.confirmed), (1, Vec::new()));
     call.answer(200, results(5, vec![Ok(Done::Written)]));
     assert_eq!(outcome(write).await, Ok(()));
 }
@@ -376,14 +376,17 @@ async fn a_newer_ring_is_in_force_before_the_refusal_for_the_older_is_told() {
 async fn an_acknowledgement_outlives_a_ring_that_could_not_be_fetched() {
     for status in [409, 503] {
         let mut bench = Bench::new().await;
-        let (write, mint) = (bench.write("1", PATIENCE), bench.mint());
+        let (write, to_decide) = (bench.write("1", PATIENCE), bench.decide_write());
         let (_, call) = bench.batch().await;
-        let done = vec![Ok(Done::Written), Ok(Done::Mint(MintReply::RequestReused))];
+        let done = vec![
+            Ok(Done::Written),
+            Ok(Done::Decide(DecideReply::RequestReused)),
+        ];
         call.answer(200, results(6, done));
         let call = bench.wire.call("/peer/v1/ring/get").await;
         call.answer(status, Vec::new());
         assert_eq!(outcome(write).await, Ok(()), "{status}");
-        assert_eq!(outcome(mint).await, Ok(MintReply::RequestReused));
+        assert_eq!(outcome(to_decide).await, Ok(DecideReply::RequestReused));
     }
 }
 
@@ -443,10 +446,10 @@ async fn a_status_tells_whether_the_operation_may_have_been_applied() {
     ];
     for (status, fault) in rows {
         let mut bench = Bench::new().await;
-        let mint = bench.mint();
+        let write = bench.decide_write();
         let call = bench.wire.call(BATCH).await;
         call.answer(status, Vec::new());
-        assert_eq!(outcome(mint).await, Err(fault), "{status}");
+        assert_eq!(outcome(write).await, Err(fault), "{status}");
     }
 }
 

@@ -7,7 +7,7 @@ use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::actors::view::background::tests::background;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::{Body, State, WriteKind};
-use crate::testing::fake::{Stage, a_read, a_write, held, minted, settle, state};
+use crate::testing::fake::{Stage, a_read, a_write, applied, held, settle, state};
 use crate::wire::state::encode_state;
 
 fn admit(stage: &Stage, limit: usize) -> (actix::Addr<Admission>, InFlight) {
@@ -32,7 +32,7 @@ async fn one_request_too_many_is_refused_before_anything_is_sent() {
     let mut stage = Stage::new(&["a"], None);
     let (admission, in_flight) = admit(&stage, 1);
     let first = actix::spawn(admission.send(put()));
-    let (_, mint, answer) = stage.mint().await;
+    let (_, asked, answer) = stage.decide_write().await;
     assert_eq!((in_flight.count(), in_flight.capacity()), (1, 1));
     let write = admission.send(put()).await.unwrap();
     assert!(matches!(write, Err(Failure::Overloaded)), "{write:?}");
@@ -41,7 +41,7 @@ async fn one_request_too_many_is_refused_before_anything_is_sent() {
     settle().await;
     stage.assert_quiet();
     assert_eq!(in_flight.count(), 1, "a refusal gives nothing back");
-    answer.send(Ok(minted(&State::default(), &mint))).unwrap();
+    answer.send(Ok(applied(&State::default(), &asked))).unwrap();
     assert!(first.await.unwrap().unwrap().is_ok());
     assert_eq!(in_flight.count(), 0);
     let read = actix::spawn(admission.send(a_read()));
@@ -75,7 +75,7 @@ async fn the_place_of_a_client_that_went_away_is_given_back_with_the_answer() {
     let mut stage = Stage::new(&["a"], None);
     let (admission, in_flight) = admit(&stage, 1);
     let client = actix::spawn(admission.send(put()));
-    let (_, _, answer) = stage.mint().await;
+    let (_, _, answer) = stage.decide_write().await;
     client.abort();
     settle().await;
     assert_eq!(in_flight.count(), 1, "the write goes on");
@@ -155,7 +155,7 @@ async fn requests_without_a_key_of_their_own_are_told_apart() {
     let mut stage = Stage::new(&["a"], None);
     let (admission, _) = admit(&stage, 9);
     let _pending = [put(), put()].map(|write| actix::spawn(admission.send(write)));
-    let (first, second) = (stage.mint().await.1, stage.mint().await.1);
-    assert_ne!(first.mint.request.id, second.mint.request.id);
-    assert!(first.mint.remember.is_none() && second.mint.remember.is_none());
+    let (first, second) = (stage.decide_write().await.1, stage.decide_write().await.1);
+    assert_ne!(first.write.request.id, second.write.request.id);
+    assert!(first.write.remember.is_none() && second.write.remember.is_none());
 }

@@ -10,12 +10,12 @@ use tokio::time::pause;
 
 use super::*;
 use crate::actors::requests::request::Applied;
-use crate::actors::view::replica::MintReply;
+use crate::actors::view::replica::DecideReply;
 use crate::dynamo::coordinator::MAX_RING_CHANGES;
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::replica_state::tests::ring;
 use crate::dynamo::version::{Reason, State, WriteKind};
-use crate::testing::fake::{Answer, Stage, a_write, has_stopped, in_time, minted, settle};
+use crate::testing::fake::{Answer, Stage, a_write, applied, has_stopped, in_time, settle};
 
 type Outcome = oneshot::Receiver<Result<WriteAnswer, Failure>>;
 
@@ -56,15 +56,15 @@ async fn the_answer_leaves_at_the_quorum_and_the_coordinator_after_the_last_repl
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (coordinator, mut outcome) = start(&stage, put());
-    let (node, mint, answer) = stage.mint().await;
-    assert_eq!((node.as_str(), mint.context.epoch), ("a", 5));
-    let reply = minted(&State::default(), &mint);
+    let (node, write, answer) = stage.decide_write().await;
+    assert_eq!((node.as_str(), write.context.epoch), ("a", 5));
+    let reply = applied(&State::default(), &write);
     answer.send(Ok(reply.clone())).unwrap();
     let (b, to_b, from_b) = stage.write().await;
     let (c, to_c, from_c) = stage.write().await;
     assert_eq!((b.as_str(), c.as_str()), ("b", "c"));
-    let MintReply::Minted(expected) = reply else {
-        unreachable!("it was minted above")
+    let DecideReply::Applied(expected) = reply else {
+        unreachable!("it was decided above")
     };
     assert_eq!(
         (&to_b.state, &to_c.state),
@@ -87,9 +87,9 @@ async fn a_late_replica_is_not_waited_for_beyond_the_deadline() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (coordinator, outcome) = start(&stage, put());
-    let (_, mint, answer) = stage.mint().await;
+    let (_, write, answer) = stage.decide_write().await;
     let began = Instant::now();
-    answer.send(Ok(minted(&State::default(), &mint))).unwrap();
+    answer.send(Ok(applied(&State::default(), &write))).unwrap();
     let (_, _, from_b) = stage.write().await;
     let (_, _, _kept_back) = stage.write().await;
     from_b.send(Ok(())).unwrap();
@@ -101,19 +101,21 @@ async fn a_late_replica_is_not_waited_for_beyond_the_deadline() {
 }
 
 #[actix::test]
-async fn an_owner_that_does_not_mint_is_followed_by_the_next_under_the_same_request() {
+async fn an_owner_that_does_not_decide_is_followed_by_the_next_under_the_same_request() {
     for fault in [Fault::Unreachable, Fault::Overloaded, Fault::RingBehind] {
         pause();
         let mut stage = Stage::new(&["a", "b", "c"], None);
         let (_coordinator, outcome) = start(&stage, put());
-        let (a, first, answer) = stage.mint().await;
+        let (a, first, answer) = stage.decide_write().await;
         answer.send(Err(fault)).unwrap();
-        let (b, second, answer) = stage.mint().await;
+        let (b, second, answer) = stage.decide_write().await;
         assert_eq!((a.as_str(), b.as_str()), ("a", "b"));
-        assert_eq!(first.mint, second.mint, "{fault:?}");
-        assert_eq!(first.mint.request.id, 77);
-        answer.send(Ok(minted(&State::default(), &second))).unwrap();
-        // The owner that could not mint may still take the state.
+        assert_eq!(first.write, second.write, "{fault:?}");
+        assert_eq!(first.write.request.id, 77);
+        answer
+            .send(Ok(applied(&State::default(), &second)))
+            .unwrap();
+        // The owner that could not decide may still take the state.
         for expected in ["a", "c"] {
             let (node, _, answer) = stage.write().await;
             assert_eq!(node, expected, "{fault:?}");
@@ -126,23 +128,25 @@ async fn an_owner_that_does_not_mint_is_followed_by_the_next_under_the_same_requ
 }
 
 #[actix::test]
-async fn a_silent_minter_leaves_the_next_owner_its_share_and_nobody_is_answered_twice() {
+async fn a_silent_decider_leaves_the_next_owner_its_share_and_nobody_is_answered_twice() {
     pause();
     let began = Instant::now();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (coordinator, outcome) = start(&stage, put());
-    let (_, first, late) = stage.mint().await;
+    let (_, first, late) = stage.decide_write().await;
     assert_eq!(first.context.deadline - began, Duration::from_secs(4) / 3);
-    let (b, second, answer) = stage.mint().await;
+    let (b, second, answer) = stage.decide_write().await;
     assert_eq!(began.elapsed().as_millis(), 4000 / 3 + 1, "rounded up");
-    let remembered = Mint {
+    let remembered = DecideRequest {
         remember: Some(Reason::Doubtful),
-        ..first.mint.clone()
+        ..first.write.clone()
     };
-    assert_eq!((b.as_str(), &second.mint), ("b", &remembered));
+    assert_eq!((b.as_str(), &second.write), ("b", &remembered));
     assert!(second.context.deadline - began <= Duration::from_millis(2670));
-    drop(late.send(Ok(minted(&State::default(), &first))));
-    answer.send(Ok(minted(&State::default(), &second))).unwrap();
+    drop(late.send(Ok(applied(&State::default(), &first))));
+    answer
+        .send(Ok(applied(&State::default(), &second)))
+        .unwrap();
     for _ in 0..2 {
         let (_, _, answer) = stage.write().await;
         answer.send(Ok(())).unwrap();
@@ -159,7 +163,7 @@ async fn with_all_owners_dead_nothing_was_applied_and_the_answer_does_not_wait()
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (coordinator, outcome) = start(&stage, put());
     for _ in 0..2 {
-        let (_, _, answer) = stage.mint().await;
+        let (_, _, answer) = stage.decide_write().await;
         answer.send(Err(Fault::Unreachable)).unwrap();
     }
     assert_eq!(not_met(outcome.await.unwrap()), (2, 0, Applied::No));
@@ -169,13 +173,13 @@ async fn with_all_owners_dead_nothing_was_applied_and_the_answer_does_not_wait()
 }
 
 #[actix::test]
-async fn a_mint_that_may_have_happened_makes_the_outcome_unknown() {
+async fn a_decision_that_may_have_happened_makes_the_outcome_unknown() {
     for doubtful in [Fault::Broken, Fault::TimedOut] {
         pause();
         let mut stage = Stage::new(&["a", "b", "c"], None);
         let (_coordinator, outcome) = start(&stage, put());
         for fault in [doubtful, Fault::Unreachable] {
-            let (_, _, answer) = stage.mint().await;
+            let (_, _, answer) = stage.decide_write().await;
             answer.send(Err(fault)).unwrap();
         }
         let (_, _, applied) = not_met(outcome.await.unwrap());
@@ -185,13 +189,13 @@ async fn a_mint_that_may_have_happened_makes_the_outcome_unknown() {
 }
 
 #[actix::test]
-async fn a_write_that_was_minted_and_found_no_quorum_is_unknown() {
+async fn a_write_that_was_decided_and_found_no_quorum_is_unknown() {
     pause();
     let began = Instant::now();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (coordinator, outcome) = start(&stage, put());
-    let (_, mint, answer) = stage.mint().await;
-    answer.send(Ok(minted(&State::default(), &mint))).unwrap();
+    let (_, write, answer) = stage.decide_write().await;
+    answer.send(Ok(applied(&State::default(), &write))).unwrap();
     for _ in 0..2 {
         let (_, _, answer) = stage.write().await;
         answer.send(Err(Fault::Unreachable)).unwrap();
@@ -207,8 +211,8 @@ async fn at_the_deadline_the_outcome_is_unknown_and_nothing_is_left_running() {
     let began = Instant::now();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (coordinator, outcome) = start(&stage, put());
-    let (_, mint, answer) = stage.mint().await;
-    answer.send(Ok(minted(&State::default(), &mint))).unwrap();
+    let (_, write, answer) = stage.decide_write().await;
+    answer.send(Ok(applied(&State::default(), &write))).unwrap();
     let (_, _, _b) = stage.write().await;
     let (_, _, _c) = stage.write().await;
     // The replicas' deadlines are the write's: both end it, either may be first.
@@ -222,15 +226,15 @@ async fn at_the_deadline_the_outcome_is_unknown_and_nothing_is_left_running() {
     assert!(has_stopped(&coordinator).await);
 }
 
-/// The first owner has minted; what the other two are asked.
+/// The first owner has decided; what the other two are asked.
 async fn out_at_b_and_c(stage: &mut Stage) -> [Answer<()>; 2] {
-    let (_, mint, answer) = stage.mint().await;
-    answer.send(Ok(minted(&State::default(), &mint))).unwrap();
+    let (_, write, answer) = stage.decide_write().await;
+    answer.send(Ok(applied(&State::default(), &write))).unwrap();
     [stage.write().await.2, stage.write().await.2]
 }
 
 #[actix::test]
-async fn a_ring_that_moves_on_after_the_mint_has_the_state_replicated_to_old_and_new_owners() {
+async fn a_ring_that_moves_on_after_the_decision_has_the_state_replicated_to_old_and_new_owners() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (coordinator, mut outcome) = start(&stage, put());
@@ -302,16 +306,16 @@ async fn p4_a_late_acknowledgement_of_the_older_ring_does_not_count_in_the_newer
 }
 
 #[actix::test]
-async fn a_mint_refused_for_its_ring_is_planned_anew_under_the_newer() {
+async fn a_decision_refused_for_its_ring_is_planned_anew_under_the_newer() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (_coordinator, _outcome) = start(&stage, put());
-    let (_, first, answer) = stage.mint().await;
+    let (_, first, answer) = stage.decide_write().await;
     stage.move_on(&["d", "e", "f"], None);
     answer.send(Err(Fault::StaleRing)).unwrap();
-    let (node, second, _answer) = stage.mint().await;
+    let (node, second, _answer) = stage.decide_write().await;
     assert_eq!((node.as_str(), second.context.epoch), ("d", 6));
-    assert_eq!(second.mint.request, first.mint.request);
+    assert_eq!(second.write.request, first.write.request);
 }
 
 #[actix::test]
@@ -319,15 +323,15 @@ async fn a_ring_that_never_settles_is_followed_only_so_often() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (coordinator, outcome) = start(&stage, put());
-    let mut mints = 0;
+    let mut decisions = 0;
     while let Ok((_, _, answer)) =
-        tokio::time::timeout(Duration::from_millis(1), stage.mint()).await
+        tokio::time::timeout(Duration::from_millis(1), stage.decide_write()).await
     {
-        mints += 1;
+        decisions += 1;
         stage.move_on(&["a", "b", "c"], None);
         answer.send(Err(Fault::StaleRing)).unwrap();
     }
-    assert_eq!(mints, MAX_RING_CHANGES + 2);
+    assert_eq!(decisions, MAX_RING_CHANGES + 2);
     assert_eq!(not_met(outcome.await.unwrap()), (2, 0, Applied::No));
     assert!(has_stopped(&coordinator).await);
 }
@@ -337,9 +341,9 @@ async fn a_client_that_goes_away_does_not_cancel_its_write() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (coordinator, outcome) = start(&stage, put());
-    let (_, mint, answer) = stage.mint().await;
+    let (_, write, answer) = stage.decide_write().await;
     drop(outcome);
-    answer.send(Ok(minted(&State::default(), &mint))).unwrap();
+    answer.send(Ok(applied(&State::default(), &write))).unwrap();
     for _ in 0..2 {
         let (_, _, answer) = stage.write().await;
         assert!(!has_stopped(&coordinator).await);
@@ -363,8 +367,10 @@ async fn a_quorum_is_clamped_to_the_owners_there_are() {
         let mut write = put();
         write.options.quorum = asked;
         let (_coordinator, mut outcome) = start(&stage, write);
-        let (_, mint, answer) = stage.mint().await;
-        answer.send(Ok(minted(&State::default(), &mint))).unwrap();
+        let (_, to_decide, answer) = stage.decide_write().await;
+        answer
+            .send(Ok(applied(&State::default(), &to_decide)))
+            .unwrap();
         let (_, _, from_b) = stage.write().await;
         let (_, _, from_c) = stage.write().await;
         let mut acks = 1;
@@ -394,7 +400,7 @@ async fn full_disks_are_told_as_such_and_whether_anything_was_applied() {
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (_coordinator, outcome) = start(&stage, put());
     for _ in 0..2 {
-        let (_, _, answer) = stage.mint().await;
+        let (_, _, answer) = stage.decide_write().await;
         answer.send(Err(Fault::StorageFull)).unwrap();
     }
     let full = failure(outcome.await.unwrap());
@@ -404,8 +410,8 @@ async fn full_disks_are_told_as_such_and_whether_anything_was_applied() {
     );
 
     let (_coordinator, outcome) = start(&stage, put());
-    let (_, mint, answer) = stage.mint().await;
-    answer.send(Ok(minted(&State::default(), &mint))).unwrap();
+    let (_, write, answer) = stage.decide_write().await;
+    answer.send(Ok(applied(&State::default(), &write))).unwrap();
     for _ in 0..2 {
         let (_, _, answer) = stage.write().await;
         answer.send(Err(Fault::StorageFull)).unwrap();
@@ -433,11 +439,13 @@ async fn p9_a_write_to_owners_that_have_left_follows_the_newer_ring() {
     pause();
     let mut stage = Stage::new(&["b"], None);
     let (_, outcome) = start(&stage, put());
-    let (_, _, from_b) = stage.mint().await;
+    let (_, _, from_b) = stage.decide_write().await;
     stage.move_on(&["c", "d"], None);
     from_b.send(Err(Fault::Unreachable)).unwrap();
-    let (_, mint, from_c) = stage.mint().await;
-    from_c.send(Ok(minted(&State::default(), &mint))).unwrap();
+    let (_, to_decide, from_c) = stage.decide_write().await;
+    from_c
+        .send(Ok(applied(&State::default(), &to_decide)))
+        .unwrap();
     let (_, _, from_d) = stage.write().await;
     stage.move_on(&["e"], None);
     from_d.send(Err(Fault::Unreachable)).unwrap();

@@ -11,7 +11,7 @@ use super::{Greet, HELLO_TIME, Lifecycle};
 use crate::actors::peers::call::who_answers;
 use crate::actors::peers::client::{PeerClientError, To};
 use crate::actors::peers::prober::PING_PATH;
-use crate::actors::ring::ring_keeper::{Announced, BeginRecovery, EpochHeard};
+use crate::actors::ring::ring_keeper::{Announced, BeginRecovery, EpochReported};
 use crate::actors::store::store_keeper::{DiscardHints, RenewIncarnation};
 use crate::dynamo::membership::lifecycle::{Answerer, Claimant, Effect, LifecycleEvent, Refusal};
 use crate::dynamo::membership::rollback_detection::Boot;
@@ -108,14 +108,14 @@ impl Lifecycle {
             .note(hello.from.id.clone(), call.program, store);
         self.processes.insert(hello.from.id.clone(), boot.life);
         self.announce(&hello.from);
-        self.handle_event(LifecycleEvent::Heard(Box::new(hello)), ctx);
+        self.handle_event(LifecycleEvent::HelloReceived(Box::new(hello)), ctx);
         HelloReply::Hello {
             hello: Box::new(self.life.hello()),
             rolled_back,
             program: Some(Program::own()),
             boot: Some(self.rollback.own()),
             forgetful: self.node.view.load().forgetful,
-            addresses: self.life.addresses_heard(),
+            addresses: self.life.recent_addresses(),
         }
     }
 
@@ -154,12 +154,12 @@ impl Lifecycle {
     fn on_verdict(
         &mut self,
         renew: Option<u64>,
-        heard: Option<EpochHeard>,
+        reported: Option<EpochReported>,
         ctx: &mut Context<Self>,
     ) {
         let Some(boot) = renew else {
-            if let Some(heard) = heard.filter(|_| self.node.view.load().forgetful) {
-                self.node.ring_keeper.do_send(heard);
+            if let Some(reported) = reported.filter(|_| self.node.view.load().forgetful) {
+                self.node.ring_keeper.do_send(reported);
             }
             return;
         };
@@ -168,8 +168,8 @@ impl Lifecycle {
         let renewing = async move {
             // The rollback is stored first, so that a crash cannot lose it.
             let noted = !is_news || matches!(keeper.send(BeginRecovery).await, Ok(Ok(())));
-            if let Some(heard) = heard {
-                keeper.do_send(heard);
+            if let Some(reported) = reported {
+                keeper.do_send(reported);
             }
             let renewed = store.send(RenewIncarnation { boot }).await;
             noted && renewed.is_ok_and(|done| done.is_ok())
@@ -275,14 +275,14 @@ impl Handler<Greeted> for Lifecycle {
                 }
                 let by = hello.from.id.clone();
                 self.programs.note(by.clone(), program, &self.node.store);
-                let heard = hello.ring.map(|ring| EpochHeard {
+                let reported = hello.ring.map(|ring| EpochReported {
                     from: by.clone(),
                     epoch: ring.epoch,
                     forgetful,
                 });
                 let renew = self.rollback.on_verdict(by, greeted.boot, rolled_back);
-                self.on_verdict(renew, heard, ctx);
-                self.handle_event(LifecycleEvent::Heard(hello), ctx);
+                self.on_verdict(renew, reported, ctx);
+                self.handle_event(LifecycleEvent::HelloReceived(hello), ctx);
                 self.handle_event(LifecycleEvent::AddressesReported(addresses), ctx);
             }
             Ok(HelloReply::Refused(why)) => self.refused_by(address, why, ctx),

@@ -9,7 +9,7 @@ use super::{EffectOutcome, HELLO_TIME, Lifecycle};
 use crate::actors::peers::client::{PeerClientError, To};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::ring_keeper::MarkDirectory;
-use crate::actors::store::store_keeper::CountOn;
+use crate::actors::store::store_keeper::RaiseBootNumber;
 use crate::actors::view::ring_view::InstallRing;
 use crate::dynamo::membership::lifecycle::{Founding, LifecycleEvent};
 use crate::dynamo::ring::{Level, Member, Ring};
@@ -22,7 +22,7 @@ impl Lifecycle {
         if self.rollback.is_doubtful() {
             return self.greet(&known, ctx);
         }
-        let counted = self.node.store.send(CountOn).into_actor(self);
+        let counted = self.node.store.send(RaiseBootNumber).into_actor(self);
         ctx.spawn(counted.map(move |counted, act, ctx| {
             if let Ok(Ok(number)) = counted {
                 act.rollback.boot_raised(number);

@@ -12,7 +12,6 @@ pub(super) const META_REAPED: &str = "reaped";
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Result<(), KeeperError>")]
 pub struct Forgetting {
-    /// The epoch.
     pub epoch: u64,
 }
 

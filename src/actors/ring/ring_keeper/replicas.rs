@@ -30,9 +30,7 @@ const META_COPIES: &str = "returning";
 pub struct CopyChanged {
     /// The epoch under which it happened.
     pub epoch: u64,
-    /// The partition.
     pub partition: Partition,
-    /// The event.
     pub event: ReplicaEvent<'static>,
 }
 
@@ -42,7 +40,6 @@ pub struct CopyChanged {
 pub struct Flip {
     /// The epoch of the move.
     pub epoch: u64,
-    /// The partition.
     pub partition: Partition,
     /// Whether the new owner has pulled it from this node.
     pub pulled: bool,

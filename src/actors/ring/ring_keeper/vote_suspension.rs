@@ -18,10 +18,9 @@ const META_SUSPENSION: &str = "silence";
 /// Another node has reported its epoch. If that affects voting, it is saved before the answer.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<(), KeeperError>")]
-pub struct EpochHeard {
+pub struct EpochReported {
     /// The reporting node.
     pub from: NodeId,
-    /// Its epoch.
     pub epoch: u64,
     /// Whether it has lost promises too.
     pub forgetful: bool,
@@ -29,7 +28,8 @@ pub struct EpochHeard {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct StoredSuspension {
-    heard: Vec<(String, u64)>,
+    #[serde(rename = "heard")]
+    reported: Vec<(String, u64)>,
     through: Option<u64>,
 }
 
@@ -42,8 +42,8 @@ pub(super) fn restore(
         return Ok(None);
     };
     let named = |(name, epoch): (String, u64)| NodeId::new(&name).ok().map(|id| (id, epoch));
-    let heard = note.heard.into_iter().filter_map(named);
-    let suspension = VoteSuspension::from_parts(heard, note.through);
+    let reported = note.reported.into_iter().filter_map(named);
+    let suspension = VoteSuspension::from_parts(reported, note.through);
     view.forgetful = is_forgetful(Some(&suspension), view.ring.as_deref());
     Ok(Some(suspension))
 }
@@ -52,7 +52,7 @@ pub(super) fn restore(
 pub(super) fn note(suspension: &VoteSuspension) -> (&'static str, Option<Vec<u8>>) {
     let named = |(id, epoch): (&NodeId, u64)| (id.to_string(), epoch);
     let note = StoredSuspension {
-        heard: suspension.heard().map(named).collect(),
+        reported: suspension.reported().map(named).collect(),
         through: suspension.through(),
     };
     (META_SUSPENSION, encoded(&note))
@@ -78,16 +78,16 @@ impl RingKeeper {
     }
 }
 
-impl Handler<EpochHeard> for RingKeeper {
+impl Handler<EpochReported> for RingKeeper {
     type Result = Reply<()>;
 
-    fn handle(&mut self, heard: EpochHeard, _ctx: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, reported: EpochReported, _ctx: &mut Context<Self>) -> Self::Result {
         let view = self.view();
         let Some(mut suspension) = self.suspension.clone().filter(|_| view.forgetful) else {
             return ready(Ok(()));
         };
-        suspension.note_forgetful(heard.from.clone(), heard.forgetful);
-        suspension.hear(heard.from, heard.epoch);
+        suspension.note_forgetful(reported.from.clone(), reported.forgetful);
+        suspension.note_epoch(reported.from, reported.epoch);
         if let Some(ring) = &view.ring {
             suspension.follow(&view.me, ring);
         }

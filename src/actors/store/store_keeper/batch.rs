@@ -13,7 +13,7 @@ use super::digests::DigestUpdate;
 use super::store::{Destination, StagedRecord, Store, mark, presence};
 use crate::actors::store::store_keeper::{ReceivedWrite, Recover};
 use crate::actors::view::replica::{
-    Ahead, MintReply, Minted, MintedAhead, ReplicaContext, ReplicaMint,
+    Ahead, AppliedUnsynced, AppliedWrite, DecideReply, ReplicaContext, ReplicaDecide,
 };
 use crate::actors::view::ring_view::View;
 use crate::crash_point::CrashPoint;
@@ -72,7 +72,7 @@ pub(super) struct GroupCommit<'a> {
     /// Send states that are not synced yet, just before the commit.
     ahead: Vec<Box<dyn FnOnce()>>,
     /// Whether the disk allows that; checked once, on first use.
-    may_go_ahead: Option<bool>,
+    may_send_before_sync: Option<bool>,
 }
 
 impl<T> PendingReply<T> {
@@ -130,7 +130,7 @@ impl<'a> GroupCommit<'a> {
             hints: HashMap::new(),
             meta: Vec::new(),
             ahead: Vec::new(),
-            may_go_ahead: None,
+            may_send_before_sync: None,
         }
     }
 
@@ -161,8 +161,11 @@ impl<'a> GroupCommit<'a> {
             batch.store.renew_after_rollback(entry, &incoming.context)?;
             if *incoming != entry.state {
                 let now = batch.store.age(batch.now);
-                batch.store.requests.hear(&entry.state, incoming, now);
-                entry.set_state(sync(&entry.state, incoming), entry.minted);
+                batch
+                    .store
+                    .requests
+                    .note_received(&entry.state, incoming, now);
+                entry.set_state(sync(&entry.state, incoming), entry.own_actor);
                 if entry.state == *incoming {
                     entry.received = given.mark.map(|mark| (write.state.clone(), mark));
                 }
@@ -182,7 +185,7 @@ impl<'a> GroupCommit<'a> {
                 entry.recover(recover.state);
             } else {
                 // Repaired already, or read from the cache: it is written once more.
-                entry.set_state(sync(&entry.state, &recover.state), entry.minted);
+                entry.set_state(sync(&entry.state, &recover.state), entry.own_actor);
                 entry.changed = true;
             }
             Ok(())
@@ -194,40 +197,43 @@ impl<'a> GroupCommit<'a> {
     ///
     /// # Errors
     /// [`EngineError`] when the engine failed; then the batch must not be committed.
-    pub(super) fn mint(
+    pub(super) fn decide_write(
         &mut self,
-        mint: &ReplicaMint,
+        asked: &ReplicaDecide,
         remote: bool,
-    ) -> Result<PendingReply<MintReply>, EngineError> {
-        let admitted = self.admit(&mint.key, &mint.context, View::admit_mint);
+    ) -> Result<PendingReply<DecideReply>, EngineError> {
+        let admitted = self.admit(&asked.key, &asked.context, View::admit_decision);
         let is_record = matches!(admitted, Ok(Destination::Record));
-        self.on_entry(&mint.key, admitted, |batch, entry| {
-            let reply = batch.mint_on((&mint.key, entry), &mint.mint, remote)?;
+        self.on_entry(&asked.key, admitted, |batch, entry| {
+            let reply = batch.decide_on((&asked.key, entry), &asked.write, remote)?;
             CrashPoint::Decided.pass();
-            let may_go_ahead = is_record && entry.state.may_go_ahead();
-            Ok(if may_go_ahead && let MintReply::Minted(minted) = reply {
-                batch.go_ahead(&mint.ahead, minted)
-            } else {
-                reply
-            })
+            let may_send_before_sync = is_record && entry.state.may_send_before_sync();
+            Ok(
+                if may_send_before_sync && let DecideReply::Applied(applied) = reply {
+                    batch.report_before_sync(&asked.ahead, applied)
+                } else {
+                    reply
+                },
+            )
         })
     }
 
     /// Lets a new state leave before the sync, if its coordinator wants that and the disk allows it.
-    fn go_ahead(&mut self, ahead: &Ahead, minted: Minted) -> MintReply {
+    fn report_before_sync(&mut self, ahead: &Ahead, applied: AppliedWrite) -> DecideReply {
         let store = &*self.store;
         let is_slow = store.times.last_sync >= store.slow_sync;
         let mut is_allowed =
-            || *(self.may_go_ahead).get_or_insert_with(|| store.syncs_with_free_space());
+            || *(self.may_send_before_sync).get_or_insert_with(|| store.syncs_with_free_space());
         match ahead {
-            Ahead::Reply if is_slow && is_allowed() => return MintReply::Unsynced(minted),
+            Ahead::Reply if is_slow && is_allowed() => return DecideReply::Unsynced(applied),
             Ahead::Message(coordinator) if is_allowed() => {
-                let (coordinator, message) = (coordinator.clone(), MintedAhead(minted.clone()));
+                let (coordinator, message) =
+                    (coordinator.clone(), AppliedUnsynced(applied.clone()));
                 self.send_ahead(move || coordinator.do_send(message));
             }
             Ahead::No | Ahead::Reply | Ahead::Message(_) => {}
         }
-        MintReply::Minted(minted)
+        DecideReply::Applied(applied)
     }
 
     /// Runs `send` just before the commit. If the commit then fails, the node recovers as after a crash.
@@ -235,21 +241,21 @@ impl<'a> GroupCommit<'a> {
         self.ahead.push(Box::new(send));
     }
 
-    /// Remembers the request of a stored mint. No client sees that, so ring and deadline are not
+    /// Remembers the request of a stored decision. No client sees that, so ring and deadline are not
     /// checked.
     ///
     /// # Errors
     /// [`EngineError`] when the engine failed; then the batch must not be committed.
     pub(super) fn remember(
         &mut self,
-        mint: &ReplicaMint,
+        asked: &ReplicaDecide,
         place: Destination,
     ) -> Result<PendingReply<()>, EngineError> {
-        self.on_entry(&mint.key, Ok(place), |_, entry| {
+        self.on_entry(&asked.key, Ok(place), |_, entry| {
             entry.check_undamaged()?;
             let mut state = entry.state.clone();
-            state.remember(mint.mint.request.id, Reason::Doubtful);
-            entry.set_state(state, entry.minted);
+            state.remember(asked.write.request.id, Reason::Doubtful);
+            entry.set_state(state, entry.own_actor);
             Ok(())
         })
     }
@@ -345,7 +351,7 @@ impl<'a> GroupCommit<'a> {
             let new = received.map_or_else(|| mark(&key, is, &state), |(_, mark)| *mark);
             out.digests.push(DigestUpdate::of(&key, &entry, new));
             out.ends
-                .extend(entry.state.ends().map(|end| (partition, end)));
+                .extend(entry.state.expiry_times().map(|end| (partition, end)));
             out.changes.push(match is {
                 Presence::Absent => Mutation::Remove(partition, key),
                 Presence::Live | Presence::Deleted => Mutation::Put(partition, key, record),

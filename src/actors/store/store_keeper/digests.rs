@@ -124,7 +124,7 @@ fn read_page(
         bytes += encoded.len();
         if let Ok(key) = Key::new(Bytes::copy_from_slice(key)) {
             let mark = decode_state(&encoded).map_or(Mark::NOTHING, |state| {
-                records.next_expiry().note(partition, state.ends());
+                records.next_expiry().note(partition, state.expiry_times());
                 mark(&key, presence(&state), &encoded)
             });
             page.marks.insert(key, mark);

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::StoreKeeper;
 use super::batch::{GroupCommit, PendingReply};
-use crate::actors::view::replica::{MintReply, ReplicaContext};
+use crate::actors::view::replica::{DecideReply, ReplicaContext};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
@@ -31,16 +31,16 @@ impl GroupCommit<'_> {
         key: &Key,
         context: &ReplicaContext,
     ) -> Result<PendingReply<Option<Bytes>>, EngineError> {
-        let admitted = self.admit(key, context, View::admit_mint);
+        let admitted = self.admit(key, context, View::admit_decision);
         self.on_entry(key, admitted, |batch, entry| {
             entry.check_undamaged()?;
             let id = (batch.store.random)().into();
-            let Some(mint) = entry.state.removal_of_expired(expires, id) else {
+            let Some(write) = entry.state.removal_of_expired(expires, id) else {
                 return Ok(None);
             };
-            let reply = batch.mint_on((key, entry), &mint, false)?;
-            Ok(if let MintReply::Minted(minted) = reply {
-                Some(minted.state)
+            let reply = batch.decide_on((key, entry), &write, false)?;
+            Ok(if let DecideReply::Applied(applied) = reply {
+                Some(applied.state)
             } else {
                 None
             })

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::ReceivedWrite;
-use crate::actors::view::replica::{ReplicaContext, ReplicaMint};
+use crate::actors::view::replica::{ReplicaContext, ReplicaDecide};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
@@ -19,7 +19,7 @@ pub enum StoreOp {
     /// Merge a state.
     Write(ReceivedWrite),
     /// Apply a client's write.
-    Mint(ReplicaMint),
+    Decide(ReplicaDecide),
 }
 
 /// Asks for a whole batch to be applied in order; the replies come together, in the same order.
@@ -28,8 +28,8 @@ pub enum StoreOp {
 pub struct Apply {
     /// The operations.
     pub ops: Vec<StoreOp>,
-    /// Earlier mints whose replies have reached their coordinators.
-    pub heard: Vec<u128>,
+    /// Earlier decisions whose replies have reached their coordinators.
+    pub confirmed: Vec<u128>,
 }
 
 /// Answered when no commit is running. Writes that began under an earlier ring are then readable.
@@ -42,7 +42,6 @@ pub struct Settle;
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), Fault>")]
 pub struct Recover {
-    /// The key.
     pub key: Key,
     /// The replacement.
     pub state: State,
@@ -71,7 +70,6 @@ pub struct DropHints {
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), NoteClusterError>")]
 pub struct NoteCluster {
-    /// The cluster.
     pub cluster: ClusterId,
 }
 
@@ -102,7 +100,7 @@ pub struct RenewIncarnation {
 /// directory can be detected. Returns the number, which is durable.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Result<u64, Fault>")]
-pub struct CountOn;
+pub struct RaiseBootNumber;
 
 /// Commits all pending work and records a clean shutdown. Later operations are refused.
 #[derive(Debug, Message)]

@@ -92,7 +92,7 @@ pub(super) enum Destination {
 #[derive(Clone, Default)]
 pub(super) struct StagedRecord {
     pub(super) state: State,
-    pub(super) minted: Option<Actor>,
+    pub(super) own_actor: Option<Actor>,
     /// Its presence before the batch.
     pub(super) was: Presence,
     /// Its size as a hint; `None` for a record or a missing hint.
@@ -195,11 +195,17 @@ impl Store {
     pub(super) fn renew_after_rollback(
         &mut self,
         entry: &StagedRecord,
-        heard: &Context,
+        incoming: &Context,
     ) -> Result<(), EngineError> {
         let me = self.identity.incarnation;
         let known = &entry.state.context;
-        if !is_amnesia(me, self.lease.next_epoch(), entry.minted, known, heard) {
+        if !is_amnesia(
+            me,
+            self.lease.next_epoch(),
+            entry.own_actor,
+            known,
+            incoming,
+        ) {
             return Ok(());
         }
         self.renew(self.identity.boot)
@@ -268,11 +274,11 @@ impl Store {
         match decode_state(&record.state) {
             Ok(state) => {
                 entry.was = presence(&state);
-                entry.minted = match place {
+                entry.own_actor = match place {
                     Destination::Record => {
-                        state.actor_after_crash(record.minted, self.lease.since_crash())
+                        state.actor_after_crash(record.own_actor, self.lease.since_crash())
                     }
-                    Destination::Hint(_) => record.minted,
+                    Destination::Hint(_) => record.own_actor,
                 };
                 entry.state = state;
                 entry.mark = mark(key, entry.was, &record.state);
@@ -295,10 +301,10 @@ impl StagedRecord {
 
     /// The encoded record, and the encoded state in it.
     pub(super) fn encode(&mut self) -> &(Bytes, Bytes) {
-        let (state, minted) = (&self.state, self.minted);
+        let (state, own_actor) = (&self.state, self.own_actor);
         self.encoded.get_or_insert_with(|| match &self.received {
-            Some((state, _)) => (encode_record(state, minted), state.clone()),
-            None => encode_state_record(state, minted),
+            Some((state, _)) => (encode_record(state, own_actor), state.clone()),
+            None => encode_state_record(state, own_actor),
         })
     }
 
@@ -321,10 +327,10 @@ impl StagedRecord {
         (self.encoded, self.received) = (None, None);
     }
 
-    pub(super) fn set_state(&mut self, state: State, minted: Option<Actor>) {
-        if state != self.state || minted != self.minted {
+    pub(super) fn set_state(&mut self, state: State, own_actor: Option<Actor>) {
+        if state != self.state || own_actor != self.own_actor {
             self.state = state;
-            self.minted = minted;
+            self.own_actor = own_actor;
             self.changed = true;
             (self.encoded, self.received) = (None, None);
         }

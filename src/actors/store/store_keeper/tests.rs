@@ -8,7 +8,7 @@ mod fixture;
 mod hints;
 mod order;
 mod retries;
-mod unheard;
+mod unconfirmed;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,7 +27,7 @@ use crate::limits::{SIBLINGS_BYTES, SIBLINGS_MAX};
 use crate::storage::{Mutation, Sync};
 use crate::wire::record::encode_record;
 use crate::wire::state::{decode_state, encode_state};
-use fixture::{FakeEngine, apply, context, delete, key, minted, put, run, write, written};
+use fixture::{FakeEngine, applied, apply, context, delete, key, put, run, write, written};
 
 fn always() -> (Arc<FakeEngine>, fixture::Run) {
     let engine = Arc::new(FakeEngine::default());
@@ -38,37 +38,39 @@ fn always() -> (Arc<FakeEngine>, fixture::Run) {
 #[actix::test]
 async fn what_a_full_disk_refused_is_not_remembered_as_written() {
     let (engine, run) = always();
-    let (minted, _) = run.put("k", Clock::default()).await;
+    let (applied, _) = run.put("k", Clock::default()).await;
     engine.failure.store(1, Ordering::SeqCst);
-    let refused = run.mint(put("k", "2", minted.answer.clone())).await;
+    let refused = run
+        .decide_write(put("k", "2", applied.answer.clone()))
+        .await;
     assert_eq!(refused, Err(Fault::StorageFull));
     engine.failure.store(0, Ordering::SeqCst);
-    let (second, _) = run.put("k", minted.answer).await;
+    let (second, _) = run.put("k", applied.answer).await;
     assert_eq!(second.siblings, 1, "replaces the only value there is");
 }
 
 #[actix::test]
-async fn a_mint_is_seen_by_the_next_mint_of_the_same_batch() {
+async fn a_decision_is_seen_by_the_next_decision_of_the_same_batch() {
     let (engine, run) = always();
     let before = engine.counted().0;
-    let ops = ["1", "2"].map(|value| StoreOp::Mint(put("k", value, Clock::default())));
+    let ops = ["1", "2"].map(|value| StoreOp::Decide(put("k", value, Clock::default())));
     let batch = apply(ops.into());
     let replies = run.keeper.send(batch).await.unwrap();
     let counts: Vec<usize> = replies
         .into_iter()
         .map(|reply| match reply {
-            Ok(Done::Mint(reply)) => minted(reply).siblings,
+            Ok(Done::Decide(reply)) => applied(reply).siblings,
             other => panic!("{other:?}"),
         })
         .collect();
     assert_eq!(counts, [1, 2]);
     let state = run.state("k").unwrap();
-    assert_eq!(state.context.vector().len(), 1, "one actor minted both");
+    assert_eq!(state.context.vector().len(), 1, "one actor decided both");
     assert_eq!(state.context.vector()[0].1, 2);
-    let afar = |r: &Remembered| r.reason == Reason::Afar;
+    let remote = |r: &Remembered| r.reason == Reason::Remote;
     assert!(
-        state.remembered.len() == 2 && state.remembered.iter().all(afar),
-        "from afar"
+        state.remembered.len() == 2 && state.remembered.iter().all(remote),
+        "from another node"
     );
     assert_eq!(
         engine.counted().0 - before,
@@ -77,25 +79,25 @@ async fn a_mint_is_seen_by_the_next_mint_of_the_same_batch() {
     );
 }
 
-/// P3. The first of many mints for other nodes stays known as long as its coordinator may not have
+/// P3. The first of many decisions for other nodes stays known as long as its coordinator may not have
 /// heard of it.
 #[actix::test]
-async fn p3_a_mint_for_another_node_is_remembered_until_its_coordinator_has_heard() {
+async fn p3_a_decision_for_another_node_is_remembered_until_its_coordinator_confirms() {
     let (_, run) = always();
     let (mut seen, mut ids) = (Clock::default(), Vec::new());
-    for _ in 0..3 * Reason::Afar.most() {
-        let mint = put("k", "1", seen.clone());
-        ids.push(mint.mint.request.id);
-        let heard = ids.iter().rev().skip(1).copied().filter(|id| *id != ids[0]);
+    for _ in 0..3 * Reason::Remote.most() {
+        let asked = put("k", "1", seen.clone());
+        ids.push(asked.write.request.id);
+        let confirmed = ids.iter().rev().skip(1).copied().filter(|id| *id != ids[0]);
         let batch = Apply {
-            heard: heard.take(1).collect(),
-            ..apply(vec![StoreOp::Mint(mint)])
+            confirmed: confirmed.take(1).collect(),
+            ..apply(vec![StoreOp::Decide(asked)])
         };
         let reply = run.keeper.send(batch).await.unwrap().remove(0);
-        let Ok(Done::Mint(reply)) = reply else {
+        let Ok(Done::Decide(reply)) = reply else {
             panic!("{reply:?}")
         };
-        seen = minted(reply).answer;
+        seen = applied(reply).answer;
     }
     let known = |state: &State, reason| -> Vec<u128> {
         let own = state.remembered.iter().filter(|r| r.reason == reason);
@@ -103,8 +105,8 @@ async fn p3_a_mint_for_another_node_is_remembered_until_its_coordinator_has_hear
     };
     let state = run.state("k").unwrap();
     assert_eq!(known(&state, Reason::Doubtful), ids[..1]);
-    let last = ids.len() - Reason::Afar.most();
-    assert_eq!(known(&state, Reason::Afar), ids[last..]);
+    let last = ids.len() - Reason::Remote.most();
+    assert_eq!(known(&state, Reason::Remote), ids[last..]);
 }
 
 #[actix::test]
@@ -123,40 +125,40 @@ async fn a_state_is_merged_and_a_known_one_costs_nothing() {
 }
 
 #[actix::test]
-async fn what_was_not_minted_is_told_with_the_state() {
+async fn what_was_not_decided_is_told_with_the_state() {
     let (_, run) = always();
     let (first, _) = run.put("k", Clock::default()).await;
     let mut create = put("k", "2", Clock::default());
-    create.mint.kind = WriteKind::Create;
-    let reply = run.mint(create.clone()).await;
-    assert_eq!(reply, Ok(MintReply::AlreadyExists(first.state.clone())));
-    let reply = run.mint(delete("absent", Clock::default())).await;
+    create.write.kind = WriteKind::Create;
+    let reply = run.decide_write(create.clone()).await;
+    assert_eq!(reply, Ok(DecideReply::AlreadyExists(first.state.clone())));
+    let reply = run.decide_write(delete("absent", Clock::default())).await;
     let nothing = encode_state(&State::default());
-    assert_eq!(reply, Ok(MintReply::NothingToDelete(nothing)));
+    assert_eq!(reply, Ok(DecideReply::NothingToDelete(nothing)));
     for _ in 1..SIBLINGS_MAX {
         run.put("k", Clock::default()).await;
     }
-    let reply = run.mint(put("k", "101", Clock::default())).await;
+    let reply = run.decide_write(put("k", "101", Clock::default())).await;
     let full = encode_state(&run.state("k").unwrap());
-    assert_eq!(reply, Ok(MintReply::TooManySiblings(full)));
+    assert_eq!(reply, Ok(DecideReply::TooManySiblings(full)));
     let mut long = put("long", "", Clock::default());
-    long.mint.body = Body::Value(vec![b'1'; SIBLINGS_BYTES / 8].into());
+    long.write.body = Body::Value(vec![b'1'; SIBLINGS_BYTES / 8].into());
     for n in 0..8 {
-        long.mint.request.id = u128::MAX - n;
-        minted(run.mint(long.clone()).await.unwrap());
+        long.write.request.id = u128::MAX - n;
+        applied(run.decide_write(long.clone()).await.unwrap());
     }
-    let reply = run.mint(put("long", "1", Clock::default())).await;
+    let reply = run.decide_write(put("long", "1", Clock::default())).await;
     let full = run.state("long").unwrap();
-    assert_eq!(reply, Ok(MintReply::TooManySiblings(encode_state(&full))));
-    long.mint.request.id = u128::MAX - 8;
-    long.mint.seen = Clock::of(&full);
-    assert_eq!(minted(run.mint(long).await.unwrap()).siblings, 1);
+    assert_eq!(reply, Ok(DecideReply::TooManySiblings(encode_state(&full))));
+    long.write.request.id = u128::MAX - 8;
+    long.write.seen = Clock::of(&full);
+    assert_eq!(applied(run.decide_write(long).await.unwrap()).siblings, 1);
     let mut kept = put("r", "1", Clock::default());
-    kept.mint.remember = Some(Reason::Keyed);
-    let first = run.mint(kept.clone()).await.unwrap();
-    assert_eq!(run.mint(kept.clone()).await, Ok(first));
-    kept.mint.request.fingerprint += 1;
-    assert_eq!(run.mint(kept).await, Ok(MintReply::RequestReused));
+    kept.write.remember = Some(Reason::Keyed);
+    let first = run.decide_write(kept.clone()).await.unwrap();
+    assert_eq!(run.decide_write(kept.clone()).await, Ok(first));
+    kept.write.request.fingerprint += 1;
+    assert_eq!(run.decide_write(kept).await, Ok(DecideReply::RequestReused));
 }
 
 type Spoil = fn(&mut ReplicaContext);
@@ -176,19 +178,19 @@ async fn requests_under_another_ring_or_too_late_are_refused_and_change_nothing(
     let before = engine.counted();
     for (name, spoil, fault) in rows {
         let mut merge = write("k", &written(7, 1, 1));
-        let mut mint = put("k", "1", Clock::default());
+        let mut asked = put("k", "1", Clock::default());
         spoil(&mut merge.context);
-        spoil(&mut mint.context);
+        spoil(&mut asked.context);
         assert_eq!(run.keeper.send(merge).await.unwrap(), Err(fault), "{name}");
-        assert_eq!(run.mint(mint).await, Err(fault), "{name}");
+        assert_eq!(run.decide_write(asked).await, Err(fault), "{name}");
     }
     let mut view = View::without_ring(id("n1"));
     view.ring = Some(Arc::new(ring(&["n2", "n3"], None)));
     run.publisher.publish(view);
     let merge = write("k", &written(7, 1, 1));
     assert_eq!(run.keeper.send(merge).await.unwrap(), Err(Fault::NotOwner));
-    let mint = run.mint(put("k", "1", Clock::default())).await;
-    assert_eq!(mint, Err(Fault::NotOwner));
+    let asked = run.decide_write(put("k", "1", Clock::default())).await;
+    assert_eq!(asked, Err(Fault::NotOwner));
     assert_eq!((engine.counted(), run.state("k")), (before, None));
 }
 
@@ -224,8 +226,8 @@ async fn p11_a_damaged_record_takes_nothing_until_it_is_recovered_and_then_a_new
         engine.inner.commit(vec![change], Sync::Disk).unwrap();
         // What was written lately is not read again: damage shows when the node starts anew.
         let run = fixture::run(engine.clone(), Durability::Always);
-        let mint = run.mint(put("k", "1", Clock::default())).await;
-        assert_eq!(mint, Err(Fault::Damaged), "{n}");
+        let asked = run.decide_write(put("k", "1", Clock::default())).await;
+        assert_eq!(asked, Err(Fault::Damaged), "{n}");
         let merge = run.keeper.send(write("k", &known)).await.unwrap();
         assert_eq!(merge, Err(Fault::Damaged), "{n}");
         let recover = Recover {
@@ -236,9 +238,9 @@ async fn p11_a_damaged_record_takes_nothing_until_it_is_recovered_and_then_a_new
         assert_eq!(run.keeper.send(recover).await.unwrap(), Ok(()), "{n}");
         run.records.damage().done(&key("k"), true);
         assert_eq!(run.state("k"), Some(known.clone()), "{n}");
-        let (minted, after) = run.put("k", Clock::default()).await;
+        let (applied, after) = run.put("k", Clock::default()).await;
         assert_ne!(before.actor, after.actor, "{n}");
-        assert_eq!(minted.siblings, 2, "{n}");
+        assert_eq!(applied.siblings, 2, "{n}");
         let status = run.keeper.send(GetStoreStatus).await.unwrap();
         assert_eq!((status.damaged, status.mended, status.keys), (1, 1, 1));
     }
@@ -270,7 +272,11 @@ async fn status_counts_keys_and_tombstones_across_restarts() {
     }
     let (seen, _) = run.put("b", Clock::default()).await;
     let all = decode_state(&seen.state).unwrap();
-    minted(run.mint(delete("b", Clock::of(&all))).await.unwrap());
+    applied(
+        run.decide_write(delete("b", Clock::of(&all)))
+            .await
+            .unwrap(),
+    );
     let now = run.keeper.send(GetStoreStatus).await.unwrap();
     assert_eq!((now.keys, now.tombstones, now.operations), (2, 1, 5));
     assert_eq!((now.depth, now.boot, now.durability), (0, 1, "always"));
@@ -308,7 +314,7 @@ async fn a_full_disk_refuses_what_needs_space_and_nothing_else() {
     engine.failure.store(1, Ordering::SeqCst);
     let ops = vec![
         StoreOp::Write(write("k", &known).into()),
-        StoreOp::Mint(put("k", "2", Clock::default())),
+        StoreOp::Decide(put("k", "2", Clock::default())),
         StoreOp::Write(write("k", &known).into()),
         StoreOp::Write(write("new", &known).into()),
     ];
@@ -323,8 +329,8 @@ async fn a_full_disk_refuses_what_needs_space_and_nothing_else() {
     assert_eq!(engine.meta("ring").unwrap(), Some("r".into()));
     assert_eq!((run.state("k"), run.state("new")), (held, None));
     engine.failure.store(0, Ordering::SeqCst);
-    let (minted, _) = run.put("k", Clock::default()).await;
-    assert_eq!(minted.siblings, 3);
+    let (applied, _) = run.put("k", Clock::default()).await;
+    assert_eq!(applied.siblings, 3);
 }
 
 fn names(entries: &[(Key, Bytes)]) -> Vec<Key> {

@@ -6,14 +6,14 @@ use super::batch::{Committed, GroupCommit, PendingReply};
 use super::store::Destination;
 use super::{DropHints, ReceivedWrite, Recover, SaveMeta, StoreOp};
 use crate::actors::view::deferred::Reply;
-use crate::actors::view::replica::{MintReply, ReplicaMint};
+use crate::actors::view::replica::{DecideReply, ReplicaDecide};
 use crate::crash_point::CrashPoint;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::Reason;
 use crate::storage::EngineError;
-use crate::wire::peer::{Done, mint_size};
+use crate::wire::peer::{Done, request_size};
 use crate::wire::state::size_hint;
 
 type Replies = Vec<Result<Done, Fault>>;
@@ -21,20 +21,20 @@ type Replies = Vec<Result<Done, Fault>>;
 /// An operation for the next commit.
 pub(super) enum Work {
     Write(Box<ReceivedWrite>, Reply<Result<(), Fault>>),
-    Mint(Box<ReplicaMint>, Reply<Result<MintReply, Fault>>),
+    Decide(Box<ReplicaDecide>, Reply<Result<DecideReply, Fault>>),
     Batch(Vec<StoreOp>, Reply<Replies>),
     Meta(SaveMeta, Reply<Result<(), Fault>>),
     DropHints(DropHints, Reply<Result<(), Fault>>),
     Recover(Box<Recover>, Reply<Result<(), Fault>>),
-    /// A durable mint whose coordinator has timed out and asks the next owner. The record remembers the
+    /// A durable decision whose coordinator has timed out and asks the next owner. The record remembers the
     /// request, so that both attempts count as one write.
-    Remember(Box<ReplicaMint>, Destination),
+    Remember(Box<ReplicaDecide>, Destination),
 }
 
 /// Work that is decided and not yet answered.
 pub(super) enum DecidedWork {
     Write(PendingReply<()>, Reply<Result<(), Fault>>),
-    Mint(Box<DecidedMint>, Reply<Result<MintReply, Fault>>),
+    Decide(Box<PendingDecision>, Reply<Result<DecideReply, Fault>>),
     Batch(Vec<PendingReply<Done>>, Reply<Replies>),
     Meta(Reply<Result<(), Fault>>),
     DropHints(Vec<PendingReply<()>>, Reply<Result<(), Fault>>),
@@ -42,18 +42,18 @@ pub(super) enum DecidedWork {
     Nothing,
 }
 
-/// A mint, its destination and its result.
-pub(super) struct DecidedMint {
-    mint: Box<ReplicaMint>,
+/// A decision, its destination and its result.
+pub(super) struct PendingDecision {
+    write: Box<ReplicaDecide>,
     place: Destination,
-    answer: PendingReply<MintReply>,
+    answer: PendingReply<DecideReply>,
 }
 
 impl Work {
     pub(super) fn operations(&self) -> usize {
         match self {
             Self::Write(..)
-            | Self::Mint(..)
+            | Self::Decide(..)
             | Self::Meta(..)
             | Self::Recover(..)
             | Self::Remember(..) => 1,
@@ -66,10 +66,10 @@ impl Work {
     pub(super) fn visit_keys(&self, mut visit: impl FnMut(&Key, OwnerSet)) {
         match self {
             Self::Write(given, _) => visit(&given.write.key, given.write.context.set),
-            Self::Mint(mint, _) => visit(&mint.key, mint.context.set),
+            Self::Decide(write, _) => visit(&write.key, write.context.set),
             Self::Batch(ops, _) => ops.iter().for_each(|op| match op {
                 StoreOp::Write(given) => visit(&given.write.key, given.write.context.set),
-                StoreOp::Mint(mint) => visit(&mint.key, mint.context.set),
+                StoreOp::Decide(write) => visit(&write.key, write.context.set),
             }),
             Self::Meta(..) | Self::DropHints(..) | Self::Recover(..) | Self::Remember(..) => {}
         }
@@ -79,7 +79,7 @@ impl Work {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Write(given, _) => given.write.state.len(),
-            Self::Mint(mint, _) | Self::Remember(mint, _) => mint_size(&mint.mint),
+            Self::Decide(asked, _) | Self::Remember(asked, _) => request_size(&asked.write),
             Self::Batch(ops, _) => ops.iter().map(op_bytes).sum(),
             Self::Meta(SaveMeta(meta), _) => meta.iter().map(|(_, value)| value.len()).sum(),
             Self::DropHints(drop, _) => drop
@@ -96,15 +96,18 @@ impl Work {
         Ok(match self {
             Self::Write(write, reply) => DecidedWork::Write(batch.write(&write)?, reply),
             // The coordinator has timed out, and asks the next owner.
-            Self::Mint(_, reply) if !reply.is_awaited() => DecidedWork::Nothing,
-            Self::Mint(mint, reply) => {
-                let (place, answer) = (batch.place(&mint.context), batch.mint(&mint, false)?);
-                let tried = DecidedMint {
-                    mint,
+            Self::Decide(_, reply) if !reply.is_awaited() => DecidedWork::Nothing,
+            Self::Decide(write, reply) => {
+                let (place, answer) = (
+                    batch.place(&write.context),
+                    batch.decide_write(&write, false)?,
+                );
+                let tried = PendingDecision {
+                    write,
                     place,
                     answer,
                 };
-                DecidedWork::Mint(Box::new(tried), reply)
+                DecidedWork::Decide(Box::new(tried), reply)
             }
             Self::Batch(ops, reply) => decide_batch(&ops, reply, batch)?,
             Self::Meta(SaveMeta(meta), reply) => {
@@ -120,8 +123,8 @@ impl Work {
                 DecidedWork::DropHints(answers?, reply)
             }
             Self::Recover(recover, reply) => DecidedWork::Write(batch.recover(*recover)?, reply),
-            Self::Remember(mint, place) => {
-                batch.remember(&mint, place)?;
+            Self::Remember(asked, place) => {
+                batch.remember(&asked, place)?;
                 DecidedWork::Nothing
             }
         })
@@ -136,7 +139,7 @@ impl Work {
             | Self::Recover(_, reply) => {
                 reply.send(Err(Fault::Overloaded));
             }
-            Self::Mint(_, reply) => reply.send(Err(Fault::Overloaded)),
+            Self::Decide(_, reply) => reply.send(Err(Fault::Overloaded)),
             Self::Batch(ops, reply) => {
                 reply.send(ops.iter().map(|_| Err(Fault::Overloaded)).collect());
             }
@@ -150,7 +153,7 @@ impl DecidedWork {
     pub(super) fn answer(self, committed: Committed) -> Option<Work> {
         match self {
             Self::Write(answer, reply) => reply.send(answer.after(committed)),
-            Self::Mint(tried, reply) => return tried.answer(committed, reply),
+            Self::Decide(tried, reply) => return tried.answer(committed, reply),
             Self::Batch(answers, reply) => {
                 CrashPoint::ReplicaSynced.pass();
                 let answers = answers.into_iter().map(|answer| answer.after(committed));
@@ -170,12 +173,18 @@ impl DecidedWork {
     }
 }
 
-impl DecidedMint {
-    fn answer(self, committed: Committed, reply: Reply<Result<MintReply, Fault>>) -> Option<Work> {
-        CrashPoint::MinterSynced.pass();
+impl PendingDecision {
+    fn answer(
+        self,
+        committed: Committed,
+        reply: Reply<Result<DecideReply, Fault>>,
+    ) -> Option<Work> {
+        CrashPoint::DeciderSynced.pass();
         match reply.deliver(self.answer.after(committed)) {
-            Err(Ok(MintReply::Minted(_))) if self.mint.mint.remember != Some(Reason::Doubtful) => {
-                Some(Work::Remember(self.mint, self.place))
+            Err(Ok(DecideReply::Applied(_)))
+                if self.write.write.remember != Some(Reason::Doubtful) =>
+            {
+                Some(Work::Remember(self.write, self.place))
             }
             Ok(()) | Err(_) => None,
         }
@@ -192,7 +201,7 @@ fn decide_batch(
     let answers = answers.collect::<Result<Vec<_>, _>>()?;
     let results = answers.iter().map(PendingReply::result);
     let is_unsynced =
-        |result: &Result<_, _>| matches!(result, Ok(Done::Mint(MintReply::Unsynced(_))));
+        |result: &Result<_, _>| matches!(result, Ok(Done::Decide(DecideReply::Unsynced(_))));
     if ops.is_empty() || !results.clone().all(is_unsynced) {
         return Ok(DecidedWork::Batch(answers, reply));
     }
@@ -204,13 +213,13 @@ fn decide_batch(
 fn decide_op(op: &StoreOp, batch: &mut GroupCommit<'_>) -> Result<PendingReply<Done>, EngineError> {
     Ok(match op {
         StoreOp::Write(write) => batch.write(write)?.map(|()| Done::Written),
-        StoreOp::Mint(mint) => batch.mint(mint, true)?.map(Done::Mint),
+        StoreOp::Decide(asked) => batch.decide_write(asked, true)?.map(Done::Decide),
     })
 }
 
 fn op_bytes(op: &StoreOp) -> usize {
     match op {
         StoreOp::Write(given) => given.write.state.len(),
-        StoreOp::Mint(mint) => mint_size(&mint.mint),
+        StoreOp::Decide(asked) => request_size(&asked.write),
     }
 }

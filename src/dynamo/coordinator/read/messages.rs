@@ -22,7 +22,6 @@ pub struct ReadSettings {
     pub needed: usize,
     /// W, for a write-back.
     pub write_quorum: usize,
-    /// The deadline.
     pub deadline: Duration,
 }
 
@@ -57,7 +56,6 @@ pub enum ReadEvent {
 /// One call to a replica.
 #[derive(Debug, Clone)]
 pub struct ReplicaCall {
-    /// The node.
     pub node: NodeId,
     /// The role in which it is addressed.
     pub set: OwnerSet,

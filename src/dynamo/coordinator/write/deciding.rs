@@ -7,12 +7,12 @@ use bytes::Bytes;
 
 use super::replicating::{Replication, Ruling};
 use super::slots::{OwnerSlots, ReplicaTarget};
-use super::{MintOutcome, WriteCommand, WriteEvent, WritePhase, WriteStep};
+use super::{DecideOutcome, WriteCommand, WriteEvent, WritePhase, WriteStep};
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault};
 use crate::dynamo::ring::Level;
-use crate::dynamo::version::{Bounds, Condition, Mint, Reason, Refused, WriteKind, judge};
+use crate::dynamo::version::{Bounds, Condition, DecideRequest, Reason, Refused, WriteKind, judge};
 use crate::mutant::Mutant;
 
 /// How far two nodes' ideas of the cluster's time may differ.
@@ -21,15 +21,15 @@ const TIME_MARGIN: Duration = Duration::from_millis(100);
 /// An attempt that is under way.
 #[derive(Debug)]
 pub(super) struct Deciding {
-    candidates: Minters,
-    minter: ReplicaTarget,
+    candidates: Deciders,
+    decider: ReplicaTarget,
     /// Until when the attempt could replace values that its coordinator has not read.
     replaces_until: Duration,
 }
 
 /// The nodes that may still be asked to decide.
 #[derive(Debug)]
-struct Minters {
+struct Deciders {
     slots: OwnerSlots,
     /// The reachable owners, the preferred one last.
     untried: Vec<NodeId>,
@@ -37,7 +37,7 @@ struct Minters {
     last_resort: Vec<NodeId>,
 }
 
-impl Minters {
+impl Deciders {
     /// Picks a reachable owner, then a fallback, then an owner that seems unreachable.
     fn next(&mut self, node: &impl Knowledge) -> Option<ReplicaTarget> {
         if let Some(owner) = self.untried.pop() {
@@ -75,17 +75,17 @@ impl<K: Knowledge> WriteStep<'_, K> {
         if !last_resort.is_empty() {
             slots.find_fallbacks(node);
         }
-        self.ask_next(Minters {
+        self.ask_next(Deciders {
             slots,
             untried,
             last_resort,
         })
     }
 
-    fn ask_next(&mut self, mut candidates: Minters) -> WritePhase {
-        let (node, minter) = (self.node, candidates.next(self.node));
-        let mut mint = self.mint();
-        if let Some(refused) = self.refusal_by_read(&mint, minter.as_ref()) {
+    fn ask_next(&mut self, mut candidates: Deciders) -> WritePhase {
+        let (node, decider) = (self.node, candidates.next(self.node));
+        let mut write = self.decide_request();
+        if let Some(refused) = self.refusal_by_read(&write, decider.as_ref()) {
             let failure = self.refusal(refused);
             return self.fail(failure);
         }
@@ -95,17 +95,17 @@ impl<K: Knowledge> WriteStep<'_, K> {
         } else {
             slots.quorum.decide()
         };
-        let minter = match (outlook, minter) {
+        let decider = match (outlook, decider) {
             (Decision::Failed(shortfall), _) => {
                 return self.fail(slots.failure(shortfall, Applied::No));
             }
             (_, None) => return self.fail(slots.failure(slots.quorum.shortfall(), Applied::No)),
-            (_, Some(minter)) => minter,
+            (_, Some(decider)) => decider,
         };
         let now = node.elapsed();
         let left = self.write.settings.deadline.saturating_sub(now);
         // After a silent node no other is asked for a change. The rest of its time is for replication.
-        let share = if mint.kind == WriteKind::Change {
+        let share = if write.kind == WriteKind::Change {
             left * 3 / 4
         } else {
             candidates.share(left)
@@ -113,69 +113,73 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let lasts = u64::try_from(share.saturating_sub(TIME_MARGIN).as_millis()).unwrap_or(0);
         let end = || node.cluster_time().map(|time| time + lasts);
         if self.write.operation.replaces_all() {
-            mint.terms.replaces_until = end();
-        } else if mint.kind == WriteKind::Change {
-            mint.terms.deadline = end();
+            write.terms.replaces_until = end();
+        } else if write.kind == WriteKind::Change {
+            write.terms.deadline = end();
         }
-        let limit = mint.terms.replaces_until.or(mint.terms.deadline);
-        mint.terms.counted_from = limit.and(self.write.counted_from);
-        let replaces_until = mint
+        let limit = write.terms.replaces_until.or(write.terms.deadline);
+        write.terms.counted_from = limit.and(self.write.counted_from);
+        let replaces_until = write
             .terms
             .replaces_until
             .map_or(Duration::ZERO, |_| now + share);
         if Mutant::OwnerIgnoresCondition.is_chosen() {
-            mint.terms.condition = Condition::Any;
+            write.terms.condition = Condition::Any;
         }
-        self.out.push(WriteCommand::Mint {
-            target: minter.clone(),
+        self.out.push(WriteCommand::Decide {
+            target: decider.clone(),
             epoch: slots.ring.epoch,
-            mint: Box::new(mint),
+            write: Box::new(write),
             // A quorum of one would gain nothing, and a hint is synced first.
-            is_early: self.write.settings.needed > 1 && *minter.owner() == minter.node,
+            is_early: self.write.settings.needed > 1 && *decider.owner() == decider.node,
             until: now + share,
         });
         WritePhase::Deciding(Deciding {
             candidates,
-            minter,
+            decider,
             replaces_until,
         })
     }
 
-    fn mint(&self) -> Mint {
+    fn decide_request(&self) -> DecideRequest {
         let read = self.write.read.as_ref().map(|found| &found.state);
         let now = read
-            .filter(|state| state.has_ends())
+            .filter(|state| state.has_expiry())
             .and_then(|_| self.node.cluster_time());
-        let mut mint =
+        let mut write =
             self.write
                 .operation
-                .as_mint(self.write.settings.anonymous, read, now.unwrap_or(0));
+                .to_decide(self.write.settings.anonymous, read, now.unwrap_or(0));
         if self.write.doubt.is_some() {
-            mint.remember = Some(Reason::Doubtful);
+            write.remember = Some(Reason::Doubtful);
         }
-        mint
+        write
     }
 
-    /// Judges the write against its read, where that may stand for the minter's decision. A state
-    /// that a quorum holds is the key's state for a moment, as in a strict read. And a minter of
+    /// Judges the write against its read, where that may stand for the deciding owner's verdict. A state
+    /// that a quorum holds is the key's state for a moment, as in a strict read. And a deciding owner of
     /// version 0.1.0 judges no conditions.
-    fn refusal_by_read(&self, mint: &Mint, minter: Option<&ReplicaTarget>) -> Option<Refused> {
+    fn refusal_by_read(
+        &self,
+        write: &DecideRequest,
+        decider: Option<&ReplicaTarget>,
+    ) -> Option<Refused> {
         let (found, operation) = (self.write.read.as_ref()?, &self.write.operation);
-        let is_judged_there = minter.is_some_and(|minter| self.node.judges(&minter.node));
-        // The minter remembers more repetitions than the record does.
+        let is_judged_there = decider.is_some_and(|decider| self.node.judges(&decider.node));
+        // The deciding owner remembers more repetitions than the record does.
         let is_final = found.is_settled && !operation.is_remembered() || !operation.is_ordered();
-        let is_repetition = found.state.written_by(mint.request.id).is_some();
+        let is_repetition = found.state.written_by(write.request.id).is_some();
         let is_trusted = is_final || !is_judged_there || Mutant::OwnerIgnoresCondition.is_chosen();
         if is_repetition || !is_trusted {
             return None;
         }
-        let now = found.state.has_ends().then(|| self.node.cluster_time());
+        let now = found.state.has_expiry().then(|| self.node.cluster_time());
         let bounds = Bounds {
             now: now.flatten().unwrap_or(0),
             has_intervals: self.write.view.level() >= Level::Lifetimes,
             ..Bounds::NONE
         };
-        judge(&found.state, mint, bounds.after(&found.state)).err()
+        judge(&found.state, write, bounds.after(&found.state)).err()
     }
 
     fn refusal(&self, refused: Refused) -> Failure {
@@ -185,25 +189,25 @@ impl<K: Knowledge> WriteStep<'_, K> {
     }
 
     pub(super) fn while_deciding(&mut self, deciding: Deciding, event: WriteEvent) -> WritePhase {
-        let is_own = deciding.minter.node == self.write.view.me;
+        let is_own = deciding.decider.node == self.write.view.me;
         match event {
-            WriteEvent::Decided(Ok(MintOutcome::Synced(minted))) => {
+            WriteEvent::Decided(Ok(DecideOutcome::Synced(applied))) => {
                 let mut slots = deciding.candidates.slots;
-                slots.record(&deciding.minter, Ok(()));
-                self.replicate(Replication::new(slots, Ruling::Applied(minted)))
+                slots.record(&deciding.decider, Ok(()));
+                self.replicate(Replication::new(slots, Ruling::Applied(applied)))
             }
-            WriteEvent::Decided(Ok(MintOutcome::Unsynced(minted))) => {
+            WriteEvent::Decided(Ok(DecideOutcome::Unsynced(applied))) => {
                 let slots = unsynced(deciding);
-                self.replicate(Replication::new(slots, Ruling::Applied(minted)))
+                self.replicate(Replication::new(slots, Ruling::Applied(applied)))
             }
-            WriteEvent::Syncing(minted) if is_own => {
-                let replication = Replication::new(unsynced(deciding), Ruling::Applied(minted));
+            WriteEvent::Syncing(applied) if is_own => {
+                let replication = Replication::new(unsynced(deciding), Ruling::Applied(applied));
                 self.replicate(replication.during_own_sync())
             }
-            WriteEvent::Decided(Ok(MintOutcome::Refused(refused, state))) => {
+            WriteEvent::Decided(Ok(DecideOutcome::Refused(refused, state))) => {
                 self.refused(deciding.candidates.slots, refused, state)
             }
-            WriteEvent::Decided(Err(fault)) => self.minter_failed(deciding, fault),
+            WriteEvent::Decided(Err(fault)) => self.decider_failed(deciding, fault),
             // The attempt may yet be applied.
             WriteEvent::Deadline => self.fail(Failure::DeadlineExceeded(Applied::Unknown)),
             WriteEvent::Syncing(_)
@@ -236,7 +240,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         }
     }
 
-    fn minter_failed(&mut self, deciding: Deciding, fault: Fault) -> WritePhase {
+    fn decider_failed(&mut self, deciding: Deciding, fault: Fault) -> WritePhase {
         if fault.may_have_applied() {
             self.write.doubt = self.write.doubt.max(Some(deciding.replaces_until));
             // Two attempts of a change would both count.
@@ -252,16 +256,16 @@ impl<K: Knowledge> WriteStep<'_, K> {
         }
         let mut candidates = deciding.candidates;
         candidates.slots.find_fallbacks(self.node);
-        candidates.slots.record(&deciding.minter, Err(fault));
+        candidates.slots.record(&deciding.decider, Err(fault));
         self.ask_next(candidates)
     }
 }
 
-/// The quorum of a write that its minter has not synced, and in which the minter does not count.
+/// The quorum of a write that its deciding owner has not synced. That owner does not count.
 fn unsynced(deciding: Deciding) -> OwnerSlots {
     let mut slots = deciding.candidates.slots;
-    if Mutant::MinterCountsUnsynced.is_chosen() {
-        slots.record(&deciding.minter, Ok(()));
+    if Mutant::DeciderCountsUnsynced.is_chosen() {
+        slots.record(&deciding.decider, Ok(()));
     }
     slots
 }

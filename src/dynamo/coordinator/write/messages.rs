@@ -8,7 +8,7 @@ use super::ReplicaTarget;
 use crate::dynamo::coordinator::{Failure, ReadAnswer, WriteAnswer};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Mint, Minted, Refused};
+use crate::dynamo::version::{AppliedWrite, DecideRequest, Refused};
 
 /// What happens to a write.
 #[derive(Debug)]
@@ -18,9 +18,9 @@ pub enum WriteEvent {
     /// The result of [`WriteCommand::Read`].
     Read(Result<ReadAnswer, Failure>),
     /// This node's own store has applied the write and still syncs it. Its reply follows.
-    Syncing(Minted),
-    /// The result of [`WriteCommand::Mint`].
-    Decided(Result<MintOutcome, Fault>),
+    Syncing(AppliedWrite),
+    /// The result of [`WriteCommand::Decide`].
+    Decided(Result<DecideOutcome, Fault>),
     /// The result of [`WriteCommand::Replicate`].
     Replicated {
         /// The replica.
@@ -36,13 +36,13 @@ pub enum WriteEvent {
     Deadline,
 }
 
-/// A minter's reply.
+/// A deciding owner's reply.
 #[derive(Debug)]
-pub enum MintOutcome {
+pub enum DecideOutcome {
     /// The write is applied and durable there.
-    Synced(Minted),
-    /// It is applied. The minter counts only once it has acknowledged the state like any replica.
-    Unsynced(Minted),
+    Synced(AppliedWrite),
+    /// It is applied. The deciding owner counts only once it has acknowledged the state like any replica.
+    Unsynced(AppliedWrite),
     /// It is refused. The bytes are the judged state, encoded.
     Refused(Refused, Bytes),
 }
@@ -58,13 +58,12 @@ pub enum WriteCommand {
         needs_owner: bool,
     },
     /// Ask a node to decide the write.
-    Mint {
+    Decide {
         /// The node.
         target: ReplicaTarget,
         /// The epoch of the ring.
         epoch: u64,
-        /// The write.
-        mint: Box<Mint>,
+        write: Box<DecideRequest>,
         /// Whether the node may report the new state before its sync.
         is_early: bool,
         /// The deadline of the call.
@@ -93,7 +92,6 @@ pub enum WriteCommand {
 /// date within seconds of its return.
 #[derive(Debug)]
 pub struct MissedOwner {
-    /// The owner.
     pub owner: NodeId,
     /// The nodes to ask, until one keeps the hint.
     pub keepers: Vec<NodeId>,

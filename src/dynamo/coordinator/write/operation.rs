@@ -6,7 +6,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Acks;
 use crate::dynamo::ring::{Level, Ring};
 use crate::dynamo::version::{
-    Body, Clock, Condition, KeyCommand, Mint, Reason, Refused, RequestId, State, Terms,
+    Body, Clock, Condition, DecideRequest, KeyCommand, Reason, Refused, RequestId, State, Terms,
     ValueChange, WriteKind,
 };
 use crate::mutant::Mutant;
@@ -17,7 +17,6 @@ pub const FOREVER: u64 = u64::MAX;
 /// One operation on one key.
 #[derive(Debug, Clone)]
 pub struct WriteOperation {
-    /// The key.
     pub key: Key,
     /// The kind of write.
     pub kind: WriteKind,
@@ -89,11 +88,11 @@ impl WriteOperation {
             return None;
         }
         let wanted = self.ttl_ms.map(|ttl| now.saturating_add(ttl));
-        let end = ring.expiry_of(self.key.as_bytes(), now, wanted.or(self.given_end()));
-        end.filter(|end| *end < u64::MAX)
+        let expiry = ring.expiry_of(self.key.as_bytes(), now, wanted.or(self.given_expiry()));
+        expiry.filter(|expiry| *expiry < u64::MAX)
     }
 
-    fn given_end(&self) -> Option<u64> {
+    fn given_expiry(&self) -> Option<u64> {
         let of_change = self.change.as_ref().and_then(|change| change.expires);
         of_change.or(self.body.expires())
     }
@@ -106,14 +105,14 @@ impl WriteOperation {
 
     /// Turns the lifetime into a moment. Returns `now` if the deciding owner may count it anew.
     pub(super) fn fix_expiry(&mut self, ring: &Ring, now: u64) -> Option<u64> {
-        let (expires, is_relative) = (self.expiry(ring, now), self.given_end().is_none());
+        let (expires, is_relative) = (self.expiry(ring, now), self.given_expiry().is_none());
         for command in &mut self.commands {
             command.count_from(now);
         }
         self.body = self.body.until(expires);
         if let Some(change) = &mut self.change {
             let latest = ring.expiry_of(self.key.as_bytes(), now, Some(u64::MAX));
-            (change.expires, change.latest) = (expires, latest.filter(|end| *end < u64::MAX));
+            (change.expires, change.latest) = (expires, latest.filter(|expiry| *expiry < u64::MAX));
         }
         is_relative.then_some(now)
     }
@@ -169,9 +168,14 @@ impl WriteOperation {
             && matches!(self.kind, WriteKind::Put | WriteKind::Delete)
     }
 
-    /// The write for its minter, after this read at the cluster's time `now`. `anonymous`
+    /// The write for its deciding owner, after this read at the cluster's time `now`. `anonymous`
     /// identifies it if its client did not.
-    pub(super) fn as_mint(&self, anonymous: RequestId, read: Option<&State>, now: u64) -> Mint {
+    pub(super) fn to_decide(
+        &self,
+        anonymous: RequestId,
+        read: Option<&State>,
+        now: u64,
+    ) -> DecideRequest {
         let seen = match (self.kind, &self.clock, read) {
             (_, Some(clock), _) => clock.clone(),
             (WriteKind::Delete, None, Some(read)) => Clock::from(read.context.clone()),
@@ -179,7 +183,7 @@ impl WriteOperation {
             (WriteKind::Create, None, Some(read)) => Clock::from(read.expired(now)),
             (WriteKind::Change, None, _) | (_, None, None) => Clock::default(),
         };
-        Mint {
+        DecideRequest {
             kind: self.kind,
             seen,
             exact: self.is_exact(),

@@ -5,20 +5,20 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::slots::{OwnerSlots, ReplicaTarget};
-use super::{MintOutcome, MissedOwner, WriteCommand, WriteEvent, WritePhase, WriteStep};
+use super::{DecideOutcome, MissedOwner, WriteCommand, WriteEvent, WritePhase, WriteStep};
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge, WriteAnswer};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault};
-use crate::dynamo::version::{Body, Minted, WriteKind, tag_of};
+use crate::dynamo::version::{AppliedWrite, Body, WriteKind, tag_of};
 
 /// How long reachable owners are awaited although hints would meet the quorum. An owner that returns
 /// may be read before it has its hints, and the other owners must then have the write.
 const OWNERS_FIRST: Duration = Duration::from_millis(500);
 
-/// What the minter has decided.
+/// What the deciding owner has decided.
 #[derive(Debug)]
 pub(super) enum Ruling {
-    Applied(Minted),
+    Applied(AppliedWrite),
     /// The answer, and the judged state.
     Refused(Failure, Bytes),
 }
@@ -58,7 +58,7 @@ impl Replication {
 
     fn state(&self) -> &Bytes {
         match &self.ruling {
-            Ruling::Applied(Minted { state, .. }) | Ruling::Refused(_, state) => state,
+            Ruling::Applied(AppliedWrite { state, .. }) | Ruling::Refused(_, state) => state,
         }
     }
 
@@ -114,7 +114,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
     fn own_sync_ended(
         &mut self,
         mut replication: Replication,
-        outcome: Option<MintOutcome>,
+        outcome: Option<DecideOutcome>,
         mut is_answered: bool,
     ) -> WritePhase {
         let (me, epoch) = (
@@ -123,7 +123,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         );
         let held = replication.held.take().unwrap_or_default();
         match (outcome, &replication.ruling) {
-            (Some(MintOutcome::Synced(synced)), Ruling::Applied(sent)) if synced == *sent => {
+            (Some(DecideOutcome::Synced(synced)), Ruling::Applied(sent)) if synced == *sent => {
                 replication.slots.record(&me, Ok(()));
             }
             _ => self.send(&mut replication, me),
@@ -193,7 +193,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             && self.follow_ring()
             && let Some(ring) = self.write.view.ring.clone()
         {
-            // The minter is asked again too, since it must know the new ring.
+            // The deciding owner is asked again too, since it must know the new ring.
             replication.slots = OwnerSlots::new(ring, self.write, self.node);
             return self.send_to_all(replication);
         }
@@ -247,20 +247,20 @@ impl<K: Knowledge> WriteStep<'_, K> {
         self.out
             .push(WriteCommand::Answer(match &replication.ruling {
                 Ruling::Refused(failure, _) => Err(failure.clone()),
-                Ruling::Applied(minted)
-                    if operation.kind == WriteKind::Delete && !minted.returned.is_empty() =>
+                Ruling::Applied(applied)
+                    if operation.kind == WriteKind::Delete && !applied.returned.is_empty() =>
                 {
-                    Err(Failure::NotFound(minted.answer.clone(), quorum.acks()))
+                    Err(Failure::NotFound(applied.answer.clone(), quorum.acks()))
                 }
-                Ruling::Applied(minted) => Ok(WriteAnswer {
-                    clock: minted.answer.clone(),
-                    siblings: minted.siblings,
-                    wraps: minted.wraps,
-                    tag: (minted.siblings == 1 && operation.body != Body::Tombstone).then(|| {
+                Ruling::Applied(applied) => Ok(WriteAnswer {
+                    clock: applied.answer.clone(),
+                    siblings: applied.siblings,
+                    wraps: applied.wraps,
+                    tag: (applied.siblings == 1 && operation.body != Body::Tombstone).then(|| {
                         tag_of([operation.request.unwrap_or(self.write.settings.anonymous)])
                     }),
-                    state: minted.state.clone(),
-                    returned: minted.returned.clone(),
+                    state: applied.state.clone(),
+                    returned: applied.returned.clone(),
                     acks: quorum.acks(),
                 }),
             }));

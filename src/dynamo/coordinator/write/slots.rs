@@ -12,7 +12,6 @@ use crate::dynamo::ring::{MemberNumber, OwnerSet, Placement, Ring};
 /// A node that is asked to fill an owner's slot in the quorum.
 #[derive(Debug, Clone)]
 pub struct ReplicaTarget {
-    /// The node.
     pub node: NodeId,
     /// For a fallback: the owner that it replaces, and that owner's number in the ring.
     stands_for: Option<(NodeId, MemberNumber)>,

@@ -17,11 +17,11 @@ pub type PeerAddresses = BTreeMap<NodeId, String>;
 impl LifecycleMachine {
     /// The addresses of the members that this node has recently heard from.
     #[must_use]
-    pub fn addresses_heard(&self) -> PeerAddresses {
+    pub fn recent_addresses(&self) -> PeerAddresses {
         let since = self.now.saturating_sub(ADDRESS_LIFETIME);
         let members = self.ring.iter().flat_map(|ring| &ring.members);
-        let heard = members.filter(|member| self.seen.has_greeted(member, since));
-        heard
+        let greeted = members.filter(|member| self.seen.has_greeted(member, since));
+        greeted
             .map(|member| (member.id.clone(), member.addresses.peer.clone()))
             .collect()
     }

@@ -79,7 +79,7 @@ pub struct Claimant<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Claims {
     /// The last data directory that claimed each name, and the time of its first claim.
-    heard: BTreeMap<NodeId, (u64, Duration)>,
+    greeted: BTreeMap<NodeId, (u64, Duration)>,
     /// The last process that greeted as each member from a new address, and the time of its first
     /// claim.
     moved: BTreeMap<NodeId, (u64, Duration)>,
@@ -152,7 +152,7 @@ impl LifecycleMachine {
             return Err(Refusal::NameTaken { name, holder: at });
         }
         let claimant = hello.from.data_id;
-        let since = first_claim(&mut self.claims.heard, &name, claimant, self.now);
+        let since = first_claim(&mut self.claims.greeted, &name, claimant, self.now);
         if self.seen.has_greeted(holder, since) {
             return Err(Refusal::NameTaken { name, holder: at });
         }
@@ -165,8 +165,8 @@ impl LifecycleMachine {
     }
 
     /// Whether the claim is accepted: no other process answers for the name.
-    pub(super) fn is_heard_claim(&self, from: &Member) -> bool {
-        let claim = self.claims.heard.get(&from.id);
+    pub(super) fn is_known_claim(&self, from: &Member) -> bool {
+        let claim = self.claims.greeted.get(&from.id);
         let since = claim.filter(|c| c.0 == from.data_id).map(|c| c.1);
         let holder = self.member_of_name(&from.id);
         holder.zip(since).is_some_and(|(holder, since)| {

@@ -174,7 +174,7 @@ impl LifecycleMachine {
         let first = visible.first().map(|m| &m.id);
         looked_around
             && self.permitted.found
-            && !self.ring_heard
+            && !self.knows_of_ring
             && self.promise.kept().is_none()
             && first == Some(&self.me.member.id)
             && !self.seen.fresh(self.now).any(begun)
@@ -209,7 +209,7 @@ impl LifecycleMachine {
     }
 
     pub(super) fn found_asked(&mut self, asked: Founding, out: &mut Vec<Effect>) {
-        let answer = if self.ring.is_some() || self.ring_heard {
+        let answer = if self.ring.is_some() || self.knows_of_ring {
             Err(FoundRefusal::RingExists)
         } else {
             self.promise.judge(&self.me.member, &asked, &self.seen)
@@ -292,11 +292,11 @@ mod tests {
             (Some(&own), None, by(&["n4", "n3"], 1), false),
             (Some(&wiped), None, n1.clone(), false),
         ];
-        for (kept, heard, asked, promised) in cases {
-            let row = format!("{kept:?}, {heard:?}, {asked:?}");
+        for (kept, greeted, asked, promised) in cases {
+            let row = format!("{kept:?}, {greeted:?}, {asked:?}");
             let promise = FoundingPromise::from_disk(kept.cloned());
             let mut seen = Neighbours::default();
-            if let Some(keeps) = heard {
+            if let Some(keeps) = greeted {
                 seen.note(Duration::ZERO, hello("n2", keeps));
             }
             let answer = promise.judge(&member("n3"), &asked, &seen);

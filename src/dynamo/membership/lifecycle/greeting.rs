@@ -58,12 +58,12 @@ impl LifecycleMachine {
     fn holder_of_name(&self, from: &Member) -> Option<&Member> {
         let in_ring = self.member_of_name(&from.id);
         let me = Some(&self.me.member).filter(|_| self.now >= SETTLING_TIME);
-        let heard = self.seen.fresh(self.now).map(|h| &h.from);
-        let heard = heard.filter(|m| m.addresses.peer != from.addresses.peer);
-        let others = me.into_iter().chain(heard).find(|m| m.id == from.id);
+        let greeted = self.seen.fresh(self.now).map(|h| &h.from);
+        let greeted = greeted.filter(|m| m.addresses.peer != from.addresses.peer);
+        let others = me.into_iter().chain(greeted).find(|m| m.id == from.id);
         let holder = in_ring.or(others)?;
         let other = holder.data_id != from.data_id;
-        (other && !self.is_heard_claim(from)).then_some(holder)
+        (other && !self.is_known_claim(from)).then_some(holder)
     }
 
     pub(super) fn known(&self) -> Vec<Member> {
@@ -79,7 +79,7 @@ impl LifecycleMachine {
         known
     }
 
-    pub(super) fn heard(&mut self, hello: Hello, out: &mut Vec<Effect>) {
+    pub(super) fn receive_hello(&mut self, hello: Hello, out: &mut Vec<Effect>) {
         let me = &self.me.member;
         let stranger = match (&self.ring, hello.ring) {
             (Some(own), Some(theirs)) => own.cluster != theirs.cluster,
@@ -96,7 +96,7 @@ impl LifecycleMachine {
                 None => self.promise.may_adopt(me, theirs.cluster, &hello.from),
             };
             if newer {
-                self.ring_heard = true;
+                self.knows_of_ring = true;
                 let from = hello.from.clone();
                 out.push(Effect::FetchRing { from });
             }
@@ -115,7 +115,7 @@ impl LifecycleMachine {
             Refusal::NameTaken { .. } | Refusal::NameContested { .. } if self.is_member() => {}
             Refusal::NameContested { .. } => {
                 // Only a node with a ring sends this refusal.
-                self.ring_heard = true;
+                self.knows_of_ring = true;
                 self.claims.own = true;
             }
             // It may have hints to hand over, so it gets the newer ring first.

@@ -38,9 +38,7 @@ impl fmt::Display for NodeState {
 /// Identifies a node's ring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingStamp {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The epoch.
     pub epoch: u64,
 }
 
@@ -49,7 +47,6 @@ pub struct RingStamp {
 pub struct Hello {
     /// The sender.
     pub from: Member,
-    /// Its state.
     pub state: NodeState,
     /// The ring that it has, member or not.
     pub ring: Option<RingStamp>,
@@ -99,7 +96,6 @@ impl LevelReport {
 pub enum Refusal {
     /// Another data directory has this name.
     NameTaken {
-        /// The name.
         name: NodeId,
         /// The peer address of the node that has it.
         holder: String,
@@ -107,7 +103,6 @@ pub enum Refusal {
     /// A member has this name and another data directory, which the caller may have lost. The check
     /// whether that member still runs has not ended, so the caller must ask again.
     NameContested {
-        /// The name.
         name: NodeId,
         /// The peer address of the member that has it.
         holder: String,
@@ -131,12 +126,10 @@ pub enum Refusal {
     OtherCluster {
         /// The peer address of the node that refuses.
         at: String,
-        /// Its cluster.
         cluster: ClusterId,
     },
     /// This data directory belongs to a former member.
     Departed {
-        /// Its name.
         name: NodeId,
         /// How it left.
         how: Departure,
@@ -148,10 +141,7 @@ pub enum Refusal {
     },
     /// The node is not a member, and its data directory holds records. They may be older than
     /// tombstones that were reaped.
-    NotEmpty {
-        /// Its name.
-        name: NodeId,
-    },
+    NotEmpty { name: NodeId },
 }
 
 impl Refusal {

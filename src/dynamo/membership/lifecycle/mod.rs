@@ -76,7 +76,7 @@ pub enum LifecycleEvent {
         dice: u64,
     },
     /// A node has greeted, and was admitted, or has answered a greeting.
-    Heard(Box<Hello>),
+    HelloReceived(Box<Hello>),
     /// A node has answered a greeting with the addresses of the members that it hears from.
     AddressesReported(PeerAddresses),
     /// A node has refused this one's greeting.
@@ -85,7 +85,6 @@ pub enum LifecycleEvent {
     SeedsFound(BTreeMap<String, BTreeSet<String>>),
     /// An address was greeted.
     Greeted {
-        /// The address.
         address: String,
         /// The result.
         outcome: SeedOutcome,
@@ -162,7 +161,6 @@ pub enum Effect {
     KeepFounding(Founding),
     /// Ask these nodes to promise the founding.
     AskToFound {
-        /// The founding.
         founding: Founding,
         /// The nodes that have not promised yet.
         of: Vec<Member>,
@@ -216,7 +214,7 @@ pub struct LifecycleMachine {
     /// Since when this node has waited for joining nodes with smaller names.
     deferring_since: Option<Duration>,
     /// A ring exists, so nothing is founded any more.
-    ring_heard: bool,
+    knows_of_ring: bool,
     /// The last epoch whose transfers are done.
     pulled: Option<u64>,
     refused: Option<Refusal>,
@@ -260,7 +258,7 @@ impl LifecycleMachine {
             not_before: Duration::ZERO,
             proposing: false,
             deferring_since: None,
-            ring_heard: false,
+            knows_of_ring: false,
             pulled: None,
             refused: None,
             refused_as_copy: None,
@@ -288,7 +286,7 @@ impl LifecycleMachine {
         let mut out = Vec::new();
         match event {
             LifecycleEvent::Tick { now, dice } => self.tick(now, dice, &mut out),
-            LifecycleEvent::Heard(hello) => self.heard(*hello, &mut out),
+            LifecycleEvent::HelloReceived(hello) => self.receive_hello(*hello, &mut out),
             LifecycleEvent::AddressesReported(reported) => self.addresses_reported(reported),
             LifecycleEvent::Refused(refusal) => self.refused(refusal, &mut out),
             LifecycleEvent::SeedsFound(seeds) => {

@@ -12,7 +12,7 @@ use crate::dynamo::ring::Member;
 /// bounds how long a crashed node blocks others.
 #[derive(Debug, Default)]
 pub(super) struct Neighbours {
-    heard: BTreeMap<NodeId, (Duration, Hello)>,
+    greeted: BTreeMap<NodeId, (Duration, Hello)>,
     reported: BTreeMap<NodeId, (Duration, Member)>,
 }
 
@@ -22,23 +22,23 @@ impl Neighbours {
             let known = (now, member.clone());
             self.reported.insert(member.id.clone(), known);
         }
-        self.heard.insert(hello.from.id.clone(), (now, hello));
+        self.greeted.insert(hello.from.id.clone(), (now, hello));
     }
 
     /// The last greeting of a node, however old.
     pub(super) fn last_of(&self, id: &NodeId) -> Option<&Hello> {
-        self.heard.get(id).map(|(_, hello)| hello)
+        self.greeted.get(id).map(|(_, hello)| hello)
     }
 
     /// Whether this member, with the same data directory, has greeted since then.
     pub(super) fn has_greeted(&self, member: &Member, since: Duration) -> bool {
-        let last = self.heard.get(&member.id);
+        let last = self.greeted.get(&member.id);
         last.is_some_and(|(at, hello)| *at >= since && same_node(&hello.from, member))
     }
 
     pub(super) fn fresh(&self, now: Duration) -> impl Iterator<Item = &Hello> {
         let fresh = move |(at, hello)| is_fresh(now, at).then_some(hello);
-        self.heard
+        self.greeted
             .values()
             .map(|(at, h)| (*at, h))
             .filter_map(fresh)
@@ -59,18 +59,18 @@ impl Neighbours {
 
     /// All recently seen nodes.
     pub(super) fn known(&self, now: Duration) -> Vec<Member> {
-        let heard = self.fresh(now).map(|h| &h.from);
-        heard.chain(self.reported_only(now)).cloned().collect()
+        let greeted = self.fresh(now).map(|h| &h.from);
+        greeted.chain(self.reported_only(now)).cloned().collect()
     }
 
     /// Nodes that others have reported, and that have not greeted this node recently.
     fn reported_only(&self, now: Duration) -> impl Iterator<Item = &Member> {
-        let unheard = move |id: &NodeId| self.fresh(now).all(|h| h.from.id != *id);
+        let is_silent = move |id: &NodeId| self.fresh(now).all(|h| h.from.id != *id);
         let fresh = self
             .reported
             .values()
             .filter(move |(at, _)| is_fresh(now, *at));
-        fresh.map(|(_, m)| m).filter(move |m| unheard(&m.id))
+        fresh.map(|(_, m)| m).filter(move |m| is_silent(&m.id))
     }
 }
 

@@ -52,8 +52,8 @@ impl LifecycleMachine {
 
     fn problem_of(&self, member: &Member) -> Option<String> {
         let (name, at) = (&member.id, &member.addresses.peer);
-        let mut heard = self.seen.fresh(self.now).map(|hello| &hello.from);
-        if heard.any(|from| from.id == *name && !same_node(from, member)) {
+        let mut greeted = self.seen.fresh(self.now).map(|hello| &hello.from);
+        if greeted.any(|from| from.id == *name && !same_node(from, member)) {
             return Some(format!("{name} {LOST_DIRECTORY}"));
         }
         let is_misconfigured = |outcome: &SeedOutcome| {
@@ -109,9 +109,9 @@ mod tests {
         life.handle(LifecycleEvent::Tick { now, dice })
     }
 
-    fn hear(life: &mut LifecycleMachine, name: &str) {
+    fn greet(life: &mut LifecycleMachine, name: &str) {
         let hello = node(member(name), false).hello();
-        life.handle(LifecycleEvent::Heard(Box::new(hello)));
+        life.handle(LifecycleEvent::HelloReceived(Box::new(hello)));
     }
 
     #[test]
@@ -125,7 +125,7 @@ mod tests {
         assert!(why.contains("last ran at moved:8082") && why.contains("empty data directory"));
         let both = ["n2", "n3"].map(|name| (id(name), why.clone()));
         assert_eq!(n1.problems(), both.into());
-        hear(&mut n1, "n2");
+        greet(&mut n1, "n2");
         assert_eq!((n1.waiting_for(), n1.problems()), (None, [].into()));
         tick(&mut n1, 20);
         assert_eq!(n1.waiting_for(), None, "the refusal is too old");
@@ -143,7 +143,7 @@ mod tests {
         let judged = n2.judge_process(&member("n1"), claimant, Answerer::Nobody, false);
         assert!(judged.is_err());
         assert!(n2.problems()[&id("n1")].contains("refused at elsewhere:8082"));
-        hear(&mut n2, "n1");
+        greet(&mut n2, "n1");
         assert_eq!(n2.problems(), [].into());
     }
 
@@ -168,10 +168,10 @@ mod tests {
         assert!(n1.admit(&n2.hello()).is_err());
         tick(&mut n1, 4);
         n1.admit(&n2.hello()).unwrap();
-        n1.handle(LifecycleEvent::Heard(Box::new(n2.hello())));
+        n1.handle(LifecycleEvent::HelloReceived(Box::new(n2.hello())));
         let lost = format!("n2 {LOST_DIRECTORY}");
         assert_eq!(n1.problems(), [(id("n2"), lost.clone())].into());
-        hear(&mut n2, "n1");
+        greet(&mut n2, "n1");
         assert_eq!(n2.waiting_for(), Some(lost + "; no answer from n3"));
     }
 }

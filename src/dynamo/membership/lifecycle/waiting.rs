@@ -82,7 +82,7 @@ impl LifecycleMachine {
             _ if self.claims.own => {
                 format!("the members are checking which process runs as {}", me.id)
             }
-            _ if self.ring_heard || self.promise.is_completed() => {
+            _ if self.knows_of_ring || self.promise.is_completed() => {
                 "found a cluster: fetching its ring".to_owned()
             }
             (Some(kept), _) if !kept.is_by(me) => {

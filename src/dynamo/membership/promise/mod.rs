@@ -44,7 +44,6 @@ impl Ballot {
 /// A change of the ring, and the ring that it makes according to the proposer.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Proposal {
-    /// The change.
     pub change: Change,
     /// The fingerprint of the ring with the change made.
     pub hash: RingHash,

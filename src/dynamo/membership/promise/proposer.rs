@@ -121,13 +121,11 @@ impl Proposer {
         self.ring.epoch + 1
     }
 
-    /// The ballot.
     #[must_use]
     pub fn ballot(&self) -> &Ballot {
         &self.ballot
     }
 
-    /// The proposal.
     #[must_use]
     pub fn proposal(&self) -> &Proposal {
         &self.own

@@ -17,7 +17,7 @@ use crate::dynamo::ring::Ring;
 /// The suspension of one member. It must be stored before recovery begins, and after every change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct VoteSuspension {
-    heard: BTreeMap<NodeId, u64>,
+    reported: BTreeMap<NodeId, u64>,
     through: Option<u64>,
     /// The other nodes that have lost promises. It is not stored, since every greeting repeats it.
     forgetful: BTreeSet<NodeId>,
@@ -27,19 +27,19 @@ impl VoteSuspension {
     /// Restores a stored suspension.
     #[must_use]
     pub fn from_parts(
-        heard: impl IntoIterator<Item = (NodeId, u64)>,
+        reported: impl IntoIterator<Item = (NodeId, u64)>,
         through: Option<u64>,
     ) -> Self {
         Self {
-            heard: heard.into_iter().collect(),
+            reported: reported.into_iter().collect(),
             through,
             forgetful: BTreeSet::new(),
         }
     }
 
     /// The first epoch that each node has reported during the suspension.
-    pub fn heard(&self) -> impl Iterator<Item = (&NodeId, u64)> {
-        self.heard.iter().map(|(node, epoch)| (node, *epoch))
+    pub fn reported(&self) -> impl Iterator<Item = (&NodeId, u64)> {
+        self.reported.iter().map(|(node, epoch)| (node, *epoch))
     }
 
     /// The last epoch for which a vote may be lost, once that is known.
@@ -49,8 +49,8 @@ impl VoteSuspension {
     }
 
     /// Records the epoch that a node reports.
-    pub fn hear(&mut self, from: NodeId, epoch: u64) {
-        self.heard.entry(from).or_insert(epoch);
+    pub fn note_epoch(&mut self, from: NodeId, epoch: u64) {
+        self.reported.entry(from).or_insert(epoch);
     }
 
     /// Records whether a node has lost promises too.
@@ -65,7 +65,11 @@ impl VoteSuspension {
     /// Records the current ring of the member `me`.
     pub fn follow(&mut self, me: &NodeId, ring: &Ring) {
         let voters = ring.voters().count();
-        let was_behind = |id: &NodeId| self.heard.get(id).is_some_and(|epoch| *epoch < ring.epoch);
+        let was_behind = |id: &NodeId| {
+            self.reported
+                .get(id)
+                .is_some_and(|epoch| *epoch < ring.epoch)
+        };
         let others = ring.voters().map(|m| &m.id).filter(|id| *id != me);
         // Every majority includes one of this many voters.
         let enough = voters - voters / 2;
@@ -91,7 +95,7 @@ impl VoteSuspension {
     /// Whether the intact voters are no majority, and no voter has a later ring.
     fn is_shared_by_most(&self, ring: &Ring) -> bool {
         let voters: Vec<&NodeId> = ring.voters().map(|member| &member.id).collect();
-        let has_told = |id: &&&NodeId| self.heard.get(**id).is_some_and(|at| *at <= ring.epoch);
+        let has_told = |id: &&&NodeId| self.reported.get(**id).is_some_and(|at| *at <= ring.epoch);
         let forgetful = |id: &&&NodeId| self.forgetful.contains(**id);
         // This member is a rolled-back voter too, and has no report from itself.
         let all_told = voters.iter().filter(has_told).count() + 1 >= voters.len();
@@ -134,11 +138,11 @@ mod tests {
             (THREE, &[("n2", 5), ("n3", 5), ("n3", 9)], Some(7)),
             (THREE, &[], None),
         ];
-        for (members, heard, votes_at) in rows {
-            let row = format!("{} members, {heard:?}", members.len());
+        for (members, reported, votes_at) in rows {
+            let row = format!("{} members, {reported:?}", members.len());
             let mut suspension = VoteSuspension::default();
-            for (node, epoch) in heard {
-                suspension.hear(id(node), *epoch);
+            for (node, epoch) in reported {
+                suspension.note_epoch(id(node), *epoch);
             }
             let votes = (3..15).find(|epoch| {
                 let ring = at(*epoch, members);
@@ -148,7 +152,7 @@ mod tests {
             assert_eq!(votes, votes_at, "{row}");
             let again = VoteSuspension::from_parts(
                 suspension
-                    .heard()
+                    .reported()
                     .map(|(node, epoch)| (node.clone(), epoch)),
                 suspension.through(),
             );
@@ -192,13 +196,13 @@ mod tests {
             ),
             (&[], false),
         ];
-        for (heard, votes) in rows {
+        for (reported, votes) in rows {
             let mut suspension = VoteSuspension::default();
-            for (node, epoch, forgetful) in heard {
-                suspension.hear(id(node), *epoch);
+            for (node, epoch, forgetful) in reported {
+                suspension.note_epoch(id(node), *epoch);
                 suspension.note_forgetful(id(node), *forgetful);
             }
-            assert_eq!(!suspension.binds(&at(5, FIVE)), votes, "{heard:?}");
+            assert_eq!(!suspension.binds(&at(5, FIVE)), votes, "{reported:?}");
         }
     }
 

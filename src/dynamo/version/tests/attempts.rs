@@ -1,12 +1,12 @@
-//! Two attempts of one write, minted by two nodes, of which one comes to light late.
+//! Two attempts of one write, decided by two nodes, of which one comes to light late.
 
 use std::time::Duration;
 
 use super::*;
 use crate::dynamo::key::Key;
-use crate::dynamo::version::{Occasion, RequestMemory};
+use crate::dynamo::version::{Circumstances, RequestMemory};
 
-/// The first minter kept silent, so a second one was asked; the value was then read and replaced.
+/// The first deciding owner kept silent, so a second one was asked; the value was then read and replaced.
 #[test]
 fn p6_a_first_attempt_that_comes_to_light_late_does_not_come_back_as_a_value() {
     let (mut silent, mut second, mut third) = (node(1), node(2), node(3));
@@ -33,7 +33,7 @@ const SINCE: [Since; 2] = [
     ),
 ];
 
-/// The reply of the first minter got lost; its value was read and replaced or deleted while the
+/// The reply of the first deciding owner got lost; its value was read and replaced or deleted while the
 /// second one was asked.
 #[test]
 fn p3_a_second_attempt_that_comes_late_is_no_sibling_of_what_replaced_the_first() {
@@ -60,7 +60,7 @@ fn p3_a_second_attempt_that_comes_late_is_no_sibling_of_what_replaced_the_first(
     }
 }
 
-/// Its minter found out only afterwards that nobody had heard of the first attempt.
+/// Its deciding owner found out only afterwards that nobody had heard of the first attempt.
 #[test]
 fn an_attempt_that_is_remembered_later_counts_as_one_remembered_at_once() {
     for (what, since, expected) in SINCE {
@@ -103,58 +103,58 @@ fn an_attempt_that_came_too_late_goes_with_the_next_write() {
 }
 
 /// The many writes that are remembered only for the sake of a reply, or of their key, must not push
-/// out a second attempt: the first may come to light as late as its minter is paused.
+/// out a second attempt: the first may come to light as late as its deciding owner is paused.
 #[test]
 fn what_is_remembered_for_one_reason_does_not_push_out_another() {
     let (mut silent, mut second) = (node(1), node(2));
     let request = put("value", &NOTHING());
     silent.write(&request).unwrap();
     let mut seen = second.write(&doubtful(request)).unwrap().answer;
-    for i in 0..3 * Reason::Afar.most() {
+    for i in 0..3 * Reason::Remote.most() {
         let more = keyed(put(&i.to_string(), &seen));
         seen = second.write(&more).unwrap().answer;
-        second.state.remember_afar(more.request.id, |_| false);
+        second.state.remember_remote(more.request.id, |_| false);
     }
-    let expected = 1 + Reason::Afar.most() + Reason::Keyed.most();
+    let expected = 1 + Reason::Remote.most() + Reason::Keyed.most();
     assert_eq!(second.state.remembered.len(), expected);
     second.receive(&silent);
     assert_eq!(second.values(), ["23"]);
 }
 
-/// A first attempt that only its minter's side knows was overwritten there, and more often than
-/// mints for other nodes are remembered; the second lives on the other side of a partition. It is
-/// recognised if the minter knew that its reply had not been heard.
+/// A first attempt that only its deciding owner's side knows was overwritten there, and more often than
+/// decisions for other nodes are remembered; the second lives on the other side of a partition. It is
+/// recognised if the deciding owner knew that its reply had not been heard.
 #[test]
-fn an_unheard_mint_is_remembered_however_many_follow() {
-    for (is_heard, expected) in [(false, vec!["23"]), (true, vec!["23", "value"])] {
+fn an_unconfirmed_decision_is_remembered_however_many_follow() {
+    for (is_confirmed, expected) in [(false, vec!["23"]), (true, vec!["23", "value"])] {
         let (mut first, mut second) = (node(1), node(2));
         let request = put("value", &NOTHING());
-        let unheard = request.request.id;
+        let unconfirmed = request.request.id;
         let mut seen = first.write(&request).unwrap().answer;
-        first.state.remember_afar(unheard, |_| !is_heard);
+        first.state.remember_remote(unconfirmed, |_| !is_confirmed);
         second.write(&doubtful(request)).unwrap();
-        for i in 0..3 * Reason::Afar.most() {
+        for i in 0..3 * Reason::Remote.most() {
             let more = put(&i.to_string(), &seen);
             seen = first.write(&more).unwrap().answer;
-            let is_unheard = |id| !is_heard && id == unheard;
-            first.state.remember_afar(more.request.id, is_unheard);
+            let is_unconfirmed = |id| !is_confirmed && id == unconfirmed;
+            first.state.remember_remote(more.request.id, is_unconfirmed);
         }
-        let kept = Reason::Afar.most() + usize::from(!is_heard);
+        let kept = Reason::Remote.most() + usize::from(!is_confirmed);
         assert_eq!(first.state.remembered.len(), kept);
         first.receive(&second);
-        assert_eq!(first.values(), expected, "heard: {is_heard}");
+        assert_eq!(first.values(), expected, "confirmed: {is_confirmed}");
     }
 }
 
 /// The same after one write, if the two sides hear of each other through a reader's clock alone. The
 /// clock names the first attempt once the confirmation of its reply is overdue.
 #[test]
-fn p3_a_reader_of_later_values_replaces_the_second_attempt_of_an_overdue_mint() {
-    for (is_heard, expected) in [(false, vec!["last"]), (true, vec!["value", "last"])] {
+fn p3_a_reader_of_later_values_replaces_the_second_attempt_of_an_overdue_decision() {
+    for (is_confirmed, expected) in [(false, vec!["last"]), (true, vec!["value", "last"])] {
         let (mut memory, mut first, mut second) =
             (RequestMemory::default(), State::default(), node(2));
-        let mut mint = |memory: &mut RequestMemory, mint: &Mint, seconds| {
-            let at = Occasion {
+        let mut decide_write = |memory: &mut RequestMemory, write: &DecideRequest, seconds| {
+            let at = Circumstances {
                 key: Key::new("k".into()).unwrap().hash(),
                 bounds: BOUNDS,
                 now: Duration::from_secs(seconds),
@@ -163,18 +163,18 @@ fn p3_a_reader_of_later_values_replaces_the_second_attempt_of_an_overdue_mint() 
             };
             let own = Some(actor(1, 1));
             first = memory
-                .decide((&first, own), mint, at, || actor(1, 1))
+                .decide((&first, own), write, at, || actor(1, 1))
                 .unwrap()
                 .state;
             Clock::of(&first)
         };
         let request = put("value", &NOTHING());
-        let seen = mint(&mut memory, &request, 0);
-        memory.confirm(is_heard.then_some(request.request.id).as_slice());
+        let seen = decide_write(&mut memory, &request, 0);
+        memory.confirm(is_confirmed.then_some(request.request.id).as_slice());
         second.write(&doubtful(request)).unwrap();
-        let seen = mint(&mut memory, &put("next", &seen), 1);
+        let seen = decide_write(&mut memory, &put("next", &seen), 1);
         second.put("last", &seen);
-        assert_eq!(second.values(), expected, "heard: {is_heard}");
+        assert_eq!(second.values(), expected, "confirmed: {is_confirmed}");
     }
 }
 

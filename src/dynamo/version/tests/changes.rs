@@ -4,10 +4,10 @@ use super::*;
 use crate::dynamo::version::{Condition, Edit, SlotEdit, Unfit, ValueChange, ValueType};
 use crate::wire::value::{conflicts, json};
 
-pub(super) fn change(number: usize, change: ValueChange) -> Mint {
-    let mut mint = delete(&format!("change {number}"), &Clock::default());
-    (mint.kind, mint.terms.change) = (WriteKind::Change, Some(Box::new(change)));
-    mint
+pub(super) fn change(number: usize, change: ValueChange) -> DecideRequest {
+    let mut write = delete(&format!("change {number}"), &Clock::default());
+    (write.kind, write.terms.change) = (WriteKind::Change, Some(Box::new(change)));
+    write
 }
 
 pub(super) fn edit_of(of: ValueType, steps: &[(&str, SlotEdit)]) -> ValueChange {
@@ -35,9 +35,9 @@ pub(super) fn set(name: &str, json: &'static str) -> ValueChange {
     edit_of(ValueType::Map, &[(name, SlotEdit::Put(json.into()))])
 }
 
-pub(super) fn until(end: u64, change: ValueChange) -> ValueChange {
+pub(super) fn until(expiry: u64, change: ValueChange) -> ValueChange {
     ValueChange {
-        expires: Some(end),
+        expires: Some(expiry),
         renews: true,
         ..change
     }
@@ -53,10 +53,10 @@ pub(super) fn at(now: u64) -> Bounds {
     }
 }
 
-pub(super) fn expiring(value: &str, end: u64) -> Mint {
-    let mut mint = put(value, &Clock::default());
-    mint.body = mint.body.until(Some(end));
-    mint
+pub(super) fn expiring(value: &str, expiry: u64) -> DecideRequest {
+    let mut write = put(value, &Clock::default());
+    write.body = write.body.until(Some(expiry));
+    write
 }
 
 impl Node {
@@ -261,7 +261,7 @@ fn a_change_keeps_the_end_and_starts_afresh_after_it() {
     assert!(shown(&a.state, 10).is_empty());
     a.change(10, add(1)).unwrap();
     assert_eq!(
-        (shown(&a.state, 11), a.state.has_ends()),
+        (shown(&a.state, 11), a.state.has_expiry()),
         (vec!["1".to_owned()], false)
     );
 }

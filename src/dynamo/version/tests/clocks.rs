@@ -8,7 +8,7 @@ use crate::dynamo::seeds;
 const NODES: usize = 3;
 const STEPS: usize = 14;
 
-/// A silent first minter, a second one, and the next write decided by the first, which is cut off
+/// A silent first deciding owner, a second one, and the next write decided by the first, which is cut off
 /// from the second.
 #[test]
 fn p4_the_next_write_replaces_a_first_attempt_that_its_client_never_heard_of() {
@@ -49,7 +49,7 @@ fn p4_the_reader_of_one_attempt_replaces_the_other() {
     let (mut first, mut second) = (node(1), node(2));
     let request = put("value", &NOTHING());
     first.write(&request).unwrap();
-    first.state.remember_afar(request.request.id, |_| true);
+    first.state.remember_remote(request.request.id, |_| true);
     second.write(&doubtful(request)).unwrap();
     for reader in [Clock::of(&first.state), Clock::of(&second.state)] {
         for decides in [&first, &second] {
@@ -114,7 +114,7 @@ type Held = (Clock, u64);
 struct World {
     nodes: Vec<Node>,
     exact: [Exact; NODES],
-    unheard: [u64; NODES],
+    unconfirmed: [u64; NODES],
     requests: u32,
     trace: Vec<String>,
 }
@@ -124,16 +124,22 @@ impl World {
         Self {
             nodes: (1..=NODES as u64).map(node).collect(),
             exact: [Exact::default(); NODES],
-            unheard: [0; NODES],
+            unconfirmed: [0; NODES],
             requests: 0,
             trace: Vec::new(),
         }
     }
 
-    /// One attempt at one node; every minter is another node than the coordinator.
-    fn attempt(&mut self, at: usize, mint: &Mint, held: &Held, is_heard: bool) -> Held {
+    /// One attempt at one node; every deciding owner is another node than the coordinator.
+    fn attempt(
+        &mut self,
+        at: usize,
+        write: &DecideRequest,
+        held: &Held,
+        is_confirmed: bool,
+    ) -> Held {
         let bit = 1 << self.requests;
-        let doubtful = mint.remember == Some(Reason::Doubtful);
+        let doubtful = write.remember == Some(Reason::Doubtful);
         // What is dead already, and the write takes along.
         let state = &self.nodes[at].state;
         let belated = state
@@ -141,13 +147,13 @@ impl World {
             .iter()
             .filter(|s| state.is_obsolete_attempt(s));
         let seen = belated.fold(held.1, |all, s| all | 1 << s.request.id);
-        let decided = self.nodes[at].write_beside(mint, Bounds::NONE).unwrap();
-        let unheard = &mut self.unheard[at];
-        *unheard |= if is_heard { 0 } else { bit };
+        let decided = self.nodes[at].write_beside(write, Bounds::NONE).unwrap();
+        let unconfirmed = &mut self.unconfirmed[at];
+        *unconfirmed |= if is_confirmed { 0 } else { bit };
         let state = &mut self.nodes[at].state;
-        state.doubt(|id| id != mint.request.id && *unheard & 1_u64 << id != 0);
+        state.doubt(|id| id != write.request.id && *unconfirmed & 1_u64 << id != 0);
         if !doubtful {
-            state.remember_afar(mint.request.id, |_| false);
+            state.remember_remote(write.request.id, |_| false);
         }
         let exact = &mut self.exact[at];
         exact.live = exact.live & !seen | bit;
@@ -157,13 +163,13 @@ impl World {
 
     fn write(&mut self, at: usize, lost_at: Option<usize>, held: &Held) -> Held {
         let id = self.requests;
-        let mut mint = put(&id.to_string(), &held.0);
-        mint.request.id = id.into();
+        let mut write = put(&id.to_string(), &held.0);
+        write.request.id = id.into();
         if let Some(lost_at) = lost_at {
-            self.attempt(lost_at, &mint, held, false);
-            mint.remember = Some(Reason::Doubtful);
+            self.attempt(lost_at, &write, held, false);
+            write.remember = Some(Reason::Doubtful);
         }
-        let answer = self.attempt(at, &mint, held, true);
+        let answer = self.attempt(at, &write, held, true);
         self.requests += 1;
         answer
     }

@@ -11,14 +11,14 @@ use crate::wire::state::{decode_state, encode_state};
 
 const NOTHING: [&str; 0] = [];
 
-fn renew(end: u64) -> ValueChange {
-    until(end, ValueChange::default())
+fn renew(expiry: u64) -> ValueChange {
+    until(expiry, ValueChange::default())
 }
 
-/// A session from 1 until `end`.
-fn session(end: u64) -> Node {
+/// A session from 1 until `expiry`.
+fn session(expiry: u64) -> Node {
     let mut owner = node(1);
-    owner.change(1, until(end, set("user", "1"))).unwrap();
+    owner.change(1, until(expiry, set("user", "1"))).unwrap();
     owner
 }
 
@@ -29,7 +29,7 @@ fn fallback(now: u64, change: ValueChange) -> Node {
     fallback
 }
 
-fn ends(a: &Node, b: &Node, now: u64) -> Vec<Option<u64>> {
+fn expiry_times(a: &Node, b: &Node, now: u64) -> Vec<Option<u64>> {
     sync(&a.state, &b.state).at(now).expiries()
 }
 
@@ -69,7 +69,7 @@ fn a_write_that_has_missed_an_expiry_brings_nothing_back() {
 fn a_write_that_has_missed_a_lifetime_ends_with_it_however_late_it_arrives() {
     let (mut owner, early) = (session(10), fallback(5, set("seen", "1")));
     assert_eq!(merged(&owner, &early, 9), [r#"{"seen":1,"user":1}"#]);
-    assert_eq!(ends(&owner, &early, 9), [Some(10)]);
+    assert_eq!(expiry_times(&owner, &early, 9), [Some(10)]);
     owner.clean_up(20);
     assert_eq!(merged(&owner, &early, 20), NOTHING);
     owner.change(30, set("new", "1")).unwrap();
@@ -85,7 +85,7 @@ fn a_change_keeps_the_end_that_it_knew_when_a_delete_takes_the_lifetime() {
     other.change(5, set("seen", "1")).unwrap();
     owner.delete_at(6).unwrap();
     assert_eq!(merged(&owner, &other, 9), [r#"{"seen":1}"#]);
-    assert_eq!(ends(&owner, &other, 9), [Some(10)]);
+    assert_eq!(expiry_times(&owner, &other, 9), [Some(10)]);
 }
 
 #[test]
@@ -94,10 +94,10 @@ fn a_change_does_not_undo_a_shorter_lifetime_and_never_outlasts_the_one_that_it_
     let mut other = owner.copy(2);
     owner.change(4, renew(10)).unwrap();
     other.change(5, set("seen", "1")).unwrap();
-    assert_eq!(ends(&owner, &other, 9), [Some(10)]);
+    assert_eq!(expiry_times(&owner, &other, 9), [Some(10)]);
     other.change(20, set("seen", "2")).unwrap();
     assert_eq!(merged(&owner, &other, 20), [r#"{"seen":2}"#]);
-    assert_eq!(ends(&owner, &other, 20), [Some(100)]);
+    assert_eq!(expiry_times(&owner, &other, 20), [Some(100)]);
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn the_default_of_a_rule_does_not_prolong_a_lifetime_that_its_writer_has_missed(
     };
     let alone = fallback(5, with_default);
     assert_eq!(alone.state.expiries(), [expires]);
-    assert_eq!(ends(&session(10), &alone, 9), [Some(10)]);
+    assert_eq!(expiry_times(&session(10), &alone, 9), [Some(10)]);
     assert_eq!(merged(&session(10), &alone, 10), NOTHING);
 }
 
@@ -216,13 +216,13 @@ fn a_relative_lifetime_counts_from_the_decision_unless_that_may_follow_the_answe
         change: counting.terms.change,
         ..limited(Some(900), None)
     };
-    let setting = |until| Mint {
+    let setting = |until| DecideRequest {
         terms: limited(None, Some(until)),
         ..expiring("1", 300)
     };
-    for (mint, end) in [(counting, 700), (setting(900), 700), (setting(400), 300)] {
-        let decided = node(1).write_beside(&mint, at(500)).unwrap();
-        assert_eq!(decided.state.expiries(), [Some(end)]);
+    for (write, expiry) in [(counting, 700), (setting(900), 700), (setting(400), 300)] {
+        let decided = node(1).write_beside(&write, at(500)).unwrap();
+        assert_eq!(decided.state.expiries(), [Some(expiry)]);
     }
 }
 
@@ -274,7 +274,10 @@ fn a_record_from_before_intervals_ends_as_it_did_and_then_follows_the_new_rules(
         .write_beside(&change(0, until(10, set("user", "1"))), before)
         .unwrap();
     assert_eq!([9, 10].map(|now| shown(&owner.state, now).len()), [1, 0]);
-    assert_eq!(ends(&owner, &fallback(5, set("seen", "1")), 5), [Some(10)]);
+    assert_eq!(
+        expiry_times(&owner, &fallback(5, set("seen", "1")), 5),
+        [Some(10)]
+    );
     assert_eq!(
         merged(&owner, &fallback(10, set("seen", "1")), 10),
         [r#"{"seen":1}"#]
@@ -293,15 +296,15 @@ fn a_record_from_before_intervals_ends_as_it_did_and_then_follows_the_new_rules(
 #[derive(Default)]
 struct Server {
     fields: BTreeMap<String, i64>,
-    end: Option<u64>,
+    expiry: Option<u64>,
 }
 
 /// Takes one random step at a replica, and the same one at a single server.
 fn step(dice: &mut Dice, now: u64, replica: &mut Node, server: &mut Server) {
-    if server.end.is_some_and(|end| end <= now) {
+    if server.expiry.is_some_and(|expiry| expiry <= now) {
         *server = Server::default();
     }
-    let (name, end) = (
+    let (name, expiry) = (
         format!("f{}", dice.below(3)),
         now + [2, 5, 12][dice.below(3)],
     );
@@ -320,11 +323,11 @@ fn step(dice: &mut Dice, now: u64, replica: &mut Node, server: &mut Server) {
             change(0, field(SlotEdit::Remove))
         }
         roll @ 6..9 => {
-            server.end = (roll < 8).then_some(end);
+            server.expiry = (roll < 8).then_some(expiry);
             change(
                 0,
                 ValueChange {
-                    expires: server.end,
+                    expires: server.expiry,
                     ..renew(0)
                 },
             )
@@ -334,7 +337,7 @@ fn step(dice: &mut Dice, now: u64, replica: &mut Node, server: &mut Server) {
             delete(&now.to_string(), &replica.state.context.clone().into())
         }
     };
-    server.end = server.end.filter(|_| !server.fields.is_empty());
+    server.expiry = server.expiry.filter(|_| !server.fields.is_empty());
     let bounds = Bounds {
         now,
         written: now,
@@ -353,7 +356,7 @@ fn replicas_that_miss_nothing_behave_as_one_server() {
             now += [1, 1, 1, 2, 6][dice.below(5)];
             let replica = &mut replicas[dice.below(3)];
             replica.state = sync(&replica.state, &latest);
-            if dice.below(3) == 0 && replica.state.ends().any(|end| end <= now) {
+            if dice.below(3) == 0 && replica.state.expiry_times().any(|expiry| expiry <= now) {
                 replica.clean_up(now);
             }
             step(&mut dice, now, replica, &mut server);
@@ -363,7 +366,7 @@ fn replicas_that_miss_nothing_behave_as_one_server() {
             assert_eq!(shown(&latest, now), expected, "seed {seed}");
             assert_eq!(
                 latest.at(now).expiries().pop().flatten(),
-                server.end,
+                server.expiry,
                 "seed {seed}"
             );
             assert!(

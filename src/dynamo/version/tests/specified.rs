@@ -27,15 +27,15 @@ struct Done {
     amount: i64,
     /// The operations that it had seen.
     saw: BTreeSet<usize>,
-    /// The end that its caller was told, if the key was left with a value.
-    end: Option<u64>,
+    /// The expiry that its caller was told, if the key was left with a value.
+    expiry: Option<u64>,
 }
 
-/// Each field's values, and the key's end; `None` if the key is absent.
+/// Each field's values, and the key's expiry; `None` if the key is absent.
 type Reading = Option<(BTreeMap<String, BTreeSet<i128>>, u64)>;
 
 /// A put or an addition counts unless a put or a removal of its field, or a delete, had seen it. The
-/// key ends at the latest of the ends that were told to callers whose operation no other had seen.
+/// key ends at the latest of the expiries that were told to callers whose operation no other had seen.
 fn specified(history: &[Done], known: &BTreeSet<usize>) -> Reading {
     let all = || known.iter().map(|at| (at, &history[*at]));
     let mut fields = BTreeMap::<String, (Vec<i128>, i128)>::new();
@@ -57,16 +57,21 @@ fn specified(history: &[Done], known: &BTreeSet<usize>) -> Reading {
         }
     }
     let last = all().filter(|(at, _)| !all().any(|(_, later)| later.saw.contains(at)));
-    let end = last.filter_map(|(_, done)| done.end).max();
+    let expiry = last.filter_map(|(_, done)| done.expiry).max();
     let sums = |(name, (bases, added)): (String, (Vec<i128>, i128))| {
         let bases = if bases.is_empty() { vec![0] } else { bases };
         (name, bases.iter().map(|base| base + added).collect())
     };
-    (!fields.is_empty()).then(|| (fields.into_iter().map(sums).collect(), end.unwrap_or(NEVER)))
+    (!fields.is_empty()).then(|| {
+        (
+            fields.into_iter().map(sums).collect(),
+            expiry.unwrap_or(NEVER),
+        )
+    })
 }
 
 fn read(state: &State) -> Reading {
-    let end = state.values().first()?.expires.unwrap_or(NEVER);
+    let expiry = state.values().first()?.expires.unwrap_or(NEVER);
     let number = |value: &FieldValue<'_>| match value {
         FieldValue::Json(json) => str::from_utf8(json).unwrap().parse().unwrap(),
         FieldValue::Sum(sum) => *sum,
@@ -75,17 +80,17 @@ fn read(state: &State) -> Reading {
         let name = String::from_utf8(name.to_vec()).unwrap();
         (name, values.iter().map(number).collect())
     });
-    Some((fields.collect(), end))
+    Some((fields.collect(), expiry))
 }
 
-fn mint_of(done: &Done, number: usize, record: &State) -> Mint {
+fn write_of(done: &Done, number: usize, record: &State) -> DecideRequest {
     let step = match done.kind {
         Kind::Put => SlotEdit::Put(done.amount.to_string().into()),
         Kind::Add => SlotEdit::Add(done.amount),
         Kind::Remove => SlotEdit::Remove,
         Kind::Delete => return delete(&number.to_string(), &record.context.clone().into()),
         Kind::Renew => {
-            let expires = done.end.filter(|end| *end < NEVER);
+            let expires = done.expiry.filter(|expiry| *expiry < NEVER);
             return change(
                 number,
                 ValueChange {
@@ -109,7 +114,7 @@ fn draw(dice: &mut Dice, fields: usize, history: &[Done], known: &BTreeSet<usize
     let (first, amount) = (dice.below(fields), dice.below(1_000_000) + 1);
     let names = (0..fields).filter(|at| *at == first || dice.below(2) == 0);
     let names: Vec<String> = names.map(|at| format!("f{at}")).collect();
-    let end = match (kind, specified(history, known)) {
+    let expiry = match (kind, specified(history, known)) {
         (Renew | Delete, None) => return None,
         (Renew, _) => Some(if amount % 4 == 0 {
             NEVER
@@ -118,7 +123,7 @@ fn draw(dice: &mut Dice, fields: usize, history: &[Done], known: &BTreeSet<usize
         }),
         (Delete, _) | (Remove, None) => None,
         (Remove, Some((there, _))) if there.keys().all(|name| names.contains(name)) => None,
-        (Put | Add | Remove, before) => Some(before.map_or(NEVER, |(_, end)| end)),
+        (Put | Add | Remove, before) => Some(before.map_or(NEVER, |(_, expiry)| expiry)),
     };
     let (amount, saw) = (amount.try_into().unwrap(), known.clone());
     Some(Done {
@@ -126,12 +131,12 @@ fn draw(dice: &mut Dice, fields: usize, history: &[Done], known: &BTreeSet<usize
         names,
         amount,
         saw,
-        end,
+        expiry,
     })
 }
 
 /// Plays one history, and checks each step if `is_exact`. Returns all states that it went through.
-/// Every second one is from before lifetimes were intervals; only there is the end specified.
+/// Every second one is from before lifetimes were intervals; only there is the expiry specified.
 fn play(seed: u64, fields: usize, is_exact: bool) -> Vec<State> {
     let has_intervals = seed.is_multiple_of(2);
     let bounds = Bounds {
@@ -139,7 +144,7 @@ fn play(seed: u64, fields: usize, is_exact: bool) -> Vec<State> {
         ..Bounds::NONE
     };
     let compared =
-        |reading: Reading| reading.map(|(all, end)| (all, (!has_intervals).then_some(end)));
+        |reading: Reading| reading.map(|(all, expiry)| (all, (!has_intervals).then_some(expiry)));
     let (mut dice, mut history) = (Dice(seed), Vec::new());
     let mut replicas: Vec<_> = (1..=4).map(|name| (node(name), BTreeSet::new())).collect();
     let mut earlier = vec![(State::default(), BTreeSet::new())];
@@ -153,13 +158,13 @@ fn play(seed: u64, fields: usize, is_exact: bool) -> Vec<State> {
                 known.extend(its);
             }
             // A crash or a lost disk: an older state, under a new actor.
-            35..39 => (replica.state, replica.minted, *known) = (state, None, its),
+            35..39 => (replica.state, replica.own_actor, *known) = (state, None, its),
             _ => {
                 let Some(done) = draw(&mut dice, fields, &history, known) else {
                     continue;
                 };
                 replica
-                    .write_beside(&mint_of(&done, history.len(), &replica.state), bounds)
+                    .write_beside(&write_of(&done, history.len(), &replica.state), bounds)
                     .unwrap();
                 known.insert(history.len());
                 history.push(done);

@@ -72,7 +72,7 @@ fn foreign(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
 }
 
 /// Finds a value that is shown beside one that covered it. A sloppy read is allowed to show that
-/// for a while: a write may be only on fallbacks, or may have been minted twice after a timeout.
+/// for a while: a write may be only on fallbacks, or may have been decided twice after a timeout.
 fn beside(key: &KeyHistory<'_>, read: &Operation, findings: &mut Findings) {
     let shown = key.shown(read);
     for (by, cover) in key.among(&shown) {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::super::history::{ClientAction, ClientOutcome, History, Operation, RunPhase};
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::version::{
-    Actor, Body, Bounds, Clock, Mint, Refused, RequestId, State, WriteKind, decide, sync,
+    Actor, Body, Bounds, Clock, DecideRequest, Refused, RequestId, State, WriteKind, decide, sync,
 };
 
 const REPLICAS: usize = 3;
@@ -87,7 +87,7 @@ impl Script {
 struct Replica {
     incarnation: u64,
     epochs: u64,
-    minted: Option<Actor>,
+    own_actor: Option<Actor>,
     state: State,
 }
 
@@ -176,7 +176,7 @@ impl Model {
                 self.late.push(wish.clone());
                 (ClientOutcome::Info, None)
             }
-            // The minter has it, and nobody else.
+            // The deciding owner has it, and nobody else.
             3 => (ClientOutcome::Info, Some(self.apply(at.0, at.1, &wish))),
             _ => {
                 let done = self.apply(at.0, at.1, &wish);
@@ -223,7 +223,7 @@ impl Model {
             Some(value) => Body::Value(Bytes::from(value.clone())),
             None => Body::Tombstone,
         };
-        let mint = Mint {
+        let write = DecideRequest {
             kind: wish.kind,
             seen,
             exact: false,
@@ -239,17 +239,23 @@ impl Model {
         let replica = &mut self.replicas[r];
         let incarnation = Incarnation(replica.incarnation);
         let epochs = &mut replica.epochs;
-        let decided = decide(&replica.state, replica.minted, &mint, Bounds::NONE, || {
-            *epochs += 1;
-            Actor {
-                incarnation,
-                epoch: *epochs,
-            }
-        });
+        let decided = decide(
+            &replica.state,
+            replica.own_actor,
+            &write,
+            Bounds::NONE,
+            || {
+                *epochs += 1;
+                Actor {
+                    incarnation,
+                    epoch: *epochs,
+                }
+            },
+        );
         match decided {
             Ok(decided) => {
                 replica.state = decided.state;
-                replica.minted = decided.minted;
+                replica.own_actor = decided.own_actor;
                 Ok(decided.answer)
             }
             Err(Refused::AlreadyExists(state) | Refused::NothingToDelete(state)) => Err(state),

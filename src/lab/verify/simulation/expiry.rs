@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::background::{numbers, partition};
 use super::network::Outcome;
-use super::store::{Address, EarlyReport, MintCall};
+use super::store::{Address, DecideCall, EarlyReport};
 use super::{KEYS, NAMES, Simulation};
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::State;
@@ -26,7 +26,7 @@ impl Simulation {
     pub(super) fn remove_expired(&mut self, node: usize, key: usize) {
         let (view, now) = (self.nodes[node].view.clone(), self.cluster_time(node));
         let record = self.nodes[node].records.get(&(key, None));
-        if record.is_none_or(|(state, _)| state.ends().all(|end| end > now)) {
+        if record.is_none_or(|(state, _)| state.expiry_times().all(|end| end > now)) {
             return;
         }
         let owners = numbers(&view.ring.as_ref().unwrap().placement(partition(key)).owners);
@@ -52,20 +52,20 @@ impl Simulation {
             for state in &read {
                 it.nodes[node].merge(place.clone(), state);
             }
-            let mint = it.nodes[node]
+            let write = it.nodes[node]
                 .load(&place)
                 .0
                 .removal_of_expired(now, request);
             let admitted =
                 it.nodes[node]
                     .view
-                    .admit_mint(address.partition(), address.epoch, address.set);
-            let (Some(mint), Ok(())) = (mint, admitted) else {
+                    .admit_decision(address.partition(), address.epoch, address.set);
+            let (Some(write), Ok(())) = (write, admitted) else {
                 return Box::new(|_, ()| {});
             };
-            let call = MintCall {
+            let call = DecideCall {
                 address,
-                mint,
+                write,
                 early: EarlyReport::Nowhere,
                 until: Duration::MAX,
                 is_local: true,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::requests::QUORUM;
-use super::store::MintCall;
+use super::store::DecideCall;
 use super::{NAMES, Simulation};
 use crate::dynamo::quorum::Acks;
 use crate::dynamo::version::{Decided, Dot, State};
@@ -51,12 +51,12 @@ impl Observer {
     /// A history cannot show that, since a write with an unknown outcome may take effect at any time.
     pub(super) fn decided(
         &mut self,
-        call: &MintCall,
+        call: &DecideCall,
         before: &State,
         decided: &Decided,
         now: Duration,
     ) {
-        let request = call.mint.request.id;
+        let request = call.write.request.id;
         self.dots.entry(request).or_default().push(decided.dot);
         self.last_decided.insert(request, now);
         for (replaced, _) in before.live() {

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::network::Outcome;
-use super::store::{Address, EarlyReport, MintCall};
+use super::store::{Address, DecideCall, EarlyReport};
 use super::{KEYS, NAMES, Simulation, Then};
 use crate::dynamo::coordinator::{
-    Failure, Knowledge, MintOutcome, MissedOwner, ReadAnswer, ReadCommand, ReadEvent, ReadMachine,
-    ReadPurpose, ReadSettings, ReplicaCall, ReplicaTarget, WriteAnswer, WriteCommand, WriteEvent,
-    WriteFeature, WriteMachine, WriteOperation, WriteSettings,
+    DecideOutcome, Failure, Knowledge, MissedOwner, ReadAnswer, ReadCommand, ReadEvent,
+    ReadMachine, ReadPurpose, ReadSettings, ReplicaCall, ReplicaTarget, WriteAnswer, WriteCommand,
+    WriteEvent, WriteFeature, WriteMachine, WriteOperation, WriteSettings,
 };
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::{Mint, RequestId, State};
+use crate::dynamo::version::{DecideRequest, RequestId, State};
 use crate::wire::state::decode_state;
 
 /// R and W.
@@ -319,15 +319,15 @@ impl Simulation {
                     Box::new(then),
                 );
             }
-            WriteCommand::Mint {
+            WriteCommand::Decide {
                 target,
                 epoch,
-                mint,
+                write,
                 is_early,
                 until,
             } => {
                 let to = address(&target, epoch);
-                self.ask_minter(origin, to, *mint, is_early, origin.began + until);
+                self.ask_decider(origin, to, *write, is_early, origin.began + until);
             }
             WriteCommand::Replicate {
                 target,
@@ -366,29 +366,29 @@ impl Simulation {
         }
     }
 
-    fn ask_minter(
+    fn ask_decider(
         &mut self,
         origin: RequestOrigin,
         (to, address): (usize, Address),
-        mint: Mint,
+        write: DecideRequest,
         is_early: bool,
         until: Duration,
     ) {
-        let (is_local, id) = (to == origin.node, mint.request.id);
-        let work = move |it: &mut Self, reply: Outcome<MintOutcome>| {
+        let (is_local, id) = (to == origin.node, write.request.id);
+        let work = move |it: &mut Self, reply: Outcome<DecideOutcome>| {
             let early = match is_early {
                 false => EarlyReport::Nowhere,
-                true if is_local => EarlyReport::Message(Box::new(move |it, minted| {
-                    it.on_write(origin, WriteEvent::Syncing(minted));
+                true if is_local => EarlyReport::Message(Box::new(move |it, applied| {
+                    it.on_write(origin, WriteEvent::Syncing(applied));
                 })),
                 true => EarlyReport::Reply,
             };
-            let mint = mint.clone();
-            it.mint(
+            let write = write.clone();
+            it.decide_write(
                 to,
-                MintCall {
+                DecideCall {
                     address,
-                    mint,
+                    write,
                     early,
                     until,
                     is_local,
@@ -410,7 +410,8 @@ impl Simulation {
         is_repeated.set(
             self.call((origin.node, to), until, work, move |it, mut outcome| {
                 // As between peers, the refusal of one copy says nothing about the other.
-                if was_repeated.get() && matches!(outcome, Err(_) | Ok(MintOutcome::Refused(..))) {
+                if was_repeated.get() && matches!(outcome, Err(_) | Ok(DecideOutcome::Refused(..)))
+                {
                     outcome = Err(Fault::Broken);
                 }
                 if outcome.is_ok() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::network::Outcome;
 use super::requests::number_of;
 use super::{FOUNDERS, KEYS, NAMES, RINGS, Simulation, Then};
-use crate::dynamo::coordinator::MintOutcome;
+use crate::dynamo::coordinator::DecideOutcome;
 use crate::dynamo::key::Partition;
 use crate::dynamo::membership::fixture::{id, member, ring};
 use crate::dynamo::node_id::{Incarnation, NodeId};
@@ -15,9 +15,9 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::{OwnerSet, Ring};
 use crate::dynamo::version::{
-    Actor, Bounds, Mint, Minted, Occasion, Reason, RequestMemory, State, sync,
+    Actor, AppliedWrite, Bounds, Circumstances, DecideRequest, Reason, RequestMemory, State, sync,
 };
-use crate::wire::peer::MintReply;
+use crate::wire::peer::DecideReply;
 use crate::wire::state::encode_state;
 
 /// Each node's view at the start.
@@ -51,18 +51,18 @@ impl Address {
     }
 }
 
-/// Where a minter reports a state before its sync.
+/// Where a deciding owner reports a state before its sync.
 pub(super) enum EarlyReport {
     Nowhere,
     /// To a coordinator on the same node.
-    Message(Then<Minted>),
+    Message(Then<AppliedWrite>),
     Reply,
 }
 
 /// One call that asks a node to decide a write.
-pub(super) struct MintCall {
+pub(super) struct DecideCall {
     pub(super) address: Address,
-    pub(super) mint: Mint,
+    pub(super) write: DecideRequest,
     pub(super) early: EarlyReport,
     /// Until when the coordinator waits.
     pub(super) until: Duration,
@@ -70,7 +70,7 @@ pub(super) struct MintCall {
     pub(super) is_local: bool,
 }
 
-impl MintCall {
+impl DecideCall {
     /// Whether the store can tell that the coordinator no longer waits.
     fn is_abandoned(&self, now: Duration) -> bool {
         self.is_local && now > self.until
@@ -157,16 +157,17 @@ impl SimulatedNode {
     }
 
     pub(super) fn load(&self, place: &Place) -> Stored {
-        let (state, mut minted) = self.records.get(place).cloned().unwrap_or_default();
+        let (state, mut own_actor) = self.records.get(place).cloned().unwrap_or_default();
         if place.1.is_none() {
-            minted = state.actor_after_crash(minted, self.since_crash);
+            own_actor = state.actor_after_crash(own_actor, self.since_crash);
         }
-        (state, minted)
+        (state, own_actor)
     }
 
     pub(super) fn merge(&mut self, place: Place, incoming: &State) {
-        let (state, minted) = self.load(&place);
-        self.records.insert(place, (sync(&state, incoming), minted));
+        let (state, own_actor) = self.load(&place);
+        self.records
+            .insert(place, (sync(&state, incoming), own_actor));
     }
 }
 
@@ -234,7 +235,7 @@ impl Simulation {
             Box::new(move |simulation, ()| {
                 if admitted.is_ok() {
                     let (now, it) = (simulation.now, &mut simulation.nodes[node]);
-                    it.requests.hear(&it.load(&place).0, &state, now);
+                    it.requests.note_received(&it.load(&place).0, &state, now);
                     it.merge(place, &state);
                 }
                 reply(simulation, admitted);
@@ -242,16 +243,21 @@ impl Simulation {
         });
     }
 
-    pub(super) fn mint(&mut self, node: usize, call: MintCall, reply: Outcome<MintOutcome>) {
+    pub(super) fn decide_write(
+        &mut self,
+        node: usize,
+        call: DecideCall,
+        reply: Outcome<DecideOutcome>,
+    ) {
         self.store(node, move |simulation| {
             let (it, address) = (&simulation.nodes[node], call.address);
             match it
                 .view
-                .admit_mint(address.partition(), address.epoch, address.set)
+                .admit_decision(address.partition(), address.epoch, address.set)
                 .and(simulation.has_room(node))
             {
                 _ if call.is_abandoned(simulation.now) => Box::new(|_, ()| {}),
-                Ok(()) if call.mint.terms.is_too_late(simulation.cluster_time(node)) => {
+                Ok(()) if call.write.terms.is_too_late(simulation.cluster_time(node)) => {
                     Box::new(move |simulation, ()| reply(simulation, Err(Fault::Overloaded)))
                 }
                 Ok(()) => simulation.decide(node, call, reply),
@@ -263,10 +269,10 @@ impl Simulation {
     pub(super) fn decide(
         &mut self,
         node: usize,
-        mut call: MintCall,
-        reply: Outcome<MintOutcome>,
+        mut call: DecideCall,
+        reply: Outcome<DecideOutcome>,
     ) -> Then<()> {
-        let occasion = Occasion {
+        let circumstances = Circumstances {
             key: KEYS[call.address.key].hash(),
             bounds: Bounds {
                 now: self.cluster_time(node),
@@ -281,9 +287,9 @@ impl Simulation {
             self.nodes[node].place(call.address),
             Incarnation(node as u64),
         );
-        let stale = self.stale_record(node, &place, &call.mint);
+        let stale = self.stale_record(node, &place, &call.write);
         let it = &mut self.nodes[node];
-        let (record, minted) = stale.unwrap_or_else(|| it.load(&place));
+        let (record, own_actor) = stale.unwrap_or_else(|| it.load(&place));
         let open_epoch = || {
             it.next_epoch += 1;
             Actor {
@@ -291,17 +297,22 @@ impl Simulation {
                 epoch: it.next_epoch - 1,
             }
         };
-        let decided = (it.requests).decide((&record, minted), &call.mint, occasion, open_epoch);
+        let decided =
+            (it.requests).decide((&record, own_actor), &call.write, circumstances, open_epoch);
         let mut decided = match decided {
             Ok(decided) => decided,
             Err(refused) => {
-                let outcome = MintReply::from(&refused).decoded().unwrap();
+                let outcome = DecideReply::from(&refused).decoded().unwrap();
                 return Box::new(|simulation, ()| reply(simulation, Ok(outcome)));
             }
         };
-        self.observer
-            .decided(&call, &record.at(occasion.bounds.now), &decided, self.now);
-        let report = Minted {
+        self.observer.decided(
+            &call,
+            &record.at(circumstances.bounds.now),
+            &decided,
+            self.now,
+        );
+        let report = AppliedWrite {
             state: encode_state(&decided.state),
             answer: decided.answer.clone(),
             siblings: decided.state.live().len(),
@@ -313,10 +324,10 @@ impl Simulation {
         }
         let mut reply = Some(reply);
         match std::mem::replace(&mut call.early, EarlyReport::Nowhere) {
-            _ if !decided.state.may_go_ahead() => {}
+            _ if !decided.state.may_send_before_sync() => {}
             EarlyReport::Message(coordinator) => coordinator(self, report.clone()),
             EarlyReport::Reply if self.random.below(2) == 0 => {
-                reply.take().unwrap()(self, Ok(MintOutcome::Unsynced(report.clone())));
+                reply.take().unwrap()(self, Ok(DecideOutcome::Unsynced(report.clone())));
             }
             EarlyReport::Reply | EarlyReport::Nowhere => {}
         }
@@ -324,14 +335,14 @@ impl Simulation {
             if call.is_abandoned(simulation.now) {
                 decided
                     .state
-                    .remember(call.mint.request.id, Reason::Doubtful);
+                    .remember(call.write.request.id, Reason::Doubtful);
             }
             let it = &mut simulation.nodes[node];
-            it.previous.insert(place.clone(), (record, minted));
-            it.records.insert(place, (decided.state, decided.minted));
+            it.previous.insert(place.clone(), (record, own_actor));
+            it.records.insert(place, (decided.state, decided.own_actor));
             it.requests.commit(true);
             if let Some(reply) = reply {
-                reply(simulation, Ok(MintOutcome::Synced(report)));
+                reply(simulation, Ok(DecideOutcome::Synced(report)));
             }
         })
     }
@@ -339,21 +350,27 @@ impl Simulation {
     /// Sometimes a disk has lost the node's last write to a record, and returns the version before.
     /// That happens only where no promise allows harm: the other owners have the write, and the
     /// client's clock reveals it.
-    fn stale_record(&mut self, node: usize, place: &Place, mint: &Mint) -> Option<Stored> {
+    fn stale_record(
+        &mut self,
+        node: usize,
+        place: &Place,
+        write: &DecideRequest,
+    ) -> Option<Stored> {
         let it = &self.nodes[node];
-        let ((record, minted), (before, minted_before)) = (it.load(place), it.previous.get(place)?);
-        let actor = minted.filter(|_| minted == *minted_before && place.1.is_none())?;
+        let ((record, own_actor), (before, actor_before)) =
+            (it.load(place), it.previous.get(place)?);
+        let actor = own_actor.filter(|_| own_actor == *actor_before && place.1.is_none())?;
         let last = record.context.highest(actor);
         let is_revealed =
-            last > before.context.highest(actor) && mint.seen.seen.highest(actor) == last;
+            last > before.context.highest(actor) && write.seen.seen.highest(actor) == last;
         let row = it
             .view
             .ring
             .as_ref()?
             .placement(KEYS[place.0].hash().partition());
         let has_it = |id| self.nodes[number_of(id)].load(place).0 == record;
-        let is_harmless = is_revealed && mint.merged.is_none() && row.writers().all(has_it);
-        let stale = is_harmless.then(|| (before.clone(), minted));
+        let is_harmless = is_revealed && write.merged.is_none() && row.writers().all(has_it);
+        let stale = is_harmless.then(|| (before.clone(), own_actor));
         stale.filter(|_| self.strikes(90))
     }
 

@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::dynamo::version::Terms;
-use crate::dynamo::version::{Body, Bounds, Decided, Mint, State, WriteKind, decide, sync};
+use crate::dynamo::version::{
+    Body, Bounds, DecideRequest, Decided, State, WriteKind, decide, sync,
+};
 
 /// More actors than fit a token.
 const MANY: u64 = 600;
@@ -17,7 +19,7 @@ fn returned(clock: &Clock) -> Clock {
 /// A write by this actor. Each has a request of its own, which is remembered.
 fn write(state: &State, by: Actor, kind: WriteKind, seen: &Clock) -> Decided {
     let n = state.context.highest(by);
-    let mint = Mint {
+    let write = DecideRequest {
         kind,
         seen: returned(seen),
         exact: false,
@@ -30,7 +32,7 @@ fn write(state: &State, by: Actor, kind: WriteKind, seen: &Clock) -> Decided {
         remember: Some(Reason::Keyed),
         merged: None,
     };
-    decide(state, Some(by), &mint, Bounds::NONE, || by).unwrap()
+    decide(state, Some(by), &write, Bounds::NONE, || by).unwrap()
 }
 
 /// A state that is empty, but for the context of many replaced writes.

@@ -1,4 +1,4 @@
-//! A change within a mint, as bytes.
+//! A change within a write to decide, as bytes.
 
 use bytes::Bytes;
 

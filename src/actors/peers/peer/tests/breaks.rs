@@ -3,12 +3,12 @@
 use super::*;
 
 impl Bench {
-    fn change(&self) -> Pending<MintReply> {
+    fn change(&self) -> Pending<DecideReply> {
         let terms = Terms {
             change: Some(Box::default()),
             ..Terms::default()
         };
-        self.mint_on(terms, Ahead::No)
+        self.decide_on(terms, Ahead::No)
     }
 }
 
@@ -19,11 +19,11 @@ async fn p6_a_node_that_dies_before_its_answer_may_have_applied_the_write() {
     let mut ring = ring_with(&listener.local_addr().unwrap().to_string());
     ring.epoch = 6;
     bench.node.install(ring).await;
-    let mint = bench.mint();
+    let write = bench.decide_write();
     let (connection, _) = listener.accept().await.unwrap();
     connection.peek(&mut [0]).await.unwrap();
     drop((listener, connection));
-    assert_eq!(outcome(mint).await, Err(Fault::Broken));
+    assert_eq!(outcome(write).await, Err(Fault::Broken));
 }
 
 #[actix::test]
@@ -31,14 +31,14 @@ async fn p6_the_refusal_of_a_second_delivery_says_nothing_about_the_first() {
     let refused = results(5, vec![Err(Fault::Overloaded)]);
     let judged = results(
         5,
-        vec![Ok(Done::Mint(MintReply::AlreadyExists(Bytes::new())))],
+        vec![Ok(Done::Decide(DecideReply::AlreadyExists(Bytes::new())))],
     );
     for (status, body) in [(409, Vec::new()), (200, refused), (200, judged)] {
         let mut bench = Bench::new().await;
-        let mint = bench.mint();
+        let write = bench.decide_write();
         drop(bench.batch().await);
         bench.batch().await.1.answer(status, body);
-        assert_eq!(outcome(mint).await, Err(Fault::Broken), "{status}");
+        assert_eq!(outcome(write).await, Err(Fault::Broken), "{status}");
     }
 }
 
@@ -73,7 +73,7 @@ async fn the_operations_beside_a_change_are_sent_again_and_get_their_own_results
 #[actix::test]
 async fn a_write_that_was_refused_is_not_sent_again_beside_one_that_needed_the_ring() {
     let mut bench = Bench::new().await;
-    let (refused, _behind) = (bench.mint(), bench.write("behind", PATIENCE));
+    let (refused, _behind) = (bench.decide_write(), bench.write("behind", PATIENCE));
     let mixed = vec![Err(Fault::Overloaded), Err(Fault::RingBehind)];
     bench.batch().await.1.answer(200, results(4, mixed));
     let ring = bench.wire.call("/peer/v1/ring").await;

@@ -98,7 +98,7 @@ impl Linked {
             ahead: false,
             epoch: 5,
             ops,
-            heard: Vec::new(),
+            confirmed: Vec::new(),
         };
         let written = all_written(&batch);
         let (batch, to) = (batch.encode().into(), (None, &id("b")));

@@ -35,9 +35,9 @@ async fn p14_the_first_owner_judges_the_condition_and_replaces_what_it_holds() {
         let (mut stage, before) = (led_by_b(true), stamp().0);
         let _started = start(&stage, without_clock(kind, Condition::SomeValue));
         read_first(&mut stage, &[7], &[7]).await;
-        let (minter, asked, _) = stage.mint().await;
-        let terms = asked.mint.terms;
-        assert_eq!((&*minter, terms.condition), ("b", Condition::SomeValue));
+        let (decider, asked, _) = stage.decide_write().await;
+        let terms = asked.write.terms;
+        assert_eq!((&*decider, terms.condition), ("b", Condition::SomeValue));
         let until = terms.replaces_until.unwrap();
         assert!(
             (before + 1000..stamp().0 + 1333).contains(&until),
@@ -53,8 +53,8 @@ async fn p14_a_refusal_waits_until_a_quorum_holds_the_state_that_it_judged() {
         let (mut stage, judged) = (led_by_b(true), encode_state(&state(&[8])));
         let (_, mut outcome) = start(&stage, a_write(WriteKind::Create));
         read_first(&mut stage, &[], &[]).await;
-        let refusal = MintReply::AlreadyExists(judged.clone());
-        stage.mint().await.2.send(Ok(refusal)).unwrap();
+        let refusal = DecideReply::AlreadyExists(judged.clone());
+        stage.decide_write().await.2.send(Ok(refusal)).unwrap();
         for reply in [Ok(()), Err(Fault::Overloaded), second] {
             settle().await;
             assert!(outcome.try_recv().is_err(), "one owner is no quorum");
@@ -69,7 +69,7 @@ async fn p14_a_refusal_waits_until_a_quorum_holds_the_state_that_it_judged() {
 }
 
 #[actix::test]
-async fn a_read_whose_replies_differ_refuses_only_for_a_minter_that_judges_no_conditions() {
+async fn a_read_whose_replies_differ_refuses_only_for_a_decider_that_judges_no_conditions() {
     pause();
     for is_current in [false, true] {
         let mut stage = led_by_b(is_current);
@@ -77,9 +77,9 @@ async fn a_read_whose_replies_differ_refuses_only_for_a_minter_that_judges_no_co
         let (_, outcome) = start(&stage, write);
         read_first(&mut stage, &[], &[7]).await;
         if is_current {
-            // Read repair runs beside the mint.
+            // Read repair runs beside the decision.
             settle().await;
-            assert_eq!(stage.minters(), ["b"]);
+            assert_eq!(stage.deciders(), ["b"]);
         } else {
             assert_eq!(failure(outcome.await.unwrap()).code(), "condition_failed");
         }
@@ -92,10 +92,12 @@ async fn p2_the_answer_waits_until_a_lost_attempt_can_no_longer_replace_newer_va
     let (mut stage, began) = (led_by_b(true), Instant::now());
     let (_, outcome) = start(&stage, without_clock(WriteKind::Put, Condition::Any));
     read_first(&mut stage, &[], &[]).await;
-    let (_, first, answer) = stage.mint().await;
+    let (_, first, answer) = stage.decide_write().await;
     answer.send(Err(Fault::Broken)).unwrap();
-    let (_, second, answer) = stage.mint().await;
-    answer.send(Ok(minted(&State::default(), &second))).unwrap();
+    let (_, second, answer) = stage.decide_write().await;
+    answer
+        .send(Ok(applied(&State::default(), &second)))
+        .unwrap();
     for _ in 0..2 {
         stage.write().await.2.send(Ok(())).unwrap();
     }
@@ -116,13 +118,13 @@ async fn a_change_goes_to_the_next_owner_only_if_it_cannot_have_been_applied() {
     let (_, outcome) = start(&stage, a_write(WriteKind::Change));
     read_first(&mut stage, &[], &[]).await;
     for (owner, fault) in [("b", Fault::Unreachable), ("a", Fault::Broken)] {
-        let (minter, asked, answer) = stage.mint().await;
-        assert_eq!(minter, owner);
-        assert!(asked.mint.terms.is_too_late(stamp().0 + 3000));
+        let (decider, asked, answer) = stage.decide_write().await;
+        assert_eq!(decider, owner);
+        assert!(asked.write.terms.is_too_late(stamp().0 + 3000));
         answer.send(Err(fault)).unwrap();
     }
     assert_eq!(failure(outcome.await.unwrap()).applied(), Applied::Unknown);
-    assert!(stage.minters().is_empty());
+    assert!(stage.deciders().is_empty());
 }
 
 #[actix::test]
@@ -143,5 +145,5 @@ async fn below_the_level_bytes_go_in_the_earlier_form_and_the_new_is_refused() {
     }
     let _started = start(&stage, bytes(1));
     let earlier = Body::Value(r#"{"type":"a/b","base64":"AA=="}"#.into());
-    assert_eq!(stage.mint().await.1.mint.body, earlier);
+    assert_eq!(stage.decide_write().await.1.write.body, earlier);
 }

@@ -4,11 +4,11 @@ use tokio::time::pause;
 
 use super::{Outcome, failure, not_met, put, start};
 use crate::actors::requests::request::{Applied, Failure};
-use crate::actors::view::replica::MintReply;
+use crate::actors::view::replica::DecideReply;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::version::{Clock, Reason, RequestId, Sibling, State, WriteKind, sync};
-use crate::testing::fake::{Stage, a_write, has_stopped, held, minted, state};
+use crate::testing::fake::{Stage, a_write, applied, has_stopped, held, state};
 use crate::wire::state::{decode_state, encode_state};
 
 /// Answers the first read of a write: the two owners asked first hold these.
@@ -19,20 +19,20 @@ pub(super) async fn read_first(stage: &mut Stage, a: &[u64], b: &[u64]) {
     }
 }
 
-/// Answers a mint as a replica with this record would, and the merges after it.
+/// Answers a decision as a replica with this record would, and the merges after it.
 async fn done(stage: &mut Stage, outcome: Outcome, record: &State) -> (State, usize) {
-    let (_, mint, answer) = stage.mint().await;
-    answer.send(Ok(minted(record, &mint))).unwrap();
+    let (_, asked, answer) = stage.decide_write().await;
+    answer.send(Ok(applied(record, &asked))).unwrap();
     for _ in 0..2 {
         let (_, _, answer) = stage.write().await;
         answer.send(Ok(())).unwrap();
     }
     let answer = outcome.await.unwrap().unwrap();
-    (*mint.mint.merged.unwrap_or_default(), answer.siblings)
+    (*asked.write.merged.unwrap_or_default(), answer.siblings)
 }
 
 #[actix::test]
-async fn a_create_on_a_value_that_a_quorum_holds_is_refused_without_a_mint() {
+async fn a_create_on_a_value_that_a_quorum_holds_is_refused_without_a_decision() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     stage.past_the_tenth();
@@ -47,16 +47,16 @@ async fn a_create_on_a_value_that_a_quorum_holds_is_refused_without_a_mint() {
 }
 
 #[actix::test]
-async fn a_create_takes_what_the_quorum_saw_to_its_minter_which_may_know_more() {
+async fn a_create_takes_what_the_quorum_saw_to_its_decider_which_may_know_more() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     stage.past_the_tenth();
     let (_coordinator, outcome) = start(&stage, a_write(WriteKind::Create));
     read_first(&mut stage, &[], &[]).await;
-    let (_, mint, answer) = stage.mint().await;
-    assert_eq!(mint.mint.merged, Some(Box::default()));
+    let (_, asked, answer) = stage.decide_write().await;
+    assert_eq!(asked.write.merged, Some(Box::default()));
     let other = encode_state(&state(&[8]));
-    answer.send(Ok(MintReply::AlreadyExists(other))).unwrap();
+    answer.send(Ok(DecideReply::AlreadyExists(other))).unwrap();
     for _ in 0..2 {
         stage.write().await.2.send(Ok(())).unwrap();
     }
@@ -68,7 +68,7 @@ async fn a_create_takes_what_the_quorum_saw_to_its_minter_which_may_know_more() 
     );
 }
 
-/// Racing creates through different nodes meet at one minter, which lets one of them win.
+/// Racing creates through different nodes meet at one deciding owner, which lets one of them win.
 #[actix::test]
 async fn a_create_goes_to_the_first_reachable_owner_in_the_order_of_the_ring() {
     let rows: [(&[&str], &[&str], &str); 3] = [
@@ -86,12 +86,12 @@ async fn a_create_goes_to_the_first_reachable_owner_in_the_order_of_the_ring() {
         let (_create, _outcome) = start(&stage, a_write(WriteKind::Create));
         read_first(&mut stage, &[], &[]).await;
         assert_eq!(
-            stage.mint().await.0,
+            stage.decide_write().await.0,
             expected,
             "{owners:?} without {dead:?}"
         );
         let (_put, _outcome) = start(&stage, put());
-        assert_eq!(stage.mint().await.0, "a", "a put is fastest here");
+        assert_eq!(stage.decide_write().await.0, "a", "a put is fastest here");
         tokio::time::resume();
     }
 }
@@ -113,7 +113,7 @@ async fn a_delete_with_nothing_to_delete_is_not_found_and_writes_nothing() {
 }
 
 #[actix::test]
-async fn a_delete_with_news_in_its_clock_is_minted_although_nothing_lives() {
+async fn a_delete_with_news_in_its_clock_is_decided_although_nothing_lives() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     stage.past_the_tenth();
@@ -125,13 +125,13 @@ async fn a_delete_with_news_in_its_clock_is_minted_although_nothing_lives() {
 }
 
 #[actix::test]
-async fn a_delete_at_a_minter_that_does_not_know_the_time_covers_only_what_the_quorum_sees() {
+async fn a_delete_at_a_decider_that_does_not_know_the_time_covers_only_what_the_quorum_sees() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     stage.past_the_tenth();
     let (_coordinator, outcome) = start(&stage, a_write(WriteKind::Delete));
     read_first(&mut stage, &[7], &[7]).await;
-    // The minter knows a second value, which the first read did not see.
+    // The deciding owner knows a second value, which the first read did not see.
     let (merged, left) = done(&mut stage, outcome, &state(&[7, 8])).await;
     assert_eq!((merged, left), (state(&[7]), 1));
 }
@@ -175,8 +175,8 @@ async fn p5_with_a_quorum_of_one_any_write_succeeds_at_the_only_owner_that_is_th
             let is_here = (node == "a").then(|| Some(encode_state(&here)));
             answer.send(is_here.ok_or(Fault::Unreachable)).unwrap();
         }
-        let (_, mint, answer) = stage.mint().await;
-        answer.send(Ok(minted(&here, &mint))).unwrap();
+        let (_, asked, answer) = stage.decide_write().await;
+        answer.send(Ok(applied(&here, &asked))).unwrap();
         let mut written = State::default();
         for _ in 0..2 {
             let (_, write, answer) = stage.write().await;
@@ -235,9 +235,9 @@ async fn a_retry_with_the_same_idempotency_key_answers_as_the_first_did() {
                 let (_, _, answer) = stage.read().await;
                 answer.send(Ok(Some(encode_state(&record)))).unwrap();
             }
-            let (_, mint, answer) = stage.mint().await;
-            assert!(mint.mint.remember == Some(Reason::Keyed) && mint.mint.request.id == 5);
-            answer.send(Ok(minted(&record, &mint))).unwrap();
+            let (_, asked, answer) = stage.decide_write().await;
+            assert!(asked.write.remember == Some(Reason::Keyed) && asked.write.request.id == 5);
+            answer.send(Ok(applied(&record, &asked))).unwrap();
             for _ in 0..2 {
                 let (_, merge, answer) = stage.write().await;
                 let sent = decode_state(&merge.state).unwrap();
@@ -266,9 +266,9 @@ async fn an_idempotency_key_of_another_request_is_refused() {
         let (_, _, answer) = stage.read().await;
         drop(answer.send(Ok(held(&[]))));
     }
-    let (_, mint, answer) = stage.mint().await;
-    assert_eq!(mint.mint.seen, Clock::default());
-    answer.send(Ok(MintReply::RequestReused)).unwrap();
+    let (_, asked, answer) = stage.decide_write().await;
+    assert_eq!(asked.write.seen, Clock::default());
+    answer.send(Ok(DecideReply::RequestReused)).unwrap();
     let failed = failure(outcome.await.unwrap());
     assert!(matches!(failed, Failure::RequestReused), "{failed:?}");
     assert!(has_stopped(&coordinator).await);
@@ -283,16 +283,23 @@ async fn one_sibling_too_many_is_told_with_what_a_quorum_has_to_merge() {
         let mut stage = Stage::new(&["a", "b", "c"], None);
         stage.past_the_tenth();
         let (coordinator, mut outcome) = start(&stage, put());
-        let (_, _, answer) = stage.mint().await;
+        let (_, _, answer) = stage.decide_write().await;
         let full = encode_state(&state(&[1, 2]));
-        answer.send(Ok(MintReply::TooManySiblings(full))).unwrap();
+        answer.send(Ok(DecideReply::TooManySiblings(full))).unwrap();
         read_first(&mut stage, &[1, 2, 3], &[1, 2, 3]).await;
-        let (_, mint, answer) = stage.mint().await;
-        assert_eq!(mint.mint.merged, Some(Box::new(state(&[1, 2, 3]))));
+        let (_, asked, answer) = stage.decide_write().await;
+        assert_eq!(asked.write.merged, Some(Box::new(state(&[1, 2, 3]))));
         assert!(outcome.try_recv().is_err(), "no quorum has answered");
-        answer.send(Ok(MintReply::TooManySiblings(again))).unwrap();
+        answer
+            .send(Ok(DecideReply::TooManySiblings(again)))
+            .unwrap();
         if !readable {
-            stage.mint().await.2.send(Err(Fault::Damaged)).unwrap();
+            stage
+                .decide_write()
+                .await
+                .2
+                .send(Err(Fault::Damaged))
+                .unwrap();
         }
         let outcome = outcome.await.unwrap();
         if readable {
@@ -310,16 +317,16 @@ async fn one_sibling_too_many_is_told_with_what_a_quorum_has_to_merge() {
     }
 }
 
-/// Before: a create whose first minter fell silent was answered 409 when the second one knew of
+/// Before: a create whose first deciding owner fell silent was answered 409 when the second one knew of
 /// another value; its own came to light later all the same.
 #[actix::test]
-async fn p6_a_refusal_after_a_mint_that_may_have_happened_leaves_the_outcome_unknown() {
+async fn p6_a_refusal_after_a_decision_that_may_have_happened_leaves_the_outcome_unknown() {
     let held = || encode_state(&state(&[8]));
     let rows = [
-        (WriteKind::Create, MintReply::AlreadyExists(held())),
-        (WriteKind::Delete, MintReply::NothingToDelete(held())),
-        (WriteKind::Create, MintReply::TooManySiblings(held())),
-        (WriteKind::Create, MintReply::RequestReused),
+        (WriteKind::Create, DecideReply::AlreadyExists(held())),
+        (WriteKind::Delete, DecideReply::NothingToDelete(held())),
+        (WriteKind::Create, DecideReply::TooManySiblings(held())),
+        (WriteKind::Create, DecideReply::RequestReused),
     ];
     for (kind, refusal) in rows {
         for (fault, expected) in [(Fault::TimedOut, true), (Fault::Unreachable, false)] {
@@ -329,9 +336,9 @@ async fn p6_a_refusal_after_a_mint_that_may_have_happened_leaves_the_outcome_unk
             let (_coordinator, outcome) = start(&stage, a_write(kind));
             let lives: &[u64] = if kind == WriteKind::Delete { &[7] } else { &[] };
             read_first(&mut stage, lives, lives).await;
-            let (_, _, answer) = stage.mint().await;
+            let (_, _, answer) = stage.decide_write().await;
             answer.send(Err(fault)).unwrap();
-            let (_, _, answer) = stage.mint().await;
+            let (_, _, answer) = stage.decide_write().await;
             answer.send(Ok(refusal.clone())).unwrap();
             let failed = failure(outcome.await.unwrap());
             let unknown = matches!(failed, Failure::QuorumNotMet(_, Applied::Unknown));

@@ -4,12 +4,12 @@ use tokio::time::pause;
 
 use super::{failure, not_met, put, start};
 use crate::actors::requests::request::{Applied, Failure, Write};
-use crate::actors::view::replica::{MintReply, ReplicaWrite};
+use crate::actors::view::replica::{DecideReply, ReplicaWrite};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
 use crate::dynamo::version::State;
-use crate::testing::fake::{Answer, Stage, at_rest, has_stopped, minted, settle};
+use crate::testing::fake::{Answer, Stage, applied, at_rest, has_stopped, settle};
 
 fn strict() -> Write {
     let mut write = put();
@@ -22,15 +22,15 @@ fn standing_for(place: u16) -> OwnerSet {
     OwnerSet::Fallback(MemberNumber(place))
 }
 
-async fn mint_at(stage: &mut Stage, node: &str, set: OwnerSet) {
-    let (minter, mint, answer) = stage.mint().await;
-    assert_eq!((minter.as_str(), mint.context.set), (node, set));
-    answer.send(Ok(minted(&State::default(), &mint))).unwrap();
+async fn decide_at(stage: &mut Stage, node: &str, set: OwnerSet) {
+    let (decider, write, answer) = stage.decide_write().await;
+    assert_eq!((decider.as_str(), write.context.set), (node, set));
+    answer.send(Ok(applied(&State::default(), &write))).unwrap();
 }
 
-async fn fail_mint(stage: &mut Stage, node: &str, set: OwnerSet, fault: Fault) {
-    let (minter, mint, answer) = stage.mint().await;
-    assert_eq!((minter.as_str(), mint.context.set), (node, set));
+async fn fail_decision(stage: &mut Stage, node: &str, set: OwnerSet, fault: Fault) {
+    let (decider, write, answer) = stage.decide_write().await;
+    assert_eq!((decider.as_str(), write.context.set), (node, set));
     answer.send(Err(fault)).unwrap();
 }
 
@@ -60,7 +60,7 @@ async fn p5_a_fallback_counts_for_an_owner_that_is_away_once_the_others_cannot()
         stage.lose(&["b"]);
         let (_coordinator, mut outcome) = start(&stage, put());
         let began = tokio::time::Instant::now();
-        mint_at(&mut stage, "a", HOME).await;
+        decide_at(&mut stage, "a", HOME).await;
         let (_, from_d) = write_at(&mut stage, "d", standing_for(1)).await;
         let (_, from_c) = write_at(&mut stage, "c", HOME).await;
         from_d.send(Ok(())).unwrap();
@@ -82,7 +82,7 @@ async fn an_owner_that_fails_is_replaced_by_one_fallback_after_the_other_and_the
     pause();
     let mut stage = Stage::sloppy(&["a", "b", "c"], &["d", "e"]);
     let (coordinator, mut outcome) = start(&stage, put());
-    mint_at(&mut stage, "a", HOME).await;
+    decide_at(&mut stage, "a", HOME).await;
     let (sent, from_b) = write_at(&mut stage, "b", HOME).await;
     let (_, from_c) = write_at(&mut stage, "c", HOME).await;
     from_b.send(Err(Fault::Unreachable)).unwrap();
@@ -108,12 +108,12 @@ async fn an_owner_that_fails_is_replaced_by_one_fallback_after_the_other_and_the
 }
 
 #[actix::test]
-async fn with_no_owner_reachable_fallbacks_mint_and_count() {
+async fn with_no_owner_reachable_fallbacks_decide_and_count() {
     pause();
     let mut stage = Stage::sloppy(&["b", "c", "d"], &["e", "a"]);
     stage.lose(&["b", "c", "d"]);
     let (coordinator, outcome) = start(&stage, put());
-    mint_at(&mut stage, "e", standing_for(1)).await;
+    decide_at(&mut stage, "e", standing_for(1)).await;
     let (_, from_a) = write_at(&mut stage, "a", standing_for(2)).await;
     // No fallback is left for the third, so it is tried itself.
     let (_, from_d) = write_at(&mut stage, "d", HOME).await;
@@ -129,7 +129,7 @@ async fn with_no_owner_reachable_fallbacks_mint_and_count() {
 /// P6: fallbacks are asked after reachable owners and before unreachable ones. A possibly applied
 /// attempt at any of them is not forgotten.
 #[actix::test]
-async fn p6_a_mint_that_a_fallback_may_have_done_makes_the_outcome_unknown() {
+async fn p6_a_decision_that_a_fallback_may_have_done_makes_the_outcome_unknown() {
     for (last, applied) in [
         (Fault::HintsFull, Applied::No),
         (Fault::Broken, Applied::Unknown),
@@ -138,9 +138,9 @@ async fn p6_a_mint_that_a_fallback_may_have_done_makes_the_outcome_unknown() {
         let mut stage = Stage::sloppy(&["a", "b", "c"], &["d"]);
         stage.lose(&["b"]);
         let (coordinator, outcome) = start(&stage, put());
-        fail_mint(&mut stage, "a", HOME, Fault::Unreachable).await;
-        fail_mint(&mut stage, "c", HOME, Fault::Unreachable).await;
-        fail_mint(&mut stage, "d", standing_for(0), last).await;
+        fail_decision(&mut stage, "a", HOME, Fault::Unreachable).await;
+        fail_decision(&mut stage, "c", HOME, Fault::Unreachable).await;
+        fail_decision(&mut stage, "d", standing_for(0), last).await;
         assert_eq!(not_met(outcome.await.unwrap()), (2, 0, applied));
         assert!(has_stopped(&coordinator).await);
         stage.assert_quiet();
@@ -164,7 +164,7 @@ async fn a_strict_write_counts_owners_only_and_what_it_began_is_kept_for_the_oth
     pause();
     let mut stage = Stage::sloppy(&["a", "b", "c"], &["d", "e"]);
     let (coordinator, outcome) = start(&stage, strict());
-    mint_at(&mut stage, "a", HOME).await;
+    decide_at(&mut stage, "a", HOME).await;
     for node in ["b", "c"] {
         let (_, answer) = write_at(&mut stage, node, HOME).await;
         answer.send(Err(Fault::Unreachable)).unwrap();
@@ -187,7 +187,7 @@ async fn p4_an_owner_that_has_lost_its_records_does_not_count_in_a_strict_write(
         stage.health.of(&id("b")).note_losses(true);
         let is_strict = options.options.strict;
         let (_coordinator, mut outcome) = start(&stage, options);
-        mint_at(&mut stage, "a", HOME).await;
+        decide_at(&mut stage, "a", HOME).await;
         let (_, from_b) = write_at(&mut stage, "b", HOME).await;
         let (_, from_c) = write_at(&mut stage, "c", HOME).await;
         from_b.send(Ok(())).unwrap();
@@ -207,7 +207,7 @@ async fn a_silent_owner_leaves_a_fallback_half_of_the_time() {
     let began = tokio::time::Instant::now();
     let mut stage = Stage::sloppy(&["a", "b", "c"], &["d", "e"]);
     let (_coordinator, outcome) = start(&stage, put());
-    mint_at(&mut stage, "a", HOME).await;
+    decide_at(&mut stage, "a", HOME).await;
     let _from_b = write_at(&mut stage, "b", HOME).await;
     let _from_c = write_at(&mut stage, "c", HOME).await;
     let (_, from_d) = write_at(&mut stage, "d", standing_for(1)).await;
@@ -223,7 +223,7 @@ async fn at_the_deadline_whoever_kept_silent_is_left_a_hint() {
     pause();
     let mut stage = Stage::sloppy(&["a", "b", "c"], &[]);
     let (coordinator, outcome) = start(&stage, put());
-    mint_at(&mut stage, "a", HOME).await;
+    decide_at(&mut stage, "a", HOME).await;
     let (_, from_b) = write_at(&mut stage, "b", HOME).await;
     let _silent = write_at(&mut stage, "c", HOME).await;
     from_b.send(Ok(())).unwrap();
@@ -238,9 +238,9 @@ async fn full_disks_of_owners_do_not_fail_a_write_that_fallbacks_can_take() {
     let mut stage = Stage::sloppy(&["a", "b", "c"], &["d", "e"]);
     let (_coordinator, outcome) = start(&stage, put());
     for node in ["a", "b", "c"] {
-        fail_mint(&mut stage, node, HOME, Fault::StorageFull).await;
+        fail_decision(&mut stage, node, HOME, Fault::StorageFull).await;
     }
-    fail_mint(&mut stage, "d", standing_for(0), Fault::StorageFull).await;
+    fail_decision(&mut stage, "d", standing_for(0), Fault::StorageFull).await;
     // One fallback cannot make two.
     let full = failure(outcome.await.unwrap());
     assert!(
@@ -250,13 +250,13 @@ async fn full_disks_of_owners_do_not_fail_a_write_that_fallbacks_can_take() {
 
     let (_coordinator, outcome) = start(&stage, put());
     for node in ["a", "b", "c"] {
-        fail_mint(&mut stage, node, HOME, Fault::StorageFull).await;
+        fail_decision(&mut stage, node, HOME, Fault::StorageFull).await;
     }
-    let (_, mint, answer) = stage.mint().await;
-    let MintReply::Minted(done) = minted(&State::default(), &mint) else {
+    let (_, write, answer) = stage.decide_write().await;
+    let DecideReply::Applied(done) = applied(&State::default(), &write) else {
         unreachable!("nothing stands against it")
     };
-    answer.send(Ok(MintReply::Minted(done))).unwrap();
+    answer.send(Ok(DecideReply::Applied(done))).unwrap();
     // Their disks may have space again: the other owners are asked first.
     for node in ["b", "c"] {
         let (_, answer) = write_at(&mut stage, node, HOME).await;

@@ -1,15 +1,15 @@
-//! Writes that are sent to the other owners while their minter syncs.
+//! Writes that are sent to the other owners while their deciding owner syncs.
 
 use super::*;
-use crate::actors::view::replica::{Ahead, MintedAhead};
+use crate::actors::view::replica::{Ahead, AppliedUnsynced};
 
-fn go_ahead(mint: &ReplicaMint) -> MintReply {
-    let reply = minted(&State::default(), mint);
-    let (MintReply::Minted(done), Ahead::Message(coordinator)) = (reply.clone(), &mint.ahead)
+fn report_before_sync(write: &ReplicaDecide) -> DecideReply {
+    let reply = applied(&State::default(), write);
+    let (DecideReply::Applied(done), Ahead::Message(coordinator)) = (reply.clone(), &write.ahead)
     else {
-        panic!("no local mint that may go ahead: {mint:?}")
+        panic!("no local decision that may go ahead: {write:?}")
     };
-    coordinator.do_send(MintedAhead(done));
+    coordinator.do_send(AppliedUnsynced(done));
     reply
 }
 
@@ -25,12 +25,12 @@ async fn writes(stage: &mut Stage, nodes: &[&str]) -> Vec<Answer<()>> {
 }
 
 #[actix::test]
-async fn a_minter_counts_only_once_it_has_synced() {
+async fn a_decider_counts_only_once_it_has_synced() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (_coordinator, mut outcome) = start(&stage, put());
-    let (_, mint, synced) = stage.mint().await;
-    go_ahead(&mint);
+    let (_, write, synced) = stage.decide_write().await;
+    report_before_sync(&write);
     let mut others = writes(&mut stage, &["b", "c"]).await;
     others.remove(0).send(Ok(())).unwrap();
     synced.send(Err(Fault::Broken)).unwrap();
@@ -45,8 +45,8 @@ async fn the_others_get_a_write_during_its_sync_and_the_client_its_answer_after_
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (coordinator, mut outcome) = start(&stage, put());
-    let (_, mint, synced) = stage.mint().await;
-    let reply = go_ahead(&mint);
+    let (_, write, synced) = stage.decide_write().await;
+    let reply = report_before_sync(&write);
     for answer in writes(&mut stage, &["b", "c"]).await {
         answer.send(Ok(())).unwrap();
     }
@@ -59,12 +59,12 @@ async fn the_others_get_a_write_during_its_sync_and_the_client_its_answer_after_
 }
 
 #[actix::test]
-async fn a_write_that_went_ahead_is_not_minted_again_and_never_called_not_applied() {
+async fn a_write_that_went_ahead_is_not_decided_again_and_never_called_not_applied() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (_coordinator, outcome) = start(&stage, put());
-    let (_, mint, synced) = stage.mint().await;
-    go_ahead(&mint);
+    let (_, write, synced) = stage.decide_write().await;
+    report_before_sync(&write);
     let mut answers = writes(&mut stage, &["b", "c"]).await;
     synced.send(Err(Fault::Overloaded)).unwrap();
     answers.extend(writes(&mut stage, &["a"]).await);
@@ -79,11 +79,11 @@ async fn a_state_that_comes_after_the_next_owner_was_asked_is_not_sent() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (_coordinator, _outcome) = start(&stage, put());
-    let (_, first, answer) = stage.mint().await;
+    let (_, first, answer) = stage.decide_write().await;
     answer.send(Err(Fault::TimedOut)).unwrap();
-    let (_, second, _open) = stage.mint().await;
+    let (_, second, _open) = stage.decide_write().await;
     assert!(matches!(second.ahead, Ahead::Reply));
-    go_ahead(&first);
+    report_before_sync(&first);
     settle().await;
     stage.assert_quiet();
 }
@@ -93,8 +93,8 @@ async fn a_sync_under_an_older_ring_does_not_count() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (_coordinator, mut outcome) = start(&stage, put());
-    let (_, mint, synced) = stage.mint().await;
-    let reply = go_ahead(&mint);
+    let (_, write, synced) = stage.decide_write().await;
+    let reply = report_before_sync(&write);
     let mut old = writes(&mut stage, &["b", "c"]).await;
     stage.move_on(&["a", "b", "c"], None);
     old.remove(0).send(Err(Fault::StaleRing)).unwrap();
@@ -108,23 +108,23 @@ async fn a_sync_under_an_older_ring_does_not_count() {
     assert!(outcome.await.unwrap().is_ok());
 }
 
-/// Starts a put whose owners are all remote. Their minter replies before its sync.
+/// Starts a put whose owners are all remote. Their deciding owner replies before its sync.
 async fn unsynced_at_b(stage: &mut Stage) -> (Outcome, Vec<Answer<()>>) {
     stage.move_on(&["b", "c", "d"], None);
     let mut write = put();
     write.options.strict = true;
     let (_, outcome) = start(stage, write);
-    let (minter, mint, answer) = stage.mint().await;
-    assert!(minter == "b" && matches!(mint.ahead, Ahead::Reply));
-    let MintReply::Minted(done) = minted(&State::default(), &mint) else {
-        panic!("a put on nothing is minted")
+    let (decider, asked, answer) = stage.decide_write().await;
+    assert!(decider == "b" && matches!(asked.ahead, Ahead::Reply));
+    let DecideReply::Applied(done) = applied(&State::default(), &asked) else {
+        panic!("a put on nothing is decided")
     };
-    answer.send(Ok(MintReply::Unsynced(done))).unwrap();
+    answer.send(Ok(DecideReply::Unsynced(done))).unwrap();
     (outcome, writes(stage, &["b", "c", "d"]).await)
 }
 
 #[actix::test]
-async fn a_remote_minter_that_replied_before_its_sync_counts_like_any_owner() {
+async fn a_remote_decider_that_replied_before_its_sync_counts_like_any_owner() {
     pause();
     for (first, second) in [(0, 0), (1, 0), (1, 1)] {
         let mut stage = Stage::new(&["a", "b", "c", "d"], None);
@@ -138,7 +138,7 @@ async fn a_remote_minter_that_replied_before_its_sync_counts_like_any_owner() {
 }
 
 #[actix::test]
-async fn a_write_that_a_remote_minter_has_not_synced_may_still_be_applied() {
+async fn a_write_that_a_remote_decider_has_not_synced_may_still_be_applied() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c", "d"], None);
     let (outcome, owners) = unsynced_at_b(&mut stage).await;
@@ -149,11 +149,11 @@ async fn a_write_that_a_remote_minter_has_not_synced_may_still_be_applied() {
 }
 
 #[actix::test]
-async fn a_quorum_of_one_waits_for_the_sync_of_its_minter() {
+async fn a_quorum_of_one_waits_for_the_sync_of_its_decider() {
     pause();
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let mut write = put();
     write.options.quorum = Some(1);
     let _started = start(&stage, write);
-    assert!(matches!(stage.mint().await.1.ahead, Ahead::No));
+    assert!(matches!(stage.decide_write().await.1.ahead, Ahead::No));
 }

@@ -44,12 +44,12 @@ async fn a_restored_backup_gives_no_vote_until_nothing_forgotten_can_matter() {
     assert_eq!(votes(&node, &still(), 3).await, NO_VOTE, "after a restart");
     for (from, epoch) in [("b", 6), ("c", 6), ("b", 8), ("c", 8)] {
         let from = id(from);
-        let heard = EpochHeard {
+        let reported = EpochReported {
             from,
             epoch,
             forgetful: false,
         };
-        assert_eq!(node.ring_keeper.send(heard).await.unwrap(), Ok(()));
+        assert_eq!(node.ring_keeper.send(reported).await.unwrap(), Ok(()));
     }
     for epoch in [6, 7] {
         node.install(at(epoch)).await;
@@ -78,12 +78,12 @@ async fn a_member_that_was_restored_is_needed_again_after_two_rings() {
     let begun = node.ring_keeper.send(BeginRecovery).await.unwrap();
     assert_eq!(begun, Ok(()));
     for from in ["b", "c"].map(id) {
-        let heard = EpochHeard {
+        let reported = EpochReported {
             from,
             epoch: 5,
             forgetful: false,
         };
-        assert_eq!(node.ring_keeper.send(heard).await.unwrap(), Ok(()));
+        assert_eq!(node.ring_keeper.send(reported).await.unwrap(), Ok(()));
     }
     for (epoch, expected) in [(5, NO_VOTE), (6, NO_VOTE), (7, YES)] {
         let ring = three(epoch);

@@ -9,45 +9,45 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use super::fixture::{FakeEngine, Run, apply, put, run, run_with, write, written};
 use crate::actors::store::store_keeper::{CloseStore, StoreOp};
-use crate::actors::view::replica::{Ahead, MintReply, MintedAhead};
+use crate::actors::view::replica::{Ahead, AppliedUnsynced, DecideReply};
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Clock, MOST_ACTORS_AHEAD, State};
+use crate::dynamo::version::{Clock, MAX_ACTORS_UNSYNCED, State};
 use crate::storage::Durability;
 use crate::wire::peer::Done;
 use crate::wire::state::decode_state;
 
-struct Listener(UnboundedSender<MintedAhead>);
+struct Listener(UnboundedSender<AppliedUnsynced>);
 
 impl Actor for Listener {
     type Context = Context<Self>;
 }
 
-impl Handler<MintedAhead> for Listener {
+impl Handler<AppliedUnsynced> for Listener {
     type Result = ();
 
-    fn handle(&mut self, minted: MintedAhead, _: &mut Context<Self>) {
-        self.0.send(minted).unwrap();
+    fn handle(&mut self, applied: AppliedUnsynced, _: &mut Context<Self>) {
+        self.0.send(applied).unwrap();
     }
 }
 
 /// Replaces the value of k. Gives the state that went ahead, and whether the store has answered.
 async fn put_ahead(run: &Run) -> (Option<State>, bool) {
     let (tell, mut told) = unbounded_channel();
-    let mut mint = put("k", "2", Clock::of(&run.state("k").unwrap_or_default()));
-    mint.ahead = Ahead::Message(Listener(tell).start().recipient());
-    let is_answered = run.keeper.send(mint).await.is_ok();
+    let mut write = put("k", "2", Clock::of(&run.state("k").unwrap_or_default()));
+    write.ahead = Ahead::Message(Listener(tell).start().recipient());
+    let is_answered = run.keeper.send(write).await.is_ok();
     let state = told
         .recv()
         .await
-        .map(|MintedAhead(minted)| decode_state(&minted.state).unwrap());
+        .map(|AppliedUnsynced(applied)| decode_state(&applied.state).unwrap());
     (state, is_answered)
 }
 
 /// Another node's put of k, which may be answered before the sync.
 fn remote_put() -> StoreOp {
-    let mut mint = put("k", "2", Clock::default());
-    mint.ahead = Ahead::Reply;
-    StoreOp::Mint(mint)
+    let mut write = put("k", "2", Clock::default());
+    write.ahead = Ahead::Reply;
+    StoreOp::Decide(write)
 }
 
 #[actix::test]
@@ -55,7 +55,7 @@ async fn a_fast_disk_syncs_before_its_reply() {
     let engine = Arc::new(FakeEngine::default());
     let node = run_with(engine, Durability::Always, Duration::MAX);
     let replies = node.keeper.send(apply(vec![remote_put()])).await.unwrap();
-    let is_synced = matches!(replies[..], [Ok(Done::Mint(MintReply::Minted(_)))]);
+    let is_synced = matches!(replies[..], [Ok(Done::Decide(DecideReply::Applied(_)))]);
     assert!(is_synced, "{replies:?}");
 }
 
@@ -67,7 +67,7 @@ async fn a_dot_in_a_reply_before_a_failed_sync_is_not_used_again() {
         node.put("k", Clock::default()).await;
         engine.failure.store(failure, Ordering::SeqCst);
         let replies = node.keeper.send(apply(vec![remote_put()])).await.unwrap();
-        let [Ok(Done::Mint(MintReply::Unsynced(lost)))] = &replies[..] else {
+        let [Ok(Done::Decide(DecideReply::Unsynced(lost)))] = &replies[..] else {
             panic!("no reply before the sync: {replies:?}")
         };
         engine.failure.store(0, Ordering::SeqCst);
@@ -77,7 +77,7 @@ async fn a_dot_in_a_reply_before_a_failed_sync_is_not_used_again() {
         let lost = decode_state(&lost.state).unwrap();
         let (_, dot) = node.put("k", Clock::default()).await;
         assert!(!lost.context.covers(dot), "{failure}: {dot:?}");
-        // The coordinator sends the state to its minter too, which stores it then.
+        // The coordinator sends the state to its deciding owner too, which stores it then.
         assert_eq!(node.keeper.send(write("k", &lost)).await, Ok(Ok(())));
         assert_eq!(node.state("k").unwrap().live().len(), 3);
     }
@@ -95,16 +95,16 @@ async fn a_batch_with_any_other_operation_is_answered_after_its_sync() {
 }
 
 #[actix::test]
-async fn the_minter_acknowledges_its_own_state_without_another_sync() {
+async fn the_decider_acknowledges_its_own_state_without_another_sync() {
     let engine = Arc::new(FakeEngine::default());
     let node = run(engine.clone(), Durability::Always);
     node.put("k", Clock::default()).await;
     let before = engine.synced.load(Ordering::SeqCst);
     let replies = node.keeper.send(apply(vec![remote_put()])).await.unwrap();
-    let [Ok(Done::Mint(MintReply::Unsynced(minted)))] = &replies[..] else {
+    let [Ok(Done::Decide(DecideReply::Unsynced(applied)))] = &replies[..] else {
         panic!("no reply before the sync: {replies:?}")
     };
-    let state = decode_state(&minted.state).unwrap();
+    let state = decode_state(&applied.state).unwrap();
     assert_eq!(node.keeper.send(write("k", &state)).await, Ok(Ok(())));
     assert_eq!(engine.synced.load(Ordering::SeqCst), before + 1);
 }
@@ -112,7 +112,7 @@ async fn the_minter_acknowledges_its_own_state_without_another_sync() {
 #[actix::test]
 async fn a_dot_that_went_ahead_and_was_lost_is_not_used_again() {
     // A full disk or a broken one, and how many other actors arrive before the next write.
-    for (failure, actors) in [(1, 0), (2, 0), (2, MOST_ACTORS_AHEAD as u64)] {
+    for (failure, actors) in [(1, 0), (2, 0), (2, MAX_ACTORS_UNSYNCED as u64)] {
         let engine = Arc::new(FakeEngine::default());
         let mut node = run(engine.clone(), Durability::Always);
         node.put("k", Clock::default()).await;
@@ -142,13 +142,13 @@ async fn a_dot_that_went_ahead_and_was_lost_is_not_used_again() {
 
 #[actix::test]
 async fn clean_restarts_add_no_actor_to_a_clock_and_crashes_only_a_few() {
-    for (is_clean, actors) in [(true, 1), (false, MOST_ACTORS_AHEAD + 1)] {
+    for (is_clean, actors) in [(true, 1), (false, MAX_ACTORS_UNSYNCED + 1)] {
         let (engine, mut last) = (Arc::new(FakeEngine::default()), 0);
-        for _ in 0..2 * MOST_ACTORS_AHEAD {
+        for _ in 0..2 * MAX_ACTORS_UNSYNCED {
             let node = run(engine.clone(), Durability::Always);
             let (ahead, _) = put_ahead(&node).await;
             last = node.state("k").unwrap().context.vector().len();
-            assert_eq!(ahead.is_some(), last <= MOST_ACTORS_AHEAD);
+            assert_eq!(ahead.is_some(), last <= MAX_ACTORS_UNSYNCED);
             if is_clean {
                 assert_eq!(node.keeper.send(CloseStore).await, Ok(Ok(())));
             }

@@ -27,7 +27,7 @@ async fn cached_keys_are_read_and_written_while_others_wait_for_the_disk() {
 
     drop(busy);
     assert_eq!(cold_read.await.unwrap(), Ok(Some(stored.state)));
-    minted(cold_put.await.unwrap().unwrap());
+    applied(cold_put.await.unwrap().unwrap());
     assert_eq!(cold_merge.await.unwrap(), [Ok(Done::Written)]);
     assert_eq!(run.state("cold merge"), Some(written(7, 1, 1)));
 }

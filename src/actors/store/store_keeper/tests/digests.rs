@@ -46,7 +46,7 @@ async fn digests_follow_writes_before_during_and_after_their_build() {
             match (n + round) % 4 {
                 0 => drop(run.put(&name, seen).await),
                 1 => drop(run.put(&name, Clock::default()).await),
-                2 => drop(run.mint(delete(&name, seen)).await.unwrap()),
+                2 => drop(run.decide_write(delete(&name, seen)).await.unwrap()),
                 _ => {
                     let state = written(round + 50, n, 1);
                     let merged = run.keeper.send(write(&name, &state)).await.unwrap();
@@ -85,7 +85,7 @@ async fn received_bytes_are_stored_only_if_they_encode_what_the_batch_leaves() {
         .into_iter()
         .chain([extended, write("merged", &other)]);
     let mut ops: Vec<_> = writes.map(|write| StoreOp::Write(write.into())).collect();
-    ops.push(StoreOp::Mint(put("changed", "2", Clock::default())));
+    ops.push(StoreOp::Decide(put("changed", "2", Clock::default())));
     let replies = run.keeper.send(apply(ops)).await.unwrap();
     assert!(replies.iter().all(Result::is_ok), "{replies:?}");
     for (name, siblings) in [("plain", 1), ("extended", 1), ("merged", 2), ("changed", 2)] {
@@ -129,7 +129,7 @@ async fn a_commit_that_was_refused_changes_no_digest() {
     run.put("k", Clock::default()).await;
     let before = built(&run).await;
     engine.failure.store(1, Ordering::SeqCst);
-    let refused = run.mint(put("k", "2", Clock::default())).await;
+    let refused = run.decide_write(put("k", "2", Clock::default())).await;
     assert_eq!(refused, Err(Fault::StorageFull));
     assert_eq!(built(&run).await, before);
 }
@@ -161,9 +161,9 @@ async fn p7_a_delete_is_forgotten_only_in_exactly_the_state_that_was_agreed_on()
     let (_engine, run) = always();
     let mut left = Vec::new();
     for name in ["same", "newer", "live"] {
-        let (minted, _) = run.put(name, Clock::default()).await;
+        let (applied, _) = run.put(name, Clock::default()).await;
         if name != "live" {
-            let deleted = minted_of(run.mint(delete(name, minted.answer)).await);
+            let deleted = applied_of(run.decide_write(delete(name, applied.answer)).await);
             left.push((key(name), deleted));
         }
     }
@@ -172,7 +172,9 @@ async fn p7_a_delete_is_forgotten_only_in_exactly_the_state_that_was_agreed_on()
     left.push((key("absent"), encode_state(&written(7, 1, 1))));
     let seen = run.state("newer").unwrap().context;
     let (again, _) = run.put("newer", seen.into()).await;
-    run.mint(delete("newer", again.answer)).await.unwrap();
+    run.decide_write(delete("newer", again.answer))
+        .await
+        .unwrap();
     built(&run).await;
     assert_eq!(run.keeper.send(Reap(left)).await.unwrap(), Ok(2));
     assert_eq!(run.state("same"), None);
@@ -189,6 +191,6 @@ async fn p7_a_delete_is_forgotten_only_in_exactly_the_state_that_was_agreed_on()
     assert_eq!(dot.n, 1, "a forgotten record begins a new epoch");
 }
 
-fn minted_of(reply: Result<MintReply, Fault>) -> bytes::Bytes {
-    minted(reply.unwrap()).state
+fn applied_of(reply: Result<DecideReply, Fault>) -> bytes::Bytes {
+    applied(reply.unwrap()).state
 }

@@ -218,7 +218,7 @@ async fn draining_finishes_what_waits_and_leaves_a_whole_store() {
     assert_eq!((last.unwrap(), drained.unwrap()), (Ok(()), Ok(())));
     let late = first.keeper.send(write("b", &written(7, 1, 1))).await;
     assert_eq!(late.unwrap(), Err(Fault::Overloaded));
-    let late = first.mint(put("b", "1", Clock::default())).await;
+    let late = first.decide_write(put("b", "1", Clock::default())).await;
     assert_eq!(late, Err(Fault::Overloaded));
     assert_eq!(first.keeper.send(CloseStore).await.unwrap(), Ok(()));
 
@@ -275,10 +275,10 @@ async fn the_local_reader_sees_what_was_acknowledged_and_refuses_as_the_ring_say
         key: key(name),
         context: context(),
     };
-    let (minted, _) = run.put("k", Clock::default()).await;
+    let (applied, _) = run.put("k", Clock::default()).await;
     assert_eq!(
         reader.send(read("k")).await.unwrap(),
-        Ok(Some(minted.state))
+        Ok(Some(applied.state))
     );
     assert_eq!(reader.send(read("absent")).await.unwrap(), Ok(None));
     let mut stale = read("k");

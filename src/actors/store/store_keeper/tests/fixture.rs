@@ -16,7 +16,7 @@ use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::store_keeper::{Apply, StoreKeeper, StoreOp, StoreParts};
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::replica::{
-    Ahead, MintReply, Minted, ReplicaContext, ReplicaMint, ReplicaWrite,
+    Ahead, AppliedWrite, DecideReply, ReplicaContext, ReplicaDecide, ReplicaWrite,
 };
 use crate::actors::view::ring_view::{RingPublisher, View};
 use crate::dynamo::key::{Key, Partition};
@@ -25,7 +25,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::{
-    Actor as Writer, Body, Clock, Context, Dot, Mint, RequestId, Sibling, State, WriteKind,
+    Actor as Writer, Body, Clock, Context, DecideRequest, Dot, RequestId, Sibling, State, WriteKind,
 };
 use crate::storage::{
     Counts, Disk, Durability, Engine, EngineError, Entry, EpochLease, HintTally, Identity,
@@ -274,12 +274,12 @@ pub(super) fn context() -> ReplicaContext {
 }
 
 /// A put of a value that has seen what the context says.
-pub(super) fn put(text: &str, value: &'static str, seen: Clock) -> ReplicaMint {
+pub(super) fn put(text: &str, value: &'static str, seen: Clock) -> ReplicaDecide {
     static LAST: AtomicUsize = AtomicUsize::new(0);
     let id = LAST.fetch_add(1, Ordering::SeqCst) as u128;
-    ReplicaMint {
+    ReplicaDecide {
         key: key(text),
-        mint: Mint {
+        write: DecideRequest {
             kind: WriteKind::Put,
             seen,
             exact: false,
@@ -301,10 +301,10 @@ pub(super) fn apply(ops: Vec<StoreOp>) -> Apply {
     }
 }
 
-pub(super) fn delete(text: &str, seen: Clock) -> ReplicaMint {
+pub(super) fn delete(text: &str, seen: Clock) -> ReplicaDecide {
     let mut request = put(text, "", seen);
-    request.mint.kind = WriteKind::Delete;
-    request.mint.body = Body::Tombstone;
+    request.write.kind = WriteKind::Delete;
+    request.write.body = Body::Tombstone;
     request
 }
 
@@ -339,19 +339,22 @@ pub(super) fn written(incarnation: u64, epoch: u64, n: u64) -> State {
 }
 
 impl Run {
-    pub(super) async fn mint(&self, request: ReplicaMint) -> Result<MintReply, Fault> {
+    pub(super) async fn decide_write(&self, request: ReplicaDecide) -> Result<DecideReply, Fault> {
         self.keeper.send(request).await.unwrap()
     }
 
     /// A put that must succeed, and the dot it got.
-    pub(super) async fn put(&self, text: &str, seen: Clock) -> (Minted, Dot) {
-        let reply = self.mint(put(text, "1", seen.clone())).await.unwrap();
-        let minted = minted(reply);
-        let state = decode_state(&minted.state).unwrap();
+    pub(super) async fn put(&self, text: &str, seen: Clock) -> (AppliedWrite, Dot) {
+        let reply = self
+            .decide_write(put(text, "1", seen.clone()))
+            .await
+            .unwrap();
+        let applied = applied(reply);
+        let state = decode_state(&applied.state).unwrap();
         let mut dots = state.siblings.iter().map(|s| s.dot);
-        let own = |dot: &Dot| minted.answer.seen.covers(*dot) && !seen.seen.covers(*dot);
+        let own = |dot: &Dot| applied.answer.seen.covers(*dot) && !seen.seen.covers(*dot);
         let dot = dots.find(own).unwrap();
-        (minted, dot)
+        (applied, dot)
     }
 
     pub(super) fn state(&self, text: &str) -> Option<State> {
@@ -361,9 +364,9 @@ impl Run {
 }
 
 #[track_caller]
-pub(super) fn minted(reply: MintReply) -> Minted {
-    let MintReply::Minted(minted) = reply else {
-        panic!("not minted: {reply:?}")
+pub(super) fn applied(reply: DecideReply) -> AppliedWrite {
+    let DecideReply::Applied(applied) = reply else {
+        panic!("not decided: {reply:?}")
     };
-    minted
+    applied
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::fixture::{FakeEngine, HINT_LIMIT, Run, key, minted, put, run, write, written};
+use super::fixture::{FakeEngine, HINT_LIMIT, Run, applied, key, put, run, write, written};
 use crate::actors::store::store_keeper::{DropHints, GetStoreStatus, HintStatus};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::quorum::Fault;
@@ -47,10 +47,10 @@ impl Run {
         self.keeper.send(hint).await.unwrap()
     }
 
-    async fn mint_hint(&self, text: &str, number: u16) -> Dot {
-        let mut mint = put(text, "1", Clock::default());
-        mint.context.set = for_node(number);
-        let done = minted(self.mint(mint).await.unwrap());
+    async fn decide_hint(&self, text: &str, number: u16) -> Dot {
+        let mut write = put(text, "1", Clock::default());
+        write.context.set = for_node(number);
+        let done = applied(self.decide_write(write).await.unwrap());
         let dots: Vec<Dot> = done
             .answer
             .seen
@@ -108,8 +108,8 @@ async fn hints_are_merged_by_target_and_never_mixed_with_records() {
     assert_eq!(engine.counted(), before, "a known state costs nothing");
     // The node becomes an owner: its record begins empty, whatever it keeps for others.
     publish(&run, &["n1", "n2", "n3"]);
-    let (minted, _) = run.put("k", Clock::default()).await;
-    assert_eq!(minted.siblings, 1);
+    let (applied, _) = run.put("k", Clock::default()).await;
+    assert_eq!(applied.siblings, 1);
     assert_eq!(run.sums().await, sums);
 }
 
@@ -120,7 +120,7 @@ async fn p2_no_two_writes_of_a_node_share_a_dot_in_hints_and_records() {
     let (_, run) = owned_by(&["n2", "n3", "n4"]);
     let mut dots = Vec::new();
     for number in [2, 2, 3] {
-        dots.push(run.mint_hint("k", number).await);
+        dots.push(run.decide_hint("k", number).await);
     }
     assert_eq!((dots[0].actor, dots[0].n, dots[1].n), (dots[1].actor, 1, 2));
     let state = run
@@ -131,9 +131,9 @@ async fn p2_no_two_writes_of_a_node_share_a_dot_in_hints_and_records() {
         .remove(0)
         .1;
     run.drop_hint(2, "k", state).await.unwrap();
-    dots.push(run.mint_hint("k", 2).await);
+    dots.push(run.decide_hint("k", 2).await);
     run.hint("l", 2, &written(7, 1, 1)).await.unwrap();
-    dots.push(run.mint_hint("l", 2).await);
+    dots.push(run.decide_hint("l", 2).await);
     publish(&run, &["n1", "n2", "n3"]);
     for _ in 0..2 {
         dots.push(run.put("k", Clock::default()).await.1);
@@ -184,11 +184,11 @@ async fn hints_beyond_their_bound_are_refused_and_records_are_not() {
     run.hint("b", 3, &long(2)).await.unwrap();
     assert_eq!(run.hint("c", 2, &long(3)).await, Err(Fault::HintsFull));
     assert_eq!(run.hint("a", 2, &long(3)).await, Err(Fault::HintsFull));
-    let mut mint = put("c", "1", Clock::default());
-    mint.mint.body = Body::Value(vec![b'1'; 400].into());
+    let mut asked = put("c", "1", Clock::default());
+    asked.write.body = Body::Value(vec![b'1'; 400].into());
     publish(&run, &["n2", "n3", "n4"]);
-    mint.context.set = for_node(2);
-    assert_eq!(run.mint(mint).await, Err(Fault::HintsFull));
+    asked.context.set = for_node(2);
+    assert_eq!(run.decide_write(asked).await, Err(Fault::HintsFull));
     publish(&run, &["n1", "n2", "n3"]);
     assert_eq!((run.hinted("a"), run.hinted("c")), (Some(long(1)), None));
     let bytes: u64 = run.sums().await.iter().map(|(_, _, bytes)| bytes).sum();
@@ -205,16 +205,16 @@ async fn hints_and_their_sums_survive_a_restart_and_a_full_disk() {
         first.hint(text, 2, &written(7, 1, 1)).await.unwrap();
     }
     let before = first.sums().await;
-    let minted_first = first.mint_hint("c", 3).await;
+    let first_actor = first.decide_hint("c", 3).await;
     let again = run(engine.clone(), Durability::Always);
     publish(&again, &["n2", "n3", "n4"]);
     assert_eq!(again.hinted("a"), Some(written(7, 1, 1)));
     let sums = again.sums().await;
     assert_eq!((&sums[..1], sums.len()), (&before[..], 2));
-    let next = again.mint_hint("c", 3).await;
+    let next = again.decide_hint("c", 3).await;
     assert_eq!(
         (next.actor, next.n),
-        (minted_first.actor, 2),
+        (first_actor.actor, 2),
         "it knows its own hint"
     );
     engine.failure.store(1, Ordering::SeqCst);

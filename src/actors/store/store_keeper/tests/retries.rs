@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use tokio::time::advance;
 
-use super::fixture::{minted, put, write, written};
+use super::fixture::{applied, put, write, written};
 use super::hints::owned_by;
-use crate::actors::view::replica::ReplicaMint;
+use crate::actors::view::replica::ReplicaDecide;
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::version::{Actor, Bounds, Clock, Reason, decide};
 
-fn keyed(seen: Clock) -> ReplicaMint {
-    let mut mint = put("k", "1", seen);
-    mint.mint.remember = Some(Reason::Keyed);
-    mint
+fn keyed(seen: Clock) -> ReplicaDecide {
+    let mut asked = put("k", "1", seen);
+    asked.write.remember = Some(Reason::Keyed);
+    asked
 }
 
 /// P3. An owner is lost after it has decided a write, and the balancer repeats that here.
@@ -30,9 +30,9 @@ async fn p3_a_write_that_a_lost_owner_may_have_done_is_remembered_however_many_f
             30 => run.health.of(&id("n3")).answered(Duration::ZERO),
             _ => {}
         }
-        let mint = keyed(seen);
-        ids.push(mint.mint.request.id);
-        seen = minted(run.mint(mint).await.unwrap()).answer;
+        let asked = keyed(seen);
+        ids.push(asked.write.request.id);
+        seen = applied(run.decide_write(asked).await.unwrap()).answer;
     }
     let state = run.state("k").unwrap();
     let retried = state
@@ -53,12 +53,12 @@ async fn p3_a_write_that_a_lost_owner_may_have_done_is_remembered_however_many_f
 async fn p3_a_write_that_comes_late_is_remembered_however_many_follow_at_once() {
     tokio::time::pause();
     let (_, run) = owned_by(&["n1", "n2", "n3"]);
-    let before = minted(run.mint(keyed(Clock::default())).await.unwrap());
+    let before = applied(run.decide_write(keyed(Clock::default())).await.unwrap());
     advance(Duration::from_millis(400)).await;
     let again = keyed(before.answer);
     let mut silent = written(7, 1, 1);
-    silent.siblings[0].request = again.mint.request;
-    let mut seen = minted(run.mint(again).await.unwrap()).answer;
+    silent.siblings[0].request = again.write.request;
+    let mut seen = applied(run.decide_write(again).await.unwrap()).answer;
     let other = Actor {
         incarnation: Incarnation(8),
         epoch: 1,
@@ -67,11 +67,11 @@ async fn p3_a_write_that_comes_late_is_remembered_however_many_follow_at_once() 
         advance(Duration::from_millis(200)).await;
         let next = keyed(seen);
         seen = if i % 2 == 0 {
-            minted(run.mint(next).await.unwrap()).answer
+            applied(run.decide_write(next).await.unwrap()).answer
         } else {
             let state = run.state("k").unwrap();
             let elsewhere =
-                decide(&state, Some(other), &next.mint, Bounds::NONE, || other).unwrap();
+                decide(&state, Some(other), &next.write, Bounds::NONE, || other).unwrap();
             let copy = run.keeper.send(write("k", &elsewhere.state)).await.unwrap();
             assert_eq!(copy, Ok(()));
             elsewhere.answer

@@ -53,7 +53,8 @@ impl Upgraded {
                 ..self.0.hello()
             };
             if self.0.admit(&hello).is_ok() {
-                self.0.handle(LifecycleEvent::Heard(Box::new(hello)));
+                self.0
+                    .handle(LifecycleEvent::HelloReceived(Box::new(hello)));
             }
         }
         let now = self.0.now + Duration::from_secs(1);

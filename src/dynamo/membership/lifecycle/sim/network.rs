@@ -142,7 +142,7 @@ impl Sim {
         match body {
             Body::Hello(hello) => self.greeted(&from, &to, hello),
             Body::HelloBack(Ok(hello)) => {
-                self.tell(&to, LifecycleEvent::Heard(Box::new(hello)), None);
+                self.tell(&to, LifecycleEvent::HelloReceived(Box::new(hello)), None);
             }
             Body::HelloBack(Err(why)) => self.tell(&to, LifecycleEvent::Refused(why), None),
             Body::Fetch => {
@@ -188,7 +188,7 @@ impl Sim {
         let process = self.hosts.get_mut(at).unwrap().process.as_mut();
         let admitted = process.unwrap().life.admit(&hello);
         if admitted.is_ok() {
-            self.tell(at, LifecycleEvent::Heard(Box::new(hello)), None);
+            self.tell(at, LifecycleEvent::HelloReceived(Box::new(hello)), None);
         }
         let life = &self.hosts[at].process.as_ref().unwrap().life;
         let answer = admitted.map(|()| life.hello());

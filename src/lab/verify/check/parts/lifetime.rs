@@ -110,9 +110,9 @@ impl ValuePart<'_> {
         // a write that has not heard of it finds the key expired, and replaces it.
         for renewal in writes().filter(|o| o.ttl.is_some() && is_firm(o)) {
             if self.is_unique && is_shown(self.name, renewal) && renewal.completed < end {
-                let has_heard =
+                let knows_renewal =
                     |o: &Operation| o.strict && o.clock.is_none() && renewal.completed < o.invoked;
-                let unaware = writes().filter(|o| o.op != ClientAction::Get && !has_heard(o));
+                let unaware = writes().filter(|o| o.op != ClientAction::Get && !knows_renewal(o));
                 let is_late = |o: &&Operation| horizon(o).max(o.completed) > end;
                 let late = unaware.filter(is_late).filter(|o| !is_shown(self.name, o));
                 end = end.max(late.map(|o| o.invoked).fold(promised(renewal), u64::min));
@@ -126,7 +126,7 @@ impl ValuePart<'_> {
         let all = operations.iter().copied().filter(|o| states_lifetime(o));
         let lifetimes: Vec<&Operation> = all.filter(|o| o.invoked < answer.completed).collect();
         let end = if self.writer.ttl.is_some() {
-            self.own_end(&lifetimes)
+            self.own_expiry(&lifetimes)
         } else if self.writer.op != ClientAction::Patch {
             u64::MAX
         } else if self.birth.knew_lifetime {
@@ -141,7 +141,7 @@ impl ValuePart<'_> {
     }
 
     /// The latest end of a part that was written with a lifetime.
-    fn own_end(&self, lifetimes: &[&Operation]) -> u64 {
+    fn own_expiry(&self, lifetimes: &[&Operation]) -> u64 {
         let own = last_end(self.writer);
         // A replica that has missed the write may still renew a longer life that the write replaced.
         let for_others = end_of_life(own, lifetimes);

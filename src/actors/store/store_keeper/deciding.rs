@@ -2,42 +2,42 @@
 
 use super::batch::{GroupCommit, Stop};
 use super::store::StagedRecord;
-use crate::actors::view::replica::{MintReply, Minted};
+use crate::actors::view::replica::{AppliedWrite, DecideReply};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Level;
 use crate::dynamo::version::{
-    Actor, Body, Bounds, Clock, Condition, Decided, KeyCommand, Mint, Occasion, Reason, State,
-    ValueChange, WriteKind, known,
+    Actor, Body, Bounds, Circumstances, Clock, Condition, DecideRequest, Decided, KeyCommand,
+    Reason, State, ValueChange, WriteKind, known,
 };
 use crate::limits::{ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX, VALUE_BYTES};
 use crate::script::Script;
 
 impl GroupCommit<'_> {
-    pub(super) fn mint_on(
+    pub(super) fn decide_on(
         &mut self,
         (key, entry): (&Key, &mut StagedRecord),
-        mint: &Mint,
+        write: &DecideRequest,
         is_remote: bool,
-    ) -> Result<MintReply, Stop> {
+    ) -> Result<DecideReply, Stop> {
         entry.check_undamaged()?;
         let members = self.view.ring.iter().flat_map(|ring| &ring.members);
-        let members = members.filter(|_| mint.remember == Some(Reason::Keyed));
+        let members = members.filter(|_| write.remember == Some(Reason::Keyed));
         let losses = members.filter_map(|member| self.store.health.of(&member.id).lost_since());
-        let occasion = Occasion {
+        let circumstances = Circumstances {
             key: key.hash(),
-            bounds: self.bounds(key, &entry.state, mint)?,
+            bounds: self.bounds(key, &entry.state, write)?,
             now: self.store.age(self.now),
             is_remote,
             lost_since: losses.max().map(|lost| self.store.age(lost)),
         };
-        let merged = mint.merged.as_ref().map(|merged| &merged.context);
-        for heard in merged.into_iter().chain([&mint.seen.seen]) {
-            self.store.renew_after_rollback(entry, heard)?;
+        let merged = write.merged.as_ref().map(|merged| &merged.context);
+        for incoming in merged.into_iter().chain([&write.seen.seen]) {
+            self.store.renew_after_rollback(entry, incoming)?;
         }
         let (incarnation, epoch) = (self.store.identity.incarnation, self.store.lease_epoch()?);
-        let current = entry.minted.filter(|a| a.incarnation == incarnation);
-        let wraps = wraps(&mint.body, &entry.state);
+        let current = entry.own_actor.filter(|a| a.incarnation == incarnation);
+        let wraps = wraps(&write.body, &entry.state);
         let (lease, requests) = (&mut self.store.lease, &mut self.store.requests);
         let mut opened = None;
         let mut open_epoch = || {
@@ -46,57 +46,58 @@ impl GroupCommit<'_> {
                 Actor { incarnation, epoch }
             })
         };
-        if !mint.terms.commands.is_empty() {
-            let (ring, now) = (self.view.ring.as_ref(), occasion.bounds.now);
+        if !write.terms.commands.is_empty() {
+            let (ring, now) = (self.view.ring.as_ref(), circumstances.bounds.now);
             let mut script = Script {
-                state: known(&entry.state, mint),
-                minted: current,
+                state: known(&entry.state, write),
+                own_actor: current,
                 open_epoch: &mut open_epoch,
-                bounds: occasion.bounds,
+                bounds: circumstances.bounds,
                 rule: &|wanted| {
                     ring.map_or(wanted, |ring| ring.expiry_of(key.as_bytes(), now, wanted))
                 },
-                request: mint.request,
+                request: write.request,
             };
-            let returned = script.run(&mint.terms.commands);
-            entry.set_state(script.state, script.minted);
-            return Ok(MintReply::Minted(Minted {
+            let returned = script.run(&write.terms.commands);
+            entry.set_state(script.state, script.own_actor);
+            return Ok(DecideReply::Applied(AppliedWrite {
                 returned,
                 ..stored(entry, now)
             }));
         }
         Ok(
-            match requests.decide((&entry.state, current), mint, occasion, open_epoch) {
+            match requests.decide((&entry.state, current), write, circumstances, open_epoch) {
                 Ok(decided) => {
-                    MintReply::Minted(minted(entry, decided, wraps, occasion.bounds.now))
+                    DecideReply::Applied(applied(entry, decided, wraps, circumstances.bounds.now))
                 }
-                Err(refused) => MintReply::from(&refused),
+                Err(refused) => DecideReply::from(&refused),
             },
         )
     }
 
     /// The limits of a record, and the cluster's time. A node that does not know the time leaves a
     /// write to the next owner if an expiry could decide it. A late change is refused.
-    fn bounds(&self, key: &Key, record: &State, mint: &Mint) -> Result<Bounds, Fault> {
-        let has_ends = record.has_ends() || mint.merged.as_deref().is_some_and(State::has_ends);
-        let (commands, mut rings) = (&mint.terms.commands, self.view.ring.iter());
-        let has_ends = has_ends
+    fn bounds(&self, key: &Key, record: &State, write: &DecideRequest) -> Result<Bounds, Fault> {
+        let has_expiry =
+            record.has_expiry() || write.merged.as_deref().is_some_and(State::has_expiry);
+        let (commands, mut rings) = (&write.terms.commands, self.view.ring.iter());
+        let has_expiry = has_expiry
             || commands.iter().any(KeyCommand::has_time)
-            || mint.terms.change.as_deref().is_some_and(names_end)
+            || write.terms.change.as_deref().is_some_and(names_expiry)
             || !commands.is_empty()
                 && rings.any(|ring| ring.expiry_of(key.as_bytes(), 0, None).is_some());
         let time = self.store.health.time();
-        let needs_time = has_ends
-            || mint.kind == WriteKind::Change
-            || mint.terms.replaces_until.is_some()
+        let needs_time = has_expiry
+            || write.kind == WriteKind::Change
+            || write.terms.replaces_until.is_some()
             || !record.entries.lifetimes.is_empty();
         let now = needs_time.then(|| time.now()).flatten();
-        if mint.terms.is_too_late(now.unwrap_or(0)) {
+        if write.terms.is_too_late(now.unwrap_or(0)) {
             return Err(Fault::Overloaded);
         }
         let is_judged =
-            mint.kind != WriteKind::Put || mint.exact || mint.terms.condition != Condition::Any;
-        if has_ends && is_judged && now.is_none() {
+            write.kind != WriteKind::Put || write.exact || write.terms.condition != Condition::Any;
+        if has_expiry && is_judged && now.is_none() {
             return Err(Fault::NotReady);
         }
         let level = self.view.level();
@@ -116,7 +117,7 @@ impl GroupCommit<'_> {
     }
 }
 
-fn names_end(change: &ValueChange) -> bool {
+fn names_expiry(change: &ValueChange) -> bool {
     change.expires.or(change.latest).is_some()
 }
 
@@ -137,10 +138,10 @@ fn wraps(body: &Body, state: &State) -> bool {
             .eq(list.iter().filter(is_visible))
 }
 
-fn minted(entry: &mut StagedRecord, decided: Decided, wraps: bool, now: u64) -> Minted {
+fn applied(entry: &mut StagedRecord, decided: Decided, wraps: bool, now: u64) -> AppliedWrite {
     let returned = decided.returned();
-    entry.set_state(decided.state, decided.minted);
-    Minted {
+    entry.set_state(decided.state, decided.own_actor);
+    AppliedWrite {
         answer: decided.answer,
         returned,
         wraps,
@@ -149,8 +150,8 @@ fn minted(entry: &mut StagedRecord, decided: Decided, wraps: bool, now: u64) -> 
 }
 
 /// The report of a record as it is staged.
-fn stored(entry: &mut StagedRecord, now: u64) -> Minted {
-    Minted {
+fn stored(entry: &mut StagedRecord, now: u64) -> AppliedWrite {
+    AppliedWrite {
         state: entry.encode().1.clone(),
         answer: Clock::default(),
         siblings: entry.state.at(now).values().len(),

@@ -1,4 +1,4 @@
-//! Mints whose coordinator has gone to the next owner: not done, or remembered.
+//! Decisions whose coordinator has gone to the next owner: not done, or remembered.
 
 use std::sync::{Arc, Mutex, mpsc};
 
@@ -6,7 +6,7 @@ use actix::Addr;
 use futures_util::FutureExt;
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use super::fixture::{self, Around, FakeEngine, apply, key, minted, put, write, written};
+use super::fixture::{self, Around, FakeEngine, applied, apply, key, put, write, written};
 use crate::actors::store::store_keeper::{COMMIT_OPERATIONS, GetStoreStatus, StoreKeeper, StoreOp};
 use crate::dynamo::version::{Clock, State};
 use crate::storage::Durability;
@@ -58,10 +58,10 @@ impl Held {
 }
 
 #[actix::test]
-async fn a_mint_that_is_durable_when_nobody_waits_any_more_is_remembered_at_once() {
+async fn a_decision_that_is_durable_when_nobody_waits_any_more_is_remembered_at_once() {
     let mut held = Held::start().await;
     let request = put("k", "1", Clock::default());
-    let expected = request.mint.request;
+    let expected = request.write.request;
     let mut asked = Box::pin(held.keeper.send(request));
     assert!(asked.as_mut().now_or_never().is_none());
     held.commit(0, || ()).await;
@@ -82,24 +82,24 @@ async fn a_mint_that_is_durable_when_nobody_waits_any_more_is_remembered_at_once
 }
 
 #[actix::test]
-async fn a_mint_that_is_heard_of_costs_no_second_commit_and_is_not_remembered() {
+async fn a_decision_that_is_confirmed_costs_no_second_commit_and_is_not_remembered() {
     let mut held = Held::start().await;
     let mut asked = Box::pin(held.keeper.send(put("k", "1", Clock::default())));
     assert!(asked.as_mut().now_or_never().is_none());
     held.commit(0, || ()).await;
     held.commit(1, || ()).await;
-    minted(asked.await.unwrap().unwrap());
+    applied(asked.await.unwrap().unwrap());
     let state = held.state("k").await.unwrap();
     assert_eq!((state.siblings.len(), state.remembered.len()), (1, 0));
 }
 
 #[actix::test]
-async fn a_mint_is_not_done_when_nobody_waits_for_it() {
+async fn a_decision_is_not_done_when_nobody_waits_for_it() {
     let mut held = Held::start().await;
     let mut before = Box::pin(held.keeper.send(write("a", &written(7, 1, 1))));
     assert!(before.as_mut().now_or_never().is_none());
     assert_eq!(held.commits.recv().await, Some(1));
-    // Both are taken from the mailbox together; the mint finds no room in the next commit.
+    // Both are taken from the mailbox together; the decision finds no room in the next commit.
     let op = |i: usize| StoreOp::Write(write(&format!("b{i}"), &written(7, 1, 1)).into());
     let ops = (0..COMMIT_OPERATIONS).map(op).collect();
     let mut filling = Box::pin(held.keeper.send(apply(ops)));
