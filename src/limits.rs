@@ -3,6 +3,7 @@
 mod allocator;
 mod memory;
 mod pool;
+mod system;
 mod traffic;
 mod unsent;
 
@@ -15,6 +16,7 @@ use crate::dynamo::key::MAX_KEY_BYTES;
 pub use allocator::{PageReturner, SizedAllocator};
 pub use memory::{MIN_MEMORY, MemoryBudget, MemoryLimits, MemoryPressure};
 pub use pool::{BytePool, PoolCharge, PoolOverdraft, UNCOUNTED_BYTES};
+pub use system::{lower_thread_priority, macos_sysctl};
 pub use traffic::Traffic;
 pub use unsent::{UnsentAnswers, UnsentBytes};
 
@@ -144,6 +146,9 @@ const FILES_OF_A_WORKER: usize = 16;
 /// The most table files that the engine keeps open, if the limit of open files allows it.
 const OPEN_TABLES: usize = 900;
 
+/// The limit of open files that macOS always grants (`OPEN_MAX`). It reports no maximum, but has one.
+const MACOS_OPEN_FILES: u64 = 10_240;
+
 /// The limits. Durations are shown in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Limits {
@@ -272,13 +277,19 @@ pub fn watchers(connections: usize) -> usize {
 pub fn open_files() -> usize {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
-        current: limit.maximum,
+        current: most_open_files(limit),
         ..limit
     };
     let is_raised = setrlimit(Resource::Nofile, raised).is_ok();
     let now = if is_raised { raised } else { limit };
     let now = now.current.and_then(|files| usize::try_from(files).ok());
     now.unwrap_or(usize::MAX)
+}
+
+/// The limit to ask for. Linux always reports a maximum.
+fn most_open_files(limit: Rlimit) -> Option<u64> {
+    let granted = limit.current.map(|files| files.max(MACOS_OPEN_FILES));
+    limit.maximum.or(granted)
 }
 
 /// How many files of its tables the storage engine may keep open.
@@ -326,6 +337,15 @@ mod tests {
         }
         assert_eq!(Limits::within(1024, 4).client_connections, 480);
         assert_eq!(Limits::within(usize::MAX, 4), Limits::default());
+    }
+
+    #[test]
+    fn open_files_are_raised_to_the_maximum_or_else_to_what_macos_grants() {
+        let most = |current, maximum| most_open_files(Rlimit { current, maximum });
+        assert_eq!(most(Some(1024), Some(4096)), Some(4096));
+        assert_eq!(most(Some(1024), Some(524_288)), Some(524_288));
+        assert_eq!(most(Some(256), None), Some(10_240));
+        assert_eq!(most(Some(65_536), None), Some(65_536));
     }
 
     #[test]

@@ -20,7 +20,6 @@ use std::time::Duration;
 use actix::{Actor, Addr, Arbiter};
 use arc_swap::ArcSwapOption;
 use futures_util::future::{join, join_all};
-use rustix::process::setpriority_process;
 use slog::{Logger, crit, error, info, warn};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
@@ -55,7 +54,7 @@ use crate::discovery::{Depart, DiscoveryHandle, Retire};
 use crate::dynamo::membership::lifecycle::{Expect, Me, Refusal};
 use crate::dynamo::membership::rollback_detection::Boot;
 use crate::dynamo::ring::{ClusterId, Member};
-use crate::limits::Traffic;
+use crate::limits::{Traffic, lower_thread_priority};
 use crate::logging::LogControl;
 use crate::security::peers::PeerIdentity;
 use crate::storage::{
@@ -303,10 +302,7 @@ impl Node {
 fn low_priority_thread() -> Arbiter {
     const NICE: i32 = 10;
     let arbiter = Arbiter::new();
-    // `None` means the calling thread. A refusal is ignored.
-    arbiter.spawn_fn(|| {
-        let _changed = setpriority_process(None, NICE);
-    });
+    arbiter.spawn_fn(|| lower_thread_priority(NICE));
     arbiter
 }
 

@@ -320,7 +320,8 @@ fn seeds(settings: &Settings, own: &Listener) -> Result<(Vec<String>, FoundingRu
 
 /// The host name, or an empty string if it is unavailable.
 fn machine_name() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let system = rustix::system::uname();
+    let name = system.nodename().to_str().unwrap_or_default();
     name.trim().to_ascii_lowercase()
 }
 

@@ -3,7 +3,8 @@
 //! mimalloc is faster for the many small blocks that another thread frees, and it returns a very large
 //! block whole. But it keeps blocks of the sizes between in runs of up to 4 MiB for each size and thread,
 //! and one live block holds its run. With values of mixed sizes, such runs held a third of `--memory` on
-//! an idle node. So those blocks go to glibc, which can return every free page.
+//! an idle node. So those blocks go to glibc, which can return every free page. Without glibc, as on
+//! macOS, mimalloc takes all sizes.
 
 #![expect(unsafe_code, reason = "an allocator has no safe interface")]
 

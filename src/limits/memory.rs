@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::Serialize;
 
+use super::macos_sysctl;
+
 const MIB: u64 = 1024 * 1024;
 
 /// The least memory in which a node can serve the largest requests.
@@ -163,7 +165,12 @@ pub struct MemoryLimits {
 impl MemoryLimits {
     /// The limits of this process.
     pub fn current() -> Self {
-        Self::read(|path| std::fs::read_to_string(path).ok())
+        let limits = Self::read(|path| std::fs::read_to_string(path).ok());
+        let on_macos = || macos_sysctl("hw.memsize")?.parse().ok();
+        Self {
+            machine: limits.machine.or_else(on_macos),
+            ..limits
+        }
     }
 
     /// The most bytes that the process can get.

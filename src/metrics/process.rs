@@ -22,7 +22,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Reads this process's figures. Unavailable ones are zero.
+    /// Reads this process's figures. Unavailable ones are zero, as all are on macOS.
     pub fn look() -> Self {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let mut process = Self::parse(
@@ -37,7 +37,7 @@ impl Process {
         process
     }
 
-    /// Reads the resident memory alone, which takes a few microseconds.
+    /// Reads the resident memory alone, which takes a few microseconds. `None` on macOS.
     pub fn resident() -> Option<u64> {
         let pages = fs::read_to_string("/proc/self/statm").ok()?;
         let pages: u64 = pages.split_whitespace().nth(1)?.parse().ok()?;

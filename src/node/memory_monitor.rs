@@ -58,7 +58,7 @@ impl MemoryMonitor {
             self.allocator.return_free_pages();
             resident = Process::resident();
         }
-        // The read fails while the process has no free file descriptor.
+        // The read fails while the process has no free file descriptor, and always on macOS.
         match resident {
             Some(resident) => self.react(resident),
             None => self.clients.resume_reading(),

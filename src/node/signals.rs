@@ -1,6 +1,7 @@
 //! Signals and file changes that a running node reacts to.
 
 use std::io;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,9 +85,31 @@ impl Signals {
 }
 
 fn is_hang_up_ignored() -> bool {
+    if !cfg!(target_os = "linux") {
+        return survives_hang_up(&mut Command::new("/bin/sh"));
+    }
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
     // SIGHUP is signal 1, and has the lowest bit.
     ignored.is_some_and(|mask| mask & 1 == 1)
+}
+
+/// Whether a shell survives its own SIGHUP. A child inherits an ignored signal, so this finds the
+/// disposition without `/proc`.
+fn survives_hang_up(shell: &mut Command) -> bool {
+    let ended = shell.args(["-c", "kill -HUP $$"]).output();
+    ended.is_ok_and(|ended| ended.status.success())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shell_survives_a_hang_up_only_if_its_parent_ignores_it() {
+        assert!(survives_hang_up(Command::new("nohup").arg("/bin/sh")));
+        let survives = survives_hang_up(&mut Command::new("/bin/sh"));
+        assert_eq!(survives, is_hang_up_ignored());
+    }
 }

@@ -4,8 +4,6 @@ use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use rustix::fs::{FsWord, StatVfsMountFlags, statfs, statvfs};
-
 use crate::text;
 
 /// Shortest secret in bytes.
@@ -13,9 +11,6 @@ pub const MIN_SECRET_BYTES: usize = 16;
 
 /// A shorter secret can be guessed offline from a recorded clock.
 const GOOD_SECRET_BYTES: usize = 32;
-
-/// The Linux magic numbers of the in-memory file systems tmpfs and ramfs.
-const IN_MEMORY: [FsWord; 2] = [0x0102_1994, 0x8584_58F6];
 
 /// Secret bytes. `Debug` hides them.
 #[derive(Clone, PartialEq, Eq)]
@@ -119,8 +114,17 @@ pub fn is_short(flag: &str, path: &Path, secrets: &[Secret]) -> Option<String> {
 /// Whether the file is on a read-only in-memory mount, as the secrets of Kubernetes, Swarm and
 /// systemd are. Only processes with that mount can read it, so its mode does not matter. A file on
 /// a disk is visible to other users, even if a container mounts it read-only.
+#[cfg(target_os = "linux")]
 fn is_mounted_for_us(path: &Path) -> bool {
+    use rustix::fs::{FsWord, StatVfsMountFlags, statfs, statvfs};
+    /// The Linux magic numbers of the in-memory file systems tmpfs and ramfs.
+    const IN_MEMORY: [FsWord; 2] = [0x0102_1994, 0x8584_58F6];
     let in_memory = statfs(path).is_ok_and(|of| IN_MEMORY.contains(&of.f_type));
     let read_only = |flags: StatVfsMountFlags| flags.contains(StatVfsMountFlags::RDONLY);
     in_memory && statvfs(path).is_ok_and(|of| read_only(of.f_flag))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn is_mounted_for_us(_path: &Path) -> bool {
+    false
 }

@@ -11,6 +11,7 @@ mod foreign;
 mod journal;
 mod layout;
 mod merge;
+mod open_journals;
 mod open_snapshots;
 mod opened;
 mod options;
@@ -25,20 +26,19 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, TryLockError};
 use std::thread;
-use std::time::Duration;
 
 use bytes::Bytes;
 use fjall::UserValue;
-use rustix::process::setpriority_process;
 
 use super::engine::not_a_key;
 use super::{Disk, Engine, EngineError, Entry, KeySource, Mutation, Sync, Visitor, keys};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
-use crate::limits::MemoryBudget;
+use crate::limits::{MemoryBudget, lower_thread_priority};
 use compaction::Compaction;
 use failure::from_io;
 pub(super) use failure::is_full;
+use open_journals::await_closed;
 use opened::{NICE, Opened};
 pub use space::free_space;
 
@@ -163,34 +163,12 @@ fn open(
     share: Option<f32>,
 ) -> Result<Opened, EngineError> {
     let opening = || {
-        let _changed = setpriority_process(None, NICE);
+        lower_thread_priority(NICE);
         journal::inspect(path)?;
         Opened::open(path, no_workers, memory, share)
     };
     let opened = thread::scope(|scope| scope.spawn(opening).join());
     opened.unwrap_or_else(|panic| resume_unwind(panic))
-}
-
-/// Waits until this process has closed all journals of the folder. The engine's threads report
-/// their end shortly before they close the journal.
-fn await_closed(folder: &Path) -> Result<(), EngineError> {
-    const ATTEMPTS: usize = 1000;
-    const PAUSE: Duration = Duration::from_millis(1);
-    let folder = folder.canonicalize().map_err(from_io)?;
-    let is_ours = |path: PathBuf| {
-        path.starts_with(&folder) && path.extension().is_some_and(|extension| extension == "jnl")
-    };
-    for _ in 0..ATTEMPTS {
-        let open = std::fs::read_dir("/proc/self/fd").map_err(from_io)?;
-        let mut paths = open
-            .flatten()
-            .filter_map(|file| file.path().read_link().ok());
-        if !paths.any(is_ours) {
-            return Ok(());
-        }
-        thread::sleep(PAUSE);
-    }
-    Err(closed())
 }
 
 /// The error while the database is reopening.

@@ -11,10 +11,12 @@ use fnv::FnvHasher;
 
 use super::identity::{IdentityError, VERSION, fixed_fields, with_checksum};
 use super::{Engine, Mutation};
+use crate::limits::macos_sysctl;
 
 const PLACE: &str = "place";
 /// A random id that changes at every boot of the machine.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+const MACOS_BOOT_ID: &str = "kern.bootsessionuuid";
 
 /// The physical location of a data directory. All zeros if there is no directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -33,7 +35,9 @@ impl Place {
         let created = created.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
         let created = created.map_or(0, |at| u64::try_from(at.as_nanos()).unwrap_or(u64::MAX));
         let mut machine = FnvHasher::default();
-        machine.write(&std::fs::read(BOOT_ID).unwrap_or_default());
+        let on_macos = || macos_sysctl(MACOS_BOOT_ID).map(String::into_bytes);
+        let boot = std::fs::read(BOOT_ID).ok().or_else(on_macos);
+        machine.write(&boot.unwrap_or_default());
         Self {
             file: (file.ino(), created),
             mount: (file.dev(), machine.finish()),

@@ -131,6 +131,7 @@ impl StoreKeeper {
         parts.records.publish_hint_targets(&hints);
         let thread = Arbiter::new();
         // For `top -H`, since this thread is the first to saturate.
+        #[cfg(target_os = "linux")]
         thread.spawn_fn(|| {
             let _renamed = rustix::thread::set_name(c"store-keeper");
         });

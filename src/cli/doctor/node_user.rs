@@ -6,7 +6,6 @@ use std::path::Path;
 use std::process::Command;
 
 use rustix::process::{Gid, Uid, geteuid};
-use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 
 use crate::config::{Config, Settings};
 
@@ -40,10 +39,17 @@ pub(super) fn can_read(settings: Settings, data_dir: &Path) -> Option<Result<Str
 }
 
 /// Gives the calling thread the rights of a user. The first group is the primary one.
+#[cfg(target_os = "linux")]
 fn become_user(user: Uid, groups: &[Gid]) -> io::Result<()> {
+    use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
     set_thread_groups(groups)?;
     set_thread_gid(*groups.first().ok_or(io::ErrorKind::NotFound)?)?;
     Ok(set_thread_uid(user)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn become_user(_user: Uid, _groups: &[Gid]) -> io::Result<()> {
+    Err(io::Error::other("this check requires Linux"))
 }
 
 /// The output of `id` for a user; `None` if the machine lacks the program or the user.

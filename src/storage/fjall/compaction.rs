@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
 use fjall::AbstractTree;
-use rustix::process::setpriority_process;
 
 use super::blobs::FileSizes;
 use super::failure::from_io;
 use super::merge::merge_all;
 use super::opened::{NICE, Opened};
+use crate::limits::lower_thread_priority;
 use crate::storage::{EngineError, Mutation, Sync};
 
 /// A compaction that was abandoned for writes is tried again after this many steps, which are a
@@ -52,7 +52,7 @@ impl Compaction {
                 let stopped = Arc::clone(&stop);
                 let merging = thread::Builder::new().name("compaction".to_owned());
                 let merging = merging.spawn(move || {
-                    let _changed = setpriority_process(None, NICE);
+                    lower_thread_priority(NICE);
                     merge_all(&records, stopped)
                 });
                 Self::Merging(merging.map_err(from_io)?, stop)

@@ -14,7 +14,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
+use rustix::fs::{SeekFrom, seek};
 
 use super::failure::is_full;
 use super::journal;
@@ -38,7 +38,7 @@ pub(super) struct Preallocator {
     folder: PathBuf,
     /// The preallocated bytes, as far as they are known.
     ready: AtomicU64,
-    /// Whether the file system supports preallocation.
+    /// Whether the file system supports preallocation. That of macOS does not: it copies on write.
     works: AtomicBool,
 }
 
@@ -48,7 +48,7 @@ impl Preallocator {
         Self {
             folder: folder.to_owned(),
             ready: AtomicU64::new(0),
-            works: AtomicBool::new(true),
+            works: AtomicBool::new(cfg!(target_os = "linux")),
         }
     }
 
@@ -84,7 +84,7 @@ impl Preallocator {
             ready + largest(|size| fill_hole(&file, hole, size.min(room)))?
         } else if ends_with_a_batch(&file, end)? {
             let behind = |size| {
-                fallocate(&file, FallocateFlags::KEEP_SIZE, end, size as u64)?;
+                allocate_beyond_end(&file, end, size as u64)?;
                 Ok(size)
             };
             // The rest of the last block is already allocated.
@@ -97,6 +97,18 @@ impl Preallocator {
         let is_current = newest(&self.folder)?.as_ref() == Some(&journal);
         Ok(if is_current { ready } else { 0 })
     }
+}
+
+/// Allocates blocks without changing the length of the file.
+#[cfg(target_os = "linux")]
+fn allocate_beyond_end(file: &File, end: u64, size: u64) -> io::Result<()> {
+    use rustix::fs::{FallocateFlags, fallocate};
+    Ok(fallocate(file, FallocateFlags::KEEP_SIZE, end, size)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn allocate_beyond_end(_file: &File, _end: u64, _size: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Fills the largest of [`SIZES`] that fits on the disk.

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rustix::process::setpriority_process;
 use slog::{Logger, info, warn};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
@@ -12,7 +11,7 @@ use super::LocalRecords;
 use crate::actors::view::backup_holds::{BackupHolds, HOLD_TIME};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
-use crate::limits::Traffic;
+use crate::limits::{Traffic, lower_thread_priority};
 use crate::storage::{EngineSnapshot, begin_backup};
 use crate::wire::backup::{BLOCK_BYTES, BackupBlock, BackupHead, BackupTotals, StoredItem};
 use crate::wire::record::record_parts;
@@ -119,7 +118,7 @@ impl LocalRecords {
         blocks: &mpsc::Sender<Bytes>,
         log: &Logger,
     ) {
-        let _changed = setpriority_process(None, NICE);
+        lower_thread_priority(NICE);
         info!(log, "backup started"; "event.action" => "backup-started",
             "quorate.ring.epoch" => head.epoch);
         match self.send_snapshot(head, items, blocks) {
