@@ -1,7 +1,7 @@
 # The project's commands. `make test` changes nothing in the project; `make fix` does.
 
 .PHONY: test test-quick test-components test-clients test-redis-more test-packages lint fix bench faults soak mutants \
-	image pictures bench-large deny first-steps packages tools programs rust
+	image pictures bench-large deny first-steps check-macos packages tools programs rust
 
 # What the tests drive beside Quorate itself: the program, and the Debian package it comes in.
 PROGRAMS = ip:iproute2 nft:nftables faketime:faketime strace:strace curl:curl \
@@ -119,6 +119,15 @@ pictures: tools
 # The README's way from a fresh clone to an application, as written and timed. Needs its ports, 8080 to 8102.
 first-steps:
 	packaging/first-steps.sh
+
+# Type-checks the program for macOS on any system; it links and runs nothing. The two settings
+# skip the build scripts that need a C compiler for macOS. Each is named by its crate's `links` key.
+MACOS = aarch64-apple-darwin
+check-macos:
+	rustup target add $(MACOS)
+	cargo check --locked --target $(MACOS) \
+		--config 'target.$(MACOS).mimalloc.rustc-cfg=[]' \
+		--config 'target.$(MACOS).ring_core_0_17_14_.rustc-cfg=[]'
 
 # Checks the licences and sources of all dependencies. Add `advisories` to CHECKS on a machine that
 # can download the RustSec database.
