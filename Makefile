@@ -95,7 +95,7 @@ faults: rust
 
 # Half an hour of mixed faults under all workloads; SEED=n repeats a run.
 MINUTES = 30
-NEMESIS = kill,pause,partition,wipe,clock,join,leave,replace,forget,reshape,kill-during-write,kill-during-move,partition-during-move
+NEMESIS = kill,pause,partition,split,wipe,clock,join,leave,replace,forget,reshape,kill-during-write,kill-during-move,partition-during-move
 soak: tools
 	cargo test --features extra --test model forgets
 	cargo test --features extra --lib simulation
