@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::text::string_of;
 use crate::dynamo::version::{
-    CommandError, FieldValue, HeldValue, KeyContent, Shape, ShownValue, State,
+    CommandError, FieldValue, HeldValue, KeyContent, Shape, ShownValue, State, ValueType,
 };
 use crate::mutant::Mutant;
 use crate::wire::value::json;
@@ -14,7 +14,17 @@ use crate::wire::value::json;
 pub(super) fn latest(state: &State) -> Option<ShownValue<'_>> {
     let values = state.values().into_iter();
     let latest = values.max_by_key(|value| (value.written, value.dot))?;
-    let is_hidden = latest.written < state.expired_stamp();
+    // A counter has the time of its base, but a later addition shows that it is in use.
+    let is_counter = matches!(latest.shape, Shape::Counter(_));
+    let additions = state
+        .entries
+        .of(ValueType::Counter)
+        .iter()
+        .filter(|_| is_counter);
+    let used = additions
+        .map(|item| item.written)
+        .fold(latest.written, u64::max);
+    let is_hidden = used < state.expired_stamp();
     (!is_hidden || Mutant::OlderValueReturns.is_chosen()).then_some(latest)
 }
 

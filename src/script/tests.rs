@@ -174,6 +174,7 @@ fn the_latest_value_decides_also_once_it_has_expired_and_was_removed() {
     let new = [
         vec![set("8", NewExpiry::At(10))],
         vec![set("y", NewExpiry::At(10))],
+        vec![set("expired already", NewExpiry::At(1))],
         vec![field("new"), expire],
     ];
     for (older, later) in old.iter().flat_map(|a| new.iter().map(move |b| (a, b))) {
@@ -207,6 +208,23 @@ fn the_latest_value_decides_also_once_it_has_expired_and_was_removed() {
             );
         }
     }
+}
+
+#[test]
+fn a_counter_stays_shown_when_the_shorter_window_of_the_other_side_expires() {
+    let window = |now, millis| {
+        let commands = [set("0", NewExpiry::In(millis)), KeyCommand::Add(None, 1)];
+        run(&State::default(), now, &commands).0
+    };
+    let (after, returned) = run(
+        &sync(&window(1, 300), &window(2, 3)),
+        9,
+        &[KeyCommand::Add(None, 1)],
+    );
+    assert_eq!(
+        (returned, after.expiries()),
+        (vec![Returned::Number(3)], vec![Some(301)])
+    );
 }
 
 /// Each pair of commands runs on the two sides of a cut, before or after the key's expiry at 10. The

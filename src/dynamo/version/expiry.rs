@@ -91,10 +91,10 @@ impl State {
 
     /// The same with the values that have expired at `now`.
     pub(super) fn stamp_of_expired(&self, now: u64) -> u64 {
-        // A timestamp beyond the value's own expiry is from a wrong clock.
+        // A timestamp in the future is from a wrong clock.
         let plain = self.siblings.iter().filter_map(|s| {
             let expiry = self.expiry_of(s).filter(|expiry| *expiry <= now)?;
-            Some(s.written.min(expiry))
+            Some(if s.written <= now { s.written } else { expiry })
         });
         let lives = self.lives();
         let items = self.entries.items.iter().filter_map(|item| {

@@ -266,13 +266,8 @@ impl Simulation {
         });
     }
 
-    pub(super) fn decide(
-        &mut self,
-        node: usize,
-        mut call: DecideCall,
-        reply: Outcome<DecideOutcome>,
-    ) -> Then<()> {
-        let circumstances = Circumstances {
+    fn circumstances(&self, node: usize, call: &DecideCall) -> Circumstances {
+        Circumstances {
             key: KEYS[call.address.key].hash(),
             bounds: Bounds {
                 now: self.cluster_time(node),
@@ -282,7 +277,16 @@ impl Simulation {
             now: self.now,
             is_remote: !call.is_local,
             lost_since: self.nodes[node].silent_since.into_iter().max().flatten(),
-        };
+        }
+    }
+
+    pub(super) fn decide(
+        &mut self,
+        node: usize,
+        mut call: DecideCall,
+        reply: Outcome<DecideOutcome>,
+    ) -> Then<()> {
+        let circumstances = self.circumstances(node, &call);
         let (place, incarnation) = (
             self.nodes[node].place(call.address),
             Incarnation(node as u64),
