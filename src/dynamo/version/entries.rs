@@ -171,6 +171,14 @@ impl Entries {
         self.offsets = kept.into_iter().cloned().collect();
     }
 
+    /// Restores the order of the lifetimes after a write. Of two in one place, the one that the write
+    /// has stated last stays.
+    pub(super) fn sort_lifetimes(&mut self) {
+        self.lifetimes.reverse();
+        self.lifetimes.sort_by_key(Lifetime::place);
+        self.lifetimes.dedup_by_key(|one| one.place());
+    }
+
     /// Each actor's latest [`MAX_OFFSETS`] offsets, and the others.
     #[must_use]
     pub fn offsets_by_age(&self) -> (Vec<&Offset>, Vec<&Offset>) {

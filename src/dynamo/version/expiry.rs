@@ -168,7 +168,7 @@ impl State {
 /// The latest of some expiries, if there are any. An expiry of `None` is never.
 #[expect(
     clippy::option_option,
-    reason = "no end differs from one that never comes"
+    reason = "no expiry differs from one that never comes"
 )]
 pub(super) fn latest(expiry_times: impl IntoIterator<Item = Option<u64>>) -> Option<Option<u64>> {
     let order = |expiry: &Option<u64>| expiry.unwrap_or(u64::MAX);

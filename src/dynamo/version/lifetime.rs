@@ -9,7 +9,7 @@
 //! 6. The last life that has ended stays in the record, and ends what arrives late.
 //! 7. A plain integer is a counter's base, and its expiry is a life.
 
-use super::{Content, Context, Dot, Item, Sibling, State};
+use super::{Content, Context, Dot, Item, Sibling, State, ValueType};
 use crate::mutant::Mutant;
 
 /// The expiry of a life that never expires.
@@ -147,7 +147,11 @@ impl State {
     pub(super) fn lives(&self) -> Lives {
         let lifetimes = || self.entries.lifetimes.iter();
         let stated = lifetimes().filter(|one| !one.is_restated);
-        let bases = self.siblings.iter().filter_map(|s| self.life_of_base(s));
+        // Beside a set or a map, an integer is a value in conflict, and its expiry is its own.
+        let last = self.entries.items.last();
+        let has_bases = last.is_none_or(|last| last.slot.of == ValueType::Counter);
+        let bases = self.siblings.iter().filter(|_| has_bases);
+        let bases = bases.filter_map(|s| self.life_of_base(s));
         let mut all: Vec<KeyLife> = stated.map(Lifetime::life).chain(bases).collect();
         let rest = |one: &Lifetime| {
             let (life, yields) = (one.life(), !Mutant::RestatementWins.is_chosen());
@@ -180,11 +184,8 @@ impl State {
 
     fn life_of_base(&self, sibling: &Sibling) -> Option<KeyLife> {
         let expiry = self.expiry_of(sibling)?;
-        sibling
-            .body
-            .plus(0)
-            .filter(|_| !Mutant::BaseIsNoLife.is_chosen())?;
-        Some(KeyLife::new(sibling.written, expiry))
+        let is_base = sibling.body.plus(0).is_some() && !Mutant::BaseIsNoLife.is_chosen();
+        is_base.then(|| KeyLife::new(sibling.written, expiry))
     }
 
     /// The birth of an addition at `now` to a slot that holds these items, none of them expired.
@@ -297,11 +298,8 @@ impl State {
         self.entries.lifetimes = kept.collect();
         // The life was that of a base which is gone now.
         let is_lost = |life: &KeyLife| {
-            !self
-                .lives()
-                .all
-                .iter()
-                .any(|kept| kept.expiry == life.expiry)
+            let kept = self.lives().last_expired(life.expiry);
+            kept.is_none_or(|kept| kept.expiry < life.expiry)
         };
         if let Some(life) = ended.filter(is_lost) {
             (self.entries.lifetimes).push(Lifetime::new(dot, life.since, life.expires()));

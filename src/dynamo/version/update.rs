@@ -8,8 +8,8 @@
 use bytes::Bytes;
 
 use super::{
-    Actor, Body, Bounds, Clock, Condition, Context, Dot, Item, KeyCommand, Lifetime, OtherValues,
-    Reason, Remembered, RequestId, Returned, Sibling, State, Unfit, ValueChange, sync,
+    Actor, Body, Bounds, Clock, Condition, Context, Dot, Item, KeyCommand, OtherValues, Reason,
+    Remembered, RequestId, Returned, Sibling, State, Unfit, ValueChange, sync,
 };
 use crate::dynamo::node_id::Incarnation;
 use crate::mutant::Mutant;
@@ -208,7 +208,7 @@ pub fn decide(
         });
         state.siblings.sort_unstable_by_key(|s| s.dot);
     }
-    (state.entries.lifetimes).sort_unstable_by_key(Lifetime::place);
+    state.entries.sort_lifetimes();
     state.context.join(seen);
     state.context.add(dot);
     state.learn(&answer.remembered);

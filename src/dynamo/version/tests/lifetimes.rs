@@ -145,6 +145,26 @@ fn the_expiry_of_a_base_ends_the_additions_that_have_missed_it() {
 }
 
 #[test]
+fn an_integer_in_conflict_with_a_map_expires_alone() {
+    let mut owner = fallback(1, set("user", "1"));
+    owner.write_beside(&expiring("5", 10), at(2)).unwrap();
+    owner.clean_up(20);
+    assert_eq!(shown(&owner.state, 20), [r#"{"user":1}"#]);
+}
+
+#[test]
+fn a_write_whose_expiry_has_passed_leaves_a_valid_record_without_a_value() {
+    let mut owner = node(1);
+    owner.write_beside(&expiring("5", 10), at(20)).unwrap();
+    owner.change(21, until(10, add(1))).unwrap();
+    assert_eq!(shown(&owner.state, 21), NOTHING);
+    assert_eq!(
+        decode_state(&encode_state(&owner.state)).unwrap(),
+        owner.state
+    );
+}
+
+#[test]
 fn a_permanent_base_counts_on_after_a_concurrent_life_has_ended() {
     let mut owner = node(1);
     owner
