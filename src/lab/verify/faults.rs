@@ -24,6 +24,9 @@ const STORM_EVERY: Duration = Duration::from_millis(400);
 /// How often the nodes are asked whether all is repaired.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
+/// How long the first fault of its kind waits for a repair. Without that fault the run is void.
+const REPAIR_TIME: Duration = Duration::from_mins(1);
+
 /// The transfer rate of the slow receiver of a reshape, in bytes a second.
 const SLOW_RATE: u64 = 100_000;
 
@@ -35,8 +38,8 @@ pub(super) struct Faults<'a, 'b> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) recorder: &'a RefCell<Recorder>,
     pub(super) streams: &'a mut Streams<'b>,
-    /// Whether a node has lost its disk. A further loss must then wait for the repair.
-    pub(super) disk_lost: bool,
+    /// The kinds of faults that have taken a disk. A further loss must wait for the repair.
+    pub(super) disks_lost_by: Vec<FaultKind>,
 }
 
 /// A fault that has begun.
@@ -90,10 +93,11 @@ impl Faults<'_, '_> {
     async fn begin(&mut self, step: &ScheduledFault) -> Result<ActiveFault, Error> {
         self.cluster.check()?;
         let (kind, fault) = self.avoid_second_disk_loss(step).await?;
-        self.disk_lost |= matches!(
-            fault,
-            InjectedFault::Wipe(_) | InjectedFault::Change(MembershipChange::Forget(_), _)
-        );
+        if let InjectedFault::Wipe(_) | InjectedFault::Change(MembershipChange::Forget(_), _) =
+            fault
+        {
+            self.disks_lost_by.push(kind);
+        }
         let were_up = self.recorder.borrow().are_all_up();
         let are_up = fault.is_harmless() && (were_up || are_all_up(self.cluster).await);
         self.recorder.borrow_mut().set_all_up(are_up);
@@ -142,8 +146,14 @@ impl Faults<'_, '_> {
         } else {
             return Ok(asked);
         };
-        let within = step.duration() / 2;
-        if !self.disk_lost || self.is_repaired(within).await {
+        let is_needed = matches!(step.kind, FaultKind::Wipe | FaultKind::Forget)
+            && !self.disks_lost_by.contains(&step.kind);
+        let within = if is_needed {
+            REPAIR_TIME
+        } else {
+            step.duration() / 2
+        };
+        if self.disks_lost_by.is_empty() || self.is_repaired(within).await {
             return Ok(asked);
         }
         writeln!(
@@ -310,7 +320,7 @@ mod tests {
                     stderr: &mut Vec::new(),
                     is_terminal: false,
                 },
-                disk_lost: false,
+                disks_lost_by: Vec::new(),
             };
             let begin = Instant::now();
             tokio::time::advance(Duration::from_secs(late)).await;

@@ -201,7 +201,7 @@ async fn with_faults(
             cluster: &mut cluster,
             recorder,
             streams,
-            disk_lost: false,
+            disks_lost_by: Vec::new(),
         };
         let stuck = faults.run(&steps, Instant::now()).await;
         over.set(true);
