@@ -190,7 +190,7 @@ fn lifetimes_of_the_latest_release_hold_during_its_upgrade_and_afterwards() {
         for (at, round) in (0..12).flat_map(|n| (0..=upgraded).map(move |round| (n, round))) {
             let key = format!("{round}-{at}");
             ask(at + 1, &format!("HSET s{key} seen{upgraded} 1"));
-            let expected =
+            let expected: [i64; 3] =
                 [2 + upgraded - round, 6 + upgraded - round, 1].map(|n| n.try_into().unwrap());
             eventually(TIME, "the key expires", || {
                 ask(at, &format!("HEXISTS gone{key} user")) == 0
