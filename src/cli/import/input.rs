@@ -5,6 +5,7 @@ use std::env;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use tokio::runtime::Builder;
@@ -94,7 +95,8 @@ impl ImportInput {
         } else {
             let file = File::open(path).map_err(CliError::file(path))?;
             let about = file.metadata().map_err(CliError::file(path))?;
-            (Box::new(file), about.is_file().then_some(about.len()))
+            let is_pipe = about.file_type().is_fifo();
+            (Box::new(file), (!is_pipe).then_some(about.len()))
         };
         let file = recognise(Box::new(BufReader::new(source)), format, options);
         match file.map_err(CliError::file(path))? {
