@@ -22,6 +22,9 @@ PYTHON = logstash-pipeline-parser==0.0.3 PyYAML==6.0.2 kubernetes-validate==1.37
 # of the first group wait, and those of the second keep the processor busy.
 WAITING = balancer machine programs
 BUSY = console docker elk load
+# This test needs both cores. Beside another load its writes miss their deadlines, and its clients'
+# retries then keep the cluster overloaded.
+ALONE = a_small_replica_stays_within_its_memory
 
 # Downloads wait for the network, and lints for the processor.
 test:
@@ -32,7 +35,8 @@ test:
 
 test-components: tools
 	cargo test $(WAITING:%=--test %)
-	RUST_TEST_THREADS=2 cargo test $(BUSY:%=--test %)
+	RUST_TEST_THREADS=2 cargo test $(BUSY:%=--test %) -- --skip $(ALONE)
+	cargo test --test load $(ALONE)
 
 # These two take the program that the tests before them have built.
 test-clients: tools
