@@ -38,7 +38,7 @@ use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::replica_router::Quorums;
 use crate::actors::ring::lifecycle::{self, Lifecycle, MeetHandoff, StoredLifecycle};
-use crate::actors::ring::readiness_keeper::{META_SEALED, ReadinessKeeper};
+use crate::actors::ring::readiness_keeper::ReadinessKeeper;
 use crate::actors::ring::ring_keeper::{RestoreError, RingKeeper};
 use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::LocalRecords;
@@ -256,7 +256,7 @@ impl Node {
             ring_keeper,
             clocks: Arc::new(ArcSwapOption::empty()),
             is_ready,
-            proof: peer_identity(config, &*engine, start)?,
+            proof: peer_identity(config, start, log),
             log: log.clone(),
             logs: logs.clone(),
             keys: KeyNames::shown_if(config.log_keys),
@@ -423,17 +423,12 @@ fn begin(
     Ok(identity)
 }
 
-/// Once all members have used TLS, plain calls stay refused after a restart.
-fn peer_identity(
-    config: &Config,
-    engine: &dyn Engine,
-    start: Boot,
-) -> Result<PeerIdentity, NodeError> {
+fn peer_identity(config: &Config, start: Boot, log: &Logger) -> PeerIdentity {
     let identity = PeerIdentity::new(config.trust.cluster.clone());
-    if engine.meta(META_SEALED)?.is_some() {
-        identity.seal();
+    if identity.server().is_some() {
+        info!(log, "peer calls without TLS are refused"; "event.action" => "sealed");
     }
-    Ok(identity.shown_by(config.name.clone(), start.life))
+    identity.shown_by(config.name.clone(), start.life)
 }
 
 fn this_start(identity: &Identity) -> Boot {

@@ -26,7 +26,8 @@ use crate::actors::handles::node_statistics;
 use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::peers::call::LIFE_PATH;
 use crate::actors::peers::client::{
-    CLUSTER_HEADER, LEVEL_HEADER, LIFE_HEADER, NO_SECRET, PROOF_HEADER, PROTOCOL_HEADER, TO_HEADER,
+    CLUSTER_HEADER, LEVEL_HEADER, LIFE_HEADER, NO_SECRET, PROOF_HEADER, RING_LEVEL_HEADER,
+    TO_HEADER,
 };
 use crate::actors::peers::prober::{PING_PATH, pong};
 use crate::actors::replication::anti_entropy::{AnswerKeys, AnswerLeaves, AnswerRoots, AnswerSync};
@@ -42,7 +43,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Level;
 use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::security::peers::{PeerKey, format_process_id};
-use crate::wire::peer::{BATCH_PATH, Batch, FROM_HEADER, KEYS_PATH, PROTOCOLS};
+use crate::wire::peer::{BATCH_PATH, Batch, FROM_HEADER, KEYS_PATH};
 use crate::wire::ring::decode_ring;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -229,7 +230,7 @@ fn header<'a>(request: &'a RequestHead, name: &str) -> Option<&'a str> {
     value.and_then(|value| value.to_str().ok())
 }
 
-/// Refuses callers without the secret, or of another protocol, cluster or level. An unknown process
+/// Refuses callers without the secret, or of another cluster or level. An unknown process
 /// with a member's name may make only the calls that introduce it. The key of a TLS connection is
 /// checked for each call, since its secret may have been removed after the handshake.
 fn check(
@@ -254,7 +255,6 @@ fn check(
     }
     let misdirected = |message| Err(CallRefusal(StatusCode::MISDIRECTED_REQUEST, message));
     let view = node.view.load();
-    check_protocol(request)?;
     if let Some(wanted) = header(TO_HEADER).filter(|wanted| *wanted != view.me.as_str()) {
         return misdirected(format!("this node is {}, not {wanted}", view.me));
     }
@@ -274,28 +274,27 @@ fn check(
     }
 }
 
-fn check_protocol(request: &RequestHead) -> Result<(), CallRefusal> {
-    let theirs = header(request, PROTOCOL_HEADER).unwrap_or("none");
-    if PROTOCOLS.contains(&theirs) {
-        return Ok(());
-    }
-    let message = format!(
-        "this node runs quorate {VERSION} with peer protocol versions {}, but the caller uses \
-         version {theirs}: they are incompatible",
-        PROTOCOLS.join(", ")
-    );
-    Err(CallRefusal(StatusCode::UPGRADE_REQUIRED, message))
-}
-
-/// A caller below the ring's level would drop the parts of a record that it does not know.
+/// Each side must read the level of the other's ring, or it would drop the parts of a record that
+/// it does not know.
 fn check_level(request: &RequestHead, level: Level) -> Result<(), CallRefusal> {
-    let reads = header(request, LEVEL_HEADER).and_then(|number| number.parse::<u8>().ok());
-    if reads.unwrap_or_default() >= level.number() {
+    let number = |name| header(request, name).and_then(|number| number.parse::<u8>().ok());
+    let reads = number(LEVEL_HEADER).unwrap_or_default();
+    let theirs = number(RING_LEVEL_HEADER).map_or(0, |from_one| from_one.saturating_sub(1));
+    let message = if reads < level.number() && level > Level::OLDEST_PEER {
+        format!(
+            "the cluster is at feature level \"{level}\", whose records the caller cannot read: \
+            upgrade the caller to quorate {VERSION} or later"
+        )
+    } else if reads < Level::OLDEST_PEER.number() {
+        let ways = Level::WAYS_UP;
+        format!("the caller runs 0.1.0 or 0.2.0, and this node cannot work beside it: {ways}")
+    } else if theirs > Level::NEWEST.number() {
+        format!(
+            "the caller's ring is at feature level {theirs}, whose records quorate {VERSION} \
+            cannot read: upgrade the called node"
+        )
+    } else {
         return Ok(());
-    }
-    let message = format!(
-        "the cluster is at feature level \"{level}\", whose records the caller cannot read: \
-        upgrade the caller to quorate {VERSION} or later"
-    );
+    };
     Err(CallRefusal(StatusCode::UPGRADE_REQUIRED, message))
 }

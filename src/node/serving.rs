@@ -138,7 +138,7 @@ impl Node {
         limits: &Limits,
         handle: AdminHandle,
     ) -> std::io::Result<ServerBuilder> {
-        let refused = RefusalLog::told_to(named(&self.shared.log, "http"));
+        let refused = RefusalLog::new(named(&self.shared.log, "http"));
         let listener = HttpListener {
             name: "peer",
             socket,

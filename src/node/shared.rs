@@ -199,7 +199,6 @@ impl Shared {
         let log = named(&self.log, logger);
         let parts = PeerParts {
             traffic: self.traffic.clone(),
-            life: self.life.clone(),
             view: self.view.clone(),
             client: self.peers(),
             ring_keeper: self.ring_keeper.clone().recipient(),

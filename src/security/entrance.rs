@@ -16,6 +16,7 @@ use super::certificate::ServerCertificate;
 use super::peers::PeerIdentity;
 use super::stream::Stream;
 use super::watched::Watched;
+use crate::dynamo::ring::Level;
 
 /// The first byte of a TLS handshake. No HTTP request or Redis command begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -32,6 +33,7 @@ enum PlainRefusal {
     /// The head and the body.
     Http(&'static str, &'static str),
     Redis(&'static str),
+    Peer,
 }
 
 const WANTS_REDISS: PlainRefusal =
@@ -41,12 +43,10 @@ const WANTS_HTTPS: PlainRefusal = PlainRefusal::Http(
     "{\"message\":\"This port speaks HTTPS: use https:// in the URL\",\"code\":\"https_needed\",\
     \"outcome\":\"not_applied\"}\n",
 );
-/// The answer to a node that calls without TLS: it has no secret, or runs version 0.1.0.
-const WANTS_TLS: PlainRefusal = PlainRefusal::Http("426 Upgrade Required", TLS_ONLY);
 
-/// The text of that answer.
+/// How the answer to a node without TLS begins, also in release 0.3.
 pub const TLS_ONLY: &str = "the nodes of this cluster use TLS: the calling node needs the cluster \
-    secret and a version of quorate later than 0.1.0";
+    secret";
 
 /// The handshake of a listener.
 #[derive(Clone)]
@@ -71,7 +71,7 @@ pub struct RefusalLog {
 impl RefusalLog {
     /// Writes to this logger.
     #[must_use]
-    pub fn told_to(log: Logger) -> Self {
+    pub fn new(log: Logger) -> Self {
         let logged = Arc::default();
         Self { logged, log }
     }
@@ -95,20 +95,15 @@ impl Entrance {
     /// When the handshake fails or is missing. A caller without TLS gets an answer with the
     /// reason.
     pub async fn admit(&self, tcp: TcpStream) -> io::Result<Stream> {
-        let (config, for_plain) = match self {
-            Self::Plain => (None, None),
-            Self::Certified(certificate) => {
-                (Some(certificate.now().config.clone()), Some(WANTS_HTTPS))
-            }
+        let secured = match self {
+            Self::Plain => None,
+            Self::Certified(certificate) => Some((certificate.now().config.clone(), WANTS_HTTPS)),
             Self::CertifiedRedis(certificate) => {
-                (Some(certificate.now().config.clone()), Some(WANTS_REDISS))
+                Some((certificate.now().config.clone(), WANTS_REDISS))
             }
-            Self::Peers(identity, _) => {
-                let is_sealed = identity.is_sealed();
-                (identity.server(), is_sealed.then_some(WANTS_TLS))
-            }
+            Self::Peers(identity, _) => identity.server().zip(Some(PlainRefusal::Peer)),
         };
-        let Some(config) = config else {
+        let Some((config, for_plain)) = secured else {
             return Ok(Stream::Plain(tcp));
         };
         let mut first = [0];
@@ -116,10 +111,7 @@ impl Entrance {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         if first != [TLS_HANDSHAKE] {
-            return match for_plain {
-                None => Ok(Stream::Plain(tcp)),
-                Some(answer) => Err(refuse(tcp, answer).await),
-            };
+            return Err(refuse(tcp, for_plain).await);
         }
         let caller = tcp.peer_addr().map(|address| address.ip()).ok();
         match TlsAcceptor::from(config).accept(tcp).await {
@@ -141,11 +133,16 @@ impl Entrance {
 
 /// Answers and closes. Pending input is read first, since a reset would discard the answer.
 async fn refuse(mut tcp: TcpStream, refusal: PlainRefusal) -> io::Error {
+    let http = |head: &str, body: &str| {
+        let length = body.len();
+        format!("HTTP/1.1 {head}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}")
+    };
     let answer = match refusal {
-        PlainRefusal::Http(head, body) => format!(
-            "HTTP/1.1 {head}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
-            body.len()
-        ),
+        PlainRefusal::Http(head, body) => http(head, body),
+        PlainRefusal::Peer => {
+            let body = format!("{TLS_ONLY}. If it runs 0.1.0, {}", Level::WAYS_UP);
+            http("426 Upgrade Required", &body)
+        }
         PlainRefusal::Redis(error) => format!("-{error}\r\n"),
     };
     let talk = async {

@@ -2,11 +2,9 @@
 //! use TLS 1.3 with raw public keys (RFC 7250), and accept only the keys of their own secrets.
 //! There are no certificates to manage.
 //!
-//! Version 0.1.0 has no TLS, and sends a proof that is derived from the secret. The proof is
-//! accepted until every member supports TLS. A cluster without a secret never uses TLS.
+//! A cluster without a secret uses no TLS. Its calls carry a proof of the public development secret.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use hkdf::Hkdf;
 use hmac::{Hmac, KeyInit, Mac};
@@ -24,7 +22,6 @@ use rustls::{
     SignatureScheme, version,
 };
 use sha2::Sha256;
-use subtle::ConstantTimeEq;
 
 use super::provider;
 use super::report::Credential;
@@ -45,8 +42,8 @@ const PKCS8_ED25519: [u8; 16] = [
 pub struct ClusterKeys {
     /// The first secret is used to authenticate and sign. All of them are accepted.
     secrets: Vec<Secret>,
-    /// The proof of each secret, for calls without TLS.
-    proofs: Vec<Arc<str>>,
+    /// `None` with TLS.
+    proof: Option<Arc<str>>,
     /// `None` without a secret.
     tls: Option<PeerTls>,
 }
@@ -66,7 +63,6 @@ pub struct PeerKey(pub(super) CertificateDer<'static>);
 #[derive(Clone)]
 pub struct PeerIdentity {
     keys: Arc<Watched<ClusterKeys>>,
-    is_sealed: Arc<AtomicBool>,
     caller: Option<NodeId>,
     life: Option<u64>,
 }
@@ -83,19 +79,18 @@ impl ClusterKeys {
     /// # Errors
     /// If the TLS library refuses the keys, which is not expected.
     pub fn new(secrets: Vec<Secret>) -> Result<Self, Error> {
-        let tls = Some(tls(&secrets)?);
         Ok(Self {
-            tls,
-            ..Self::plain(secrets)
+            tls: Some(tls(&secrets)?),
+            secrets,
+            proof: None,
         })
     }
 
     /// The keys of nodes without TLS.
     #[must_use]
     pub fn plain(secrets: Vec<Secret>) -> Self {
-        let proofs = secrets.iter().map(|secret| proof(secret.expose()).into());
         Self {
-            proofs: proofs.collect(),
+            proof: secrets.first().map(|secret| proof(secret.expose()).into()),
             secrets,
             tls: None,
         }
@@ -116,7 +111,6 @@ impl PeerIdentity {
     pub fn new(keys: Arc<Watched<ClusterKeys>>) -> Self {
         Self {
             keys,
-            is_sealed: Arc::default(),
             caller: None,
             life: None,
         }
@@ -151,23 +145,16 @@ impl PeerIdentity {
         self.life
     }
 
-    /// The proof for a call without TLS; `None` once all members use TLS.
+    /// The proof for a call without TLS; `None` with TLS.
     #[must_use]
     pub fn proof(&self) -> Option<Arc<str>> {
-        let keys = self.keys.now();
-        keys.proofs.first().filter(|_| !self.is_sealed()).cloned()
+        self.keys().proof.clone()
     }
 
-    /// Checks the proof of a call without TLS, in constant time.
+    /// Checks the proof of a call without TLS.
     #[must_use]
     pub fn accepts(&self, shown: &str) -> bool {
-        let keys = self.keys.now();
-        let is_it = |proof: &Arc<str>| bool::from(proof.as_bytes().ct_eq(shown.as_bytes()));
-        !self.is_sealed()
-            & keys
-                .proofs
-                .iter()
-                .fold(false, |any, proof| any | is_it(proof))
+        self.keys().proof.as_deref() == Some(shown)
     }
 
     /// Whether the secret behind the key of an open connection is still accepted.
@@ -188,17 +175,6 @@ impl PeerIdentity {
     #[must_use]
     pub fn client(&self) -> Option<Arc<ClientConfig>> {
         Some(self.keys().tls.as_ref()?.client.clone())
-    }
-
-    /// Whether calls without TLS are refused.
-    #[must_use]
-    pub fn is_sealed(&self) -> bool {
-        self.is_sealed.load(Relaxed)
-    }
-
-    /// Refuses calls without TLS from now on. Call it once every member supports TLS.
-    pub fn seal(&self) {
-        self.is_sealed.store(self.client().is_some(), Relaxed);
     }
 }
 
@@ -426,27 +402,20 @@ mod tests {
     }
 
     #[test]
-    fn plain_calls_are_proved_by_any_secret_until_all_speak_tls() {
-        let node = identity(&[NEW, OLD]);
-        let (new, old) = (
-            identity(&[NEW]).proof().unwrap(),
-            identity(&[OLD]).proof().unwrap(),
-        );
-        assert_eq!(node.proof(), Some(new.clone()));
-        assert!(node.accepts(&new) && node.accepts(&old));
-        assert!(!node.accepts("") && !node.accepts(&identity(&["x"]).proof().unwrap()));
-        node.seal();
-        assert!(node.proof().is_none() && !node.accepts(&new));
+    fn a_node_with_a_secret_neither_shows_nor_accepts_a_proof() {
+        let node = identity(&[NEW]);
+        assert!(node.proof().is_none());
+        assert!(!node.accepts(&proof(NEW.as_bytes())) && !node.accepts(""));
     }
 
-    /// Version 0.1.0 shows the same.
+    /// Released nodes show the same.
     #[test]
-    fn the_proof_of_a_secret_is_frozen_and_without_tls_it_stays_in_use() {
+    fn the_proof_of_a_secret_is_frozen() {
         let secret = Secret::from(b"a secret of a cluster".as_slice());
         let plain = PeerIdentity::new(Watched::fixed(ClusterKeys::plain(vec![secret])));
-        plain.seal();
         let frozen = "78ece862b8f31c3910b4a6831213aaacae5d947aa63d4aa027883cdb3985b12f";
         assert_eq!(plain.proof().as_deref(), Some(frozen));
+        assert!(plain.accepts(frozen) && !plain.accepts(""));
         assert!(plain.client().is_none() && plain.server().is_none());
     }
 }

@@ -19,11 +19,6 @@ pub const EPOCH_BLOCK: u64 = 65_536;
 /// Name of the metadata that says how the directory was copied. The lifecycle updates it.
 pub const META_COPIED: &str = "copied";
 
-/// Name of the metadata that lists the members that run the first release. The lifecycle updates it.
-pub const META_FIRST_RELEASE: &str = "first_release";
-/// Its value until it has a list: MessagePack's nil.
-const ALL_MEMBERS: &[u8] = &[0xc0];
-
 const IDENTITY: &str = "identity";
 const EPOCH_LEASE: &str = "epoch_lease";
 /// Where the lease ended at the last crash.
@@ -110,10 +105,6 @@ impl Identity {
         identity.durability = durability;
         let copied = Mutation::Meta(META_COPIED, copied_bytes(copied));
         let mut changes = vec![identity.change(), place.change(), copied];
-        if last.is_some() && before.is_none() {
-            // Only the first release records no place.
-            changes.push(Mutation::Meta(META_FIRST_RELEASE, ALL_MEMBERS.into()));
-        }
         if !was_stopped && let Some(end) = engine.meta(EPOCH_LEASE)? {
             changes.push(Mutation::Meta(SINCE_CRASH, end));
         }

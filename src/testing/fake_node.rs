@@ -399,6 +399,15 @@ async fn converse(stream: TcpStream, connection: usize, told: mpsc::UnboundedSen
                 path = rest.split(' ').next().unwrap_or_default().to_owned();
             }
         }
+        // It opens no stream, so every batch is posted.
+        if path.is_empty() {
+            let refusal = b"HTTP/1.1 404 X\r\ncontent-length: 0\r\n\r\n";
+            return stream
+                .get_mut()
+                .write_all(refusal)
+                .await
+                .unwrap_or_default();
+        }
         let mut body = vec![0; length];
         stream.read_exact(&mut body).await.unwrap();
         let (answer, made) = oneshot::channel();

@@ -20,33 +20,8 @@ use crate::dynamo::ring::OwnerSet;
 pub use crate::dynamo::version::AppliedWrite;
 use crate::dynamo::version::{DecideRequest, Refused, Unfit};
 
-/// Major version of the peer protocol; a node refuses peers of another one.
-pub const PROTOCOL: &str = "1";
-/// The version in the calls of a node whose ring is at each feature level. The messages are the same,
-/// but older releases refuse it. They would drop the parts of a record that they do not know.
-pub const PROTOCOLS: [&str; 3] = [PROTOCOL, "2", "3"];
-/// The minor version. Nodes understand lower ones, and ignore unknown fields of higher ones. A
-/// feature that cannot be ignored is a capability.
-pub const PROTOCOL_MINOR: u32 = 1;
 /// The header that names the calling node. Any holder of the secret may claim any name.
 pub const FROM_HEADER: &str = "x-quorate-from";
-/// Understands membership changes that give some members no partitions, or that begin during a
-/// move.
-pub const SPARES: &str = "spare";
-/// Speaks TLS with other nodes if the cluster has a secret.
-pub const TLS: &str = "tls";
-/// Identifies its process in every call, so that copies of its data directory are detected.
-pub const LIVES: &str = "life";
-/// Lists its keys at [`KEYS_PATH`].
-pub const LISTS: &str = "list";
-/// Refuses an exact write if there are values that its client has not seen.
-pub const EXACT: &str = "exact";
-/// Stores the expiry times of values.
-pub const EXPIRY: &str = "expiry";
-/// Takes batches over a WebSocket at [`BATCH_PATH`].
-pub const STREAMS: &str = "stream";
-/// Judges the [`Terms`](crate::dynamo::version::Terms) of a write.
-pub const TERMS: &str = "terms";
 /// Where a node takes batches.
 pub const BATCH_PATH: &str = "/peer/v1/batch";
 /// Where a node lists its keys.
@@ -61,8 +36,7 @@ pub struct Batch {
     pub ops: Vec<Op>,
     /// Decisions whose replies, in earlier batches, have reached their coordinators.
     pub confirmed: Vec<u128>,
-    /// Whether all operations are decisions that may be answered with [`DecideReply::Unsynced`]. An older
-    /// node ignores this, and syncs first.
+    /// Whether all operations are decisions that may be answered with [`DecideReply::Unsynced`].
     pub ahead: bool,
 }
 

@@ -1,86 +1,34 @@
-//! A rolling upgrade from the first two releases and the latest to this build.
+//! A rolling upgrade from the latest release to this build.
 
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
 use crate::support::load::{Load, Stop};
-use crate::support::tools::{latest_release, released, second_release, this_build};
-use crate::support::{Client, Cluster, Node, eventually};
+use crate::support::tools::{latest_release, this_build};
+use crate::support::{Cluster, eventually};
 use crate::{SOON, USERS, after_requests, assert_unnoticed, await_rotation};
 
+/// One node is temporarily rolled back, as a cautious operator might do.
 #[test]
-fn nodes_of_the_first_release_are_upgraded_one_by_one_under_load_and_nobody_notices() {
-    let cluster = upgraded(None);
-    let sealed = |node: &Node| node.log_text().contains("\"sealed\"");
-    assert!(
-        !cluster.nodes.iter().any(sealed),
-        "there is no secret to speak TLS with"
-    );
-}
-
-#[test]
-fn nodes_with_a_secret_speak_tls_once_all_are_upgraded_and_nobody_notices() {
-    let cluster = upgraded(Some("the-secret-of-a-cluster-that-is-upgraded"));
-    for node in &cluster.nodes {
-        eventually(SOON, "only TLS is spoken", || {
-            node.log_text().contains("\"sealed\"")
-        });
-    }
-}
-
-#[test]
-fn what_the_first_release_cannot_keep_is_refused_until_its_last_node_is_upgraded() {
-    let (mut cluster, client) = (Cluster::prepare(3, &[]), Client::new());
-    let new = std::mem::replace(&mut cluster.nodes[2].program, released());
-    cluster.spawn_all();
-    cluster.wait_ready();
-    let [list, key, expiring] = ["", "k", "k?ttl=60"].map(|path| cluster.nodes[0].url(path));
-    for refused in [client.post(&expiring, &json!(1)), client.get(&list)] {
-        assert_eq!(refused.status, 501, "{refused:?}");
-        assert_eq!(refused.json()["member"], "n3");
-    }
-    assert_eq!(client.get(&key).status, 404);
-    assert!(cluster.nodes[2].stop().success());
-    cluster.nodes[2].program = new;
-    cluster.nodes[2].spawn();
-    eventually(SOON, "the write is taken", || {
-        client.post(&expiring, &json!(1)).status == 201
+fn nodes_with_a_secret_are_upgraded_one_by_one_under_load_and_nobody_notices() {
+    let (old, new) = (latest_release(), this_build());
+    let mut upgrade = Upgrade::from(&old, Some("the-secret-of-a-cluster-that-is-upgraded"));
+    let load = Load::at(&upgrade.balancer.address);
+    load.during(USERS, || {
+        for (n, program) in [(0, &new), (1, &new), (1, &old), (1, &new), (2, &new)] {
+            upgrade.switch(n, program, &load);
+        }
+        upgrade.reaches_the_level(&load);
     });
-}
-
-#[test]
-fn an_upgrade_from_the_second_release_under_verify_fails_no_request_and_raises_the_level() {
-    let mut upgrade = Upgrade::from(&second_release(), None);
-    let (address, new) = (upgrade.balancer.address.clone(), this_build());
-    let history = upgrade.cluster.dir.path().join("history.jsonl");
-    let (load, is_over) = (Load::at(&address), AtomicBool::new(false));
-    let add_one = |url: &str| Client::new().patch(url, &json!({"add": 1}));
-    thread::scope(|scope| {
-        let _stop = Stop(&is_over);
-        scope.spawn(|| {
-            while !is_over.load(Ordering::SeqCst) {
-                verify(&address, "w7,w1,w2,w3,w4,w5,w6", &history);
-            }
-        });
-        load.during(1, || {
-            upgrade.switch(0, &new, &load);
-            upgrade.switch(1, &new, &load);
-            let refused = add_one(&upgrade.cluster.nodes[0].url("visits"));
-            assert_eq!(refused.status, 501, "{refused:?}");
-            assert_eq!(refused.json()["member"], "n3");
-            upgrade.switch(2, &new, &load);
-            upgrade.reaches_the_level(&load);
-            let added = add_one(&upgrade.balancer.url("/v1/visits"));
-            assert_eq!((added.status, added.values()), (200, vec![json!(1)]));
-        });
-    });
-    load.check(&address);
+    for node in &upgrade.cluster.nodes {
+        load.check(&node.client);
+    }
 }
 
 #[test]
@@ -93,7 +41,11 @@ fn an_upgrade_from_the_latest_release_under_verify_fails_no_request_and_raises_t
         let _stop = Stop(&is_over);
         scope.spawn(|| {
             while !is_over.load(Ordering::SeqCst) {
-                verify(&address, "w7,w6,w8,w10,w11,w13,w14", &history);
+                verify(
+                    &address,
+                    "w7,w1,w2,w3,w4,w5,w6,w8,w10,w11,w13,w14",
+                    &history,
+                );
             }
         });
         load.during(1, || {
@@ -107,7 +59,7 @@ fn an_upgrade_from_the_latest_release_under_verify_fails_no_request_and_raises_t
 /// Runs the history checker for some seconds. It must find no violation and no failed request.
 fn verify(address: &str, workloads: &str, history: &Path) {
     let mut command = Command::new(this_build());
-    command.args(["verify", "--endpoints", address, "--sessions", "9"]);
+    command.args(["verify", "--endpoints", address, "--sessions", "14"]);
     command.args(["--workloads", workloads]);
     command.args(["--seconds", "8", "--settle", "0.1", "--history"]);
     let ended = command.arg(history).output().unwrap();
@@ -120,24 +72,6 @@ fn verify(address: &str, workloads: &str, history: &Path) {
         };
         assert!(line["answer"].as_str().is_none_or(is_decided), "{line}");
     }
-}
-
-/// Upgrades a cluster of the first release. One node is temporarily rolled back, as a cautious
-/// operator might do.
-fn upgraded(secret: Option<&str>) -> Cluster {
-    let (old, new) = (released(), this_build());
-    let mut upgrade = Upgrade::from(&old, secret);
-    let load = Load::at(&upgrade.balancer.address);
-    load.during(USERS, || {
-        for (n, program) in [(0, &new), (1, &new), (1, &old), (1, &new), (2, &new)] {
-            upgrade.switch(n, program, &load);
-        }
-        upgrade.reaches_the_level(&load);
-    });
-    for node in &upgrade.cluster.nodes {
-        load.check(&node.client);
-    }
-    upgrade.cluster
 }
 
 /// Three nodes behind the balancer.

@@ -65,14 +65,14 @@ fn comes_to_log(node: &Node, text: &str) {
 
 #[test]
 fn the_level_rises_after_the_last_upgrade_and_only_then_is_there_no_way_back() {
-    let (old, new) = (second_release(), this_build());
+    let (old, new) = (latest_release(), this_build());
     let mut cluster = started([&old, &old, &old]);
     let told = store(&cluster, 30);
     switch(&mut cluster, 0, &new);
     switch(&mut cluster, 1, &new);
     let n1 = &cluster.nodes[0];
-    comes_to(n1, "plain", &["n3"]);
-    assert!(has_metric(n1, "quorate_ring_level 0"));
+    comes_to(n1, "operations", &["n3"]);
+    assert!(has_metric(n1, "quorate_ring_level 1"));
     assert!(has_metric(
         n1,
         r#"quorate_ring_level_held_back{peer="n2"} 0"#
@@ -92,7 +92,7 @@ fn the_level_rises_after_the_last_upgrade_and_only_then_is_there_no_way_back() {
     let backup = cluster.dir.path().join("backup");
     copy_tree(&cluster.nodes[2].data, &backup);
     switch(&mut cluster, 2, &new);
-    comes_to(&cluster.nodes[0], "plain", &["n2"]);
+    comes_to(&cluster.nodes[0], "operations", &["n2"]);
     assert!(!cluster.nodes.iter().any(is_marked));
 
     switch(&mut cluster, 1, &new);
@@ -101,7 +101,7 @@ fn the_level_rises_after_the_last_upgrade_and_only_then_is_there_no_way_back() {
         assert!(is_marked(node) && has_metric(node, "quorate_ring_level 2"));
     }
     assert!(cluster.nodes[2].stop().success());
-    for program in [released(), old, latest_release()] {
+    for program in [released(), second_release(), old] {
         cluster.nodes[2].program = program;
         let refused = cluster.nodes[2].command().output().unwrap();
         let said = String::from_utf8([refused.stdout, refused.stderr].concat()).unwrap();
@@ -117,9 +117,9 @@ fn restores_a_backup_from_before_the_upgrade(cluster: &mut Cluster, backup: &Pat
     let n3 = &mut cluster.nodes[2];
     std::fs::remove_dir_all(&n3.data).unwrap();
     copy_tree(backup, &n3.data);
-    start_as(n3, &second_release());
+    start_as(n3, &latest_release());
     comes_to_log(n3, "upgrade the caller to quorate");
-    comes_to_log(&cluster.nodes[0], "the caller version 3");
+    comes_to_log(&cluster.nodes[0], "the caller uses version 3");
     let (client, counter) = (Client::new(), cluster.nodes[0].url("visits"));
     assert_eq!(client.patch(&counter, &json!({"add": 7})).status, 200);
     let from_all = format!("{counter}?quorum=3");
@@ -148,7 +148,7 @@ fn a_new_cluster_begins_at_the_level_and_only_this_release_may_join_it() {
         assert!(is_marked(node));
     }
     let joiner = cluster.add();
-    start_as(joiner, &second_release());
+    start_as(joiner, &latest_release());
     comes_to_log(joiner, "upgrade the caller to quorate");
     assert_eq!(joiner.status()["ring"], json!(null));
     switch(&mut cluster, 2, &this_build());
@@ -213,36 +213,51 @@ fn lifetimes_of_the_latest_release_hold_during_its_upgrade_and_afterwards() {
     }
 }
 
-/// The status of a write with an expiry at n1, and the member that it blames.
-fn expiring_write(cluster: &Cluster) -> (u16, String) {
-    let answer = Client::new().post(&cluster.nodes[0].url("k?ttl=60"), &json!(1));
-    let member = answer.json()["member"].as_str().map(str::to_owned);
-    (answer.status, member.unwrap_or_default())
-}
-
+/// Both sides name the ways up, and the second way works. With a secret, 0.1.0 lacks TLS too.
 #[test]
-fn a_restarted_node_remembers_that_a_member_which_is_down_cannot_keep_an_expiry() {
-    let new = this_build();
-    let mut cluster = started([&new, &new, &released()]);
-    comes_to(&cluster.nodes[0], "plain", &["n3"]);
-    assert!(cluster.nodes[2].stop().success());
-    switch(&mut cluster, 0, &new);
-    assert_eq!(expiring_write(&cluster), (501, "n3".to_owned()));
-}
-
-#[test]
-fn a_member_that_is_down_during_an_upgrade_is_taken_to_run_the_previous_release() {
-    let rows = [(released(), 501, "n3"), (second_release(), 201, "")];
+fn a_node_before_0_3_is_refused_until_all_nodes_are_stopped_and_upgraded() {
+    let rows = [
+        (released(), false),
+        (released(), true),
+        (second_release(), true),
+    ];
     std::thread::scope(|scope| {
-        for (old, status, member) in rows {
-            scope.spawn(move || {
-                let mut cluster = started([&old, &old, &old]);
-                assert!(cluster.nodes[2].stop().success());
-                switch(&mut cluster, 1, &this_build());
-                switch(&mut cluster, 0, &this_build());
-                comes_to(&cluster.nodes[0], "plain", &["n3"]);
-                assert_eq!(expiring_write(&cluster), (status, member.to_owned()));
-            });
+        for (old, has_secret) in rows {
+            scope.spawn(move || is_refused_and_upgraded_at_once(&old, has_secret));
         }
     });
+}
+
+fn is_refused_and_upgraded_at_once(old: &Path, has_secret: bool) {
+    const WAYS_UP: &str = "to 0.3.3 first, one at a time, or stop all nodes";
+    let mut cluster = Cluster::prepare(3, &[]);
+    let file = cluster.dir.path().join("secret");
+    std::fs::write(&file, "the-secret-of-a-cluster-that-is-upgraded").unwrap();
+    for node in &mut cluster.nodes {
+        old.clone_into(&mut node.program);
+        let flag = ["--cluster-secret-file", file.to_str().unwrap()].map(str::to_owned);
+        node.extra.extend(flag.into_iter().filter(|_| has_secret));
+    }
+    cluster.spawn_all();
+    cluster.wait_ready();
+    let told = store(&cluster, 30);
+    start_as(&mut cluster.nodes[0], &this_build());
+    comes_to_log(&cluster.nodes[1], WAYS_UP);
+    eventually(TIME, "the status of n1 names the ways up", || {
+        cluster.nodes[0]
+            .command_line(&["status"])
+            .1
+            .contains(WAYS_UP)
+    });
+    assert!(!is_marked(&cluster.nodes[0]));
+    for node in &mut cluster.nodes {
+        assert!(node.stop().success());
+        node.program = this_build();
+    }
+    cluster.spawn_all();
+    cluster.wait_ready();
+    for node in &cluster.nodes {
+        comes_to(node, "lifetimes", &[]);
+    }
+    are_there(&cluster, &told);
 }

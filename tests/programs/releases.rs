@@ -1,73 +1,59 @@
-//! Features that a member of an earlier release lacks.
+//! `quorate verify` on clusters of earlier releases.
 
-use serde_json::json;
+use std::time::Duration;
 
-use crate::support::tools::{quorate, released, second_release, this_build};
+use serde_json::{Value, json};
+
+use crate::support::tools::{quorate, released, this_build};
 use crate::support::verify::run;
-use crate::support::watch::{PATIENCE, Watch};
-use crate::support::{Client, Cluster, eventually};
+use crate::support::{Client, Cluster, Node};
 
-#[test]
-fn a_member_of_an_earlier_release_is_named_until_it_is_upgraded() {
-    let mut cluster = Cluster::prepare(2, &[]);
-    cluster.nodes[0].program = second_release();
-    cluster.spawn_all();
-    cluster.wait_ready();
-    for target in ["k?wait=10", "?watch=true"] {
-        let refusal = Client::new().get(&cluster.nodes[1].url(target));
-        assert_eq!(
-            (refusal.status, &refusal.json()["member"]),
-            (501, &json!("n1"))
-        );
-    }
-    assert!(cluster.nodes[0].stop().success());
-    cluster.nodes[0].program = this_build();
-    cluster.nodes[0].spawn();
-    cluster.wait_ready();
-    let node = &cluster.nodes[1];
-    eventually(PATIENCE, "a wait is accepted", || {
-        Client::new().get(&node.url("k?wait=1")).status == 404
-    });
-    let mut watch = Watch::open(&node.client, "prefix=", "");
-    eventually(PATIENCE, "k is written", || {
-        let answer = Client::new().try_put(&cluster.nodes[0].url("k"), &json!(1), "latest");
-        answer.is_some_and(|answer| answer.status == 200)
-    });
-    watch.until(&json!({"k": [1]}));
-}
-
-/// A node of an earlier release answers PATCH with 405, and a new node beside it with 501.
+/// A node of an earlier release answers PATCH with 405. A new node answers with 501 while a member
+/// that is down keeps the ring at its first level.
 #[test]
 fn changes_are_skipped_on_a_cluster_that_is_too_old_for_them() {
-    let mut cluster = Cluster::prepare(2, &[]);
-    cluster.nodes[0].program = released();
+    let mut cluster = Cluster::prepare(3, &[]);
+    for node in &mut cluster.nodes {
+        node.program = released();
+    }
     cluster.spawn_all();
     cluster.wait_ready();
-    for (node, why) in cluster
-        .nodes
-        .iter()
-        .zip(["without PATCH", "too old for PATCH"])
-    {
-        let dir = tempfile::tempdir().unwrap();
-        let words = format!(
-            "--endpoints {} --sessions 2 --seconds 1 --settle 0.1",
-            node.client
-        );
-        let said = run(&format!("{words} --workloads w2,w8,w11"), dir.path());
-        assert_eq!(said["skipped"], json!(["W8", "W11"]), "{said}");
-        assert_eq!(said["counts"]["changed_keys"], 0, "{said}");
-        assert!(said["mirrors_skipped"].is_string(), "{said}");
-
-        let mut only = quorate();
-        only.arg("verify")
-            .args(words.split(' '))
-            .args(["--workloads", "w9"]);
-        let output = only.output().unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert!(!output.status.success(), "{said}");
-        assert!(
-            said.contains(why) && said.contains("choose from W1 to W7"),
-            "{said}"
-        );
+    let said = skips_changes(&cluster.nodes[0].client, "without PATCH");
+    assert!(said["mirrors_skipped"].is_string(), "{said}");
+    for node in &mut cluster.nodes {
+        assert!(node.stop().success());
+        node.program = this_build();
     }
+    cluster.nodes[..2].iter_mut().for_each(Node::spawn);
+    for node in &mut cluster.nodes[..2] {
+        node.wait_ready(Duration::from_mins(1));
+    }
+    let refused = Client::new().patch(&cluster.nodes[0].url("visits"), &json!({"add": 1}));
+    assert_eq!(
+        (refused.status, &refused.json()["member"]),
+        (501, &json!("n3"))
+    );
+    skips_changes(&cluster.nodes[0].client, "too old for PATCH");
+}
+
+/// Returns the report of the other workloads.
+fn skips_changes(endpoint: &str, why: &str) -> Value {
+    let dir = tempfile::tempdir().unwrap();
+    let words = format!("--endpoints {endpoint} --sessions 2 --seconds 1 --settle 0.1");
+    let report = run(&format!("{words} --workloads w2,w8,w11"), dir.path());
+    assert_eq!(report["skipped"], json!(["W8", "W11"]), "{report}");
+    assert_eq!(report["counts"]["changed_keys"], 0, "{report}");
+
+    let mut only = quorate();
+    only.arg("verify")
+        .args(words.split(' '))
+        .args(["--workloads", "w9"]);
+    let output = only.output().unwrap();
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success(), "{said}");
+    assert!(
+        said.contains(why) && said.contains("choose from W1 to W7"),
+        "{said}"
+    );
+    report
 }

@@ -29,7 +29,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::watch::{NoticeCall, Notices};
 use crate::limits::{MAX_REPLY_BYTES, PoolCharge, Traffic};
 use crate::security::peers::PeerIdentity;
-use crate::wire::peer::{Action, Batch, BatchReply, Done, LIVES, Op};
+use crate::wire::peer::{Action, Batch, BatchReply, Done, Op};
 use crate::wire::ring::encode_ring;
 use crate::wire::transfer::{DigestReply, FlipCall, FlipReply, PartitionCall};
 
@@ -123,10 +123,7 @@ impl PeerHandle {
         let Some(member) = known.processes.keys().find(by_name) else {
             return true;
         };
-        let is_known = match life {
-            Some(life) => known.processes.get(member) == Some(&life),
-            None => !known.has(member, LIVES),
-        };
+        let is_known = known.processes.get(member) == life.as_ref();
         if !is_known {
             self.lifecycle.do_send(Unrecognised);
         }
@@ -311,7 +308,6 @@ mod tests {
     use crate::dynamo::version::{Body, State};
     use crate::testing::fake::{key, state};
     use crate::testing::fake_node::{FakeNode, ring_of};
-    use crate::wire::hello::Program;
 
     /// 256 reads of a mebibyte each were more than a message may hold, and all of them failed.
     #[actix::test]
@@ -364,19 +360,15 @@ mod tests {
         assert!(handle.recognises("b", Some(7)), "b was not heard yet");
         let mut confirmed = Life::clone(&handle.life.load());
         confirmed.processes.insert(id("b"), 7);
-        for (program, silent_one) in [(None, true), (Some(Program::own()), false)] {
-            confirmed.programs.insert(id("b"), program);
-            life.publish(confirmed.clone());
-            let rows = [
-                ("b", Some(7), true),
-                ("b", Some(8), false),
-                // Version 0.1.0 does not say which process it is.
-                ("b", None, silent_one),
-                ("new", Some(8), true),
-            ];
-            for (name, life, expected) in rows {
-                assert_eq!(handle.recognises(name, life), expected, "{name}, {life:?}");
-            }
+        life.publish(confirmed);
+        let rows = [
+            ("b", Some(7), true),
+            ("b", Some(8), false),
+            ("b", None, false),
+            ("new", Some(8), true),
+        ];
+        for (name, life, expected) in rows {
+            assert_eq!(handle.recognises(name, life), expected, "{name}, {life:?}");
         }
     }
 }

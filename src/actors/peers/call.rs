@@ -58,8 +58,6 @@ pub(crate) async fn who_answers(
     match told {
         Ok(told) if told == format_process_id(life).as_bytes() => Answerer::Itself,
         Ok(_) => Answerer::Another,
-        // Version 0.1.0 has no such path.
-        Err(PeerClientError::Refused { status: 404, .. }) => Answerer::Untold,
         Err(_) => Answerer::Nobody,
     }
 }

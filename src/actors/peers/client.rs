@@ -37,7 +37,7 @@ use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::mutant::Mutant;
 use crate::security::peers::{ClusterKeys, PeerIdentity, format_process_id};
 use crate::security::stream::Stream;
-use crate::wire::peer::{BATCH_PATH, FROM_HEADER, PROTOCOLS};
+use crate::wire::peer::{BATCH_PATH, FROM_HEADER};
 
 /// The connector's input.
 type Target = ConnectInfo<Uri>;
@@ -47,19 +47,21 @@ pub const CLUSTER_HEADER: &str = "x-quorate-cluster";
 /// Names the node that a call is for. Another node may have its address by now, and one node must
 /// not answer for two.
 pub const TO_HEADER: &str = "x-quorate-to";
-/// Names the version of the peer protocol.
-pub const PROTOCOL_HEADER: &str = "x-quorate-protocol";
+/// The feature level of the caller's ring, counted from 1. Released nodes expect this name.
+pub const RING_LEVEL_HEADER: &str = "x-quorate-protocol";
 /// The number of the highest feature level that the caller reads.
 pub const LEVEL_HEADER: &str = "x-quorate-level";
 /// Identifies the calling process, to distinguish two processes with the same node name.
 pub const LIFE_HEADER: &str = "x-quorate-life";
-/// Proves knowledge of the cluster's secret to a node of version 0.1.0.
+/// Stands in for TLS in a cluster without a secret.
 pub const PROOF_HEADER: &str = "x-quorate-proof";
 
 /// The refusal for a caller with another secret.
 pub const NO_SECRET: &str = "the caller does not have this cluster's secret";
+/// The reason why a caller with a secret does not talk to a server.
+pub const NO_TLS: &str = "the other side does not use TLS";
 
-/// The timeout for each step of a new connection: TCP, TLS, and TCP again for a node without TLS.
+/// The timeout for each step of a new connection: TCP and TLS.
 const CONNECT_TIME: Duration = Duration::from_secs(1);
 /// Idle connections are kept shorter than the listeners keep them (75 s).
 const IDLE_TIME: Duration = Duration::from_secs(15);
@@ -266,7 +268,7 @@ impl PeerClient {
         Box::pin(exchange(call.send_body(body))).await
     }
 
-    /// Sends a batch once to a node that takes streams. If it has to be posted, a stream is opened for the
+    /// Sends a batch once to a node. If it has to be posted, a stream is opened for the
     /// next one.
     pub(super) async fn stream_once(
         &self,
@@ -298,10 +300,11 @@ impl PeerClient {
 
     fn headers(&self, address: &str, to: To<'_>) -> impl Iterator<Item = (&'static str, String)> {
         let level = self.view.as_ref().map(|view| view.load().level());
-        let protocol = PROTOCOLS.get(usize::from(level.unwrap_or_default().number()));
+        // Nodes below the oldest level refuse this one in turn.
+        let level = level.unwrap_or_default().max(Level::OLDEST_PEER);
         let headers = [
             ("host", Some(address.to_owned())),
-            (PROTOCOL_HEADER, protocol.map(ToString::to_string)),
+            (RING_LEVEL_HEADER, Some((level.number() + 1).to_string())),
             (LEVEL_HEADER, Some(Level::NEWEST.number().to_string())),
             (
                 PROOF_HEADER,
@@ -319,8 +322,7 @@ impl PeerClient {
     }
 }
 
-/// Connects to a node and authenticates. Version 0.1.0 answers a TLS handshake with an HTTP error,
-/// and is then called without TLS.
+/// Connects to a node and authenticates.
 async fn connect_peer(
     tcp: &ConnectorService,
     identity: &PeerIdentity,
@@ -335,14 +337,10 @@ async fn connect_peer(
     let name = ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into());
     let stream = match identity.client() {
         None => Stream::Plain(stream),
-        Some(config) => match step(TlsConnector::from(config).connect(name, stream)).await? {
-            Ok(tls) => Stream::Tls(Box::new(tls.into())),
-            Err(why) if !identity.is_sealed() && lacks_tls(&why) => {
-                let connection = connect_tcp(tcp, Target::new(node.clone())).await?;
-                Stream::Plain(connection.into_parts().0)
-            }
-            Err(why) => return Err(TcpConnectError::Io(why)),
-        },
+        Some(config) => {
+            let tls = step(TlsConnector::from(config).connect(name, stream)).await?;
+            Stream::Tls(Box::new(tls.map_err(TcpConnectError::Io)?.into()))
+        }
     };
     distances.note(address, began.elapsed());
     Ok(Connection::new(node, stream))
@@ -419,6 +417,12 @@ fn call_error(error: &SendRequestError) -> PeerClientError {
             PeerClientError::Refused {
                 status: StatusCode::UNAUTHORIZED.as_u16(),
                 message: NO_SECRET.to_owned(),
+            }
+        }
+        SendRequestError::Connect(ConnectError::Io(why)) if lacks_tls(why) => {
+            PeerClientError::Refused {
+                status: StatusCode::UPGRADE_REQUIRED.as_u16(),
+                message: NO_TLS.to_owned(),
             }
         }
         // awc reports a connection that ended before its answer as a failure to connect.

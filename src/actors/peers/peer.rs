@@ -26,7 +26,6 @@ use self::lane::{Lane, OutgoingBatch, Queued, ReplyTo};
 use crate::actors::peers::client::PeerClient;
 use crate::actors::view::deferred::Deferred;
 use crate::actors::view::health::Health;
-use crate::actors::view::life_view::LifeView;
 use crate::actors::view::replica::{
     Ahead, DecideReply, ReadReply, ReplicaDecide, ReplicaKeys, ReplicaRead, ReplicaWrite, UNBOUNDED,
 };
@@ -50,8 +49,6 @@ const CONFIRM_AFTER: Duration = Duration::from_millis(500);
 pub struct PeerParts {
     /// Where addresses and epochs come from.
     pub view: RingView,
-    /// Which nodes take streams.
-    pub life: LifeView,
     /// The node's memory.
     pub traffic: Arc<Traffic>,
     /// This thread's client.

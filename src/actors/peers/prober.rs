@@ -22,7 +22,7 @@ pub const PING_PATH: &str = "/peer/v1/ping";
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The reply of a node that is still recovering lost records.
 const HAS_LOSSES: &str = "has losses";
-/// Requests the node's time as an extra line. Version 0.1.0 ignores it.
+/// Requests the node's time as an extra line.
 const TIME: &[u8] = b"time";
 /// Clock skew above this is logged.
 const CLOCKS_DIFFER_MS: u64 = 1_000;

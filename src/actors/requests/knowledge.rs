@@ -6,11 +6,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::replica_router::ReplicaRouter;
-use crate::dynamo::coordinator::{Knowledge, WriteFeature};
+use crate::dynamo::coordinator::Knowledge;
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::View;
-use crate::wire::peer::{EXACT, EXPIRY, TERMS};
 
 /// A worker's router, and the moment from which one request counts its time.
 pub(super) struct RequestKnowledge {
@@ -69,16 +68,8 @@ impl Knowledge for RequestKnowledge {
         self.router.has_losses(node)
     }
 
-    fn judges(&self, node: &NodeId) -> bool {
-        self.router.can(node, TERMS)
-    }
-
-    fn too_old_for(&self, feature: WriteFeature) -> Option<NodeId> {
-        self.router.lacks(match feature {
-            WriteFeature::Exact => EXACT,
-            WriteFeature::Expiry => EXPIRY,
-            WriteFeature::Operations => return Some(self.router.holding_level_back()),
-        })
+    fn holding_level_back(&self) -> NodeId {
+        self.router.holding_level_back()
     }
 
     fn by_preference(&self, nodes: &[NodeId]) -> Vec<NodeId> {

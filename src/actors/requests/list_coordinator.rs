@@ -25,7 +25,6 @@ use crate::dynamo::listing::{Candidate, KeyCall, KeyFound, KeyRange, KeyReply, S
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{Level, Ring};
-use crate::wire::peer::LISTS;
 
 /// The remaining nodes are asked this long after the first reply, or after twice this time without
 /// a reply. Hedging cannot help a page that is slow on every node.
@@ -64,9 +63,6 @@ impl ListCoordinator {
 
     /// Collects the page.
     pub async fn run(self) -> Result<ListAnswer, Failure> {
-        if let Some(member) = self.router.lacks(LISTS) {
-            return Err(Failure::MemberTooOld(member));
-        }
         let page = match self.list.range.sweep {
             None => timely(self.deadline, self.page()).await,
             Some(_) => timely(self.deadline, self.sweep()).await,

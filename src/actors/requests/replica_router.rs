@@ -46,7 +46,7 @@ pub struct Quorums {
 pub struct RouterShared {
     /// The health of the other nodes.
     pub health: HealthBoard,
-    /// The versions and capabilities of the other nodes.
+    /// Tells which nodes hold the feature level back.
     pub life: LifeView,
     /// The counters of hedges, write-backs and repairs.
     pub counts: ReadCounts,
@@ -177,31 +177,12 @@ impl ReplicaRouter {
         *node == self.view().me || self.0.shared.health.of(node).is_reachable()
     }
 
-    /// Whether the node is known to have the capability. This node has all, and above the first
-    /// level every member has.
-    #[must_use]
-    pub fn can(&self, node: &NodeId, capability: &str) -> bool {
-        let view = self.view();
-        !view.level().is_plain()
-            || *node == view.me
-            || self.0.shared.life.load().has(node, capability)
-    }
-
     /// A node that keeps the ring below its newest level; this one while the rise is being voted on.
     #[must_use]
     pub fn holding_level_back(&self) -> NodeId {
         let life = self.0.shared.life.load();
         let first = life.holding_level_back.first().cloned();
         first.unwrap_or_else(|| self.view().me.clone())
-    }
-
-    /// A member that is known to lack the capability, if there is one.
-    #[must_use]
-    pub fn lacks(&self, capability: &str) -> Option<NodeId> {
-        let (view, life) = (self.view(), self.0.shared.life.load());
-        let mut members = view.ring.iter().flat_map(|ring| &ring.members);
-        let member = members.find(|member| life.lacks(&member.id, capability));
-        member.map(|member| member.id.clone())
     }
 
     /// R of a request.

@@ -4,7 +4,6 @@
 mod changes;
 mod greetings;
 mod membership_calls;
-mod programs;
 mod waiting;
 
 pub use changes::ProposeChange;
@@ -23,7 +22,6 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use self::programs::KnownPrograms;
 use self::waiting::{WaitLog, ignored_setting};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::proposal::{Ballots, propose};
@@ -78,7 +76,7 @@ pub struct Lifecycle {
     ballots: Ballots,
     founder: Option<oneshot::Sender<FoundReply>>,
     rollback: RollbackDetector,
-    programs: KnownPrograms,
+    versions: BTreeMap<NodeId, String>,
     /// The known process number of each other node.
     processes: BTreeMap<NodeId, u64>,
     /// The effects to carry out when the actor starts.
@@ -136,7 +134,6 @@ struct ProposalEnded(Result<(), Loss>);
 pub struct StoredLifecycle {
     founding: Option<Founding>,
     rollback: RollbackDetector,
-    programs: KnownPrograms,
 }
 
 impl StoredLifecycle {
@@ -148,7 +145,6 @@ impl StoredLifecycle {
         Ok(Self {
             founding: engine.note(META_FOUNDING)?,
             rollback: RollbackDetector::restore(engine, own, log)?,
-            programs: KnownPrograms::restore(engine)?,
         })
     }
 
@@ -177,20 +173,10 @@ impl Lifecycle {
             Some((member.id.clone(), last.life))
         });
         let processes = processes.collect();
-        let mut programs = past.programs;
-        if let Some(ring) = &ring {
-            programs.under(ring, &member.id);
-            if let Some(why) = ring
-                .member(&member.id)
-                .and_then(|known| ignored_setting(&member, known))
-            {
-                warn!(node.log, "setting ignored"; "error.message" => why);
-            }
+        let known = ring.as_ref().and_then(|ring| ring.member(&member.id));
+        if let Some(why) = known.and_then(|known| ignored_setting(&member, known)) {
+            warn!(node.log, "setting ignored"; "error.message" => why);
         }
-        publisher.publish(Life {
-            programs: programs.all(),
-            ..Life::clone(&publisher.view().load())
-        });
         let (mut life, mut first) = LifecycleMachine::start(me, ring.clone(), past.founding);
         first.extend(life.handle(LifecycleEvent::Permitted(parts.permitted)));
         let seeds = PeersFound::at(&parts.seeds).0;
@@ -209,7 +195,7 @@ impl Lifecycle {
             ballots: Ballots::default(),
             founder: None,
             rollback: past.rollback,
-            programs,
+            versions: BTreeMap::new(),
             processes,
             first,
         }
@@ -429,7 +415,6 @@ impl Handler<RingChanged> for Lifecycle {
 
     fn handle(&mut self, RingChanged(ring): RingChanged, ctx: &mut Self::Context) {
         self.ring = Some(ring.clone());
-        self.programs.under(&ring, &self.me.id);
         // Reported first: the ring may make this node a member whose records are lost.
         self.report_recovery(ctx);
         self.handle_event(LifecycleEvent::RingChanged(ring), ctx);

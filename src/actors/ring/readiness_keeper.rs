@@ -1,12 +1,10 @@
-//! Maintains the state that listeners check on every request: readiness, the clock codec, and
-//! whether peers may still call without TLS.
+//! Maintains the state that listeners check on every request: readiness and the clock codec.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::{Actor, AsyncContext, Context, Handler};
 use arc_swap::ArcSwapOption;
-use bytes::Bytes;
 use slog::{error, info};
 use tokio::sync::watch;
 
@@ -14,23 +12,18 @@ use crate::actors::requests::handle::Readiness;
 use crate::actors::ring::lifecycle::Drain;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::ring_keeper::RingChanged;
-use crate::actors::store::store_keeper::{NoteCluster, SaveMeta};
+use crate::actors::store::store_keeper::NoteCluster;
 use crate::dynamo::membership::lifecycle::NodeState;
-use crate::dynamo::ring::Member;
 use crate::security::peers::{ClusterKeys, PeerIdentity};
 use crate::wire::clock::ClockCodec;
-use crate::wire::peer::TLS;
 
 /// How often readiness is computed. Health checks come once a second.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// The metadata key that records that all members use TLS.
-pub const META_SEALED: &str = "sealed";
-
 /// Publishes readiness and the clock codec.
 pub struct ReadinessKeeper {
     node: NodeContext,
-    /// Has the cluster's secrets, and is sealed once every member uses TLS.
+    /// Has the cluster's secrets.
     identity: PeerIdentity,
     clocks: Arc<ArcSwapOption<ClockCodec>>,
     readiness: watch::Sender<Readiness>,
@@ -60,7 +53,6 @@ impl ReadinessKeeper {
 
     fn update(&mut self) {
         self.renew_clocks();
-        self.seal();
         let now = self.readiness();
         let replace = |before: &mut Readiness| std::mem::replace(before, now) != now;
         if self.readiness.send_if_modified(replace) {
@@ -81,31 +73,6 @@ impl ReadinessKeeper {
             self.clocks.store(Some(Arc::new(codec)));
             self.keys = keys;
         }
-    }
-
-    /// Refuses plain calls once every member supports TLS. This survives a restart.
-    fn seal(&self) {
-        let (view, life) = (self.node.view.load(), self.node.life.load());
-        let speaks = |member: &Member| {
-            let program = life.programs.get(&member.id).and_then(Option::as_ref);
-            member.id == view.me || program.is_some_and(|program| program.can(TLS))
-        };
-        let identity = &self.identity;
-        let is_due = identity.client().is_some() && !identity.is_sealed();
-        let ring = view.ring.as_ref();
-        if !is_due || !ring.is_some_and(|ring| ring.members.iter().all(speaks)) {
-            return;
-        }
-        let note = SaveMeta(vec![(META_SEALED, Bytes::from_static(b"1"))]);
-        let noting = self.node.store.send(note);
-        let (identity, log) = (identity.clone(), self.node.log.clone());
-        actix::spawn(async move {
-            if matches!(noting.await, Ok(Ok(()))) && !identity.is_sealed() {
-                identity.seal();
-                info!(log, "all members use TLS; plaintext peer calls are now refused";
-                    "event.action" => "sealed");
-            }
-        });
     }
 
     fn readiness(&self) -> Readiness {
@@ -214,7 +181,7 @@ mod tests {
                 state,
                 waiting: None,
                 problems: std::collections::BTreeMap::new(),
-                programs: std::collections::BTreeMap::new(),
+                versions: std::collections::BTreeMap::new(),
                 holding_level_back: Vec::new(),
                 vouched_by: None,
                 processes: std::collections::BTreeMap::new(),

@@ -7,7 +7,6 @@ use arc_swap::ArcSwap;
 
 use crate::dynamo::membership::lifecycle::NodeState;
 use crate::dynamo::node_id::NodeId;
-use crate::wire::hello::Program;
 
 /// A snapshot of the node's lifecycle.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,29 +17,14 @@ pub struct Life {
     pub waiting: Option<String>,
     /// The cause and the remedy for each other member that has a known problem.
     pub problems: BTreeMap<NodeId, String>,
-    /// The program of each node that has greeted since the start, or ran the first release before
-    /// it; `None` for the first minor version.
-    pub programs: BTreeMap<NodeId, Option<Program>>,
+    /// The version of each node that has greeted since the start.
+    pub versions: BTreeMap<NodeId, String>,
     /// The nodes that keep the feature level from rising.
     pub holding_level_back: Vec<NodeId>,
     /// The nodes that have seen no later start of this node; `None` on its first start.
     pub vouched_by: Option<BTreeSet<NodeId>>,
     /// The process number that this node knows for each other node.
     pub processes: BTreeMap<NodeId, u64>,
-}
-
-impl Life {
-    /// Whether the member's program is known and has the capability.
-    #[must_use]
-    pub fn has(&self, member: &NodeId, capability: &str) -> bool {
-        matches!(self.programs.get(member), Some(Some(program)) if program.can(capability))
-    }
-
-    /// Whether the member's program is known and lacks the capability.
-    #[must_use]
-    pub fn lacks(&self, member: &NodeId, capability: &str) -> bool {
-        self.programs.contains_key(member) && !self.has(member, capability)
-    }
 }
 
 /// Reads the current [`Life`]; cheap to clone.
@@ -65,7 +49,7 @@ impl Default for LifePublisher {
             state: NodeState::New,
             waiting: None,
             problems: BTreeMap::new(),
-            programs: BTreeMap::new(),
+            versions: BTreeMap::new(),
             holding_level_back: Vec::new(),
             vouched_by: None,
             processes: BTreeMap::new(),

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 
 use crate::dynamo::key::Key;
-use crate::dynamo::node_id::NodeId;
 use crate::dynamo::watch::{BACKLOG_KEYS, Backlog, Interest, ResetReason, prefixes_of};
 use crate::limits::Traffic;
 use crate::metrics::counter::Counters;
@@ -32,14 +31,12 @@ struct HubState {
 }
 
 /// Whether the members report their commits to this node.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Coverage {
     /// A first call to a member is under way.
     Pending,
     /// Every member that can be reached does.
     Established,
-    /// This member's release cannot.
-    TooOld(NodeId),
     /// This node is shutting down.
     Closed,
 }

@@ -13,8 +13,6 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::hub::{Coverage, WatchHub};
-use crate::actors::peers::call::AskError;
-use crate::actors::peers::client::PeerClientError;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::commit_feed::{NOTICES_PATH, POLL_TIME};
 use crate::actors::store::store_keeper::Settle;
@@ -44,16 +42,8 @@ pub struct Subscriber {
 /// The task that polls one member. It ends when this is dropped.
 struct MemberSubscription {
     task: JoinHandle<()>,
-    last_call: Rc<Cell<LastCall>>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum LastCall {
-    None,
-    Answered,
-    Failed,
-    /// The member does not know the call.
-    Unknown,
+    /// Whether a call has ended, with or without an answer.
+    was_called: Rc<Cell<bool>>,
 }
 
 impl Actor for Subscriber {
@@ -103,21 +93,16 @@ impl Subscriber {
         }
         for member in &ring.members {
             subscriptions.entry(member.id.clone()).or_insert_with(|| {
-                let last_call = Rc::new(Cell::new(LastCall::None));
-                let task = actix::spawn(self.clone().poll(member.id.clone(), last_call.clone()));
-                MemberSubscription { task, last_call }
+                let was_called = Rc::new(Cell::new(false));
+                let task = actix::spawn(self.clone().poll(member.id.clone(), was_called.clone()));
+                MemberSubscription { task, was_called }
             });
         }
     }
 
     fn coverage(&self, subscriptions: &BTreeMap<NodeId, MemberSubscription>) -> Coverage {
-        let after = |wanted| {
-            let all = subscriptions.iter();
-            all.filter_map(move |(id, one)| (one.last_call.get() == wanted).then_some(id))
-        };
-        if let Some(member) = after(LastCall::Unknown).next() {
-            Coverage::TooOld(member.clone())
-        } else if after(LastCall::None).any(|id| self.node.reaches(id)) {
+        let mut all = subscriptions.iter();
+        if all.any(|(id, one)| !one.was_called.get() && self.node.reaches(id)) {
             Coverage::Pending
         } else {
             Coverage::Established
@@ -126,7 +111,7 @@ impl Subscriber {
 
     /// Keeps one call with the current interest waiting at the member. A call with an earlier
     /// interest is not cancelled, since that would close its connection: the new one ends it.
-    async fn poll(self, member: NodeId, last_call: Rc<Cell<LastCall>>) {
+    async fn poll(self, member: NodeId, was_called: Rc<Cell<bool>>) {
         let (mut cursor, mut interest) = (LogCursor::default(), self.hub.interest());
         let (mut calls, mut latest) = (FuturesUnordered::new(), None);
         loop {
@@ -144,49 +129,34 @@ impl Subscriber {
                 _ = interest.changed() => continue,
             };
             latest.take_if(|latest| *latest == call);
-            let (outcome, pause) = match reply {
-                Ok(reply) => {
-                    // The interest is read after the reply, so it covers all earlier watchers.
-                    let has_missed = cursor.advance(&call, &reply, &interest.borrow());
-                    if has_missed {
-                        self.hub.reset_all();
-                    }
-                    self.hub
-                        .notify(reply.keys.unwrap_or_default(), &self.traffic);
-                    (LastCall::Answered, CALL_PAUSE)
+            let pause = reply.as_ref().map_or(CHECK_EVERY, |_| CALL_PAUSE);
+            if let Some(reply) = reply {
+                // The interest is read after the reply, so it covers all earlier watchers.
+                let has_missed = cursor.advance(&call, &reply, &interest.borrow());
+                if has_missed {
+                    self.hub.reset_all();
                 }
-                Err(outcome) => (outcome, CHECK_EVERY),
-            };
-            if last_call.replace(outcome) != outcome {
+                self.hub
+                    .notify(reply.keys.unwrap_or_default(), &self.traffic);
+            }
+            if !was_called.replace(true) {
                 self.changed.notify_one();
             }
             sleep(pause).await;
         }
     }
 
-    async fn call(
-        &self,
-        member: &NodeId,
-        call: NoticeCall,
-    ) -> (NoticeCall, Result<Notices, LastCall>) {
+    async fn call(&self, member: &NodeId, call: NoticeCall) -> (NoticeCall, Option<Notices>) {
         let (node, view) = (&self.node, self.node.view.load());
         let reply = match &view.ring {
             Some(ring) if *member != view.me => {
                 let asked = node.ask((ring, member), NOTICES_PATH, &call, POLL_TIME + CALL_MARGIN);
-                asked.await.map_err(|error| {
-                    if let AskError::PeerClient(PeerClientError::Refused { status: 404, .. }) =
-                        error
-                    {
-                        LastCall::Unknown
-                    } else {
-                        LastCall::Failed
-                    }
-                })
+                asked.await.ok()
             }
             Some(_) | None => {
                 let own =
                     (node.records.commits()).poll(&call, async || node.store.send(Settle).await);
-                own.await.or(Err(LastCall::Failed))
+                own.await.ok()
             }
         };
         (call, reply)

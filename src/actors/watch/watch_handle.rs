@@ -132,16 +132,11 @@ impl WatchHandle {
     /// Waits until this node can serve no watcher.
     pub async fn ended(&self) -> WatchEnd {
         let mut coverage = self.hub.coverage();
-        loop {
-            match &*coverage.borrow_and_update() {
-                Coverage::TooOld(member) => return Failure::MemberTooOld(member.clone()).into(),
-                Coverage::Closed => return WatchEnd::Closed,
-                Coverage::Pending | Coverage::Established => {}
-            }
-            if coverage.changed().await.is_err() {
-                return pending().await;
-            }
+        let closed = coverage.wait_for(|now| *now == Coverage::Closed);
+        if closed.await.is_err() {
+            return pending().await;
         }
+        WatchEnd::Closed
     }
 
     fn register(&self, name: &[u8], topic: Topic) -> Result<WatchRegistration, WatchEnd> {

@@ -23,17 +23,6 @@ use super::key::Partition;
 use super::node_id::NodeId;
 use super::replica_state::View;
 
-/// A kind of write that an earlier release cannot take part in.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WriteFeature {
-    /// A condition that names the key's values.
-    Exact,
-    /// A value that expires.
-    Expiry,
-    /// A change, or bytes that are stored as they are.
-    Operations,
-}
-
 /// What a coordinator's node knows at the moment of an event.
 pub trait Knowledge {
     /// The ring in force.
@@ -50,10 +39,8 @@ pub trait Knowledge {
     fn avoids(&self, node: &NodeId) -> bool;
     /// Whether the node is known to be recovering lost records.
     fn has_losses(&self, node: &NodeId) -> bool;
-    /// Whether the node is known to judge the conditions of the writes that it decides.
-    fn judges(&self, node: &NodeId) -> bool;
-    /// A member that is known to be too old for the feature, if there is one.
-    fn too_old_for(&self, feature: WriteFeature) -> Option<NodeId>;
+    /// A node that keeps the ring below its newest level.
+    fn holding_level_back(&self) -> NodeId;
     /// The nodes in the order in which to ask them.
     fn by_preference(&self, nodes: &[NodeId]) -> Vec<NodeId>;
     /// The same for a read.

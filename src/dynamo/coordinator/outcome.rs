@@ -95,7 +95,7 @@ pub enum Failure {
     TimeUnknown,
     /// The disks of too many owners are full.
     StorageFull(Applied),
-    /// This member's version lacks a capability that the request needs.
+    /// The request needs a feature level that this member holds back.
     MemberTooOld(NodeId),
 }
 

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use self::deciding::Deciding;
 use self::replicating::Replication;
-use super::{Applied, Failure, Knowledge, ReadAnswer, WriteFeature};
+use super::{Applied, Failure, Knowledge, ReadAnswer};
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::replica_state::View;
 use crate::dynamo::version::{Condition, KeyCommand, RequestId, WriteKind};
@@ -150,24 +150,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let WriteProgress {
             operation, view, ..
         } = &mut *self.write;
-        if view
-            .ring
-            .as_ref()
-            .is_some_and(|ring| ring.level() < operation.level())
-        {
-            let member = self.node.too_old_for(WriteFeature::Operations);
-            let member = member.unwrap_or_else(|| view.me.clone());
-            return self.fail(Failure::MemberTooOld(member));
+        let ring = view.ring.as_ref();
+        if ring.is_some_and(|ring| ring.level() < operation.level()) {
+            return self.fail(Failure::MemberTooOld(self.node.holding_level_back()));
         }
-        let expiring = view.ring.as_ref().filter(|ring| operation.needs_time(ring));
-        let exact = operation.is_exact().then_some(WriteFeature::Exact);
-        let mut needs = exact
-            .into_iter()
-            .chain(expiring.map(|_| WriteFeature::Expiry));
-        if let Some(member) = needs.find_map(|feature| self.node.too_old_for(feature)) {
-            return self.fail(Failure::MemberTooOld(member));
-        }
-        if let Some(ring) = expiring {
+        if let Some(ring) = ring.filter(|ring| operation.needs_time(ring)) {
             let Some(now) = self.node.cluster_time() else {
                 return self.await_time(None);
             };

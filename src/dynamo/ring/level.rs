@@ -24,6 +24,13 @@ impl Level {
     /// The highest level that this program reads.
     pub const NEWEST: Self = Self::Lifetimes;
 
+    /// The level that another node must read at least. Lower ones occur only in stored rings.
+    pub const OLDEST_PEER: Self = Self::Operations;
+
+    /// What to do with a cluster whose nodes read less than that.
+    pub const WAYS_UP: &str = "upgrade all nodes to 0.3.3 first, one at a time, or stop all nodes \
+        and start them with the new release";
+
     /// Its place among the levels, from 0.
     #[must_use]
     pub const fn number(self) -> u8 {

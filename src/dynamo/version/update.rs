@@ -50,8 +50,7 @@ pub struct DecideRequest {
     pub merged: Option<Box<State>>,
 }
 
-/// The part of a write that depends on the record at the moment of its decision. Version 0.1.0
-/// ignores it.
+/// The part of a write that depends on the record at the moment of its decision.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Terms {
     /// The precondition.

@@ -28,7 +28,6 @@ use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 use crate::limits::LONGEST_TTL;
 use crate::text::counted;
-use crate::wire::peer::EXPIRY;
 use crate::wire::transfers::{Burden, LimitCall, TransferStage};
 
 /// Mounts the routes below `/cluster`.
@@ -219,11 +218,7 @@ async fn expire(api: Api, Json(wanted): Json<Expire>) -> Answer {
             to 100 years";
         return Err(Code::FieldInvalid.about(why));
     }
-    let (ring, life) = (api.ring()?, api.node.life());
-    let mut members = ring.members.iter().map(|member| &member.id);
-    if let Some(old) = members.find(|member| life.lacks(member, EXPIRY)) {
-        return Err(Code::MemberTooOld.about(old).with("member", old.as_str()));
-    }
+    let ring = api.ring()?;
     let rule = ExpiryRule {
         prefix,
         default,

@@ -143,8 +143,8 @@ pub(in crate::http) fn members(api: &AdminApi, ring: Option<&Ring>) -> Vec<Value
 fn member_json(api: &AdminApi, ring: &Ring, member: &Member) -> Value {
     let health = api.node.health_of(&member.id);
     let life = api.node.life();
-    let version = match life.programs.get(&member.id) {
-        Some(program) => program.as_ref().map(|program| program.version.as_str()),
+    let version = match life.versions.get(&member.id) {
+        Some(version) => Some(version.as_str()),
         None => health.is_none().then_some(env!("CARGO_PKG_VERSION")),
     };
     let mut shown = json!({

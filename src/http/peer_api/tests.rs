@@ -1,15 +1,11 @@
 //! Tests of the peer listener's access checks and refusals.
 
 use actix_web::http::Method;
-use actix_web::test::{TestRequest, call_service, init_service, read_body};
+use actix_web::test::{TestRequest, call_service, init_service};
 use actix_web::{App, web};
-use bytes::Bytes;
 
 use super::*;
 use crate::testing::fake_node::{FakeNode, proof, ring_of};
-use crate::wire::hello::{HelloReply, Program};
-use crate::wire::peer::PROTOCOL;
-use crate::wire::state::tests::golden;
 
 const PATHS: [&str; 11] = [
     "batch", "ping", "ring/get", "ring", "hello", "found", "predict", "accept", "flip", "pull",
@@ -41,34 +37,38 @@ async fn statuses(headers: Headers<'_>, body: &'static [u8]) -> Vec<u16> {
 }
 
 #[actix::test]
-async fn every_call_shows_the_proof_the_protocol_and_the_cluster() {
+async fn every_call_shows_the_proof_the_level_and_the_cluster() {
     let proof = proof().proof().unwrap();
     let (ours, other) = ("0000000000000001", "0000000000000002");
     let all = |status| vec![status; PATHS.len()];
     let rows: [(&str, Headers<'_>, u16); 8] = [
         ("nothing", &[], 401),
-        ("no proof", &[(PROTOCOL_HEADER, PROTOCOL)], 401),
+        ("no proof", &[(LEVEL_HEADER, "2")], 401),
         (
             "wrong proof",
-            &[(PROOF_HEADER, "another"), (PROTOCOL_HEADER, PROTOCOL)],
+            &[(PROOF_HEADER, "another"), (LEVEL_HEADER, "2")],
             401,
         ),
-        ("no protocol", &[(PROOF_HEADER, &*proof)], 426),
+        ("no level", &[(PROOF_HEADER, &*proof)], 426),
         (
-            "wrong protocol",
-            &[(PROOF_HEADER, &*proof), (PROTOCOL_HEADER, "0")],
+            "a later release",
+            &[
+                (PROOF_HEADER, &*proof),
+                (LEVEL_HEADER, "3"),
+                (RING_LEVEL_HEADER, "4"),
+            ],
             426,
         ),
         (
             "an older release",
-            &[(PROOF_HEADER, &*proof), (PROTOCOL_HEADER, PROTOCOL)],
+            &[(PROOF_HEADER, &*proof), (LEVEL_HEADER, "1")],
             426,
         ),
         (
             "another cluster",
             &[
                 (PROOF_HEADER, &*proof),
-                (PROTOCOL_HEADER, PROTOCOL),
+                (LEVEL_HEADER, "2"),
                 (CLUSTER_HEADER, other),
             ],
             421,
@@ -77,7 +77,7 @@ async fn every_call_shows_the_proof_the_protocol_and_the_cluster() {
             "another node that was at this address",
             &[
                 (PROOF_HEADER, &*proof),
-                (PROTOCOL_HEADER, PROTOCOL),
+                (LEVEL_HEADER, "2"),
                 (TO_HEADER, "b"),
             ],
             421,
@@ -88,7 +88,7 @@ async fn every_call_shows_the_proof_the_protocol_and_the_cluster() {
     }
     let known = [
         (PROOF_HEADER, &*proof),
-        (PROTOCOL_HEADER, PROTOCOL),
+        (RING_LEVEL_HEADER, "3"),
         (LEVEL_HEADER, "2"),
         (CLUSTER_HEADER, ours),
         (TO_HEADER, "a"),
@@ -114,47 +114,29 @@ async fn every_call_shows_the_proof_the_protocol_and_the_cluster() {
     );
 }
 
-/// A call of `b` with this version of the protocol; gives status and body.
-async fn greeted(protocol: &str, body: Bytes) -> (u16, Bytes) {
-    let node = FakeNode::new("a");
-    let at = [("a", "127.0.0.1:1"), ("b", "127.0.0.1:2")];
-    let mut ring = ring_of(&at, &["a", "b"], None).at_level(Level::Plain);
-    ring.members[1].data_id = 2;
-    node.install(ring).await;
-    let node = web::Data::new(node.peer_handle());
-    let app = init_service(App::new().app_data(node).configure(configure)).await;
-    let proof = proof().proof().unwrap();
-    let call = TestRequest::post().uri("/peer/v1/hello");
-    let call = call.insert_header((PROOF_HEADER, &*proof));
-    let call = call.insert_header((PROTOCOL_HEADER, protocol));
-    let answer = call_service(&app, call.set_payload(body).to_request()).await;
-    (answer.status().as_u16(), read_body(answer).await)
-}
-
-#[actix::test]
-async fn a_node_of_the_minor_version_before_is_greeted_back() {
-    let body = golden(include_str!("../../../tests/golden/hello-call-v1.hex"));
-    let (status, answer) = greeted(PROTOCOL, body).await;
-    assert_eq!(status, 200, "{answer:?}");
-    match rmp_serde::from_slice(&answer).unwrap() {
-        HelloReply::Hello { program, .. } => assert_eq!(program, Some(Program::own())),
-        refused @ HelloReply::Refused(_) => panic!("{refused:?}"),
-    }
-}
-
-#[actix::test]
-async fn a_node_of_another_major_version_is_told_that_they_cannot_work_together() {
-    let body = golden(include_str!("../../../tests/golden/hello-call-v1.hex"));
-    let (status, answer) = greeted("4", body).await;
-    let text = String::from_utf8(answer.to_vec()).unwrap();
-    assert_eq!(status, 426, "{text}");
-    let ours = format!("runs quorate {}", env!("CARGO_PKG_VERSION"));
-    for part in [
-        ours.as_str(),
-        "protocol versions 1, 2, 3,",
-        "the caller uses version 4",
-        "are incompatible",
-    ] {
-        assert!(text.contains(part), "no {part:?} in {text}");
+#[test]
+fn each_side_must_read_the_level_of_the_other_and_a_refusal_says_what_to_upgrade() {
+    use Level::{Lifetimes, Operations, Plain};
+    let rows = [
+        // This ring, what the caller reads, its ring counted from 1, and a part of the refusal.
+        (Plain, "", "1", Some(Level::WAYS_UP)),
+        (Operations, "", "1", Some(Level::WAYS_UP)),
+        (Plain, "1", "1", None),
+        (Operations, "1", "2", None),
+        (Lifetimes, "", "1", Some("upgrade the caller")),
+        (Lifetimes, "1", "2", Some("upgrade the caller")),
+        (Operations, "2", "3", None),
+        (Lifetimes, "3", "3", None),
+        (Lifetimes, "3", "4", Some("upgrade the called node")),
+    ];
+    for (level, reads, ring, part) in rows {
+        let call = TestRequest::default().insert_header((LEVEL_HEADER, reads));
+        let call = call.insert_header((RING_LEVEL_HEADER, ring));
+        let refusal = check_level(call.to_http_request().head(), level).err();
+        let is_as_expected = match (&refusal, part) {
+            (Some(CallRefusal(status, text)), Some(part)) => *status == 426 && text.contains(part),
+            (refusal, part) => refusal.is_none() && part.is_none(),
+        };
+        assert!(is_as_expected, "{level}, {reads}, {ring}: {refusal:?}");
     }
 }

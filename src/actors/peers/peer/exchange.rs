@@ -17,9 +17,7 @@ use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::WriteKind;
-use crate::wire::peer::{
-    Action, BATCH_PATH, Batch, BatchReply, DecideReply, Done, KEYS_PATH, Op, STREAMS,
-};
+use crate::wire::peer::{Action, BATCH_PATH, Batch, BatchReply, DecideReply, Done, KEYS_PATH, Op};
 use crate::wire::ring::{decode_ring, encode_ring};
 
 /// The timeout for fetching or pushing a ring during an operation.
@@ -113,14 +111,8 @@ impl PeerParts {
     ) -> Result<BatchReply, PeerClientError> {
         let view = self.view.load();
         let (address, to) = addressed(&view, id)?;
-        let post = |body| (self.client).post_once(address, BATCH_PATH, body, to, deadline);
-        let body = Bytes::from(batch.encode());
-        let answer = if self.life.load().has(id, STREAMS) {
-            let to = (to.cluster, id);
-            self.client.stream_once(address, body, to, deadline).await
-        } else {
-            post(body).await
-        };
+        let (body, node) = (batch.encode().into(), (to.cluster, id));
+        let answer = self.client.stream_once(address, body, node, deadline).await;
         if answer != Err(PeerClientError::Broken) || Instant::now() >= deadline {
             return reply_to(batch, &answer?);
         }
@@ -129,7 +121,9 @@ impl PeerParts {
         if rest.ops.is_empty() && !batch.ops.is_empty() {
             return Err(PeerClientError::Broken);
         }
-        let answer = post(rest.encode().into()).await.or(answer)?;
+        let posted =
+            (self.client).post_once(address, BATCH_PATH, rest.encode().into(), to, deadline);
+        let answer = posted.await.or(answer)?;
         let BatchReply { epoch, results } = reply_to(&rest, &answer)?;
         let mut repeated = results.into_iter();
         let results = batch.ops.iter().map(|op| {

@@ -13,7 +13,6 @@ use bytes::Bytes;
 
 use super::*;
 use crate::actors::view::health::HealthBoard;
-use crate::actors::view::life_view::LifePublisher;
 use crate::actors::view::replica::ReplicaContext;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::ring::{OwnerSet, Ring};
@@ -48,7 +47,6 @@ impl Bench {
         let health = board.of(&id("b"));
         let parts = PeerParts {
             traffic: Arc::default(),
-            life: LifePublisher::default().view(),
             view: node.view.clone(),
             client: PeerClient::new(proof()),
             ring_keeper: node.ring_keeper.clone().recipient(),

@@ -12,7 +12,6 @@ use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::quorum::{FLIPPED, SERVES, SERVES_NEXT};
 use crate::dynamo::replica_state::tests::{id, ring};
 use crate::testing::fake::{Answer, Stage, held, in_time, member, options, settle};
-use crate::wire::hello::Program;
 
 /// Three members that own everything, and a read that asks only as many as it needs.
 fn three() -> Stage {
@@ -272,30 +271,6 @@ async fn a_newer_ring_is_followed() {
         answer.send(told(&[], None)).unwrap();
     }
     assert_eq!(page.await.unwrap().unwrap(), ListAnswer::default());
-}
-
-#[actix::test]
-async fn a_member_of_an_older_version_is_named_and_nobody_is_asked() {
-    let mut stage = three();
-    let old = Program {
-        capabilities: Vec::new(),
-        ..Program::own()
-    };
-    let mut life = Life::clone(&stage.life.view().load());
-    life.programs.insert(id("a"), Some(Program::own()));
-    // One that has left does not matter.
-    life.programs.insert(id("x"), None);
-    stage.life.publish(life.clone());
-    assert_eq!(stage.router.lacks(LISTS), None);
-    for said in [Some(old), None] {
-        life.programs.insert(id("b"), said);
-        stage.life.publish(life.clone());
-        match start(&stage, all()).await.unwrap() {
-            Err(Failure::MemberTooOld(member)) => assert_eq!(member, id("b")),
-            other => panic!("another end: {other:?}"),
-        }
-    }
-    stage.assert_quiet();
 }
 
 #[actix::test]

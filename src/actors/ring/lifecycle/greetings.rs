@@ -7,10 +7,9 @@ use actix::prelude::{
 };
 use slog::warn;
 
-use super::{Greet, HELLO_TIME, Lifecycle};
+use super::{Greet, Lifecycle};
 use crate::actors::peers::call::who_answers;
-use crate::actors::peers::client::{PeerClientError, To};
-use crate::actors::peers::prober::PING_PATH;
+use crate::actors::peers::client::PeerClientError;
 use crate::actors::ring::ring_keeper::{Announced, BeginRecovery, EpochReported};
 use crate::actors::store::store_keeper::{DiscardHints, RenewIncarnation};
 use crate::dynamo::membership::lifecycle::{Answerer, Claimant, Effect, LifecycleEvent, Refusal};
@@ -52,15 +51,7 @@ impl Lifecycle {
         let (peers, cluster) = (self.node.peers.clone(), ring.cluster);
         let life = self.rollback.own().life;
         let looking = async move {
-            let found = match who_answers(&peers, cluster, &known, life).await {
-                Answerer::Untold => {
-                    let (at, to) = (&known.addresses.peer, To::node(Some(cluster), &known.id));
-                    let ping = peers.post(at, PING_PATH, Vec::new(), to, HELLO_TIME);
-                    ping.await.is_ok()
-                }
-                Answerer::Another => true,
-                Answerer::Itself | Answerer::Nobody => false,
-            };
+            let found = who_answers(&peers, cluster, &known, life).await == Answerer::Another;
             (found, known)
         };
         ctx.wait(looking.into_actor(self).map(|(found, known), act, ctx| {
@@ -104,16 +95,16 @@ impl Lifecycle {
             return HelloReply::Refused(refusal);
         }
         let rolled_back = self.rollback.note(data_id, boot, store);
-        self.programs
-            .note(hello.from.id.clone(), call.program, store);
+        self.versions
+            .insert(hello.from.id.clone(), call.program.version);
         self.processes.insert(hello.from.id.clone(), boot.life);
         self.announce(&hello.from);
         self.handle_event(LifecycleEvent::HelloReceived(Box::new(hello)), ctx);
         HelloReply::Hello {
             hello: Box::new(self.life.hello()),
             rolled_back,
-            program: Some(Program::own()),
-            boot: Some(self.rollback.own()),
+            program: Program::own(),
+            boot: self.rollback.own(),
             forgetful: self.node.view.load().forgetful,
             addresses: self.life.recent_addresses(),
         }
@@ -131,11 +122,11 @@ impl Lifecycle {
 
     /// Whether the replying node is the member that it claims to be. It must reply at the member's
     /// address, or be the process that last greeted under that name.
-    fn recognises(&mut self, address: &str, from: &Member, boot: Option<Boot>) -> bool {
+    fn recognises(&mut self, address: &str, from: &Member, boot: Boot) -> bool {
         let ring = self.ring.clone();
         let known = ring.as_ref().and_then(|ring| ring.member(&from.id));
         let known = known.filter(|known| known.data_id == from.data_id);
-        let (Some(known), Some(boot)) = (known, boot) else {
+        let Some(known) = known else {
             return true;
         };
         if known.addresses.are_unknown() {
@@ -274,7 +265,7 @@ impl Handler<Greeted> for Lifecycle {
                     return;
                 }
                 let by = hello.from.id.clone();
-                self.programs.note(by.clone(), program, &self.node.store);
+                self.versions.insert(by.clone(), program.version);
                 let reported = hello.ring.map(|ring| EpochReported {
                     from: by.clone(),
                     epoch: ring.epoch,

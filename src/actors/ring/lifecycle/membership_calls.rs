@@ -41,7 +41,7 @@ impl Lifecycle {
         let Ok(body) = rmp_serde::to_vec_named(&HelloCall {
             hello,
             boot,
-            program: Some(Program::own()),
+            program: Program::own(),
             copied: self.rollback.copied(),
         }) else {
             return;

@@ -7,7 +7,7 @@ use actix::prelude::Context;
 use slog::{debug, info, warn};
 
 use super::Lifecycle;
-use crate::actors::peers::client::{NO_SECRET, PeerClientError};
+use crate::actors::peers::client::{NO_SECRET, NO_TLS, PeerClientError};
 use crate::actors::view::life_view::Life;
 use crate::dynamo::membership::lifecycle::{LifecycleEvent, NO_ZONE, NodeState, SeedOutcome};
 use crate::dynamo::ring::Member;
@@ -23,11 +23,14 @@ fn outcome(answer: &Result<HelloReply, PeerClientError>, greeter: &Member) -> Se
         Ok(HelloReply::Hello { hello, .. }) if hello.state == NodeState::New => SeedOutcome::New,
         Ok(HelloReply::Hello { .. } | HelloReply::Refused(_)) => SeedOutcome::Member,
         Err(PeerClientError::Refused { message, .. })
-            if [NO_SECRET, TLS_ONLY].contains(&&**message) =>
+            if message == NO_SECRET || message.starts_with(TLS_ONLY) =>
         {
             SeedOutcome::OtherSecret
         }
-        Err(PeerClientError::Refused { status: 426, .. }) => SeedOutcome::OtherProtocol,
+        Err(PeerClientError::Refused { message, .. }) if message == NO_TLS => {
+            SeedOutcome::WithoutTls
+        }
+        Err(PeerClientError::Refused { status: 426, .. }) => SeedOutcome::OtherRelease,
         Err(PeerClientError::Refused { status: ..500, .. }) => SeedOutcome::Stranger,
         // A node that is shutting down refuses too.
         Err(
@@ -88,7 +91,7 @@ impl Lifecycle {
             state: self.life.state(),
             waiting: self.life.waiting_for(),
             problems: self.life.problems(),
-            programs: self.programs.all(),
+            versions: self.versions.clone(),
             holding_level_back: self.life.holding_level_back(),
             vouched_by: self.rollback.vouched_by(),
             processes: self.processes.clone(),
@@ -174,7 +177,7 @@ mod tests {
                 state,
                 waiting: Some(waiting.to_owned()),
                 problems: BTreeMap::new(),
-                programs: BTreeMap::new(),
+                versions: BTreeMap::new(),
                 holding_level_back: Vec::new(),
                 vouched_by: None,
                 processes: BTreeMap::new(),

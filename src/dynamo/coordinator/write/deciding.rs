@@ -85,7 +85,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
     fn ask_next(&mut self, mut candidates: Deciders) -> WritePhase {
         let (node, decider) = (self.node, candidates.next(self.node));
         let mut write = self.decide_request();
-        if let Some(refused) = self.refusal_by_read(&write, decider.as_ref()) {
+        if let Some(refused) = self.refusal_by_read(&write) {
             let failure = self.refusal(refused);
             return self.fail(failure);
         }
@@ -157,20 +157,13 @@ impl<K: Knowledge> WriteStep<'_, K> {
     }
 
     /// Judges the write against its read, where that may stand for the deciding owner's verdict. A state
-    /// that a quorum holds is the key's state for a moment, as in a strict read. And a deciding owner of
-    /// version 0.1.0 judges no conditions.
-    fn refusal_by_read(
-        &self,
-        write: &DecideRequest,
-        decider: Option<&ReplicaTarget>,
-    ) -> Option<Refused> {
+    /// that a quorum holds is the key's state for a moment, as in a strict read.
+    fn refusal_by_read(&self, write: &DecideRequest) -> Option<Refused> {
         let (found, operation) = (self.write.read.as_ref()?, &self.write.operation);
-        let is_judged_there = decider.is_some_and(|decider| self.node.judges(&decider.node));
         // The deciding owner remembers more repetitions than the record does.
         let is_final = found.is_settled && !operation.is_remembered() || !operation.is_ordered();
         let is_repetition = found.state.written_by(write.request.id).is_some();
-        let is_trusted = is_final || !is_judged_there || Mutant::OwnerIgnoresCondition.is_chosen();
-        if is_repetition || !is_trusted {
+        if is_repetition || !is_final {
             return None;
         }
         let now = found.state.has_expiry().then(|| self.node.cluster_time());

@@ -135,7 +135,7 @@ impl WriteOperation {
     }
 
     /// Whether the condition names the values that a whole value or a delete must replace.
-    pub(super) fn is_exact(&self) -> bool {
+    fn is_exact(&self) -> bool {
         matches!(self.condition, Condition::Exactly(_)) && self.change.is_none()
     }
 

@@ -28,8 +28,6 @@ pub enum Answerer {
     Itself,
     /// Another process.
     Another,
-    /// A node whose version does not identify its process.
-    Untold,
     /// No node, or one with another name.
     Nobody,
 }
@@ -123,7 +121,7 @@ impl LifecycleMachine {
             }
             // A member that restarts at its known address may be out of reach from here.
             Answerer::Nobody => at != claimant.at,
-            Answerer::Itself | Answerer::Untold => false,
+            Answerer::Itself => false,
         };
         let may_be_outdated = claimant.is_older || claimant.copied == Some(Copied::InUse);
         let is_accepted = among_copies || claimant.copied == Some(Copied::Accepted);
@@ -205,13 +203,13 @@ mod tests {
     /// from where, and who answers at the address where n2 is known.
     #[test]
     fn a_member_is_taken_for_moved_once_nobody_answers_for_it_where_it_was() {
-        use Answerer::{Another, Itself, Nobody, Untold};
+        use Answerer::{Another, Itself, Nobody};
         let (old, new) = ("n2:8082", "elsewhere:8082");
         let rows = [
             (0, 1, old, Itself, "taken"),
             (0, 1, old, Nobody, "taken"),
             (0, 1, old, Another, "copy"),
-            (0, 1, new, Untold, "taken"),
+            (0, 1, new, Itself, "taken"),
             (0, 1, new, Nobody, "contested"),
             (2, 1, new, Nobody, "contested"),
             // Another process begins anew, and so does one that the original was heard beside.

@@ -59,7 +59,7 @@ impl LifecycleMachine {
         let is_misconfigured = |outcome: &SeedOutcome| {
             matches!(
                 outcome,
-                SeedOutcome::OtherSecret | SeedOutcome::OtherProtocol
+                SeedOutcome::OtherSecret | SeedOutcome::OtherRelease | SeedOutcome::WithoutTls
             )
         };
         if let Some(outcome) = self.outcome_at(at).filter(is_misconfigured) {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::LifecycleMachine;
-use crate::dynamo::ring::Member;
+use crate::dynamo::ring::{Level, Member};
 
 /// Seeds listed individually. The rest are counted.
 const MOST_LISTED: usize = 8;
@@ -33,8 +33,10 @@ pub enum SeedOutcome {
     New,
     /// A node that has another cluster secret.
     OtherSecret,
-    /// A node that speaks another version of the peer protocol.
-    OtherProtocol,
+    /// A node of a release that cannot work with this one.
+    OtherRelease,
+    /// A server without TLS, although this node has a secret.
+    WithoutTls,
     /// A server that is not the peer listener of a node.
     Stranger,
     /// This node.
@@ -54,9 +56,21 @@ impl fmt::Display for SeedOutcome {
                 "refuses this node: the cluster secrets differ; compare --cluster-secret-file on \
                  both nodes"
             }
-            Self::OtherProtocol => {
-                "refuses this node: the peer protocol versions differ; compare quorate --version \
-                 on both nodes"
+            Self::OtherRelease => {
+                return write!(
+                    f,
+                    "refuses this node: the releases cannot work together; compare quorate \
+                     --version on both nodes. From 0.1.0 or 0.2.0, {}",
+                    Level::WAYS_UP
+                );
+            }
+            Self::WithoutTls => {
+                return write!(
+                    f,
+                    "does not use TLS: check that it has --cluster-secret-file, and that this is \
+                     its --peer address. If it runs 0.1.0, {}",
+                    Level::WAYS_UP
+                );
             }
             Self::Stranger => "is not the peer address of a node: check that node's --peer",
             Self::Itself => "is this node",

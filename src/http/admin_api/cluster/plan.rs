@@ -15,8 +15,6 @@ use crate::http::admin_api::api::{AdminApi, Answer, names};
 use crate::http::admin_api::status::extend;
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
-use crate::wire::hello::Program;
-use crate::wire::peer::SPARES;
 use crate::wire::transfers::Burden;
 
 /// The plan that a request asks to see.
@@ -112,13 +110,6 @@ pub(super) fn next_ring(ring: &Ring, change: &Change) -> Result<Option<Ring>, Ap
 /// The unreachable members, which are to gain no partitions by these changes. Empty if none of them
 /// would gain any.
 pub(super) fn spared(api: &AdminApi, ring: &Ring, changes: &[MemberChange]) -> Vec<NodeId> {
-    let life = api.node.life();
-    let mut programs = ring.voters().filter_map(|m| life.programs.get(&m.id));
-    let can_spare = |known: &Option<Program>| known.as_ref().is_some_and(|p| p.can(SPARES));
-    if !programs.all(can_spare) {
-        // An older member does not support sparing, and could not agree to such a change.
-        return Vec::new();
-    }
     let away = |m: &&Member| !api.is_reachable(&m.id) && !ring.is_down(&m.id);
     let goes = |m: &&Member| changes.iter().any(|change| change.takes_out(&m.id));
     let away: Vec<NodeId> = (ring.voters().filter(away))

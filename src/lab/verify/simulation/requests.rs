@@ -11,7 +11,7 @@ use super::{KEYS, NAMES, Simulation, Then};
 use crate::dynamo::coordinator::{
     DecideOutcome, Failure, Knowledge, MissedOwner, ReadAnswer, ReadCommand, ReadEvent,
     ReadMachine, ReadPurpose, ReadSettings, ReplicaCall, ReplicaTarget, WriteAnswer, WriteCommand,
-    WriteEvent, WriteFeature, WriteMachine, WriteOperation, WriteSettings,
+    WriteEvent, WriteMachine, WriteOperation, WriteSettings,
 };
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
@@ -93,12 +93,8 @@ impl Knowledge for NodeKnowledge {
         false
     }
 
-    fn judges(&self, _: &NodeId) -> bool {
-        true
-    }
-
-    fn too_old_for(&self, _: WriteFeature) -> Option<NodeId> {
-        None
+    fn holding_level_back(&self) -> NodeId {
+        self.view().me.clone()
     }
 
     fn by_preference(&self, nodes: &[NodeId]) -> Vec<NodeId> {

@@ -7,15 +7,15 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use super::*;
 use crate::actors::handles::peer_handle::PeerHandle;
-use crate::actors::peers::client::{PROTOCOL_HEADER, PeerClientError};
-use crate::actors::view::life_view::Life;
+use crate::actors::peers::client::{LEVEL_HEADER, PeerClientError};
+use crate::actors::view::life_view::{Life, LifePublisher};
 use crate::connections::Connections;
 use crate::http::listener::{HttpListener, listen};
 use crate::http::peer_api;
 use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES};
 use crate::security::entrance::Entrance;
 use crate::testing::fake_node::socket;
-use crate::wire::peer::{Op, PROTOCOL};
+use crate::wire::peer::Op;
 
 /// Node `b`, and the client of `a` with an open stream to it.
 struct Linked {
@@ -171,11 +171,7 @@ async fn an_idle_stream_does_not_delay_a_stop() {
 async fn a_caller_without_the_secret_gets_no_stream() {
     let linked = Linked::new().await;
     let upgrade = awc::Client::new().ws(format!("ws://{}{BATCH}", linked.address));
-    let refusal = upgrade
-        .header(PROTOCOL_HEADER, PROTOCOL)
-        .connect()
-        .await
-        .err();
+    let refusal = upgrade.header(LEVEL_HEADER, "2").connect().await.err();
     assert!(
         matches!(refusal, Some(awc::error::WsClientError::InvalidResponseStatus(status)) if status == 401)
     );

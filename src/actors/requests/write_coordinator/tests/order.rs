@@ -2,23 +2,18 @@
 
 use super::read_first::read_first;
 use super::*;
-use crate::actors::view::life_view::Life;
 use crate::clock::stamp;
 use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::ring::Level;
 use crate::dynamo::version::{Body, Condition};
 use crate::testing::fake::state;
-use crate::wire::hello::Program;
 use crate::wire::state::encode_state;
 
-/// Three owners, of which `b` is the first. It runs this program, or is not known to.
-fn led_by_b(is_current: bool) -> Stage {
+/// Three owners, of which `b` is the first.
+fn led_by_b() -> Stage {
     let stage = Stage::new(&["b", "a", "c"], None);
     stage.publish(ring(&["b", "a", "c"], None).at_level(Level::Plain));
     stage.past_the_tenth();
-    let mut life = Life::clone(&stage.life.view().load());
-    life.programs.insert(id("b"), is_current.then(Program::own));
-    stage.life.publish(life);
     stage
 }
 
@@ -32,7 +27,7 @@ fn without_clock(kind: WriteKind, condition: Condition) -> Write {
 async fn p14_the_first_owner_judges_the_condition_and_replaces_what_it_holds() {
     pause();
     for kind in [WriteKind::Put, WriteKind::Delete] {
-        let (mut stage, before) = (led_by_b(true), stamp().0);
+        let (mut stage, before) = (led_by_b(), stamp().0);
         let _started = start(&stage, without_clock(kind, Condition::SomeValue));
         read_first(&mut stage, &[7], &[7]).await;
         let (decider, asked, _) = stage.decide_write().await;
@@ -50,7 +45,7 @@ async fn p14_the_first_owner_judges_the_condition_and_replaces_what_it_holds() {
 async fn p14_a_refusal_waits_until_a_quorum_holds_the_state_that_it_judged() {
     pause();
     for second in [Ok(()), Err(Fault::Overloaded)] {
-        let (mut stage, judged) = (led_by_b(true), encode_state(&state(&[8])));
+        let (mut stage, judged) = (led_by_b(), encode_state(&state(&[8])));
         let (_, mut outcome) = start(&stage, a_write(WriteKind::Create));
         read_first(&mut stage, &[], &[]).await;
         let refusal = DecideReply::AlreadyExists(judged.clone());
@@ -69,27 +64,21 @@ async fn p14_a_refusal_waits_until_a_quorum_holds_the_state_that_it_judged() {
 }
 
 #[actix::test]
-async fn a_read_whose_replies_differ_refuses_only_for_a_decider_that_judges_no_conditions() {
+async fn a_read_whose_replies_differ_leaves_the_refusal_to_the_decider() {
     pause();
-    for is_current in [false, true] {
-        let mut stage = led_by_b(is_current);
-        let write = without_clock(WriteKind::Put, Condition::Exactly(vec![1]));
-        let (_, outcome) = start(&stage, write);
-        read_first(&mut stage, &[], &[7]).await;
-        if is_current {
-            // Read repair runs beside the decision.
-            settle().await;
-            assert_eq!(stage.deciders(), ["b"]);
-        } else {
-            assert_eq!(failure(outcome.await.unwrap()).code(), "condition_failed");
-        }
-    }
+    let mut stage = led_by_b();
+    let write = without_clock(WriteKind::Put, Condition::Exactly(vec![1]));
+    let _started = start(&stage, write);
+    read_first(&mut stage, &[], &[7]).await;
+    // Read repair runs beside the decision.
+    settle().await;
+    assert_eq!(stage.deciders(), ["b"]);
 }
 
 #[actix::test]
 async fn p2_the_answer_waits_until_a_lost_attempt_can_no_longer_replace_newer_values() {
     pause();
-    let (mut stage, began) = (led_by_b(true), Instant::now());
+    let (mut stage, began) = (led_by_b(), Instant::now());
     let (_, outcome) = start(&stage, without_clock(WriteKind::Put, Condition::Any));
     read_first(&mut stage, &[], &[]).await;
     let (_, first, answer) = stage.decide_write().await;
@@ -135,7 +124,7 @@ async fn below_the_level_bytes_go_in_the_earlier_form_and_the_new_is_refused() {
         write.operation.body = Body::Value(vec![0; length].into()).with_media(Some("a/b".into()));
         write
     };
-    let mut stage = led_by_b(true);
+    let mut stage = led_by_b();
     for write in [a_write(WriteKind::Change), bytes(800_000)] {
         let failed = failure(start(&stage, write).1.await.unwrap());
         assert_eq!(
