@@ -124,6 +124,7 @@ pub(super) async fn read_all(
     let sessions = (FIRST_READER..).skip(endpoints.len() * READERS);
     let listers = sessions.zip(endpoints).map(async |(session, endpoint)| {
         let mut client = Client::new(endpoint).with(credentials);
+        let invoked = recorder.borrow().now();
         let Some(mut listed) = list(&mut client, &common_prefix(keys)).await else {
             return;
         };
@@ -131,8 +132,11 @@ pub(super) async fn read_all(
             listed.entry(key.clone()).or_default();
         }
         for (key, values) in listed {
-            let read = operation(session, &key);
-            recorder.borrow_mut().listed(read, endpoint, values);
+            let read = Operation {
+                endpoint: endpoint.clone(),
+                ..operation(session, &key)
+            };
+            recorder.borrow_mut().listed(read, invoked, values);
         }
     });
     tokio::join!(join_all(readers), join_all(listers));

@@ -120,7 +120,7 @@ impl Recorder {
     }
 
     /// Microseconds since the beginning.
-    fn now(&self) -> u64 {
+    pub(super) fn now(&self) -> u64 {
         micros(self.begin.elapsed())
     }
 
@@ -160,17 +160,17 @@ impl Recorder {
         self.next
     }
 
-    /// Records a list's entry for a key as a read.
-    pub(super) fn listed(&mut self, mut read: Operation, at: &str, values: Vec<Box<RawValue>>) {
+    /// Records a list's entry for a key as a read that began when the list was `invoked`.
+    pub(super) fn listed(&mut self, mut read: Operation, invoked: u64, values: Vec<Box<RawValue>>) {
         let answer = ObservedAnswer {
             text: "listed".to_owned(),
             result: ClientOutcome::Ok,
             values: Some(values),
             ..ObservedAnswer::default()
         };
-        at.clone_into(&mut read.endpoint);
         read.listed = true;
         self.begins(&mut read);
+        read.invoked = invoked;
         self.ends(read, &answer);
     }
 
@@ -272,6 +272,18 @@ mod tests {
         for (text, want) in rows {
             assert_eq!(recorder.name(text), want);
         }
+    }
+
+    /// A value may expire while the later pages are read.
+    #[tokio::test(start_paused = true)]
+    async fn an_entry_of_a_list_was_read_at_some_time_during_the_whole_list() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut recorder = Recorder::create(&dir.path().join("h")).unwrap();
+        let invoked = recorder.now();
+        tokio::time::advance(std::time::Duration::from_secs(2)).await;
+        recorder.listed(Operation::default(), invoked, Vec::new());
+        let read = &recorder.history.operations[0];
+        assert_eq!((read.invoked, read.completed), (0, 2_000_000));
     }
 
     #[test]
