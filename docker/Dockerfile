@@ -13,8 +13,14 @@ COPY LICENSE dis[t] dist/
 COPY LICENSE vendo[r] vendor/
 COPY docker/build.sh Cargo.toml Cargo.lock ./
 COPY patches patches/
+COPY crates/check/Cargo.toml crates/check/
+COPY crates/core/Cargo.toml crates/core/
+COPY crates/lab/Cargo.toml crates/lab/
+COPY crates/storage/Cargo.toml crates/storage/
+COPY crates/system/Cargo.toml crates/system/
 # Docker caches this layer until the dependencies change.
 RUN sh build.sh dependencies
+COPY crates crates/
 COPY src src/
 COPY docs/openapi.json docs/
 RUN sh build.sh program

@@ -26,15 +26,17 @@ dependencies() {
     compiler
     # The tests and examples that the manifest names are not in the build context.
     sed -i '/^\[\[\(test\|example\)\]\]/,/^$/d' Cargo.toml
-    mkdir -p src
+    for crate in . crates/*; do
+        mkdir -p "$crate/src"
+        : >"$crate/src/lib.rs"
+    done
     echo 'fn main() {}' >src/main.rs
-    : >src/lib.rs
     cargo_build
 }
 
 program() {
     # Makes the sources newer than the build of the empty ones.
-    touch src/main.rs src/lib.rs
+    touch src/main.rs src/lib.rs crates/*/src/lib.rs
     cargo_build
     cp target/release/quorate quorate
 }

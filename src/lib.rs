@@ -8,26 +8,20 @@ extern crate self as quorate;
 
 pub mod actors;
 pub mod cli;
-pub mod client;
-pub mod clock;
 pub mod config;
 pub mod connections;
-pub mod crash_point;
 pub mod discovery;
-pub mod dynamo;
 pub mod http;
-mod lab;
-pub mod limits;
 pub mod logging;
 pub mod metrics;
-pub mod mutant;
 pub mod node;
 pub mod resp;
-pub mod script;
-pub mod security;
-pub mod storage;
-mod terminal;
 #[cfg(test)]
 mod testing;
-mod text;
-pub mod wire;
+
+// The other crates of the workspace.
+pub use quorate_core::{dynamo, script, text, wire};
+use quorate_lab as lab;
+pub use quorate_lab::{client, terminal};
+pub use quorate_storage as storage;
+pub use quorate_system::{clock, crash_point, limits, names, security};

@@ -8,6 +8,8 @@ mod circles;
 mod docs;
 #[path = "tidy/gate.rs"]
 mod gate;
+#[path = "tidy/mutants.rs"]
+mod mutants;
 #[path = "tidy/rooms.rs"]
 mod rooms;
 #[path = "tidy/shape.rs"]
@@ -28,7 +30,10 @@ fn none(violations: &[String]) {
 
 #[test]
 fn rooms_import_only_what_the_design_allows() {
-    let dependencies = rooms::dependencies(&source::read("Cargo.toml"));
+    let manifests = ["Cargo.toml", "crates/core/Cargo.toml"].map(source::read);
+    let mut dependencies = manifests.map(|text| rooms::dependencies(&text)).concat();
+    dependencies.sort_unstable();
+    dependencies.dedup();
     assert!(
         dependencies.iter().any(|name| name == "actix"),
         "{dependencies:?}"
@@ -39,6 +44,23 @@ fn rooms_import_only_what_the_design_allows() {
             .flat_map(|s| rooms::imports(s, &dependencies))
             .collect::<Vec<_>>(),
     );
+}
+
+#[test]
+fn the_core_and_the_simulation_build_without_actors_engine_or_tls() {
+    for name in ["core", "check"] {
+        let manifest = source::read(&format!("crates/{name}/Cargo.toml"));
+        for heavy in [
+            "actix",
+            "tokio",
+            "fjall",
+            "rustls",
+            "quorate-s",
+            "quorate-lab",
+        ] {
+            assert!(!manifest.contains(heavy), "{name} depends on {heavy}");
+        }
+    }
 }
 
 #[test]
@@ -85,7 +107,7 @@ fn nothing_hides_a_failure_prints_or_sleeps() {
 fn no_file_leaves_work_for_later_or_names_a_machine() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut violations = Vec::new();
-    for dir in ["src", "tests", "benches", "docs", "docker", ".ci", "fuzz"] {
+    for dir in ["src", "crates", "tests", "benches", "docs", "docker", ".ci"] {
         for path in source::files(root, dir)
             .iter()
             .filter(|p| !p.starts_with("tests/tidy"))
@@ -131,7 +153,11 @@ fn a_document_that_is_too_long_is_found() {
 #[test]
 fn the_project_is_found_at_all() {
     let all = source::all();
-    for path in ["src/lib.rs", "src/dynamo/key.rs", "tests/tidy.rs"] {
+    for path in [
+        "src/lib.rs",
+        "crates/core/src/dynamo/key.rs",
+        "tests/tidy.rs",
+    ] {
         assert!(all.iter().any(|s| s.path == path), "{path}");
     }
 }

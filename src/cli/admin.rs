@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::endpoints::{AuthorityArgs, TimeoutArgs, ask, host_port};
-use super::failure::CliError;
+use super::failure::{AnswerExt, CliError};
 use crate::client::{Credentials, Request};
 use crate::terminal::{OutputArgs, Streams};
 

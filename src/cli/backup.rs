@@ -87,7 +87,7 @@ async fn take(
     }
     let copies = snapshots.into_iter().zip(&files);
     let copies = copies.map(|(snapshot, (file, path))| copy(snapshot, file, path, &done));
-    let (copies, mut progress) = (try_join_all(copies), Progress::new());
+    let (copies, mut progress) = (try_join_all(copies), Progress::begin());
     let finished = with_progress(copies, &done, expected, &mut progress, streams).await?;
     let (nodes, sums): (Vec<_>, Vec<_>) = finished.into_iter().unzip();
     // Not before all have arrived: a node gives up on a receiver that pauses for long.

@@ -7,7 +7,7 @@ use clap::builder::NonEmptyStringValueParser;
 use serde::Deserialize;
 
 use super::endpoints::EndpointArgs;
-use super::failure::CliError;
+use super::failure::{AnswerExt, CliError};
 use super::many::{FailedKeys, KEYS_IN_A_REQUEST, KeyAction, ManyClient};
 use super::pages::{PAGE_KEYS, RangeArgs, shown};
 use super::records::{self, QuorumArgs, RecordArgs};
@@ -94,7 +94,7 @@ impl Args {
             quorum: self.quorum.clone(),
             at: self.at.clone(),
         };
-        let (mut keys, mut progress) = (Vec::new(), Progress::new());
+        let (mut keys, mut progress) = (Vec::new(), Progress::begin());
         let mut pages = range.pages(PAGE_KEYS, false, None, &progress)?;
         while let Some(page) = pages.next().await? {
             keys.extend(
@@ -141,7 +141,7 @@ impl Args {
     }
 
     async fn delete(&self, keys: &[KeyName], streams: &mut Streams<'_>) -> Result<(), CliError> {
-        let (mut failed, mut progress) = (FailedKeys::default(), Progress::new());
+        let (mut failed, mut progress) = (FailedKeys::default(), Progress::begin());
         let mut client = ManyClient::new(KeyAction::Delete, &self.at, &self.quorum, &progress)?;
         let (mut deleted, mut done) = (0, 0);
         let sent = async {

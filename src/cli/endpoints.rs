@@ -8,15 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ClientConfig;
-use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use super::failure::CliError;
+use super::failure::{AnswerExt, CliError};
 use crate::client::connection::Broken;
 use crate::client::{Answer, Client, Credentials, HTTPS, Request};
 use crate::config::is_host_port;
 use crate::security::certificate::trusting;
-use crate::terminal::{RetryNotice, printable};
+use crate::terminal::RetryNotice;
 use crate::text;
 
 /// The client addresses and the client's credentials.
@@ -128,59 +127,6 @@ pub(super) fn host_port(text: &str) -> Result<String, &'static str> {
         Ok([scheme, address].concat())
     } else {
         Err("must be a host and a port, such as 127.0.0.1:8080 or https://node1:8080")
-    }
-}
-
-/// The fields that every error answer has.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ErrorBody {
-    message: String,
-    code: String,
-    outcome: String,
-}
-
-impl Answer {
-    /// Turns an error answer into an error.
-    pub(super) fn successful(self) -> Result<Self, CliError> {
-        if !self.is_success() {
-            return Err(self.refusal());
-        }
-        Ok(self)
-    }
-
-    /// Converts this answer into an error.
-    pub(super) fn refusal(&self) -> CliError {
-        let body = self.error_body();
-        CliError::Refused {
-            status: self.status,
-            code: body.code,
-            message: printable(&body.message),
-            may_appear: body.outcome == "unknown",
-        }
-    }
-
-    /// The code of an error.
-    pub(super) fn code(&self) -> String {
-        self.error_body().code
-    }
-
-    /// Whether the request had no effect, and another node may accept it.
-    fn is_retryable_elsewhere(&self) -> bool {
-        self.status == 503 && self.error_body().outcome == "not_applied"
-    }
-
-    /// Whether the request failed, and may have had an effect. A proxy's error does not say.
-    pub(super) fn is_in_doubt(&self) -> bool {
-        self.status >= 500 && self.error_body().outcome != "not_applied"
-    }
-
-    /// Parses the body of an error. A proxy may send a body in another format.
-    fn error_body(&self) -> ErrorBody {
-        serde_json::from_slice(&self.body).unwrap_or_else(|_| ErrorBody {
-            message: "the response is not from a Quorate node".to_owned(),
-            ..ErrorBody::default()
-        })
     }
 }
 

@@ -59,7 +59,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     let mut out = ExportOutput {
         file,
         streams,
-        progress: Progress::new(),
+        progress: Progress::begin(),
         records: 0,
     };
     let Some(backup) = backup else {

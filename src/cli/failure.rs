@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::client::Answer;
 use crate::client::connection::Broken;
 use crate::config::ConfigError;
 use crate::discovery::consul::agent::ConsulError;
@@ -10,6 +11,7 @@ use crate::lab;
 use crate::logging::LogError;
 use crate::node::NodeError;
 use crate::storage::directory::{DirectoryError, SeparationError, check_links};
+use crate::terminal::printable;
 use crate::text::counted;
 use crate::wire::clock::ClockError;
 
@@ -191,6 +193,32 @@ impl CliError {
     /// Whether the reader of the output has closed the pipe.
     pub(super) fn is_closed_pipe(&self) -> bool {
         matches!(self, Self::Stream(e) | Self::Lab(lab::Error::Stream(e)) if e.kind() == io::ErrorKind::BrokenPipe)
+    }
+}
+
+/// Turns a node's error answers into the errors of a command.
+pub(super) trait AnswerExt: Sized {
+    /// The answer, unless it is an error.
+    fn successful(self) -> Result<Self, CliError>;
+    fn refusal(&self) -> CliError;
+}
+
+impl AnswerExt for Answer {
+    fn successful(self) -> Result<Self, CliError> {
+        if !self.is_success() {
+            return Err(self.refusal());
+        }
+        Ok(self)
+    }
+
+    fn refusal(&self) -> CliError {
+        let body = self.error_body();
+        CliError::Refused {
+            status: self.status,
+            code: body.code,
+            message: printable(&body.message),
+            may_appear: body.outcome == "unknown",
+        }
     }
 }
 

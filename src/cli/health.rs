@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde_json::Value;
 
 use super::endpoints::{TimeoutArgs, host_port};
-use super::failure::CliError;
+use super::failure::{AnswerExt, CliError};
 use crate::client::{Answer, Client, Credentials, HTTPS, Request};
 use crate::security::certificate::pinned;
 use crate::terminal::{Streams, line, printable};

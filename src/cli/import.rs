@@ -33,7 +33,7 @@ use self::format::FileFormat;
 use self::input::{Chunk, Cutting, ImportInput, Numbered};
 use self::repeats::{EarlierLines, Repeat};
 use super::endpoints::{EndpointArgs, RetryingClient, positive};
-use super::failure::CliError;
+use super::failure::{AnswerExt, CliError};
 use super::records::idempotency_key;
 use crate::client::Request;
 use crate::clock::Stamp;
@@ -103,7 +103,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     let requests = args.at_once.get().div_ceil(IMPORT_AT_ONCE);
     let (mut input, mode) = open(&args, requests, streams.stderr)?;
     let mut to_preview = if args.dry_run { PREVIEW_RECORDS } else { 0 };
-    let (mut progress, mut next_line) = (Progress::new(), args.from_line.get());
+    let (mut progress, mut next_line) = (Progress::begin(), args.from_line.get());
     let clients = (0..requests).map(|n| RetryingClient::new(&args.at, n, progress.retry_notice()));
     let mut idle = clients.collect::<Result<Vec<_>, _>>()?;
     let (mut total, mut failed) = (ImportReport::default(), 0);

@@ -67,7 +67,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         count: count.unwrap_or(0),
         ..KeyTally::default()
     };
-    let mut progress = Progress::new();
+    let mut progress = Progress::begin();
     let mut pages = args.range.pages(PAGE_KEYS, false, after, &progress)?;
     let shows_progress =
         args.count || args.conflicts || args.largest.is_some() || !streams.is_terminal;

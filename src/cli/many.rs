@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::endpoints::{EndpointArgs, RetryingClient};
-use super::failure::CliError;
+use super::failure::{AnswerExt, CliError};
 use super::pages::shown;
 use super::records::{self, QuorumArgs, idempotency_key, one_line, readable};
 use crate::client::{Answer, Request};
@@ -81,7 +81,7 @@ pub(super) async fn get(args: GetKeys, streams: &mut Streams<'_>) -> Result<(), 
         KeyAction::Read,
         &record.at,
         &record.quorum,
-        &Progress::new(),
+        &Progress::begin(),
     )?;
     let mut failed = FailedKeys::default();
     for chunk in keys.chunks(KEYS_IN_A_REQUEST) {

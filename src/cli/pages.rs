@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::endpoints::{EndpointArgs, RetryingClient};
-use super::failure::CliError;
+use super::failure::{AnswerExt, CliError};
 use super::records::QuorumArgs;
 use crate::client::connection::segment;
 use crate::client::{Answer, Request};

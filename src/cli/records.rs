@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::endpoints::{EndpointArgs, ask, positive};
-use super::failure::CliError;
+use super::failure::{AnswerExt, CliError};
 use super::value_argument::value;
 use crate::client::connection::segment;
 use crate::client::{Answer, Request, write_body};

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::endpoints::EndpointArgs;
-use super::failure::CliError;
+use super::failure::{AnswerExt, CliError};
 use super::pages::{ENCODED_KEYS, as_line, shown};
 use super::records::{QuorumArgs, readable};
 use crate::client::connection::segment;

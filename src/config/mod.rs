@@ -19,11 +19,10 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Addresses;
 use crate::limits::MemoryBudget;
 
+pub use crate::storage::Durability;
 pub(crate) use address::is_host_port;
 pub use consul::ConsulConfig;
-pub use settings::{
-    DiscoveryMethod, Durability, LogFormat, LogLevel, Register, Settings, Storage, YesNo,
-};
+pub use settings::{DiscoveryMethod, LogFormat, LogLevel, Register, Settings, Storage, YesNo};
 pub use size::ByteSize;
 pub use trust::Trust;
 

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use clap::ValueEnum;
 use serde::Deserialize;
 
+use crate::storage::Durability;
+
 use super::{ByteSize, ConfigError};
 use crate::text;
 
@@ -286,19 +288,6 @@ pub enum Register {
     Yes,
     /// Registrator registers the node, under its advertised client address
     No,
-}
-
-/// When a write is acknowledged.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Durability {
-    /// After it is synced to disk
-    #[default]
-    Always,
-    /// After it reaches the operating system; a sync follows within a fraction of a second
-    Interval,
-    /// After it reaches the operating system, which decides when to sync it
-    Os,
 }
 
 /// What records are kept in.

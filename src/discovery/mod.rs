@@ -4,7 +4,6 @@
 //! wrong or missing catalogue removes no member and moves no data.
 
 pub mod consul;
-pub mod names;
 pub mod seeds;
 
 #[cfg(test)]

@@ -8,9 +8,9 @@ use actix::prelude::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Wrap
 use futures_util::future::join_all;
 use slog::{info, warn};
 
-use super::names::{self, ResolvedName};
 use super::{Depart, Discovery, PeersFound, Retire, Surroundings};
 use crate::dynamo::membership::lifecycle::Permission;
+use crate::names::{self, ResolvedName};
 
 /// How often names are looked up.
 const ROUND: Duration = Duration::from_secs(5);

@@ -168,7 +168,7 @@ pub(super) fn etag(tag: u64) -> (HeaderName, String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dynamo::version::tests::sibling;
+    use crate::dynamo::fixture::sibling;
     use crate::dynamo::version::{Body, Context, Sibling};
 
     #[test]

@@ -122,7 +122,7 @@ mod tests {
     use actix_web::test::TestRequest;
 
     use super::*;
-    use crate::dynamo::seeds;
+    use crate::dynamo::fixture::seeds;
 
     fn store(media: Option<&str>, body: &[u8]) -> Result<Body, Code> {
         let mut request = TestRequest::put();

@@ -21,12 +21,12 @@ use crate::actors::view::replica::{
 };
 use crate::actors::view::ring_view::{RingPublisher, View};
 use crate::dynamo::coordinator::WriteOperation;
+use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::{Incarnation, NodeId};
 use crate::dynamo::quorum::{Acks, Fault};
 use crate::dynamo::replica_state::ReplicaEvent;
-use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::ring::{Addresses, Member, Ring};
 use crate::dynamo::version::{
     Actor as Writer, Body, Bounds, Clock, Context as Seen, Decided, Dot, Edit, RequestId, Sibling,
@@ -111,7 +111,6 @@ impl Handler<ReplicaKeys> for Fake {
 pub(crate) struct Stage {
     pub(crate) router: ReplicaRouter,
     pub(crate) health: HealthBoard,
-    pub(crate) life: LifePublisher,
     publisher: RingPublisher,
     asked: mpsc::UnboundedReceiver<(NodeId, Asked)>,
 }
@@ -133,13 +132,12 @@ impl Stage {
         let health = HealthBoard::default();
         let quorums = Quorums { read: 2, write: 2 };
         let (view, board) = (publisher.view(), health.clone());
-        let life = LifePublisher::default();
         let router = ReplicaRouter::new(
             view,
             quorums,
             RouterShared {
                 health: board,
-                life: life.view(),
+                life: LifePublisher::default().view(),
                 counts: ReadCounts::default(),
                 background: background(),
             },
@@ -149,11 +147,10 @@ impl Stage {
         let stage = Self {
             router,
             health,
-            life,
             publisher,
             asked,
         };
-        stage.publish(ring(owners, incoming));
+        stage.publish(owned_by(owners, incoming));
         stage
     }
 
@@ -191,7 +188,7 @@ impl Stage {
         fallbacks: &[&str],
     ) -> Self {
         let stage = Self::new(owners, incoming);
-        let mut ring = ring(owners, incoming);
+        let mut ring = owned_by(owners, incoming);
         ring.members = ["a", "b", "c", "d", "e"]
             .map(|name| member(name, "peer:1"))
             .into();
@@ -220,7 +217,7 @@ impl Stage {
 
     /// Puts a ring of the next epoch in force.
     pub(crate) fn move_on(&self, owners: &[&str], incoming: Option<&[&str]>) {
-        let mut next = ring(owners, incoming);
+        let mut next = owned_by(owners, incoming);
         next.epoch = self.router.view().epoch() + 1;
         self.publish(next);
     }

@@ -32,9 +32,9 @@ use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifePublisher;
 use crate::actors::view::replica::{ReplicaContext, ReplicaWrite};
 use crate::actors::view::ring_view::{InstallRing, RingPublisher, RingView, View};
+use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::key::Key;
 use crate::dynamo::membership::lifecycle::{Expect, Me, Permission};
-use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::ring::{ClusterId, MemberNumber, OwnerSet, Ring};
 use crate::dynamo::version::State;
 use crate::http::peer_api;
@@ -59,7 +59,7 @@ pub(crate) fn ring_of(
     owners: &[&str],
     incoming: Option<&[&str]>,
 ) -> Ring {
-    let mut ring = ring(owners, incoming);
+    let mut ring = owned_by(owners, incoming);
     ring.members = members.iter().map(|(n, peer)| member(n, peer)).collect();
     ring
 }

@@ -106,8 +106,9 @@ pub(crate) fn context(to: &Path) {
     ] {
         fs::copy(root.join(file), to.join(file)).expect("a file to copy");
     }
-    copy_tree(&root.join("src"), &to.join("src"));
-    copy_tree(&root.join("patches"), &to.join("patches"));
+    for dir in ["src", "crates", "patches"] {
+        copy_tree(&root.join(dir), &to.join(dir));
+    }
     docker_folder(to);
 }
 

@@ -8,8 +8,10 @@ use super::source::Source;
 type Module<'a> = Vec<&'a str>;
 
 fn module(source: &Source) -> Option<Module<'_>> {
-    let path = source.path.strip_prefix("src/")?.strip_suffix(".rs")?;
-    Some(path.split('/').filter(|part| *part != "mod").collect())
+    let (dir, below) = source.in_crate()?;
+    let parts = below.strip_suffix(".rs")?.split('/');
+    let parts = parts.filter(|part| !["mod", "lib"].contains(part));
+    Some([dir].into_iter().chain(parts).collect())
 }
 
 /// The paths that begin with `crate` or `super`, resolved from the crate root. Expands `{a, b}`.
@@ -29,7 +31,7 @@ fn paths<'a>(own: &Module<'a>, code: &'a str) -> Vec<Module<'a>> {
             let mut path = own.clone();
             for part in front.split("::").chain(end.trim().split([':', ' '])) {
                 match part {
-                    "crate" => path.clear(),
+                    "crate" => path.truncate(1),
                     "super" => drop(path.pop()),
                     "" => {}
                     name => path.push(name),

@@ -394,7 +394,10 @@ fn quoted(call: &str) -> Vec<(&str, &str)> {
 #[test]
 fn every_field_and_action_that_the_sources_log_is_documented() {
     let (doc, mut fields, mut actions) = (read(LOGS), BTreeSet::new(), BTreeSet::new());
-    for file in sources(&root().join("src")) {
+    for file in ["src", "crates"]
+        .map(|dir| sources(&root().join(dir)))
+        .concat()
+    {
         let source = std::fs::read_to_string(&file).unwrap();
         let logged = [
             "trace!", "debug!", "info!", "warn!", "error!", "crit!", "o!",

@@ -53,11 +53,7 @@ fn the_makefile_names_every_test_program_that_cargo_test_omits() {
         let list = |name| line.strip_prefix(name);
         list("WAITING = ").or(list("BUSY = "))
     });
-    // `make mutants` runs the last one.
-    let mut named: Vec<&str> = lists
-        .flat_map(|it| it.split(' '))
-        .chain(["mutants"])
-        .collect();
+    let mut named: Vec<&str> = lists.flat_map(|it| it.split(' ')).collect();
     let mut omitted = named_only(&manifest);
     named.sort_unstable();
     omitted.sort_unstable();

@@ -1,11 +1,7 @@
-//! Checks imports between rooms (top-level modules) against the architecture's table and
-//! invariants.
+//! Checks the imports between the rooms (top-level modules) of one crate against the architecture's
+//! table. Between crates, the compiler does that.
 
 use super::source::Source;
-
-/// Every room may import [`mutant`](quorate::mutant). Without its feature the check for a mutant is
-/// a constant `false`, so the pure core reads no state through it.
-const EVERYWHERE: &str = "mutant";
 
 /// A room, the rooms it may import, and the crates it may not.
 struct Room {
@@ -31,32 +27,9 @@ const ROOMS: &[Room] = &[
         never: &[],
     },
     Room {
-        name: "storage",
-        may: &["dynamo", "wire", "config", "limits", "clock"],
-        never: &["actix", "actix_rt", "actix_web", "awc", "tokio"],
-    },
-    Room {
         name: "wire",
         may: &["dynamo", "limits", "text"],
-        never: &[
-            "actix",
-            "actix_rt",
-            "actix_web",
-            "awc",
-            "tokio",
-            "fjall",
-            "slog",
-        ],
-    },
-    Room {
-        name: "script",
-        may: &["dynamo", "wire", "limits"],
-        never: &ASYNC,
-    },
-    Room {
-        name: "security",
-        may: &["dynamo", "text", "clock"],
-        never: &["actix", "actix_web", "awc", "fjall"],
+        never: &[],
     },
     Room {
         name: "connections",
@@ -64,14 +37,11 @@ const ROOMS: &[Room] = &[
         never: &ASYNC,
     },
     Room {
-        name: "text",
-        may: &[],
-        never: &ASYNC,
-    },
-    Room {
         name: "discovery",
-        may: &["dynamo", "config", "limits", "clock", "metrics", "security"],
-        never: &["actix_web", "fjall"],
+        may: &[
+            "dynamo", "config", "limits", "clock", "metrics", "names", "security",
+        ],
+        never: &["actix_web"],
     },
     Room {
         name: "actors",
@@ -84,11 +54,12 @@ const ROOMS: &[Room] = &[
             "clock",
             "logging",
             "metrics",
+            "names",
             "security",
             "script",
             "crash_point",
         ],
-        never: &["actix_web", "fjall"],
+        never: &["actix_web"],
     },
     Room {
         name: "http",
@@ -104,7 +75,7 @@ const ROOMS: &[Room] = &[
             "text",
             "connections",
         ],
-        never: &["fjall"],
+        never: &[],
     },
     Room {
         name: "resp",
@@ -119,62 +90,16 @@ const ROOMS: &[Room] = &[
             "security",
             "connections",
         ],
-        never: &["actix_http", "actix_web", "awc", "fjall"],
-    },
-    Room {
-        name: "client",
-        may: &["discovery", "security", "text"],
-        never: &["actix", "actix_rt", "actix_web", "awc", "fjall"],
-    },
-    Room {
-        name: "terminal",
-        may: &[],
-        never: &ASYNC,
-    },
-    Room {
-        name: "lab",
-        may: &[
-            "dynamo",
-            "storage",
-            "wire",
-            "config",
-            "client",
-            "terminal",
-            "security",
-            "text",
-            "limits",
-            "crash_point",
-        ],
-        never: &["actix", "actix_rt", "actix_web", "awc", "fjall"],
+        never: &["actix_http", "actix_web", "awc"],
     },
     Room {
         name: "config",
-        may: &["dynamo", "limits", "security", "text"],
+        may: &["dynamo", "limits", "security", "storage", "text"],
         never: &ASYNC,
     },
     Room {
         name: "logging",
         may: &["config", "clock", "limits"],
-        never: &ASYNC,
-    },
-    Room {
-        name: "limits",
-        may: &["dynamo", "wire"],
-        never: &ASYNC,
-    },
-    Room {
-        name: "mutant",
-        may: &[],
-        never: &ASYNC,
-    },
-    Room {
-        name: "crash_point",
-        may: &[],
-        never: &ASYNC,
-    },
-    Room {
-        name: "clock",
-        may: &[],
         never: &ASYNC,
     },
     Room {
@@ -227,7 +152,7 @@ pub(crate) fn imports(source: &Source, dependencies: &[String]) -> Vec<String> {
     let code = source.shipped();
     let mut out = Vec::new();
     for other in after(code, "crate::") {
-        if ![room.name, EVERYWHERE].contains(&other) && !room.may.contains(&other) {
+        if other != room.name && !room.may.contains(&other) {
             out.push(format!(
                 "{}: {} may not know {other}",
                 source.path, room.name
@@ -245,7 +170,8 @@ pub(crate) fn imports(source: &Source, dependencies: &[String]) -> Vec<String> {
         .filter(|name| uses(code, &format!("{name}::")))
     {
         let pure = room.name == "dynamo" && !DYNAMO_CRATES.contains(&name.as_str());
-        if pure || room.never.contains(&name.as_str()) {
+        // The root package names the other crates by their rooms, so that the table applies.
+        if pure || name.starts_with("quorate_") || room.never.contains(&name.as_str()) {
             out.push(format!("{}: {} may not use {name}", source.path, room.name));
         }
     }
@@ -282,7 +208,7 @@ pub(crate) fn owners(source: &Source) -> Vec<String> {
     let mut out = Vec::new();
     let room = source.room().unwrap_or("");
     let keeps_store = path.starts_with("src/actors/store/store_keeper");
-    if !matches!(room, "dynamo" | "storage" | "") && !keeps_store && code.contains(".commit(") {
+    if path.starts_with("src/") && !keeps_store && code.contains(".commit(") {
         out.push(format!("{path}: only the store keeper commits"));
     }
     let stores = code.contains(".store(") || code.contains(".rcu(") || code.contains(".swap(");
@@ -332,53 +258,66 @@ fn uses(code: &str, path: &str) -> bool {
 pub(crate) fn dependencies(manifest: &str) -> Vec<String> {
     let section = manifest.split("\n[dependencies]\n").nth(1).unwrap_or("");
     let section = section.split("\n[").next().unwrap_or("");
-    let names = section.lines().filter_map(|line| line.split_once(" = "));
+    let names = section
+        .lines()
+        .filter_map(|line| line.split_once([' ', '.']));
+    let names = names.filter(|(name, _)| *name != "#");
     names.map(|(name, _)| name.replace('-', "_")).collect()
 }
 
 #[test]
 fn an_import_against_the_table_is_found() {
-    let crates = ["actix", "bytes", "fjall", "serde", "slog", "tokio"].map(str::to_owned);
+    let crates = [
+        "actix",
+        "bytes",
+        "quorate_storage",
+        "serde",
+        "slog",
+        "tokio",
+    ]
+    .map(str::to_owned);
     let rows = [
         (
-            "src/dynamo/a.rs",
+            "crates/core/src/dynamo/a.rs",
             "use crate::dynamo::key::Key;\nuse bytes::Bytes;",
             0,
         ),
-        ("src/dynamo/a.rs", "use crate::wire::x;", 1),
-        ("src/dynamo/a.rs", "use serde::Serialize;", 0),
-        ("src/dynamo/a.rs", "use slog::info;", 1),
-        ("src/dynamo/a.rs", "fn f() { std::fs::read(p) }", 1),
+        ("crates/core/src/dynamo/a.rs", "use crate::wire::x;", 1),
+        ("crates/core/src/dynamo/a.rs", "use serde::Serialize;", 0),
+        ("crates/core/src/dynamo/a.rs", "use slog::info;", 1),
         (
-            "src/dynamo/a.rs",
+            "crates/core/src/dynamo/a.rs",
+            "fn f() { std::fs::read(p) }",
+            1,
+        ),
+        (
+            "crates/core/src/dynamo/a.rs",
             "use std::time::Instant;\nfn f() { Instant::now(); }",
             1,
         ),
-        ("src/dynamo/a.rs", "use crate::mutant::Mutant;", 0),
-        ("src/mutant.rs", "use crate::dynamo::key::Key;", 1),
         (
-            "src/dynamo/a.rs",
+            "crates/core/src/dynamo/a.rs",
             "// crate::wire::x\nfn f() { g(\"crate::actors\") }",
             0,
         ),
         (
-            "src/dynamo/a.rs",
+            "crates/core/src/dynamo/a.rs",
             "#[cfg(test)]\nmod tests { use crate::wire::x; }",
             0,
         ),
         (
-            "src/storage/a.rs",
+            "src/metrics/a.rs",
             "use crate::{dynamo::key, actors::x, http};",
             2,
         ),
         (
-            "src/storage/a.rs",
-            "fn f(x: crate::actors::X, y: tokio::sync::Y) {}",
+            "src/metrics/a.rs",
+            "fn f(x: crate::actors::X, y: actix::Y) {}",
             2,
         ),
-        ("src/storage/mod.rs", "use super::actors;", 1),
-        ("src/storage/a.rs", "use super::engine;", 0),
-        ("src/wire/a.rs", "use fjall::Keyspace;", 1),
+        ("src/metrics/mod.rs", "use super::actors;", 1),
+        ("src/metrics/a.rs", "use super::page;", 0),
+        ("src/http/a.rs", "use quorate_storage::Engine;", 1),
         ("src/actors/peers/a.rs", "use crate::http::Dto;", 1),
         ("src/actors/peers/a.rs", "use crate::actors::view::x;", 0),
         ("src/actors/peers/a.rs", "use crate::actors::ring::x;", 1),
@@ -389,8 +328,6 @@ fn an_import_against_the_table_is_found() {
             "use crate::actors::requests::request::Read;",
             0,
         ),
-        ("src/lab/a.rs", "use crate::client::Client;", 0),
-        ("src/lab/a.rs", "use crate::{actors::view, cli};", 2),
         ("src/node.rs", "use crate::{actors, http, storage};", 0),
         ("src/config/a.rs", "use crate::actors::X;", 1),
     ];
@@ -414,7 +351,11 @@ fn a_second_owner_is_found() {
             "fn f() { self.engine.commit(x) }",
             0,
         ),
-        ("src/storage/memory.rs", "fn f() { batch.commit() }", 0),
+        (
+            "crates/storage/src/memory.rs",
+            "fn f() { batch.commit() }",
+            0,
+        ),
         ("src/actors/peer.rs", swap, 1),
         (
             "src/actors/ring.rs",
@@ -437,7 +378,6 @@ fn a_second_owner_is_found() {
 
 #[test]
 fn dependencies_are_read_from_the_manifest() {
-    let manifest =
-        "[package]\nname = \"x\"\n\n[dependencies]\nactix-web = \"4\"\nfnv = \"1\"\n\n[x]\na = 1\n";
+    let manifest = "[package]\nname = \"x\"\n\n[dependencies]\nactix-web = \"4\"\n# a b\nfnv.workspace = true\n\n[x]\na = 1\n";
     assert_eq!(dependencies(manifest), ["actix_web", "fnv"]);
 }

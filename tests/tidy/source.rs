@@ -24,7 +24,8 @@ impl Source {
             .iter()
             .any(|dir| path.starts_with(dir))
             || path.contains("/tests/")
-            || path.ends_with("tests.rs");
+            || path.ends_with("tests.rs")
+            || path.ends_with("fixture.rs");
         let tests = if whole { 0 } else { test_module(&code) };
         Self {
             path: path.to_owned(),
@@ -44,10 +45,15 @@ impl Source {
         &self.code[self.tests..]
     }
 
+    /// The crate's directory, and the path below its `src`.
+    pub(crate) fn in_crate(&self) -> Option<(&str, &str)> {
+        let (dir, below) = self.path.split_once("src/")?;
+        (dir.is_empty() || dir.starts_with("crates/")).then_some((dir, below))
+    }
+
     /// The directory or file directly below `src` that this file belongs to.
     pub(crate) fn room(&self) -> Option<&str> {
-        let below = self.path.strip_prefix("src/")?;
-        let first = below.split('/').next()?;
+        let first = self.in_crate()?.1.split('/').next()?;
         Some(first.strip_suffix(".rs").unwrap_or(first))
     }
 }
@@ -77,7 +83,7 @@ fn test_module(code: &str) -> usize {
 /// test code.
 pub(crate) fn all() -> Vec<Source> {
     let mut sources = Vec::new();
-    for dir in ["src", "tests", "benches"] {
+    for dir in ["src", "crates", "tests", "benches"] {
         for path in files(Path::new(env!("CARGO_MANIFEST_DIR")), dir) {
             if Path::new(&path).extension().is_some_and(|e| e == "rs") {
                 sources.push(Source::new(&path, &read(&path)));
@@ -96,7 +102,7 @@ pub(crate) fn all() -> Vec<Source> {
 
 /// The possible file paths of a source's test modules.
 fn test_files(source: &Source) -> Vec<String> {
-    let dir = match source.path.strip_suffix("/mod.rs") {
+    let dir = match (source.path.strip_suffix("/mod.rs")).or(source.path.strip_suffix("/lib.rs")) {
         Some(dir) => dir,
         None => source.path.strip_suffix(".rs").unwrap_or_default(),
     };

@@ -303,7 +303,7 @@ mod tests {
 
     use super::*;
     use crate::actors::view::life_view::{Life, LifePublisher};
-    use crate::dynamo::replica_state::tests::id;
+    use crate::dynamo::fixture::id;
     use crate::dynamo::ring::OwnerSet;
     use crate::dynamo::version::{Body, State};
     use crate::testing::fake::{key, state};

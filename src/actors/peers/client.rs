@@ -29,12 +29,11 @@ use super::streams::{StreamPool, Streamed};
 use crate::actors::view::health::Attempt;
 use crate::actors::view::ring_view::RingView;
 use crate::actors::view::timely::timely;
-use crate::discovery::names;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{ClusterId, Level};
 use crate::limits::MAX_PEER_MESSAGE_BYTES;
-use crate::mutant::Mutant;
+use crate::names;
 use crate::security::peers::{ClusterKeys, PeerIdentity, format_process_id};
 use crate::security::stream::Stream;
 use crate::wire::peer::{BATCH_PATH, FROM_HEADER};
@@ -395,7 +394,7 @@ async fn exchange(sent: SendClientRequest) -> Result<Bytes, PeerClientError> {
     let mut answer = sent.await.map_err(|error| call_error(&error))?;
     let limited = answer.body().limit(MAX_PEER_MESSAGE_BYTES);
     let body = limited.await.or(Err(PeerClientError::Broken))?;
-    if answer.status() == StatusCode::OK || Mutant::AnyStatusIsAnAnswer.is_chosen() {
+    if answer.status() == StatusCode::OK {
         return Ok(body);
     }
     let message = String::from_utf8_lossy(&body).into_owned();

@@ -214,7 +214,7 @@ mod tests {
     use tokio::time::{Instant, timeout};
 
     use super::*;
-    use crate::dynamo::replica_state::tests::id;
+    use crate::dynamo::fixture::id;
     use crate::testing::fake::quiet;
     use crate::testing::fake_node::{FakeNode, PATIENCE, Wire, proof, ring_of};
 

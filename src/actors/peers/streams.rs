@@ -14,8 +14,8 @@ use bytes::Bytes;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use tokio::time::{Instant, timeout};
 
+use crate::actors::peers::frames::{Arrival, BatchCodec, after_sending};
 use crate::dynamo::node_id::NodeId;
-use crate::wire::frames::{Arrival, BatchCodec, after_sending};
 
 /// A stream is replaced after this time, before a listener closes it as idle.
 const LIFETIME: Duration = Duration::from_secs(15);

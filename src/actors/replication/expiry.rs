@@ -25,7 +25,6 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
 use crate::dynamo::version::majority_expired;
-use crate::mutant::Mutant;
 use crate::wire::state::decode_state;
 
 /// The pause between two sweeps.
@@ -129,9 +128,7 @@ impl Expiry {
         }
         let cost = COST * due.len() as u64;
         self.0.background.turn(WorkKind::Reaping, cost).await;
-        if !Mutant::ExpiryWithoutRead.is_chosen() {
-            self.learn_renewals(ring, partition, &due).await?;
-        }
+        self.learn_renewals(ring, partition, &due).await?;
         let context = as_owner(ring.epoch, CALL_TIME);
         let done = self.0.store.send(RemoveExpired { due, context }).await;
         let done = done.or(Err(Fault::Broken))??;

@@ -13,7 +13,7 @@ use crate::actors::requests::list_coordinator::ListCoordinator;
 use crate::actors::requests::read_coordinator::ReadCoordinator;
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::requests::request::{
-    AnswerTo, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer,
+    AnswerTo, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer, refused_bytes,
 };
 use crate::actors::requests::write_coordinator::WriteCoordinator;
 use crate::actors::view::background::Background;
@@ -112,13 +112,13 @@ impl RequestPermit {
         counts.took(operation, took);
         if let Some(bytes) = answer
             .as_ref()
-            .map_or_else(Failure::record_bytes, |a| Some(a.record_bytes()))
+            .map_or_else(refused_bytes, |a| Some(a.record_bytes()))
         {
             self.0.traffic.saw_record(bytes);
         }
         match answer {
             Ok(answer) => answer.count(operation, counts),
-            Err(failure) => counts.ended(operation, failure.outcome()),
+            Err(failure) => counts.ended(operation, failure.into()),
         }
     }
 }
@@ -232,7 +232,7 @@ impl Admission {
             self.in_flight.take().ok_or(Failure::Overloaded)
         };
         if let Err(failure) = &permit {
-            self.in_flight.counts().ended(operation, failure.outcome());
+            self.in_flight.counts().ended(operation, failure.into());
         }
         permit
     }

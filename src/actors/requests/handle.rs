@@ -10,7 +10,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::actors::requests::request::{
-    Applied, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer,
+    Applied, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer, refused_bytes,
 };
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::life_view::{LifePublisher, LifeView};
@@ -216,7 +216,7 @@ impl NodeHandle {
         let _turn = self.turn().await;
         let answers = &self.traffic.answers;
         match self.write.send(write).await.unwrap_or(Err(ABANDONED)) {
-            Err(refusal) if answers.must_hold_back(refusal.record_bytes().unwrap_or(0)) => {
+            Err(refusal) if answers.must_hold_back(refused_bytes(&refusal).unwrap_or(0)) => {
                 answers.close_stalled();
                 Err(Failure::Overloaded)
             }

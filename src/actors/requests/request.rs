@@ -135,36 +135,34 @@ pub fn page_bytes(page: &ListAnswer) -> usize {
     page.keys.iter().map(Listed::answer_bytes).sum()
 }
 
-impl Failure {
-    /// The size of the record that a refusal has judged.
-    pub fn record_bytes(&self) -> Option<usize> {
-        if let Self::AlreadyExists(state, _)
-        | Self::ConditionFailed(state, _)
-        | Self::TooManySiblings(state, _) = self
-        {
-            return Some(size_hint(state));
-        }
-        matches!(self, Self::NotFound(..)).then_some(0)
+/// The size of the record that a refusal has judged.
+pub fn refused_bytes(failure: &Failure) -> Option<usize> {
+    if let Failure::AlreadyExists(state, _)
+    | Failure::ConditionFailed(state, _)
+    | Failure::TooManySiblings(state, _) = failure
+    {
+        return Some(size_hint(state));
     }
+    matches!(failure, Failure::NotFound(..)).then_some(0)
+}
 
-    /// The outcome for the metrics.
-    #[must_use]
-    pub fn outcome(&self) -> Outcome {
-        match self {
-            Self::AlreadyExists(..) => Outcome::AlreadyExists,
-            Self::ConditionFailed(..) => Outcome::ConditionFailed,
-            Self::NotFound(..) => Outcome::NotFound,
-            Self::TooManySiblings(..) => Outcome::TooManySiblings,
-            Self::Unfit(Unfit::WrongType { .. } | Unfit::NoNumber(_), _) => Outcome::WrongType,
-            Self::Unfit(Unfit::Overflow, _) => Outcome::Overflow,
-            Self::Unfit(Unfit::TooManyEntries, _) => Outcome::TooManyEntries,
-            Self::RequestReused => Outcome::RequestReused,
-            Self::QuorumNotMet(..) => Outcome::QuorumNotMet,
-            Self::DeadlineExceeded(_) => Outcome::DeadlineExceeded,
-            Self::Overloaded => Outcome::Overloaded,
-            Self::NotServing | Self::TimeUnknown => Outcome::NotServing,
-            Self::StorageFull(_) => Outcome::StorageFull,
-            Self::MemberTooOld(_) => Outcome::MemberTooOld,
+impl From<&Failure> for Outcome {
+    fn from(failure: &Failure) -> Self {
+        match failure {
+            Failure::AlreadyExists(..) => Self::AlreadyExists,
+            Failure::ConditionFailed(..) => Self::ConditionFailed,
+            Failure::NotFound(..) => Self::NotFound,
+            Failure::TooManySiblings(..) => Self::TooManySiblings,
+            Failure::Unfit(Unfit::WrongType { .. } | Unfit::NoNumber(_), _) => Self::WrongType,
+            Failure::Unfit(Unfit::Overflow, _) => Self::Overflow,
+            Failure::Unfit(Unfit::TooManyEntries, _) => Self::TooManyEntries,
+            Failure::RequestReused => Self::RequestReused,
+            Failure::QuorumNotMet(..) => Self::QuorumNotMet,
+            Failure::DeadlineExceeded(_) => Self::DeadlineExceeded,
+            Failure::Overloaded => Self::Overloaded,
+            Failure::NotServing | Failure::TimeUnknown => Self::NotServing,
+            Failure::StorageFull(_) => Self::StorageFull,
+            Failure::MemberTooOld(_) => Self::MemberTooOld,
         }
     }
 }

@@ -28,7 +28,7 @@ use crate::actors::ring::proposal::{Ballots, propose};
 use crate::actors::ring::ring_keeper::{RingChanged, Vouched};
 use crate::actors::ring::rollback_detection::RollbackDetector;
 use crate::actors::store::store_keeper::SaveMeta;
-use crate::actors::view::life_view::{Life, LifePublisher};
+use crate::actors::view::life_view::LifePublisher;
 use crate::discovery::{PeersFound, Permitted};
 use crate::dynamo::membership::lifecycle::{
     Copied, Effect, FoundRefusal, Founding, LifecycleEvent, LifecycleMachine, Me, Permission,

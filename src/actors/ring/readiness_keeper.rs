@@ -152,7 +152,7 @@ mod tests {
     use super::*;
     use crate::actors::view::health::HealthBoard;
     use crate::actors::view::life_view::{Life, LifePublisher};
-    use crate::dynamo::replica_state::tests::id;
+    use crate::dynamo::fixture::id;
     use crate::security::secret::Secret;
     use crate::security::watched::Watched;
     use crate::testing::fake_node::{FakeNode, PATIENCE, ring_of};

@@ -208,7 +208,7 @@ mod tests {
     use slog::{Discard, o};
 
     use super::*;
-    use crate::dynamo::membership::fixture::{id, ring};
+    use crate::dynamo::fixture::{id, ring};
     use crate::storage::{MemoryEngine, Mutation, Sync};
 
     const NOW: Duration = Duration::ZERO;

@@ -145,7 +145,7 @@ mod tests {
     use tokio::time::{advance, pause};
 
     use super::*;
-    use crate::dynamo::replica_state::tests::id;
+    use crate::dynamo::fixture::id;
     use crate::dynamo::watch::{Interest, LogPosition};
     use crate::testing::fake::key;
 

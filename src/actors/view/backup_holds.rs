@@ -10,8 +10,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::mutant::Mutant;
-
 /// A hold ends after this time if no snapshot was taken.
 pub const HOLD_TIME: Duration = Duration::from_secs(30);
 /// The most holds at once.
@@ -44,7 +42,7 @@ impl BackupHolds {
     /// Waits until there is no hold. Call it after the receivers have acknowledged some data, and
     /// before forgetting that data.
     pub async fn released(&self) {
-        while !self.in_force().is_empty() && !Mutant::HintDroppedDuringBackup.is_chosen() {
+        while !self.in_force().is_empty() {
             sleep(PAUSE).await;
         }
     }

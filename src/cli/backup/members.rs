@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use crate::cli::admin::AdminArgs;
-use crate::cli::failure::CliError;
+use crate::cli::failure::{AnswerExt, CliError};
 use crate::client::connection::{Broken, segment};
 use crate::client::download::Download;
 use crate::client::{Client, Credentials, HTTPS, Request};

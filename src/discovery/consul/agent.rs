@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::entry::ServiceEntry;
 use crate::config::ConsulConfig;
-use crate::discovery::names;
+use crate::names;
 
 /// The timeout of a call. The agent is local, but forwards some calls to a server that may have no
 /// leader.

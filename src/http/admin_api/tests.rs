@@ -18,7 +18,7 @@ use crate::actors::view::background::tests::background;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifePublisher;
 use crate::connections::Connections;
-use crate::dynamo::replica_state::tests::id;
+use crate::dynamo::fixture::id;
 use crate::dynamo::version::Body;
 use crate::http::access::{Access, Audience};
 use crate::limits::Limits;

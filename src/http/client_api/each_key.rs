@@ -20,7 +20,6 @@ use crate::http::many::{self, ManyItem};
 use crate::http::request::KeyRequest;
 use crate::http::{body, listing};
 use crate::limits::{MANY_ANSWER_BYTES, MANY_AT_ONCE};
-use crate::mutant::Mutant;
 use crate::security::tokens::Grant;
 
 /// A result up to this size is kept whole even if the answer is full.
@@ -95,7 +94,7 @@ impl ManyInProgress<'_> {
             if let Err(error) = &answer {
                 let code = error.code();
                 log_refusal(&self.api.log, self.request, code);
-                if code.status().is_server_error() && !Mutant::LaterWriteOvertakes.is_chosen() {
+                if code.status().is_server_error() {
                     failed = Some(code);
                 }
             }

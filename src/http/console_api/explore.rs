@@ -20,6 +20,7 @@ use crate::http::client_api::ClientApi;
 use crate::http::correlation::trace_of;
 use crate::http::request_parts::{key, parameter};
 use crate::metrics::counter::Label;
+use crate::metrics::operations::Outcome;
 use crate::wire::trace::TraceId;
 use crate::wire::value;
 
@@ -83,7 +84,7 @@ async fn read(records: &ClientApi, key: &Key, trace: TraceId) -> Result<Value, A
             })
         }
         Err(failure) => json!({
-            "outcome": failure.outcome().as_str(),
+            "outcome": Outcome::from(&failure).as_str(),
             "took_us": took,
             "acks": null,
             "clock": null,

@@ -16,9 +16,9 @@ use tokio::time::sleep;
 use super::intake::BatchIntake;
 use super::{admitted_batch, check};
 use crate::actors::handles::peer_handle::PeerHandle;
+use crate::actors::peers::frames::{Arrival, BatchCodec, after_sending};
 use crate::connections::TimedStream;
 use crate::security::stream::Stream;
-use crate::wire::frames::{Arrival, BatchCodec, after_sending};
 use crate::wire::peer::BATCH_PATH;
 
 /// Closes streams whose caller has gone. A live caller replaces its stream much sooner.

@@ -147,7 +147,7 @@ impl Snapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dynamo::replica_state::tests::id;
+    use crate::dynamo::fixture::id;
 
     type Change = fn(&mut Snapshot);
 

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use super::*;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::replica::ReplicaContext;
-use crate::dynamo::replica_state::tests::id;
+use crate::dynamo::fixture::id;
 use crate::dynamo::ring::{OwnerSet, Ring};
 use crate::dynamo::version::{Body, Clock, DecideRequest, RequestId, State, WriteKind};
 use crate::limits::{MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE};

@@ -5,7 +5,7 @@ use tokio::time::{Instant, pause};
 use super::*;
 use crate::actors::store::store_keeper::GetRoots;
 use crate::actors::view::ring_view::View;
-use crate::dynamo::replica_state::tests::id;
+use crate::dynamo::fixture::id;
 use crate::dynamo::version::{Body, Lifetime, State};
 use crate::testing::fake::{key, state};
 use crate::testing::fake_node::{FakeNode, ring_of, socket};

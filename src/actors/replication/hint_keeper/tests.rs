@@ -4,7 +4,7 @@ use actix::Addr;
 use tokio::time::timeout;
 
 use super::*;
-use crate::dynamo::replica_state::tests::{id, ring};
+use crate::dynamo::fixture::id;
 use crate::dynamo::ring::{OwnerSet, Ring};
 use crate::dynamo::version::{State, sync};
 use crate::storage::{Engine, Mutation, Sync};
@@ -15,7 +15,7 @@ use crate::wire::state::encode_state;
 const MEMBERS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 fn owned_by(owners: &[&str], incoming: Option<&[&str]>) -> Ring {
-    let mut ring = ring(owners, incoming);
+    let mut ring = crate::dynamo::fixture::owned_by(owners, incoming);
     ring.members = MEMBERS.map(|name| member(name, "peer:1")).into();
     ring
 }

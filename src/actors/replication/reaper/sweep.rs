@@ -25,7 +25,6 @@ use crate::dynamo::reaping::{
     Blocked, Candidates, MOST_TRACKED, MemberStatus, TombstoneWait, Tracked, allowed,
 };
 use crate::dynamo::ring::Ring;
-use crate::mutant::Mutant;
 use crate::wire::reaping::{ReapCall, ReapReply, SteadyCall, SteadyReply};
 use crate::wire::state::decode_state;
 
@@ -264,12 +263,7 @@ impl TombstonePass<'_> {
             return Ok(tombstones);
         }
         let (node, owners) = (self.node, self.owners());
-        let asked = if Mutant::ReapAtTwoOfThree.is_chosen() {
-            1
-        } else {
-            owners.len()
-        };
-        for owner in owners.iter().filter(|id| **id != self.view.me).take(asked) {
+        for owner in owners.iter().filter(|id| **id != self.view.me) {
             let bytes = tombstones.iter().map(|(k, s)| k.as_bytes().len() + s.len());
             let bytes = bytes.sum::<usize>() as u64;
             node.background.turn(WorkKind::Reaping, bytes).await;

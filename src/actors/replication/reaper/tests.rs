@@ -223,11 +223,7 @@ async fn p7_nothing_is_forgotten_while_the_partition_is_on_its_way_to_another_ow
     let at_rest = a.view.load().ring.as_deref().cloned().unwrap();
     let mut moving = at_rest.clone();
     let row = &mut moving.placements[key("k").hash().partition().index()];
-    row.incoming = Some(
-        ["b", "c"]
-            .map(crate::dynamo::replica_state::tests::id)
-            .to_vec(),
-    );
+    row.incoming = Some(["b", "c"].map(crate::dynamo::fixture::id).to_vec());
     moving.epoch = 6;
     for node in &nodes {
         node.install(moving.clone()).await;

@@ -4,13 +4,12 @@ use tokio::task::JoinHandle;
 use tokio::time::pause;
 
 use super::*;
-use crate::actors::view::life_view::Life;
+use crate::dynamo::fixture::owned_by;
 use crate::dynamo::key::PARTITIONS;
 use crate::dynamo::listing::KeyFound;
 use crate::dynamo::listing::sweep::{RingPosition, RingSweep};
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::quorum::{FLIPPED, SERVES, SERVES_NEXT};
-use crate::dynamo::replica_state::tests::{id, ring};
 use crate::testing::fake::{Answer, Stage, held, in_time, member, options, settle};
 
 /// Three members that own everything, and a read that asks only as many as it needs.
@@ -22,7 +21,7 @@ fn three() -> Stage {
 }
 
 fn ring_at(epoch: u64) -> Ring {
-    let mut ring = ring(&["a", "b", "c"], None);
+    let mut ring = owned_by(&["a", "b", "c"], None);
     (ring.epoch, ring.members) = (epoch, ["a", "b", "c"].map(|n| member(n, "peer:1")).into());
     ring
 }
@@ -277,7 +276,7 @@ async fn a_newer_ring_is_followed() {
 async fn p9_a_receiver_that_replied_before_the_handover_is_asked_again() {
     pause();
     let mut stage = three();
-    let mut moving = ring(&["b"], Some(&["a"]));
+    let mut moving = owned_by(&["b"], Some(&["a"]));
     moving.members = ["a", "b"].map(|name| member(name, "peer:1")).into();
     stage.publish(moving);
     let page = start(&stage, all());

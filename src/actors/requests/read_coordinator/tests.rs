@@ -12,8 +12,8 @@ use tokio::time::pause;
 use super::*;
 use crate::actors::requests::request::Applied;
 use crate::dynamo::coordinator::MAX_RESTARTS;
+use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::quorum::Shortfall;
-use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::sync;
 use crate::testing::fake::{Answer, Stage, a_read, has_stopped, held, in_time, settle, state};
@@ -392,5 +392,5 @@ async fn without_owners_a_read_ends_at_once() {
     let (coordinator, outcome) = start(&stage);
     assert_eq!(not_met(outcome.await.unwrap()), (1, 0));
     assert!(has_stopped(&coordinator).await);
-    stage.publish(ring(&["a"], None));
+    stage.publish(owned_by(&["a"], None));
 }

@@ -12,8 +12,8 @@ use super::*;
 use crate::actors::requests::request::Applied;
 use crate::actors::view::replica::DecideReply;
 use crate::dynamo::coordinator::MAX_RING_CHANGES;
+use crate::dynamo::fixture::owned_by;
 use crate::dynamo::quorum::Shortfall;
-use crate::dynamo::replica_state::tests::ring;
 use crate::dynamo::version::{Reason, State, WriteKind};
 use crate::testing::fake::{Answer, Stage, a_write, applied, has_stopped, in_time, settle};
 
@@ -430,7 +430,7 @@ async fn without_a_ring_nothing_is_sent() {
     let (coordinator, outcome) = start(&stage, put());
     assert_eq!(not_met(outcome.await.unwrap()).2, Applied::No);
     assert!(has_stopped(&coordinator).await);
-    stage.publish(ring(&["a"], None));
+    stage.publish(owned_by(&["a"], None));
     stage.assert_quiet();
 }
 

@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_zone_or_weight_that_differs_from_the_ring_names_its_command() {
-        let known = crate::dynamo::membership::fixture::member("n1");
+        let known = crate::dynamo::fixture::member("n1");
         let rows = [
             ("z", 100, None),
             (NO_ZONE, 1, None),

@@ -180,7 +180,7 @@ mod tests {
     use slog::{Discard, o};
 
     use super::*;
-    use crate::dynamo::membership::fixture::{id, ring};
+    use crate::dynamo::fixture::{id, ring};
     use crate::storage::{
         Durability, Engine, Identity, META_RING, MemoryEngine, Mutation, Place, Sync,
     };

@@ -15,7 +15,7 @@ use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::retired_partitions::{QuarantineHistory, RetiredPartitions};
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::store::store_keeper::{DropHints, GetRoots};
-use crate::dynamo::replica_state::tests::id;
+use crate::dynamo::fixture::id;
 use crate::dynamo::version::Body;
 use crate::logging::LogControl;
 use crate::storage::{Entry, KeySource, MemoryEngine, Mutation, Sync, Visitor};

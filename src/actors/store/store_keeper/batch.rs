@@ -22,7 +22,6 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::{Reason, sync};
-use crate::mutant::Mutant;
 use crate::storage::{Counts, EngineError, HintTally, Mutation, Presence, hint_bytes};
 use crate::wire::state::encode_state;
 
@@ -271,8 +270,7 @@ impl<'a> GroupCommit<'a> {
         acknowledged: &Bytes,
     ) -> Result<PendingReply<()>, EngineError> {
         self.on_entry(key, Ok(Destination::Hint(target.clone())), |_, entry| {
-            let is_the_same = encode_state(&entry.state) == *acknowledged
-                || Mutant::HintDroppedUnacknowledged.is_chosen();
+            let is_the_same = encode_state(&entry.state) == *acknowledged;
             if entry.state.is_empty() || is_the_same {
                 entry.remove();
             }

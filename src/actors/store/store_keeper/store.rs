@@ -17,7 +17,6 @@ use crate::dynamo::node_id::{Incarnation, NodeId};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::{Actor, Context, RequestMemory, State, is_amnesia};
 use crate::metrics::histogram::Histogram;
-use crate::mutant::Mutant;
 use crate::storage::{
     Counts, Disk, Durability, Engine, EngineError, EpochLease, HintTally, Identity, Mutation,
     Presence, Space, Sync, hint_bytes,
@@ -120,10 +119,8 @@ impl Store {
     /// Commits changes of records with the configured durability.
     pub(super) fn commit(&mut self, changes: Vec<Mutation>) -> Result<(), EngineError> {
         match self.identity.durability {
-            Durability::Always if !Mutant::NoSyncBeforeAck.is_chosen() => {
-                self.commit_synced(changes)
-            }
-            Durability::Always | Durability::Interval | Durability::Os => {
+            Durability::Always => self.commit_synced(changes),
+            Durability::Interval | Durability::Os => {
                 self.commit_to(changes, Sync::Os)?;
                 self.unsynced = true;
                 Ok(())
@@ -228,9 +225,7 @@ impl Store {
     pub(super) fn lease_epoch(&mut self) -> Result<u64, EngineError> {
         if self.lease.is_used_up() {
             let (longer, change) = self.lease.renewed();
-            if !Mutant::LeaseNotDurable.is_chosen() {
-                self.commit_synced(vec![change])?;
-            }
+            self.commit_synced(vec![change])?;
             self.lease = longer;
         }
         Ok(self.lease.next_epoch())

@@ -19,8 +19,8 @@ use bytes::Bytes;
 use super::*;
 use crate::actors::view::replica::ReplicaContext;
 use crate::actors::view::ring_view::View;
+use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::key::Key;
-use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::ring::ClusterId;
 use crate::dynamo::version::{Body, Clock, Reason, Remembered, State, WriteKind};
 use crate::limits::{SIBLINGS_BYTES, SIBLINGS_MAX};
@@ -185,7 +185,7 @@ async fn requests_under_another_ring_or_too_late_are_refused_and_change_nothing(
         assert_eq!(run.decide_write(asked).await, Err(fault), "{name}");
     }
     let mut view = View::without_ring(id("n1"));
-    view.ring = Some(Arc::new(ring(&["n2", "n3"], None)));
+    view.ring = Some(Arc::new(owned_by(&["n2", "n3"], None)));
     run.publisher.publish(view);
     let merge = write("k", &written(7, 1, 1));
     assert_eq!(run.keeper.send(merge).await.unwrap(), Err(Fault::NotOwner));

@@ -7,8 +7,8 @@ use sha2::{Digest, Sha256};
 
 use super::*;
 use crate::cli::export::{Args, run};
-use crate::dynamo::membership::fixture::{id, member, ring};
-use crate::dynamo::version::tests::sibling;
+use crate::dynamo::fixture::sibling;
+use crate::dynamo::fixture::{id, member, ring};
 use crate::dynamo::version::{Body, Context};
 use crate::storage::META_RING;
 use crate::terminal::Streams;

@@ -4,8 +4,8 @@ use tokio::time::pause;
 
 use super::{Stage, has_stopped, held, not_met, start, start_with, state, sync};
 use crate::actors::requests::read_coordinator::ReadCoordinator;
+use crate::dynamo::fixture::id;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
 use crate::testing::fake::{a_read, at_rest, in_time, settle};
 use actix::Actor;

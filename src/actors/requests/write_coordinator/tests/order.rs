@@ -3,7 +3,6 @@
 use super::read_first::read_first;
 use super::*;
 use crate::clock::stamp;
-use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::ring::Level;
 use crate::dynamo::version::{Body, Condition};
 use crate::testing::fake::state;
@@ -12,7 +11,7 @@ use crate::wire::state::encode_state;
 /// Three owners, of which `b` is the first.
 fn led_by_b() -> Stage {
     let stage = Stage::new(&["b", "a", "c"], None);
-    stage.publish(ring(&["b", "a", "c"], None).at_level(Level::Plain));
+    stage.publish(owned_by(&["b", "a", "c"], None).at_level(Level::Plain));
     stage.past_the_tenth();
     stage
 }

@@ -19,10 +19,10 @@ use crate::actors::view::replica::{
     Ahead, AppliedWrite, DecideReply, ReplicaContext, ReplicaDecide, ReplicaWrite,
 };
 use crate::actors::view::ring_view::{RingPublisher, View};
+use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::{Incarnation, NodeId};
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::{
     Actor as Writer, Body, Clock, Context, DecideRequest, Dot, RequestId, Sibling, State, WriteKind,
@@ -202,7 +202,7 @@ pub(super) fn parts(engine: Arc<dyn Engine>, durability: Durability) -> (StorePa
     let log = Logger::root(Discard, o!());
     let records = LocalRecords::new(Arc::clone(&engine), log.clone());
     let mut view = View::without_ring(id("n1"));
-    view.ring = Some(Arc::new(ring(&["n1", "n2", "n3"], None)));
+    view.ring = Some(Arc::new(owned_by(&["n1", "n2", "n3"], None)));
     let publisher = RingPublisher::new(view);
     let health = HealthBoard::default();
     let fatal = Arc::new(Mutex::new(Vec::new()));

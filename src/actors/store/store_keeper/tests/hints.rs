@@ -9,8 +9,8 @@ use bytes::Bytes;
 use super::fixture::{FakeEngine, HINT_LIMIT, Run, applied, key, put, run, write, written};
 use crate::actors::store::store_keeper::{DropHints, GetStoreStatus, HintStatus};
 use crate::actors::view::ring_view::View;
+use crate::dynamo::fixture::id;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::replica_state::tests::{id, ring};
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
 use crate::dynamo::version::{Body, Clock, Dot, State, sync};
 use crate::storage::{Durability, Engine, Mutation, Sync};
@@ -26,7 +26,7 @@ pub(super) fn owned_by(owners: &[&str]) -> (Arc<FakeEngine>, Run) {
 }
 
 fn publish(run: &Run, owners: &[&str]) {
-    let mut ring = ring(owners, None);
+    let mut ring = crate::dynamo::fixture::owned_by(owners, None);
     ring.members = ["n1", "n2", "n3", "n4"]
         .map(|name| member(name, "peer:1"))
         .into();

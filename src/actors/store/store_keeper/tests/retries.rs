@@ -7,8 +7,8 @@ use tokio::time::advance;
 use super::fixture::{applied, put, write, written};
 use super::hints::owned_by;
 use crate::actors::view::replica::ReplicaDecide;
+use crate::dynamo::fixture::id;
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::replica_state::tests::id;
 use crate::dynamo::version::{Actor, Bounds, Clock, Reason, decide};
 
 fn keyed(seen: Clock) -> ReplicaDecide {

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::again::{Four, NOWHERE};
 use super::{contract, fields};
-use crate::dynamo::replica_state::tests::id;
+use crate::dynamo::fixture::id;
 use crate::dynamo::ring::{Change, MemberChange};
 use crate::testing::fake::member;
 

@@ -1,0 +1,388 @@
+//! The history of a run: one JSON object per line, sufficient to repeat the check.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// A history that cannot be read, or contradicts itself.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidHistory(pub String);
+
+/// How far a change has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ChangeStage {
+    /// It is requested and not yet confirmed.
+    Asked,
+    /// Partitions have begun to move.
+    Begun,
+    /// Half of them have flipped.
+    Half,
+    /// Nearly all have.
+    Late,
+}
+
+/// A node's role in a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MoveRole {
+    /// It was asked for the change.
+    Proposer,
+    /// Another node pulls from it.
+    #[serde(rename = "giver")]
+    Source,
+    /// It pulls.
+    Receiver,
+}
+
+impl MoveRole {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Proposer => "proposer",
+            Self::Source => "giver",
+            Self::Receiver => "receiver",
+        }
+    }
+}
+
+/// One line.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "line", rename_all = "snake_case")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly every line is an operation"
+)]
+pub enum HistoryLine {
+    /// The first line.
+    Run(Run),
+    Op(Operation),
+    Fault(RecordedFault),
+    Convergence(Convergence),
+    Rest(Rest),
+    AllUp(AllUp),
+    Mirror(MirrorResult),
+}
+
+/// The parameters of a run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Run {
+    pub seed: u64,
+    /// The command that repeats the run.
+    pub command: String,
+    /// The kinds of faults that had to happen.
+    #[serde(default)]
+    pub faults: Vec<String>,
+    /// The workloads that the cluster is too old for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<String>,
+}
+
+/// A client's operation. Times are microseconds since the run began, by one monotonic clock.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "the fields of a recorded line"
+)]
+pub struct Operation {
+    pub id: u64,
+    /// The client. Its operations never overlap.
+    pub session: u32,
+    pub endpoint: String,
+    pub phase: RunPhase,
+    pub key: String,
+    pub op: ClientAction,
+    /// Whether only owners were to serve.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub strict: bool,
+    /// Whether the key was read by a list.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub listed: bool,
+    /// Whether it was sent as commands of Redis.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub redis: bool,
+    /// The name of the written value, unique within the key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// The names of the parts that a PATCH adds to the value.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub adds: Vec<String>,
+    /// The members that it removes, and the fields that it removes or sets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removes: Vec<String>,
+    /// The lifetime of the value in seconds, if it expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<u64>,
+    /// The operation whose answer carried the clock that was sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock: Option<u64>,
+    /// Whether it is a PUT that sent no clock and replaces whatever is there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub latest: bool,
+    /// What the key had to hold for the write to take effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub condition: Option<Expected>,
+    pub invoked: u64,
+    /// When the answer arrived, or the request failed.
+    pub completed: u64,
+    /// When it was decided for the last time; 0 if never. Only a simulation knows that.
+    #[serde(skip)]
+    pub last_decided: Option<u64>,
+    pub result: ClientOutcome,
+    /// The status and error code, or the connection error.
+    pub answer: String,
+    /// Of the acknowledgements, how many came from fallbacks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hinted: Option<u32>,
+    /// The values that the answer showed; empty if it showed that there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub values: Option<Vec<String>>,
+    /// The clock of the answer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+}
+
+/// The condition of a write.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Expected {
+    /// `If-None-Match: *`.
+    Absent,
+    /// `If-Match: *`.
+    Present,
+    /// `If-Match` with an `ETag`: the sorted names of the values that it stood for.
+    Values(Vec<String>),
+}
+
+/// The phase of the run in which an operation began.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RunPhase {
+    /// No fault is active.
+    #[default]
+    Calm,
+    /// At least one fault is active.
+    Faults,
+    /// The first round of final reads, after healing and convergence.
+    Final1,
+    /// The second round of final reads.
+    Final2,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum ClientAction {
+    #[default]
+    Get,
+    /// A write of a key without a value.
+    Post,
+    Put,
+    Delete,
+    /// A change of a counter, a set or a map, or a renewal.
+    Patch,
+}
+
+/// The known effect of an operation.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ClientOutcome {
+    /// Done.
+    Ok,
+    /// Certainly not applied: 4xx, `not_applied`, or nothing was sent.
+    Fail,
+    /// Unknown.
+    #[default]
+    Info,
+}
+
+/// A fault that is over.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedFault {
+    pub kind: String,
+    /// The nodes it hit, in words.
+    pub target: String,
+    /// When it began, in microseconds.
+    pub from: u64,
+    pub until: u64,
+    /// Whether the fault had an effect.
+    #[serde(rename = "bit")]
+    pub had_effect: bool,
+    /// The role of the node that was killed during a membership change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<MoveRole>,
+    /// How far the change had come.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moment: Option<ChangeStage>,
+}
+
+/// The result of comparing the replicas after the last fault.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Convergence {
+    /// Microseconds until the owners converged, or until the wait timed out.
+    pub after: u64,
+    /// The keys whose owners still differed.
+    pub differing: Vec<String>,
+}
+
+/// The state of the ring after the last fault.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rest {
+    /// Microseconds until no partition moved, or until the wait timed out.
+    pub after: u64,
+    /// Descriptions of activity that had not ended.
+    pub restless: Vec<String>,
+}
+
+/// A period in which every node ran and reached every other one. Members may have changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AllUp {
+    /// When it began, in microseconds.
+    pub from: u64,
+    pub until: u64,
+}
+
+/// The result of comparing a watcher's copy of a prefix with the final reads.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorResult {
+    pub endpoint: String,
+    pub prefix: String,
+    /// The number of keys that were read.
+    pub keys: usize,
+    pub differing: Vec<MirrorDifference>,
+    /// Why there is no copy to compare.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<String>,
+}
+
+/// The values of a key in a mirror, and in a read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorDifference {
+    pub key: String,
+    pub mirrored: BTreeSet<String>,
+    pub read: BTreeSet<String>,
+}
+
+/// The whole history of a run, in any order. Missing parts were not observed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct History {
+    pub run: Option<Run>,
+    pub operations: Vec<Operation>,
+    pub faults: Vec<RecordedFault>,
+    pub convergence: Option<Convergence>,
+    pub rest: Option<Rest>,
+    pub all_up: Vec<AllUp>,
+    pub mirrors: Vec<MirrorResult>,
+}
+
+impl History {
+    pub fn add(&mut self, line: HistoryLine) {
+        match line {
+            HistoryLine::Run(run) => self.run = Some(run),
+            HistoryLine::Op(operation) => self.operations.push(operation),
+            HistoryLine::Fault(fault) => self.faults.push(fault),
+            HistoryLine::Convergence(convergence) => self.convergence = Some(convergence),
+            HistoryLine::Rest(rest) => self.rest = Some(rest),
+            HistoryLine::AllUp(period) => self.all_up.push(period),
+            HistoryLine::Mirror(mirror) => self.mirrors.push(mirror),
+        }
+    }
+
+    /// Whether every node was up during the whole operation.
+    pub fn were_all_up(&self, during: &Operation) -> bool {
+        let mut periods = self.all_up.iter();
+        periods.any(|up| up.from <= during.invoked && during.completed <= up.until)
+    }
+
+    /// Parses and adds a line. `number` is its line number, for errors.
+    pub fn add_text(&mut self, number: usize, text: &str) -> Result<(), InvalidHistory> {
+        let invalid =
+            |why| InvalidHistory(format!("line {number} is not a valid history line: {why}"));
+        self.add(serde_json::from_str(text).map_err(invalid)?);
+        Ok(())
+    }
+}
+
+impl Operation {
+    /// Whether it is a write or delete that was acknowledged.
+    pub fn is_acked(&self) -> bool {
+        self.op != ClientAction::Get && self.result == ClientOutcome::Ok
+    }
+
+    /// Whether it is a read that was answered.
+    pub fn is_read(&self) -> bool {
+        self.op == ClientAction::Get && self.result == ClientOutcome::Ok
+    }
+
+    /// Whether it is a delete that was answered with 404. It may have removed what seemed expired.
+    pub fn found_nothing(&self) -> bool {
+        self.op == ClientAction::Delete && self.answer.starts_with("404")
+    }
+
+    /// Whether a node served it: with a success, or with a refusal of the request itself.
+    pub fn was_served(&self) -> bool {
+        self.result == ClientOutcome::Ok || self.answer.starts_with(['2', '4'])
+    }
+
+    /// Whether it is one of the final reads, answered or not.
+    pub fn is_final(&self) -> bool {
+        matches!(self.phase, RunPhase::Final1 | RunPhase::Final2)
+    }
+}
+
+impl ClientAction {
+    pub fn method(self) -> &'static str {
+        match self {
+            Self::Get => "GET",
+            Self::Post => "POST",
+            Self::Put => "PUT",
+            Self::Delete => "DELETE",
+            Self::Patch => "PATCH",
+        }
+    }
+}
+
+/// A duration in the unit of histories.
+pub fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LINES: &str = r#"{"line":"run","seed":7,"command":"quorate verify --seed 7","faults":["kill"]}
+{"line":"op","id":1,"session":2,"endpoint":"127.0.0.1:1","phase":"calm","key":"k","op":"PUT","value":"a","clock":0,"invoked":10,"completed":20,"result":"ok","answer":"200","hinted":1,"token":"eyJ2"}
+{"line":"op","id":2,"session":2,"endpoint":"127.0.0.1:1","phase":"final1","key":"k","op":"GET","strict":true,"invoked":30,"completed":40,"result":"info","answer":"no answer in time"}
+{"line":"op","id":3,"session":2,"endpoint":"127.0.0.1:1","phase":"calm","key":"k","op":"PUT","value":"b","latest":true,"condition":{"values":["a"]},"invoked":21,"completed":22,"result":"fail","answer":"412 condition_failed","values":[]}
+{"line":"op","id":4,"session":2,"endpoint":"127.0.0.1:1","phase":"calm","key":"m","op":"PATCH","adds":["a=x","n+9"],"removes":["a"],"ttl":3,"invoked":23,"completed":24,"result":"ok","answer":"200","values":["a=x","n+9"]}
+{"line":"fault","kind":"kill","target":"n1","from":1,"until":2,"bit":true}
+{"line":"convergence","after":5,"differing":["k"]}
+{"line":"rest","after":6,"restless":["leave n2"]}
+{"line":"all_up","from":0,"until":1}"#;
+
+    #[test]
+    fn a_history_is_read_as_it_was_written() {
+        let mut history = History::default();
+        for (n, text) in LINES.lines().enumerate() {
+            history.add_text(n + 1, text).unwrap();
+        }
+        let mut written = vec![HistoryLine::Run(history.run.clone().unwrap())];
+        written.extend(history.operations.iter().cloned().map(HistoryLine::Op));
+        written.extend(history.faults.iter().cloned().map(HistoryLine::Fault));
+        written.extend(history.convergence.clone().map(HistoryLine::Convergence));
+        written.extend(history.rest.clone().map(HistoryLine::Rest));
+        written.extend(history.all_up.iter().copied().map(HistoryLine::AllUp));
+        let text = written
+            .iter()
+            .map(|line| serde_json::to_string(line).unwrap());
+        assert_eq!(text.collect::<Vec<_>>().join("\n"), LINES);
+    }
+
+    #[test]
+    fn a_line_that_is_none_is_named_by_its_number() {
+        let mut history = History::default();
+        let refused = history.add_text(3, "{\"line\":\"op\"}").unwrap_err();
+        assert!(refused.to_string().starts_with("line 3 "), "{refused}");
+    }
+}

@@ -1,0 +1,10 @@
+//! Checks the promises: the workloads of clients, the history that they leave, and its checker.
+//! `quorate verify` runs them against real nodes, and the simulation against the core.
+
+pub mod changes;
+pub mod check;
+pub mod history;
+pub mod random;
+#[cfg(test)]
+mod simulation;
+pub mod workload;

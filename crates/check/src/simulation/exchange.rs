@@ -1,0 +1,253 @@
+//! A client's request and its answer, as the history records them.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_core::dynamo::coordinator::{
+    Applied, Failure, ReadAnswer, ReadPurpose, WriteAnswer, WriteOperation,
+};
+use quorate_core::dynamo::quorum::Acks;
+use quorate_core::dynamo::version::{Clock, RequestId, State};
+use quorate_core::wire::state::decode_state;
+use quorate_core::wire::value::{conflicts, json};
+
+use super::clients::Scenario;
+use super::{FOUNDERS, KEYS, NAMES, Simulation, Then};
+use crate::changes;
+use crate::history::{ClientAction, ClientOutcome, Operation, RunPhase, micros};
+
+/// How long a client waits for an answer.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a balancer waits before it repeats a write at another node.
+const BALANCER_PATIENCE: Duration = Duration::from_millis(400);
+
+/// What an answer told a client about a key.
+#[derive(Clone)]
+pub(super) struct LastAnswer {
+    pub(super) id: u64,
+    pub(super) clock: Clock,
+    /// The `ETag`, and the sorted names that it stands for.
+    pub(super) tag: Option<(u64, Vec<String>)>,
+}
+
+/// An answer; `None` if none came.
+type Answered = Option<Result<Shown, Failure>>;
+
+/// A successful answer.
+enum Shown {
+    Read(ReadAnswer),
+    Written(WriteAnswer),
+}
+
+/// The id of an operation's request, with or without an `Idempotency-Key`.
+pub(super) fn request_of(operation: u64) -> RequestId {
+    RequestId {
+        id: operation.into(),
+        fingerprint: 0,
+    }
+}
+
+/// Notes in the operation what its answer shows.
+fn show(operation: &mut Operation, state: &State, acks: Acks) -> LastAnswer {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let values: Vec<String> = state
+        .values()
+        .iter()
+        .map(|it| text(&json(it.shape)))
+        .collect();
+    let conflicts = conflicts(&state.entries).map(|it| serde_json::from_slice(&it).unwrap());
+    let whole = |text: &str| {
+        text.trim_start_matches("{\"w\":\"")
+            .trim_end_matches("\"}")
+            .to_owned()
+    };
+    let mut names = changes::names(
+        values.iter().map(|it| &**it),
+        &conflicts.unwrap_or_default(),
+        whole,
+    );
+    names.sort();
+    let tag = state.is_live().then(|| (state.tag(), names.clone()));
+    (operation.values, operation.hinted) = (Some(names), u32::try_from(acks.hinted).ok());
+    LastAnswer {
+        id: operation.id,
+        clock: Clock::of(state),
+        tag,
+    }
+}
+
+impl Simulation {
+    pub(super) fn operation(&mut self, node: usize, key: usize) -> Operation {
+        self.planned += 1;
+        Operation {
+            id: self.planned,
+            endpoint: NAMES[node].to_owned(),
+            key: String::from_utf8_lossy(KEYS[key].as_bytes()).into_owned(),
+            invoked: micros(self.now),
+            ..Operation::default()
+        }
+    }
+
+    /// Sends a request to a node, and records how it ends.
+    pub(super) fn perform(
+        &mut self,
+        at: (usize, usize),
+        operation: Operation,
+        write: Option<WriteOperation>,
+        then: Then<Option<LastAnswer>>,
+    ) {
+        let (id, is_strict, is_redis) = (operation.id, operation.strict, operation.redis);
+        let waiting = Rc::new(Cell::new(Some((operation, then))));
+        let end = move |it: &mut Self, answer: Answered| {
+            if let Some((operation, then)) = waiting.take() {
+                let seen = it.record(at.0, operation, answer);
+                then(it, seen);
+            }
+        };
+        if !self.nodes[at.0].is_up {
+            return end(self, Some(Err(Failure::NotServing)));
+        }
+        let gives_up = end.clone();
+        self.at(self.now + PATIENCE, move |it| gives_up(it, None));
+        if let Some(write) = write {
+            let request = request_of(id).id;
+            self.observer.invoked(request, self.now);
+            let then = move |it: &mut Self, answer: Result<WriteAnswer, Failure>| {
+                if let Ok(written) = &answer {
+                    it.observe_acknowledgement(at.1, request, written.acks);
+                }
+                end(it, Some(answer.map(Shown::Written)));
+            };
+            if self.scenario == Scenario::Repeated {
+                self.balance(at, (write, is_strict), Rc::default(), then);
+            } else {
+                self.write(at, write, request_of(id), is_strict, Box::new(then));
+            }
+        } else {
+            let due = self.observer.due(at.1);
+            let then = move |it: &mut Self, answer: Result<ReadAnswer, Failure>| {
+                if let Some(found) = answer.as_ref().ok().filter(|it| it.acks.hinted == 0) {
+                    it.observer.read(id, &due, &found.state);
+                }
+                end(it, Some(answer.map(Shown::Read)));
+            };
+            let purpose = if is_redis {
+                ReadPurpose::Monotonic
+            } else {
+                ReadPurpose::Client
+            };
+            self.read(at, (is_strict, purpose), Box::new(then));
+        }
+    }
+
+    /// Sends a write to one node after the other, until one of them acknowledges it.
+    fn balance(
+        &mut self,
+        (node, key): (usize, usize),
+        (write, is_strict): (WriteOperation, bool),
+        is_done: Rc<Cell<bool>>,
+        then: impl Fn(&mut Self, Result<WriteAnswer, Failure>) + Clone + 'static,
+    ) {
+        if is_done.get() {
+            return;
+        }
+        if self.nodes[node].is_up {
+            let (is_done, then) = (is_done.clone(), then.clone());
+            let answered = move |it: &mut Self, answer: Result<WriteAnswer, Failure>| {
+                if answer.is_ok() && !is_done.replace(true) {
+                    then(it, answer);
+                }
+            };
+            let (attempt, request) = (write.clone(), write.request.unwrap());
+            self.write((node, key), attempt, request, is_strict, Box::new(answered));
+        }
+        self.at(self.now + BALANCER_PATIENCE, move |it| {
+            it.balance(
+                ((node + 1) % FOUNDERS, key),
+                (write, is_strict),
+                is_done,
+                then,
+            );
+        });
+    }
+
+    fn record(
+        &mut self,
+        node: usize,
+        mut operation: Operation,
+        answer: Answered,
+    ) -> Option<LastAnswer> {
+        let (id, now, mut seen) = (operation.id, self.cluster_time(node), None);
+        (operation.result, operation.answer) = match answer {
+            None => (ClientOutcome::Info, "no answer".to_owned()),
+            Some(Ok(Shown::Read(found))) => {
+                seen = Some(show(&mut operation, &found.state.at(now), found.acks));
+                (ClientOutcome::Ok, "200".to_owned())
+            }
+            Some(Ok(Shown::Written(written))) if operation.op == ClientAction::Patch => {
+                let state = decode_state(&written.state).unwrap();
+                seen = Some(show(&mut operation, &state.at(now), written.acks));
+                (ClientOutcome::Ok, "200".to_owned())
+            }
+            Some(Ok(Shown::Written(written))) => {
+                let tag = written
+                    .tag
+                    .map(|tag| (tag, Vec::from_iter(operation.value.clone())));
+                operation.hinted = u32::try_from(written.acks.hinted).ok();
+                seen = Some(LastAnswer {
+                    id,
+                    clock: written.clock,
+                    tag,
+                });
+                (ClientOutcome::Ok, "200".to_owned())
+            }
+            Some(Err(failure)) => {
+                let status = if let Failure::AlreadyExists(state, acks) = &failure {
+                    seen = Some(show(&mut operation, state, *acks));
+                    409
+                } else if let Failure::ConditionFailed(state, acks) = &failure {
+                    seen = Some(show(&mut operation, state, *acks));
+                    412
+                } else if let Failure::NotFound(..) = &failure {
+                    operation.values = Some(Vec::new());
+                    404
+                } else if let Failure::Unfit(..) = &failure {
+                    409
+                } else {
+                    503
+                };
+                let is_open = failure.applied() == Applied::Unknown;
+                let result = if is_open {
+                    ClientOutcome::Info
+                } else {
+                    ClientOutcome::Fail
+                };
+                (result, format!("{status} {}", failure.code()))
+            }
+        };
+        operation.completed = micros(self.now);
+        self.history.operations.push(operation);
+        seen
+    }
+
+    /// Reads a key for a client that does nothing else.
+    pub(super) fn read_once(&mut self, at: (usize, usize), phase: RunPhase) {
+        let mut read = Operation {
+            phase,
+            ..self.operation(at.0, at.1)
+        };
+        read.session = u32::try_from(read.id).unwrap();
+        self.perform(at, read, None, Box::new(|_, _| {}));
+    }
+
+    /// Reads both keys at two nodes, twice.
+    pub(super) fn read_finally(&mut self) {
+        for phase in [RunPhase::Final1, RunPhase::Final2] {
+            for at in [(1, 0), (1, 1), (2, 0), (2, 1)] {
+                self.read_once(at, phase);
+            }
+            self.run_out();
+        }
+    }
+}

@@ -1,0 +1,330 @@
+//! Whole clusters in one thread: the product's coordinators, decisions, merges and replica states
+//! on a simulated network, disks and clocks. The history checker judges each run, and a seed
+//! repeats a run exactly.
+//!
+//! Hint delivery, the sweep for expired values and the steps of a move are rewritten here in short,
+//! around the product's rules. Rings are handed out, not agreed: `tests/model` checks the agreement.
+
+mod background;
+mod clients;
+mod exchange;
+mod expiry;
+mod network;
+mod observer;
+mod requests;
+mod store;
+
+use std::collections::BTreeMap;
+use std::panic::catch_unwind;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use quorate_core::dynamo::fixture::{id, member, ring};
+use quorate_core::dynamo::key::Key;
+use quorate_core::dynamo::ring::{Change, MemberChange, Ring, plan};
+
+use self::clients::Scenario;
+use self::observer::Observer;
+use self::requests::Request;
+use self::store::SimulatedNode;
+use super::check::check;
+use crate::history::{AllUp, History, RecordedFault};
+use crate::random::Random;
+use crate::workload::Workload;
+
+/// The first four are the members at first. The others join, and the first one leaves.
+const NAMES: [&str; 7] = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"];
+const FOUNDERS: usize = 4;
+
+/// The last two bits of a seed say what happens to the cluster. The next ones vary the details.
+const CALM: u64 = 0;
+const CHANGE: u64 = 1;
+const FAULTS: u64 = 2;
+
+/// The ring before the change, during it, after it, and after its cancellation.
+static RINGS: LazyLock<[Arc<Ring>; 4]> = LazyLock::new(|| {
+    let before = ring(&NAMES[..FOUNDERS]);
+    let mut changes = ["n5", "n6", "n7"]
+        .map(|name| MemberChange::Join(member(name)))
+        .to_vec();
+    changes.push(MemberChange::Leave(id("n1")));
+    let during = plan(Some(&before), &Change::Commit(changes)).unwrap();
+    let after = plan(Some(&during), &Change::Retire).unwrap();
+    let cancelled = plan(Some(&during), &Change::Cancel).unwrap();
+    [before, during, after, cancelled].map(Arc::new)
+});
+
+/// Two keys, of which one gets one new owner and the other three.
+static KEYS: LazyLock<[Key; 2]> = LazyLock::new(|| {
+    [1, 3].map(|receivers| {
+        let mut keys = (0..9999).map(|n: u32| Key::new(format!("key{n}").into()).unwrap());
+        let fits = |key: &Key| {
+            let row = RINGS[1].placement(key.hash().partition());
+            row.writers().count() == row.owners.len() + receivers
+        };
+        keys.find(fits).unwrap()
+    })
+});
+
+/// What happens next in a run.
+type Then<T> = Box<dyn FnOnce(&mut Simulation, T)>;
+
+/// One run.
+struct Simulation {
+    now: Duration,
+    random: Random,
+    /// The future, by time and order of planning.
+    events: BTreeMap<(Duration, u64), Then<()>>,
+    planned: u64,
+    nodes: Vec<SimulatedNode>,
+    /// Whether nodes crash, disks stall, and messages are lost, late or repeated.
+    has_faults: bool,
+    /// The number of the ring that follows the change, in [`RINGS`].
+    last_ring: usize,
+    /// Whether the clients save most of their operations for the end of the change.
+    awaits_change: bool,
+    /// The directed links that are cut.
+    cuts: Vec<(usize, usize)>,
+    /// The nodes whose disks are full.
+    full: Vec<usize>,
+    /// How many calls in a hundred lose their connection.
+    breaks: usize,
+    /// The coordinators by their numbers; `None` for those that have ended.
+    requests: Vec<Option<Request>>,
+    /// The clients that still work.
+    clients: usize,
+    scenario: Scenario,
+    /// The longest pause of clients, in milliseconds.
+    pace: usize,
+    /// How many writes clients have made to each key.
+    writes: [usize; 2],
+    history: History,
+    observer: Observer,
+}
+
+impl Simulation {
+    fn at(&mut self, time: Duration, then: impl FnOnce(&mut Self) + 'static) {
+        self.planned += 1;
+        let then = Box::new(move |simulation: &mut Self, ()| then(simulation));
+        self.events.insert((time.max(self.now), self.planned), then);
+    }
+
+    /// Plans an event for a random time within so many milliseconds.
+    fn within(&mut self, millis: usize, then: impl FnOnce(&mut Self) + 'static) {
+        let time = self.now + self.up_to(millis);
+        self.at(time, then);
+    }
+
+    fn up_to(&mut self, millis: usize) -> Duration {
+        Duration::from_micros(1 + self.random.below(millis * 1000) as u64)
+    }
+
+    /// Whether a fault of this likelihood strikes now.
+    fn strikes(&mut self, percent: usize) -> bool {
+        self.has_faults && self.random.below(100) < percent
+    }
+
+    /// Makes concurrent changes that no later one overwrites, so that the final reads show their merge.
+    fn change_during_last_cut(&mut self) {
+        let side: Vec<usize> = (0..NAMES.len())
+            .filter(|_| self.random.below(2) == 0)
+            .collect();
+        self.cut(&side, false);
+        self.notice_cuts();
+        self.run_clients(8, 1);
+    }
+
+    fn run_out(&mut self) {
+        while let Some(((time, _), then)) = self.events.pop_first() {
+            assert!(time < Duration::from_mins(10), "the run does not end");
+            self.now = time;
+            then(self, ());
+        }
+    }
+}
+
+/// Runs a seed. A quarter of them each has nothing, a change of members, faults, or both.
+fn simulate(scenario: Scenario, seed: u64) -> Simulation {
+    let (changes, has_faults) = (seed & CHANGE != 0, seed & FAULTS != 0);
+    // Faults take seconds, and so do the lives of sessions.
+    let pace = match scenario {
+        Scenario::Lifetimes(_) => 2400,
+        Scenario::Changes(Workload::W11) if seed & 0x60 == 0 => 1200,
+        Scenario::Plain | Scenario::Repeated | Scenario::Changes(_) if has_faults => 400,
+        Scenario::Plain | Scenario::Repeated | Scenario::Changes(_) => 8,
+    };
+    let mut simulation = Simulation {
+        now: Duration::ZERO,
+        random: Random::new(seed),
+        events: BTreeMap::new(),
+        planned: 0,
+        nodes: (0..NAMES.len())
+            .map(|node| SimulatedNode::new(node, scenario.members()))
+            .collect(),
+        has_faults,
+        last_ring: if seed & 4 == 0 { 3 } else { 2 },
+        awaits_change: changes && seed & 16 == 0,
+        cuts: Vec::new(),
+        full: Vec::new(),
+        breaks: if seed & 8 == 0 { 3 } else { 12 },
+        requests: Vec::new(),
+        clients: 0,
+        scenario,
+        pace,
+        writes: [0; 2],
+        history: History::default(),
+        observer: Observer::default(),
+    };
+    let (from, until) = (0, u64::MAX);
+    if let Scenario::Lifetimes(_) = scenario {
+        // In half of the runs the cuts are the only faults.
+        simulation.has_faults = seed & 4 == 0;
+        simulation.plan_long_cuts();
+    } else if has_faults {
+        simulation.plan_faults();
+    } else {
+        simulation.history.all_up.push(AllUp { from, until });
+    }
+    if changes {
+        simulation.plan_change();
+        let change = RecordedFault {
+            from,
+            until,
+            ..RecordedFault::default()
+        };
+        simulation.history.faults.push(change);
+    }
+    match scenario {
+        Scenario::Plain | Scenario::Changes(_) => simulation.run_clients(5, 10),
+        Scenario::Repeated => simulation.run_clients(2, 60),
+        Scenario::Lifetimes(_) => simulation.run_clients(5, if seed & 8 == 0 { 5 } else { 10 }),
+    }
+    if matches!(scenario, Scenario::Changes(_)) && has_faults {
+        simulation.change_during_last_cut();
+    }
+    if let Scenario::Changes(_) | Scenario::Lifetimes(_) = scenario {
+        simulation.let_expire();
+    }
+    simulation.repair_everything();
+    simulation.read_finally();
+    simulation.note_decisions();
+    simulation
+}
+
+/// Checks so many seeds of these kinds. Returns how many keys had one order for each calm run.
+///
+/// `SOAK` runs fifty times as many. `SIMULATION_SEED` selects a single one, and prints its history.
+fn check_seeds(scenario: Scenario, kinds: &[u64], count: usize) -> usize {
+    let count = count
+        * if std::env::var_os("SOAK").is_some() {
+            50
+        } else {
+            1
+        };
+    let chosen = std::env::var("SIMULATION_SEED").ok();
+    let seeds: Vec<u64> = match &chosen {
+        Some(seed) => vec![seed.parse().expect("SIMULATION_SEED must be a number")],
+        None => (0..)
+            .filter(|seed| kinds.contains(&(seed % 4)))
+            .take(count)
+            .collect(),
+    };
+    let (mut ok, mut ordered, mut failed, mut first) = (0, 0, Vec::new(), None);
+    for &seed in &seeds {
+        let Ok(run) = catch_unwind(|| simulate(scenario, seed)) else {
+            failed.push(seed);
+            continue;
+        };
+        for operation in run.history.operations.iter().filter(|_| chosen.is_some()) {
+            eprintln!("{}", serde_json::to_string(operation).unwrap());
+        }
+        let report = check(&run.history).unwrap();
+        let mut found = run.observer.violations;
+        found.extend(report.violations.iter().map(ToString::to_string));
+        if !found.is_empty() {
+            failed.push(seed);
+            first.get_or_insert(format!("seed {seed}:\n{}", found.join("\n")));
+        }
+        ok += report.counts.ok;
+        ordered += report.counts.ordered_keys;
+    }
+    let (count, first) = (failed.len(), first.unwrap_or_default());
+    failed.truncate(10);
+    assert!(count == 0, "{count} seeds fail: {failed:?}\n{first}");
+    assert!(ok > 20 * seeds.len(), "only {ok} operations succeeded");
+    ordered / seeds.iter().filter(|seed| *seed % 4 == CALM).count().max(1)
+}
+
+#[test]
+fn p14_without_faults_writes_without_a_clock_take_effect_as_on_a_single_server() {
+    assert!(check_seeds(Scenario::Plain, &[CALM], 500) >= 1);
+}
+
+#[test]
+fn p9_a_change_of_members_fails_no_request_and_loses_nothing() {
+    check_seeds(Scenario::Plain, &[CHANGE], 500);
+}
+
+#[test]
+fn p1_p2_p3_p4_p6_p7_hold_under_faults() {
+    check_seeds(Scenario::Plain, &[FAULTS], 500);
+}
+
+#[test]
+fn p1_p2_p3_p4_p6_p7_hold_under_faults_while_members_change() {
+    check_seeds(Scenario::Plain, &[FAULTS | CHANGE], 500);
+}
+
+#[test]
+fn p3_a_write_that_a_balancer_repeats_counts_once() {
+    check_seeds(Scenario::Repeated, &[FAULTS], 100);
+}
+
+/// Three seeds in four have faults.
+fn check_changes(workload: Workload) {
+    let scenario = Scenario::Changes(workload);
+    check_seeds(scenario, &[FAULTS, FAULTS | CHANGE], 300);
+    assert_eq!(check_seeds(scenario, &[CALM, CHANGE], 100), KEYS.len());
+}
+
+#[test]
+fn p14_an_addition_counts_once_and_a_reset_is_not_undone() {
+    check_changes(Workload::W8);
+}
+
+#[test]
+fn p14_an_inserted_member_stays_and_a_removed_one_stays_away() {
+    check_changes(Workload::W9);
+}
+
+#[test]
+fn p14_changes_of_different_fields_all_stay() {
+    check_changes(Workload::W10);
+}
+
+#[test]
+fn p14_a_renewal_brings_nothing_back_and_nothing_expires_early() {
+    check_changes(Workload::W11);
+}
+
+#[test]
+fn p16_a_session_keeps_its_lifetime_and_stays_expired() {
+    check_seeds(Scenario::Lifetimes(Workload::W13), &[FAULTS], 400);
+}
+
+#[test]
+fn p16_the_window_of_a_limiter_ends_whole() {
+    check_seeds(Scenario::Lifetimes(Workload::W14), &[FAULTS], 400);
+}
+
+#[test]
+fn p16_renewals_of_any_length_hold_in_long_cuts() {
+    check_seeds(Scenario::Lifetimes(Workload::W11), &[FAULTS], 300);
+}
+
+#[test]
+fn a_seed_repeats_its_run_and_another_seed_does_not() {
+    let history = |seed| simulate(Scenario::Plain, seed).history;
+    assert_eq!(history(3), history(3));
+    assert_ne!(history(3), history(7));
+}

@@ -1,0 +1,103 @@
+//! Checks the promises that clients cannot see being broken, by looking at the nodes' disks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_core::dynamo::quorum::Acks;
+use quorate_core::dynamo::version::{Decided, Dot, State};
+
+use super::requests::QUORUM;
+use super::store::DecideCall;
+use super::{NAMES, Simulation};
+use crate::history::micros;
+
+/// What is known of the writes of a run, by the ids of their requests.
+#[derive(Default)]
+pub(super) struct Observer {
+    invoked: BTreeMap<u128, Duration>,
+    /// The dot of each attempt.
+    dots: BTreeMap<u128, Vec<Dot>>,
+    last_decided: BTreeMap<u128, Duration>,
+    /// The writes that owners alone have acknowledged, in order, with their keys.
+    firm: Vec<(usize, u128)>,
+    /// The broken promises, in words.
+    pub(super) violations: Vec<String>,
+}
+
+impl Observer {
+    pub(super) fn invoked(&mut self, request: u128, now: Duration) {
+        self.invoked.insert(request, now);
+    }
+
+    /// The writes that a read of the key from its owners must know if it begins now.
+    pub(super) fn due(&self, key: usize) -> Vec<u128> {
+        let of_key = self.firm.iter().filter(|write| write.0 == key);
+        of_key.map(|write| write.1).collect()
+    }
+
+    /// P4: such a read knows those writes, even if a later one may have replaced them.
+    pub(super) fn read(&mut self, id: u64, due: &[u128], state: &State) {
+        if let Some(missed) = due.iter().find(|request| !self.knows(state, **request)) {
+            let text = format!("P4: the read {id} has missed operation {missed}");
+            self.violations.push(text);
+        }
+    }
+
+    fn knows(&self, state: &State, request: u128) -> bool {
+        let mut dots = self.dots[&request].iter();
+        dots.any(|dot| state.context.covers(*dot))
+    }
+
+    /// P2: an attempt replaces no value that was written after its coordinator had given up on it.
+    /// A history cannot show that, since a write with an unknown outcome may take effect at any time.
+    pub(super) fn decided(
+        &mut self,
+        call: &DecideCall,
+        before: &State,
+        decided: &Decided,
+        now: Duration,
+    ) {
+        let request = call.write.request.id;
+        self.dots.entry(request).or_default().push(decided.dot);
+        self.last_decided.insert(request, now);
+        for (replaced, _) in before.live() {
+            let id = replaced.request.id;
+            let is_newer = self.invoked.get(&id).is_some_and(|at| *at > call.until);
+            if is_newer && !decided.state.holds(replaced.dot) {
+                self.violations.push(format!(
+                    "P2: a late attempt of operation {request} replaced the value of operation {id}"
+                ));
+            }
+        }
+    }
+}
+
+impl Simulation {
+    /// Tells the checker when each write was decided. Otherwise one whose outcome is unknown would
+    /// excuse every later loss.
+    pub(super) fn note_decisions(&mut self) {
+        for operation in &mut self.history.operations {
+            let time = self.observer.last_decided.get(&operation.id.into());
+            operation.last_decided = Some(time.map_or(0, |time| micros(*time) + 1));
+        }
+    }
+
+    /// P1 and P5: W nodes have synced a write when it is acknowledged. A history shows a missing
+    /// copy only if all others are lost.
+    pub(super) fn observe_acknowledgement(&mut self, key: usize, request: u128, acks: Acks) {
+        self.observer
+            .firm
+            .extend((acks.hinted == 0).then_some((key, request)));
+        let has_it = |node: &usize| {
+            let records = self.nodes[*node].records.iter();
+            let mut copies = records.filter(|(place, _)| place.0 == key);
+            copies.any(|(_, (state, _))| self.observer.knows(state, request))
+        };
+        let holders = (0..NAMES.len()).filter(has_it).count();
+        if holders < QUORUM {
+            self.observer.violations.push(format!(
+                "P1: operation {request} was acknowledged while it was on {holders} disks"
+            ));
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! The phase in which one owner decides a write. If that owner fails, the next one is asked, except
+//! for a change that may have been applied.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::replicating::{Replication, Ruling};
+use super::slots::{OwnerSlots, ReplicaTarget};
+use super::{DecideOutcome, WriteCommand, WriteEvent, WritePhase, WriteStep};
+use crate::dynamo::coordinator::{Applied, Failure, Knowledge};
+use crate::dynamo::node_id::NodeId;
+use crate::dynamo::quorum::{Decision, Fault};
+use crate::dynamo::ring::Level;
+use crate::dynamo::version::{Bounds, DecideRequest, Reason, Refused, WriteKind, judge};
+
+/// How far two nodes' ideas of the cluster's time may differ.
+const TIME_MARGIN: Duration = Duration::from_millis(100);
+
+/// An attempt that is under way.
+#[derive(Debug)]
+pub(super) struct Deciding {
+    candidates: Deciders,
+    decider: ReplicaTarget,
+    /// Until when the attempt could replace values that its coordinator has not read.
+    replaces_until: Duration,
+}
+
+/// The nodes that may still be asked to decide.
+#[derive(Debug)]
+struct Deciders {
+    slots: OwnerSlots,
+    /// The reachable owners, the preferred one last.
+    untried: Vec<NodeId>,
+    /// Owners that seem unreachable. They are tried when no fallback is left.
+    last_resort: Vec<NodeId>,
+}
+
+impl Deciders {
+    /// Picks a reachable owner, then a fallback, then an owner that seems unreachable.
+    fn next(&mut self, node: &impl Knowledge) -> Option<ReplicaTarget> {
+        if let Some(owner) = self.untried.pop() {
+            return Some(ReplicaTarget::home(owner));
+        }
+        let vacant = self.slots.quorum.vacancy().cloned();
+        let fallback = vacant.and_then(|owner| self.slots.fallback_for(&owner, node));
+        fallback.or_else(|| self.last_resort.pop().map(ReplicaTarget::home))
+    }
+
+    /// One candidate's share of the time. A silent node must not use up that of the others.
+    fn share(&self, left: Duration) -> Duration {
+        let others = self.untried.len() + self.slots.quorum.spare() + self.last_resort.len();
+        left / u32::try_from(others + 1).unwrap_or(u32::MAX)
+    }
+}
+
+impl<K: Knowledge> WriteStep<'_, K> {
+    /// Starts, or starts over under a newer ring, at the first owner that is likely to answer.
+    pub(super) fn plan(&mut self) -> WritePhase {
+        self.write.view = self.node.view();
+        let Some(ring) = self.write.view.ring_to_serve().cloned() else {
+            return self.fail(Failure::NotServing);
+        };
+        let (operation, node) = (&self.write.operation, self.node);
+        let mut slots = OwnerSlots::new(ring, self.write, node);
+        let owners = &slots.placement().owners;
+        let order = if operation.is_ordered() {
+            owners.clone()
+        } else {
+            node.by_preference(owners)
+        };
+        let (untried, last_resort): (Vec<_>, Vec<_>) =
+            order.into_iter().rev().partition(|id| node.reaches(id));
+        if !last_resort.is_empty() {
+            slots.find_fallbacks(node);
+        }
+        self.ask_next(Deciders {
+            slots,
+            untried,
+            last_resort,
+        })
+    }
+
+    fn ask_next(&mut self, mut candidates: Deciders) -> WritePhase {
+        let (node, decider) = (self.node, candidates.next(self.node));
+        let mut write = self.decide_request();
+        if let Some(refused) = self.refusal_by_read(&write) {
+            let failure = self.refusal(refused);
+            return self.fail(failure);
+        }
+        let slots = &candidates.slots;
+        let outlook = if self.write.settings.is_strict {
+            slots.quorum.foresee(|id| node.reaches(id))
+        } else {
+            slots.quorum.decide()
+        };
+        let decider = match (outlook, decider) {
+            (Decision::Failed(shortfall), _) => {
+                return self.fail(slots.failure(shortfall, Applied::No));
+            }
+            (_, None) => return self.fail(slots.failure(slots.quorum.shortfall(), Applied::No)),
+            (_, Some(decider)) => decider,
+        };
+        let now = node.elapsed();
+        let left = self.write.settings.deadline.saturating_sub(now);
+        // After a silent node no other is asked for a change. The rest of its time is for replication.
+        let share = if write.kind == WriteKind::Change {
+            left * 3 / 4
+        } else {
+            candidates.share(left)
+        };
+        let lasts = u64::try_from(share.saturating_sub(TIME_MARGIN).as_millis()).unwrap_or(0);
+        let end = || node.cluster_time().map(|time| time + lasts);
+        if self.write.operation.replaces_all() {
+            write.terms.replaces_until = end();
+        } else if write.kind == WriteKind::Change {
+            write.terms.deadline = end();
+        }
+        let limit = write.terms.replaces_until.or(write.terms.deadline);
+        write.terms.counted_from = limit.and(self.write.counted_from);
+        let replaces_until = write
+            .terms
+            .replaces_until
+            .map_or(Duration::ZERO, |_| now + share);
+        self.out.push(WriteCommand::Decide {
+            target: decider.clone(),
+            epoch: slots.ring.epoch,
+            write: Box::new(write),
+            // A quorum of one would gain nothing, and a hint is synced first.
+            is_early: self.write.settings.needed > 1 && *decider.owner() == decider.node,
+            until: now + share,
+        });
+        WritePhase::Deciding(Deciding {
+            candidates,
+            decider,
+            replaces_until,
+        })
+    }
+
+    fn decide_request(&self) -> DecideRequest {
+        let read = self.write.read.as_ref().map(|found| &found.state);
+        let now = read
+            .filter(|state| state.has_expiry())
+            .and_then(|_| self.node.cluster_time());
+        let mut write =
+            self.write
+                .operation
+                .to_decide(self.write.settings.anonymous, read, now.unwrap_or(0));
+        if self.write.doubt.is_some() {
+            write.remember = Some(Reason::Doubtful);
+        }
+        write
+    }
+
+    /// Judges the write against its read, where that may stand for the deciding owner's verdict. A state
+    /// that a quorum holds is the key's state for a moment, as in a strict read.
+    fn refusal_by_read(&self, write: &DecideRequest) -> Option<Refused> {
+        let (found, operation) = (self.write.read.as_ref()?, &self.write.operation);
+        // The deciding owner remembers more repetitions than the record does.
+        let is_final = found.is_settled && !operation.is_remembered() || !operation.is_ordered();
+        let is_repetition = found.state.written_by(write.request.id).is_some();
+        if is_repetition || !is_final {
+            return None;
+        }
+        let now = found.state.has_expiry().then(|| self.node.cluster_time());
+        let bounds = Bounds {
+            now: now.flatten().unwrap_or(0),
+            has_intervals: self.write.view.level() >= Level::Lifetimes,
+            ..Bounds::NONE
+        };
+        judge(&found.state, write, bounds.after(&found.state)).err()
+    }
+
+    fn refusal(&self, refused: Refused) -> Failure {
+        let acks = self.write.read.as_ref().map(|found| found.acks);
+        let now = self.node.cluster_time().unwrap_or(0);
+        (self.write.operation).refusal(refused, acks.unwrap_or_default(), now)
+    }
+
+    pub(super) fn while_deciding(&mut self, deciding: Deciding, event: WriteEvent) -> WritePhase {
+        let is_own = deciding.decider.node == self.write.view.me;
+        match event {
+            WriteEvent::Decided(Ok(DecideOutcome::Synced(applied))) => {
+                let mut slots = deciding.candidates.slots;
+                slots.record(&deciding.decider, Ok(()));
+                self.replicate(Replication::new(slots, Ruling::Applied(applied)))
+            }
+            // Until it has synced, the deciding owner does not count for the quorum.
+            WriteEvent::Decided(Ok(DecideOutcome::Unsynced(applied))) => {
+                let slots = deciding.candidates.slots;
+                self.replicate(Replication::new(slots, Ruling::Applied(applied)))
+            }
+            WriteEvent::Syncing(applied) if is_own => {
+                let replication =
+                    Replication::new(deciding.candidates.slots, Ruling::Applied(applied));
+                self.replicate(replication.during_own_sync())
+            }
+            WriteEvent::Decided(Ok(DecideOutcome::Refused(refused, state))) => {
+                self.refused(deciding.candidates.slots, refused, state)
+            }
+            WriteEvent::Decided(Err(fault)) => self.decider_failed(deciding, fault),
+            // The attempt may yet be applied.
+            WriteEvent::Deadline => self.fail(Failure::DeadlineExceeded(Applied::Unknown)),
+            WriteEvent::Syncing(_)
+            | WriteEvent::TimeAwaited
+            | WriteEvent::Read(_)
+            | WriteEvent::Replicated { .. }
+            | WriteEvent::Woken => WritePhase::Deciding(deciding),
+        }
+    }
+
+    /// A refusal waits until a quorum holds the state that it judged, so that no client is refused
+    /// for a value that later reads do not show.
+    fn refused(&mut self, slots: OwnerSlots, refused: Refused, state: Bytes) -> WritePhase {
+        let waits = match &refused {
+            // The refusal shows the values to merge, which takes a quorum read.
+            Refused::TooManySiblings(_) if self.write.read.is_none() => return self.read(),
+            Refused::AlreadyExists(judged)
+            | Refused::NothingToDelete(judged)
+            | Refused::Unfit(_, judged) => {
+                let mut read = self.write.read.iter();
+                !judged.is_empty() && !read.any(|found| found.is_settled && found.state == *judged)
+            }
+            Refused::TooManySiblings(_) | Refused::RequestReused => false,
+        };
+        let failure = self.refusal(refused);
+        if waits && self.write.doubt.is_none() {
+            self.replicate(Replication::new(slots, Ruling::Refused(failure, state)))
+        } else {
+            self.fail(failure)
+        }
+    }
+
+    fn decider_failed(&mut self, deciding: Deciding, fault: Fault) -> WritePhase {
+        if fault.may_have_applied() {
+            self.write.doubt = self.write.doubt.max(Some(deciding.replaces_until));
+            // Two attempts of a change would both count.
+            if self.write.operation.kind == WriteKind::Change {
+                let shortfall = deciding.candidates.slots.quorum.shortfall();
+                return self.fail(Failure::QuorumNotMet(shortfall, Applied::Unknown));
+            }
+        } else if self.follow_ring() {
+            // This includes an owner that has left: it does not refuse, it is unreachable.
+            return self.plan();
+        }
+        let mut candidates = deciding.candidates;
+        candidates.slots.find_fallbacks(self.node);
+        candidates.slots.record(&deciding.decider, Err(fault));
+        self.ask_next(candidates)
+    }
+}

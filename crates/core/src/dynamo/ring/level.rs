@@ -1,0 +1,108 @@
+//! The feature level: the forms of records and messages that every member can read. It is part of
+//! the ring, so that all nodes agree.
+
+use serde::{Deserialize, Serialize};
+
+use super::Ring;
+
+/// What nodes may store and send. A level includes those before it.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum Level {
+    /// Plain values, as releases 0.1.0 and 0.2.0 read them.
+    #[default]
+    Plain,
+    /// Values as bytes, times of writing, counters, sets, maps and renewals.
+    Operations,
+    /// Lifetimes as intervals, and relative ones in commands.
+    Lifetimes,
+}
+
+impl Level {
+    /// The highest level that this program reads.
+    pub const NEWEST: Self = Self::Lifetimes;
+
+    /// The level that another node must read at least. Lower ones occur only in stored rings.
+    pub const OLDEST_PEER: Self = Self::Operations;
+
+    /// What to do with a cluster whose nodes read less than that.
+    pub const WAYS_UP: &str = "upgrade all nodes to 0.3.3 first, one at a time, or stop all nodes \
+        and start them with the new release";
+
+    /// Its place among the levels, from 0.
+    #[must_use]
+    pub const fn number(self) -> u8 {
+        self as u8
+    }
+
+    /// The level with this number, or the newest one if the number is higher.
+    #[must_use]
+    pub const fn up_to(number: u8) -> Self {
+        match number {
+            0 => Self::Plain,
+            1 => Self::Operations,
+            _ => Self::Lifetimes,
+        }
+    }
+
+    /// Whether it is the first level, which stored forms and messages leave out.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        *self == Self::Plain
+    }
+}
+
+impl std::fmt::Display for Level {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Plain => "plain",
+            Self::Operations => "operations",
+            Self::Lifetimes => "lifetimes",
+        })
+    }
+}
+
+impl Ring {
+    /// The level that the members have agreed on.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        self.membership.level
+    }
+
+    /// The same ring at this level.
+    #[must_use]
+    pub fn at_level(mut self, level: Level) -> Self {
+        self.membership.level = level;
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dynamo::fixture::{id, join, member, ring};
+    use crate::dynamo::ring::{Change, Member, PlanError, plan};
+
+    #[test]
+    fn the_level_rises_once_and_no_change_lowers_it() {
+        let plain = ring(&["a", "b", "c"]).at_level(Level::Plain);
+        let moving = plan(Some(&plain), &join("d")).unwrap();
+        let mut ring = plan(Some(&moving), &Change::Raise(Level::Operations)).unwrap();
+        assert_ne!(ring.hash(), ring.clone().at_level(Level::Plain).hash());
+        let recover = Change::Recover(Member {
+            data_id: 5,
+            ..member("b")
+        });
+        for change in [Change::Cancel, recover, join("e"), Change::Retire] {
+            ring = plan(Some(&ring), &change).unwrap();
+            assert_eq!(ring.level(), Level::Operations, "{change:?}");
+        }
+        for level in [Level::Plain, Level::Operations] {
+            let again = plan(Some(&ring), &Change::Raise(level));
+            assert_eq!(again, Err(PlanError::NothingToChange));
+        }
+        assert_eq!(ring.separated(&id("copy")).level(), Level::Operations);
+    }
+}

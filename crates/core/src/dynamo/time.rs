@@ -1,0 +1,76 @@
+//! The cluster's time: the median of the members' clocks, which one wrong clock cannot move.
+
+/// Two clocks that differ by at most this many milliseconds confirm each other.
+const PAIR_TOLERANCE_MS: u64 = 5_000;
+
+/// How far the cluster's time is ahead of this node's clock, in milliseconds. `leads` holds the
+/// lead of each other member's clock, if it is known. `None` if one wrong clock could decide the
+/// result.
+#[must_use]
+pub fn correction(leads: &[Option<i64>]) -> Option<i64> {
+    let mut clocks: Vec<i64> = leads.iter().flatten().copied().chain([0]).collect();
+    clocks.sort_unstable();
+    let low = *clocks.get((clocks.len() - 1) / 2)?;
+    let high = *clocks.get(clocks.len() / 2)?;
+    match clocks.len() {
+        1 => leads.is_empty().then_some(0),
+        2 => (low.abs_diff(high) <= PAIR_TOLERANCE_MS).then(|| low.midpoint(high)),
+        _ => Some(low.midpoint(high)),
+    }
+}
+
+/// The lead of a clock that showed `theirs` during a call that lasted from `asked` to `answered`
+/// by this node's clock. A reading within that span shows no difference.
+#[must_use]
+pub fn lead(asked: u64, theirs: u64, answered: u64) -> i64 {
+    if (asked..=answered).contains(&theirs) {
+        0
+    } else {
+        theirs.wrapping_sub(asked.midpoint(answered)).cast_signed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: i64 = 3_600_000;
+
+    #[test]
+    fn the_time_is_unknown_while_one_wrong_clock_could_decide_it() {
+        let rows: [(&[Option<i64>], Option<i64>); 8] = [
+            (&[], Some(0)),
+            (&[None], None),
+            (&[None, None], None),
+            (&[Some(0), None], Some(0)),
+            (&[Some(-4_000)], Some(-2_000)),
+            (&[Some(HOUR)], None),
+            (&[Some(HOUR), None, None, None], None),
+            (&[Some(HOUR), Some(HOUR), None, None], Some(HOUR)),
+        ];
+        for (leads, expected) in rows {
+            assert_eq!(correction(leads), expected, "{leads:?}");
+        }
+    }
+
+    #[test]
+    fn p12_every_node_finds_the_time_of_the_correct_clocks() {
+        for (members, error) in (3..9).flat_map(|n| [(n, HOUR), (n, -HOUR)]) {
+            // The first clock is wrong, and the others are a few milliseconds apart.
+            let clock = |node: i64| if node == 0 { error } else { node };
+            for me in 0..members {
+                let others = (0..members).filter(|node| *node != me);
+                let leads: Vec<_> = others.map(|node| Some(clock(node) - clock(me))).collect();
+                let time = clock(me) + correction(&leads).unwrap();
+                assert!((1..members).contains(&time), "{me} of {members}: {time}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_duration_of_a_call_is_no_difference_between_clocks() {
+        for (theirs, expected) in [(100, 0), (300, 0), (301, 101), (0, -200)] {
+            assert_eq!(lead(100, theirs, 300), expected, "{theirs}");
+        }
+    }
+}

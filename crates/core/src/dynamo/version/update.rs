@@ -1,0 +1,437 @@
+//! What one replica, the deciding owner, does with a client's write to one key.
+
+#![expect(
+    clippy::result_large_err,
+    reason = "a refusal is moved once, like a result"
+)]
+
+use bytes::Bytes;
+
+use super::{
+    Actor, Body, Bounds, Clock, Condition, Context, Dot, Item, KeyCommand, OtherValues, Reason,
+    Remembered, RequestId, Returned, Sibling, State, Unfit, ValueChange, sync,
+};
+use crate::dynamo::node_id::Incarnation;
+
+/// The kind of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WriteKind {
+    /// Refused when a live value is known.
+    Create,
+    /// Supersedes what its clock saw; else becomes a sibling.
+    Put,
+    /// Replaces the seen values with a tombstone.
+    Delete,
+    /// Applies a [`ValueChange`], or runs commands. Two attempts would both count, so it gets only one.
+    Change,
+}
+
+/// A client's write on its way to the deciding owner.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DecideRequest {
+    /// The kind of write.
+    pub kind: WriteKind,
+    /// Every write its client has seen: the clock it sent, or what a quorum read just saw.
+    pub seen: Clock,
+    /// Whether to refuse it if there are values beside those that it replaces.
+    pub exact: bool,
+    /// What the record must hold, and what else the write replaces.
+    pub terms: Terms,
+    /// The new value; [`Body::Tombstone`] for a delete or a change.
+    pub body: Body,
+    /// The request that asks for it.
+    pub request: RequestId,
+    /// The reason to remember the request after its value is replaced, if any.
+    pub remember: Option<Reason>,
+    /// The result of the read before the write, if any. It is merged first, so that a stale deciding owner
+    /// decides as the quorum would.
+    pub merged: Option<Box<State>>,
+}
+
+/// The part of a write that depends on the record at the moment of its decision.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Terms {
+    /// The precondition.
+    pub condition: Condition,
+    /// For a write without a clock: it replaces every value if it is decided by this moment of the
+    /// cluster's time. A later attempt replaces only what its coordinator had read, since its
+    /// client may have got an answer meanwhile.
+    pub replaces_until: Option<u64>,
+    /// For a change: the moment of the cluster's time at which its coordinator stops waiting.
+    pub deadline: Option<u64>,
+    /// What a write of the kind [`WriteKind::Change`] does.
+    pub change: Option<Box<ValueChange>>,
+    /// Or the commands that it runs instead.
+    pub commands: Vec<KeyCommand>,
+    /// For a relative lifetime: the cluster's time from which the coordinator has counted it.
+    pub counted_from: Option<u64>,
+    /// For the removal of expired values: the moment up to which they go. It never leaves its node.
+    pub expired_by: Option<u64>,
+}
+
+impl Terms {
+    /// Whether a change must be refused at `now`, which is 0 if the time is unknown. Its client has
+    /// had an answer, and may since have written what the change would remove.
+    #[must_use]
+    pub fn is_too_late(&self, now: u64) -> bool {
+        self.deadline.is_some_and(|deadline| now > deadline)
+    }
+
+    /// Whether a write without a clock is decided in time to replace every value.
+    fn replaces_all(&self, now: u64) -> bool {
+        let is_in_time = |until: u64| (1..=until).contains(&now);
+        self.replaces_until.is_some_and(is_in_time)
+    }
+
+    /// An expiry of the write, counted from its decision at `now`. Only a write that cannot be decided
+    /// after its answer is counted anew, or a late attempt would outlive what its client was told.
+    pub(super) fn expiry_at(&self, now: u64, expiry: Option<u64>) -> Option<u64> {
+        let is_timely = now > 0 && (self.deadline.is_some() || self.replaces_all(now));
+        match self.counted_from.filter(|_| is_timely) {
+            Some(from) => expiry.map(|expiry| now.saturating_add(expiry.saturating_sub(from))),
+            None => expiry,
+        }
+    }
+}
+
+/// A write that was applied, now or by an earlier attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Decided {
+    /// The record's new state, to be persisted before it is sent, unless it [`State::may_send_before_sync`].
+    pub state: State,
+    /// The deciding owner's actor for this record from now on; local, never sent.
+    pub own_actor: Option<Actor>,
+    /// The clock of the answer: the client's clock and this write.
+    pub answer: Clock,
+    /// The write's dot.
+    pub dot: Dot,
+    /// Whether it is a delete that has found only expired values. Its answer is that of a refusal.
+    pub found_nothing: bool,
+}
+
+impl Decided {
+    /// The [`AppliedWrite::returned`] of this write.
+    #[must_use]
+    pub fn returned(&self) -> Vec<Returned> {
+        Vec::from_iter(self.found_nothing.then_some(Returned::Number(0)))
+    }
+}
+
+/// The deciding owner's report of an applied write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AppliedWrite {
+    /// The record's new state, encoded, for the other owners.
+    pub state: Bytes,
+    /// The clock of the answer.
+    pub answer: Clock,
+    /// Live values in the new state.
+    pub siblings: usize,
+    /// Whether the new value is the list of the previous values, as a read shows it.
+    pub wraps: bool,
+    /// The results of its commands; for a delete that has found only expired values, the number 0.
+    pub returned: Vec<Returned>,
+}
+
+/// Why nothing was written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Refused {
+    /// A create found a live value, or the write's condition does not hold.
+    AlreadyExists(State),
+    /// A renewal found no live value, or a delete found none and nothing new in its clock.
+    NothingToDelete(State),
+    /// The values would be too many, or too long together.
+    TooManySiblings(State),
+    /// A change does not fit the key.
+    Unfit(Unfit, State),
+    /// The request's id was used for something else.
+    RequestReused,
+}
+
+/// Applies a write to the deciding owner's record. `own_actor` is this node's actor for the record, if it has
+/// one. Otherwise `open_epoch` is called, at most once, for a new one. A new actor is also needed
+/// when `write.seen` knows writes of the old one that the record lacks, since they would cover this
+/// write. A write that grows a record beyond the bounds is refused; a merge is not.
+///
+/// # Errors
+/// [`Refused`], and then nothing has changed.
+pub fn decide(
+    record: &State,
+    own_actor: Option<Actor>,
+    write: &DecideRequest,
+    bounds: Bounds,
+    open_epoch: impl FnOnce() -> Actor,
+) -> Result<Decided, Refused> {
+    let mut state = known(record, write);
+    if let Some(earlier) = state.written_by(write.request.id) {
+        return replay(state, own_actor, write, earlier);
+    }
+    let bounds = bounds.after(&state);
+    let mut answer = judge(&state, write, bounds)?;
+    if matches!(write.kind, WriteKind::Create | WriteKind::Put) {
+        make_room(&state, write, bounds, &mut answer)?;
+    }
+    let seen = &answer.seen;
+    let in_order = |actor: &Actor| seen.highest(*actor) <= state.context.highest(*actor);
+    let actor = own_actor.filter(in_order).unwrap_or_else(open_epoch);
+    let dot = Dot {
+        actor,
+        n: state.context.highest(actor) + 1,
+    };
+    let found_nothing = write.kind == WriteKind::Delete && finds_nothing(&state, write, bounds.now);
+    let expired_stamp = remove(&mut state, (write, seen), dot, bounds);
+    if let Some(change) = &write.terms.change {
+        let applied = change.apply(&mut state, dot, (&write.terms, bounds));
+        applied.map_err(|why| Refused::Unfit(why, known(record, write)))?;
+        state.remember_all(own_in_doubt(write, dot).into_iter().collect());
+    } else {
+        let mut request = write.request;
+        // Like a refusal, such a delete is judged anew if it is repeated.
+        request.id = if found_nothing {
+            !request.id
+        } else {
+            request.id
+        };
+        let expires = write.terms.expiry_at(bounds.now, write.body.expires());
+        state.siblings.push(Sibling {
+            dot,
+            body: write.body.until(expires),
+            request,
+            written: write.body.value().map_or(expired_stamp, |_| bounds.written),
+        });
+        state.siblings.sort_unstable_by_key(|s| s.dot);
+    }
+    state.entries.sort_lifetimes();
+    state.context.join(seen);
+    state.context.add(dot);
+    state.learn(&answer.remembered);
+    if let Some(reason) = write.remember {
+        state.remember(write.request.id, reason);
+    }
+    answer.tag = None;
+    answer.seen.add(dot);
+    let own = own_in_doubt(write, dot).filter(|_| !found_nothing);
+    answer.name(own.as_slice());
+    answer.keep_latest_requests();
+    answer.limit(&state);
+    Ok(Decided {
+        state,
+        own_actor: Some(actor),
+        answer,
+        dot,
+        found_nothing,
+    })
+}
+
+/// Removes what the write `dot` replaces, and after a read the items that have expired. Every write
+/// replaces the tombstones, since the context keeps their dots. Returns the
+/// [timestamp](State::expired_stamp) of the expired values, for a new tombstone.
+fn remove(
+    state: &mut State,
+    (write, replaced): (&DecideRequest, &Context),
+    dot: Dot,
+    at: Bounds,
+) -> u64 {
+    let has_read = write.merged.is_some() || write.kind == WriteKind::Change;
+    let expired_by = (write.terms.expired_by).unwrap_or(if has_read { at.now } else { 0 });
+    let is_tombstone = write.terms.change.is_none() && write.body == Body::Tombstone;
+    let stamp = is_tombstone.then(|| state.stamp_of_expired(at.now));
+    let (lives, read) = (state.lives(), write.merged.as_deref());
+    (state.siblings).retain(|s| s.body.value().is_some() && !replaced.covers(s.dot));
+    let is_gone = |item: &Item| replaced.covers(item.dot) || lives.expiry_of(item) <= expired_by;
+    state
+        .entries
+        .remove(is_gone, read.map(|read| &read.entries));
+    let ended = lives.last_expired(at.now).filter(|_| at.has_intervals);
+    state.prune_lifetimes(replaced, ended, dot);
+    stamp.unwrap_or(0)
+}
+
+/// Checks that the new value fits beside those that stay. Expired values that are in the way are
+/// replaced too, but only after a read: this replica alone may have missed a renewal.
+fn make_room(
+    state: &State,
+    write: &DecideRequest,
+    bounds: Bounds,
+    replaced: &mut Clock,
+) -> Result<(), Refused> {
+    let is_full =
+        |replaced: &Clock| exceeds(bounds, state, |s| !replaced.seen.covers(s.dot), &write.body);
+    if write.merged.is_some() && is_full(replaced) {
+        replaced.seen.join(&state.expired(bounds.now));
+    }
+    if is_full(replaced) {
+        return Err(Refused::TooManySiblings(state.clone()));
+    }
+    Ok(())
+}
+
+/// The record, together with what the read before the write has found.
+#[must_use]
+pub fn known(record: &State, write: &DecideRequest) -> State {
+    match &write.merged {
+        Some(merged) => sync(record, merged),
+        None => record.clone(),
+    }
+}
+
+/// Judges a write against a state, and returns the clock of what it replaces. This is the only
+/// place where conditions, creates and deletes are judged.
+///
+/// # Errors
+/// [`Refused`], with the state.
+pub fn judge(state: &State, write: &DecideRequest, bounds: Bounds) -> Result<Clock, Refused> {
+    let (now, change) = (bounds.now, write.terms.change.as_deref());
+    let replaces_all = write.terms.replaces_all(now)
+        || change.is_some_and(|change| change.others == OtherValues::Go);
+    let replaced = if replaces_all {
+        with_other_attempts(state, &Clock::of(state))
+    } else if change.is_some() {
+        // The expiry that the change states must not bring back what has expired.
+        with_other_attempts(state, &state.expired(now).into())
+    } else {
+        with_other_attempts(state, &write.seen)
+    };
+    let shown = state.at(now);
+    let has_others = || {
+        let plain = shown.live().into_iter().map(|(sibling, _)| sibling.dot);
+        let mut dots = plain.chain(shown.entries.items.iter().map(|item| item.dot));
+        dots.any(|dot| !replaced.seen.covers(dot))
+    };
+    let fails = !write.terms.condition.holds(&shown)
+        || write.exact && has_others()
+        || write.kind == WriteKind::Create && shown.is_live();
+    if fails {
+        return Err(Refused::AlreadyExists(state.clone()));
+    }
+    // What seems expired may have been renewed elsewhere, which must not undo a delete.
+    let removes_expired = || {
+        let values = state.siblings.iter().filter(|s| s.body.value().is_some());
+        let items = state.entries.items.iter().map(|item| item.dot);
+        let mut dots = values.map(|s| s.dot).chain(items);
+        bounds.has_intervals && state.is_live() && dots.any(|dot| replaced.seen.covers(dot))
+    };
+    let needs_value = match write.kind {
+        WriteKind::Delete => !shown.is_live() && !removes_expired(),
+        WriteKind::Change => change.is_some_and(|change| change.edit.is_none()),
+        WriteKind::Create | WriteKind::Put => false,
+    };
+    if needs_value && finds_nothing(state, write, now) {
+        return Err(Refused::NothingToDelete(state.clone()));
+    }
+    Ok(replaced)
+}
+
+/// Whether the key has no value, and the write's clock knows of none that the record lacks.
+fn finds_nothing(state: &State, write: &DecideRequest, now: u64) -> bool {
+    !state.at(now).is_live() && state.context.covers_all(&write.seen.seen)
+}
+
+/// Whether the new value and the surviving ones exceed the limits. A write that reduces the number
+/// of values passes, as does one that increases neither number nor size. So every merge passes.
+fn exceeds(bounds: Bounds, state: &State, survives: impl Fn(&Sibling) -> bool, new: &Body) -> bool {
+    let live = state.live();
+    let before: usize = live.iter().map(|(_, value)| value.len()).sum();
+    let left = live.iter().filter(|(sibling, _)| survives(sibling));
+    let (values, bytes) = left.fold((1, new.length()), |(values, bytes), (_, value)| {
+        (values + 1, bytes + value.len())
+    });
+    values > live.len() && values > bounds.values
+        || values >= live.len() && bytes > before && bytes > bounds.bytes
+}
+
+/// Whether an incoming context knows a write of this node that the node itself does not. The store
+/// was then rolled back, and its incarnation must not decide again.
+#[must_use]
+pub fn is_amnesia(
+    me: Incarnation,
+    next_epoch: u64,
+    own_actor: Option<Actor>,
+    known: &Context,
+    incoming: &Context,
+) -> bool {
+    incoming
+        .actors()
+        .filter(|actor| actor.incarnation == me)
+        .any(|actor| {
+            let ahead = Some(actor) == own_actor && incoming.highest(actor) > known.highest(actor);
+            actor.epoch >= next_epoch || ahead
+        })
+}
+
+/// Answers a retry of an applied request. Its clock must not cover newer writes that the quorum
+/// read has found, or the client's next put would overwrite them unseen.
+pub(super) fn replay(
+    mut state: State,
+    own_actor: Option<Actor>,
+    write: &DecideRequest,
+    earlier: Remembered,
+) -> Result<Decided, Refused> {
+    if earlier.request.fingerprint != write.request.fingerprint {
+        return Err(Refused::RequestReused);
+    }
+    if let Some(reason) = write.remember {
+        state.remember(write.request.id, reason);
+    }
+    let (own, others): (Vec<&Sibling>, Vec<&Sibling>) =
+        (state.siblings.iter()).partition(|s| s.request.id == write.request.id);
+    let newer: Vec<Dot> = (others.iter().map(|s| s.dot).chain(state.entries.dots())).collect();
+    let mut answer = Clock::from(write.seen.seen.before(&newer));
+    for dot in own.iter().map(|s| s.dot).chain([earlier.dot]) {
+        answer.seen.add(dot);
+        answer.name(own_in_doubt(write, dot).as_slice());
+    }
+    let carried = write.seen.remembered.iter();
+    let carried: Vec<&Remembered> = carried.filter(|r| answer.seen.covers(r.dot)).collect();
+    answer.name(carried);
+    answer.keep_latest_requests();
+    answer.limit(&state);
+    Ok(Decided {
+        state,
+        own_actor,
+        answer,
+        dot: earlier.dot,
+        found_nothing: false,
+    })
+}
+
+/// The entry for this write in the answer's clock, if it may have another attempt.
+fn own_in_doubt(write: &DecideRequest, dot: Dot) -> Option<Remembered> {
+    write.remember.map(|reason| Remembered {
+        dot,
+        reason,
+        request: write.request,
+    })
+}
+
+/// A sibling of which there is another attempt.
+fn in_doubt(sibling: &Sibling) -> Remembered {
+    Remembered {
+        dot: sibling.dot,
+        reason: Reason::Doubtful,
+        request: sibling.request,
+    }
+}
+
+/// Extends a clock to the other attempts of the requests that it covers, since a reader sees them
+/// as one value. Obsolete attempts are covered too, before the evidence for them is forgotten.
+fn with_other_attempts(state: &State, clock: &Clock) -> Clock {
+    let mut out = clock.clone();
+    let is_seen = |s: &&Sibling| clock.seen.covers(s.dot) || clock.knows(s.request);
+    for sibling in state.siblings.iter().filter(is_seen) {
+        let twins = state
+            .siblings
+            .iter()
+            .filter(|s| s.request == sibling.request);
+        twins.for_each(|s| out.seen.add(s.dot));
+    }
+    for sibling in state
+        .siblings
+        .iter()
+        .filter(|s| state.is_obsolete_attempt(s))
+    {
+        out.seen.add(sibling.dot);
+        out.name([&in_doubt(sibling)]);
+    }
+    out
+}

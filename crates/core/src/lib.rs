@@ -1,0 +1,8 @@
+//! The core of Quorate: every decision about rings, causality and quorums, and the formats that
+//! carry them. It has no actors, engine, sockets or clock.
+
+pub mod dynamo;
+pub mod limits;
+pub mod script;
+pub mod text;
+pub mod wire;

@@ -1,0 +1,124 @@
+//! Text: UTF-8 files, percent-encoding, hexadecimal and plurals.
+
+use std::io;
+use std::path::Path;
+
+/// Reads a text file.
+///
+/// # Errors
+/// Those of [`decoded`], and I/O errors.
+pub fn read(path: &Path) -> io::Result<String> {
+    decoded(&std::fs::read(path)?)
+}
+
+/// Decodes UTF-8, and removes a byte order mark.
+///
+/// # Errors
+/// If the text is not UTF-8. The error names the encoding if it is known, or else the line.
+pub fn decoded(bytes: &[u8]) -> io::Result<String> {
+    let bytes = without_mark(bytes)?;
+    let text = std::str::from_utf8(bytes).map_err(|error| {
+        let good = bytes.iter().take(error.valid_up_to());
+        let line = good.filter(|byte| **byte == b'\n').count() + 1;
+        invalid(format!("line {line} is not UTF-8: save the text as UTF-8"))
+    })?;
+    Ok(text.to_owned())
+}
+
+/// The same bytes without the byte order mark that some editors put before UTF-8.
+///
+/// # Errors
+/// When the mark is that of UTF-16.
+pub fn without_mark(bytes: &[u8]) -> io::Result<&[u8]> {
+    if let [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] = bytes {
+        let why = "the text is in UTF-16: save it as UTF-8";
+        return Err(invalid(why.to_owned()));
+    }
+    Ok(bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(bytes))
+}
+
+fn invalid(what: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what)
+}
+
+/// Decodes percent escapes; `None` if a `%` is not followed by two hex digits. A `+` stays a `+`.
+pub fn percent_decoded(text: &str) -> Option<Vec<u8>> {
+    let mut bytes = text.bytes();
+    let mut out = Vec::with_capacity(text.len());
+    while let Some(byte) = bytes.next() {
+        let mut digit = || char::from(bytes.next()?).to_digit(16);
+        out.push(match byte {
+            b'%' => u8::try_from(digit()? << 4 | digit()?).ok()?,
+            _ => byte,
+        });
+    }
+    Some(out)
+}
+
+/// Formats each byte as two hex digits.
+pub fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    let digits = digits.map(|digit| char::from_digit(digit.into(), 16));
+    digits.map(Option::unwrap_or_default).collect()
+}
+
+/// Formats a number as sixteen hex digits, without an allocation.
+pub fn hex_digits(number: u64) -> [u8; 16] {
+    std::array::from_fn(|at| {
+        let digit = (number >> (60 - 4 * at) & 15) as u8;
+        digit + if digit < 10 { b'0' } else { b'a' - 10 }
+    })
+}
+
+/// Percent-encodes all bytes except letters, digits, `-._~` and `others`.
+pub fn percent_encoded(bytes: &[u8], others: &[u8]) -> String {
+    let mut out = String::with_capacity(bytes.len());
+    for byte in bytes {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(byte) || others.contains(byte) {
+            out.push(char::from(*byte));
+        } else {
+            out.push('%');
+            out.push_str(&hex(&[*byte]).to_ascii_uppercase());
+        }
+    }
+    out
+}
+
+/// A number with its noun, which gets an `s` unless the number is 1.
+pub fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_one_is_singular() {
+        assert_eq!(
+            [0, 1, 11].map(|n| counted(n, "key")),
+            ["0 keys", "1 key", "11 keys"]
+        );
+    }
+
+    #[test]
+    fn marks_are_no_text_and_other_encodings_are_named() {
+        let rows: [(&[u8], Result<&str, &str>); 7] = [
+            (b"", Ok("")),
+            (b"a\r\nb\n", Ok("a\r\nb\n")),
+            (b"\xEF\xBB\xBFa", Ok("a")),
+            (b"a\xEF\xBB\xBF", Ok("a\u{feff}")),
+            (b"\xFF\xFEa\0", Err("in UTF-16: save it as UTF-8")),
+            (b"\xFE\xFF\0a", Err("in UTF-16: save it as UTF-8")),
+            (b"a\nb\n\xFC\n", Err("line 3 is not UTF-8")),
+        ];
+        for (bytes, want) in rows {
+            match (decoded(bytes), want) {
+                (Ok(text), Ok(want)) => assert_eq!(text, want),
+                (Err(error), Err(want)) => assert!(error.to_string().contains(want), "{error}"),
+                (got, _) => panic!("{bytes:?}: {got:?}"),
+            }
+        }
+    }
+}

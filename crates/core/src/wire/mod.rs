@@ -1,0 +1,31 @@
+//! Formats on the network and on the disk. Conversion and validation only.
+//!
+//! Add only optional fields, and rename none: `tests/golden` holds the bytes of released versions.
+
+pub mod backup;
+pub mod clock;
+pub mod entropy;
+pub mod export;
+pub mod figures;
+pub mod hello;
+pub mod membership;
+pub mod pack;
+pub mod peer;
+pub mod reaping;
+pub mod record;
+pub mod request_id;
+pub mod ring;
+pub mod state;
+pub mod trace;
+pub mod transfer;
+pub mod transfers;
+pub mod value;
+
+/// CRC-32C over the parts, in order.
+fn checksum<'a>(parts: impl IntoIterator<Item = &'a bytes::Bytes>) -> u32 {
+    let parts = parts.into_iter();
+    parts.fold(0, |sum, part| crc32c::crc32c_append(sum, part))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,300 @@
+//! A cluster of real processes, and the faults that can be injected into it.
+
+pub(super) mod node;
+pub(super) mod relay;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::net::TcpListener;
+use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use node::NodeProcess;
+use quorate_check::random::Random;
+use quorate_system::crash_point::CrashPoint;
+use relay::{Relay, Treatment};
+use rustix::process::Signal;
+use tokio::time::{Instant, sleep};
+
+use super::Error;
+use crate::client::{Client, Credentials, HTTPS, Request};
+use crate::terminal::printable;
+
+/// How long all nodes may take until they serve.
+const READY_WITHIN: Duration = Duration::from_mins(1);
+
+/// How long a node may take to say whether it serves.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+/// How long a restarted node may take to reach its crash point.
+const CRASH_WITHIN: Duration = Duration::from_secs(30);
+
+const ASK_EVERY: Duration = Duration::from_millis(100);
+
+/// The start of the port range. The range lies below the ephemeral ports.
+const FIRST_PORT: u16 = 10_000;
+
+/// The size of the port range. Each node takes ten.
+const PORTS: u16 = 20_000;
+
+/// The paths of libfaketime in Linux distributions.
+const FAKE_TIME: [&str; 4] = [
+    "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1",
+    "/usr/lib/aarch64-linux-gnu/faketime/libfaketime.so.1",
+    "/usr/lib/faketime/libfaketime.so.1",
+    "/usr/lib64/faketime/libfaketime.so.1",
+];
+
+/// The client addresses of the members, as they are now.
+pub(super) type Endpoints = Rc<RefCell<Vec<String>>>;
+
+/// The nodes, and an optional relay between them. A node is identified by its index. A new node may
+/// reuse the index of one that has left.
+pub(super) struct Cluster {
+    nodes: Vec<NodeProcess>,
+    flags: Vec<String>,
+    members: BTreeSet<usize>,
+    /// The nodes that were killed on purpose, or that are expected to exit.
+    down: BTreeSet<usize>,
+    relay: Option<Relay>,
+    endpoints: Endpoints,
+    /// Keep other runs away from the ports of nodes that are down or not started yet.
+    _claims: Vec<TcpListener>,
+}
+
+#[expect(
+    clippy::indexing_slicing,
+    reason = "whoever names a place has it from this cluster or its layout"
+)]
+impl Cluster {
+    /// Starts the founders in the directory, and waits until they serve. Ports are reserved for the
+    /// spare nodes.
+    pub(super) async fn start(
+        founders: u16,
+        spares: u16,
+        relayed: bool,
+        dir: &Path,
+        flags: &[String],
+    ) -> Result<Self, Error> {
+        let (nodes, claims) = free_layout(founders + spares, relayed, dir)?;
+        let mut relay = None;
+        if relayed {
+            relay = Some(Relay::start(&nodes).await?);
+        }
+        let mut cluster = Self {
+            nodes,
+            flags: flags.to_vec(),
+            members: (0..usize::from(founders)).collect(),
+            down: BTreeSet::new(),
+            relay,
+            endpoints: Endpoints::default(),
+            _claims: claims,
+        };
+        for node in cluster.members() {
+            cluster.start_node(node)?;
+        }
+        cluster.publish_endpoints();
+        cluster.ready().await?;
+        Ok(cluster)
+    }
+
+    /// Waits until every member serves.
+    pub(super) async fn ready(&mut self) -> Result<(), Error> {
+        let deadline = Instant::now() + READY_WITHIN;
+        loop {
+            self.check()?;
+            let waiting = self.not_ready().await;
+            if waiting.is_empty() {
+                return Ok(());
+            }
+            if Instant::now() > deadline {
+                let seconds = READY_WITHIN.as_secs();
+                return Err(Error::NotReady { seconds, waiting });
+            }
+            sleep(ASK_EVERY).await;
+        }
+    }
+
+    /// The members that are not fully ready, with their reasons.
+    pub(super) async fn not_ready(&self) -> Vec<String> {
+        not_ready(self.member_nodes(), None).await
+    }
+
+    fn member_nodes(&self) -> impl Iterator<Item = &NodeProcess> {
+        self.members.iter().map(|node| &self.nodes[*node])
+    }
+
+    /// Fails if a node has exited unexpectedly.
+    pub(super) fn check(&mut self) -> Result<(), Error> {
+        for (place, node) in self.nodes.iter_mut().enumerate() {
+            if let Some(status) = node.ended()?
+                && !self.down.contains(&place)
+            {
+                return Err(node.died(status));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn endpoints(&self) -> Endpoints {
+        Rc::clone(&self.endpoints)
+    }
+
+    fn publish_endpoints(&self) {
+        let members = self.member_nodes().map(NodeProcess::client);
+        self.endpoints.replace(members.collect());
+    }
+
+    /// Names and admin addresses of the members.
+    pub(super) fn admins(&self) -> Vec<(String, String)> {
+        let admin = |node: &NodeProcess| (node.name.clone(), node.admin());
+        self.member_nodes().map(admin).collect()
+    }
+
+    pub(super) fn admin(&self, node: usize) -> String {
+        self.nodes[node].admin()
+    }
+
+    pub(super) fn name(&self, node: usize) -> &str {
+        &self.nodes[node].name
+    }
+
+    pub(super) fn place(&self, name: &str) -> Option<usize> {
+        self.nodes.iter().position(|node| node.name == name)
+    }
+
+    pub(super) fn members(&self) -> Vec<usize> {
+        self.members.iter().copied().collect()
+    }
+
+    /// The members that run.
+    pub(super) fn running(&self) -> Vec<usize> {
+        self.members.difference(&self.down).copied().collect()
+    }
+
+    /// Starts a node with the members as its seeds.
+    pub(super) fn start_node(&mut self, node: usize) -> Result<(), Error> {
+        self.start_node_with(node, &[], &[])
+    }
+
+    /// Starts a node with additional flags and environment variables.
+    pub(super) fn start_node_with(
+        &mut self,
+        node: usize,
+        flags: &[&str],
+        variables: &[(&str, String)],
+    ) -> Result<(), Error> {
+        let flags = flags.iter().map(ToString::to_string);
+        let flags: Vec<String> = self.flags.iter().cloned().chain(flags).collect();
+        let seeds: Vec<u16> = self.member_nodes().map(NodeProcess::seen_port).collect();
+        self.nodes[node].start(&seeds, &flags, variables)?;
+        self.down.remove(&node);
+        Ok(())
+    }
+
+    /// Adds the node to the members, so that clients use it.
+    pub(super) fn joined(&mut self, node: usize) {
+        self.members.insert(node);
+        self.publish_endpoints();
+    }
+
+    /// The member is about to leave, and may end by itself.
+    pub(super) fn leaves(&mut self, node: usize) {
+        self.members.remove(&node);
+        self.down.insert(node);
+        self.publish_endpoints();
+    }
+
+    pub(super) fn process(&mut self, node: usize) -> &mut NodeProcess {
+        &mut self.nodes[node]
+    }
+
+    /// SIGKILL; `false` if it was not running.
+    pub(super) fn kill(&mut self, node: usize) -> Result<bool, Error> {
+        self.down.insert(node);
+        Ok(self.nodes[node].kill()?)
+    }
+
+    /// Restarts a node so that it dies at a step of a write, and waits for that. Returns `false` if no
+    /// write reached the step. The node is down afterwards in both cases.
+    pub(super) async fn crash(&mut self, node: usize, at: CrashPoint) -> Result<bool, Error> {
+        self.kill(node)?;
+        self.start_node_with(node, &["--crash-at", at.name()], &[])?;
+        let deadline = Instant::now() + CRASH_WITHIN;
+        while self.nodes[node].runs()? && Instant::now() < deadline {
+            sleep(ASK_EVERY).await;
+        }
+        match self.nodes[node].ended()? {
+            Some(status) if status.signal() != Some(Signal::KILL.as_raw()) => {
+                Err(self.nodes[node].died(status))
+            }
+            _ => Ok(!self.kill(node)?),
+        }
+    }
+
+    /// Applies the treatment to these directed links, and heals all others.
+    pub(super) fn treat(&self, links: &[(usize, usize)], treatment: Treatment) {
+        if let Some(relay) = &self.relay {
+            relay.treat(links, treatment);
+        }
+    }
+
+    /// The number of reads that the relay has delayed or dropped so far.
+    pub(super) fn disturbed(&self) -> u64 {
+        self.relay.as_ref().map_or(0, Relay::disturbed)
+    }
+}
+
+/// The nodes that are not ready, with their reasons.
+pub(super) async fn not_ready(
+    nodes: impl Iterator<Item = &NodeProcess>,
+    credentials: Option<&Credentials>,
+) -> Vec<String> {
+    let mut waiting = Vec::new();
+    for node in nodes {
+        let mut client = match credentials {
+            Some(credentials) => Client::new([HTTPS, &node.client()].concat()).with(credentials),
+            None => Client::new(node.client()),
+        };
+        let reason = match client.ask(&Request::get("/readyz"), ANSWER_WITHIN).await {
+            Ok(answer) if answer.status == 200 => continue,
+            Ok(answer) => String::from_utf8_lossy(&answer.body).into_owned(),
+            Err(broken) => broken.to_string(),
+        };
+        waiting.push(format!("{}: {}", node.name, printable(&reason)));
+    }
+    waiting
+}
+
+/// The environment that shifts a process's clock by `days`, if libfaketime is installed.
+pub(super) fn fake_time(days: i8) -> Result<[(&'static str, String); 3], Error> {
+    let library = FAKE_TIME.into_iter().find(|path| Path::new(path).exists());
+    let library = library.ok_or(Error::Usage(
+        "--nemesis clock requires libfaketime: install it (apt install faketime)",
+    ))?;
+    Ok([
+        ("LD_PRELOAD", library.to_owned()),
+        ("FAKETIME", format!("{days:+}d")),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
+    ])
+}
+
+/// Nodes on free ports, and the claims to those ports.
+fn free_layout(
+    nodes: u16,
+    relayed: bool,
+    dir: &Path,
+) -> Result<(Vec<NodeProcess>, Vec<TcpListener>), Error> {
+    let mut random = Random::new(getrandom::u64()?);
+    let mut tries = 0..50;
+    loop {
+        let place = u16::try_from(random.below(usize::from(PORTS / 10 - nodes))).unwrap_or(0);
+        let layout = NodeProcess::layout(nodes, FIRST_PORT + 10 * place, relayed, dir)?;
+        match layout.iter().map(NodeProcess::claim_ports).collect() {
+            Err(_) if tries.next().is_some() => {}
+            claims => return claims.map(|claims: Vec<TcpListener>| (layout, claims)),
+        }
+    }
+}

@@ -1,0 +1,346 @@
+//! One node's process, with its ports and files.
+
+use std::fs::{self, OpenOptions};
+use std::io;
+use std::net::TcpListener;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::thread::available_parallelism;
+
+use quorate_system::limits::{MIN_MEMORY, MemoryLimits};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::Error;
+
+/// How much of a dead node's log is shown.
+const TAIL_LINES: usize = 20;
+
+/// How far a node's port for Redis clients lies above that for other clients.
+const REDIS_OFFSET: u16 = 3;
+
+/// The last of a node's ten ports. A run that listens there has reserved the other nine.
+const CLAIM_OFFSET: u16 = 9;
+
+/// Variables that nodes must not inherit, since they would override the layout.
+const NOT_INHERITED: [&str; 7] = [
+    "QUORATE_CONFIG",
+    "QUORATE_BOOTSTRAP_EXPECT",
+    "QUORATE_ADVERTISE_CLIENT",
+    "QUORATE_ADVERTISE_ADMIN",
+    "QUORATE_ADVERTISE_PEER",
+    "QUORATE_DATA_DIR",
+    "QUORATE_REDIS",
+];
+
+/// A node's process. It exits when this value is dropped or its standard input closes. If it is
+/// paused then, the kernel resumes its orphaned process group.
+#[derive(Debug)]
+pub(crate) struct NodeProcess {
+    pub name: String,
+    /// Clients are served here, operators on the next port, nodes on the one after.
+    port: u16,
+    /// The port after those, unless Redis clients are not served.
+    pub redis_port: Option<u16>,
+    /// Whether the other nodes reach it through a relay, on the port after that one.
+    relayed: bool,
+    pub dir: PathBuf,
+    pub log: PathBuf,
+    /// Where the lines of its last start begin.
+    log_start: usize,
+    process: Option<Child>,
+}
+
+impl NodeProcess {
+    /// Node i has the ports from base + 10·i on, and its files in the directory.
+    pub(crate) fn layout(
+        nodes: u16,
+        base: u16,
+        relayed: bool,
+        dir: &Path,
+    ) -> Result<Vec<Self>, Error> {
+        let last = u32::from(base) + 10 * u32::from(nodes) - 8 + 2 * u32::from(relayed);
+        if last > u32::from(u16::MAX) {
+            return Err(Error::Usage(
+                "--base-port: the last node's ports would be above 65535",
+            ));
+        }
+        let node = |i: u16| {
+            let name = format!("n{}", i + 1);
+            Self {
+                port: base + 10 * i,
+                redis_port: (base + 10 * i).checked_add(REDIS_OFFSET),
+                relayed,
+                dir: dir.join(&name),
+                log: dir.join(format!("{name}.log")),
+                log_start: 0,
+                process: None,
+                name,
+            }
+        };
+        Ok((0..nodes).map(node).collect())
+    }
+
+    pub(crate) fn client(&self) -> String {
+        address(self.port)
+    }
+
+    pub(crate) fn admin(&self) -> String {
+        address(self.port + 1)
+    }
+
+    /// Where Redis clients are served.
+    pub(crate) fn redis(&self) -> Option<String> {
+        self.redis_port.map(address)
+    }
+
+    pub(super) fn peer_port(&self) -> u16 {
+        self.port + 2
+    }
+
+    /// Where the other nodes find it.
+    pub(crate) fn seen_port(&self) -> u16 {
+        self.peer_port() + 2 * u16::from(self.relayed)
+    }
+
+    /// Checks the ports first, so that a taken port gets its own error.
+    pub(crate) fn check_ports(&self) -> Result<(), Error> {
+        let others = self.redis_port.into_iter().chain([self.seen_port()]);
+        for port in (self.port..=self.peer_port()).chain(others) {
+            self.bind(port)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the ports, and reserves them against other runs while the result lives.
+    pub(super) fn claim_ports(&self) -> Result<TcpListener, Error> {
+        let claim = self.bind(self.port.saturating_add(CLAIM_OFFSET))?;
+        self.check_ports().map(|()| claim)
+    }
+
+    fn bind(&self, port: u16) -> Result<TcpListener, Error> {
+        TcpListener::bind(("127.0.0.1", port)).map_err(|source| Error::Port {
+            port,
+            name: self.name.clone(),
+            source,
+        })
+    }
+
+    /// Starts the process with these seed ports.
+    pub(crate) fn start(
+        &mut self,
+        seeds: &[u16],
+        flags: &[String],
+        variables: &[(&str, String)],
+    ) -> Result<(), Error> {
+        if let Some(beside) = self.log.parent() {
+            fs::create_dir_all(beside).map_err(Error::file(beside))?;
+        }
+        let open = || {
+            let log = OpenOptions::new()
+                .create(true)
+                .append(true)
+                .open(&self.log)?;
+            Ok((log.metadata()?.len(), log.try_clone()?, log))
+        };
+        let (log_start, log, again) = open().map_err(Error::file(&self.log))?;
+        self.log_start = usize::try_from(log_start).unwrap_or(usize::MAX);
+        let mut command = Command::new(std::env::current_exe()?);
+        command
+            .args(self.arguments(seeds))
+            .arg("--data-dir")
+            .arg(&self.dir)
+            .args(flags)
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(log)
+            .stderr(again);
+        for name in NOT_INHERITED {
+            command.env_remove(name);
+        }
+        for (name, value) in defaults(seeds.len()) {
+            if std::env::var_os(name).is_none_or(|value| value.is_empty()) {
+                command.env(name, value);
+            }
+        }
+        command.envs(variables.iter().map(|(name, value)| (name, value)));
+        self.process = Some(command.spawn()?);
+        Ok(())
+    }
+
+    /// Identical for every start, so that a restart resumes the same node.
+    fn arguments(&self, seeds: &[u16]) -> Vec<String> {
+        let seeds: Vec<String> = seeds.iter().map(|port| address(*port)).collect();
+        let relayed = self
+            .relayed
+            .then(|| ("--advertise-peer", address(self.seen_port())));
+        let named = [
+            ("--name", self.name.clone()),
+            ("--client", self.client()),
+            ("--admin", self.admin()),
+            ("--peer", address(self.peer_port())),
+            ("--seeds", seeds.join(",")),
+        ];
+        let redis = self.redis().map(|address| ("--redis", address));
+        let named = named.into_iter().chain(relayed).chain(redis);
+        let named = named.flat_map(|(flag, value)| [flag.to_owned(), value]);
+        let first = ["server", "--exit-with-stdin"].map(str::to_owned);
+        first.into_iter().chain(named).collect()
+    }
+
+    /// Its process id, or 0 if it was never started.
+    pub(crate) fn pid(&self) -> u32 {
+        self.process.as_ref().map_or(0, Child::id)
+    }
+
+    /// How its process ended, if it has.
+    pub(crate) fn ended(&mut self) -> io::Result<Option<ExitStatus>> {
+        let ended = self.process.as_mut().map(Child::try_wait).transpose()?;
+        Ok(ended.flatten())
+    }
+
+    /// Whether the process is running.
+    pub(crate) fn runs(&mut self) -> io::Result<bool> {
+        Ok(self.process.is_some() && self.ended()?.is_none())
+    }
+
+    /// Sends its process a signal; `false` if there is none.
+    pub(crate) fn signal(&mut self, signal: Signal) -> io::Result<bool> {
+        let runs = self.runs()?;
+        if let Some(process) = self.process.as_ref().filter(|_| runs) {
+            kill_process(Pid::from_child(process), signal)?;
+        }
+        Ok(runs)
+    }
+
+    /// Kills the process; `false` if there was none. Also removes libfaketime's shared memory,
+    /// which would block a later process with the same id.
+    pub(crate) fn kill(&mut self) -> io::Result<bool> {
+        let runs = self.signal(Signal::KILL)?;
+        if let Some(process) = self.process.as_mut().filter(|_| runs) {
+            process.wait()?;
+        }
+        for shared in ["faketime_shm_", "sem.faketime_sem_"] {
+            match fs::remove_file(format!("/dev/shm/{shared}{}", self.pid())) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                Ok(()) | Err(_) => {}
+            }
+        }
+        Ok(runs)
+    }
+
+    /// Removes the data directory; `false` if there was none.
+    pub(crate) fn wipe(&self) -> Result<bool, Error> {
+        let existed = self.dir.exists();
+        fs::remove_dir_all(&self.dir).map_err(Error::file(&self.dir))?;
+        Ok(existed)
+    }
+
+    /// The error for an unexpected exit, with the end of the node's log.
+    pub(crate) fn died(&self, status: ExitStatus) -> Error {
+        match fs::read(&self.log) {
+            Ok(bytes) => Error::NodeDied {
+                name: self.name.clone(),
+                status,
+                log: self.log.clone(),
+                tail: tail(bytes.get(self.log_start..).unwrap_or_default()),
+            },
+            Err(source) => Error::file(&self.log)(source),
+        }
+    }
+}
+
+impl Drop for NodeProcess {
+    fn drop(&mut self) {
+        // A failure can be ignored: the process also exits when its standard input closes.
+        drop(self.kill());
+    }
+}
+
+/// Where the node with this client address serves Redis clients.
+pub(crate) fn redis_beside(client: &str) -> Option<String> {
+    let port: u16 = client.rsplit_once(':')?.1.parse().ok()?;
+    port.checked_add(REDIS_OFFSET).map(address)
+}
+
+fn address(port: u16) -> String {
+    format!("127.0.0.1:{port}")
+}
+
+/// Defaults for nodes that share a machine. The user's variables and flags override them.
+fn defaults(nodes: usize) -> [(&'static str, String); 5] {
+    let cores = available_parallelism().map_or(1, usize::from);
+    let workers = (cores / nodes.max(1)).max(1);
+    let memory = MemoryLimits::current().default_total() / nodes.max(1) as u64;
+    [
+        ("QUORATE_MEMORY", memory.max(MIN_MEMORY).to_string()),
+        ("QUORATE_WORKERS", workers.to_string()),
+        ("QUORATE_LOG_FORMAT", "text".to_owned()),
+        // These logs are not rotated, and a benchmark would fill the disk.
+        ("QUORATE_LOG_ACTIONS", "no".to_owned()),
+        ("QUORATE_AUTO_COMMIT", "true".to_owned()),
+    ]
+}
+
+fn tail(log: &[u8]) -> String {
+    let text = String::from_utf8_lossy(log);
+    let lines: Vec<String> = text.lines().map(|line| format!("  {line}")).collect();
+    let skipped = lines.len().saturating_sub(TAIL_LINES);
+    lines.get(skipped..).unwrap_or_default().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn layout(nodes: u16, base: u16) -> Result<Vec<NodeProcess>, Error> {
+        NodeProcess::layout(nodes, base, false, Path::new("d"))
+    }
+
+    #[test]
+    fn every_node_has_ports_and_files_of_its_own_and_is_told_of_all_nodes() {
+        let nodes = layout(2, 9000).unwrap();
+        let line = nodes[1].arguments(&[9002, 9012]).join(" ");
+        for part in [
+            "server --exit-with-stdin --name n2",
+            "--client 127.0.0.1:9010 --admin 127.0.0.1:9011 --peer 127.0.0.1:9012",
+            "--seeds 127.0.0.1:9002,127.0.0.1:9012",
+            "--redis 127.0.0.1:9013",
+        ] {
+            assert!(line.contains(part), "{line}");
+        }
+        assert_eq!(nodes[1].dir, Path::new("d/n2"));
+        assert_eq!(nodes[1].log, Path::new("d/n2.log"));
+    }
+
+    #[test]
+    fn ports_beyond_the_last_are_refused() {
+        for (nodes, base) in [(1, 65534), (3, 65515), (64, 64904)] {
+            assert!(layout(nodes, base).is_err(), "{nodes} {base}");
+        }
+        assert!(NodeProcess::layout(1, 65533, true, Path::new("d")).is_err());
+        assert!(layout(1, 65533).is_ok() && layout(64, 64903).is_ok());
+    }
+
+    #[test]
+    fn a_port_that_is_taken_is_named_with_its_node() {
+        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = taken.local_addr().unwrap().port();
+        let nodes = layout(1, port).unwrap();
+        let text = nodes[0].check_ports().unwrap_err().to_string();
+        assert!(text.contains(&format!("port {port} for n1")), "{text}");
+        assert!(text.contains("--base-port"), "{text}");
+    }
+
+    #[test]
+    fn the_end_of_a_log_is_its_last_lines() {
+        let lines: Vec<String> = (0..30).map(|n| n.to_string()).collect();
+        let shown = tail(lines.join("\n").as_bytes());
+        assert_eq!(shown.lines().count(), TAIL_LINES);
+        assert!(
+            shown.starts_with("  10\n") && shown.ends_with("\n  29"),
+            "{shown}"
+        );
+        assert_eq!(tail(b"\xff"), "  \u{fffd}");
+    }
+}

@@ -1,0 +1,286 @@
+//! Checks the promises. Clients read and write during faults, and their recorded history is checked
+//! afterwards.
+
+mod answer;
+mod faults;
+mod final_reads;
+mod increments;
+mod members;
+mod mirrors;
+mod move_fault;
+mod operator;
+mod recorder;
+mod redis;
+mod report;
+mod schedule;
+mod session;
+mod support;
+
+use std::cell::{Cell, RefCell};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+use faults::Faults;
+use mirrors::Mirrors;
+use operator::{OVER_WITHIN, still_moving, until_all_up};
+use quorate_check::check::{self, Verdict};
+use quorate_check::history::{History, HistoryLine, Rest, Run, RunPhase, micros};
+pub use quorate_check::workload::Workload;
+use quorate_core::text;
+use quorate_core::text::counted;
+use recorder::Recorder;
+pub use schedule::FaultKind;
+use session::Sessions;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep};
+
+use super::Error;
+use super::harness::{Cluster, fake_time};
+use crate::client::Credentials;
+use crate::terminal::{Format, Streams, line};
+
+/// The smallest cluster that can spare a member.
+const LEAST_TO_CHANGE: u16 = 3;
+
+/// The options of a run.
+pub struct VerifyOptions {
+    /// The client addresses of an existing cluster. If there are none, the run starts its own.
+    pub endpoints: Vec<String>,
+    pub credentials: Credentials,
+    pub workloads: Vec<Workload>,
+    /// The faults that happen, each kind once.
+    pub faults: Vec<FaultKind>,
+    /// The seed of all random choices.
+    pub seed: u64,
+    pub time: Duration,
+    pub nodes: u16,
+    pub sessions: u32,
+    /// How long the replicas may take to converge. Zero skips that check.
+    pub converge: Duration,
+    /// How long after their first final reads the nodes are read again.
+    pub settle: Duration,
+    /// The directory for data and logs. The default one is kept only after a failed run.
+    pub dir: Option<PathBuf>,
+    pub history: Option<PathBuf>,
+    pub flags: Vec<String>,
+    /// Instead of the workloads and faults: this many INCRs, while each node is killed in turn.
+    pub increments: Option<u32>,
+    /// The command that repeats the run.
+    pub command: String,
+}
+
+/// Runs the test and checks its history. All started processes end with it.
+pub async fn run(
+    options: VerifyOptions,
+    format: Format,
+    streams: &mut Streams<'_>,
+) -> Result<(), Error> {
+    let (mut interrupt, mut terminate) = (
+        signal(SignalKind::interrupt())?,
+        signal(SignalKind::terminate())?,
+    );
+    tokio::select! {
+        result = run_and_check(options, format, streams) => result,
+        _ = interrupt.recv() => Err(Error::Interrupted),
+        _ = terminate.recv() => Err(Error::Interrupted),
+    }
+}
+
+async fn run_and_check(
+    mut options: VerifyOptions,
+    format: Format,
+    streams: &mut Streams<'_>,
+) -> Result<(), Error> {
+    if options.workloads.contains(&Workload::W12) && !options.endpoints.is_empty() {
+        return Err(Error::Usage(
+            "W12 requires the Redis listeners of a cluster that verify starts: omit W12 or \
+             --endpoints",
+        ));
+    }
+    let skipped = support::skip_unsupported(&mut options, streams).await?;
+    let options = &options;
+    let (seed, kinds) = (options.seed, &options.faults);
+    if kinds.contains(&FaultKind::Clock) {
+        fake_time(1)?;
+    }
+    if options.nodes < LEAST_TO_CHANGE && kinds.iter().any(|kind| kind.changes_members()) {
+        return Err(Error::Usage(
+            "membership faults require at least three nodes",
+        ));
+    }
+    let temporary = || std::env::temp_dir().join(format!("quorate-verify-{}", std::process::id()));
+    let dir = options.dir.clone().unwrap_or_else(temporary);
+    fs::create_dir_all(&dir).map_err(Error::file(&dir))?;
+    if let Some(count) = options.increments {
+        let checked = increments::run(count.into(), options, &dir, format, streams).await;
+        return clean_up(checked, options, &dir, streams);
+    }
+    let history = || dir.join(format!("history-{seed}.jsonl"));
+    let history = options.history.clone().unwrap_or_else(history);
+    writeln!(
+        streams.stderr,
+        "seed {seed}; history: {}",
+        history.display()
+    )?;
+    let recorder = RefCell::new(Recorder::create(&history)?);
+    recorder.borrow_mut().record(HistoryLine::Run(Run {
+        seed,
+        command: options.command.clone(),
+        faults: kinds.iter().map(|kind| kind.name()).collect(),
+        skipped,
+    }));
+    let result = if options.endpoints.is_empty() {
+        with_faults(options, &dir, &recorder, streams).await
+    } else {
+        let endpoints = Rc::new(RefCell::new(options.endpoints.clone()));
+        let mirrors = Mirrors::start(options, &endpoints);
+        Sessions::run(options, &endpoints, &Cell::new(true), &recorder).await;
+        sleep(options.settle).await;
+        read_finally(options, &options.endpoints, mirrors, &recorder, streams).await
+    };
+    recorder.borrow_mut().finish()?;
+    result?;
+    let checked = conclude(&recorder.borrow().history, format, streams);
+    clean_up(checked, options, &dir, streams)
+}
+
+/// Removes a temporary directory, unless the run has failed.
+fn clean_up(
+    checked: Result<(), Error>,
+    options: &VerifyOptions,
+    dir: &Path,
+    streams: &mut Streams<'_>,
+) -> Result<(), Error> {
+    if options.dir.is_none() && checked.is_ok() {
+        fs::remove_dir_all(dir).map_err(Error::file(dir))?;
+    } else {
+        writeln!(streams.stderr, "kept: {}", dir.display())?;
+    }
+    checked
+}
+
+/// Runs a cluster of its own, which ends with the run.
+async fn with_faults(
+    options: &VerifyOptions,
+    dir: &Path,
+    recorder: &RefCell<Recorder>,
+    streams: &mut Streams<'_>,
+) -> Result<(), Error> {
+    let (kinds, nodes) = (&options.faults, options.nodes);
+    let steps = schedule::schedule(kinds, usize::from(nodes), options.seed, options.time);
+    let is_missing = |kind: &FaultKind| steps.iter().all(|step| step.kind != *kind);
+    if kinds.iter().any(is_missing) {
+        return Err(Error::Usage(
+            "the run is too short for all faults: allow ten seconds for each, or choose fewer",
+        ));
+    }
+    let at = dir.display();
+    writeln!(
+        streams.stderr,
+        "starting {} in {at}",
+        counted(nodes, "node")
+    )?;
+    let relayed = kinds.iter().any(|kind| kind.needs_relay());
+    let spares = schedule::spares(kinds);
+    let mut cluster = Cluster::start(nodes, spares, relayed, dir, &options.flags).await?;
+    let (endpoints, over) = (cluster.endpoints(), Cell::new(false));
+    let are_up = until_all_up(&cluster).await;
+    let first = endpoints.borrow().clone();
+    support::until_changes_are_taken(&first, &options.credentials).await;
+    recorder.borrow_mut().set_all_up(are_up);
+    let mirrors = Mirrors::start(options, &endpoints);
+    let failing = async {
+        let faults = Faults {
+            cluster: &mut cluster,
+            recorder,
+            streams,
+            disks_lost_by: Vec::new(),
+        };
+        let stuck = faults.run(&steps, Instant::now()).await;
+        over.set(true);
+        stuck
+    };
+    let working = Sessions::run(options, &endpoints, &over, recorder);
+    let ((), stuck) = tokio::join!(working, failing);
+    recorder.borrow_mut().set_all_up(false);
+    let stuck = stuck?;
+    // After an unfinished change the harness does not know who the owners are.
+    let compares = stuck.is_none() && !options.converge.is_zero();
+    if kinds.iter().any(|kind| kind.changes_members()) {
+        writeln!(streams.stderr, "waiting for partition transfers to finish")?;
+        let began = Instant::now();
+        let within = stuck.as_ref().map_or(OVER_WITHIN, |_| Duration::ZERO);
+        let mut restless = still_moving(&cluster, within).await;
+        restless.extend(stuck);
+        let after = micros(began.elapsed());
+        let rest = HistoryLine::Rest(Rest { after, restless });
+        recorder.borrow_mut().record(rest);
+    }
+    cluster.ready().await?;
+    if compares {
+        writeln!(streams.stderr, "comparing the replicas")?;
+        let keys = recorder.borrow().keys.clone();
+        let converged = final_reads::converge(&keys, &cluster.admins(), options.converge).await;
+        let line = HistoryLine::Convergence(converged);
+        recorder.borrow_mut().record(line);
+    }
+    let endpoints = endpoints.borrow().clone();
+    read_finally(options, &endpoints, mirrors, recorder, streams).await?;
+    cluster.check()
+}
+
+/// Reads everything from every node, and again later. The mirrors must then show the same.
+async fn read_finally(
+    options: &VerifyOptions,
+    endpoints: &[String],
+    mirrors: Mirrors,
+    recorder: &RefCell<Recorder>,
+    streams: &mut Streams<'_>,
+) -> Result<(), Error> {
+    let keys = recorder.borrow().keys.len();
+    writeln!(
+        streams.stderr,
+        "reading {} from every node",
+        counted(keys, "key")
+    )?;
+    let read = |phase| final_reads::read_all(phase, endpoints, &options.credentials, recorder);
+    read(RunPhase::Final1).await;
+    sleep(options.settle).await;
+    writeln!(streams.stderr, "reading them again")?;
+    read(RunPhase::Final2).await;
+    mirrors.compare(recorder).await;
+    Ok(())
+}
+
+/// Checks a recorded history again.
+pub fn check(path: &Path, format: Format, streams: &mut Streams<'_>) -> Result<(), Error> {
+    let mut history = History::default();
+    let text = text::read(path).map_err(Error::file(path))?;
+    let lines = text.lines().zip(1..);
+    for (line, number) in lines.filter(|(line, _)| !line.trim().is_empty()) {
+        history.add_text(number, line)?;
+    }
+    conclude(&history, format, streams)
+}
+
+/// Checks the history and shows the result.
+fn conclude(history: &History, format: Format, streams: &mut Streams<'_>) -> Result<(), Error> {
+    let report = check::check(history)?;
+    match format {
+        Format::Json => line(streams.data, &report::json(&report, history)?)?,
+        Format::Table => report::text(streams.data, &report, history)?,
+    }
+    streams.data.flush()?;
+    result_of(&report.verdict, report.violations.len())
+}
+
+/// How the command ends.
+fn result_of(verdict: &Verdict, violations: usize) -> Result<(), Error> {
+    match verdict {
+        Verdict::Ok => Ok(()),
+        Verdict::Violated => Err(Error::Violated(violations)),
+        Verdict::Void => Err(Error::Void),
+    }
+}

@@ -1,0 +1,378 @@
+//! Makes membership changes through the admin API, as `quorate cluster` does: stage, commit, wait.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::answer::{ask_json, get_json};
+use super::members::MembershipChange;
+use crate::Error;
+use crate::client::{Client, Request};
+use crate::harness::Cluster;
+
+const ASK_EVERY: Duration = Duration::from_millis(50);
+
+/// The time allowed for ready nodes to probe each other.
+const UP_WITHIN: Duration = Duration::from_secs(10);
+
+/// The time allowed for a change to be committed, with retries.
+const AGREED_WITHIN: Duration = Duration::from_secs(40);
+
+/// The time allowed for a change to finish after the last fault, or to hand over a partition.
+pub(super) const OVER_WITHIN: Duration = Duration::from_mins(1);
+
+/// Drives one membership change.
+pub(super) struct Operator {
+    pub(super) change: MembershipChange,
+    /// Whether a joining node waits for a commit, instead of joining automatically.
+    staged: bool,
+    /// Selects the member to contact. It advances after each failure.
+    turn: usize,
+}
+
+/// A member's answer to `/status`.
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct Status {
+    pub(super) ring: RingStatus,
+    members: Vec<ListedMember>,
+    /// The hints that it holds, by target node.
+    pub(super) hints: BTreeMap<String, Value>,
+    clock_correction_ms: Option<i64>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct RingStatus {
+    pub(super) epoch: u64,
+    /// The number of moving partitions.
+    pub(super) moving: u64,
+    staged: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct ListedMember {
+    name: String,
+    reachable: bool,
+}
+
+/// One member's report of the transfers.
+#[derive(Debug, Deserialize)]
+struct Transfers {
+    transfers: Vec<ListedTransfer>,
+}
+
+/// One partition on its way.
+#[derive(Debug, Deserialize)]
+pub(super) struct ListedTransfer {
+    pub(super) from: Option<String>,
+    pub(super) to: String,
+    pub(super) step: String,
+}
+
+/// Tells a slow change from a stuck one. Transfers give way to clients, so on a busy machine a
+/// change may take any time.
+struct Patience {
+    until: Instant,
+    flipped: usize,
+}
+
+impl Patience {
+    fn new() -> Self {
+        Self {
+            until: Instant::now() + OVER_WITHIN,
+            flipped: 0,
+        }
+    }
+
+    /// Whether to wait on. When the time is up, it begins anew if more partitions have flipped.
+    async fn lasts(&mut self, flipped: impl Future<Output = usize>) -> bool {
+        if Instant::now() >= self.until {
+            let flipped = flipped.await;
+            if flipped <= self.flipped {
+                return false;
+            }
+            *self = Self {
+                flipped,
+                ..Self::new()
+            };
+        }
+        true
+    }
+}
+
+impl Operator {
+    /// Starts the joining node, and kills the node that is to be forgotten.
+    pub(super) fn begin(
+        cluster: &mut Cluster,
+        change: MembershipChange,
+        staged: bool,
+    ) -> Result<Self, Error> {
+        if let Some(new) = change.joining() {
+            let is_staged = staged || change != MembershipChange::Join(new);
+            let flags = ["--auto-commit", "false"];
+            cluster.start_node_with(new, if is_staged { &flags } else { &[] }, &[])?;
+        }
+        if let MembershipChange::Forget(old) = change {
+            cluster.kill(old)?;
+        }
+        if let Some(old) = change.departing() {
+            cluster.leaves(old);
+        }
+        Ok(Self {
+            change,
+            staged,
+            turn: 0,
+        })
+    }
+
+    /// The member to contact next.
+    pub(super) fn contact(&self, cluster: &Cluster) -> Option<usize> {
+        let running = cluster.running();
+        running.get(self.turn % running.len().max(1)).copied()
+    }
+
+    /// Fetches the status. After a failure, the next call contacts another member.
+    pub(super) async fn poll_status(&mut self, cluster: &Cluster) -> Option<Status> {
+        let status = status(&cluster.admin(self.contact(cluster)?)).await;
+        self.turn += usize::from(status.is_none());
+        status
+    }
+
+    pub(super) fn is_over(&self, cluster: &Cluster, status: &Status) -> bool {
+        let has = |node| status.members.iter().any(|m| m.name == cluster.name(node));
+        status.ring.moving == 0
+            && self.change.joining().is_none_or(has)
+            && !self.change.departing().is_some_and(has)
+    }
+
+    /// Whether nothing is left but to commit it.
+    pub(super) fn is_staged(&self, cluster: &Cluster, status: &Status) -> bool {
+        status.ring.moving == 0 && status.ring.staged.contains(&describe(cluster, self.change))
+    }
+
+    /// Requests the next step: staging or commit.
+    pub(super) async fn advance(&mut self, cluster: &Cluster, status: &Status) {
+        let joins_by_itself = matches!(self.change, MembershipChange::Join(_)) && !self.staged;
+        if status.ring.moving > 0 || joins_by_itself {
+            return;
+        }
+        let Some(contact) = self.contact(cluster) else {
+            return;
+        };
+        let admin = cluster.admin(contact);
+        let name = |node| cluster.name(node);
+        let wanted = match self.change {
+            _ if self.is_staged(cluster, status) => {
+                self.turn += usize::from(!commit(&admin, status.ring.epoch).await);
+                return;
+            }
+            // It stages itself when it has found the members.
+            MembershipChange::Join(_) => return,
+            MembershipChange::Leave(node) => json!({"change": "leave", "node": name(node)}),
+            MembershipChange::Replace { old, new } => {
+                json!({"change": "replace", "old": name(old), "new": name(new)})
+            }
+            MembershipChange::Forget(node) => {
+                json!({"change": "forget", "node": name(node), "accept_data_loss": true})
+            }
+        };
+        let done = send(&admin, "POST", "/cluster/stage", &wanted).await;
+        self.turn += usize::from(!done);
+    }
+
+    /// Waits until the change is over and the departed node has exited. On a timeout, returns the
+    /// unfinished step.
+    pub(super) async fn until_over(
+        mut self,
+        cluster: &mut Cluster,
+    ) -> Result<Option<String>, Error> {
+        let mut patience = Patience::new();
+        let (mut last, mut is_over) = (Status::default(), false);
+        while patience.lasts(flipped(cluster, &self)).await {
+            cluster.check()?;
+            if let Some(status) = self.poll_status(cluster).await {
+                is_over = self.is_over(cluster, &status);
+                if !is_over {
+                    self.advance(cluster, &status).await;
+                }
+                last = status;
+            }
+            let old = self.change.departing();
+            let still_runs = old.map(|old| cluster.process(old).runs()).transpose()?;
+            if is_over && still_runs != Some(true) {
+                if let Some(new) = self.change.joining() {
+                    cluster.joined(new);
+                }
+                // Its place is free for another node.
+                old.map(|old| cluster.process(old).wipe()).transpose()?;
+                return Ok(None);
+            }
+            sleep(ASK_EVERY).await;
+        }
+        let what = describe(cluster, self.change);
+        Ok(Some(if is_over {
+            format!("{what}: the departing node has not exited")
+        } else {
+            let RingStatus { epoch, moving, .. } = last.ring;
+            format!("{what}: {moving} partitions are moving in epoch {epoch}")
+        }))
+    }
+}
+
+/// The change as it appears in the list of staged changes.
+pub(super) fn describe(cluster: &Cluster, change: MembershipChange) -> String {
+    let name = |node| cluster.name(node);
+    match change {
+        MembershipChange::Join(new) => format!("join {}", name(new)),
+        MembershipChange::Leave(old) => format!("leave {}", name(old)),
+        MembershipChange::Replace { old, new } => {
+            format!("replace {} {}", name(old), name(new))
+        }
+        MembershipChange::Forget(old) => format!("forget {}", name(old)),
+    }
+}
+
+/// Stages all changes and commits them together. Returns `true` once partitions move or have moved,
+/// and `false` on a timeout.
+pub(super) async fn until_agreed(
+    operators: &mut [Operator],
+    cluster: &mut Cluster,
+) -> Result<bool, Error> {
+    let deadline = Instant::now() + AGREED_WITHIN;
+    let mut turn = 0;
+    while let Some(operator) = operators
+        .get_mut(turn)
+        .filter(|_| Instant::now() < deadline)
+    {
+        cluster.check()?;
+        sleep(ASK_EVERY).await;
+        let Some(status) = operator.poll_status(cluster).await else {
+            continue;
+        };
+        if status.ring.moving > 0 || operator.is_over(cluster, &status) {
+            return Ok(true);
+        }
+        // If every change is staged, the first operator commits.
+        let unstaged = operators
+            .iter()
+            .position(|it| !it.is_staged(cluster, &status));
+        turn = unstaged.unwrap_or(0);
+        if let Some(operator) = operators.get_mut(turn) {
+            operator.advance(cluster, &status).await;
+        }
+    }
+    Ok(false)
+}
+
+/// Commits the plan as shown. Returns whether that succeeded.
+pub(super) async fn commit(admin: &str, epoch: u64) -> bool {
+    let Some(plan) = get_json::<Value>(admin, "/cluster/plan").await else {
+        return false;
+    };
+    let shown = json!({"epoch": epoch, "without": plan.get("spared")});
+    send(admin, "POST", "/cluster/commit", &shown).await
+}
+
+/// Sends a request with a body. Returns whether it succeeded.
+pub(super) async fn send(admin: &str, method: &'static str, path: &str, body: &Value) -> bool {
+    let request = Request::json(method, path, Some(body));
+    let answer: Option<IgnoredAny> = ask_json(&mut Client::new(admin), &request).await;
+    answer.is_some()
+}
+
+/// The transfers of the present change, as the operator's contact knows them.
+pub(super) async fn transfers(cluster: &Cluster, operator: &Operator) -> Vec<ListedTransfer> {
+    let Some(contact) = operator.contact(cluster) else {
+        return Vec::new();
+    };
+    let all = get_json(&cluster.admin(contact), "/cluster/transfers").await;
+    all.map_or_else(Vec::new, |all: Transfers| all.transfers)
+}
+
+/// The partitions that have not flipped yet.
+pub(super) fn left(all: &[ListedTransfer]) -> impl Iterator<Item = &ListedTransfer> {
+    all.iter().filter(|t| t.step != "flipped")
+}
+
+/// The number of transfers of the present change that have ended.
+async fn flipped(cluster: &Cluster, operator: &Operator) -> usize {
+    let all = transfers(cluster, operator).await;
+    all.len() - left(&all).count()
+}
+
+/// Fetches a node's status.
+pub(super) async fn status(admin: &str) -> Option<Status> {
+    get_json(admin, "/status").await
+}
+
+/// Whether every member is ready, reaches every other one, and knows the time.
+pub(super) async fn are_all_up(cluster: &Cluster) -> bool {
+    for (_, admin) in cluster.admins() {
+        let status = status(&admin).await;
+        if !status.is_some_and(|status| {
+            status.clock_correction_ms.is_some()
+                && status.members.iter().all(|member| member.reachable)
+        }) {
+            return false;
+        }
+    }
+    cluster.not_ready().await.is_empty()
+}
+
+/// Waits until a cluster that has just started is all up. Returns `false` on a timeout.
+pub(super) async fn until_all_up(cluster: &Cluster) -> bool {
+    let deadline = Instant::now() + UP_WITHIN;
+    while Instant::now() < deadline {
+        if are_all_up(cluster).await {
+            return true;
+        }
+        sleep(ASK_EVERY).await;
+    }
+    false
+}
+
+/// Waits until all members have the same epoch and no partition moves. On a timeout, describes what
+/// is unfinished.
+pub(super) async fn still_moving(cluster: &Cluster, within: Duration) -> Vec<String> {
+    let deadline = Instant::now() + within;
+    loop {
+        let (mut out, mut epochs) = (Vec::new(), Vec::new());
+        for (name, admin) in cluster.admins() {
+            match status(&admin).await.map(|status| status.ring) {
+                None => out.push(format!("{name} does not answer")),
+                Some(RingStatus { epoch, moving, .. }) if moving > 0 => {
+                    out.push(format!("{name}: {moving} partitions move in epoch {epoch}"));
+                }
+                Some(ring) => epochs.push(ring.epoch),
+            }
+        }
+        epochs.dedup();
+        if epochs.len() > 1 {
+            out.push(format!("nodes are at different epochs: {epochs:?}"));
+        }
+        if out.is_empty() || Instant::now() > deadline {
+            return out;
+        }
+        sleep(ASK_EVERY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_is_stuck_only_when_no_more_partitions_flip() {
+        let mut patience = Patience::new();
+        assert!(patience.lasts(ready(0)).await);
+        for (flipped, lasts) in [(7, true), (8, true), (8, false)] {
+            sleep(OVER_WITHIN).await;
+            assert_eq!(patience.lasts(ready(flipped)).await, lasts, "{flipped}");
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! Performs operations on counters, sets and maps through the nodes' Redis listeners.
+//!
+//! A Redis client has no clock and no strict mode. So each change is sent in a MULTI block with
+//! reads of its key: the one before it shows what a removal has seen, and the one after it the result.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::io;
+
+use quorate_check::history::{ClientAction, ClientOutcome, Operation};
+use quorate_core::dynamo::version::{Edit, SlotEdit, ValueType};
+use serde_json::value::{RawValue, to_raw_value};
+use serde_json::{Map, Value};
+use tokio::time::timeout;
+
+use super::answer::{ANSWER_TIME, CONNECT_TIME, ObservedAnswer};
+use super::recorder::Recorder;
+use crate::client::connection::Broken;
+use crate::client::redis::{RedisClient, RedisValue};
+use crate::harness::node::redis_beside;
+
+/// The records of database 0 begin with this.
+pub(super) const PREFIX: &str = "redis/0/";
+
+/// A command with its arguments.
+type Words = Vec<String>;
+
+/// One client's connections, by the client address of their node.
+#[derive(Default)]
+pub(super) struct RedisCaller(HashMap<String, RedisClient>);
+
+/// Why commands have no results.
+pub(super) struct NoRedisAnswer {
+    pub(super) outcome: ClientOutcome,
+    pub(super) text: String,
+}
+
+impl From<Broken> for NoRedisAnswer {
+    fn from(broken: Broken) -> Self {
+        let answer = ObservedAnswer::of(ClientAction::Patch, Err(broken));
+        Self {
+            outcome: answer.result,
+            text: answer.text,
+        }
+    }
+}
+
+impl RedisCaller {
+    /// Connects to the node unless there is an open connection. Nothing is sent.
+    pub(super) async fn connect(&mut self, node: &str) -> Result<(), Broken> {
+        let client = self.take(node).await?;
+        self.0.insert(node.to_owned(), client);
+        Ok(())
+    }
+
+    async fn take(&mut self, node: &str) -> Result<RedisClient, Broken> {
+        if let Some(mut client) = self.0.remove(node)
+            && !client.is_spent()
+        {
+            return Ok(client);
+        }
+        let address = redis_beside(node).unwrap_or_default();
+        let connected = timeout(CONNECT_TIME, RedisClient::connect(&address, None)).await;
+        let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        connected.map_err(Broken::Connect)
+    }
+
+    /// Sends the commands once, in a MULTI block if there are several, and returns their results.
+    pub(super) async fn ask(
+        &mut self,
+        node: &str,
+        mut commands: Vec<Words>,
+    ) -> Result<Vec<RedisValue>, NoRedisAnswer> {
+        let is_block = commands.len() > 1;
+        if is_block {
+            commands.insert(0, vec!["MULTI".to_owned()]);
+            commands.push(vec!["EXEC".to_owned()]);
+        }
+        let mut client = self.take(node).await?;
+        let answers = timeout(ANSWER_TIME, client.pipeline(&commands)).await;
+        let answers = answers.map_or(Err(Broken::TimedOut), |it| it.map_err(Broken::Io));
+        let last = answers?.pop().map(|answer| answer.value);
+        self.0.insert(node.to_owned(), client);
+        without_errors(match last {
+            Some(RedisValue::Array(results)) if is_block => results,
+            last => Vec::from_iter(last),
+        })
+    }
+
+    /// Performs and records a read, a delete or this edit. Returns the names of the parts that the
+    /// key has afterwards.
+    pub(super) async fn perform(
+        &mut self,
+        recorder: &RefCell<Recorder>,
+        mut operation: Operation,
+        edit: Option<&Edit>,
+    ) -> Option<Vec<String>> {
+        let of = type_of(&operation.key)?;
+        (operation.redis, operation.strict) = (true, false);
+        let removes = operation.op == ClientAction::Delete || !operation.removes.is_empty();
+        let commands = commands(&operation, of, edit, removes);
+        recorder.borrow_mut().begins(&mut operation);
+        let results = self.ask(&operation.endpoint, commands).await;
+        let mut recorder = recorder.borrow_mut();
+        let answer = match results {
+            Ok(results) => {
+                if removes {
+                    let before = observed(of, results.first());
+                    operation.clock = Some(recorder.found_by(&operation, &before));
+                }
+                observed(of, results.last())
+            }
+            Err(NoRedisAnswer { outcome, text }) => ObservedAnswer {
+                text,
+                result: outcome,
+                ..ObservedAnswer::default()
+            },
+        };
+        recorder.ends(operation, &answer);
+        recorder.names(&answer)
+    }
+}
+
+/// Only TRYAGAIN and LOADING say that a command was not applied.
+fn without_errors(results: Vec<RedisValue>) -> Result<Vec<RedisValue>, NoRedisAnswer> {
+    let text = results.iter().find_map(|result| {
+        let RedisValue::Error(text) = result else {
+            return None;
+        };
+        Some(text.clone())
+    });
+    let Some(text) = text else {
+        return Ok(results);
+    };
+    let is_refusal = |result: &RedisValue| matches!(result, RedisValue::Error(text) if text.starts_with("TRYAGAIN") || text.starts_with("LOADING"));
+    let outcome = if results.iter().all(is_refusal) {
+        ClientOutcome::Fail
+    } else {
+        ClientOutcome::Info
+    };
+    Err(NoRedisAnswer { outcome, text })
+}
+
+/// The type of a key that Redis clients change. It follows from the number at the key's end.
+pub(super) fn type_of(key: &str) -> Option<ValueType> {
+    let (_, number) = key.strip_prefix(PREFIX)?.rsplit_once('-')?;
+    let types = [ValueType::Counter, ValueType::Set, ValueType::Map];
+    types.into_iter().cycle().nth(number.parse().ok()?)
+}
+
+/// The commands of an operation. The last one shows the key's value.
+fn commands(
+    operation: &Operation,
+    of: ValueType,
+    edit: Option<&Edit>,
+    removes: bool,
+) -> Vec<Words> {
+    let key = operation.key.trim_start_matches(PREFIX);
+    let command = |name: &str, args: &[&str]| -> Words {
+        let words = [name, key].into_iter().chain(args.iter().copied());
+        words.map(str::to_owned).collect()
+    };
+    let read = match of {
+        ValueType::Counter => command("GET", &[]),
+        ValueType::Set => command("SMEMBERS", &[]),
+        ValueType::Map => command("HGETALL", &[]),
+    };
+    let mut commands = Vec::from_iter(removes.then(|| read.clone()));
+    if operation.op == ClientAction::Delete {
+        commands.push(command("DEL", &[]));
+    }
+    for (name, step) in edit.iter().flat_map(|edit| &edit.steps) {
+        let name = &*String::from_utf8_lossy(name);
+        commands.push(match (of, step) {
+            (ValueType::Counter, SlotEdit::Add(amount)) => {
+                return vec![command("INCRBY", &[&amount.to_string()])];
+            }
+            (_, SlotEdit::Add(amount)) => command("HINCRBY", &[name, &amount.to_string()]),
+            (ValueType::Set, SlotEdit::Put(_)) => command("SADD", &[name]),
+            (ValueType::Set, SlotEdit::Remove) => command("SREM", &[name]),
+            (_, SlotEdit::Put(json)) => {
+                let text = String::from_utf8_lossy(json);
+                command("HSET", &[name, text.trim_matches('"')])
+            }
+            (_, SlotEdit::Remove) => command("HDEL", &[name]),
+        });
+    }
+    commands.push(read);
+    commands
+}
+
+/// A result that shows a key, as the answer to a GET.
+fn observed(of: ValueType, result: Option<&RedisValue>) -> ObservedAnswer {
+    let value = result.map(|result| json(of, result));
+    let value = value.filter(|value| !value.is_null());
+    let value: Option<Box<RawValue>> = value.and_then(|value| to_raw_value(&value).ok());
+    ObservedAnswer {
+        text: "OK".to_owned(),
+        result: ClientOutcome::Ok,
+        values: Some(Vec::from_iter(value)),
+        ..ObservedAnswer::default()
+    }
+}
+
+/// A result as REST shows the same value; null if the key is absent.
+pub(super) fn json(of: ValueType, result: &RedisValue) -> Value {
+    match result {
+        RedisValue::Null => Value::Null,
+        RedisValue::Integer(number) => (*number).into(),
+        RedisValue::Bulk(bytes) => {
+            let text = String::from_utf8_lossy(bytes);
+            text.parse::<i64>()
+                .map_or_else(|_| text.into(), Value::from)
+        }
+        RedisValue::Array(items) if items.is_empty() => Value::Null,
+        RedisValue::Array(items) if of == ValueType::Map => {
+            let (mut items, mut fields) = (items.iter().map(|item| json(of, item)), Map::new());
+            while let Some((name, value)) = items.next().zip(items.next()) {
+                fields.insert(name.as_str().unwrap_or_default().to_owned(), value);
+            }
+            fields.into()
+        }
+        RedisValue::Array(items) => items.iter().map(|item| json(of, item)).collect(),
+        // No read gives these in RESP2. The checker reports the text as a value that nobody wrote.
+        RedisValue::Simple(_) | RedisValue::Error(_) | RedisValue::Set(_) | RedisValue::Map(_) => {
+            format!("{result:?}").into()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_commands_that_were_all_refused_are_surely_not_applied() {
+        let error = |text: &str| RedisValue::Error(text.to_owned());
+        let rows = [
+            (vec![RedisValue::Integer(1)], ClientOutcome::Ok),
+            (
+                vec![error("TRYAGAIN a"), error("LOADING b")],
+                ClientOutcome::Fail,
+            ),
+            (
+                vec![error("TRYAGAIN a"), RedisValue::Null],
+                ClientOutcome::Info,
+            ),
+            (
+                vec![error("ERR the outcome is unknown")],
+                ClientOutcome::Info,
+            ),
+        ];
+        for (results, want) in rows {
+            let outcome =
+                without_errors(results).map_or_else(|it| it.outcome, |_| ClientOutcome::Ok);
+            assert_eq!(outcome, want);
+        }
+    }
+}

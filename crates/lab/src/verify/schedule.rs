@@ -1,0 +1,360 @@
+//! Which fault happens when: the same seed gives the same schedule. Pure.
+
+use std::time::Duration;
+
+use clap::ValueEnum;
+use quorate_check::random::Random;
+use quorate_system::crash_point::CrashPoint;
+
+use super::members::{Members, MembershipChange, MoveFault};
+use crate::harness::relay::Treatment;
+
+/// How long the cluster is left alone before the first fault, and after the last one.
+const LEAD: Duration = Duration::from_secs(2);
+
+/// How long a fault lasts, in milliseconds.
+const FAULT_MS: (usize, usize) = (2_000, 7_000);
+
+/// The pause between two faults, in milliseconds.
+const CALM_MS: (usize, usize) = (1_500, 4_000);
+
+/// The spare nodes of a run with membership changes.
+const SPARES: u16 = 2;
+
+/// The spare nodes if several join at once: enough to replace all owners of a partition.
+const RESHAPE_SPARES: u16 = 3;
+
+/// The fewest members of a run in which only the members change.
+const LEAST_MEMBERS: usize = 2;
+
+/// What can be done to a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum FaultKind {
+    /// No faults
+    None,
+    /// SIGKILL to one node, which is restarted later
+    Kill,
+    /// SIGSTOP to one node, SIGCONT later
+    Pause,
+    /// SIGKILL to one node, which is restarted under its name with an empty data directory
+    Wipe,
+    /// SIGKILL to every node in turn, each restarted immediately
+    RestartStorm,
+    /// One node runs with its wall clock a day off (needs libfaketime)
+    Clock,
+    /// A network partition: two halves, one-way, one isolated node, or a ring of overlapping
+    /// majorities
+    Partition,
+    /// The links of one node are slow
+    Slow,
+    /// The links of one node drop their connections
+    Lossy,
+    /// A new node joins
+    Join,
+    /// One node hands over its partitions and leaves
+    Leave,
+    /// A new node replaces one that leaves
+    Replace,
+    /// SIGKILL to one node, which is then removed permanently
+    Forget,
+    /// SIGKILL to a sending, receiving or proposing node during a membership change; it is
+    /// restarted later
+    KillDuringMove,
+    /// A network partition during a membership change; every second time a participating node is
+    /// also killed
+    PartitionDuringMove,
+    /// One node crashes at a step of a write, a different step each time, and is restarted later
+    KillDuringWrite,
+    /// Several nodes join or leave in one commit, and one of the receivers is slow
+    Reshape,
+    /// Two nodes are cut off from the others; for some keys, that side has only fallbacks
+    Split,
+}
+
+/// One fault. Nodes are given by index.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum InjectedFault {
+    Kill(usize),
+    Crash(usize, CrashPoint),
+    Pause(usize),
+    Wipe(usize),
+    RestartStorm,
+    /// With the offset in days.
+    Clock(usize, i8),
+    /// A treatment of directed links.
+    Links(Vec<(usize, usize)>, Treatment),
+    /// Members change, and perhaps something fails in the middle of it.
+    Change(MembershipChange, Option<MoveFault>),
+    /// Several changes in one commit.
+    Reshape(Vec<MembershipChange>),
+}
+
+impl InjectedFault {
+    /// Whether every node and link stays up.
+    pub(super) fn is_harmless(&self) -> bool {
+        if let Self::Change(change, middle) = self {
+            middle.is_none() && !matches!(change, MembershipChange::Forget(_))
+        } else {
+            matches!(self, Self::Reshape(_))
+        }
+    }
+}
+
+/// A fault and its time, from the start of the run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ScheduledFault {
+    pub(super) from: Duration,
+    pub(super) until: Duration,
+    pub(super) kind: FaultKind,
+    pub(super) fault: InjectedFault,
+}
+
+impl ScheduledFault {
+    pub(super) fn duration(&self) -> Duration {
+        self.until.saturating_sub(self.from)
+    }
+}
+
+impl FaultKind {
+    /// The name on the command line and in histories.
+    pub fn name(self) -> String {
+        let value = self.to_possible_value();
+        value.map_or_else(String::new, |v| v.get_name().to_owned())
+    }
+
+    /// Whether it is done to the links between the nodes.
+    pub(super) fn needs_relay(self) -> bool {
+        use FaultKind::{Lossy, Partition, PartitionDuringMove, Slow, Split};
+        matches!(self, Partition | Slow | Lossy | PartitionDuringMove | Split)
+    }
+
+    /// Whether something fails in the middle of a change.
+    fn interrupts_change(self) -> bool {
+        matches!(self, Self::KillDuringMove | Self::PartitionDuringMove)
+    }
+
+    /// Whether members change.
+    pub(super) fn changes_members(self) -> bool {
+        matches!(
+            self,
+            Self::Join | Self::Leave | Self::Replace | Self::Forget | Self::Reshape
+        ) || self.interrupts_change()
+    }
+
+    /// Whether `other` may begin during this fault. The relay applies one treatment at a time, a
+    /// storm hits every node, and an interrupted change already has a second fault.
+    fn may_overlap(self, other: Self) -> bool {
+        let is_single = matches!(other, Self::Kill | Self::Pause) || other.needs_relay();
+        self != other
+            && self != Self::RestartStorm
+            && !self.interrupts_change()
+            && is_single
+            && !other.changes_members()
+            && !(self.needs_relay() && other.needs_relay())
+    }
+}
+
+/// How many nodes there are beside those that found the cluster.
+pub(super) fn spares(kinds: &[FaultKind]) -> u16 {
+    if kinds.contains(&FaultKind::Reshape) {
+        return RESHAPE_SPARES;
+    }
+    let changes = kinds.iter().any(|kind| kind.changes_members());
+    if changes { SPARES } else { 0 }
+}
+
+/// Schedules faults in sequence: each kind once, then at random. One in three overlaps with a
+/// second fault elsewhere, which ends with it. Sorted by start time.
+pub(super) fn schedule(
+    kinds: &[FaultKind],
+    nodes: usize,
+    seed: u64,
+    time: Duration,
+) -> Vec<ScheduledFault> {
+    let mut random = Random::new(seed);
+    let mut members = Members::new(nodes, usize::from(spares(kinds)));
+    let mut out = Vec::new();
+    let mut first = kinds.to_vec();
+    let mut from = LEAD;
+    while !kinds.is_empty() {
+        let until = from + random.millis(FAULT_MS);
+        if until + LEAD > time {
+            break;
+        }
+        let kind = match first.len() {
+            0 => kinds.get(random.below(kinds.len())).copied(),
+            n => Some(first.swap_remove(random.below(n))),
+        };
+        let Some(kind) = kind else { break };
+        let before = members.inside.clone();
+        let (kind, fault) = match make_room(kind, &mut members, &mut random) {
+            None if kind == FaultKind::Reshape => (kind, reshape(kinds, &mut members, &mut random)),
+            Some((other, room)) => {
+                // The kind is scheduled again after the preparing change.
+                first.push(kind);
+                (other, InjectedFault::Change(room, None))
+            }
+            None => (kind, fault(kind, &mut members, &mut random)),
+        };
+        let hit = match fault {
+            InjectedFault::Kill(node)
+            | InjectedFault::Crash(node, _)
+            | InjectedFault::Pause(node)
+            | InjectedFault::Wipe(node)
+            | InjectedFault::Clock(node, _) => Some(node),
+            InjectedFault::RestartStorm
+            | InjectedFault::Links(..)
+            | InjectedFault::Change(..)
+            | InjectedFault::Reshape(_) => None,
+        };
+        out.push(ScheduledFault {
+            from,
+            until,
+            kind,
+            fault,
+        });
+        let others = kinds
+            .iter()
+            .copied()
+            .filter(|other| kind.may_overlap(*other));
+        let others: Vec<FaultKind> = others.collect();
+        let other = others.get(random.below(others.len() * 3)).copied();
+        // Joining and departing nodes are left alone.
+        let still = |node: &usize| members.inside.contains(node) && Some(*node) != hit;
+        let elsewhere: Vec<usize> = before.iter().copied().filter(still).collect();
+        let node = elsewhere.get(random.below(elsewhere.len())).copied();
+        if let (Some(kind), Some(node)) = (other, node) {
+            out.push(ScheduledFault {
+                from: (from + until) / 2,
+                until,
+                kind,
+                fault: single(kind, node, &before, &mut random),
+            });
+        }
+        from = until + random.millis(CALM_MS);
+    }
+    out
+}
+
+/// The join or leave that must precede a change of this kind.
+fn make_room(
+    kind: FaultKind,
+    members: &mut Members,
+    random: &mut Random,
+) -> Option<(FaultKind, MembershipChange)> {
+    let shrinks = matches!(kind, FaultKind::Leave | FaultKind::Forget);
+    if shrinks && !members.may_shrink() {
+        return members.join().map(|join| (FaultKind::Join, join));
+    }
+    let grows = kind.changes_members() && !shrinks && kind != FaultKind::Reshape;
+    let full = grows && !members.may_grow();
+    full.then(|| (FaultKind::Leave, members.leave(random)))
+}
+
+/// Several changes at once. Other kinds of faults need enough members to bear them.
+fn reshape(kinds: &[FaultKind], members: &mut Members, random: &mut Random) -> InjectedFault {
+    let least = if kinds.len() == 1 {
+        LEAST_MEMBERS
+    } else {
+        members.safe_size()
+    };
+    InjectedFault::Reshape(members.several(least, random))
+}
+
+/// Picks a fault on a member, or a membership change.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "all others are done to a single member"
+)]
+fn fault(kind: FaultKind, members: &mut Members, random: &mut Random) -> InjectedFault {
+    let change = match kind {
+        FaultKind::Join => members.join(),
+        FaultKind::Leave => Some(members.leave(random)),
+        FaultKind::Replace => members.replace(random),
+        FaultKind::Forget => Some(members.forget(random)),
+        FaultKind::KillDuringWrite => {
+            return InjectedFault::Crash(members.pick(random), members.next_crash_point());
+        }
+        FaultKind::KillDuringMove => {
+            let change = members.any(random);
+            return InjectedFault::Change(change, Some(members.kill(random)));
+        }
+        FaultKind::PartitionDuringMove => {
+            let mut all = members.inside.clone();
+            let change = members.any(random);
+            all.extend(change.joining());
+            let node = random.below(all.len());
+            let links = partition(&all, node, random);
+            return InjectedFault::Change(change, Some(members.cut(links, random)));
+        }
+        _ => None,
+    };
+    match change {
+        Some(change) => InjectedFault::Change(change, None),
+        None => single(kind, members.pick(random), &members.inside, random),
+    }
+}
+
+/// A fault on one of these nodes, or on its links.
+#[expect(clippy::wildcard_enum_match_arm, reason = "all others are kills")]
+fn single(kind: FaultKind, node: usize, nodes: &[usize], random: &mut Random) -> InjectedFault {
+    let touching = || {
+        let links = links(nodes).into_iter();
+        links.filter(|(a, b)| *a == node || *b == node).collect()
+    };
+    match kind {
+        FaultKind::Pause => InjectedFault::Pause(node),
+        FaultKind::Wipe => InjectedFault::Wipe(node),
+        FaultKind::RestartStorm => InjectedFault::RestartStorm,
+        FaultKind::Clock => InjectedFault::Clock(node, if random.below(2) == 0 { -1 } else { 1 }),
+        FaultKind::Partition => {
+            let place = nodes.iter().position(|n| *n == node).unwrap_or(0);
+            InjectedFault::Links(partition(nodes, place, random), Treatment::Cut)
+        }
+        FaultKind::Split => {
+            let others: Vec<usize> = nodes.iter().copied().filter(|n| *n != node).collect();
+            let second = others.get(random.below(others.len())).copied();
+            let is_inside = |n: usize| n == node || Some(n) == second && others.len() > 1;
+            let mut cut = links(nodes);
+            cut.retain(|(a, b)| is_inside(*a) != is_inside(*b));
+            InjectedFault::Links(cut, Treatment::Cut)
+        }
+        FaultKind::Slow => InjectedFault::Links(touching(), Treatment::Slow),
+        FaultKind::Lossy => InjectedFault::Links(touching(), Treatment::Lossy),
+        _ => InjectedFault::Kill(node),
+    }
+}
+
+fn links(nodes: &[usize]) -> Vec<(usize, usize)> {
+    let all = nodes.iter().flat_map(|a| nodes.iter().map(|b| (*a, *b)));
+    all.filter(|(a, b)| a != b).collect()
+}
+
+/// The directed links that a partition cuts. `from` is the index of its first node.
+fn partition(nodes: &[usize], from: usize, random: &mut Random) -> Vec<(usize, usize)> {
+    let (shape, count) = (random.below(4), nodes.len());
+    // Positions on a circle that starts at `from`. The first `side` of them form one half.
+    let place = |node: usize| {
+        let place = nodes.iter().position(|n| *n == node).unwrap_or(0);
+        (place + count - from) % count
+    };
+    let side = count.div_ceil(2);
+    let apart = |a: usize, b: usize| {
+        let (a, b) = (place(a), place(b));
+        match shape {
+            0 => (a < side) != (b < side),
+            1 => a < side && b >= side,
+            2 => (a == 0) != (b == 0),
+            // Each node reaches its neighbours on the ring, so each sees a different majority.
+            _ => {
+                let distance = a.abs_diff(b);
+                distance.min(count - distance) > count / 4
+            }
+        }
+    };
+    let all = links(nodes).into_iter();
+    all.filter(|(a, b)| apart(*a, *b)).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,354 @@
+//! The engine on disk: fjall, a log-structured merge tree with one journal.
+//!
+//! All records share one keyspace, in which the partition is the front of the key: 256 keyspaces
+//! would mean 256 memtables. A batch becomes visible only when its journal entry is as durable as
+//! the commit requested. Hints have a keyspace of their own, with the target's name in front.
+
+mod blobs;
+mod compaction;
+mod failure;
+mod foreign;
+mod journal;
+mod layout;
+mod merge;
+mod open_journals;
+mod open_snapshots;
+mod opened;
+mod options;
+mod preallocation;
+mod row_cache;
+mod snapshot;
+mod space;
+mod torn;
+
+use std::panic::resume_unwind;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, TryLockError};
+use std::thread;
+
+use bytes::Bytes;
+use compaction::Compaction;
+use failure::from_io;
+pub(super) use failure::is_full;
+use fjall::UserValue;
+use open_journals::await_closed;
+use opened::{NICE, Opened};
+use quorate_core::dynamo::key::{Key, Partition};
+use quorate_core::dynamo::node_id::NodeId;
+use quorate_system::limits::{MemoryBudget, lower_thread_priority};
+pub use space::free_space;
+
+use super::engine::not_a_key;
+use super::{Disk, Engine, EngineError, Entry, KeySource, Mutation, Sync, Visitor, keys};
+
+/// Records in a directory of their own.
+pub struct FjallEngine {
+    path: PathBuf,
+    memory: MemoryBudget,
+    /// Records are refused while less than this is free.
+    reserve: AtomicU64,
+    sizes: space::RecentSizes,
+    /// Locked for writing only while the database reopens; `None` until that succeeds.
+    opened: RwLock<Option<Opened>>,
+    compaction: Mutex<Compaction>,
+    moved_aside: Vec<(PathBuf, PathBuf)>,
+}
+
+impl FjallEngine {
+    /// Opens or creates the directory, with the default memory.
+    ///
+    /// # Errors
+    /// As [`Self::with_memory`].
+    pub fn open(path: &Path) -> Result<Self, EngineError> {
+        Self::with_memory(path, MemoryBudget::default())
+    }
+
+    /// Opens or creates the directory.
+    ///
+    /// # Errors
+    /// [`EngineError::Damaged`] if acknowledged data is lost; [`EngineError::Interrupted`] if there
+    /// is no space to create it; [`EngineError::Broken`] if it cannot be read or created.
+    pub fn with_memory(path: &Path, memory: MemoryBudget) -> Result<Self, EngineError> {
+        let is_full = path.exists() && space::free(path).map_err(from_io)?.free < space::RESERVE;
+        let moved_aside = foreign::move_aside(path)?;
+        Ok(Self {
+            path: path.to_owned(),
+            memory,
+            reserve: AtomicU64::new(space::RESERVE),
+            sizes: space::RecentSizes::default(),
+            opened: RwLock::new(Some(open(path, is_full, &memory, None)?)),
+            compaction: Mutex::default(),
+            moved_aside,
+        })
+    }
+
+    /// The old and the new path of each foreign file that [`Self::open`] has moved out of the way.
+    pub fn moved_aside(&self) -> &[(PathBuf, PathBuf)] {
+        &self.moved_aside
+    }
+
+    /// Checks the space before writing, since only then is a refused batch certainly not applied.
+    fn refuse_when_full(&self, opened: &Opened, changes: &[Mutation]) -> Result<(), EngineError> {
+        let grown = |c: &Mutation| match c {
+            Mutation::Put(_, key, record) | Mutation::PutHint(_, key, record) => {
+                Some((key.as_bytes().len() + record.len()) as u64)
+            }
+            Mutation::Remove(..) | Mutation::RemoveHint(..) | Mutation::Meta(..) => None,
+        };
+        let Some(bytes) = changes.iter().filter_map(grown).reduce(|a, b| a + b) else {
+            return Ok(());
+        };
+        let free = self.sizes.of(&self.path).map_err(from_io)?.free;
+        if free < space::PLENTY {
+            // The space needed may have grown since the last check.
+            self.reserve
+                .fetch_max(opened.space_needed(), Ordering::Relaxed);
+        }
+        // The data is written twice: to the journal, and later to a table.
+        if opened.no_workers || free < self.reserve().saturating_add(2 * bytes) {
+            return Err(EngineError::Full);
+        }
+        Ok(())
+    }
+
+    fn reserve(&self) -> u64 {
+        self.reserve.load(Ordering::Relaxed)
+    }
+
+    fn compaction(&self) -> MutexGuard<'_, Compaction> {
+        self.compaction
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Uses the database, unless it is reopening.
+    fn with<T>(
+        &self,
+        using: impl FnOnce(&Opened) -> Result<T, EngineError>,
+    ) -> Result<T, EngineError> {
+        let opened = match self.opened.try_read() {
+            Ok(opened) => opened,
+            Err(TryLockError::WouldBlock) => return Err(closed()),
+            Err(TryLockError::Poisoned(opened)) => opened.into_inner(),
+        };
+        opened.as_ref().map_or_else(|| Err(closed()), using)
+    }
+
+    /// Closes the old database completely first. On closing, it writes its buffered journal,
+    /// removes the files of merged tables, and releases its lock.
+    fn reopen(&self, no_workers: bool, share: Option<f32>) -> Result<(), EngineError> {
+        self.compaction().end();
+        let mut opened = self.opened.write().unwrap_or_else(PoisonError::into_inner);
+        drop(opened.take());
+        await_closed(&self.path)?;
+        foreign::move_aside(&self.path)?;
+        *opened = Some(open(&self.path, no_workers, &self.memory, share)?);
+        Ok(())
+    }
+}
+
+impl Drop for FjallEngine {
+    fn drop(&mut self) {
+        self.compaction().end();
+    }
+}
+
+/// Opens the database on a thread with lower priority. The engine's threads, which write and merge
+/// tables, inherit that priority.
+fn open(
+    path: &Path,
+    no_workers: bool,
+    memory: &MemoryBudget,
+    share: Option<f32>,
+) -> Result<Opened, EngineError> {
+    let opening = || {
+        lower_thread_priority(NICE);
+        journal::inspect(path)?;
+        Opened::open(path, no_workers, memory, share)
+    };
+    let opened = thread::scope(|scope| scope.spawn(opening).join());
+    opened.unwrap_or_else(|panic| resume_unwind(panic))
+}
+
+/// The error while the database is reopening.
+fn closed() -> EngineError {
+    EngineError::Interrupted("the store is being reopened".into())
+}
+
+impl Engine for FjallEngine {
+    fn get(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError> {
+        self.with(|opened| {
+            opened.rows.get_or_read(partition, key, || {
+                let record = opened.records.get(keys::of_record(partition, key))?;
+                Ok(record.map(|record| copied(&record)))
+            })
+        })
+    }
+
+    fn is_cached(&self, partition: Partition, key: &Key) -> bool {
+        let has = self.with(|opened| Ok(opened.is_in_memory(partition, key)));
+        // A closed engine fails at once.
+        has.unwrap_or(true)
+    }
+
+    fn scan(
+        &self,
+        source: &KeySource,
+        prefix: &[u8],
+        after: Option<&Key>,
+        visit: Visitor<'_>,
+    ) -> Result<(), EngineError> {
+        self.with(|opened| {
+            let keyspace = match source {
+                KeySource::Records(_) => &opened.records,
+                KeySource::Hints(..) => &opened.hints,
+            };
+            let Some((range, front)) = keys::of_source(source, prefix, after) else {
+                return Ok(());
+            };
+            for guard in keyspace.range(range) {
+                let (key, record) = blobs::entry_of(guard)?;
+                if !visit(key.get(front..).ok_or_else(not_a_key)?, &record) {
+                    break;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn hint(&self, target: &NodeId, key: &Key) -> Result<Option<Bytes>, EngineError> {
+        self.with(|opened| {
+            let hint = opened.hints.get(keys::of_hint(target, key))?;
+            Ok(hint.map(|hint| copied(&hint)))
+        })
+    }
+
+    fn hints(
+        &self,
+        target: &NodeId,
+        after: Option<&Key>,
+        limit: usize,
+    ) -> Result<Vec<Entry>, EngineError> {
+        self.with(|opened| {
+            let range = opened.hints.range(keys::hints(target, after));
+            let page = range.take(limit).map(|guard| {
+                let (key, hint) = guard.into_inner()?;
+                let hint = keys::hint(&key, copied(&hint));
+                hint.map(|(_, entry)| entry).ok_or_else(not_a_key)
+            });
+            page.collect()
+        })
+    }
+
+    fn hint_targets(&self) -> Result<Vec<NodeId>, EngineError> {
+        self.with(|opened| {
+            let mut found: Vec<NodeId> = Vec::new();
+            while let Some(next) = opened.hints.range(keys::hints_behind(found.last())).next() {
+                let (target, _) = keys::hint(&next.key()?, Bytes::new()).ok_or_else(not_a_key)?;
+                found.push(target);
+            }
+            Ok(found)
+        })
+    }
+
+    fn meta(&self, name: &'static str) -> Result<Option<Bytes>, EngineError> {
+        self.with(|opened| Ok(opened.meta.get(name)?.map(|value| copied(&value))))
+    }
+
+    fn snapshot(&self) -> Result<super::EngineSnapshot, EngineError> {
+        self.with(snapshot::take)
+    }
+
+    fn commit(&self, changes: Vec<Mutation>, sync: Sync) -> Result<(), EngineError> {
+        self.with(|opened| {
+            self.refuse_when_full(opened, &changes)?;
+            opened.commit(changes, sync)
+        })
+    }
+
+    fn sync(&self) -> Result<(), EngineError> {
+        self.with(Opened::sync)
+    }
+
+    fn bytes(&self) -> u64 {
+        self.with(|opened| Ok(opened.bytes())).unwrap_or(0)
+    }
+
+    fn disk(&self) -> Option<Disk> {
+        let sizes = self.sizes.of(&self.path).ok()?;
+        let takes = self.with(|opened| Ok(!opened.no_workers && !opened.has_stopped()?));
+        Some(space::disk(&sizes, self.reserve(), takes.unwrap_or(false)))
+    }
+
+    fn clear_cache(&self) {
+        let opened = self.opened.read().unwrap_or_else(PoisonError::into_inner);
+        opened.iter().for_each(|opened| opened.rows.clear());
+    }
+
+    fn want_compaction(&self) {
+        let mut compaction = self.compaction();
+        if matches!(*compaction, Compaction::Idle) {
+            *compaction = Compaction::Wanted;
+        }
+    }
+
+    fn compact(&self) -> Result<bool, EngineError> {
+        let mut compaction = self.compaction();
+        if self.with(|_| Ok(())).is_err() {
+            // Closing has ended any compaction.
+            return Ok(false);
+        }
+        self.with(|opened| {
+            let free = space::free(&self.path).map_err(from_io)?.free;
+            if !opened.no_workers {
+                opened.rotate_journal()?;
+                // Writes must go on meanwhile, so the reserve stays free.
+                let spare = free.saturating_sub(self.reserve());
+                *compaction = std::mem::take(&mut *compaction).advance(opened, spare)?;
+            }
+            Ok(!matches!(*compaction, Compaction::Idle))
+        })
+    }
+
+    fn tend(&self) -> Result<bool, EngineError> {
+        let is_merging = matches!(*self.compaction(), Compaction::Merging(..));
+        let current = self.opened.read().unwrap_or_else(PoisonError::into_inner);
+        let stopped = match &*current {
+            None => true,
+            Some(opened) => {
+                self.reserve.store(opened.space_needed(), Ordering::Relaxed);
+                opened.has_stopped()?
+            }
+        };
+        let no_workers = current.as_ref().is_some_and(|opened| opened.no_workers);
+        let free = space::free(&self.path).map_err(from_io)?.free;
+        let share = current.as_ref().and_then(|opened| {
+            let better = (!is_merging).then(|| opened.better_share(free, self.reserve()));
+            better.flatten().or_else(|| opened.lower_share(free))
+        });
+        drop(current);
+        let is_full = free < self.reserve();
+        if stopped {
+            if let Some(journal) = preallocation::newest(&self.path).map_err(from_io)? {
+                torn::rewrite(&journal).map_err(from_io)?;
+            }
+        } else if share.is_none() && (!no_workers || is_full) {
+            return Ok(false);
+        }
+        self.reopen(is_full, share)?;
+        Ok(true)
+    }
+}
+
+/// A value as [`Bytes`]. A small one is copied, since it would keep its whole block in memory.
+fn copied(record: &UserValue) -> Bytes {
+    if record.len() < options::LARGE_RECORD as usize {
+        Bytes::copy_from_slice(record)
+    } else {
+        Bytes::from_owner(record.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,144 @@
+//! The disk space that the engine needs, and the space that is free. All space limits are here.
+
+use std::io;
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use quorate_system::clock::monotonic;
+
+use crate::{Disk, Space};
+
+const MIB: u64 = 1024 * 1024;
+
+/// Always kept free: for the journal, for metadata, and for other writers between two checks.
+pub(super) const RESERVE: u64 = 32 * MIB;
+
+/// This much free space suffices for any next step of the engine.
+pub(super) const PLENTY: u64 = 4096 * MIB;
+
+/// The warning begins when less is free than this multiple of the reserve …
+const WARNING_TIMES: u64 = 2;
+
+/// … or than the disk's size divided by this.
+const WARNING_PART: u64 = 20;
+
+/// For this long a measurement of twice [`PLENTY`] is reused. No disk writes that much so fast.
+const FRESH_FOR: Duration = Duration::from_millis(50);
+
+/// The size of a file system, and what this user may still write.
+#[derive(Clone, Copy)]
+pub(super) struct Sizes {
+    pub(super) free: u64,
+    total: u64,
+}
+
+/// The last measurement, which saves most commits their system calls while the disk is far from full.
+#[derive(Default)]
+pub(super) struct RecentSizes(Mutex<Option<(Instant, Sizes)>>);
+
+impl RecentSizes {
+    pub(super) fn of(&self, folder: &Path) -> io::Result<Sizes> {
+        self.or_measured(monotonic(), || free(folder))
+    }
+
+    fn or_measured(
+        &self,
+        now: Instant,
+        measure: impl FnOnce() -> io::Result<Sizes>,
+    ) -> io::Result<Sizes> {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match *last {
+            Some((at, sizes)) if sizes.free >= 2 * PLENTY && now < at + FRESH_FOR => Ok(sizes),
+            _ => measure().inspect(|sizes| *last = Some((now, *sizes))),
+        }
+    }
+}
+
+/// The free space needed to flush `unwritten` bytes and merge them with `tables` bytes. A merge
+/// removes its inputs only at the end.
+pub(super) fn needed(unwritten: u64, tables: u64, largest_merge: u64) -> u64 {
+    RESERVE + unwritten + (tables + unwritten).min(largest_merge)
+}
+
+pub(super) fn free(folder: &Path) -> io::Result<Sizes> {
+    let disk = rustix::fs::statvfs(folder)?;
+    Ok(Sizes {
+        free: disk.f_bavail.saturating_mul(disk.f_frsize),
+        total: disk.f_blocks.saturating_mul(disk.f_frsize),
+    })
+}
+
+/// The disk status that an empty store in this folder would have.
+pub fn free_space(folder: &Path) -> io::Result<Disk> {
+    Ok(disk(&free(folder)?, RESERVE, true))
+}
+
+/// The disk's status for operators.
+pub(super) fn disk(sizes: &Sizes, reserve: u64, takes_records: bool) -> Disk {
+    let warning = (reserve.saturating_mul(WARNING_TIMES)).max(sizes.total / WARNING_PART);
+    let space = if sizes.free < reserve || !takes_records {
+        Space::Full
+    } else if sizes.free < warning {
+        Space::Low
+    } else {
+        Space::Ample
+    };
+    Disk {
+        space,
+        free: sizes.free,
+        reserve,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_is_low_before_it_is_full() {
+        let gib = 1024 * MIB;
+        let rows = [
+            (100 * gib, 50 * gib, RESERVE, Space::Ample),
+            (100 * gib, 4 * gib, RESERVE, Space::Low),
+            (gib, 100 * MIB, RESERVE, Space::Ample),
+            (gib, 2 * RESERVE - 1, RESERVE, Space::Low),
+            (gib, RESERVE, RESERVE, Space::Low),
+            (gib, RESERVE - 1, RESERVE, Space::Full),
+            (gib, 300 * MIB, 200 * MIB, Space::Low),
+        ];
+        for (total, free, reserve, expected) in rows {
+            let told = disk(&Sizes { free, total }, reserve, true);
+            assert_eq!(told.space, expected, "{free} of {total}");
+        }
+        let sizes = Sizes {
+            free: gib,
+            total: gib,
+        };
+        assert_eq!(disk(&sizes, RESERVE, false).space, Space::Full);
+    }
+
+    #[test]
+    fn only_a_recent_measurement_of_much_space_is_reused() {
+        let (much, start) = (2 * PLENTY, monotonic());
+        let rows = [
+            (much, FRESH_FOR / 2, much),
+            (much, FRESH_FOR, 0),
+            (much - 1, Duration::ZERO, 0),
+        ];
+        for (before, age, expected) in rows {
+            let recent = RecentSizes::default();
+            let ask = |now, free| recent.or_measured(now, || Ok(Sizes { free, total: much }));
+            assert_eq!(ask(start, before).unwrap().free, before);
+            assert_eq!(ask(start + age, 0).unwrap().free, expected, "{age:?}");
+        }
+    }
+
+    #[test]
+    fn a_merge_has_room_for_all_it_reads_up_to_the_largest() {
+        let largest = 1024 * MIB;
+        assert_eq!(needed(0, 0, largest), RESERVE);
+        assert_eq!(needed(8 * MIB, 100 * MIB, largest), RESERVE + 116 * MIB);
+        assert_eq!(needed(0, u64::MAX / 2, largest), RESERVE + largest);
+    }
+}

@@ -1,0 +1,93 @@
+//! The engines' key layout. A record's key begins with its partition, and a hint's with its target
+//! node, so each of those is one range.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use quorate_core::dynamo::key::{Key, Partition};
+use quorate_core::dynamo::node_id::NodeId;
+use quorate_core::wire::backup::StoredItem;
+
+use super::{Entry, KeySource};
+
+/// Ends the node name in a hint's key. No name contains this byte.
+const NAME_ENDS: u8 = 0;
+
+pub(super) type Range = (Bound<Vec<u8>>, Bound<Vec<u8>>);
+
+pub(super) fn of_record(partition: Partition, key: &Key) -> Vec<u8> {
+    [partition.number().to_be_bytes().as_slice(), key.as_bytes()].concat()
+}
+
+pub(super) fn of_hint(target: &NodeId, key: &Key) -> Vec<u8> {
+    [named(target), of_record(key.hash().partition(), key)].concat()
+}
+
+fn named(target: &NodeId) -> Vec<u8> {
+    [target.as_str().as_bytes(), &[NAME_ENDS]].concat()
+}
+
+/// The range of a source with this prefix and after this key, and the length of each key's header.
+/// `None` if the key is past the prefix.
+pub(super) fn of_source(
+    source: &KeySource,
+    prefix: &[u8],
+    after: Option<&Key>,
+) -> Option<(Range, usize)> {
+    let (name, partition) = match source {
+        KeySource::Records(partition) => (Vec::new(), partition),
+        KeySource::Hints(target, partition) => (named(target), partition),
+    };
+    let stored = |key: &[u8]| [&name[..], &partition.number().to_be_bytes(), key].concat();
+    let after = after
+        .map(|key| &key.as_bytes()[..])
+        .filter(|key| *key >= prefix);
+    let range = || within(stored(prefix), after.map(stored));
+    let is_within = after.is_none_or(|key| key.starts_with(prefix));
+    is_within.then(|| (range(), name.len() + size_of::<u16>()))
+}
+
+/// The hints for a node, after this key.
+pub(super) fn hints(target: &NodeId, after: Option<&Key>) -> Range {
+    within(named(target), after.map(|key| of_hint(target, key)))
+}
+
+/// The hints for the nodes that come after this one by name.
+pub(super) fn hints_behind(target: Option<&NodeId>) -> Range {
+    let from = target.map_or(Bound::Unbounded, |target| hints(target, None).1);
+    (from, Bound::Unbounded)
+}
+
+/// The range of keys with this prefix, after the given key.
+fn within(front: Vec<u8>, after: Option<Vec<u8>>) -> Range {
+    let mut end = front.clone();
+    while end.pop_if(|byte| *byte == u8::MAX).is_some() {}
+    if let Some(last) = end.last_mut() {
+        *last += 1;
+    }
+    let from = after.map_or(Bound::Included(front), Bound::Excluded);
+    (from, Bound::Excluded(end))
+}
+
+/// Decodes a hint's stored key into its target node and entry; `None` if the key is malformed.
+pub(super) fn hint(stored: &[u8], hint: Bytes) -> Option<(NodeId, Entry)> {
+    let end = stored.iter().position(|byte| *byte == NAME_ENDS)?;
+    let (name, key) = stored.split_at_checked(end)?;
+    let target = NodeId::new(std::str::from_utf8(name).ok()?).ok()?;
+    let key = Bytes::copy_from_slice(key.get(1 + size_of::<u16>()..)?);
+    Some((target, (Key::new(key).ok()?, hint)))
+}
+
+/// A record as an item of a snapshot; `None` if its stored key is in no partition, like those of an
+/// index that some releases kept.
+pub(super) fn record_item(stored: &[u8], record: Bytes) -> Option<StoredItem> {
+    let (partition, key) = stored.split_first_chunk()?;
+    Partition::new(u16::from_be_bytes(*partition))?;
+    Some(StoredItem::Record(Bytes::copy_from_slice(key), record))
+}
+
+/// A hint as an item of a snapshot; `None` if its stored key is malformed.
+pub(super) fn hint_item(stored: &[u8], record: Bytes) -> Option<StoredItem> {
+    let (target, (key, record)) = hint(stored, record)?;
+    Some(StoredItem::Hint(target, key.as_bytes().clone(), record))
+}

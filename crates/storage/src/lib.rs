@@ -1,0 +1,37 @@
+//! Storage: the `Engine` trait, its two implementations, and the data directory. All calls block,
+//! and nothing here depends on actors.
+//!
+//! An engine can change freely while `conformance.rs` passes and the stored directories in
+//! `tests/golden` open.
+
+mod backup;
+#[cfg(test)]
+mod conformance;
+mod counts;
+mod digests;
+pub mod directory;
+mod engine;
+mod fjall;
+mod hints;
+pub mod identity;
+mod keys;
+mod memory;
+mod pages;
+mod place;
+
+pub use backup::{META_BOOTS, begin_backup, load as load_backup};
+pub use counts::{Counts, Presence};
+pub use digests::{digests_change, stored_digests};
+pub use directory::{
+    DataDirectory, DirectoryError, FormatMarker, META_ACCEPTOR, META_FOUNDING, META_RING,
+    Readmission, Restoration, Separation, SeparationError, create_empty, is_unused_cluster,
+};
+pub use engine::{
+    Disk, Engine, EngineError, EngineSnapshot, Entry, KeySource, Mutation, Space, Sync, Visitor,
+};
+pub use fjall::{FjallEngine, free_space};
+pub use hints::{HintSum, HintTally, hint_bytes};
+pub use identity::{Durability, EpochLease, Identity, IdentityError, StartState};
+pub use memory::MemoryEngine;
+pub use pages::BoundedPage;
+pub use place::Place;

@@ -1,0 +1,153 @@
+//! An engine that forgets everything when it is dropped: for tests, and for caches that need no
+//! disk.
+
+use std::collections::BTreeMap;
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use bytes::Bytes;
+use quorate_core::dynamo::key::{Key, Partition};
+use quorate_core::dynamo::node_id::NodeId;
+use quorate_core::wire::backup::StoredItem;
+
+use super::{Engine, EngineError, EngineSnapshot, Entry, KeySource, Mutation, Sync, Visitor, keys};
+
+/// Records in memory.
+#[derive(Debug, Default)]
+pub struct MemoryEngine {
+    held: RwLock<Held>,
+}
+
+#[derive(Debug, Default)]
+struct Held {
+    records: Table,
+    hints: Table,
+    meta: BTreeMap<&'static str, Bytes>,
+    bytes: u64,
+}
+
+/// Entries under the keys that [`keys`] builds.
+type Table = BTreeMap<Vec<u8>, Bytes>;
+
+impl MemoryEngine {
+    fn read(&self) -> RwLockReadGuard<'_, Held> {
+        self.held.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, Held> {
+        self.held.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Held {
+    fn apply(&mut self, change: Mutation) {
+        let (table, key, record) = match change {
+            Mutation::Put(partition, key, record) => {
+                let key = keys::of_record(partition, &key);
+                (&mut self.records, key, Some(record))
+            }
+            Mutation::Remove(partition, key) => {
+                (&mut self.records, keys::of_record(partition, &key), None)
+            }
+            Mutation::PutHint(target, key, record) => {
+                (&mut self.hints, keys::of_hint(&target, &key), Some(record))
+            }
+            Mutation::RemoveHint(target, key) => {
+                (&mut self.hints, keys::of_hint(&target, &key), None)
+            }
+            Mutation::Meta(name, value) => {
+                self.meta.insert(name, value);
+                return;
+            }
+        };
+        let length = key.len();
+        let size = |record: &Bytes| (length + record.len()) as u64;
+        self.bytes += record.as_ref().map_or(0, size);
+        let before = match record {
+            Some(record) => table.insert(key, record),
+            None => table.remove(&key),
+        };
+        self.bytes -= before.as_ref().map_or(0, size);
+    }
+}
+
+impl Engine for MemoryEngine {
+    fn get(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError> {
+        let record = keys::of_record(partition, key);
+        Ok(self.read().records.get(&record).cloned())
+    }
+
+    fn scan(
+        &self,
+        source: &KeySource,
+        prefix: &[u8],
+        after: Option<&Key>,
+        visit: Visitor<'_>,
+    ) -> Result<(), EngineError> {
+        let held = self.read();
+        let table = match source {
+            KeySource::Records(_) => &held.records,
+            KeySource::Hints(..) => &held.hints,
+        };
+        if let Some((range, front)) = keys::of_source(source, prefix, after) {
+            let mut entries = table.range(range);
+            entries.all(|(key, record)| visit(key.split_at(front).1, record));
+        }
+        Ok(())
+    }
+
+    fn hint(&self, target: &NodeId, key: &Key) -> Result<Option<Bytes>, EngineError> {
+        Ok(self.read().hints.get(&keys::of_hint(target, key)).cloned())
+    }
+
+    fn hints(
+        &self,
+        target: &NodeId,
+        after: Option<&Key>,
+        limit: usize,
+    ) -> Result<Vec<Entry>, EngineError> {
+        let held = self.read();
+        let range = held.hints.range(keys::hints(target, after)).take(limit);
+        let entries = range.filter_map(|(key, hint)| keys::hint(key, hint.clone()));
+        Ok(entries.map(|(_, entry)| entry).collect())
+    }
+
+    fn hint_targets(&self) -> Result<Vec<NodeId>, EngineError> {
+        let (held, mut found) = (self.read(), Vec::new());
+        while let Some((key, hint)) = held.hints.range(keys::hints_behind(found.last())).next() {
+            found.extend(keys::hint(key, hint.clone()).map(|(target, _)| target));
+        }
+        Ok(found)
+    }
+
+    fn meta(&self, name: &'static str) -> Result<Option<Bytes>, EngineError> {
+        Ok(self.read().meta.get(name).cloned())
+    }
+
+    fn snapshot(&self) -> Result<EngineSnapshot, EngineError> {
+        let held = self.read();
+        let notes = held.meta.iter();
+        let notes = notes.map(|(name, value)| StoredItem::Note((*name).to_owned(), value.clone()));
+        let records = held.records.iter();
+        let records = records.filter_map(|(key, record)| keys::record_item(key, record.clone()));
+        let hints = held.hints.iter();
+        let hints = hints.filter_map(|(key, record)| keys::hint_item(key, record.clone()));
+        let all: Vec<StoredItem> = notes.chain(records).chain(hints).collect();
+        Ok(Box::new(all.into_iter().map(Ok)))
+    }
+
+    fn commit(&self, changes: Vec<Mutation>, _sync: Sync) -> Result<(), EngineError> {
+        let mut held = self.write();
+        for change in changes {
+            held.apply(change);
+        }
+        Ok(())
+    }
+
+    fn sync(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    fn bytes(&self) -> u64 {
+        self.read().bytes
+    }
+}

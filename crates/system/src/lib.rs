@@ -1,0 +1,8 @@
+//! What a node and the commands need from their machine: clocks, limits of memory and files, host
+//! names, and credentials.
+
+pub mod clock;
+pub mod crash_point;
+pub mod limits;
+pub mod names;
+pub mod security;

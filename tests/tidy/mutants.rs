@@ -1,0 +1,59 @@
+//! Checks that `make mutants` can still run: each patch applies, and names tests that exist.
+
+use std::path::Path;
+use std::process::Command;
+
+use super::source::{self, Source};
+
+fn faults(patch: &str, text: &str, sources: &[Source]) -> Vec<String> {
+    let mut out = Vec::new();
+    let mut git = Command::new("git");
+    let git = git.args(["apply", "--check", patch]);
+    let applied = git
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .output()
+        .unwrap();
+    if !applied.status.success() {
+        out.push(format!(
+            "{patch} no longer applies: make it again with git diff -U1"
+        ));
+    }
+    let tests = text.lines().filter(|line| line.starts_with("Caught by: "));
+    let names: Vec<&str> = tests
+        .filter_map(|line| line.rsplit([':', ' ']).next())
+        .collect();
+    if names.is_empty() {
+        out.push(format!("{patch} names no test"));
+    }
+    for name in names {
+        let function = format!("fn {name}(");
+        if !sources
+            .iter()
+            .any(|source| source.tests().contains(&function))
+        {
+            out.push(format!("{patch}: there is no test {name}"));
+        }
+    }
+    out
+}
+
+#[test]
+fn every_mutant_applies_and_names_its_tests() {
+    let (root, sources) = (Path::new(env!("CARGO_MANIFEST_DIR")), source::all());
+    let mut patches = ["crates", "tests"]
+        .map(|dir| source::files(root, dir))
+        .concat();
+    patches.retain(|path| path.contains("/mutants/"));
+    assert!(!patches.is_empty());
+    let found = (patches.iter()).flat_map(|patch| faults(patch, &source::read(patch), &sources));
+    super::none(&found.collect::<Vec<_>>());
+}
+
+#[test]
+fn a_stale_mutant_is_found() {
+    let text = "Caught by: quorate lib gone::test\n\n--- a/src/lib.rs\n+++ b/src/lib.rs\n\
+        @@ -1,2 +1,2 @@\n-no such line\n+another\n nor this\n";
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, text).unwrap();
+    assert_eq!(faults(file.path().to_str().unwrap(), text, &[]).len(), 2);
+}
