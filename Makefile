@@ -101,15 +101,14 @@ faults: rust
 MINUTES = 30
 NEMESIS = kill,pause,partition,split,wipe,clock,join,leave,replace,forget,reshape,kill-during-write,kill-during-move,partition-during-move
 soak: tools
-	cargo test --features extra --test model forgets
-	cargo test --features extra --lib simulation
+	SOAK=1 ALL_SEEDS=1 cargo test -p quorate-core -p quorate-check -- --include-ignored
 	cargo build --release
 	./target/release/quorate verify --nodes 5 --minutes $(MINUTES) \
 		--nemesis $(NEMESIS) $(if $(SEED),--seed $(SEED))
 
-# Do the tests notice? One fault of logic after the other; more than five minutes after the build.
+# Do the tests notice? One fault of logic after the other; about half an hour.
 mutants: tools
-	cargo test --features mutants --test mutants
+	tests/mutants.sh
 
 # Whether docker/Dockerfile compiles Quorate, without network; some ten minutes.
 image: tools
@@ -127,11 +126,12 @@ first-steps:
 # Type-checks the program for macOS on any system; it links and runs nothing. The two settings
 # skip the build scripts that need a C compiler for macOS. Each is named by its crate's `links` key.
 MACOS = aarch64-apple-darwin
+RING = ring_core_$(subst .,_,$(lastword $(subst @, ,$(shell cargo pkgid ring))))_
 check-macos:
 	rustup target add $(MACOS)
 	cargo check --locked --target $(MACOS) \
 		--config 'target.$(MACOS).mimalloc.rustc-cfg=[]' \
-		--config 'target.$(MACOS).ring_core_0_17_14_.rustc-cfg=[]'
+		--config 'target.$(MACOS).$(RING).rustc-cfg=[]'
 
 # Checks the licences and sources of all dependencies. Add `advisories` to CHECKS on a machine that
 # can download the RustSec database.

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs the last commit with cargo, from a git address and from the packaged crate, and uses each
-# program after its sources are gone. Flags go to `cargo install`. The packaged crate needs Perl.
+# Installs the last commit with cargo, from a git address and from the packaged crates, and uses each
+# program after its sources are gone. Flags go to `cargo install`. The packaged crates need Perl.
 #
 #   packaging/test-install.sh [--debug]
 set -eu
@@ -11,12 +11,18 @@ export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$work/target}"
 cd "$work"
 
 git clone -q "$project" clone
-cargo install --quiet --locked --git "file://$work/clone" --root from-git "$@"
-cargo package --quiet --no-verify --manifest-path clone/Cargo.toml --target-dir packed
-mkdir crate
-tar -xf packed/package/quorate-*.crate -C crate --strip-components 1
-cargo install --quiet --locked --path crate --root from-crate "$@"
-rm -rf clone crate packed
+cargo install --quiet --locked --git "file://$work/clone" --root from-git quorate "$@"
+cargo package --quiet --workspace --no-verify --exclude-lockfile --manifest-path clone/Cargo.toml --target-dir packed
+# No registry has the crates, so each unpacked one stands in for its name.
+for file in packed/package/*.crate; do
+	name=$(basename "${file%-*}")
+	mkdir -p "crates/$name"
+	tar -xf "$file" -C "crates/$name" --strip-components 1
+	[ "$name" = quorate ] || set -- "$@" --config "patch.crates-io.$name.path='$work/crates/$name'"
+done
+cp clone/Cargo.lock crates/quorate
+cargo install --quiet --path crates/quorate --root from-crate "$@"
+rm -rf clone crates packed
 
 get() {
 	curl -sf --retry 60 --retry-delay 1 --retry-all-errors "http://127.0.0.1:$1"

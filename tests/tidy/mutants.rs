@@ -26,11 +26,9 @@ fn faults(patch: &str, text: &str, sources: &[Source]) -> Vec<String> {
         out.push(format!("{patch} names no test"));
     }
     for name in names {
-        let function = format!("fn {name}(");
-        if !sources
-            .iter()
-            .any(|source| source.tests().contains(&function))
-        {
+        let heads = [format!("fn {name}("), format!("fn {name}<")];
+        let has = |source: &Source| heads.iter().any(|head| source.tests().contains(head));
+        if !sources.iter().any(has) {
             out.push(format!("{patch}: there is no test {name}"));
         }
     }

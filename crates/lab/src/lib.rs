@@ -1,7 +1,7 @@
-//! The testing tools behind `quorate dev`, `quorate bench` and `quorate verify`. They run real nodes
-//! and speak to them as any client does.
+//! The tools behind `quorate dev`, `quorate bench` and `quorate verify`, which run real nodes, and
+//! the client with which they and all other commands speak to a node.
 //!
-//! No node depends on this room. Only the JSON of reports and histories must stay compatible.
+//! No running node uses this crate. Only the JSON of reports and histories must stay compatible.
 
 pub mod bench;
 pub mod client;

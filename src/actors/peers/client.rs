@@ -267,8 +267,7 @@ impl PeerClient {
         Box::pin(exchange(call.send_body(body))).await
     }
 
-    /// Sends a batch once to a node. If it has to be posted, a stream is opened for the
-    /// next one.
+    /// Sends a batch once. If it has to be posted, a stream is opened for the next one.
     pub(super) async fn stream_once(
         &self,
         address: &str,

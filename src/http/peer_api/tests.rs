@@ -41,55 +41,26 @@ async fn every_call_shows_the_proof_the_level_and_the_cluster() {
     let proof = proof().proof().unwrap();
     let (ours, other) = ("0000000000000001", "0000000000000002");
     let all = |status| vec![status; PATHS.len()];
+    let (proof, level) = ((PROOF_HEADER, &*proof), (LEVEL_HEADER, "2"));
+    let later = [proof, (LEVEL_HEADER, "3"), (RING_LEVEL_HEADER, "4")];
+    let foreign = [proof, level, (CLUSTER_HEADER, other)];
     let rows: [(&str, Headers<'_>, u16); 8] = [
         ("nothing", &[], 401),
-        ("no proof", &[(LEVEL_HEADER, "2")], 401),
-        (
-            "wrong proof",
-            &[(PROOF_HEADER, "another"), (LEVEL_HEADER, "2")],
-            401,
-        ),
-        ("no level", &[(PROOF_HEADER, &*proof)], 426),
-        (
-            "a later release",
-            &[
-                (PROOF_HEADER, &*proof),
-                (LEVEL_HEADER, "3"),
-                (RING_LEVEL_HEADER, "4"),
-            ],
-            426,
-        ),
-        (
-            "an older release",
-            &[(PROOF_HEADER, &*proof), (LEVEL_HEADER, "1")],
-            426,
-        ),
-        (
-            "another cluster",
-            &[
-                (PROOF_HEADER, &*proof),
-                (LEVEL_HEADER, "2"),
-                (CLUSTER_HEADER, other),
-            ],
-            421,
-        ),
-        (
-            "another node that was at this address",
-            &[
-                (PROOF_HEADER, &*proof),
-                (LEVEL_HEADER, "2"),
-                (TO_HEADER, "b"),
-            ],
-            421,
-        ),
+        ("no proof", &[level], 401),
+        ("wrong proof", &[(PROOF_HEADER, "another"), level], 401),
+        ("no level", &[proof], 426),
+        ("a later release", &later, 426),
+        ("an older release", &[proof, (LEVEL_HEADER, "1")], 426),
+        ("another cluster", &foreign, 421),
+        ("another node", &[proof, level, (TO_HEADER, "b")], 421),
     ];
     for (name, headers, status) in rows {
         assert_eq!(statuses(headers, b"").await, all(status), "{name}");
     }
     let known = [
-        (PROOF_HEADER, &*proof),
+        proof,
         (RING_LEVEL_HEADER, "3"),
-        (LEVEL_HEADER, "2"),
+        level,
         (CLUSTER_HEADER, ours),
         (TO_HEADER, "a"),
     ];

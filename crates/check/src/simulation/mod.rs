@@ -215,12 +215,7 @@ fn simulate(scenario: Scenario, seed: u64) -> Simulation {
 ///
 /// `SOAK` runs fifty times as many. `SIMULATION_SEED` selects a single one, and prints its history.
 fn check_seeds(scenario: Scenario, kinds: &[u64], count: usize) -> usize {
-    let count = count
-        * if std::env::var_os("SOAK").is_some() {
-            50
-        } else {
-            1
-        };
+    let count = count * std::env::var_os("SOAK").map_or(1, |_| 50);
     let chosen = std::env::var("SIMULATION_SEED").ok();
     let seeds: Vec<u64> = match &chosen {
         Some(seed) => vec![seed.parse().expect("SIMULATION_SEED must be a number")],
@@ -229,11 +224,10 @@ fn check_seeds(scenario: Scenario, kinds: &[u64], count: usize) -> usize {
             .take(count)
             .collect(),
     };
-    let (mut ok, mut ordered, mut failed, mut first) = (0, 0, Vec::new(), None);
+    let (mut ok, mut ordered) = (0, 0);
     for &seed in &seeds {
         let Ok(run) = catch_unwind(|| simulate(scenario, seed)) else {
-            failed.push(seed);
-            continue;
+            panic!("seed {seed} panics");
         };
         for operation in run.history.operations.iter().filter(|_| chosen.is_some()) {
             eprintln!("{}", serde_json::to_string(operation).unwrap());
@@ -241,16 +235,10 @@ fn check_seeds(scenario: Scenario, kinds: &[u64], count: usize) -> usize {
         let report = check(&run.history).unwrap();
         let mut found = run.observer.violations;
         found.extend(report.violations.iter().map(ToString::to_string));
-        if !found.is_empty() {
-            failed.push(seed);
-            first.get_or_insert(format!("seed {seed}:\n{}", found.join("\n")));
-        }
+        assert!(found.is_empty(), "seed {seed}:\n{}", found.join("\n"));
         ok += report.counts.ok;
         ordered += report.counts.ordered_keys;
     }
-    let (count, first) = (failed.len(), first.unwrap_or_default());
-    failed.truncate(10);
-    assert!(count == 0, "{count} seeds fail: {failed:?}\n{first}");
     assert!(ok > 20 * seeds.len(), "only {ok} operations succeeded");
     ordered / seeds.iter().filter(|seed| *seed % 4 == CALM).count().max(1)
 }
