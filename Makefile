@@ -106,7 +106,7 @@ soak: tools
 	./target/release/quorate verify --nodes 5 --minutes $(MINUTES) \
 		--nemesis $(NEMESIS) $(if $(SEED),--seed $(SEED))
 
-# Do the tests notice? One fault of logic after the other; about half an hour.
+# Do the tests notice? One fault of logic after the other; about 25 minutes.
 mutants: tools
 	tests/mutants.sh
 

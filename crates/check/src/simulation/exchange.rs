@@ -129,6 +129,9 @@ impl Simulation {
             let then = move |it: &mut Self, answer: Result<ReadAnswer, Failure>| {
                 if let Some(found) = answer.as_ref().ok().filter(|it| it.acks.hinted == 0) {
                     it.observer.read(id, &due, &found.state);
+                    if is_redis {
+                        it.observe_redis_read(id, at.1, &found.state);
+                    }
                 }
                 end(it, Some(answer.map(Shown::Read)));
             };

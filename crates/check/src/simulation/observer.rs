@@ -1,6 +1,6 @@
 //! Checks the promises that clients cannot see being broken, by looking at the nodes' disks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::dynamo::quorum::Acks;
@@ -20,6 +20,8 @@ pub(super) struct Observer {
     last_decided: BTreeMap<u128, Duration>,
     /// The writes that owners alone have acknowledged, in order, with their keys.
     firm: Vec<(usize, u128)>,
+    /// The coordinators of deletes without a clock.
+    pub(super) deletes: BTreeSet<usize>,
     /// The broken promises, in words.
     pub(super) violations: Vec<String>,
 }
@@ -39,6 +41,14 @@ impl Observer {
     pub(super) fn read(&mut self, id: u64, due: &[u128], state: &State) {
         if let Some(missed) = due.iter().find(|request| !self.knows(state, **request)) {
             let text = format!("P4: the read {id} has missed operation {missed}");
+            self.violations.push(text);
+        }
+    }
+
+    /// P5: a delete without a clock learns from an owner what it must remove. Fallbacks cannot tell.
+    pub(super) fn read_before_write(&mut self, coordinator: usize, acks: Acks) {
+        if self.deletes.contains(&coordinator) && acks.home + acks.incoming.unwrap_or(0) == 0 {
+            let text = format!("P5: the delete of coordinator {coordinator} has heard no owner");
             self.violations.push(text);
         }
     }
@@ -88,16 +98,31 @@ impl Simulation {
         self.observer
             .firm
             .extend((acks.hinted == 0).then_some((key, request)));
-        let has_it = |node: &usize| {
-            let records = self.nodes[*node].records.iter();
-            let mut copies = records.filter(|(place, _)| place.0 == key);
-            copies.any(|(_, (state, _))| self.observer.knows(state, request))
-        };
-        let holders = (0..NAMES.len()).filter(has_it).count();
+        let holders = self.holders(key, |state| self.observer.knows(state, request));
         if holders < QUORUM {
             self.observer.violations.push(format!(
                 "P1: operation {request} was acknowledged while it was on {holders} disks"
             ));
         }
+    }
+
+    /// On a healthy cluster, a quorum holds what a Redis read shows, so no later read shows less.
+    /// A history shows a step back only if a second read falls into the same short window.
+    pub(super) fn observe_redis_read(&mut self, id: u64, key: usize, shown: &State) {
+        let is_healthy = !self.has_faults && self.history.faults.is_empty();
+        let holders = self.holders(key, |state| state.context.covers_all(&shown.context));
+        if is_healthy && !shown.context.is_empty() && holders < QUORUM {
+            let text = format!("P4: the Redis read {id} shows what is on {holders} disks");
+            self.observer.violations.push(text);
+        }
+    }
+
+    /// How many nodes have such a state of the key on their disks.
+    fn holders(&self, key: usize, fits: impl Fn(&State) -> bool) -> usize {
+        let has_it = |node: &usize| {
+            let mut records = self.nodes[*node].records.iter();
+            records.any(|(place, (state, _))| place.0 == key && fits(state))
+        };
+        (0..NAMES.len()).filter(has_it).count()
     }
 }

@@ -15,7 +15,7 @@ use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::dynamo::quorum::Fault;
 use quorate_core::dynamo::replica_state::View;
 use quorate_core::dynamo::ring::OwnerSet;
-use quorate_core::dynamo::version::{DecideRequest, RequestId, State};
+use quorate_core::dynamo::version::{DecideRequest, RequestId, State, WriteKind};
 use quorate_core::wire::state::decode_state;
 
 use super::network::Outcome;
@@ -274,6 +274,9 @@ impl Simulation {
             is_strict,
             deadline: WRITE_TIME,
         };
+        if operation.kind == WriteKind::Delete && operation.clock.is_none() {
+            self.observer.deletes.insert(origin.number);
+        }
         let machine =
             WriteMachine::start(operation, settings, &self.knowledge(origin), &mut commands);
         self.requests[origin.number] = Some(Request::Write(Box::new(machine), Some(then)));
@@ -308,7 +311,12 @@ impl Simulation {
             WriteCommand::Read { needs_owner } => {
                 let left = origin.deadline.saturating_sub(self.now);
                 let read = self.origin((origin.node, key), origin.is_strict, left);
-                let then = move |it: &mut Self, found| it.on_write(origin, WriteEvent::Read(found));
+                let then = move |it: &mut Self, found: Result<ReadAnswer, Failure>| {
+                    if let Ok(found) = &found {
+                        it.observer.read_before_write(origin.number, found.acks);
+                    }
+                    it.on_write(origin, WriteEvent::Read(found));
+                };
                 let least = QUORUM;
                 self.start_read(
                     read,
