@@ -23,19 +23,22 @@ test("require() and import share their classes wherever Node.js can require ES m
   expect(run(code)).toBe("true");
 });
 
-test("the command of the README installs a working client from a folder that was never built", async () => {
+test.each(["npm install", "pnpm add"])("the README's `%s` gets a working client from unbuilt sources", async (tool) => {
   const root = mkdtempSync(join(tmpdir(), "quorate-install-"));
   onTestFinished(() => rmSync(root, { recursive: true }));
   const filter = (path: string) => !["dist", "node_modules"].includes(path);
   cpSync(".", join(root, "clients/typescript"), { recursive: true, filter });
+  const commit = "git init -q && git add . && git -c user.name=test -c user.email=test@example.com commit -qm client";
+  execFileSync("sh", ["-c", commit], { cwd: root });
   const cwd = join(root, "project");
   mkdirSync(cwd);
   writeFileSync(join(cwd, "package.json"), "{}");
   // `npm test` passes its own flags on in these variables.
   const env = { ...process.env, npm_config_ignore_scripts: "false", npm_config_audit: "false" };
-  const [install] = readFileSync("README.md", "utf8").match(/^npm install [^#]*/m)!;
+  const [, line] = readFileSync("README.md", "utf8").match(new RegExp(`^(${tool} .*?) +# `, "m"))!;
+  const install = line!.replace("…", root).replace("URL", `file://${root}`).replace(/^pnpm/, "npx -y pnpm@10.34.10");
   const use = `node -p 'typeof require("quorate").Client' && node -e 'import("quorate")'`;
-  const script = `${install.replace("…", root)} >&2 && rm -r ../clients && ${use}`;
+  const script = `${install} >&2 && rm -rf ../clients ../.git && ${use}`;
   const { stdout } = await promisify(execFile)("sh", ["-c", script], { cwd, env });
   expect(stdout).toBe("function\n");
 }, 180_000);
