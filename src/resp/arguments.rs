@@ -12,7 +12,7 @@ use crate::dynamo::version::{
 };
 use crate::limits::LONGEST_TTL;
 use crate::script::string;
-use crate::script::text::whole_number;
+use crate::script::text::{stored_name, whole_number};
 
 /// A result, or the error to answer.
 pub(super) type Parsed<T> = Result<T, RespReply>;
@@ -106,6 +106,19 @@ impl Translated {
         answer: impl FnOnce(Option<KeyContent>) -> Parsed<RespReply> + 'static,
     ) -> Self {
         Self::new(KeyCommand::Read, |returned| answer(content(returned)?))
+    }
+
+    /// A read that needs no other members or fields than those that a client has named.
+    pub(super) fn read_entries(
+        names: &[Bytes],
+        answer: impl FnOnce(Option<KeyContent>) -> Parsed<RespReply> + 'static,
+    ) -> Self {
+        let names = names.iter().map(|name| stored_name(name)).collect();
+        let command = KeyCommand::ReadEntries(names);
+        Self {
+            command,
+            ..Self::read(answer)
+        }
     }
 }
 

@@ -60,7 +60,7 @@ impl Database {
 
     /// Runs commands on a key together. While the node is full, they wait.
     pub(super) async fn run(&self, key: &[u8], commands: Vec<KeyCommand>) -> Parsed<Vec<Returned>> {
-        let only_reads = commands.iter().all(|command| *command == KeyCommand::Read);
+        let only_reads = commands.iter().all(KeyCommand::is_read);
         let key = self.key(
             key,
             if only_reads {
@@ -80,11 +80,12 @@ impl Database {
         let mut until = Instant::now() + PATIENCE;
         loop {
             let outcome = if only_reads {
-                self.read(key.clone(), commands.len(), until).await
+                self.read(key.clone(), &commands, until).await
             } else {
                 self.write(key.clone(), &commands).await
             };
-            let size = |results: &Vec<Returned>| results.first().map_or(0, Returned::size);
+            let size =
+                |results: &Vec<Returned>| results.iter().map(Returned::size).max().unwrap_or(0);
             if let Some(collection) = collection.filter(|_| only_reads)
                 && !collection.try_add(outcome.as_ref().map_or(0, size))
                 && outcome.is_ok()
@@ -101,7 +102,12 @@ impl Database {
         }
     }
 
-    async fn read(&self, key: Key, times: usize, until: Instant) -> Result<Vec<Returned>, Failure> {
+    async fn read(
+        &self,
+        key: Key,
+        reads: &[KeyCommand],
+        until: Instant,
+    ) -> Result<Vec<Returned>, Failure> {
         // The node holds back only large records, but many small ones make a large answer too.
         let answers = &self.node.traffic().answers;
         if self
@@ -114,12 +120,21 @@ impl Database {
         }
         let options = self.options();
         let found = self.node.read(Read { key, options }).await?;
-        let found = Returned::Content(content(&found.state));
-        // A transaction may read one large value many thousand times.
-        let fitting = (MAX_REPLY_BYTES / found.size() + 1).max(MAX_REPLY_VALUES);
-        let mut results = vec![found; times.min(fitting)];
-        results.resize(times, Returned::Refused(CommandError::TooMuchReturned));
-        Ok(results)
+        let (found, mut bytes) = (content(&found.state), 0);
+        let results = reads.iter().enumerate().map(|(at, read)| {
+            // A transaction may read one large value many thousand times.
+            if bytes > MAX_REPLY_BYTES && at >= MAX_REPLY_VALUES {
+                return Returned::Refused(CommandError::TooMuchReturned);
+            }
+            let returned = Returned::Content(if let KeyCommand::ReadEntries(names) = read {
+                found.as_ref().map(|all| all.only(names))
+            } else {
+                found.clone()
+            });
+            bytes += returned.size();
+            returned
+        });
+        Ok(results.collect())
     }
 
     /// A lone set or delete is an ordinary write, which another owner may try again.

@@ -12,8 +12,8 @@ use super::database::{Database, KEYS_AT_ONCE, UNKNOWN};
 use super::encoder::encoded_bytes;
 use super::reply::RespReply;
 use super::table::{CommandRun, RespCommand, find};
-use crate::dynamo::version::{KeyCommand, Returned};
-use crate::limits::{REDIS_BUFFER_BYTES, UNCOUNTED_BYTES};
+use crate::dynamo::version::Returned;
+use crate::limits::{REDIS_BUFFER_BYTES, UNCOUNTED_BYTES, VALUE_BYTES};
 use crate::security::tokens::Grant;
 
 /// The commands that wait for each key, with their places among the answers.
@@ -141,10 +141,16 @@ impl Database {
             return Err(RespReply::too_large());
         }
         // Unlike a read, a write cannot be repeated.
-        if translated.command == KeyCommand::Read {
+        if translated.command.is_read() {
             self.check_memory(answered.get())?;
         }
-        let record = returned.size();
+        // Some entries keep the buffer of their whole record.
+        let is_part = matches!(&returned, Returned::Content(Some(it)) if it.omitted.is_some());
+        let record = if is_part {
+            VALUE_BYTES
+        } else {
+            returned.size()
+        };
         let mut reply = (translated.answer)(returned)?;
         let bytes = encoded_bytes(&reply);
         if record >= UNCOUNTED_BYTES && bytes < record / 2 {

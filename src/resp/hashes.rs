@@ -55,7 +55,8 @@ pub(super) fn edit<'a>(of: ValueType, steps: impl Iterator<Item = (&'a Bytes, Sl
 )]
 pub(super) fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (command, names) = (asked.name, asked.rest.to_vec());
-    Ok(Translated::read(move |content| {
+    let answer = move |content: Option<KeyContent>| {
+        let length = content.as_ref().map_or(0, KeyContent::count);
         let fields = stored(content)?;
         // Decoding may copy a value, and one field may be named many thousand times.
         let mut known = BTreeMap::new();
@@ -69,12 +70,16 @@ pub(super) fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
             "hmget" => RespReply::Array(values.map(bulk_or_null).collect()),
             "hexists" => count(values.flatten().count()),
             "hstrlen" => count(values.flatten().map(|text| text.len()).sum()),
-            "hlen" => count(fields.len()),
+            "hlen" => count(length),
             "hkeys" => RespReply::Array(pairs.map(|(name, _)| name).collect()),
             "hvals" => RespReply::Array(pairs.map(|(_, text)| text).collect()),
             _ => RespReply::Map(pairs.collect()),
         })
-    }))
+    };
+    Ok(match command {
+        "hkeys" | "hvals" | "hgetall" => Translated::read(answer),
+        _ => Translated::read_entries(asked.rest, answer),
+    })
 }
 
 /// `HSET`, `HMSET` and `HSETNX`.

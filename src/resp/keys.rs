@@ -55,7 +55,7 @@ pub(super) fn expire(asked: KeyArguments<'_>) -> Parsed<Translated> {
 pub(super) fn ttl(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (now, unit) = (asked.now.ok_or(TIME_UNKNOWN)?, millis(asked.name));
     let is_relative = asked.name.ends_with("ttl");
-    Ok(Translated::read(move |content| {
+    Ok(Translated::read_entries(&[], move |content| {
         let read_at = content.as_ref().and_then(|content| content.read_at);
         let since = if is_relative {
             read_at.unwrap_or(now)
@@ -78,7 +78,7 @@ fn millis(name: &str) -> i64 {
     reason = "the signature of all translations"
 )]
 pub(super) fn type_of(_: KeyArguments<'_>) -> Parsed<Translated> {
-    Ok(Translated::read(|content| {
+    Ok(Translated::read_entries(&[], |content| {
         Ok(RespReply::Simple(type_name(content)))
     }))
 }

@@ -31,7 +31,8 @@ pub(super) fn set_reply(members: BTreeSet<Bytes>) -> RespReply {
 )]
 pub(super) fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (command, names) = (asked.name, asked.rest.to_vec());
-    Ok(Translated::read(move |content| {
+    let answer = move |content: Option<KeyContent>| {
+        let length = content.as_ref().map_or(0, KeyContent::count);
         let members = members(content)?;
         let mut found = names
             .iter()
@@ -39,10 +40,14 @@ pub(super) fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
         Ok(match command {
             "sismember" => found.next().unwrap_or(RespReply::Null),
             "smismember" => RespReply::Array(found.collect()),
-            "scard" => count(members.len()),
+            "scard" => count(length),
             _ => set_reply(members),
         })
-    }))
+    };
+    Ok(match command {
+        "smembers" => Translated::read(answer),
+        _ => Translated::read_entries(asked.rest, answer),
+    })
 }
 
 pub(super) fn sscan(asked: KeyArguments<'_>) -> Parsed<Translated> {

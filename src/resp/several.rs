@@ -74,7 +74,9 @@ pub(super) fn on_one_key(asked: KeyArguments<'_>) -> Parsed<Translated> {
     Ok(match asked.name {
         "del" | "unlink" => Translated::plain(KeyCommand::Delete),
         "mset" => Translated::ok(set(&asked.get(0))),
-        "exists" | "touch" => Translated::read(|content| Ok(count(content.iter().len()))),
+        "exists" | "touch" => {
+            Translated::read_entries(&[], |content| Ok(count(content.iter().len())))
+        }
         "mget" => Translated::read(|content| {
             let text = string(content.as_ref()).ok().flatten();
             Ok(RespReply::Array(vec![bulk_or_null(text)]))

@@ -155,6 +155,17 @@ fn a_new_cluster_begins_at_the_level_and_only_this_release_may_join_it() {
     assert!(is_marked(&cluster.nodes[2]));
 }
 
+/// The deciding owner runs these reads, and it may be of either release.
+fn read_entries_in_a_transaction(address: &str, key: &str) {
+    let mut client = RedisConnection::to(address);
+    client.ask(&["MULTI"]);
+    client.ask(&["HSET", key, "a", "1", "b", "2"]);
+    client.ask(&["HGET", key, "b"]);
+    client.ask(&["HLEN", key]);
+    let answers = client.ask(&["EXEC"]).text();
+    assert_eq!(answers, "*3\r\n:2\r\n$1\r\n2\r\n:2\r\n");
+}
+
 /// Commands with lifetimes pass between both programs, and what they wrote keeps its lifetime.
 #[test]
 fn lifetimes_of_the_latest_release_hold_during_its_upgrade_and_afterwards() {
@@ -186,6 +197,7 @@ fn lifetimes_of_the_latest_release_hold_during_its_upgrade_and_afterwards() {
             ask(at, &format!("SET n{key} 5 EX 3600 NX"));
             ask(at, &format!("HSET gone{key} user ada"));
             ask(at, &format!("PEXPIRE gone{key} 1"));
+            read_entries_in_a_transaction(&addresses[at % 3], &format!("t{key}"));
         }
         for (at, round) in (0..12).flat_map(|n| (0..=upgraded).map(move |round| (n, round))) {
             let key = format!("{round}-{at}");

@@ -46,6 +46,37 @@ fn writes_and_reads_of_one_large_value_are_all_answered() {
     }
 }
 
+/// redis-py sends every pipeline as a transaction. Together, its reads would exceed their limit if each
+/// returned the whole value.
+#[test]
+fn a_transaction_fills_reads_and_empties_a_hash_and_a_set_at_any_node() {
+    const ENTRIES: usize = 1000;
+    let (_cluster, addresses) = start_cluster(3, &[]);
+    // The commands for entry `#`, and their answers. `@` is a long prefix, and `$` the count so far.
+    let rows = [
+        ("HSET h @# #|HLEN h|EXPIRE h 900", ":1|:$|:1"),
+        ("HEXISTS h @#|TYPE h|HSTRLEN h g#", ":1|+hash|:0"),
+        ("HINCRBY h @# 0|HSETNX h @# x|HEXISTS h @#", ":#|:0|:1"),
+        ("SADD s @#|SISMEMBER s @#|SCARD s", ":1|:1|:$"),
+        ("HDEL h @#|SREM s @#|SISMEMBER s @#", ":1|:1|:0"),
+    ];
+    for ((commands, answers), address) in rows.into_iter().zip(addresses.iter().cycle()) {
+        let each = |text: &str| {
+            let text = format!("{text}|").replace('@', &"long".repeat(20));
+            let fill = |n: usize| {
+                text.replace('#', &n.to_string())
+                    .replace('$', &(n + 1).to_string())
+            };
+            (0..ENTRIES).map(fill).collect::<String>()
+        };
+        let said = crate::node::talk(address, &format!("MULTI|{}EXEC", each(commands)));
+        let (_, said) = said.rsplit_once("+QUEUED|").unwrap();
+        let expected = format!("*{}|{}", 3 * ENTRIES, each(answers));
+        assert!(said == expected, "{commands}: {said:.200}");
+    }
+    assert_eq!(crate::node::talk(&addresses[0], "EXISTS h s"), ":0|");
+}
+
 #[test]
 fn a_client_may_send_a_long_pipeline_before_it_reads() {
     let node = RedisNode::start(&[]);

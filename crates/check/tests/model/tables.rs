@@ -340,7 +340,7 @@ impl Tables {
     }
 
     /// The change that a node's lifecycle proposes by itself. `done` says whether its own transfers
-    /// are done, and `heard` holds the nodes that have reported theirs as done.
+    /// are done, and `reported` holds the nodes that have reported theirs as done.
     pub(crate) fn wants(&mut self, node: u8, ring: u8, done: bool, reported: Bits) -> Option<u16> {
         let (done, reported) = if self.fault == Planted::RetiresUnverified {
             (true, 0b1111)

@@ -45,6 +45,7 @@ pub fn content(state: &State) -> Option<KeyContent> {
         value,
         expires,
         read_at: None,
+        omitted: None,
     })
 }
 

@@ -3,6 +3,8 @@
 
 mod content;
 #[cfg(test)]
+mod laws;
+#[cfg(test)]
 mod tests;
 pub mod text;
 
@@ -13,11 +15,14 @@ use bytes::Bytes;
 use self::content::{field_json, latest};
 use self::text::{decimal, decimal_sum, stored_field, stored_string, string_of, whole_number};
 use crate::dynamo::version::{
-    Actor, Body, Bounds, CommandError, DecideRequest, Edit, ExpiryCondition, HeldValue, ItemSlot,
-    KeyCommand, KeyContent, NewExpiry, OtherValues, Refused, RequestId, Returned, SlotEdit, State,
-    Terms, ValueChange, ValueType, WriteKind, decide,
+    Actor, Body, Bounds, CommandError, DecideRequest, Edit, EntriesAside, ExpiryCondition,
+    HeldValue, ItemSlot, KeyCommand, KeyContent, NewExpiry, OtherValues, Refused, RequestId,
+    Returned, SlotEdit, State, Terms, ValueChange, ValueType, WriteKind, decide,
 };
 use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
+
+/// For fewer commands, setting entries aside costs more than it saves.
+const MANY_COMMANDS: usize = 3;
 
 type Outcome<T> = Result<T, CommandError>;
 
@@ -40,22 +45,37 @@ pub struct Script<'a> {
 impl Script<'_> {
     /// Runs the commands in order, all at the same time. One that is refused changes nothing, and stops no other.
     pub fn run(&mut self, commands: &[KeyCommand]) -> Vec<Returned> {
-        let mut bytes = 0;
-        self.bounds = self.bounds.after(&self.state);
+        let (mut bytes, mut aside) = (0, EntriesAside::default());
+        let bounds = self.bounds.after(&self.state);
         let results = commands.iter().map(|command| {
             if bytes > MAX_REPLY_BYTES {
                 return Returned::Refused(CommandError::TooMuchReturned);
             }
-            let returned = self.one(command).unwrap_or_else(Returned::Refused);
+            let is_many = commands.len() >= MANY_COMMANDS;
+            match is_many.then(|| command.entries(bounds.now)).flatten() {
+                Some(names) => aside.keep_only(&mut self.state, &names, bounds),
+                None => aside.restore(&mut self.state),
+            }
+            self.bounds = aside.narrow(bounds);
+            let mut returned = self.one(command).unwrap_or_else(Returned::Refused);
+            if let Returned::Content(Some(content)) = &mut returned {
+                content.omitted = content.omitted.map(|omitted| omitted + aside.count());
+            }
             bytes += returned.size();
             returned
         });
-        results.collect()
+        let results = results.collect();
+        aside.restore(&mut self.state);
+        self.bounds = bounds;
+        results
     }
 
     fn one(&mut self, command: &KeyCommand) -> Outcome<Returned> {
         Ok(Returned::Number(match command {
             KeyCommand::Read => return Ok(Returned::Content(self.content())),
+            KeyCommand::ReadEntries(names) => {
+                return Ok(Returned::Content(self.content().map(|all| all.only(names))));
+            }
             KeyCommand::Exchange(command) => {
                 self.check_type(None)?;
                 let before = self.content();

@@ -141,7 +141,7 @@ impl Lifecycle {
     }
 
     /// Acts on another node's check of this start. `renew` is the boot number to continue with
-    /// after a rollback, and `heard` is that node's epoch.
+    /// after a rollback, and `reported` is that node's epoch.
     fn on_verdict(
         &mut self,
         renew: Option<u64>,

@@ -29,6 +29,7 @@ use self::replicating::Replication;
 use super::{Applied, Failure, Knowledge, ReadAnswer};
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::replica_state::View;
+use crate::dynamo::ring::Level;
 use crate::dynamo::version::{Condition, KeyCommand, RequestId, WriteKind};
 
 /// The most changes of the ring that one write follows.
@@ -153,6 +154,9 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let ring = view.ring.as_ref();
         if ring.is_some_and(|ring| ring.level() < operation.level()) {
             return self.fail(Failure::MemberTooOld(self.node.holding_level_back()));
+        }
+        if view.level() < Level::Lifetimes {
+            operation.widen_reads();
         }
         if let Some(ring) = ring.filter(|ring| operation.needs_time(ring)) {
             let Some(now) = self.node.cluster_time() else {

@@ -290,6 +290,14 @@ fn check_number(name: &[u8], values: &[FieldValue<'_>]) -> Result<(), Unfit> {
 /// The number of members and fields, and an upper bound for their bytes as JSON. So a value within
 /// the limits fits into one line of an import.
 fn size(entries: &Entries) -> (usize, usize) {
+    let slots = entries.items.chunk_by(|a, b| a.slot == b.slot);
+    slots.fold((0, 2), |(count, bytes), items| {
+        (count + 1, bytes + slot_bytes(items))
+    })
+}
+
+/// An upper bound for the bytes of one member or field as JSON.
+pub(super) fn slot_bytes(items: &[Item]) -> usize {
     let escaped = |byte: &u8| match byte {
         0..0x20 => 6,
         b'"' | b'\\' => 2,
@@ -299,14 +307,8 @@ fn size(entries: &Entries) -> (usize, usize) {
         Content::Value(json) => json.len(),
         Content::Share(_) => 0,
     };
-    let slots = entries.items.chunk_by(|a, b| a.slot == b.slot);
-    slots.fold((0, 2), |(count, bytes), items| {
-        let name = items.iter().take(1).flat_map(|item| &item.slot.name);
-        let has_sum = items.iter().any(|item| item.offset().is_some());
-        let values = items.iter().map(content).sum::<usize>() + NUMBER_BYTES * usize::from(has_sum);
-        (
-            count + 1,
-            bytes + name.map(escaped).sum::<usize>() + values + 4,
-        )
-    })
+    let name = items.iter().take(1).flat_map(|item| &item.slot.name);
+    let has_sum = items.iter().any(|item| item.offset().is_some());
+    let values = items.iter().map(content).sum::<usize>() + NUMBER_BYTES * usize::from(has_sum);
+    name.map(escaped).sum::<usize>() + values + 4
 }

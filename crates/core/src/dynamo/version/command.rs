@@ -1,6 +1,8 @@
 //! Commands on one key whose effect and answer depend on its value, as Redis clients send them. A
 //! list of them is decided together, at the deciding owner; `script` runs it.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +14,8 @@ use super::{Edit, Unfit};
 pub enum KeyCommand {
     /// Returns what the key holds.
     Read,
+    /// The same, but of a set or a map it needs only the entries with these names.
+    ReadEntries(Vec<Bytes>),
     /// Returns the string that the key holds, and runs the command unless it holds another type.
     Exchange(Box<KeyCommand>),
     /// Replaces every value by a string. Returns 1 if it did.
@@ -76,6 +80,9 @@ pub struct KeyContent {
     /// If it expires and a commit has read it: the time of that commit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_at: Option<u64>,
+    /// How many more members or fields there are, if a read has asked for only some.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub omitted: Option<usize>,
 }
 
 /// The value of a [`KeyContent`].
@@ -121,13 +128,40 @@ pub enum CommandError {
 }
 
 impl KeyCommand {
+    /// Whether it changes nothing, whatever its key holds.
+    #[must_use]
+    pub fn is_read(&self) -> bool {
+        matches!(self, Self::Read | Self::ReadEntries(_))
+    }
+
+    /// The members or fields that it needs of a set or a map at `now`; `None` if it needs all.
+    #[must_use]
+    pub fn entries(&self, now: u64) -> Option<Vec<&Bytes>> {
+        Some(match self {
+            Self::Read | Self::Restore(_) | Self::Delete => return None,
+            Self::Set { exists, .. } if *exists != Some(false) => return None,
+            Self::Expire(..) | Self::ExpireIn(..) if self.deletes(now) => return None,
+            Self::ReadEntries(names) => names.iter().collect(),
+            Self::Add(name, _) | Self::AddDecimal(name, _) => name.iter().collect(),
+            Self::Edit(edit) | Self::EditIfNew(edit) => {
+                edit.steps.iter().map(|(name, _)| name).collect()
+            }
+            Self::Exchange(_)
+            | Self::Set { .. }
+            | Self::Expire(..)
+            | Self::ExpireIn(..)
+            | Self::Splice(..) => Vec::new(),
+        })
+    }
+
     /// Whether its result tells the key's value.
     #[must_use]
     pub fn reveals(&self) -> bool {
-        matches!(
-            self,
-            Self::Read | Self::Exchange(_) | Self::Add(..) | Self::AddDecimal(..)
-        )
+        self.is_read()
+            || matches!(
+                self,
+                Self::Exchange(_) | Self::Add(..) | Self::AddDecimal(..)
+            )
     }
 
     /// Whether it names a moment.
@@ -175,6 +209,7 @@ impl KeyCommand {
     pub fn size(&self) -> usize {
         64 + match self {
             Self::Read | Self::Delete | Self::Expire(..) | Self::ExpireIn(..) => 0,
+            Self::ReadEntries(names) => names.iter().map(|name| 32 + name.len()).sum(),
             Self::Exchange(command) => command.size(),
             Self::Set { value, .. } | Self::Splice(_, value) => value.len(),
             Self::Restore(content) => content.size(),
@@ -185,6 +220,40 @@ impl KeyCommand {
 }
 
 impl KeyContent {
+    /// The same with only the members or fields of these names.
+    #[must_use]
+    pub fn only(&self, names: &[Bytes]) -> Self {
+        fn named<T: Clone>(all: &[T], names: &[Bytes], name: fn(&T) -> &Bytes) -> Vec<T> {
+            let place = |wanted| all.binary_search_by_key(&wanted, name).ok();
+            let places: BTreeSet<usize> = names.iter().filter_map(place).collect();
+            let found = places.into_iter().filter_map(|at| all.get(at));
+            found.cloned().collect()
+        }
+        let value = match &self.value {
+            HeldValue::Plain(..) => return self.clone(),
+            HeldValue::Set(members) => HeldValue::Set(named(members, names, |name| name)),
+            HeldValue::Map(fields) => HeldValue::Map(named(fields, names, |(name, _)| name)),
+        };
+        let part = Self {
+            value,
+            omitted: None,
+            ..*self
+        };
+        let omitted = Some(self.count() - part.count());
+        Self { omitted, ..part }
+    }
+
+    /// The number of members or fields, with the omitted ones.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.omitted.unwrap_or(0)
+            + match &self.value {
+                HeldValue::Plain(..) => 0,
+                HeldValue::Set(members) => members.len(),
+                HeldValue::Map(fields) => fields.len(),
+            }
+    }
+
     /// About how many bytes it takes.
     #[must_use]
     pub fn size(&self) -> usize {

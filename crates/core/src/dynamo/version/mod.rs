@@ -6,6 +6,7 @@
 
 #[cfg(test)]
 mod algebra;
+mod aside;
 mod bounds;
 mod change;
 mod clock;
@@ -28,6 +29,7 @@ pub(crate) mod tests;
 mod unsynced;
 mod update;
 
+pub use aside::EntriesAside;
 pub use bounds::Bounds;
 pub use change::{Edit, OtherValues, SlotEdit, Unfit, ValueChange};
 pub use clock::Clock;

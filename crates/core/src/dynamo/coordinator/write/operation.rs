@@ -102,6 +102,12 @@ impl WriteOperation {
             || ring.level() < Level::Lifetimes && self.commands.iter().any(KeyCommand::has_time)
     }
 
+    /// Makes its commands read whole values, since earlier releases know no other read.
+    pub(super) fn widen_reads(&mut self) {
+        let reads = self.commands.iter_mut().filter(|command| command.is_read());
+        reads.for_each(|read| *read = KeyCommand::Read);
+    }
+
     /// Turns the lifetime into a moment. Returns `now` if the deciding owner may count it anew.
     pub(super) fn fix_expiry(&mut self, ring: &Ring, now: u64) -> Option<u64> {
         let (expires, is_relative) = (self.expiry(ring, now), self.given_expiry().is_none());

@@ -1,0 +1,187 @@
+//! A list of commands has exactly the effect of its commands one by one, although it sets entries aside.
+
+use fastrand::Rng;
+
+use super::*;
+use crate::dynamo::fixture::seeds;
+use crate::dynamo::node_id::Incarnation;
+use crate::dynamo::version::sync;
+
+/// A node that decides commands.
+#[derive(Clone, Default)]
+struct Replica {
+    state: State,
+    own_actor: Option<Actor>,
+}
+
+impl Replica {
+    /// Calls `run` as the request `id`, on a node that opens its epochs by that number.
+    fn decide<T>(&mut self, id: u64, bounds: Bounds, run: impl FnOnce(&mut Script<'_>) -> T) -> T {
+        let now = bounds.now;
+        let mut script = Script {
+            state: std::mem::take(&mut self.state),
+            own_actor: self.own_actor,
+            open_epoch: &mut || Actor {
+                incarnation: Incarnation(id),
+                epoch: 1,
+            },
+            bounds,
+            rule: &|wanted| match id % 8 {
+                0 => Some(wanted.unwrap_or(now + 400).min(now + 900)),
+                _ => wanted,
+            },
+            request: RequestId {
+                id: id.into(),
+                fingerprint: 0,
+            },
+        };
+        let result = run(&mut script);
+        (self.state, self.own_actor) = (script.state, script.own_actor);
+        result
+    }
+}
+
+fn one_by_one(script: &mut Script<'_>, commands: &[KeyCommand]) -> Vec<Returned> {
+    script.bounds = script.bounds.after(&script.state);
+    let results = commands.iter().map(|command| script.one(command));
+    (results.map(|result| result.unwrap_or_else(Returned::Refused))).collect()
+}
+
+fn name(random: &mut Rng, names: u8) -> Bytes {
+    format!("f{}", random.u8(..names)).into()
+}
+
+/// Mostly a command on the entries of a value of this type.
+fn command(random: &mut Rng, mut of: ValueType, names: u8) -> KeyCommand {
+    if random.u8(..60) == 0 {
+        of = [ValueType::Set, ValueType::Map][random.usize(..2)];
+    }
+    let is_map = of == ValueType::Map;
+    let json = ["7", "\"8\"", "\"a longer text\""][random.usize(..3)];
+    let put = SlotEdit::Put(if is_map { json } else { "" }.into());
+    let mut edit = |step: &SlotEdit| {
+        let steps = (0..random.u8(1..4)).map(|_| (name(random, names), step.clone()));
+        Edit::of(of, steps.collect()).unwrap()
+    };
+    let (puts, removals) = (edit(&put), edit(&SlotEdit::Remove));
+    let set = KeyCommand::Set {
+        value: "5".into(),
+        exists: [None, Some(false), Some(true)][random.usize(..3)],
+        expiry: NewExpiry::Keep,
+    };
+    let always = ExpiryCondition::default();
+    match random.u8(..200) {
+        0 => KeyCommand::Delete,
+        1 => set,
+        2 => KeyCommand::Exchange(Box::new(set)),
+        3 => KeyCommand::Add(None, 1),
+        4 => KeyCommand::Splice(None, "!".into()),
+        5 => KeyCommand::Expire(random.bool().then_some(1), always),
+        6..10 => KeyCommand::Read,
+        10..18 => KeyCommand::ExpireIn(random.u64(..12) * 100, always),
+        18..40 => KeyCommand::ReadEntries((0..3).map(|_| name(random, names)).collect()),
+        40..50 => KeyCommand::EditIfNew(puts),
+        50..85 => KeyCommand::Edit(removals),
+        85..90 if is_map => KeyCommand::AddDecimal(Some(name(random, names)), "0.5".into()),
+        90..160 if is_map => KeyCommand::Add(Some(name(random, names)), random.i64(-5..5)),
+        _ => KeyCommand::Edit(puts),
+    }
+}
+
+/// The time of a node that is mostly right, and limits that are often reached.
+fn bounds(random: &mut Rng, time: u64) -> Bounds {
+    let now = match random.u8(..40) {
+        0 => 0,
+        1 => time + 700,
+        2 => time - 700,
+        _ => time,
+    };
+    Bounds {
+        now,
+        written: if now == 0 { time } else { now },
+        entries: random.usize(3..80),
+        entry_bytes: random.usize(40..1200),
+        ..Bounds::NONE
+    }
+}
+
+#[test]
+fn a_list_of_commands_equals_its_commands_one_by_one_on_replicas_that_drift_apart() {
+    let mut large = 0;
+    for seed in seeds(640) {
+        let random = &mut Rng::with_seed(seed);
+        let of = [ValueType::Set, ValueType::Map, ValueType::Map][random.usize(..3)];
+        let (names, mut time) = (random.u8(2..60), 1000);
+        let mut replicas = [(); 2].map(|()| Replica::default());
+        for id in 1..20 {
+            time += random.u64(..300);
+            replicas.swap(0, random.usize(..2));
+            let [replica, other] = &mut replicas;
+            if random.bool() {
+                replica.state = sync(&replica.state, &other.state);
+            }
+            let commands = (0..random.u8(..30)).map(|_| command(random, of, names));
+            let commands: Vec<KeyCommand> = commands.collect();
+            let (bounds, mut plain) = (bounds(random, time), replica.clone());
+            let expected = plain.decide(id, bounds, |script| one_by_one(script, &commands));
+            let returned = replica.decide(id, bounds, |script| script.run(&commands));
+            assert_eq!(returned, expected, "seed {seed}, request {id}");
+            assert_eq!(replica.state, plain.state, "seed {seed}, request {id}");
+            large += u64::from(plain.state.entries.items.len() > 10);
+        }
+    }
+    assert!(
+        large > 4 * seeds(640).end,
+        "only {large} records were large"
+    );
+}
+
+const NOW: Bounds = Bounds {
+    now: 9,
+    written: 9,
+    ..Bounds::NONE
+};
+
+#[test]
+fn a_reset_holds_while_its_field_is_aside_and_many_other_counters_are_removed() {
+    let add = |name: &Bytes, amount| KeyCommand::Add(Some(name.clone()), amount);
+    let edit = |name: &Bytes, step| {
+        KeyCommand::Edit(Edit::of(ValueType::Map, vec![(name.clone(), step)]).unwrap())
+    };
+    let (first, reset, mut here) = ("a".into(), "z".into(), Replica::default());
+    here.decide(1, NOW, |it| it.run(&[add(&first, 1), add(&reset, 1000)]));
+    let mut there = Replica {
+        state: here.state.clone(),
+        own_actor: None,
+    };
+    there.decide(2, NOW, |it| {
+        it.run(&[edit(&reset, SlotEdit::Put("0".into()))])
+    });
+    here.decide(3, NOW, |it| it.run(&[add(&reset, 1)]));
+    here.state = sync(&here.state, &there.state);
+    let others = (0..20).map(|n| Bytes::from(format!("f{n}")));
+    let others = others.flat_map(|name| [add(&name, 1), edit(&name, SlotEdit::Remove)]);
+    let commands: Vec<KeyCommand> = others.chain([add(&reset, 0)]).collect();
+    let returned = here.decide(4, NOW, |it| it.run(&commands));
+    assert_eq!(returned.last(), Some(&Returned::Number(1)));
+}
+
+#[test]
+fn a_command_on_a_large_map_sees_only_its_field_and_one_other() {
+    let (mut replica, mut aside) = (Replica::default(), EntriesAside::default());
+    let names: Vec<Bytes> = (0..1000).map(|n| format!("f{n}").into()).collect();
+    let adds = names
+        .iter()
+        .cloned()
+        .map(|name| KeyCommand::Add(Some(name), 1));
+    let expire = KeyCommand::ExpireIn(500, ExpiryCondition::default());
+    let commands: Vec<KeyCommand> = adds.chain([expire]).collect();
+    replica.decide(1, NOW, |script| script.run(&commands));
+    let whole = replica.state.clone();
+    for name in &names {
+        aside.keep_only(&mut replica.state, &[name], NOW);
+        assert_eq!((replica.state.entries.items.len(), aside.count()), (2, 998));
+    }
+    aside.restore(&mut replica.state);
+    assert_eq!(replica.state, whole);
+}
