@@ -1,0 +1,40 @@
+#!/usr/bin/env bash
+# Transactions on one hash, on three local nodes: the time of a tenth of the commands and of all, and the
+# longest wait of another key meanwhile. A few seconds. Needs redis-tools. Fails if a command fails.
+#
+#   benches/transactions.sh PROGRAM [FIELDS [PORT]]
+set -- "$1" "${2:-10000}" "${@:3}"
+. "$(dirname "$0")/clusters.sh"
+
+# transaction NAME COUNT COMMAND...: notes the milliseconds of one MULTI. `&` in a command is the field's number.
+transaction() {
+	local began
+	{ echo MULTI && seq "$2" | sed "s/.*/$(printf '%s\\n' "${@:3}")/" && echo EXEC; } >"$work/commands"
+	began=$(date +%s%N)
+	redis-cli -p $((port + 3)) --pipe <"$work/commands" >/dev/null
+	echo $((($(date +%s%N) - began) / 1000000)) >>"$work/$1-$2"
+}
+
+start
+for round in 1 2 3 4 5; do
+	redis-benchmark -p $((port + 13)) -c 1 -n 1500 --csv INCR other | tail -n 1 | cut -d '"' -f 16 >>"$work/other" &
+	for count in $((records / 10)) "$records"; do
+		key=hash-$round-$count
+		transaction HSET "$count" "HSET $key field& value&"
+		transaction HGET "$count" "HGET $key field&"
+		transaction HINCRBY+HGET "$count" "HINCRBY $key-sums field& 1" "HGET $key-sums field&"
+		# Errors inside the reply of EXEC do not fail redis-cli.
+		for hash in "$key" "$key-sums"; do
+			[ "$(redis-cli -p $((port + 3)) HLEN "$hash")" = "$count" ] || { echo "$hash is incomplete" >&2 && exit 1; }
+		done
+	done
+	wait $!
+done
+
+echo "milliseconds; median of five rounds (least-greatest)"
+for name in HSET HGET HINCRBY+HGET; do
+	for count in $((records / 10)) "$records"; do
+		spread "$count × $name" <"$work/$name-$count"
+	done
+done
+spread "slowest INCR of another key" <"$work/other"
