@@ -42,13 +42,13 @@ impl EntriesAside {
             return self.restore(state);
         };
         self.take_all(state);
-        let named = names.iter().map(|name| ItemSlot {
+        let asked = names.iter().map(|name| ItemSlot {
             of,
             name: (*name).clone(),
         });
         // An old offset stays only beside its share.
         let offset = (state.entries.offsets.iter()).map(|offset| offset.slot.clone());
-        let wanted = named.chain(offset);
+        let wanted = asked.chain(offset);
         let mut kept: Vec<_> = wanted.filter_map(|slot| self.slots.remove(&slot)).collect();
         kept.extend(self.slots.pop_first().map(|(_, stand_in)| stand_in));
         self.bytes -= kept.iter().map(|items| slot_bytes(items)).sum::<usize>();
