@@ -233,7 +233,7 @@ impl Import {
             return node.write(self.step(key, step, None)).await.map(drop);
         }
         let (key, options) = (key.clone(), self.options.clone());
-        let found = node.read(Read { key, options }).await?;
+        let found = node.read(Read::whole(key, options)).await?;
         if found.state.is_live() {
             return Err(Failure::ConditionFailed(found.state, found.acks));
         }

@@ -70,7 +70,7 @@ pub(super) fn parse(
         let call = key.clone().and_then(|key| {
             let options = options.clone();
             if is_read {
-                return Ok(KeyRequest::Read(Read { key, options }, Condition::Any));
+                return Ok(KeyRequest::Read(Read::whole(key, options), Condition::Any));
             }
             let (parts, headers) = write(item, key, id)?;
             parts.parse(&headers, options, limits)

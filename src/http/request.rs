@@ -83,7 +83,7 @@ pub(super) async fn receive(
         ..default_options(request)
     };
     let Some(kind) = kind else {
-        let (read, wanted) = (Read { key, options }, condition::of_read(headers)?);
+        let (read, wanted) = (Read::whole(key, options), condition::of_read(headers)?);
         return Ok(match query.wait.filter(|time| !time.is_zero()) {
             Some(time) => KeyRequest::Wait(read, wanted, time),
             None => KeyRequest::Read(read, wanted),

@@ -223,6 +223,7 @@ impl Shared {
             life: self.life.clone(),
             counts: self.reads.clone(),
             background: self.background.clone(),
+            operations: self.traffic.operations.clone(),
         };
         ReplicaRouter::new(view, self.quorums, shared, Box::new(connect), log)
     }

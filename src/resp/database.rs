@@ -13,7 +13,9 @@ use super::reply::RespReply;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Applied, Failure, Options, Read, Write, WriteOperation};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
-use crate::dynamo::version::{Body, CommandError, KeyCommand, NewExpiry, Returned, WriteKind};
+use crate::dynamo::version::{
+    Body, CommandError, KeyCommand, NewExpiry, Returned, Wanted, WriteKind,
+};
 use crate::limits::{
     MAX_REPLY_BYTES, MAX_REPLY_VALUES, MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES,
     UNCOUNTED_BYTES, VALUE_BYTES,
@@ -119,17 +121,30 @@ impl Database {
             room.await.or(Err(Failure::Overloaded))?;
         }
         let options = self.options();
-        let found = self.node.read(Read { key, options }).await?;
-        let (found, mut bytes) = (content(&found.state), 0);
+        let names: Option<Vec<_>> = reads.iter().map(|read| read.entries(0)).collect();
+        let names = names.map(|names| names.into_iter().flatten().cloned().collect());
+        let wanted = names.map_or(Wanted::Whole, Wanted::Entries);
+        let found = self
+            .node
+            .read(Read {
+                key,
+                wanted,
+                options,
+            })
+            .await?;
+        let (mut content, mut bytes) = (content(&found.state), 0);
+        drop(found);
         let results = reads.iter().enumerate().map(|(at, read)| {
             // A transaction may read one large value many thousand times.
             if bytes > MAX_REPLY_BYTES && at >= MAX_REPLY_VALUES {
                 return Returned::Refused(CommandError::TooMuchReturned);
             }
             let returned = Returned::Content(if let KeyCommand::ReadEntries(names) = read {
-                found.as_ref().map(|all| all.only(names))
+                content.as_ref().map(|all| all.only(names))
+            } else if at + 1 == reads.len() {
+                content.take()
             } else {
-                found.clone()
+                content.clone()
             });
             bytes += returned.size();
             returned

@@ -140,6 +140,7 @@ impl Stage {
                 life: LifePublisher::default().view(),
                 counts: ReadCounts::default(),
                 background: background(),
+                operations: crate::limits::BytePool::new(1 << 24),
             },
             Box::new(connect),
             quiet(),
@@ -313,10 +314,7 @@ pub(crate) fn options() -> Options {
 }
 
 pub(crate) fn a_read() -> Read {
-    Read {
-        key: key("k"),
-        options: options(),
-    }
+    Read::whole(key("k"), options())
 }
 
 pub(crate) fn a_write(kind: WriteKind) -> Write {

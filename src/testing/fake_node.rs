@@ -191,6 +191,7 @@ impl FakeNode {
             set,
             deadline: tokio::time::Instant::now() + PATIENCE,
             trace: None,
+            room: None,
         };
         let (key, state) = (key.clone(), encode_state(state));
         let written = self

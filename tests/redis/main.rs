@@ -9,6 +9,7 @@
 mod access;
 mod bad_input;
 mod keyspace;
+mod large;
 mod lifetimes;
 mod listener;
 mod node;

@@ -14,6 +14,8 @@ pub enum Mutation {
     Put(Partition, Key, Bytes),
     /// Removes a record.
     Remove(Partition, Key),
+    /// Sets or removes a numbered row of a large record.
+    Row(Partition, Key, u16, Option<Bytes>),
     /// Sets the hint that is kept for a node, for one key.
     PutHint(NodeId, Key, Bytes),
     /// Removes a hint.
@@ -46,8 +48,11 @@ pub enum KeySource {
 /// Receives a key and its record, and returns whether to continue.
 pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
 
-/// All that a store held at one moment between two commits: the metadata, then the records, then
-/// the hints. It must not be read further after an error.
+/// Receives a key's record, and returns the sorted numbers of the rows to read.
+pub type RowChoice<'a> = &'a mut dyn FnMut(Option<Bytes>) -> Vec<u16>;
+
+/// All that a store held at one moment between two commits: the metadata, then the whole records,
+/// then the hints. It must not be read further after an error.
 pub type EngineSnapshot = Box<dyn Iterator<Item = Result<StoredItem, EngineError>> + Send>;
 
 /// Stores records by partition and key, hints by target node and key, and metadata by name. The
@@ -58,6 +63,16 @@ pub type EngineSnapshot = Box<dyn Iterator<Item = Result<StoredItem, EngineError
 pub trait Engine: Send + std::marker::Sync + 'static {
     /// The record of a key.
     fn get(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError>;
+
+    /// Reads a record and the chosen ones of its rows as of one moment. Missing rows are left out.
+    /// Unless it `waits` for the running commit, that moment may rarely lie within the commit.
+    fn rows(
+        &self,
+        partition: Partition,
+        key: &Key,
+        waits: bool,
+        choose: RowChoice<'_>,
+    ) -> Result<Vec<Bytes>, EngineError>;
 
     /// Whether [`Engine::get`] is expected to answer from memory. This call never waits for the disk.
     fn is_cached(&self, _partition: Partition, _key: &Key) -> bool {

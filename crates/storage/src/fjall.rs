@@ -40,7 +40,9 @@ use quorate_system::limits::{MemoryBudget, lower_thread_priority};
 pub use space::free_space;
 
 use super::engine::not_a_key;
-use super::{Disk, Engine, EngineError, Entry, KeySource, Mutation, Sync, Visitor, keys};
+use super::{
+    Disk, Engine, EngineError, Entry, KeySource, Mutation, RowChoice, Sync, Visitor, keys,
+};
 
 /// Records in a directory of their own.
 pub struct FjallEngine {
@@ -91,10 +93,15 @@ impl FjallEngine {
     /// Checks the space before writing, since only then is a refused batch certainly not applied.
     fn refuse_when_full(&self, opened: &Opened, changes: &[Mutation]) -> Result<(), EngineError> {
         let grown = |c: &Mutation| match c {
-            Mutation::Put(_, key, record) | Mutation::PutHint(_, key, record) => {
+            Mutation::Put(_, key, record)
+            | Mutation::PutHint(_, key, record)
+            | Mutation::Row(_, key, _, Some(record)) => {
                 Some((key.as_bytes().len() + record.len()) as u64)
             }
-            Mutation::Remove(..) | Mutation::RemoveHint(..) | Mutation::Meta(..) => None,
+            Mutation::Remove(..)
+            | Mutation::Row(.., None)
+            | Mutation::RemoveHint(..)
+            | Mutation::Meta(..) => None,
         };
         let Some(bytes) = changes.iter().filter_map(grown).reduce(|a, b| a + b) else {
             return Ok(());
@@ -184,6 +191,16 @@ impl Engine for FjallEngine {
                 Ok(record.map(|record| copied(&record)))
             })
         })
+    }
+
+    fn rows(
+        &self,
+        partition: Partition,
+        key: &Key,
+        waits: bool,
+        choose: RowChoice<'_>,
+    ) -> Result<Vec<Bytes>, EngineError> {
+        self.with(|opened| snapshot::rows(opened, (partition, key), waits, choose))
     }
 
     fn is_cached(&self, partition: Partition, key: &Key) -> bool {

@@ -4,7 +4,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_core::dynamo::key::{Key, Partition};
+use quorate_core::dynamo::key::{Key, PARTITIONS, Partition};
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::wire::backup::StoredItem;
 
@@ -13,10 +13,39 @@ use super::{Entry, KeySource};
 /// Ends the node name in a hint's key. No name contains this byte.
 const NAME_ENDS: u8 = 0;
 
+/// Added to the partition in the key of a row.
+const FIRST_ROW: u16 = PARTITIONS;
+
 pub(super) type Range = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 pub(super) fn of_record(partition: Partition, key: &Key) -> Vec<u8> {
     [partition.number().to_be_bytes().as_slice(), key.as_bytes()].concat()
+}
+
+/// Rows lie behind all records, in the order of their records.
+pub(super) fn of_row(partition: Partition, key: &[u8], row: u16) -> Vec<u8> {
+    let mut out = Vec::with_capacity(key.len() + 8);
+    out.extend((FIRST_ROW + partition.number()).to_be_bytes());
+    // Two zeros end the key, so a zero within it is followed by a one.
+    for part in key.split_inclusive(|byte| *byte == 0) {
+        out.extend(part);
+        out.extend(part.ends_with(&[0]).then_some(1));
+    }
+    out.extend([0, 0]);
+    out.extend(row.to_be_bytes());
+    out
+}
+
+/// The ranges of all records and of all rows.
+pub(super) fn records_and_rows() -> [Range; 2] {
+    let at = |number: u16| number.to_be_bytes().to_vec();
+    let range = |from| {
+        (
+            Bound::Included(at(from)),
+            Bound::Excluded(at(from + PARTITIONS)),
+        )
+    };
+    [range(0), range(FIRST_ROW)]
 }
 
 pub(super) fn of_hint(target: &NodeId, key: &Key) -> Vec<u8> {

@@ -18,6 +18,7 @@ mod keys;
 mod memory;
 mod pages;
 mod place;
+mod rows;
 
 pub use backup::{META_BOOTS, begin_backup, load as load_backup};
 pub use counts::{Counts, Presence};
@@ -27,7 +28,8 @@ pub use directory::{
     Readmission, Restoration, Separation, SeparationError, create_empty, is_unused_cluster,
 };
 pub use engine::{
-    Disk, Engine, EngineError, EngineSnapshot, Entry, KeySource, Mutation, Space, Sync, Visitor,
+    Disk, Engine, EngineError, EngineSnapshot, Entry, KeySource, Mutation, RowChoice, Space, Sync,
+    Visitor,
 };
 pub use fjall::{FjallEngine, free_space};
 pub use hints::{HintSum, HintTally, hint_bytes};
@@ -35,3 +37,4 @@ pub use identity::{Durability, EpochLease, Identity, IdentityError, StartState};
 pub use memory::MemoryEngine;
 pub use pages::BoundedPage;
 pub use place::Place;
+pub use rows::FoundRecord;

@@ -9,7 +9,10 @@ use quorate_core::dynamo::key::{Key, Partition};
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::wire::backup::StoredItem;
 
-use super::{Engine, EngineError, EngineSnapshot, Entry, KeySource, Mutation, Sync, Visitor, keys};
+use super::{
+    Engine, EngineError, EngineSnapshot, Entry, KeySource, Mutation, RowChoice, Sync, Visitor, keys,
+};
+use crate::rows::whole_item;
 
 /// Records in memory.
 #[derive(Debug, Default)]
@@ -48,6 +51,11 @@ impl Held {
             Mutation::Remove(partition, key) => {
                 (&mut self.records, keys::of_record(partition, &key), None)
             }
+            Mutation::Row(partition, key, number, row) => (
+                &mut self.records,
+                keys::of_row(partition, key.as_bytes(), number),
+                row,
+            ),
             Mutation::PutHint(target, key, record) => {
                 (&mut self.hints, keys::of_hint(&target, &key), Some(record))
             }
@@ -74,6 +82,22 @@ impl Engine for MemoryEngine {
     fn get(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError> {
         let record = keys::of_record(partition, key);
         Ok(self.read().records.get(&record).cloned())
+    }
+
+    fn rows(
+        &self,
+        partition: Partition,
+        key: &Key,
+        _waits: bool,
+        choose: RowChoice<'_>,
+    ) -> Result<Vec<Bytes>, EngineError> {
+        let held = self.read();
+        let numbers = choose(held.records.get(&keys::of_record(partition, key)).cloned());
+        let row = |number| {
+            held.records
+                .get(&keys::of_row(partition, key.as_bytes(), number))
+        };
+        Ok(numbers.into_iter().filter_map(row).cloned().collect())
     }
 
     fn scan(
@@ -131,8 +155,13 @@ impl Engine for MemoryEngine {
         let records = records.filter_map(|(key, record)| keys::record_item(key, record.clone()));
         let hints = held.hints.iter();
         let hints = hints.filter_map(|(key, record)| keys::hint_item(key, record.clone()));
-        let all: Vec<StoredItem> = notes.chain(records).chain(hints).collect();
-        Ok(Box::new(all.into_iter().map(Ok)))
+        let [_, rows] = keys::records_and_rows();
+        let mut rows = (held.records.range(rows))
+            .map(|(key, row)| Ok((key, row.clone())))
+            .peekable();
+        let all = notes.chain(records).chain(hints);
+        let all: Vec<_> = all.map(|item| whole_item(item, &mut rows)).collect();
+        Ok(Box::new(all.into_iter()))
     }
 
     fn commit(&self, changes: Vec<Mutation>, _sync: Sync) -> Result<(), EngineError> {

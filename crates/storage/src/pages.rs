@@ -51,7 +51,7 @@ impl dyn Engine + '_ {
         if limit == 0 {
             return Ok(page);
         }
-        self.scan(&source, &[], after, &mut |key, record| {
+        self.scan_whole(&source, (&[], after), &mut |key, record| {
             match Key::new(Bytes::copy_from_slice(key)) {
                 Ok(key) => page.push((key, Bytes::copy_from_slice(record)), limit),
                 Err(_) => is_valid = false,

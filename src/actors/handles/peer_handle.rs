@@ -140,30 +140,29 @@ impl PeerHandle {
         if self.log.is_enabled(Level::Debug) {
             batch.ops.iter().for_each(|op| self.log_operation(op));
         }
-        for Op {
-            key,
-            set,
-            left,
-            trace,
-            action,
-        } in batch.ops
-        {
+        for op in batch.ops {
             let context = ReplicaContext {
                 epoch: batch.epoch,
-                set,
-                deadline: now + left,
-                trace,
+                set: op.set,
+                deadline: now + op.left,
+                trace: op.trace,
+                room: op.room,
             };
+            let Op { key, action, .. } = op;
             results.push(match action {
-                Action::Read if !reply_size.takes_reads() => Some(Err(Fault::Postponed)),
-                Action::Read if self.records.is_cold(&key, set) => {
-                    cold.push((results.len(), ReplicaRead { key, context }));
-                    Some(Err(Fault::Postponed))
-                }
-                Action::Read => {
-                    let read = ReplicaRead { key, context };
-                    let done = self.records.read(&view, &read).map(Done::Read);
-                    Some(reply_size.add(done))
+                Action::Read(_) if !reply_size.takes_reads() => Some(Err(Fault::Postponed)),
+                Action::Read(wanted) => {
+                    let read = ReplicaRead {
+                        key,
+                        wanted,
+                        context,
+                    };
+                    if self.records.is_slow(&read) {
+                        cold.push((results.len(), read));
+                        Some(Err(Fault::Postponed))
+                    } else {
+                        Some(reply_size.add(self.records.read(&view, &read).map(Done::Read)))
+                    }
                 }
                 Action::Write(state) => {
                     let write = ReplicaWrite {
@@ -223,9 +222,11 @@ impl PeerHandle {
         results: &mut [Option<Result<Done, Fault>>],
         reply_size: &mut ReplySize<'_>,
     ) {
+        let largest = reads.iter().filter_map(|(_, read)| read.context.room).max();
+        let largest = largest.unwrap_or_else(|| self.traffic.recent_record());
         let reads = stream::iter(reads)
             .map(async |(at, read)| (at, self.records.read_cold(&self.view, read).await));
-        let fitting = reply_size.room() / self.traffic.recent_record();
+        let fitting = reply_size.room() / largest.max(1);
         let mut reads = reads.buffer_unordered(fitting.clamp(1, PARALLEL_READS));
         while reply_size.takes_reads()
             && let Some((at, state)) = reads.next().await
@@ -241,7 +242,7 @@ impl PeerHandle {
     fn log_operation(&self, op: &Op) {
         let Some(trace) = &op.trace else { return };
         let action = match &op.action {
-            Action::Read => "replica-read",
+            Action::Read(_) => "replica-read",
             Action::Write(_) => "replica-write",
             Action::Decide(_) => "replica-mint",
         };
@@ -305,7 +306,7 @@ mod tests {
     use crate::actors::view::life_view::{Life, LifePublisher};
     use crate::dynamo::fixture::id;
     use crate::dynamo::ring::OwnerSet;
-    use crate::dynamo::version::{Body, State};
+    use crate::dynamo::version::{Body, State, Wanted};
     use crate::testing::fake::{key, state};
     use crate::testing::fake_node::{FakeNode, ring_of};
 
@@ -327,7 +328,8 @@ mod tests {
             set: OwnerSet::Current,
             left: Duration::from_secs(9),
             trace: None,
-            action: Action::Read,
+            room: None,
+            action: Action::Read(Wanted::Whole),
         });
         let handle = node.peer_handle();
         let free = handle.traffic.batch_replies.room();

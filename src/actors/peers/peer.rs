@@ -229,7 +229,7 @@ impl Handler<ReplicaRead> for Peer {
         let (reply, deferred) = Deferred::new();
         let queued = Queued {
             key: msg.key,
-            action: Action::Read,
+            action: Action::Read(msg.wanted),
             context: msg.context,
             reply: ReplyTo::Read(reply),
         };

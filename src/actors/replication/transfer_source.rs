@@ -7,10 +7,10 @@ use actix::prelude::{Actor, Context, Handler, Message, ResponseFuture};
 use tokio::time::timeout;
 
 use crate::actors::ring::node_context::NodeContext;
-use crate::actors::store::store_keeper::{GetDigest, Settle};
+use crate::actors::store::store_keeper::{GetDigest, Settle, record_mark};
 use crate::actors::view::background::WorkKind;
 use crate::dynamo::key::{Key, Partition};
-use crate::dynamo::merkle::{Digest, record_digest};
+use crate::dynamo::merkle::Digest;
 use crate::dynamo::quorum::Fault;
 use crate::wire::transfer::{DigestReply, PullCall, PullReply};
 
@@ -136,7 +136,7 @@ pub(crate) async fn digest(
     loop {
         let page = node.records.scan(partition, after.as_ref(), DIGEST_PAGE)?;
         for (key, state) in &page.entries {
-            digest.toggle(record_digest(key.as_bytes(), state));
+            digest.toggle(record_mark(key, state).digest);
             count += 1;
             bytes += (key.as_bytes().len() + state.len()) as u64;
         }

@@ -1,5 +1,4 @@
-//! Admits as many requests as the node allows, and starts a coordinator for each once there is memory
-//! for its record.
+//! Admits as many requests as the node allows, and starts a coordinator for each.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,7 +19,7 @@ use crate::actors::view::background::Background;
 use crate::actors::view::deferred::Deferred;
 use crate::actors::view::replica::UNBOUNDED;
 use crate::dynamo::version::{RequestId, WriteKind};
-use crate::limits::{PoolCharge, Traffic, UNCOUNTED_BYTES};
+use crate::limits::Traffic;
 use crate::metrics::operations::{Operation, OperationCounts, Outcome};
 use crate::wire::state::size_hint;
 
@@ -121,14 +120,6 @@ impl RequestPermit {
             Err(failure) => counts.ended(operation, failure.into()),
         }
     }
-}
-
-/// Waits for memory, for at most half of the time until the deadline.
-async fn await_memory(traffic: &Traffic, bytes: usize, deadline: Instant) -> Option<PoolCharge> {
-    let until = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
-    timeout_at(until, traffic.operations.reserve(bytes))
-        .await
-        .ok()
 }
 
 /// A successful answer that updates the operation counters.
@@ -236,32 +227,6 @@ impl Admission {
         }
         permit
     }
-
-    /// Starts a coordinator once there is memory for it, which it holds until its answer.
-    fn start_within_memory<T: 'static>(
-        &self,
-        deadline: Instant,
-        ends: AnswerTo<T>,
-        start: impl FnOnce(AnswerTo<T>) + 'static,
-    ) {
-        let bytes = self.in_flight.traffic().operation_bytes();
-        if bytes < UNCOUNTED_BYTES {
-            return start(ends);
-        }
-        let traffic = self.in_flight.traffic();
-        let start = |charge: Option<PoolCharge>| match charge {
-            None => ends.send(Err(Failure::Overloaded)),
-            Some(charge) => start(AnswerTo::new(move |answer| {
-                ends.send(answer);
-                drop(charge);
-            })),
-        };
-        if let charge @ Some(_) = traffic.operations.try_reserve(bytes) {
-            return start(charge);
-        }
-        let traffic = traffic.clone();
-        actix::spawn(async move { start(await_memory(&traffic, bytes, deadline).await) });
-    }
 }
 
 impl Actor for Admission {
@@ -296,9 +261,7 @@ impl Handler<Read> for Admission {
             reply.send(answer);
         });
         let router = self.router.clone();
-        self.start_within_memory(deadline, ends, move |ends| {
-            ReadCoordinator::new(router, read, deadline, ends).start();
-        });
+        ReadCoordinator::new(router, read, deadline, ends).start();
         deferred
     }
 }
@@ -338,9 +301,7 @@ impl Handler<Write> for Admission {
             reply.send(answer);
         });
         let router = self.router.clone();
-        self.start_within_memory(deadline, ends, move |ends| {
-            WriteCoordinator::new(router, write, anonymous, deadline, ends).start();
-        });
+        WriteCoordinator::new(router, write, anonymous, deadline, ends).start();
         deferred
     }
 }
@@ -353,15 +314,16 @@ impl Handler<List> for Admission {
             (self.actions.clone(), list.options.clone(), Instant::now());
         let permit = self.take_permit(Operation::List);
         let deadline = began + self.deadlines.read;
+        let until = began + self.deadlines.read / 2;
         let traffic = self.in_flight.traffic().clone();
-        let bytes = traffic.list_bytes(list.limit * usize::from(list.with_values));
+        let values = list.limit * usize::from(list.with_values);
         let listing = ListCoordinator::new(self.router.clone(), list, deadline);
         Box::pin(async move {
             let answer = match permit {
                 Ok(permit) => {
-                    let answer = match await_memory(&traffic, bytes, deadline).await {
-                        Some(_held) => listing.run().await,
-                        None => Err(Failure::Overloaded),
+                    let answer = match timeout_at(until, traffic.collect_page(values)).await {
+                        Ok(_held) => listing.run().await,
+                        Err(_elapsed) => Err(Failure::Overloaded),
                     };
                     permit.release(Operation::List, &answer, began.elapsed());
                     answer

@@ -297,10 +297,7 @@ impl ListCoordinator {
 
     async fn value(&self, key: &Key) -> Result<ReadAnswer, Failure> {
         let (reply, answer) = oneshot::channel();
-        let read = Read {
-            key: key.clone(),
-            options: self.list.options.clone(),
-        };
+        let read = Read::whole(key.clone(), self.list.options.clone());
         let read = ReadCoordinator::new(self.router.clone(), read, self.deadline, reply);
         read.at(self.list.without_time.then_some(0)).start();
         answer

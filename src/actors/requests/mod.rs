@@ -5,9 +5,11 @@
 
 pub mod action_log;
 pub mod admission;
+mod catch_up;
 pub mod handle;
 mod knowledge;
 pub mod list_coordinator;
+mod memory;
 pub mod read_coordinator;
 pub mod read_counts;
 pub mod replica_inspection;

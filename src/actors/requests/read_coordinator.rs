@@ -11,19 +11,22 @@ use bytes::Bytes;
 use slog::{debug, warn};
 use tokio::time::Instant;
 
+use crate::actors::requests::catch_up::Delivery;
 use crate::actors::requests::knowledge::RequestKnowledge;
+use crate::actors::requests::memory::OperationMemory;
 use crate::actors::requests::read_counts::Counted;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
 use crate::actors::requests::request::{AnswerTo, Failure, Read, ReadAnswer};
 use crate::actors::view::background::WorkKind;
-use crate::actors::view::replica::{ReadReply, ReplicaContext, ReplicaRead, ReplicaWrite};
+use crate::actors::view::replica::{ReadReply, ReplicaContext, ReplicaRead};
 use crate::dynamo::coordinator::{
-    ReadCommand, ReadEvent, ReadMachine, ReadPurpose, ReadSettings, ReplicaCall,
+    ReadCommand, ReadEvent, ReadMachine, ReadPurpose, ReadResult, ReadSettings, ReplicaCall,
 };
 use crate::dynamo::key::Key;
+use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::State;
-use crate::wire::state::{decode_state, encode_state};
+use crate::dynamo::version::{State, Wanted};
+use crate::wire::state::{decode_state_or_excerpt, encode_state};
 
 /// How long the repair of a stale replica may take.
 const REPAIR_TIME: Duration = Duration::from_secs(4);
@@ -33,6 +36,8 @@ pub struct ReadCoordinator {
     machine: ReadMachine,
     node: RequestKnowledge,
     key: Key,
+    wanted: Wanted,
+    memory: OperationMemory,
     purpose: ReadPurpose,
     /// The time by which values have expired, if it is not the cluster time.
     now: Option<u64>,
@@ -87,6 +92,11 @@ impl ReadCoordinator {
         Self { now, ..self }
     }
 
+    /// Uses the memory of the write that it is for.
+    pub(super) fn sharing(self, memory: OperationMemory) -> Self {
+        Self { memory, ..self }
+    }
+
     fn with(
         router: ReplicaRouter,
         read: Read,
@@ -100,6 +110,7 @@ impl ReadCoordinator {
             purpose,
             is_strict: read.options.strict,
             needed,
+            takes_excerpt: read.wanted != Wanted::Whole,
             write_quorum: node.router.write_quorum(None),
             deadline: node.since_start(deadline),
         };
@@ -108,6 +119,8 @@ impl ReadCoordinator {
             log: node.router.request_log(&read.options),
             node,
             key: read.key,
+            wanted: read.wanted,
+            memory: OperationMemory::default(),
             purpose,
             now: None,
             deadline,
@@ -126,13 +139,14 @@ impl ReadCoordinator {
         for command in commands.drain(..) {
             let router = &self.node.router;
             match command {
-                ReadCommand::Ask(call) => self.ask(call, ctx),
+                ReadCommand::Ask(call, takes_excerpt) => self.ask(call, takes_excerpt, ctx),
                 ReadCommand::Hedge => router.counts().count(Counted::Hedge),
-                ReadCommand::WriteBack(calls, state) => {
+                ReadCommand::WriteBack(calls, ReadResult { state, holder }) => {
                     router.counts().count(Counted::WriteBack);
                     let state = encode_state(&state);
                     for call in calls {
-                        self.write_back(call, state.clone(), ctx);
+                        let delivery = self.delivery(&call, holder.clone());
+                        self.write_back(call, delivery.send(state.clone()), ctx);
                     }
                 }
                 ReadCommand::Wake(at) => {
@@ -144,10 +158,10 @@ impl ReadCoordinator {
                     router.read_incoming(self.machine.view(), self.key.hash().partition());
                 }
                 ReadCommand::Answer(answer) => self.answer(answer),
-                ReadCommand::Repair(calls, state) => {
+                ReadCommand::Repair(calls, ReadResult { state, holder }) => {
                     let state = encode_state(&state);
                     for call in calls {
-                        self.repair(call, state.clone());
+                        self.repair(self.delivery(&call, holder.clone()), state.clone());
                     }
                 }
             }
@@ -164,82 +178,129 @@ impl ReadCoordinator {
             set: call.set,
             deadline: self.deadline,
             trace: Some(self.log.trace()),
+            room: Some(self.memory.room()),
         }
     }
 
-    fn ask(&self, call: ReplicaCall, ctx: &mut Context<Self>) {
-        let (key, context, asked) = (self.key.clone(), self.context(&call), Instant::now());
-        let replica = self.node.router.replica(&call.node);
-        let sent = replica.read.send(ReplicaRead { key, context });
+    fn delivery(&self, call: &ReplicaCall, holder: Option<NodeId>) -> Delivery {
+        Delivery {
+            router: self.node.router.clone(),
+            key: self.key.clone(),
+            to: call.node.clone(),
+            context: self.context(call),
+            source: holder.map(|holder| (holder, call.set)),
+        }
+    }
+
+    fn ask(&self, call: ReplicaCall, takes_excerpt: bool, ctx: &mut Context<Self>) {
+        let (sent, asked) = (self.read(&call, takes_excerpt), Instant::now());
+        let sent = self.node.router.replica(&call.node).read.send(sent);
         ctx.spawn(sent.into_actor(self).map(move |outcome, act, ctx| {
             let outcome = outcome.unwrap_or(Err(Fault::Broken));
+            if let Err(Fault::NoRoom(bytes)) = outcome {
+                return act.ask_with_room(call, (takes_excerpt, bytes), ctx);
+            }
             if outcome.is_ok() && call.node != act.machine.view().me {
                 act.node.router.replied(asked.elapsed());
             }
-            let outcome = outcome.and_then(|reply| act.decoded(&call, reply));
-            if let Err(fault) = &outcome {
-                debug!(act.log.open(), "replica did not answer";
-                    "quorate.peer" => %call.node, "quorate.fault" => ?fault);
-            }
-            act.on(ReadEvent::Replied(call, outcome), ctx);
+            act.replied(call, outcome, ctx);
         }));
+    }
+
+    fn ask_with_room(
+        &self,
+        call: ReplicaCall,
+        (takes_excerpt, bytes): (bool, u32),
+        ctx: &mut Context<Self>,
+    ) {
+        let (router, memory) = (self.node.router.clone(), self.memory.clone());
+        let (read, node) = (self.read(&call, takes_excerpt), call.node.clone());
+        let again = async move {
+            (memory.widen(router.operations(), bytes, read.context.deadline)).await?;
+            router.read_within(&node, read, &memory).await
+        };
+        ctx.spawn(
+            again
+                .into_actor(self)
+                .map(|outcome, act, ctx| act.replied(call, outcome, ctx)),
+        );
+    }
+
+    fn read(&self, call: &ReplicaCall, takes_excerpt: bool) -> ReplicaRead {
+        ReplicaRead {
+            key: self.key.clone(),
+            wanted: if takes_excerpt {
+                self.wanted.clone()
+            } else {
+                Wanted::Whole
+            },
+            context: self.context(call),
+        }
+    }
+
+    fn replied(
+        &mut self,
+        call: ReplicaCall,
+        outcome: Result<ReadReply, Fault>,
+        ctx: &mut Context<Self>,
+    ) {
+        let outcome = outcome.and_then(|reply| self.decoded(&call, reply));
+        if let Err(fault) = &outcome {
+            debug!(self.log.open(), "replica did not answer";
+                "quorate.peer" => %call.node, "quorate.fault" => ?fault);
+        }
+        self.on(ReadEvent::Replied(call, outcome), ctx);
     }
 
     fn decoded(&self, call: &ReplicaCall, reply: ReadReply) -> Result<State, Fault> {
         let Some(bytes) = reply else {
             return Ok(State::default());
         };
-        decode_state(&bytes).map_err(|error| {
+        decode_state_or_excerpt(&bytes).map_err(|error| {
             warn!(self.log.open(), "invalid record state from a replica";
                 "quorate.peer" => %call.node, "error.message" => %error);
             Fault::Broken
         })
     }
 
-    fn write_back(&self, call: ReplicaCall, state: Bytes, ctx: &mut Context<Self>) {
-        let (key, context) = (self.key.clone(), self.context(&call));
-        let replica = self.node.router.replica(&call.node);
-        let sent = replica.write.send(ReplicaWrite {
-            key,
-            state,
-            context,
-        });
+    fn write_back(
+        &self,
+        call: ReplicaCall,
+        sent: impl Future<Output = Result<(), Fault>> + 'static,
+        ctx: &mut Context<Self>,
+    ) {
         ctx.spawn(sent.into_actor(self).map(|outcome, act, ctx| {
-            let outcome = outcome.unwrap_or(Err(Fault::Broken));
             act.on(ReadEvent::WrittenBack(call, outcome), ctx);
         }));
     }
 
-    fn repair(&self, call: ReplicaCall, state: Bytes) {
+    fn repair(&self, mut delivery: Delivery, state: Bytes) {
         let router = self.node.router.clone();
         // When the queue is full, a later read or anti-entropy does the repair.
         if router.background().is_crowded(WorkKind::Repair) {
             return router.counts().count(Counted::RepairDropped);
         }
         debug!(self.log.open(), "repairing a stale replica";
-            "event.action" => "read-repair", "quorate.peer" => %call.node);
+            "event.action" => "read-repair", "quorate.peer" => %delivery.to);
         router.counts().count(Counted::Repair);
-        let (key, mut context) = (self.key.clone(), self.context(&call));
         actix::spawn(async move {
             router
                 .background()
                 .turn(WorkKind::Repair, state.len() as u64)
                 .await;
-            context.deadline = Instant::now() + REPAIR_TIME;
-            let replica = router.replica(&call.node);
-            replica.write.do_send(ReplicaWrite {
-                key,
-                state,
-                context,
-            });
+            delivery.context.deadline = Instant::now() + REPAIR_TIME;
+            let _left_to_anti_entropy = delivery.send(state).await;
         });
     }
 
-    fn answer(&mut self, answer: Result<ReadAnswer, Failure>) {
+    fn answer(&mut self, mut answer: Result<ReadAnswer, Failure>) {
         let Some(reply) = self.reply.take() else {
             return;
         };
         let is_for_client = !matches!(self.purpose, ReadPurpose::Write { .. });
+        if is_for_client || answer.is_err() {
+            self.memory.release(&mut answer);
+        }
         match (answer, self.now) {
             (Ok(found), Some(now)) => reply.send(Ok(found.without_expired(now))),
             (Ok(found), None) if is_for_client && found.state.has_expiry() => {

@@ -13,6 +13,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{OwnerSet, Ring};
 use crate::dynamo::version::State;
+use crate::dynamo::version::Wanted;
 use crate::wire::state::decode_state;
 
 /// The timeout for each replica.
@@ -62,6 +63,7 @@ impl ReplicaRouter {
                 set: set?,
                 deadline: Instant::now() + TIMEOUT,
                 trace: None,
+                room: None,
             };
             Some(self.holding(key.clone(), id.clone(), role, context))
         });
@@ -80,7 +82,11 @@ impl ReplicaRouter {
         role: Role,
         context: ReplicaContext,
     ) -> Holding {
-        let sent = self.replica(&node).read.send(ReplicaRead { key, context });
+        let sent = self.replica(&node).read.send(ReplicaRead {
+            key,
+            wanted: Wanted::Whole,
+            context,
+        });
         let reply = match timeout_at(context.deadline, sent).await {
             Ok(reply) => reply.unwrap_or(Err(Fault::Broken)),
             Err(_elapsed) => Err(Fault::TimedOut),

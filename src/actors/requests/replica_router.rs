@@ -1,29 +1,32 @@
 //! The state with which one HTTP worker coordinates requests: the ring snapshot, the address of
 //! every replica, and the default quorums.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::cell::{Cell, RefCell, RefMut};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use slog::{Logger, o};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::actors::requests::memory::OperationMemory;
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::request::Options;
 use crate::actors::view::background::Background;
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifeView;
-use crate::actors::view::replica::Replica;
+use crate::actors::view::replica::{DecideReply, ReadReply, Replica, ReplicaDecide, ReplicaRead};
 use crate::actors::view::ring_view::{RingView, View};
 use crate::dynamo::health::{Hedge, Reachability};
-use crate::dynamo::key::Partition;
+use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
+use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
+use crate::limits::BytePool;
 use crate::wire::trace::TraceId;
 
 /// One read in this many asks every owner, so that repair sees every replica in time.
@@ -52,6 +55,19 @@ pub struct RouterShared {
     pub counts: ReadCounts,
     /// Paces work that no client waits for.
     pub background: Background,
+    /// The memory for the records of operations.
+    pub operations: BytePool,
+}
+
+type CatchUpOutcome = watch::Receiver<Option<Result<(), Fault>>>;
+
+/// The replicas that one worker brings up to date with large records.
+#[derive(Debug, Default)]
+pub(super) struct CatchUps {
+    /// Each with its outcome, for all who need it.
+    pub(super) running: HashMap<(Key, NodeId), CatchUpOutcome>,
+    /// Those that wait for the replica's return.
+    pub(super) owed: HashSet<(Key, NodeId)>,
 }
 
 /// Cheap to clone; stays on its thread.
@@ -69,6 +85,7 @@ struct RouterState {
     sampling: Cell<(u64, Instant)>,
     /// Partitions that were read from their incoming owners, and the epoch of the move.
     flipped: RefCell<(u64, BTreeSet<Partition>)>,
+    catch_ups: RefCell<CatchUps>,
     log: Logger,
 }
 
@@ -99,6 +116,7 @@ impl ReplicaRouter {
             connect,
             sampling: Cell::new((ASK_ALL_EVERY, Instant::now())),
             flipped: RefCell::default(),
+            catch_ups: RefCell::default(),
             log,
         }))
     }
@@ -124,6 +142,55 @@ impl ReplicaRouter {
         let replica = Rc::new((self.0.connect)(node));
         replicas.insert(node.clone(), replica.clone());
         replica
+    }
+
+    /// Reads a replica, and again with more room if the record needs that.
+    pub(super) async fn read_within(
+        &self,
+        node: &NodeId,
+        mut read: ReplicaRead,
+        memory: &OperationMemory,
+    ) -> Result<ReadReply, Fault> {
+        loop {
+            read.context.room = Some(memory.room());
+            let reply = self.replica(node).read.send(read.clone()).await;
+            let Ok(Err(Fault::NoRoom(bytes))) = reply else {
+                return reply.unwrap_or(Err(Fault::Broken));
+            };
+            Box::pin(memory.widen(self.operations(), bytes, read.context.deadline)).await?;
+        }
+    }
+
+    /// The same for a decision.
+    pub(super) async fn decide_within(
+        &self,
+        node: &NodeId,
+        mut asked: ReplicaDecide,
+        memory: &OperationMemory,
+    ) -> Result<DecideReply, Fault> {
+        // A read of the whole record has made room for it already.
+        if asked.write.merged.iter().any(|read| !read.is_excerpt()) {
+            asked.context.room = None;
+            let reply = self.replica(node).decide.send(asked).await;
+            return reply.unwrap_or(Err(Fault::Broken));
+        }
+        loop {
+            asked.context.room = Some(memory.room());
+            let reply = self.replica(node).decide.send(asked.clone()).await;
+            let Ok(Err(Fault::NoRoom(bytes))) = reply else {
+                return reply.unwrap_or(Err(Fault::Broken));
+            };
+            Box::pin(memory.widen(self.operations(), bytes, asked.context.deadline)).await?;
+        }
+    }
+
+    pub(super) fn catch_ups(&self) -> RefMut<'_, CatchUps> {
+        self.0.catch_ups.borrow_mut()
+    }
+
+    /// The memory for the records of operations.
+    pub(super) fn operations(&self) -> &BytePool {
+        &self.0.shared.operations
     }
 
     /// Sorts nodes in the order to ask them: this node, healthy nodes by latency, slow nodes, and

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 pub use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer, WriteOperation};
 use crate::dynamo::key::Key;
 use crate::dynamo::listing::{KeyRange, Page};
-use crate::dynamo::version::{State, Unfit, ValueType};
+use crate::dynamo::version::{State, Unfit, ValueType, Wanted};
 use crate::metrics::operations::Outcome;
 use crate::wire::state::size_hint;
 use crate::wire::trace::TraceId;
@@ -35,8 +35,23 @@ pub struct Options {
 #[rtype(result = "Result<ReadAnswer, Failure>")]
 pub struct Read {
     pub key: Key,
+    /// Of a large set or map, the answer may then be an excerpt.
+    pub wanted: Wanted,
     /// The request's options.
     pub options: Options,
+}
+
+impl Read {
+    /// A read of the whole record.
+    #[must_use]
+    pub fn whole(key: Key, options: Options) -> Self {
+        let wanted = Wanted::Whole;
+        Self {
+            key,
+            wanted,
+            options,
+        }
+    }
 }
 
 /// A client's write.

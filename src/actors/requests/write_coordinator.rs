@@ -16,22 +16,24 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use self::hints::MissedWrite;
+use crate::actors::requests::catch_up::Delivery;
 use crate::actors::requests::knowledge::RequestKnowledge;
+use crate::actors::requests::memory::OperationMemory;
 use crate::actors::requests::read_coordinator::ReadCoordinator;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
 use crate::actors::requests::request::{AnswerTo, Failure, Read, Write, WriteAnswer};
-use crate::actors::view::replica::{
-    Ahead, AppliedUnsynced, ReplicaContext, ReplicaDecide, ReplicaWrite,
-};
+use crate::actors::view::replica::{Ahead, AppliedUnsynced, ReplicaContext, ReplicaDecide};
 use crate::actors::view::timely::timely;
 use crate::crash_point::CrashPoint;
 use crate::dynamo::coordinator::{
-    ReplicaTarget, WriteCommand, WriteEvent, WriteMachine, WriteSettings,
+    MissedOwner, ReplicaTarget, WriteCommand, WriteEvent, WriteMachine, WriteSettings,
 };
+use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::ring::Level;
-use crate::dynamo::version::{DecideRequest, RequestId};
+use crate::dynamo::ring::{Level, OwnerSet};
+use crate::dynamo::version::{DecideRequest, RequestId, Wanted};
 use crate::limits::SIBLINGS_WARN;
+use crate::wire::state::is_excerpt;
 use crate::wire::value::for_earlier_releases;
 
 /// Owns one client's write.
@@ -40,6 +42,9 @@ pub struct WriteCoordinator {
     node: RequestKnowledge,
     /// The key and the options.
     read: Read,
+    /// The node that was last asked to decide, and its role.
+    decider: Option<(NodeId, OwnerSet)>,
+    memory: OperationMemory,
     deadline: Instant,
     reply: Option<AnswerTo<WriteAnswer>>,
     log: RequestLog,
@@ -78,7 +83,9 @@ impl WriteCoordinator {
             machine: WriteMachine::start(operation, settings, &node, &mut commands),
             log: node.router.request_log(&options),
             node,
-            read: Read { key, options },
+            read: Read::whole(key, options),
+            decider: None,
+            memory: OperationMemory::default(),
             deadline,
             reply: Some(reply.into()),
             commands,
@@ -99,7 +106,10 @@ impl WriteCoordinator {
                     let known = async move { time.wait().await }.into_actor(self);
                     ctx.spawn(known.map(|_, act, ctx| act.on(WriteEvent::TimeAwaited, ctx)));
                 }
-                WriteCommand::Read { needs_owner } => self.read_first(needs_owner, ctx),
+                WriteCommand::Read {
+                    needs_owner,
+                    takes_excerpt,
+                } => self.read_first(needs_owner, takes_excerpt, ctx),
                 WriteCommand::Decide {
                     target,
                     epoch,
@@ -108,6 +118,7 @@ impl WriteCoordinator {
                     until,
                 } => {
                     let context = self.context(&target, epoch, until);
+                    self.decider = Some((target.node.clone(), context.set));
                     self.decide_write(target, *write, is_early, context, ctx);
                 }
                 WriteCommand::Replicate {
@@ -125,19 +136,7 @@ impl WriteCoordinator {
                     });
                 }
                 WriteCommand::Answer(answer) => self.answer(answer),
-                WriteCommand::Hint(missed) => {
-                    let (router, log) = (self.node.router.clone(), self.log.clone());
-                    let key = self.read.key.clone();
-                    actix::spawn(
-                        MissedWrite {
-                            router,
-                            key,
-                            missed,
-                            log,
-                        }
-                        .store_hint(),
-                    );
-                }
+                WriteCommand::Hint(missed) => self.hint(missed),
             }
         }
         self.commands = commands;
@@ -152,13 +151,51 @@ impl WriteCoordinator {
             set: target.set(),
             deadline: self.node.at(until),
             trace: Some(self.log.trace()),
+            room: Some(self.memory.room()),
         }
     }
 
-    fn read_first(&self, needs_owner: bool, ctx: &mut Context<Self>) {
+    fn delivery(&self, to: NodeId, context: ReplicaContext) -> Delivery {
+        Delivery {
+            router: self.node.router.clone(),
+            key: self.read.key.clone(),
+            to,
+            context,
+            source: self.decider.clone(),
+        }
+    }
+
+    fn hint(&self, missed: MissedOwner) {
+        if is_excerpt(&missed.state) {
+            let context = self.context(
+                &ReplicaTarget::home(missed.owner.clone()),
+                0,
+                Duration::ZERO,
+            );
+            actix::spawn(self.delivery(missed.owner, context).send_on_return());
+            return;
+        }
+        let (router, log) = (self.node.router.clone(), self.log.clone());
+        let key = self.read.key.clone();
+        actix::spawn(
+            MissedWrite {
+                router,
+                key,
+                missed,
+                log,
+            }
+            .store_hint(),
+        );
+    }
+
+    fn read_first(&self, needs_owner: bool, takes_excerpt: bool, ctx: &mut Context<Self>) {
         let ((sender, found), router) = (oneshot::channel(), self.node.router.clone());
-        let read = (self.read.clone(), needs_owner);
-        ReadCoordinator::for_write(router, read, self.deadline, sender).start();
+        let mut read = self.read.clone();
+        if takes_excerpt {
+            read.wanted = Wanted::Entries(Vec::new());
+        }
+        let read = ReadCoordinator::for_write(router, (read, needs_owner), self.deadline, sender);
+        read.sharing(self.memory.clone()).start();
         ctx.spawn(found.into_actor(self).map(|found, act, ctx| {
             act.on(
                 WriteEvent::Read(found.unwrap_or(Err(Failure::NotServing))),
@@ -181,16 +218,16 @@ impl WriteCoordinator {
             true if decider.node == router.view().me => Ahead::Message(ctx.address().recipient()),
             true => Ahead::Reply,
         };
-        let key = self.read.key.clone();
-        let sent = router.replica(&decider.node).decide.send(ReplicaDecide {
-            key,
+        let asked = ReplicaDecide {
+            key: self.read.key.clone(),
             write,
             context,
             ahead,
-        });
+        };
+        let sent = (router.clone(), decider.node.clone(), self.memory.clone());
+        let sent = async move { sent.0.decide_within(&sent.1, asked, &sent.2).await };
         let sent = timely(context.deadline, sent).into_actor(self);
         ctx.spawn(sent.map(move |outcome, act, ctx| {
-            let outcome = outcome.map(|sent| sent.unwrap_or(Err(Fault::Broken)));
             let outcome = outcome.unwrap_or(Err(Fault::TimedOut)).and_then(|reply| {
                 reply.decoded().map_err(|error| {
                     warn!(act.log.open(), "invalid record state from the writing owner";
@@ -214,16 +251,10 @@ impl WriteCoordinator {
         context: ReplicaContext,
         ctx: &mut Context<Self>,
     ) {
-        let (key, epoch) = (self.read.key.clone(), context.epoch);
-        let replica = self.node.router.replica(&target.node);
-        let taken = replica.write.send(ReplicaWrite {
-            key,
-            state,
-            context,
-        });
+        let epoch = context.epoch;
+        let taken = self.delivery(target.node.clone(), context).send(state);
         let taken = timeout_at(context.deadline, taken).into_actor(self);
         ctx.spawn(taken.map(move |outcome, act, ctx| {
-            let outcome = outcome.map(|taken| taken.unwrap_or(Err(Fault::Broken)));
             let outcome = outcome.unwrap_or(Err(Fault::TimedOut));
             if let Err(fault) = outcome {
                 debug!(act.log.open(), "replica write failed";
@@ -242,7 +273,8 @@ impl WriteCoordinator {
         }));
     }
 
-    fn answer(&mut self, answer: Result<WriteAnswer, Failure>) {
+    fn answer(&mut self, mut answer: Result<WriteAnswer, Failure>) {
+        self.memory.release(&mut answer);
         if let Ok(WriteAnswer { siblings, .. }) = answer {
             CrashPoint::QuorumMet.pass();
             if siblings >= SIBLINGS_WARN {

@@ -109,5 +109,6 @@ pub(crate) fn as_owner(epoch: u64, time: Duration) -> ReplicaContext {
         set: OwnerSet::Current,
         deadline: Instant::now() + time,
         trace: None,
+        room: None,
     }
 }

@@ -64,7 +64,7 @@ impl CommitFeed {
             Mutation::Put(_, key, _) | Mutation::Remove(_, key) | Mutation::PutHint(_, key, _) => {
                 Some(Bytes::copy_from_slice(key.as_bytes()))
             }
-            Mutation::RemoveHint(..) | Mutation::Meta(..) => None,
+            Mutation::Row(..) | Mutation::RemoveHint(..) | Mutation::Meta(..) => None,
         });
         keys.collect()
     }

@@ -3,13 +3,15 @@
 //! read pool.
 
 mod backup;
+mod large;
 #[cfg(test)]
 mod tests;
 
 pub use backup::SnapshotRefusal;
+pub(crate) use large::check_room;
 
 use std::future::ready;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use actix::{Actor, Context, Handler, Response};
 use arc_swap::ArcSwap;
@@ -28,10 +30,12 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::{State, sync};
+use crate::dynamo::version::{RecentChanges, State, Wanted, sync};
+use crate::limits::UNCOUNTED_BYTES;
 use crate::storage::{Engine, EngineError, HintTally, KeySource};
 use crate::wire::record::{Record, RecordError, decode_record, record_parts};
-use crate::wire::state::{decode_state, encode_state};
+use crate::wire::split::is_head;
+use crate::wire::state::{decode_state, encode_context, encode_state};
 
 /// Read access to this node's records. Cheap to clone; the clones share what is known of damage and
 /// hints.
@@ -42,6 +46,7 @@ pub struct LocalRecords {
     damage: DamageBoard,
     next_expiry: NextExpiry,
     commits: CommitFeed,
+    recent: Arc<Mutex<RecentChanges>>,
     /// The nodes that hints are kept for. Finding them in the engine would scan all recently
     /// delivered hints.
     hinted: Arc<ArcSwap<Vec<NodeId>>>,
@@ -97,6 +102,7 @@ impl LocalRecords {
             damage: DamageBoard::default(),
             next_expiry: NextExpiry::default(),
             commits: CommitFeed::default(),
+            recent: Arc::default(),
             hinted: Arc::default(),
             log,
         }
@@ -113,8 +119,26 @@ impl LocalRecords {
             return Err(Fault::Overloaded);
         }
         let partition = read.key.hash().partition();
-        view.admit_read(partition, read.context.epoch, read.context.set)?;
-        self.held(&read.key, read.context.set)
+        // These two only make replicas equal, which any ring allows.
+        if !matches!(read.wanted, Wanted::Since(_) | Wanted::Context) {
+            view.admit_read(partition, read.context.epoch, read.context.set)?;
+        }
+        let (key, room) = (&read.key, read.context.room);
+        let state = match self.held(key, read.context.set)? {
+            Some(head) if is_head(&head) => self.read_large((key, &head), &read.wanted, room)?,
+            Some(state) if read.wanted == Wanted::Context => Some(encode_context(
+                &decode_state(&state).or(Err(Fault::Damaged))?.context,
+            )),
+            state => state,
+        };
+        check_room(state.as_ref().map_or(0, Bytes::len), room)?;
+        Ok(state)
+    }
+
+    /// Whether a read may wait for the disk, or has room for a large record that takes long to join.
+    #[must_use]
+    pub fn is_slow(&self, read: &ReplicaRead) -> bool {
+        read.context.room > Some(8 * UNCOUNTED_BYTES) || self.is_cold(&read.key, read.context.set)
     }
 
     /// Whether reading the key, as a member of this set, may wait for the disk.
@@ -163,7 +187,7 @@ impl LocalRecords {
         if let OwnerSet::Fallback(_) = set {
             return self.hinted(key);
         }
-        self.peek(key)
+        self.stored(key)
     }
 
     /// When the first value of each partition expires.
@@ -183,6 +207,14 @@ impl LocalRecords {
     /// # Errors
     /// [`Fault::Damaged`]; [`Fault::Broken`] when the engine fails.
     pub fn peek(&self, key: &Key) -> Result<ReadReply, Fault> {
+        match self.stored(key)? {
+            Some(head) if is_head(&head) => self.read_large((key, &head), &Wanted::Whole, None),
+            state => Ok(state),
+        }
+    }
+
+    /// The encoded state of a key, or its head if it is large.
+    fn stored(&self, key: &Key) -> Result<ReadReply, Fault> {
         match self.or_fault(self.record(key.hash().partition(), key))? {
             Stored::Absent => Ok(None),
             Stored::Whole(record) => Ok(Some(record.state)),
@@ -243,7 +275,7 @@ impl LocalRecords {
                 visit(key, None)
             }
         };
-        self.or_fault(self.engine.scan(source, prefix, after, checked))
+        self.or_fault(self.engine.scan_whole(source, (prefix, after), checked))
     }
 
     /// The merged hints of a key for all target nodes, encoded.
@@ -394,7 +426,7 @@ impl Handler<ReplicaRead> for LocalReader {
     type Result = Response<Result<ReadReply, Fault>>;
 
     fn handle(&mut self, read: ReplicaRead, _: &mut Context<Self>) -> Self::Result {
-        if self.records.is_cold(&read.key, read.context.set) {
+        if self.records.is_slow(&read) {
             return Response::fut(self.records.read_cold(&self.view, read));
         }
         Response::reply(self.records.read(&self.view.load(), &read))

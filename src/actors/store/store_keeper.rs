@@ -7,11 +7,13 @@ mod digests;
 mod discard;
 mod disk;
 mod expiry;
+mod large;
 mod messages;
 mod prefetch;
 mod reap;
 mod received;
 mod shrinkage;
+mod staged;
 mod status;
 mod store;
 #[cfg(test)]

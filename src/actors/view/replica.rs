@@ -11,7 +11,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::listing::{KeyCall, KeyReply};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::DecideRequest;
+use crate::dynamo::version::{DecideRequest, Wanted};
 pub use crate::wire::peer::{AppliedWrite, DecideReply};
 use crate::wire::trace::TraceId;
 
@@ -30,6 +30,8 @@ pub struct ReplicaContext {
     pub deadline: Instant,
     /// The client's request that it is part of.
     pub trace: Option<TraceId>,
+    /// The most bytes of a record that the caller has memory for, if it counts them.
+    pub room: Option<usize>,
 }
 
 /// Asks for the replica's state of a key.
@@ -37,6 +39,7 @@ pub struct ReplicaContext {
 #[rtype(result = "Result<ReadReply, Fault>")]
 pub struct ReplicaRead {
     pub key: Key,
+    pub wanted: Wanted,
     /// The ring and the deadline.
     pub context: ReplicaContext,
 }
@@ -50,7 +53,7 @@ pub type ReadReply = Option<Bytes>;
 #[rtype(result = "Result<(), Fault>")]
 pub struct ReplicaWrite {
     pub key: Key,
-    /// The encoded state.
+    /// The encoded state, or an excerpt.
     pub state: Bytes,
     /// The ring and the deadline.
     pub context: ReplicaContext,

@@ -315,10 +315,7 @@ impl PrefixWatch {
     }
 
     async fn read_key(&self, key: &Key) -> Result<WatchedChange, Failure> {
-        let read = Read {
-            key: key.clone(),
-            options: self.list.options.clone(),
-        };
+        let read = Read::whole(key.clone(), self.list.options.clone());
         let found = self.reader.read(read).await?;
         Ok(WatchedChange {
             reread: self.reader.reread(&found, &self.list.options),

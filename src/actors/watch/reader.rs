@@ -94,8 +94,6 @@ impl WatchReader {
     pub(super) async fn read(&self, read: Read) -> Result<ReadAnswer, Failure> {
         let (this, question) = (self.clone(), Question::new(read.key.clone(), &read.options));
         let call = async move {
-            let bytes = this.traffic.operation_bytes();
-            let _room = this.traffic.operations.reserve(bytes).await;
             let healthy = this.healthy_owners(&read.key);
             if healthy > this.router.read_quorum(read.options.quorum) {
                 let mut wide = read.clone();
@@ -121,8 +119,7 @@ impl WatchReader {
         let (this, question) = (self.clone(), Question::new(page, &list.options));
         let call = async move {
             let values = list.limit * usize::from(list.with_values);
-            let bytes = this.traffic.list_bytes(values);
-            let _room = this.traffic.operations.reserve(bytes).await;
+            let _room = this.traffic.collect_page(values).await;
             let deadline = Instant::now() + this.deadline;
             Box::pin(ListCoordinator::new(this.router, list, deadline).run()).await
         };

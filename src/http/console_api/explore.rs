@@ -56,16 +56,16 @@ pub(super) async fn explore(
 
 async fn read(records: &ClientApi, key: &Key, trace: TraceId) -> Result<Value, ApiError> {
     let clocks = records.clocks()?;
-    let read = Read {
-        key: key.clone(),
-        options: Options {
+    let read = Read::whole(
+        key.clone(),
+        Options {
             quorum: None,
             strict: false,
             monotonic: false,
             trace,
             user: None,
         },
-    };
+    );
     let began = Instant::now();
     let answer = records.node.read(read).await;
     let took = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -143,7 +143,8 @@ fn why(fault: Fault) -> &'static str {
         Fault::NotOwner => "does not own the partition",
         Fault::NotReady => "has not fetched the partition yet",
         Fault::Flipped => "has handed the partition over to its new owners",
-        Fault::Overloaded | Fault::Postponed => "is overloaded",
+        Fault::Overloaded | Fault::Postponed | Fault::NoRoom(_) => "is overloaded",
+        Fault::Behind => "lacks earlier changes",
         Fault::StorageFull | Fault::HintsFull => "is out of space",
         Fault::Damaged => "has a damaged record, which will be repaired",
         Fault::Unreachable | Fault::Broken | Fault::TimedOut => "does not answer",

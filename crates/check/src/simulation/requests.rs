@@ -177,6 +177,7 @@ impl Simulation {
             purpose,
             is_strict: origin.is_strict,
             needed: QUORUM,
+            takes_excerpt: false,
             write_quorum: QUORUM,
             deadline: origin.deadline.saturating_sub(origin.began),
         };
@@ -206,7 +207,7 @@ impl Simulation {
             (number_of(&call.node), Address { key, epoch, set })
         };
         match command {
-            ReadCommand::Ask(call) => {
+            ReadCommand::Ask(call, _) => {
                 let (to, address) = address(&call);
                 let work = move |it: &mut Self, reply| it.read_replica(to, address, reply);
                 self.call(
@@ -218,14 +219,14 @@ impl Simulation {
                     },
                 );
             }
-            ReadCommand::WriteBack(calls, state) | ReadCommand::Repair(calls, state) => {
+            ReadCommand::WriteBack(calls, found) | ReadCommand::Repair(calls, found) => {
                 // A read that has ended ignores the outcomes of its repairs.
                 for call in calls {
                     let to = address(&call);
                     self.replicate(
                         origin.node,
                         to,
-                        &state,
+                        &found.state,
                         origin.deadline,
                         move |it, outcome| {
                             it.on_read(origin, ReadEvent::WrittenBack(call, outcome));
@@ -308,7 +309,7 @@ impl Simulation {
         };
         match command {
             WriteCommand::AwaitTime => panic!("the time is known"),
-            WriteCommand::Read { needs_owner } => {
+            WriteCommand::Read { needs_owner, .. } => {
                 let left = origin.deadline.saturating_sub(self.now);
                 let read = self.origin((origin.node, key), origin.is_strict, left);
                 let then = move |it: &mut Self, found: Result<ReadAnswer, Failure>| {

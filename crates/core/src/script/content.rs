@@ -45,7 +45,7 @@ pub fn content(state: &State) -> Option<KeyContent> {
         value,
         expires,
         read_at: None,
-        omitted: None,
+        omitted: state.entries.excerpt.as_ref().map(|it| it.omitted),
     })
 }
 

@@ -15,6 +15,7 @@ pub mod reaping;
 pub mod record;
 pub mod request_id;
 pub mod ring;
+pub mod split;
 pub mod state;
 pub mod trace;
 pub mod transfer;

@@ -80,12 +80,7 @@ impl<'a> MapWriter<'a> {
         items: &[T],
         write: impl Fn(&mut Vec<u8>, &T),
     ) {
-        let out = self.field(name);
-        let length = u32::try_from(items.len()).unwrap_or(u32::MAX);
-        in_memory(write_array_len(out, length));
-        for item in items {
-            write(out, item);
-        }
+        write_list(self.field(name), items, write);
     }
 }
 
@@ -112,6 +107,26 @@ impl<'a> RowWriter<'a> {
     pub(super) fn triple(self, numbers: [u64; 3]) -> Self {
         write_triple(self.0, numbers);
         self
+    }
+
+    pub(super) fn list(self, all: &[impl AsRef<[u8]>]) -> Self {
+        write_list(self.0, all, |out, one| {
+            in_memory(write_bin(out, one.as_ref()));
+        });
+        self
+    }
+}
+
+/// Whether the bytes begin with a row of so many parts.
+pub(super) fn is_row(bytes: &[u8], parts: u8) -> bool {
+    bytes.first() == Some(&Marker::FixArray(parts).to_u8())
+}
+
+pub(super) fn write_list<T>(out: &mut Vec<u8>, items: &[T], write: impl Fn(&mut Vec<u8>, &T)) {
+    let length = u32::try_from(items.len()).unwrap_or(u32::MAX);
+    in_memory(write_array_len(out, length));
+    for item in items {
+        write(out, item);
     }
 }
 

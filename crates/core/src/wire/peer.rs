@@ -11,14 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::pack::Malformed;
-use super::state::{StateError, decode_state, encode_state};
+use super::state::{StateError, decode_state_or_excerpt, encode_state};
 use super::trace::TraceId;
 use crate::dynamo::coordinator::DecideOutcome;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
 pub use crate::dynamo::version::AppliedWrite;
-use crate::dynamo::version::{DecideRequest, Refused, Unfit};
+use crate::dynamo::version::{DecideRequest, Refused, Unfit, Wanted};
 
 /// The header that names the calling node. Any holder of the secret may claim any name.
 pub const FROM_HEADER: &str = "x-quorate-from";
@@ -50,6 +50,8 @@ pub struct Op {
     pub left: Duration,
     /// The request that it is part of.
     pub trace: Option<TraceId>,
+    /// The most bytes of a record that the caller has memory for.
+    pub room: Option<usize>,
     /// What to do.
     pub action: Action,
 }
@@ -61,9 +63,9 @@ pub struct Op {
     reason = "a box would cost each write an allocation"
 )]
 pub enum Action {
-    /// Return the state.
-    Read,
-    /// Merge this encoded state.
+    /// Return the state, or an excerpt.
+    Read(Wanted),
+    /// Merge this encoded state or excerpt.
     Write(Bytes),
     /// Apply a client's write.
     Decide(DecideRequest),
@@ -132,7 +134,7 @@ impl DecideReply {
             }
             Self::Unfit(why, state) => {
                 return Ok(DecideOutcome::Refused(
-                    Refused::Unfit(why, decode_state(&state)?),
+                    Refused::Unfit(why, decode_state_or_excerpt(&state)?),
                     state,
                 ));
             }
@@ -141,7 +143,7 @@ impl DecideReply {
             Self::TooManySiblings(state) => (Refused::TooManySiblings, state),
         };
         Ok(DecideOutcome::Refused(
-            refusal(decode_state(&encoded)?),
+            refusal(decode_state_or_excerpt(&encoded)?),
             encoded,
         ))
     }

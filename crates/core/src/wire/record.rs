@@ -99,6 +99,17 @@ pub fn record_parts(record: &[u8]) -> Result<(Option<Actor>, &[u8]), RecordError
     Ok((own_actor, rest.split_at(length).1))
 }
 
+/// The encoded state of a record that may be damaged.
+pub(super) fn unchecked_state(record: &[u8]) -> &[u8] {
+    let has_actor = record.get(CHECKED_FROM) == Some(&WITH_ACTOR);
+    let header = if has_actor {
+        LONGEST_HEADER
+    } else {
+        CHECKED_FROM + 1
+    };
+    record.get(header..).unwrap_or_default()
+}
+
 fn put_header(out: &mut Vec<u8>, own_actor: Option<Actor>) {
     out.put_u8(RECORD_VERSION);
     out.put_u32(0);

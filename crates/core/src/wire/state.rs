@@ -4,6 +4,10 @@
 //! possible, every dot is in the context. Values are not copied.
 
 mod entries;
+mod excerpt;
+
+pub(super) use entries::{read_item, write_item};
+pub use excerpt::{decode_state_or_excerpt, is_excerpt};
 
 use std::sync::LazyLock;
 
@@ -42,13 +46,25 @@ pub enum StateError {
 /// The state as bytes; equal states have equal bytes.
 #[must_use]
 pub fn encode_state(state: &State) -> Bytes {
+    if let Some(excerpt) = &state.entries.excerpt {
+        return excerpt::encode(state, excerpt);
+    }
     let mut out = Vec::with_capacity(size_hint(state));
     append_state(&mut out, state);
     out.into()
 }
 
-/// Appends what [`encode_state`] gives.
-pub fn append_state(out: &mut Vec<u8>, state: &State) {
+/// A context, encoded as a state without values.
+#[must_use]
+pub fn encode_context(context: &Context) -> Bytes {
+    encode_state(&State {
+        context: context.clone(),
+        ..State::default()
+    })
+}
+
+/// Appends what [`encode_state`] gives for a whole state.
+pub(super) fn append_state(out: &mut Vec<u8>, state: &State) {
     let (vector, cloud) = (state.context.vector(), state.context.cloud());
     let mut map = MapWriter::new(out);
     map.list("vector", vector, |out, &(actor, n)| {

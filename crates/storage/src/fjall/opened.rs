@@ -233,6 +233,13 @@ impl Opened {
                     batch.insert(&self.records, keys::of_record(*p, key), &**record);
                 }
                 Mutation::Remove(p, key) => batch.remove(&self.records, keys::of_record(*p, key)),
+                Mutation::Row(p, key, number, row) => {
+                    let key = keys::of_row(*p, key.as_bytes(), *number);
+                    match row {
+                        Some(row) => batch.insert(&self.records, key, &**row),
+                        None => batch.remove(&self.records, key),
+                    }
+                }
                 Mutation::PutHint(target, key, record) => {
                     batch.insert(&self.hints, keys::of_hint(target, key), &**record);
                 }
@@ -331,10 +338,12 @@ fn journal_bytes(changes: &[Mutation]) -> u64 {
     let one = |change: &Mutation| {
         ITEM_BYTES
             + match change {
-                Mutation::Put(_, key, record) | Mutation::PutHint(_, key, record) => {
-                    key.as_bytes().len() + record.len()
-                }
-                Mutation::Remove(_, key) | Mutation::RemoveHint(_, key) => key.as_bytes().len(),
+                Mutation::Put(_, key, record)
+                | Mutation::PutHint(_, key, record)
+                | Mutation::Row(_, key, _, Some(record)) => key.as_bytes().len() + record.len(),
+                Mutation::Remove(_, key)
+                | Mutation::RemoveHint(_, key)
+                | Mutation::Row(_, key, _, None) => key.as_bytes().len(),
                 Mutation::Meta(name, value) => name.len() + value.len(),
             }
     };

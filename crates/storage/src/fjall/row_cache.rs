@@ -140,7 +140,10 @@ impl RowCache {
         let (partition, key, record) = match change {
             Mutation::Put(partition, key, record) => (partition, key, Some(record)),
             Mutation::Remove(partition, key) => (partition, key, None),
-            Mutation::PutHint(..) | Mutation::RemoveHint(..) | Mutation::Meta(..) => return,
+            Mutation::Row(..)
+            | Mutation::PutHint(..)
+            | Mutation::RemoveHint(..)
+            | Mutation::Meta(..) => return,
         };
         let mut set = self.set(key.hash());
         set.advance();

@@ -4,37 +4,74 @@
 //! is held only until each keyspace has a cursor. A cursor keeps just the memtables and tables that
 //! it began with.
 
-use fjall::{AbstractTree, Keyspace};
+use std::ops::Bound::Unbounded;
+
+use bytes::Bytes;
+use fjall::{AbstractTree, Keyspace, Readable};
 use lsm_tree::Guard;
+use quorate_core::dynamo::key::{Key, Partition};
 use quorate_core::wire::backup::StoredItem;
 
 use super::copied;
 use super::opened::Opened;
 use crate::engine::not_a_key;
-use crate::{EngineError, EngineSnapshot, keys};
+use crate::rows::whole_item;
+use crate::{EngineError, EngineSnapshot, RowChoice, keys};
+
+/// See [`Engine::rows`](crate::Engine::rows).
+pub(super) fn rows(
+    opened: &Opened,
+    (partition, key): (Partition, &Key),
+    waits: bool,
+    choose: RowChoice<'_>,
+) -> Result<Vec<Bytes>, EngineError> {
+    let moment = opened.database.snapshot();
+    if waits {
+        opened.has_stopped()?;
+    }
+    let get = |key| Ok(moment.get(&opened.records, key)?.map(|it| copied(&it)));
+    let numbers = choose(get(keys::of_record(partition, key))?);
+    let at = |number| keys::of_row(partition, key.as_bytes(), number);
+    match numbers[..] {
+        // A cursor is much quicker for each row, but passes every earlier version of a row.
+        [first, .., last] if usize::from(last - first) + 1 == numbers.len() && last - first > 8 => {
+            let rows = moment.range(&opened.records, at(first)..=at(last));
+            rows.map(|row| Ok(copied(&row.value()?))).collect()
+        }
+        _ => (numbers
+            .into_iter()
+            .filter_map(|number| get(at(number)).transpose()))
+        .collect(),
+    }
+}
 
 pub(super) fn take(opened: &Opened) -> Result<EngineSnapshot, EngineError> {
     let moment = opened.database.snapshot();
     // A flush can move that moment past a batch that is still being applied. This call takes the
     // journal's lock, and so waits for the batch.
     opened.has_stopped()?;
-    let cursor = |keyspace: &Keyspace| {
-        let entries = keyspace.tree.iter(moment.seqno(), None);
+    let cursor = |keyspace: &Keyspace, range: keys::Range| {
+        let entries = keyspace.tree.range(range, moment.seqno(), None);
         entries.map(|guard| {
             let (key, value) = guard.into_inner().map_err(fjall::Error::from)?;
             Ok::<_, EngineError>((key, copied(&value)))
         })
     };
-    let notes = cursor(&opened.meta).map(|entry| {
+    let notes = cursor(&opened.meta, (Unbounded, Unbounded)).map(|entry| {
         let (name, value) = entry?;
         let name = String::from_utf8(name.to_vec()).or(Err(not_a_key()))?;
         Ok(StoredItem::Note(name, value))
     });
-    let records = cursor(&opened.records).filter_map(|entry| {
-        let item = entry.map(|(key, record)| keys::record_item(&key, record));
-        item.transpose()
+    let [records, rows] = keys::records_and_rows().map(|range| cursor(&opened.records, range));
+    let mut rows = rows.peekable();
+    let records = records.map(move |entry| {
+        let (key, record) = entry?;
+        whole_item(
+            keys::record_item(&key, record).ok_or_else(not_a_key)?,
+            &mut rows,
+        )
     });
-    let hints = cursor(&opened.hints).map(|entry| {
+    let hints = cursor(&opened.hints, (Unbounded, Unbounded)).map(|entry| {
         let (key, record) = entry?;
         keys::hint_item(&key, record).ok_or_else(not_a_key)
     });

@@ -8,13 +8,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use super::memory::{MemoryBudget, MemoryPressure};
 use super::pool::{BytePool, PoolCharge};
 use super::unsent::UnsentAnswers;
-use super::{PRESSURE_BYTES, VALUE_BYTES};
+use super::{MANY_ANSWER_BYTES, PRESSURE_BYTES, VALUE_BYTES};
 
 /// A list with values reserves memory as this many reads do.
 const READS_OF_A_LIST: usize = 16;
-
-/// An operation holds about this many copies of its record: one from each replica of a quorum.
-const COPIES: usize = 2;
 
 /// With each small record, the recent size falls by itself divided by this.
 const DECAY: usize = 256;
@@ -50,8 +47,6 @@ pub struct Traffic {
     pub retained: BytePool,
     /// The size of the largest recent record. A new node assumes large ones.
     recent: AtomicUsize,
-    /// The size of the largest record since the start.
-    largest: AtomicUsize,
     /// The resident memory of the process; zero if it is not measured.
     resident: AtomicU64,
 }
@@ -81,7 +76,6 @@ impl Traffic {
             answers,
             retained: BytePool::new(usize::try_from(memory.total / 8).unwrap_or(usize::MAX)),
             recent: AtomicUsize::new(VALUE_BYTES),
-            largest: AtomicUsize::new(0),
             resident: AtomicU64::new(0),
         }
     }
@@ -150,9 +144,6 @@ impl Traffic {
         if now != recent {
             self.recent.store(now, Relaxed);
         }
-        if bytes > self.largest.load(Relaxed) {
-            self.largest.fetch_max(bytes, Relaxed);
-        }
     }
 
     /// The size to expect of the next records.
@@ -160,17 +151,10 @@ impl Traffic {
         self.recent.load(Relaxed)
     }
 
-    /// The bytes to reserve for an operation. The size of its record is unknown until it is read,
-    /// and large records that exist may all be asked for at once.
-    pub fn operation_bytes(&self) -> usize {
-        let known = self.largest.load(Relaxed).min(VALUE_BYTES);
-        COPIES * self.recent_record().max(known / 2)
-    }
-
-    /// The bytes to reserve for a page of a list with at most this many values.
-    pub fn list_bytes(&self, values: usize) -> usize {
-        let reads = READS_OF_A_LIST.min(values) * self.recent_record();
-        self.operation_bytes().max(reads)
+    /// Waits for room to collect a page of a list with at most this many values.
+    pub async fn collect_page(&self, values: usize) -> PoolCharge {
+        self.collect(READS_OF_A_LIST.min(values), MANY_ANSWER_BYTES)
+            .await
     }
 
     /// Waits for room to collect the records of this many keys, in an answer of at most `most` bytes.
@@ -187,7 +171,6 @@ mod tests {
     use futures_util::future::poll_immediate;
 
     use super::*;
-    use crate::limits::UNCOUNTED_BYTES;
 
     #[tokio::test]
     async fn under_pressure_pools_are_smaller_and_its_end_wakes_those_that_wait() {
@@ -202,18 +185,5 @@ mod tests {
         traffic.saw_resident(0);
         assert!(poll_immediate(&mut waiting).await.is_some());
         assert_eq!(traffic.tightened(usize::MAX), usize::MAX);
-    }
-
-    #[test]
-    fn operations_reserve_nothing_until_a_large_record_is_seen_and_then_stay_careful() {
-        let traffic = Traffic::default();
-        let small_ones = || (0..2000).for_each(|_| traffic.saw_record(300));
-        assert_eq!(traffic.operation_bytes(), 2 * VALUE_BYTES);
-        small_ones();
-        assert!(traffic.operation_bytes() < UNCOUNTED_BYTES);
-        traffic.saw_record(4 * VALUE_BYTES);
-        assert_eq!(traffic.operation_bytes(), 8 * VALUE_BYTES);
-        small_ones();
-        assert_eq!(traffic.operation_bytes(), VALUE_BYTES);
     }
 }

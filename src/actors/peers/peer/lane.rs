@@ -134,6 +134,7 @@ impl Lane {
                 set: context.set,
                 left: context.deadline.saturating_duration_since(now),
                 trace: context.trace,
+                room: context.room,
                 action,
             };
             let fits = (waiting.first()).is_none_or(|first| first.context.epoch == context.epoch);

@@ -126,6 +126,7 @@ fn context(time: Duration) -> ReplicaContext {
         set: OwnerSet::Current,
         deadline: Instant::now() + time,
         trace: None,
+        room: None,
     }
 }
 
@@ -166,6 +167,7 @@ async fn a_read_does_not_wait_for_the_writes_before_it() {
     let (batch, writes) = bench.batch().await;
     let context = context(PATIENCE);
     let read = actix::spawn(bench.peer.send(ReplicaRead {
+        wanted: crate::dynamo::version::Wanted::Whole,
         key: key("k"),
         context,
     }));

@@ -49,9 +49,17 @@ fn reads(records: &LocalRecords, node: &FakeNode, name: &str) -> Result<bool, Fa
         set: OwnerSet::Current,
         deadline: Instant::now() + PAUSE,
         trace: None,
+        room: None,
     };
     let key = key(name);
-    let read = records.read(&node.view.load(), &ReplicaRead { key, context });
+    let read = records.read(
+        &node.view.load(),
+        &ReplicaRead {
+            key,
+            wanted: crate::dynamo::version::Wanted::Whole,
+            context,
+        },
+    );
     read.map(|state| state.is_some())
 }
 
@@ -146,6 +154,7 @@ async fn p7_what_only_an_older_store_still_holds_is_discarded() {
             set: OwnerSet::Fallback(MemberNumber(2)),
             deadline: Instant::now() + Duration::from_secs(1),
             trace: None,
+            room: None,
         },
     };
     a.store.send(hint.clone()).await.unwrap().unwrap();

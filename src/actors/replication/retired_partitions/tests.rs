@@ -98,6 +98,7 @@ async fn try_write(node: &FakeNode, set: OwnerSet) -> Result<(), Fault> {
         set,
         deadline: Instant::now() + Duration::from_secs(5),
         trace: None,
+        room: None,
     };
     let (key, state) = (key("new"), encode_state(&state(&[9])));
     let write = ReplicaWrite {

@@ -85,22 +85,32 @@ async fn the_place_of_a_client_that_went_away_is_given_back_with_the_answer() {
 }
 
 #[actix::test]
-async fn a_request_waits_for_memory_for_half_of_its_time() {
+async fn only_a_large_record_waits_for_memory_and_for_half_of_its_time() {
     pause();
     let mut stage = Stage::new(&["a"], None);
     let (admission, in_flight) = admit(&stage, 9);
-    let others = in_flight.traffic().operations.charge(1 << 30);
-    let began = Instant::now();
-    let refused = admission.send(put()).await.unwrap();
+    let pool = stage.router.operations().clone();
+    let (others, began) = (pool.charge(1 << 30), Instant::now());
+    let refused = actix::spawn(admission.send(put()));
+    let answer = stage.decide_write().await.2;
+    answer.send(Err(Fault::NoRoom(1 << 20))).unwrap();
+    let refused = refused.await.unwrap().unwrap();
     assert!(matches!(refused, Err(Failure::Overloaded)), "{refused:?}");
     assert_eq!(began.elapsed().as_secs(), 2);
-    let read = actix::spawn(admission.send(a_read()));
-    settle().await;
+
+    let large = actix::spawn(admission.send(a_read()));
+    let answer = stage.read().await.2;
+    answer.send(Err(Fault::NoRoom(1 << 20))).unwrap();
+    let small = actix::spawn(admission.send(a_read()));
+    stage.read().await.2.send(Ok(held(&[]))).unwrap();
+    assert!(small.await.unwrap().unwrap().is_ok());
     stage.assert_quiet();
     drop(others);
-    stage.read().await.2.send(Ok(held(&[]))).unwrap();
-    assert!(read.await.unwrap().unwrap().is_ok());
-    assert_eq!((in_flight.count(), in_flight.traffic().used()), (0, 0));
+    let (_, again, answer) = stage.read().await;
+    assert!(again.context.room >= Some(1 << 20) && pool.used() == 2 << 20);
+    answer.send(Ok(held(&[]))).unwrap();
+    assert!(large.await.unwrap().unwrap().is_ok());
+    assert_eq!((in_flight.count(), pool.used()), (0, 0));
 }
 
 /// A ready node whose replicas are those of the stage.

@@ -17,6 +17,7 @@ use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::sync;
 use crate::testing::fake::{Answer, Stage, a_read, has_stopped, held, in_time, settle, state};
+use crate::wire::state::decode_state;
 
 type Outcome = oneshot::Receiver<Result<ReadAnswer, Failure>>;
 

@@ -58,6 +58,7 @@ impl MissedWrite {
                 set: OwnerSet::Fallback(number.ok_or(Fault::NotOwner)?),
                 deadline,
                 trace: Some(self.log.trace()),
+                room: None,
             },
         };
         let taken = self.router.replica(keeper).write.send(hint);

@@ -41,6 +41,16 @@ impl Engine for Counted {
         self.read().get(partition, key)
     }
 
+    fn rows(
+        &self,
+        partition: Partition,
+        key: &Key,
+        waits: bool,
+        choose: crate::storage::RowChoice<'_>,
+    ) -> Result<Vec<Bytes>, EngineError> {
+        self.read().rows(partition, key, waits, choose)
+    }
+
     fn scan(
         &self,
         source: &KeySource,

@@ -10,7 +10,8 @@ use slog::error;
 use tokio::time::Instant;
 
 use super::digests::DigestUpdate;
-use super::store::{Destination, StagedRecord, Store, mark, presence};
+use super::staged::StagedRecord;
+use super::store::{Destination, Store};
 use crate::actors::store::store_keeper::{ReceivedWrite, Recover};
 use crate::actors::view::replica::{
     Ahead, AppliedUnsynced, AppliedWrite, DecideReply, ReplicaContext, ReplicaDecide,
@@ -21,8 +22,8 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::{Reason, sync};
-use crate::storage::{Counts, EngineError, HintTally, Mutation, Presence, hint_bytes};
+use crate::dynamo::version::{Reason, RecentChanges, sync};
+use crate::storage::{Counts, EngineError, HintTally, Mutation, hint_bytes};
 use crate::wire::state::encode_state;
 
 /// An operation's reply, held until its batch is committed.
@@ -149,7 +150,7 @@ impl<'a> GroupCommit<'a> {
             }
             admitted => admitted,
         };
-        self.on_entry(&write.key, admitted, |batch, entry| {
+        self.on_staged(&write.key, admitted, |batch, entry| {
             CrashPoint::Received.pass();
             entry.check_undamaged()?;
             let incoming = given.state.as_ref().map_err(|why| {
@@ -157,7 +158,12 @@ impl<'a> GroupCommit<'a> {
                     "error.message" => why.to_string());
                 Fault::Unreachable
             })?;
-            batch.store.renew_after_rollback(entry, &incoming.context)?;
+            (batch.store).renew_after_rollback(entry.history(), &incoming.context)?;
+            if incoming.is_excerpt() {
+                return batch.merge_excerpt((&write.key, entry), incoming);
+            }
+            batch.store.join_rows(&write.key, entry)?;
+            entry.check_undamaged()?;
             if *incoming != entry.state {
                 let now = batch.store.age(batch.now);
                 batch
@@ -185,7 +191,7 @@ impl<'a> GroupCommit<'a> {
             } else {
                 // Repaired already, or read from the cache: it is written once more.
                 entry.set_state(sync(&entry.state, &recover.state), entry.own_actor);
-                entry.changed = true;
+                (entry.changed, entry.rows) = (true, None);
             }
             Ok(())
         })
@@ -203,10 +209,11 @@ impl<'a> GroupCommit<'a> {
     ) -> Result<PendingReply<DecideReply>, EngineError> {
         let admitted = self.admit(&asked.key, &asked.context, View::admit_decision);
         let is_record = matches!(admitted, Ok(Destination::Record));
-        self.on_entry(&asked.key, admitted, |batch, entry| {
-            let reply = batch.decide_on((&asked.key, entry), &asked.write, remote)?;
+        self.on_staged(&asked.key, admitted, |batch, entry| {
+            let caller = (remote, asked.context.room);
+            let reply = batch.decide_on((&asked.key, entry), &asked.write, caller)?;
             CrashPoint::Decided.pass();
-            let may_send_before_sync = is_record && entry.state.may_send_before_sync();
+            let may_send_before_sync = is_record && entry.head().may_send_before_sync();
             Ok(
                 if may_send_before_sync && let DecideReply::Applied(applied) = reply {
                     batch.report_before_sync(&asked.ahead, applied)
@@ -289,7 +296,7 @@ impl<'a> GroupCommit<'a> {
             CrashPoint::SentAhead.pass();
         }
         let meta = std::mem::take(&mut self.meta);
-        let records = self.records();
+        let records = self.records()?;
         let hints = self.hints();
         let (tally, now) = (std::mem::take(&mut self.tally), self.now);
         self.store.has_written |= !records.changes.is_empty() || !hints.is_empty();
@@ -306,6 +313,9 @@ impl<'a> GroupCommit<'a> {
         // Reads find hints by their targets. A failed commit may have been written too.
         if committed.is_ok() {
             self.store.note_hints(tally, now);
+        } else {
+            // Other writes may get the same dots.
+            *self.store.records.recent_changes() = RecentChanges::default();
         }
         self.store.records.commits().publish(watched);
         match committed {
@@ -334,31 +344,26 @@ impl<'a> GroupCommit<'a> {
         }
     }
 
-    fn records(&mut self) -> RecordChanges {
+    fn records(&mut self) -> Result<RecordChanges, EngineError> {
         let mut out = RecordChanges {
             changes: Vec::with_capacity(self.entries.len() + 1),
             digests: Vec::with_capacity(self.entries.len()),
             counts: self.store.counts,
             ends: Vec::new(),
         };
-        for (key, mut entry) in self.entries.drain().filter(|(_, entry)| entry.changed) {
-            let (partition, is) = (key.hash().partition(), presence(&entry.state));
+        let entries = std::mem::take(&mut self.entries).into_iter();
+        for (key, mut entry) in entries.filter(|(_, entry)| entry.changed) {
+            let partition = key.hash().partition();
+            (out.ends).extend(entry.expiry_times().map(|end| (partition, end)));
+            self.lay_out(&key, &mut entry)?;
+            let (is, new) = entry.store(&key, &mut out.changes);
             out.counts.shift(entry.was, is);
-            let (record, state) = entry.encode().clone();
-            let received = entry.received.as_ref();
-            let new = received.map_or_else(|| mark(&key, is, &state), |(_, mark)| *mark);
             out.digests.push(DigestUpdate::of(&key, &entry, new));
-            out.ends
-                .extend(entry.state.expiry_times().map(|end| (partition, end)));
-            out.changes.push(match is {
-                Presence::Absent => Mutation::Remove(partition, key),
-                Presence::Live | Presence::Deleted => Mutation::Put(partition, key, record),
-            });
         }
         if out.counts != self.store.counts {
             out.changes.push(out.counts.change());
         }
-        out
+        Ok(out)
     }
 
     /// The changed hints, and their sums.
@@ -435,8 +440,21 @@ impl<'a> GroupCommit<'a> {
         Ok(())
     }
 
-    /// Runs an operation on the key's entry in the overlay.
+    /// Runs an operation on the key's whole entry in the overlay.
     pub(super) fn on_entry<T>(
+        &mut self,
+        key: &Key,
+        admitted: Result<Destination, Fault>,
+        operation: impl FnOnce(&mut Self, &mut StagedRecord) -> Result<T, Stop>,
+    ) -> Result<PendingReply<T>, EngineError> {
+        self.on_staged(key, admitted, |batch, entry| {
+            batch.store.join_rows(key, entry)?;
+            operation(batch, entry)
+        })
+    }
+
+    /// The same for an operation that can do with a split one.
+    fn on_staged<T>(
         &mut self,
         key: &Key,
         admitted: Result<Destination, Fault>,

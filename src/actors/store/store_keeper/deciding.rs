@@ -1,43 +1,118 @@
 //! Applies a client's write to its record.
 
 use super::batch::{GroupCommit, Stop};
-use super::store::StagedRecord;
+use super::staged::StagedRecord;
+use crate::actors::store::local_reader::check_room;
 use crate::actors::view::replica::{AppliedWrite, DecideReply};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Level;
 use crate::dynamo::version::{
-    Actor, Body, Bounds, Circumstances, Clock, Condition, DecideRequest, Decided, KeyCommand,
-    Reason, State, ValueChange, WriteKind, known,
+    Actor, Body, Bounds, Circumstances, Clock, Condition, DecideRequest, KeyCommand, Reason,
+    Refused, Returned, State, ValueChange, WriteKind, known,
 };
 use crate::limits::{ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX, VALUE_BYTES};
 use crate::script::Script;
+use crate::wire::state::encode_state;
+
+/// What a write has made of a record, or of an excerpt.
+struct NewState {
+    state: State,
+    own_actor: Option<Actor>,
+    answer: Clock,
+    returned: Vec<Returned>,
+}
 
 impl GroupCommit<'_> {
+    /// `is_remote` says whether the coordinator is on another node, and `room` how large a record it can take.
     pub(super) fn decide_on(
         &mut self,
         (key, entry): (&Key, &mut StagedRecord),
         write: &DecideRequest,
-        is_remote: bool,
+        (is_remote, room): (bool, Option<usize>),
     ) -> Result<DecideReply, Stop> {
         entry.check_undamaged()?;
+        let merged = write.merged.as_ref().map(|merged| &merged.context);
+        for incoming in merged.into_iter().chain([&write.seen.seen]) {
+            self.store.renew_after_rollback(entry.history(), incoming)?;
+        }
+        if write.is_ahead_of(&entry.head().context) {
+            return Err(Fault::Behind.into());
+        }
+        if let Some(reply) = self.decide_on_excerpt((key, entry), write, is_remote)? {
+            return Ok(reply);
+        }
+        check_room(entry.bytes, room)?;
+        self.store.join_rows(key, entry)?;
+        entry.check_undamaged()?;
+        let bounds = self.bounds(key, &entry.state, write)?;
+        let wraps = wraps(&write.body, &entry.state);
+        let record = (&entry.state, entry.own_actor);
+        Ok(match self.run(key, record, write, (bounds, is_remote))? {
+            Ok(new) => {
+                entry.set_state(new.state, new.own_actor);
+                DecideReply::Applied(AppliedWrite {
+                    state: entry.encode().1.clone(),
+                    answer: new.answer,
+                    siblings: entry.state.at(bounds.now).values().len(),
+                    wraps,
+                    returned: new.returned,
+                })
+            }
+            Err(refused) => DecideReply::from(&refused),
+        })
+    }
+
+    /// Decides a write on the entries that it names, and replies with them. `None` if it needs all.
+    fn decide_on_excerpt(
+        &mut self,
+        (key, entry): (&Key, &mut StagedRecord),
+        write: &DecideRequest,
+        is_remote: bool,
+    ) -> Result<Option<DecideReply>, Stop> {
+        let Some(names) = write.names() else {
+            return Ok(None);
+        };
+        let before = self.excerpt((key, entry), names)?;
+        let Some((before, totals)) = before.zip(entry.split().map(|split| split.totals)) else {
+            return Ok(None);
+        };
+        let bounds = totals.narrow(self.bounds(key, &before, write)?, &before);
+        let new = match self.run(key, (&before, entry.own_actor), write, (bounds, is_remote))? {
+            Ok(new) if totals.is_exact(&before, &new.state) => new,
+            Err(refused) if totals.is_uniform(&before) => return Ok(Some((&refused).into())),
+            Ok(_) | Err(_) => return Ok(None),
+        };
+        self.replace((key, entry), &before, &new.state);
+        entry.own_actor = new.own_actor;
+        Ok(Some(DecideReply::Applied(AppliedWrite {
+            state: encode_state(&new.state),
+            answer: new.answer,
+            siblings: new.state.at(bounds.now).values().len(),
+            wraps: false,
+            returned: new.returned,
+        })))
+    }
+
+    fn run(
+        &mut self,
+        key: &Key,
+        (record, own_actor): (&State, Option<Actor>),
+        write: &DecideRequest,
+        (bounds, is_remote): (Bounds, bool),
+    ) -> Result<Result<NewState, Refused>, Stop> {
         let members = self.view.ring.iter().flat_map(|ring| &ring.members);
         let members = members.filter(|_| write.remember == Some(Reason::Keyed));
         let losses = members.filter_map(|member| self.store.health.of(&member.id).lost_since());
         let circumstances = Circumstances {
             key: key.hash(),
-            bounds: self.bounds(key, &entry.state, write)?,
+            bounds,
             now: self.store.age(self.now),
             is_remote,
             lost_since: losses.max().map(|lost| self.store.age(lost)),
         };
-        let merged = write.merged.as_ref().map(|merged| &merged.context);
-        for incoming in merged.into_iter().chain([&write.seen.seen]) {
-            self.store.renew_after_rollback(entry, incoming)?;
-        }
         let (incarnation, epoch) = (self.store.identity.incarnation, self.store.lease_epoch()?);
-        let current = entry.own_actor.filter(|a| a.incarnation == incarnation);
-        let wraps = wraps(&write.body, &entry.state);
+        let own_actor = own_actor.filter(|actor| actor.incarnation == incarnation);
         let (lease, requests) = (&mut self.store.lease, &mut self.store.requests);
         let mut opened = None;
         let mut open_epoch = || {
@@ -46,33 +121,34 @@ impl GroupCommit<'_> {
                 Actor { incarnation, epoch }
             })
         };
-        if !write.terms.commands.is_empty() {
-            let (ring, now) = (self.view.ring.as_ref(), circumstances.bounds.now);
-            let mut script = Script {
-                state: known(&entry.state, write),
-                own_actor: current,
-                open_epoch: &mut open_epoch,
-                bounds: circumstances.bounds,
-                rule: &|wanted| {
-                    ring.map_or(wanted, |ring| ring.expiry_of(key.as_bytes(), now, wanted))
-                },
-                request: write.request,
-            };
-            let returned = script.run(&write.terms.commands);
-            entry.set_state(script.state, script.own_actor);
-            return Ok(DecideReply::Applied(AppliedWrite {
-                returned,
-                ..stored(entry, now)
+        if write.terms.commands.is_empty() {
+            let decided = requests.decide((record, own_actor), write, circumstances, open_epoch);
+            return Ok(decided.map(|decided| NewState {
+                returned: decided.returned(),
+                state: decided.state,
+                own_actor: decided.own_actor,
+                answer: decided.answer,
             }));
         }
-        Ok(
-            match requests.decide((&entry.state, current), write, circumstances, open_epoch) {
-                Ok(decided) => {
-                    DecideReply::Applied(applied(entry, decided, wraps, circumstances.bounds.now))
-                }
-                Err(refused) => DecideReply::from(&refused),
+        let ring = self.view.ring.as_ref();
+        let mut script = Script {
+            state: known(record, write),
+            own_actor,
+            open_epoch: &mut open_epoch,
+            bounds,
+            rule: &|wanted| {
+                ring.map_or(wanted, |it| {
+                    it.expiry_of(key.as_bytes(), bounds.now, wanted)
+                })
             },
-        )
+            request: write.request,
+        };
+        Ok(Ok(NewState {
+            returned: script.run(&write.terms.commands),
+            state: script.state,
+            own_actor: script.own_actor,
+            answer: Clock::default(),
+        }))
     }
 
     /// The limits of a record, and the cluster's time. A node that does not know the time leaves a
@@ -136,28 +212,6 @@ fn wraps(body: &Body, state: &State) -> bool {
             .skip(1)
             .filter(is_visible)
             .eq(list.iter().filter(is_visible))
-}
-
-fn applied(entry: &mut StagedRecord, decided: Decided, wraps: bool, now: u64) -> AppliedWrite {
-    let returned = decided.returned();
-    entry.set_state(decided.state, decided.own_actor);
-    AppliedWrite {
-        answer: decided.answer,
-        returned,
-        wraps,
-        ..stored(entry, now)
-    }
-}
-
-/// The report of a record as it is staged.
-fn stored(entry: &mut StagedRecord, now: u64) -> AppliedWrite {
-    AppliedWrite {
-        state: entry.encode().1.clone(),
-        answer: Clock::default(),
-        siblings: entry.state.at(now).values().len(),
-        wraps: false,
-        returned: Vec::new(),
-    }
 }
 
 #[cfg(test)]

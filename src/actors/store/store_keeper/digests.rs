@@ -10,7 +10,8 @@ use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, MessageResu
 use bytes::Bytes;
 
 use super::StoreKeeper;
-use super::store::{StagedRecord, Store, mark, presence};
+use super::staged::{StagedRecord, mark};
+use super::store::Store;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::clock::monotonic;
 use crate::dynamo::key::{Key, Partition};
@@ -125,7 +126,7 @@ fn read_page(
         if let Ok(key) = Key::new(Bytes::copy_from_slice(key)) {
             let mark = decode_state(&encoded).map_or(Mark::NOTHING, |state| {
                 records.next_expiry().note(partition, state.expiry_times());
-                mark(&key, presence(&state), &encoded)
+                mark(&key, &state, &encoded)
             });
             page.marks.insert(key, mark);
         }
@@ -143,7 +144,7 @@ fn read_page(
 /// The digest entry of a key with this encoded state; [`Mark::NOTHING`] if it is unreadable.
 pub(crate) fn record_mark(key: &Key, state: &Bytes) -> Mark {
     match decode_state(state) {
-        Ok(decoded) => mark(key, presence(&decoded), state),
+        Ok(decoded) => mark(key, &decoded, state),
         Err(_unreadable) => Mark::NOTHING,
     }
 }

@@ -4,7 +4,8 @@ use actix::{Context, Handler, Message};
 use tokio::time::Instant;
 
 use super::StoreKeeper;
-use super::store::{Store, presence};
+use super::staged::presence;
+use super::store::Store;
 use crate::dynamo::key::Partition;
 use crate::dynamo::quorum::Fault;
 use crate::storage::{EngineError, Mutation, Presence, hint_bytes};
@@ -92,6 +93,10 @@ impl Store {
             // An unreadable record does not change the counts.
             let was = state.as_ref().map_or(Presence::Absent, presence);
             counts.shift(was, Presence::Absent);
+            if state.is_none_or(|state| state.entries.items.len() > 1) {
+                let rows = 0..self.engine.row_count(partition, &key).unwrap_or(0);
+                changes.extend(rows.map(|row| Mutation::Row(partition, key.clone(), row, None)));
+            }
             changes.push(Mutation::Remove(partition, key));
         }
         if !changes.is_empty() {

@@ -38,7 +38,7 @@ impl GroupCommit<'_> {
             let Some(write) = entry.state.removal_of_expired(expires, id) else {
                 return Ok(None);
             };
-            let reply = batch.decide_on((key, entry), &write, false)?;
+            let reply = batch.decide_on((key, entry), &write, (false, None))?;
             Ok(if let DecideReply::Applied(applied) = reply {
                 Some(applied.state)
             } else {

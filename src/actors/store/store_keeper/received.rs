@@ -3,11 +3,11 @@
 //! The store keeper is one thread, and the first to saturate. A received state usually replaces the
 //! record as it is, so the keeper then neither decodes, encodes nor digests it.
 
-use super::store::{mark, presence};
+use super::staged::mark;
 use crate::actors::view::replica::ReplicaWrite;
 use crate::dynamo::merkle::Mark;
 use crate::dynamo::version::State;
-use crate::wire::state::{StateError, decode_state, encode_state};
+use crate::wire::state::{StateError, decode_state_or_excerpt, encode_state};
 
 /// A write of a replica's state, ready for a commit.
 #[derive(Debug)]
@@ -21,11 +21,11 @@ pub struct ReceivedWrite {
 
 impl From<ReplicaWrite> for ReceivedWrite {
     fn from(write: ReplicaWrite) -> Self {
-        let state = decode_state(&write.state);
+        let state = decode_state_or_excerpt(&write.state);
         let decoded = state.as_ref().ok();
         let mark = decoded
-            .filter(|state| encode_state(state) == write.state)
-            .map(|state| mark(&write.key, presence(state), &write.state));
+            .filter(|state| !state.is_excerpt() && encode_state(state) == write.state)
+            .map(|state| mark(&write.key, state, &write.state));
         Self { write, state, mark }
     }
 }

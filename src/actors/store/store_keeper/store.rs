@@ -4,25 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use slog::{Logger, warn};
 use tokio::time::Instant;
 
-use crate::actors::store::local_reader::{LocalRecords, Stored};
+use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::view::health::HealthBoard;
 use crate::clock::monotonic;
-use crate::dynamo::key::Key;
-use crate::dynamo::merkle::{Mark, Tree, record_digest};
+use crate::dynamo::merkle::Tree;
 use crate::dynamo::node_id::{Incarnation, NodeId};
-use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Actor, Context, RequestMemory, State, is_amnesia};
+use crate::dynamo::version::{Actor, Context, RequestMemory, is_amnesia};
 use crate::metrics::histogram::Histogram;
 use crate::storage::{
     Counts, Disk, Durability, Engine, EngineError, EpochLease, HintTally, Identity, Mutation,
-    Presence, Space, Sync, hint_bytes,
+    Space, Sync,
 };
-use crate::wire::record::{encode_record, encode_state_record};
-use crate::wire::state::decode_state;
 
 pub(super) struct Store {
     pub(super) engine: Arc<dyn Engine>,
@@ -85,29 +80,6 @@ pub(super) enum Destination {
     Record,
     /// Among the hints for this node.
     Hint(NodeId),
-}
-
-/// A record or hint as a batch will leave it.
-#[derive(Clone, Default)]
-pub(super) struct StagedRecord {
-    pub(super) state: State,
-    pub(super) own_actor: Option<Actor>,
-    /// Its presence before the batch.
-    pub(super) was: Presence,
-    /// Its size as a hint; `None` for a record or a missing hint.
-    pub(super) hint_size: Option<u64>,
-    /// Whether the batch changes it.
-    pub(super) changed: bool,
-    /// Whether the engine's record is unreadable. It can then only be replaced.
-    pub(super) damaged: bool,
-    /// Whether it could not be read before the batch, so that its digest is not known.
-    pub(super) was_damaged: bool,
-    /// The encoded record and the encoded state in it, if an answer already needed them.
-    pub(super) encoded: Option<(Bytes, Bytes)>,
-    /// The encoded state and its entry in the digests, while it is exactly what a replica has sent.
-    pub(super) received: Option<(Bytes, Mark)>,
-    /// Its entry in the digests before the batch.
-    pub(super) mark: Mark,
 }
 
 impl Store {
@@ -191,18 +163,11 @@ impl Store {
     /// Begins a new incarnation if a context knows writes of this node that the node does not.
     pub(super) fn renew_after_rollback(
         &mut self,
-        entry: &StagedRecord,
+        (known, own_actor): (&Context, Option<Actor>),
         incoming: &Context,
     ) -> Result<(), EngineError> {
         let me = self.identity.incarnation;
-        let known = &entry.state.context;
-        if !is_amnesia(
-            me,
-            self.lease.next_epoch(),
-            entry.own_actor,
-            known,
-            incoming,
-        ) {
+        if !is_amnesia(me, self.lease.next_epoch(), own_actor, known, incoming) {
             return Ok(());
         }
         self.renew(self.identity.boot)
@@ -241,115 +206,5 @@ impl Store {
             .map(|(id, _)| (id.clone(), begun(id)))
             .collect();
         self.hints = hints;
-    }
-
-    /// The state of a key as the engine has it. A damaged hint counts as missing.
-    pub(super) fn load(&self, place: &Destination, key: &Key) -> Result<StagedRecord, EngineError> {
-        let mut entry = StagedRecord::default();
-        let stored = match place {
-            Destination::Record => self.records.record(key.hash().partition(), key)?,
-            Destination::Hint(target) => {
-                let stored = match self.engine.hint(target, key) {
-                    Err(EngineError::Damaged(_)) => Some(Bytes::new()),
-                    other => other?,
-                };
-                entry.hint_size = stored.as_deref().map(|record| hint_bytes(key, record));
-                let hint = stored.and_then(|record| self.records.readable_hint(key, record));
-                hint.map_or(Stored::Absent, Stored::Whole)
-            }
-        };
-        let record = match stored {
-            Stored::Absent => return Ok(entry),
-            Stored::Whole(record) => record,
-            Stored::Damaged => {
-                (entry.damaged, entry.was_damaged) = (true, true);
-                return Ok(entry);
-            }
-        };
-        match decode_state(&record.state) {
-            Ok(state) => {
-                entry.was = presence(&state);
-                entry.own_actor = match place {
-                    Destination::Record => {
-                        state.actor_after_crash(record.own_actor, self.lease.since_crash())
-                    }
-                    Destination::Hint(_) => record.own_actor,
-                };
-                entry.state = state;
-                entry.mark = mark(key, entry.was, &record.state);
-            }
-            Err(why) => {
-                self.records.note_damage(key, &why);
-                (entry.damaged, entry.was_damaged) = (true, true);
-            }
-        }
-        Ok(entry)
-    }
-}
-
-impl StagedRecord {
-    /// Removes the record, even a damaged one.
-    pub(super) fn remove(&mut self) {
-        self.set_state(State::default(), None);
-        self.changed = true;
-    }
-
-    /// The encoded record, and the encoded state in it.
-    pub(super) fn encode(&mut self) -> &(Bytes, Bytes) {
-        let (state, own_actor) = (&self.state, self.own_actor);
-        self.encoded.get_or_insert_with(|| match &self.received {
-            Some((state, _)) => (encode_record(state, own_actor), state.clone()),
-            None => encode_state_record(state, own_actor),
-        })
-    }
-
-    /// A damaged record is neither merged nor written to: its values and its context are unknown.
-    pub(super) fn check_undamaged(&self) -> Result<(), Fault> {
-        if self.damaged {
-            Err(Fault::Damaged)
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Replaces a damaged record by the state of the other owners.
-    pub(super) fn recover(&mut self, state: State) {
-        self.damaged = false;
-        self.changed = true;
-        // The counts include the damaged record, most likely with the same presence.
-        self.was = presence(&state);
-        self.state = state;
-        (self.encoded, self.received) = (None, None);
-    }
-
-    pub(super) fn set_state(&mut self, state: State, own_actor: Option<Actor>) {
-        if state != self.state || own_actor != self.own_actor {
-            self.state = state;
-            self.own_actor = own_actor;
-            self.changed = true;
-            (self.encoded, self.received) = (None, None);
-        }
-    }
-}
-
-/// Whether a state is live, deleted or absent.
-pub(super) fn presence(state: &State) -> Presence {
-    if state.is_live() {
-        Presence::Live
-    } else if state.is_empty() {
-        Presence::Absent
-    } else {
-        Presence::Deleted
-    }
-}
-
-/// A record's entry in the digests.
-pub(super) fn mark(key: &Key, presence: Presence, state: &Bytes) -> Mark {
-    match presence {
-        Presence::Absent => Mark::NOTHING,
-        Presence::Live | Presence::Deleted => Mark {
-            digest: record_digest(key.as_bytes(), state),
-            has_value: presence == Presence::Live,
-        },
     }
 }

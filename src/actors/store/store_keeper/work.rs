@@ -11,7 +11,7 @@ use crate::crash_point::CrashPoint;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::Reason;
+use crate::dynamo::version::{Reason, WriteKind};
 use crate::storage::EngineError;
 use crate::wire::peer::{Done, request_size};
 use crate::wire::state::size_hint;
@@ -182,7 +182,8 @@ impl PendingDecision {
         CrashPoint::DeciderSynced.pass();
         match reply.deliver(self.answer.after(committed)) {
             Err(Ok(DecideReply::Applied(_)))
-                if self.write.write.remember != Some(Reason::Doubtful) =>
+                if self.write.write.remember != Some(Reason::Doubtful)
+                    && self.write.write.kind != WriteKind::Change =>
             {
                 Some(Work::Remember(self.write, self.place))
             }

@@ -9,7 +9,8 @@ mod write;
 
 pub use outcome::{Applied, Failure, ReadAnswer, WriteAnswer};
 pub use read::{
-    MAX_RESTARTS, ReadCommand, ReadEvent, ReadMachine, ReadPurpose, ReadSettings, ReplicaCall,
+    MAX_RESTARTS, ReadCommand, ReadEvent, ReadMachine, ReadPurpose, ReadResult, ReadSettings,
+    ReplicaCall,
 };
 pub use write::{
     DecideOutcome, FOREVER, MAX_RING_CHANGES, MissedOwner, ReplicaTarget, WriteCommand, WriteEvent,

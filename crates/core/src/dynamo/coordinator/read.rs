@@ -10,7 +10,7 @@
 mod fallbacks;
 mod messages;
 
-pub use messages::{ReadCommand, ReadEvent, ReadPurpose, ReadSettings, ReplicaCall};
+pub use messages::{ReadCommand, ReadEvent, ReadPurpose, ReadResult, ReadSettings, ReplicaCall};
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -238,7 +238,9 @@ impl<K: Knowledge> ReadStep<'_, K> {
         let set = read.fallbacks.role(&node).unwrap_or(as_owner);
         read.awaited.push(node.clone());
         read.open += 1;
-        self.out.push(ReadCommand::Ask(read.call(node, set)));
+        let takes_excerpt = read.settings.takes_excerpt;
+        self.out
+            .push(ReadCommand::Ask(read.call(node, set), takes_excerpt));
     }
 
     /// Sets the timer: for the next hedge while a replica is left to ask, otherwise for the deadline.
@@ -305,6 +307,11 @@ impl<K: Knowledge> ReadStep<'_, K> {
         if !matches!(self.read.phase, ReadPhase::Asking) {
             return;
         }
+        if self.read.quorum.is_torn() {
+            self.read.settings.takes_excerpt = false;
+            self.read.round += 1;
+            return self.ask_anew();
+        }
         match self.read.quorum.decide() {
             Decision::Done if self.read.lacks_owner() => self.await_owner(),
             Decision::Done if self.read.writes_back() && !self.read.is_agreed() => {
@@ -370,8 +377,11 @@ impl<K: Knowledge> ReadStep<'_, K> {
             .missing
             .iter()
             .map(|node| read.call(node.clone(), read.set));
-        self.out
-            .push(ReadCommand::WriteBack(calls.collect(), back.merged.clone()));
+        let (state, holder) = (back.merged.clone(), read.quorum.holder().cloned());
+        self.out.push(ReadCommand::WriteBack(
+            calls.collect(),
+            ReadResult { state, holder },
+        ));
         read.open += back.missing.len();
         read.phase = ReadPhase::WritingBack(Box::new(back), acks);
         self.decide_write_back();
@@ -458,14 +468,18 @@ impl<K: Knowledge> ReadStep<'_, K> {
             .flat_map(Placement::writers)
             .filter(|id| !asked.contains(id));
         let unread: Vec<NodeId> = unread.cloned().collect();
-        let Some((mut stale, merged)) = std::mem::take(&mut read.quorum).finish() else {
+        let holder = read.quorum.holder().cloned();
+        let Some((mut behind, state)) = std::mem::take(&mut read.quorum).finish() else {
             return;
         };
-        stale.extend(unread);
-        if let Some(back) = back.filter(|back| back.merged == merged) {
-            stale.retain(|node| !back.missing.contains(node));
+        behind.extend(unread);
+        if let Some(back) = back.filter(|back| back.merged == state) {
+            behind.retain(|node| !back.missing.contains(node));
         }
-        let calls = stale.into_iter().map(|node| read.call(node, read.set));
-        self.out.push(ReadCommand::Repair(calls.collect(), merged));
+        let calls = behind.into_iter().map(|node| read.call(node, read.set));
+        self.out.push(ReadCommand::Repair(
+            calls.collect(),
+            ReadResult { state, holder },
+        ));
     }
 }

@@ -88,6 +88,13 @@ struct WriteStep<'a, K> {
     out: &'a mut Vec<WriteCommand>,
 }
 
+impl WriteProgress {
+    /// Whether the record is large, so that only the change travels.
+    fn has_excerpt(&self) -> bool {
+        self.read.iter().any(|found| found.state.is_excerpt())
+    }
+}
+
 impl WriteMachine {
     /// Begins a write.
     pub fn start(
@@ -181,7 +188,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let has_time = operation.commands.iter().any(KeyCommand::has_time);
         let now = has_time.then(|| self.node.cluster_time()).flatten();
         let needs_owner = operation.deletes_all(now.unwrap_or(0));
-        self.out.push(WriteCommand::Read { needs_owner });
+        let takes_excerpt = operation.takes_excerpt();
+        self.out.push(WriteCommand::Read {
+            needs_owner,
+            takes_excerpt,
+        });
         WritePhase::Reading
     }
 

@@ -40,6 +40,10 @@ pub enum Fault {
     HintsFull,
     /// The record is damaged. The replica refuses reads and writes of it until it is repaired.
     Damaged,
+    /// The replica lacks writes that an excerpt builds on.
+    Behind,
+    /// The record takes this many bytes, which is more than the caller has room for.
+    NoRoom(u32),
     /// Nothing could be sent.
     Unreachable,
     /// The request was sent and the connection broke.

@@ -31,6 +31,17 @@ pub struct ReadQuorum {
     hinted: usize,
     faults: Vec<Fault>,
     merged: Option<State>,
+    /// Whether an excerpt and another reply each have writes that the other lacks.
+    is_torn: bool,
+}
+
+/// Whether a reply has all that the merged state has.
+fn is_current(reply: &State, merged: &State) -> bool {
+    if reply.is_excerpt() || merged.is_excerpt() {
+        reply.context == merged.context
+    } else {
+        reply == merged
+    }
 }
 
 /// The outcomes in one owner set. A fallback counts as its owner.
@@ -213,7 +224,14 @@ impl ReadQuorum {
     fn merge(&mut self, state: &State) {
         match &mut self.merged {
             None => self.merged = Some(state.clone()),
-            Some(merged) if merged == state => {}
+            Some(merged) if is_current(state, merged) => {}
+            // Excerpts do not merge, but one that knows all writes of another needs nothing of it.
+            Some(merged) if merged.is_excerpt() || state.is_excerpt() => {
+                if state.context.covers_all(&merged.context) {
+                    *merged = state.clone();
+                }
+                self.is_torn |= !merged.context.covers_all(&state.context);
+            }
             Some(merged) => *merged = sync(merged, state),
         }
     }
@@ -278,8 +296,22 @@ impl ReadQuorum {
     /// Whether an owner has replied with less than the merged state.
     #[must_use]
     pub fn differs(&self) -> bool {
-        let merged = self.merged.as_ref();
-        self.replies.iter().any(|(_, state)| merged != Some(state))
+        let is_behind = |state| !self.merged.iter().any(|merged| is_current(state, merged));
+        self.replies.iter().any(|(_, state)| is_behind(state))
+    }
+
+    /// Whether only whole states can give the result.
+    #[must_use]
+    pub fn is_torn(&self) -> bool {
+        self.is_torn
+    }
+
+    /// If the merged state is an excerpt: an owner that has replied with it.
+    #[must_use]
+    pub fn holder(&self) -> Option<&NodeId> {
+        let merged = self.merged.as_ref().filter(|it| it.is_excerpt())?;
+        let holds = |(_, state): &&(NodeId, State)| is_current(state, merged);
+        self.replies.iter().find(holds).map(|(node, _)| node)
     }
 
     /// Plans the write-back to W owners, and to enough owners that R later replies cannot miss them
@@ -290,7 +322,11 @@ impl ReadQuorum {
         let overlap = (placement.owners.len() + 1).saturating_sub(self.read.needed);
         let merged = self.merged();
         let mut quorum = WriteQuorum::new(placement, w.max(overlap));
-        let holds = |id: &&NodeId| self.replies.iter().any(|(n, s)| n == *id && *s == merged);
+        let holds = |id: &&NodeId| {
+            self.replies
+                .iter()
+                .any(|(n, s)| n == *id && is_current(s, &merged))
+        };
         let (holders, missing): (Vec<_>, Vec<_>) = placement.writers().partition(holds);
         for id in holders {
             quorum.record(id, Ok(()));
@@ -313,7 +349,7 @@ impl ReadQuorum {
         let behind = self
             .replies
             .into_iter()
-            .filter(|(_, state)| *state != merged);
+            .filter(|(_, state)| !is_current(state, &merged));
         let stale: Vec<NodeId> = behind.map(|(node, _)| node).collect();
         (!stale.is_empty()).then_some((stale, merged))
     }

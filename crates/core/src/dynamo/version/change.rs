@@ -176,7 +176,7 @@ impl Edit {
         let entries = &mut state.entries;
         entries.items.retain(|item| !self.replaces(item, dot));
         entries.items.extend(new);
-        (entries.items).sort_by(|a, b| (&a.slot, a.dot).cmp(&(&b.slot, b.dot)));
+        entries.items.sort_by(Item::order);
         entries.add_offsets(offsets);
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::cmp::{Ordering, Reverse};
 
 use bytes::Bytes;
 
-use super::{Actor, Context, Dot, Lifetime};
+use super::{Actor, Context, Dot, Excerpt, Lifetime};
 
 /// How many of each actor's latest offsets are kept. An older one stays only beside its share.
 pub const MAX_OFFSETS: usize = 16;
@@ -100,6 +100,8 @@ pub struct Entries {
     pub lifetimes: Vec<Lifetime>,
     /// The latest for each actor and slot, sorted by both.
     pub offsets: Vec<Offset>,
+    /// Set if items are left out. Such a state is never stored, and merges only by [`merge`](super::merge).
+    pub excerpt: Option<Box<Excerpt>>,
 }
 
 impl Entries {
@@ -200,6 +202,7 @@ impl Entries {
             items: surviving(items, knows, |item| (&item.slot, item.dot)),
             lifetimes: surviving(lifetimes, knows, |one| (one.place(), one.dot)),
             offsets: a.offsets.clone(),
+            excerpt: None,
         };
         out.add_offsets(b.offsets.clone());
         out
@@ -207,6 +210,12 @@ impl Entries {
 }
 
 impl Item {
+    /// The order of a record's items.
+    #[must_use]
+    pub fn order(&self, other: &Self) -> Ordering {
+        (&self.slot, self.dot).cmp(&(&other.slot, other.dot))
+    }
+
     /// What its removal leaves, if it is a share.
     pub(super) fn offset(&self) -> Option<Offset> {
         match self.content {

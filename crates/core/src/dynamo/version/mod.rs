@@ -13,7 +13,9 @@ mod clock;
 mod command;
 mod condition;
 mod context;
+mod delta;
 mod entries;
+mod excerpt;
 mod expiry;
 #[cfg(test)]
 mod laws;
@@ -38,7 +40,9 @@ pub use command::{
 };
 pub use condition::Condition;
 pub use context::Context;
+pub use delta::{RecentChanges, merge};
 pub use entries::{Content, CounterShare, Entries, Item, ItemSlot, MAX_OFFSETS, Offset, ValueType};
+pub use excerpt::{EntryTotals, Excerpt, Wanted};
 pub use expiry::{ONLY_EXPIRED, majority_expired};
 pub use lifetime::{BEFORE_INTERVALS, Lifetime, UNSTAMPED};
 pub use memory::{Circumstances, RequestMemory};
@@ -49,7 +53,7 @@ pub use sync::sync;
 pub use unsynced::MAX_ACTORS_UNSYNCED;
 pub use update::{
     AppliedWrite, DecideRequest, Decided, Refused, Terms, WriteKind, decide, is_amnesia, judge,
-    known,
+    known, names_of,
 };
 
 use super::node_id::Incarnation;

@@ -49,6 +49,40 @@ pub struct DecideRequest {
     pub merged: Option<Box<State>>,
 }
 
+impl DecideRequest {
+    /// The names to decide it on, if its read has found a large record and it needs no more.
+    #[must_use]
+    pub fn names(&self) -> Option<Vec<&Bytes>> {
+        self.merged.as_ref().filter(|read| read.is_excerpt())?;
+        names_of(self.terms.change.as_deref(), &self.terms.commands)
+    }
+
+    /// Whether its read has found writes that a record with this context lacks, and has not brought them.
+    #[must_use]
+    pub fn is_ahead_of(&self, record: &Context) -> bool {
+        let mut read = self.merged.iter();
+        read.any(|read| read.is_excerpt() && !record.covers_all(&read.context))
+    }
+}
+
+/// The members or fields that a change or commands name; `None` if they surely touch all.
+#[must_use]
+pub fn names_of<'a>(
+    change: Option<&'a ValueChange>,
+    commands: &'a [KeyCommand],
+) -> Option<Vec<&'a Bytes>> {
+    let steps = change.iter().flat_map(|change| &change.edit);
+    let mut names: Vec<_> = steps
+        .flat_map(|edit| &edit.steps)
+        .map(|(name, _)| name)
+        .collect();
+    for command in commands {
+        names.extend(command.entries(0)?);
+    }
+    let is_part = change.map_or(!commands.is_empty(), |it| it.others != OtherValues::Go);
+    is_part.then_some(names)
+}
+
 /// The part of a write that depends on the record at the moment of its decision.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Terms {
@@ -270,8 +304,8 @@ fn make_room(
 #[must_use]
 pub fn known(record: &State, write: &DecideRequest) -> State {
     match &write.merged {
-        Some(merged) => sync(record, merged),
-        None => record.clone(),
+        Some(merged) if !merged.is_excerpt() => sync(record, merged),
+        Some(_) | None => record.clone(),
     }
 }
 

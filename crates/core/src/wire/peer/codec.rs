@@ -13,10 +13,10 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
 use crate::dynamo::version::{
-    Body, Clock, Condition, DecideRequest, Reason, RequestId, State, Terms,
+    Body, Clock, Condition, DecideRequest, Reason, RequestId, State, Terms, Wanted,
 };
 use crate::wire::pack::{Malformed, MapWriter, Unpacker};
-use crate::wire::state::{decode_state, encode_state};
+use crate::wire::state::{decode_state, decode_state_or_excerpt, encode_context, encode_state};
 use crate::wire::trace::TraceId;
 
 /// The states in a reply up to this size are all slices of it.
@@ -107,16 +107,20 @@ fn write_op(out: &mut Vec<u8>, op: &Op) {
     if let Some(trace) = &op.trace {
         map.value("trace", trace.as_str());
     }
+    map.number("room", op.room.map(|bytes| bytes as u64));
     match &op.action {
-        Action::Read => {}
+        Action::Read(Wanted::Whole) => {}
+        Action::Read(Wanted::Entries(names)) => map.value("names", names),
+        Action::Read(Wanted::Since(known)) => map.bytes("since", Some(encode_context(known))),
+        Action::Read(Wanted::Context) => map.flag("context", true),
         Action::Write(state) => map.bytes("state", Some(state)),
         Action::Decide(write) => write_request_to_decide(map.map("mint"), write),
     }
 }
 
 fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
-    let (mut key, mut left, mut trace) = (None, None, None);
-    let (mut incoming, mut stands_for, mut action) = (false, None, Action::Read);
+    let (mut key, mut left, mut trace, mut room) = (None, None, None, None);
+    let (mut incoming, mut stands_for, mut action) = (false, None, Action::Read(Wanted::Whole));
     input.map(|input, name| {
         match name {
             b"key" => key = Some(input.bytes()?),
@@ -124,6 +128,16 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
             b"stands_for" => stands_for = input.value()?,
             b"left_ms" => left = Some(Duration::from_millis(input.number()?)),
             b"trace" => trace = TraceId::new(input.text()?),
+            b"room" => room = usize::try_from(input.number()?).ok(),
+            b"names" => {
+                let names = input.list(|input| input.bytes().map(|it| message.slice_ref(it)))?;
+                action = Action::Read(Wanted::Entries(names));
+            }
+            b"since" => {
+                let known = decode_clock(&message.slice_ref(input.bytes()?))?;
+                action = Action::Read(Wanted::Since(known.seen));
+            }
+            b"context" => action = input.flag().map(|_| Action::Read(Wanted::Context))?,
             b"state" => action = Action::Write(message.slice_ref(input.bytes()?)),
             b"mint" => action = Action::Decide(read_request_to_decide(input, message)?),
             _ => input.skip()?,
@@ -141,6 +155,7 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
         },
         left: left.ok_or(Malformed)?,
         trace,
+        room,
         action,
     })
 }
@@ -194,7 +209,9 @@ fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<
             b"fingerprint" => fingerprint = Some(input.number()?),
             b"remember" => remember = input.flag()?,
             b"doubtful" => doubtful = input.flag()?,
-            b"merged" => merged = Some(decode_state(&message.slice_ref(input.bytes()?))?),
+            b"merged" => {
+                merged = Some(decode_state_or_excerpt(&message.slice_ref(input.bytes()?))?);
+            }
             _ => input.skip()?,
         }
         Decoded::Ok(())
@@ -222,6 +239,10 @@ fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<
 fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
     let mut map = MapWriter::new(out);
     let (verdict, state) = match result {
+        Err(Fault::NoRoom(bytes)) => {
+            map.value("bytes", bytes);
+            ("no_room", None)
+        }
         Err(fault) => return map.value("verdict", fault),
         Ok(Done::Read(state)) => ("read", state.as_ref()),
         Ok(Done::Written) => ("written", None),
@@ -253,7 +274,7 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
 }
 
 fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done, Fault>> {
-    let (mut verdict, mut state, mut clock) = (None, None, Clock::default());
+    let (mut verdict, mut state, mut clock, mut bytes) = (None, None, Clock::default(), 0);
     let (mut siblings, mut wraps, mut why, mut returned) = (0, false, None, Vec::new());
     input.map(|input, name| {
         match name {
@@ -261,6 +282,7 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
             b"state" => state = Some(part_of(message, input.bytes()?)),
             b"clock" => clock = decode_clock(&message.slice_ref(input.bytes()?))?,
             b"siblings" => siblings = input.value()?,
+            b"bytes" => bytes = input.value()?,
             b"why" => why = Some(input.value()?),
             b"returned" => returned = input.value()?,
             b"wraps" => wraps = input.flag()?,
@@ -286,6 +308,7 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
         b"too_many_siblings" => Done::Decide(DecideReply::TooManySiblings(or_empty(state))),
         b"unfit" => Done::Decide(DecideReply::Unfit(why.ok_or(Malformed)?, or_empty(state))),
         b"request_reused" => Done::Decide(DecideReply::RequestReused),
+        b"no_room" => return Ok(Err(Fault::NoRoom(bytes))),
         fault => {
             let name = StrDeserializer::<NameError>::new(str::from_utf8(fault).unwrap_or(""));
             return Ok(Err(Fault::deserialize(name).or(Err(Malformed))?));

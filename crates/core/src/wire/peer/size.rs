@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{Action, DecideReply, Done};
-use crate::dynamo::version::{DecideRequest, Edit, KeyCommand, Returned};
+use crate::dynamo::version::{DecideRequest, Edit, KeyCommand, Returned, Wanted};
 use crate::wire::state::size_hint;
 
 /// About how many bytes the values of a write to decide take.
@@ -30,7 +30,10 @@ impl Action {
     #[must_use]
     pub fn size(&self) -> usize {
         match self {
-            Self::Read => 64,
+            Self::Read(Wanted::Entries(names)) => {
+                names.iter().fold(64, |sum, it| sum + 5 + it.len())
+            }
+            Self::Read(Wanted::Whole | Wanted::Since(_) | Wanted::Context) => 64,
             Self::Write(state) => 64 + state.len(),
             Self::Decide(write) => 256 + request_size(write),
         }

@@ -6,7 +6,7 @@ use super::*;
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::ring::MemberNumber;
 use crate::dynamo::version::{
-    Actor, Body, Context, Dot, Reason, Remembered, RequestId, State, WriteKind,
+    Actor, Body, Context, Dot, Reason, Remembered, RequestId, State, Wanted, WriteKind,
 };
 use crate::dynamo::version::{Clock, Condition, Terms};
 
@@ -40,6 +40,7 @@ fn op(action: Action, set: OwnerSet) -> Op {
         set,
         left: Duration::from_millis(1500),
         trace: None,
+        room: None,
         action,
     }
 }
@@ -69,8 +70,11 @@ fn batches_arrive_as_they_were_sent() {
     };
     let value = Body::Value(Bytes::from_static(b"{\"a\":1}"));
     let ops = vec![
-        op(Action::Read, OwnerSet::Incoming),
-        op(Action::Read, OwnerSet::Fallback(MemberNumber(0))),
+        op(Action::Read(Wanted::Whole), OwnerSet::Incoming),
+        op(
+            Action::Read(Wanted::Whole),
+            OwnerSet::Fallback(MemberNumber(0)),
+        ),
         op(
             Action::Write(Bytes::from_static(b"state")),
             OwnerSet::Current,
@@ -176,7 +180,7 @@ fn the_format_on_the_wire_is_frozen() {
     let golden = include_str!("../../../../../tests/golden/batch-v1.hex").trim();
     let value = Body::Value(Bytes::from_static(b"1"));
     let ops = vec![
-        op(Action::Read, OwnerSet::Incoming),
+        op(Action::Read(Wanted::Whole), OwnerSet::Incoming),
         op(
             Action::Write(Bytes::from_static(b"state")),
             OwnerSet::Current,
@@ -200,9 +204,10 @@ fn a_batch_names_the_requests_that_its_operations_are_part_of() {
     assert!(trace.is_some());
     let traced = Op {
         trace,
-        ..op(Action::Read, OwnerSet::Current)
+        room: None,
+        ..op(Action::Read(Wanted::Whole), OwnerSet::Current)
     };
-    let ops = vec![traced, op(Action::Read, OwnerSet::Current)];
+    let ops = vec![traced, op(Action::Read(Wanted::Whole), OwnerSet::Current)];
     let golden = include_str!("../../../../../tests/golden/batch-trace-v1.hex").trim();
     is_frozen(golden, &batch_of(ops));
 }
@@ -298,7 +303,7 @@ proptest! {
         byte: u8,
     ) {
         let put = decide_request(WriteKind::Put, Body::Value(Bytes::from_static(b"1")), None);
-        let ops = [Action::Decide(put), Action::Read].map(|action| op(action, OwnerSet::Incoming));
+        let ops = [Action::Decide(put), Action::Read(Wanted::Whole)].map(|action| op(action, OwnerSet::Incoming));
         let mut bytes = batch_of(ops.into()).encode();
         let at = at.index(bytes.len());
         assert!(Batch::decode(&Bytes::copy_from_slice(&bytes[..at])).is_err());

@@ -19,23 +19,7 @@ const OFFSET_PARTS: u8 = 5;
 const HAS_AGE: u64 = 0x10;
 
 pub(super) fn write(mut map: MapWriter<'_>, entries: &Entries) {
-    map.list("items", &entries.items, |out, item| {
-        let begin = |out, parts| {
-            let has_age = item.born != BEFORE_INTERVALS;
-            let row = RowWriter::new(out, parts + u8::from(has_age));
-            let row = write_slot(row, &item.slot, if has_age { HAS_AGE } else { 0 });
-            let row = row.triple(dot_out(item.dot)).number(item.written);
-            if has_age {
-                row.number(item.written.wrapping_sub(item.born))
-            } else {
-                row
-            }
-        };
-        match &item.content {
-            Content::Value(value) => begin(out, VALUE_PARTS).bytes(value),
-            Content::Share(share) => write_share(begin(out, SHARE_PARTS), *share),
-        };
-    });
+    map.list("items", &entries.items, write_item);
     map.list("lifetimes", &entries.lifetimes, |out, lifetime| {
         let mut map = MapWriter::new(out);
         map.triple("dot", dot_out(lifetime.dot));
@@ -106,6 +90,7 @@ pub(super) fn check(entries: &Entries) -> Result<(), StateError> {
         items,
         lifetimes,
         offsets,
+        ..
     } = entries;
     let is_canonical = items.is_sorted_by(|a, b| (&a.slot, a.dot) < (&b.slot, b.dot))
         && lifetimes.is_sorted_by(|a, b| a.place() < b.place())
@@ -145,7 +130,28 @@ fn read_share(input: &mut Unpacker<'_>) -> Result<CounterShare, Malformed> {
     Ok(CounterShare { run, sum })
 }
 
-fn read_item(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Item, Malformed> {
+pub(in crate::wire) fn write_item(out: &mut Vec<u8>, item: &Item) {
+    let begin = |out, parts| {
+        let has_age = item.born != BEFORE_INTERVALS;
+        let row = RowWriter::new(out, parts + u8::from(has_age));
+        let row = write_slot(row, &item.slot, if has_age { HAS_AGE } else { 0 });
+        let row = row.triple(dot_out(item.dot)).number(item.written);
+        if has_age {
+            row.number(item.written.wrapping_sub(item.born))
+        } else {
+            row
+        }
+    };
+    match &item.content {
+        Content::Value(value) => begin(out, VALUE_PARTS).bytes(value),
+        Content::Share(share) => write_share(begin(out, SHARE_PARTS), *share),
+    };
+}
+
+pub(in crate::wire) fn read_item(
+    input: &mut Unpacker<'_>,
+    whole: &Bytes,
+) -> Result<Item, Malformed> {
     let (parts, of) = (input.row()?, input.number()?);
     let (has_age, slot) = (of & HAS_AGE != 0, read_slot(of & !HAS_AGE, input, whole)?);
     let (dot, written) = (read_dot(input)?, input.number()?);

@@ -9,7 +9,11 @@ const MILLI: Duration = Duration::from_millis(1);
 impl Bench {
     fn read(&self, name: &str, time: Duration) -> Pending<ReadReply> {
         let (key, context) = (key(name), context(time));
-        actix::spawn(self.peer.send(ReplicaRead { key, context }))
+        actix::spawn(self.peer.send(ReplicaRead {
+            key,
+            wanted: crate::dynamo::version::Wanted::Whole,
+            context,
+        }))
     }
 
     async fn until_reachable(&self) {

@@ -88,6 +88,7 @@ impl Linked {
             set: OwnerSet::Current,
             left: PATIENCE,
             trace: None,
+            room: None,
             action: Action::Write(encode_state(state)),
         }];
         self.send(ops).await

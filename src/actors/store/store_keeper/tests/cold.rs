@@ -12,7 +12,11 @@ async fn cached_keys_are_read_and_written_while_others_wait_for_the_disk() {
     let reader = LocalReader::new(run.records.clone(), run.publisher.view()).start();
     let read = |name| {
         let (key, context) = (key(name), context());
-        reader.send(ReplicaRead { key, context })
+        reader.send(ReplicaRead {
+            key,
+            wanted: crate::dynamo::version::Wanted::Whole,
+            context,
+        })
     };
 
     let busy = engine.disk.as_ref().unwrap().write().await;

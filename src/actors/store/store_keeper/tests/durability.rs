@@ -272,6 +272,7 @@ async fn the_local_reader_sees_what_was_acknowledged_and_refuses_as_the_ring_say
     let run = run(Arc::new(MemoryEngine::default()), Durability::Always);
     let reader = LocalReader::new(run.records.clone(), run.publisher.view()).start();
     let read = |name| ReplicaRead {
+        wanted: crate::dynamo::version::Wanted::Whole,
         key: key(name),
         context: context(),
     };

@@ -62,6 +62,16 @@ impl Engine for FakeEngine {
         self.inner.get(partition, key)
     }
 
+    fn rows(
+        &self,
+        partition: Partition,
+        key: &Key,
+        waits: bool,
+        choose: crate::storage::RowChoice<'_>,
+    ) -> Result<Vec<Bytes>, EngineError> {
+        self.inner.rows(partition, key, waits, choose)
+    }
+
     fn is_cached(&self, _: Partition, key: &Key) -> bool {
         self.disk.is_none() || !key.as_bytes().starts_with(b"cold")
     }
@@ -270,6 +280,7 @@ pub(super) fn context() -> ReplicaContext {
         set: OwnerSet::Current,
         deadline: Instant::now() + Duration::from_secs(4),
         trace: None,
+        room: None,
     }
 }
 

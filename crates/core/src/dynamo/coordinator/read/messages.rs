@@ -20,6 +20,8 @@ pub struct ReadSettings {
     pub is_strict: bool,
     /// R.
     pub needed: usize,
+    /// Whether an excerpt of a large record will do.
+    pub takes_excerpt: bool,
     /// W, for a write-back.
     pub write_quorum: usize,
     pub deadline: Duration,
@@ -65,15 +67,23 @@ pub struct ReplicaCall {
     pub(super) round: u32,
 }
 
+/// The merged state of a read, for replicas that lack it.
+#[derive(Debug)]
+pub struct ReadResult {
+    pub state: State,
+    /// For an excerpt: an owner that has the rest.
+    pub holder: Option<NodeId>,
+}
+
 /// What a read needs done.
 #[derive(Debug)]
 pub enum ReadCommand {
-    /// Read a replica.
-    Ask(ReplicaCall),
+    /// Read a replica; with the flag, an excerpt will do.
+    Ask(ReplicaCall, bool),
     /// Count that the next replica is asked because another one is slow.
     Hedge,
     /// Have these replicas merge the state before the answer.
-    WriteBack(Vec<ReplicaCall>, State),
+    WriteBack(Vec<ReplicaCall>, ReadResult),
     /// Send [`ReadEvent::Woken`] at this time.
     Wake(Duration),
     /// Remember that the partition is read from its incoming owners.
@@ -81,5 +91,5 @@ pub enum ReadCommand {
     /// Answer. This comes once.
     Answer(Result<ReadAnswer, Failure>),
     /// Have these replicas merge the state, as background work. No event follows.
-    Repair(Vec<ReplicaCall>, State),
+    Repair(Vec<ReplicaCall>, ReadResult),
 }

@@ -198,6 +198,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
             WriteEvent::Decided(Ok(DecideOutcome::Refused(refused, state))) => {
                 self.refused(deciding.candidates.slots, refused, state)
             }
+            // The deciding owner is stale, and gets the whole state of a quorum.
+            WriteEvent::Decided(Err(Fault::Behind)) if self.write.has_excerpt() => {
+                self.write.operation.is_brief = false;
+                self.read()
+            }
             WriteEvent::Decided(Err(fault)) => self.decider_failed(deciding, fault),
             // The attempt may yet be applied.
             WriteEvent::Deadline => self.fail(Failure::DeadlineExceeded(Applied::Unknown)),

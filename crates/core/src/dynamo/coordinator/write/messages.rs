@@ -56,6 +56,8 @@ pub enum WriteCommand {
     Read {
         /// Whether an owner must be among its replicas.
         needs_owner: bool,
+        /// Whether an excerpt of a large record will do, without any entries.
+        takes_excerpt: bool,
     },
     /// Ask a node to decide the write.
     Decide {
@@ -69,7 +71,7 @@ pub enum WriteCommand {
         /// The deadline of the call.
         until: Duration,
     },
-    /// Ask a node to merge a state.
+    /// Ask a node to merge a state. If that is an excerpt and the node lacks its base, the deciding owner supplies it.
     Replicate {
         /// The node.
         target: ReplicaTarget,
@@ -95,6 +97,6 @@ pub struct MissedOwner {
     pub owner: NodeId,
     /// The nodes to ask, until one keeps the hint.
     pub keepers: Vec<NodeId>,
-    /// The state, encoded.
+    /// The state, encoded. An excerpt makes no hint: the deciding owner supplies it on the owner's return.
     pub state: Bytes,
 }

@@ -7,7 +7,7 @@ use crate::dynamo::quorum::Acks;
 use crate::dynamo::ring::{Level, Ring};
 use crate::dynamo::version::{
     Body, Clock, Condition, DecideRequest, KeyCommand, Reason, Refused, RequestId, State, Terms,
-    ValueChange, WriteKind,
+    ValueChange, WriteKind, names_of,
 };
 
 /// The lifetime of a change that makes its key permanent.
@@ -35,6 +35,8 @@ pub struct WriteOperation {
     pub request: Option<RequestId>,
     /// Whether such a repetition is recognised even after the value has been replaced.
     pub remember: bool,
+    /// Whether the answer may hold only an excerpt of the record.
+    pub is_brief: bool,
 }
 
 impl WriteOperation {
@@ -52,6 +54,7 @@ impl WriteOperation {
             ttl_ms: None,
             request: None,
             remember: true,
+            is_brief: false,
         }
     }
 
@@ -69,6 +72,7 @@ impl WriteOperation {
     pub fn of_commands(key: Key, commands: Vec<KeyCommand>) -> Self {
         Self {
             commands,
+            is_brief: true,
             ..Self::new(key, WriteKind::Change, Body::Tombstone)
         }
     }
@@ -127,6 +131,13 @@ impl WriteOperation {
         let mut commands = self.commands.iter();
         let deletes = self.kind == WriteKind::Delete && self.clock.is_none();
         deletes || commands.any(|command| command.deletes(now))
+    }
+
+    /// Whether it can be decided on an excerpt of a large record. A tag stands for all entries.
+    pub(super) fn takes_excerpt(&self) -> bool {
+        self.is_brief
+            && self.condition == Condition::Any
+            && names_of(self.change.as_deref(), &self.commands).is_some()
     }
 
     /// The least feature level at which members can take part in it.

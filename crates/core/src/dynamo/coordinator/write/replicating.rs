@@ -150,12 +150,27 @@ impl<K: Knowledge> WriteStep<'_, K> {
             let is_silent =
                 (slots.quorum.outcome(owner)).is_some_and(|o| o.is_err_and(Fault::is_silence));
             let is_away = is_silent || !self.node.reaches(owner);
-            let fallback = is_away.then(|| slots.fallback_for(owner, self.node));
+            let fallback = is_away.then(|| self.fallback_for(slots, owner));
             let target = fallback
                 .flatten()
                 .unwrap_or_else(|| ReplicaTarget::home(owner.clone()));
             self.send(replication, target);
         }
+    }
+
+    /// A fallback would need all of a large record, so it is used only if the quorum depends on it.
+    fn fallback_for(&self, slots: &mut OwnerSlots, owner: &NodeId) -> Option<ReplicaTarget> {
+        let may_take = |id: &NodeId| {
+            id != owner
+                && self.node.reaches(id)
+                && !matches!(slots.quorum.outcome(id), Some(Err(_)))
+        };
+        if self.write.has_excerpt()
+            && !matches!(slots.quorum.foresee(may_take), Decision::Failed(_))
+        {
+            return None;
+        }
+        slots.fallback_for(owner, self.node)
     }
 
     /// A replica gets half of the remaining time if a fallback may need the rest.
@@ -206,7 +221,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             return;
         }
         let untried = slots.quorum.outcome(owner).is_none();
-        let next = slots.fallback_for(owner, self.node);
+        let next = self.fallback_for(slots, owner);
         if let Some(next) = next.or_else(|| untried.then(|| ReplicaTarget::home(owner.clone()))) {
             self.send(replication, next);
         }

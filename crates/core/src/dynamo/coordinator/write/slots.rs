@@ -18,7 +18,9 @@ pub struct ReplicaTarget {
 }
 
 impl ReplicaTarget {
-    pub(super) fn home(node: NodeId) -> Self {
+    /// An owner itself.
+    #[must_use]
+    pub fn home(node: NodeId) -> Self {
         Self {
             node,
             stands_for: None,

@@ -1,0 +1,325 @@
+//! A large set or map as a node stores it: a head with all but the items, and rows of a few items each.
+//! A change rewrites the head and the rows of its names.
+//!
+//! A name's row follows from its hash. The rows grow in number one at a time, each new one taking half
+//! of an old one (linear hashing: Litwin, 1980), so no change rewrites them all.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::pack::{Malformed, RowWriter, Unpacker, is_row, write_list};
+use super::record::{decode_record, encode_record, unchecked_state};
+use super::state::{
+    StateError, append_state, decode_state, encode_state, read_item, size_hint, write_item,
+};
+use crate::dynamo::key::KeyHash;
+use crate::dynamo::merkle::record_digest;
+use crate::dynamo::version::{EntryTotals, Item, State};
+
+/// The serial number, the number of rows, three triples of totals, and the state.
+const HEAD_PARTS: u8 = 6;
+/// The serial number of the head that it was written with, and the items.
+const ROW_PARTS: u8 = 2;
+
+/// The mean size of a row. Smaller ones make a change cheaper, and a read of the whole dearer.
+const ROW_BYTES: usize = 512;
+/// A record that has this many times the rows that it needs is laid out anew.
+const SPARSE: u16 = 16;
+const MAX_ROWS: u16 = 1 << 15;
+
+/// A large record, with those of its rows that have been read.
+#[derive(Debug, Clone)]
+pub struct SplitState {
+    /// All but the items.
+    pub head: State,
+    pub totals: EntryTotals,
+    /// Counts the commits.
+    serial: u64,
+    row_count: u16,
+    rows: BTreeMap<u16, ItemRow>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct ItemRow {
+    /// Sorted.
+    items: Vec<Item>,
+    is_changed: bool,
+}
+
+/// A row is missing, damaged, or of another commit than its head.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the entries of a large record do not match its head")]
+pub struct RowError;
+
+/// Whether the encoded state of a stored record is the head of a large one.
+#[must_use]
+pub fn is_head(state: &[u8]) -> bool {
+    is_row(state, HEAD_PARTS)
+}
+
+/// The same for the record itself. Its checksum is not verified.
+#[must_use]
+pub fn is_head_record(record: &[u8]) -> bool {
+    is_head(unchecked_state(record))
+}
+
+/// A record's number in the digests, from its whole state and that state's bytes.
+#[must_use]
+pub fn state_digest(key: &[u8], state: &State, encoded: &[u8]) -> u64 {
+    match large_totals(state) {
+        Some(totals) => digest(key, &state.without_items(), &totals),
+        None => record_digest(key, encoded),
+    }
+}
+
+fn digest(key: &[u8], head: &State, totals: &EntryTotals) -> u64 {
+    record_digest(key, &encode_state(head)) ^ totals.digest
+}
+
+fn large_totals(state: &State) -> Option<EntryTotals> {
+    let items = Some(&state.entries.items).filter(|items| items.len() > 1)?;
+    Some(EntryTotals::of(items)).filter(EntryTotals::is_large)
+}
+
+fn rows_needed(totals: &EntryTotals) -> u16 {
+    let rows = (totals.encoded_bytes() / ROW_BYTES).min(totals.count());
+    u16::try_from(rows).unwrap_or(MAX_ROWS).clamp(1, MAX_ROWS)
+}
+
+fn row_of(name: &[u8], rows: u16) -> u16 {
+    let ([.., high, low], all) = (
+        KeyHash::of(name).as_u64().to_be_bytes(),
+        rows.next_power_of_two(),
+    );
+    let row = u16::from_be_bytes([high, low]) % all;
+    if row < rows { row } else { row - all / 2 }
+}
+
+impl SplitState {
+    /// Splits a whole state, if it is large. Only the rows that differ from those of `before` count as changed.
+    #[must_use]
+    pub fn of(state: &State, before: Option<Self>) -> Option<Self> {
+        let totals = large_totals(state)?;
+        let (serial, mut old) = before.map(|it| (it.serial, it.rows)).unwrap_or_default();
+        let row_count = rows_needed(&totals);
+        let mut rows = vec![ItemRow::default(); row_count.into()];
+        for item in &state.entries.items {
+            let row = rows.get_mut(usize::from(row_of(&item.slot.name, row_count)))?;
+            row.items.push(item.clone());
+        }
+        for (number, row) in (0..).zip(&mut rows) {
+            let old = old.remove(&number);
+            row.is_changed = old.is_none_or(|old| old.is_changed || old.items != row.items);
+        }
+        Some(Self {
+            head: state.without_items(),
+            totals,
+            serial,
+            row_count,
+            rows: (0..).zip(rows).collect(),
+        })
+    }
+
+    /// Reads a head.
+    pub fn decode(bytes: &Bytes) -> Result<Self, StateError> {
+        let mut input = Unpacker(bytes);
+        input.row()?;
+        let (serial, row_count) = (input.number()?, u16::try_from(input.number()?).ok());
+        let size = |number| usize::try_from(number).unwrap_or(usize::MAX / 64);
+        let (slots, [size_in_bytes, recent, _]) = (input.triple()?, input.triple()?);
+        let [digest, oldest, latest] = input.triple()?;
+        Ok(Self {
+            head: decode_state(&bytes.slice_ref(input.0))?,
+            totals: EntryTotals {
+                slots: slots.map(size),
+                bytes: size(size_in_bytes),
+                recent: size(recent),
+                digest,
+                oldest,
+                latest,
+            },
+            serial,
+            row_count: row_count
+                .filter(|it| (1..=MAX_ROWS).contains(it))
+                .ok_or(Malformed)?,
+            rows: BTreeMap::new(),
+        })
+    }
+
+    /// The head for the next commit, to be stored in the place of an encoded state.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let (mut out, totals) = (Vec::with_capacity(96 + size_hint(&self.head)), &self.totals);
+        RowWriter::new(&mut out, HEAD_PARTS)
+            .number(self.serial + 1)
+            .number(self.row_count.into())
+            .triple(totals.slots.map(|count| count as u64))
+            .triple([totals.bytes as u64, totals.recent as u64, 0])
+            .triple([totals.digest, totals.oldest, totals.latest]);
+        append_state(&mut out, &self.head);
+        out
+    }
+
+    /// The rows for the next commit, each with its checksum.
+    pub fn changed_rows(&self) -> impl Iterator<Item = (u16, Bytes)> {
+        let changed = self.rows.iter().filter(|(_, row)| row.is_changed);
+        changed.map(|(number, row)| {
+            let mut out = Vec::with_capacity(2 * ROW_BYTES);
+            RowWriter::new(&mut out, ROW_PARTS).number(self.serial + 1);
+            write_list(&mut out, &row.items, write_item);
+            (*number, encode_record(&out, None))
+        })
+    }
+
+    /// The number of its rows.
+    #[must_use]
+    pub fn row_count(&self) -> u16 {
+        self.row_count
+    }
+
+    /// The same as [`state_digest`] gives for the whole.
+    #[must_use]
+    pub fn digest(&self, key: &[u8]) -> u64 {
+        digest(key, &self.head, &self.totals)
+    }
+
+    /// About the memory that the whole takes, encoded and decoded.
+    #[must_use]
+    pub fn whole_bytes(&self) -> usize {
+        self.totals.encoded_bytes() + size_of::<Item>() * self.totals.count()
+    }
+
+    /// The times at which some of it may expire.
+    pub fn expiry_times(&self) -> impl Iterator<Item = u64> {
+        let lifetimes = self.head.entries.lifetimes.iter();
+        let ends = lifetimes.filter_map(|one| one.expires);
+        (ends.filter(|end| *end > self.totals.oldest)).chain(self.head.expiry_times())
+    }
+
+    /// Whether it has shrunk so far that it is to be laid out anew from its whole state.
+    #[must_use]
+    pub fn has_shrunk(&self) -> bool {
+        !self.totals.is_large() || rows_needed(&self.totals) < self.row_count / SPARSE
+    }
+
+    /// The rows that must still be read for these names, sorted.
+    #[must_use]
+    pub fn rows_for(&self, names: &[Bytes]) -> Vec<u16> {
+        self.unread(names.iter().map(|name| row_of(name, self.row_count)))
+    }
+
+    /// The same for [`Self::whole`].
+    #[must_use]
+    pub fn rows_for_whole(&self) -> Vec<u16> {
+        self.unread(0..self.row_count)
+    }
+
+    /// The same for [`Self::grow`].
+    #[must_use]
+    pub fn rows_for_growth(&self) -> Vec<u16> {
+        let halved = (self.row_count..rows_needed(&self.totals)).map(halved_for);
+        self.unread(halved.filter(|row| *row < self.row_count))
+    }
+
+    fn unread(&self, rows: impl Iterator<Item = u16>) -> Vec<u16> {
+        let mut rows: Vec<u16> = rows.filter(|row| !self.rows.contains_key(row)).collect();
+        rows.sort_unstable();
+        rows.dedup();
+        rows
+    }
+
+    /// Takes the stored rows of these numbers.
+    pub fn add_rows(&mut self, numbers: &[u16], rows: Vec<Bytes>) -> Result<(), RowError> {
+        if numbers.len() != rows.len() {
+            return Err(RowError);
+        }
+        for (number, row) in numbers.iter().zip(rows) {
+            let bytes = decode_record(row).or(Err(RowError))?.state;
+            let mut input = Unpacker(&bytes);
+            let serial = input.row().and_then(|_| input.number());
+            if !serial.is_ok_and(|serial| serial <= self.serial) {
+                return Err(RowError);
+            }
+            let items = input.list(|it| read_item(it, &bytes)).or(Err(RowError))?;
+            let is_changed = false;
+            self.rows.insert(*number, ItemRow { items, is_changed });
+        }
+        Ok(())
+    }
+
+    /// The excerpt for names whose rows have been read.
+    #[must_use]
+    pub fn excerpt(&self, names: Vec<Bytes>) -> State {
+        let mut rows: Vec<u16> = names.iter().map(|it| row_of(it, self.row_count)).collect();
+        rows.sort_unstable();
+        rows.dedup();
+        let rows = rows.iter().filter_map(|row| self.rows.get(row));
+        (self.head).excerpt(&self.totals, names, rows.flat_map(|row| &row.items))
+    }
+
+    /// Stores what a write or a merge has made of such an excerpt.
+    pub fn replace(&mut self, before: &State, after: &State) {
+        let (old, new) = (before.entries.named().0, after.entries.named().0);
+        self.totals.replace(old, new);
+        self.head = after.without_items();
+        let lacks = |all: &[Item], item| all.binary_search_by(|it| it.order(item)).is_err();
+        let gone = old.iter().filter(|item| lacks(new, item));
+        for item in gone.chain(new.iter().filter(|item| lacks(old, item))) {
+            let row = row_of(&item.slot.name, self.row_count);
+            let row = self.rows.entry(row).or_default();
+            row.is_changed = true;
+            match row.items.binary_search_by(|it| it.order(item)) {
+                Ok(at) => drop(row.items.remove(at)),
+                Err(at) => row.items.insert(at, item.clone()),
+            }
+        }
+    }
+
+    /// Adds as many rows as its size calls for.
+    pub fn grow(&mut self) {
+        for new in self.row_count..rows_needed(&self.totals) {
+            self.row_count = new + 1;
+            let halved = self.rows.entry(halved_for(new)).or_default();
+            let moves = |item: &mut Item| row_of(&item.slot.name, new + 1) == new;
+            let (items, is_changed) = (halved.items.extract_if(.., moves).collect(), true);
+            halved.is_changed = true;
+            self.rows.insert(new, ItemRow { items, is_changed });
+        }
+    }
+
+    /// The whole state, once all rows have been read.
+    pub fn whole(&self) -> Result<State, RowError> {
+        let mut items = Vec::with_capacity(self.totals.count());
+        items.extend(self.rows.values().flat_map(|row| &row.items).cloned());
+        self.with_items(items)
+    }
+
+    /// The same without a copy.
+    pub fn into_whole(mut self) -> Result<State, RowError> {
+        let (mut items, rows) = (
+            Vec::with_capacity(self.totals.count()),
+            std::mem::take(&mut self.rows),
+        );
+        items.extend(rows.into_values().flat_map(|row| row.items));
+        self.with_items(items)
+    }
+
+    fn with_items(&self, mut items: Vec<Item>) -> Result<State, RowError> {
+        items.sort_unstable_by(Item::order);
+        if EntryTotals::of(&items).digest != self.totals.digest {
+            return Err(RowError);
+        }
+        let mut state = self.head.clone();
+        state.entries.items = items;
+        Ok(state)
+    }
+}
+
+/// The row from which a new last row takes its items.
+fn halved_for(new: u16) -> u16 {
+    new - (new + 1).next_power_of_two() / 2
+}

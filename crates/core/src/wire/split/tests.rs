@@ -1,0 +1,216 @@
+//! Rows and excerpts against the whole record, over seeded changes on three replicas.
+
+use super::*;
+use crate::dynamo::key::{Key, fmix64};
+use crate::dynamo::node_id::Incarnation;
+use crate::dynamo::version::{
+    Actor, Bounds, Edit, ExpiryCondition, KeyCommand, RecentChanges, RequestId, Returned, SlotEdit,
+    ValueType, merge, names_of, sync,
+};
+use crate::script::Script;
+use crate::wire::state::decode_state_or_excerpt;
+
+/// A record as an engine holds it.
+#[derive(Clone, Default)]
+struct StoredRows {
+    head: Bytes,
+    rows: BTreeMap<u16, Bytes>,
+}
+
+impl StoredRows {
+    fn read(&self, split: &mut SplitState, numbers: &[u16]) -> Result<(), RowError> {
+        let rows = numbers.iter().filter_map(|row| self.rows.get(row));
+        split.add_rows(numbers, rows.cloned().collect())
+    }
+
+    fn open(&self, choose: impl Fn(&SplitState) -> Vec<u16>) -> Result<SplitState, RowError> {
+        let mut split = SplitState::decode(&self.head).unwrap();
+        let numbers = choose(&split);
+        self.read(&mut split, &numbers).map(|()| split)
+    }
+
+    fn excerpt(&self, names: &[Bytes]) -> (SplitState, State) {
+        let names = |split: &SplitState| split.head.names_to_write(names);
+        let split = self.open(|it| it.rows_for(&names(it))).unwrap();
+        let excerpt = split.excerpt(names(&split));
+        (split, excerpt)
+    }
+
+    fn whole(&self) -> Result<State, RowError> {
+        self.open(SplitState::rows_for_whole)?.into_whole()
+    }
+
+    /// Returns the bytes written.
+    fn store(&mut self, mut split: SplitState) -> usize {
+        let numbers = split.rows_for_growth();
+        self.read(&mut split, &numbers).unwrap();
+        split.grow();
+        self.head = split.encode().into();
+        self.rows.extend(split.changed_rows());
+        self.head.len() + split.changed_rows().map(|it| it.1.len()).sum::<usize>()
+    }
+
+    fn of(state: &State) -> Self {
+        let mut stored = Self::default();
+        stored.store(SplitState::of(state, None).unwrap());
+        stored
+    }
+
+    /// Returns whether it had the base.
+    fn take(&mut self, delta: &State) -> bool {
+        let delta = decode_state_or_excerpt(&encode_state(delta)).unwrap();
+        let (mut split, own) = self.excerpt(&delta.entries.excerpt.as_ref().unwrap().names);
+        let Some(merged) = merge(&own, &delta) else {
+            return false;
+        };
+        split.replace(&own, &merged);
+        self.store(split);
+        true
+    }
+}
+
+fn run(
+    state: &State,
+    node: u64,
+    bounds: Bounds,
+    commands: &[KeyCommand],
+) -> (State, Vec<Returned>) {
+    let (incarnation, epoch) = (Incarnation(node), 1);
+    let mut script = Script {
+        state: state.clone(),
+        own_actor: None,
+        open_epoch: &mut || Actor { incarnation, epoch },
+        bounds,
+        rule: &|wanted| wanted,
+        request: RequestId {
+            id: bounds.now.into(),
+            fingerprint: node,
+        },
+    };
+    let returned = script.run(commands);
+    (script.state, returned)
+}
+
+fn at(now: u64) -> Bounds {
+    Bounds {
+        now,
+        written: now,
+        entries: 170,
+        ..Bounds::NONE
+    }
+}
+
+fn edit(numbers: std::ops::Range<u64>, step: &SlotEdit) -> KeyCommand {
+    let steps = numbers.map(|n| (format!("f{n}").into(), step.clone()));
+    KeyCommand::Edit(Edit::of(ValueType::Map, steps.collect()).unwrap())
+}
+
+/// A map whose fields all have one dot.
+fn map_of(fields: u64) -> State {
+    let bounds = Bounds {
+        entries: usize::MAX,
+        ..at(100)
+    };
+    let all = edit(0..fields, &SlotEdit::Put("1".into()));
+    run(&State::default(), 1, bounds, &[all]).0
+}
+
+fn command(dice: u64) -> KeyCommand {
+    let (field, name) = (dice / 16 % 200, format!("f{}", dice / 16 % 200));
+    match dice % 16 {
+        0..6 => edit(field..field + 3, &SlotEdit::Put("2".into())),
+        6..8 => edit(field..field + 1, &SlotEdit::Remove),
+        8..12 => KeyCommand::Add(Some(name.into()), 5),
+        12 => KeyCommand::ExpireIn(field + 1, ExpiryCondition::default()),
+        13 => KeyCommand::Expire(None, ExpiryCondition::default()),
+        _ => KeyCommand::ReadEntries(vec![name.into()]),
+    }
+}
+
+/// One replica gets the changes with losses and catches up. Another has writes of its own.
+#[test]
+fn a_change_of_an_excerpt_equals_that_of_the_whole_here_and_on_every_replica() {
+    let (key, mut exact) = (Key::new("k".into()).unwrap(), 0);
+    for seed in 0..12 {
+        let (mut whole, mut recent) = (map_of(150), RecentChanges::default());
+        let (mut owner, mut lossy) = (StoredRows::of(&whole), StoredRows::of(&whole));
+        for step in 0..40 {
+            let (dice, bounds) = (fmix64(seed * 100 + step + 1), at(110 + 10 * step));
+            let commands: Vec<_> = (0..=dice % 4).map(|n| command(fmix64(dice + n))).collect();
+            let names = names_of(None, &commands).unwrap();
+            let names: Vec<_> = names.into_iter().cloned().collect();
+            let (mut split, before) = owner.excerpt(&names);
+            let (after, returned) =
+                run(&before, 1, split.totals.narrow(bounds, &before), &commands);
+            if !split.totals.is_exact(&before, &after) {
+                break;
+            }
+            let other = run(&whole, 2, bounds, &[command(fmix64(!dice))]).0;
+            let (expected, wanted) = run(&whole, 1, bounds, &commands);
+            split.replace(&before, &after);
+            assert_eq!(split.digest(b"k"), state_digest(b"k", &expected, &[]));
+            owner.store(split);
+            assert_eq!((owner.whole(), returned), (Ok(expected.clone()), wanted));
+            assert_eq!(merge(&other, &after), Some(sync(&other, &expected)));
+            let names = &before.entries.excerpt.as_ref().unwrap().names;
+            recent.note(&key, (&before.context, &after.context), names);
+            (whole, exact) = (expected, exact + 1);
+            if dice / 4 % 3 == 0 {
+                continue;
+            }
+            if !lossy.take(&after) {
+                let known = lossy.whole().unwrap().context;
+                let (base, names) = recent.since(&key, &known, &whole.context).unwrap();
+                assert!(lossy.take(&owner.excerpt(&names).1.based_on(base)));
+            }
+            assert_eq!(
+                lossy.whole().as_ref(),
+                Ok(&whole),
+                "seed {seed}, step {step}"
+            );
+        }
+    }
+    assert!(exact > 200, "{exact}");
+}
+
+#[test]
+fn a_change_writes_and_sends_as_much_at_any_size() {
+    for fields in [200, 9000] {
+        let (mut stored, mut written) = (StoredRows::of(&map_of(fields)), 0);
+        for n in fields..fields + 200 {
+            let (mut split, before) = stored.excerpt(&[format!("f{n}").into()]);
+            let put = edit(n..n + 1, &SlotEdit::Put("1".into()));
+            let after = run(&before, 1, at(200), &[put]).0;
+            assert!(
+                encode_state(&after).len() < 200 && decode_state(&encode_state(&after)).is_err()
+            );
+            split.replace(&before, &after);
+            written += stored.store(split);
+        }
+        assert!(written / 200 < 800, "{written}");
+        assert_eq!(
+            stored.whole().unwrap().entries.items.len() as u64,
+            fields + 200
+        );
+    }
+}
+
+#[test]
+fn a_row_that_is_missing_older_or_newer_than_its_head_is_noticed() {
+    let old = StoredRows::of(&map_of(200));
+    let (mut new, (mut split, before)) = (old.clone(), old.excerpt(&["f1".into()]));
+    let after = run(&before, 1, at(200), &[edit(1..2, &SlotEdit::Remove)]).0;
+    split.replace(&before, &after);
+    new.store(split);
+    let mixed = |head: &StoredRows, rows: &StoredRows| StoredRows {
+        head: head.head.clone(),
+        rows: rows.rows.clone(),
+    };
+    assert!(
+        mixed(&old, &new)
+            .open(|it| it.rows_for(&["f1".into()]))
+            .is_err()
+    );
+    assert_eq!(mixed(&new, &old).whole(), Err(RowError));
+    assert_eq!(mixed(&new, &StoredRows::default()).whole(), Err(RowError));
+}

@@ -1,0 +1,48 @@
+//! An excerpt as bytes. It is a row and no map, so that [`decode_state`] refuses it: merged as a whole
+//! state, it would remove the entries that it leaves out.
+
+use bytes::Bytes;
+
+use super::{StateError, append_state, decode_state, encode_context, size_hint};
+use crate::dynamo::version::{Excerpt, State};
+use crate::wire::pack::{Malformed, RowWriter, Unpacker, is_row};
+
+/// The base, the number of omitted entries, the names, and the state.
+const PARTS: u8 = 4;
+
+pub(super) fn encode(state: &State, excerpt: &Excerpt) -> Bytes {
+    let mut out = Vec::with_capacity(128 + size_hint(state));
+    RowWriter::new(&mut out, PARTS)
+        .bytes(&encode_context(&excerpt.base))
+        .number(excerpt.omitted as u64)
+        .list(&excerpt.names);
+    append_state(&mut out, state);
+    out.into()
+}
+
+/// Whether an encoded state is an excerpt.
+#[must_use]
+pub fn is_excerpt(bytes: &[u8]) -> bool {
+    is_row(bytes, PARTS)
+}
+
+/// Like [`decode_state`], for a caller that can take an excerpt too.
+pub fn decode_state_or_excerpt(bytes: &Bytes) -> Result<State, StateError> {
+    if !is_excerpt(bytes) {
+        return decode_state(bytes);
+    }
+    let mut input = Unpacker(bytes);
+    input.row()?;
+    let excerpt = Excerpt {
+        base: decode_state(&bytes.slice_ref(input.bytes()?))?.context,
+        omitted: usize::try_from(input.number()?).or(Err(Malformed))?,
+        names: input.list(|input| input.bytes().map(|name| bytes.slice_ref(name)))?,
+    };
+    let mut state = decode_state(&bytes.slice_ref(input.0))?;
+    let (items, _) = state.entries.named();
+    if !excerpt.names.is_sorted() || !items.iter().all(|item| excerpt.shows(&item.slot.name)) {
+        return Err(StateError::NotCanonical("names"));
+    }
+    state.entries.excerpt = Some(Box::new(excerpt));
+    Ok(state)
+}

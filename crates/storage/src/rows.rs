@@ -1,0 +1,208 @@
+//! Large records, which are stored as a head and rows. Scans and snapshots give them whole.
+
+use std::iter::Peekable;
+
+use bytes::Bytes;
+use quorate_core::dynamo::key::{Key, KeyHash, Partition};
+use quorate_core::dynamo::version::Actor;
+use quorate_core::wire::backup::StoredItem;
+use quorate_core::wire::record::{decode_record, encode_state_record};
+use quorate_core::wire::split::{RowError, SplitState, is_head_record};
+
+use super::engine::not_a_key;
+use super::{Engine, EngineError, KeySource, Visitor, keys};
+
+/// A record as of one moment.
+#[derive(Debug)]
+pub enum FoundRecord {
+    /// It is stored in one piece, or absent.
+    Plain(Option<Bytes>),
+    /// With the chosen rows, and this node's actor for it.
+    Split(Box<SplitState>, Option<Actor>),
+}
+
+fn found(record: Option<Bytes>) -> FoundRecord {
+    let head = record.clone().filter(|record| is_head_record(record));
+    let head = head.and_then(|head| decode_record(head).ok());
+    match head.and_then(|head| Some((SplitState::decode(&head.state).ok()?, head.own_actor))) {
+        Some((split, own_actor)) => FoundRecord::Split(Box::new(split), own_actor),
+        None => FoundRecord::Plain(record),
+    }
+}
+
+impl FoundRecord {
+    fn into_whole(self) -> Result<Option<Bytes>, RowError> {
+        match self {
+            Self::Plain(record) => Ok(record),
+            Self::Split(split, actor) => {
+                Ok(Some(encode_state_record(&split.into_whole()?, actor).0))
+            }
+        }
+    }
+}
+
+impl From<RowError> for EngineError {
+    fn from(why: RowError) -> Self {
+        Self::Damaged(why.into())
+    }
+}
+
+impl dyn Engine + '_ {
+    /// Reads a record with the rows that `choose` names, and makes something of it.
+    pub fn with_rows<T>(
+        &self,
+        (partition, key): (Partition, &Key),
+        mut choose: impl FnMut(&SplitState) -> Vec<u16>,
+        make: impl Fn(FoundRecord) -> Result<T, RowError>,
+    ) -> Result<T, EngineError> {
+        let mut attempt = |waits| {
+            let (mut record, mut numbers) = (FoundRecord::Plain(None), Vec::new());
+            let rows = self.rows(partition, key, waits, &mut |stored| {
+                record = found(stored);
+                if let FoundRecord::Split(split, _) = &record {
+                    numbers = choose(split);
+                }
+                numbers.clone()
+            })?;
+            if let FoundRecord::Split(split, _) = &mut record {
+                split.add_rows(&numbers, rows)?;
+            }
+            Ok(make(record)?)
+        };
+        match attempt(false) {
+            Err(EngineError::Damaged(_)) => attempt(true),
+            outcome => outcome,
+        }
+    }
+
+    /// A record as it would be stored in one piece.
+    pub fn whole(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError> {
+        self.with_rows(
+            (partition, key),
+            SplitState::rows_for_whole,
+            FoundRecord::into_whole,
+        )
+    }
+
+    /// The number of a record's rows.
+    pub fn row_count(&self, partition: Partition, key: &Key) -> Result<u16, EngineError> {
+        Ok(match found(self.get(partition, key)?) {
+            FoundRecord::Plain(_) => 0,
+            FoundRecord::Split(split, _) => split.row_count(),
+        })
+    }
+
+    /// Like [`Engine::scan`], with whole records in the place of heads.
+    pub fn scan_whole(
+        &self,
+        source: &KeySource,
+        (prefix, after): (&[u8], Option<&Key>),
+        visit: Visitor<'_>,
+    ) -> Result<(), EngineError> {
+        let mut failure = None;
+        self.scan(source, prefix, after, &mut |key, record| {
+            let (KeySource::Records(partition), true) = (source, is_head_record(record)) else {
+                return visit(key, record);
+            };
+            let owned = Key::new(Bytes::copy_from_slice(key)).or(Err(not_a_key()));
+            match owned.and_then(|key| self.whole(*partition, &key)) {
+                Ok(record) => record.is_none_or(|record| visit(key, &record)),
+                Err(EngineError::Damaged(_)) => visit(key, &[]),
+                Err(why) => failure.replace(why).is_some(),
+            }
+        })?;
+        failure.map_or(Ok(()), Err)
+    }
+}
+
+/// Makes an item of a snapshot whole. `rows` are all stored rows that earlier items have left. A record
+/// with damaged rows becomes empty, which no valid record is.
+pub(super) fn whole_item<K: AsRef<[u8]>>(
+    item: StoredItem,
+    rows: &mut Peekable<impl Iterator<Item = Result<(K, Bytes), EngineError>>>,
+) -> Result<StoredItem, EngineError> {
+    let StoredItem::Record(key, record) = &item else {
+        return Ok(item);
+    };
+    let FoundRecord::Split(mut split, own_actor) = found(Some(record.clone())) else {
+        return Ok(item);
+    };
+    let at = |row| keys::of_row(KeyHash::of(key).partition(), key, row);
+    let (first, end, mut own) = (at(0), at(split.row_count()), Vec::new());
+    let is_due =
+        |row: &Result<(K, _), _>| !row.as_ref().is_ok_and(|(at, _)| at.as_ref() >= &end[..]);
+    while let Some((at, row)) = rows.next_if(is_due).transpose()? {
+        own.extend((at.as_ref() >= &first[..]).then_some(row));
+    }
+    let added = split.add_rows(&split.rows_for_whole(), own);
+    let whole = added.and_then(|()| FoundRecord::Split(split, own_actor).into_whole());
+    Ok(StoredItem::Record(
+        key.clone(),
+        whole.ok().flatten().unwrap_or_default(),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::dynamo::fixture::sibling;
+    use quorate_core::dynamo::version::{Body, Content, Item, ItemSlot, State, ValueType};
+    use quorate_core::wire::record::encode_record;
+
+    use super::*;
+    use crate::{FjallEngine, MemoryEngine, Mutation, Sync};
+
+    /// Stores a set in rows, and returns its record in one piece.
+    fn store(engine: &dyn Engine, key: &Key, members: usize) -> Bytes {
+        let (mut state, dot) = (State::default(), sibling(1, Body::Tombstone).dot);
+        state.context.add(dot);
+        state.entries.items.extend((0..members).map(|n| Item {
+            slot: ItemSlot {
+                of: ValueType::Set,
+                name: format!("{n:04}").into(),
+            },
+            dot,
+            written: 9,
+            born: 9,
+            content: Content::Value(Bytes::new()),
+        }));
+        let (split, at) = (
+            SplitState::of(&state, None).unwrap(),
+            key.hash().partition(),
+        );
+        let rows = split.changed_rows();
+        let rows = rows.map(|(number, row)| Mutation::Row(at, key.clone(), number, Some(row)));
+        let head = Mutation::Put(at, key.clone(), encode_record(&split.encode(), None));
+        let changes = rows.chain([head]).collect();
+        engine.commit(changes, Sync::Os).unwrap();
+        encode_state_record(&state, None).0
+    }
+
+    #[test]
+    fn pages_and_snapshots_give_large_records_whole_or_as_damaged() {
+        let dir = tempfile::tempdir().unwrap();
+        let engines: [&dyn Engine; 2] = [
+            &MemoryEngine::default(),
+            &FjallEngine::open(dir.path()).unwrap(),
+        ];
+        for engine in engines {
+            // Some share a partition, and each is a prefix of the next.
+            let keys = (1..60).map(|length| Key::new(vec![0; length].into()).unwrap());
+            let mut all: Vec<_> = keys
+                .map(|key| (store(engine, &key, 120 + 3 * key.as_bytes().len()), key))
+                .collect();
+            let (record, key) = &mut all[7];
+            let lost = Mutation::Row(key.hash().partition(), key.clone(), 1, None);
+            engine.commit(vec![lost], Sync::Os).unwrap();
+            record.clear();
+            let snapshot: Vec<_> = engine.snapshot().unwrap().map(Result::unwrap).collect();
+            assert_eq!(snapshot.len(), all.len());
+            for (record, key) in all {
+                assert!(
+                    snapshot.contains(&StoredItem::Record(key.as_bytes().clone(), record.clone()))
+                );
+                let page = engine.page(key.hash().partition(), None, 99).unwrap();
+                assert!(page.entries.contains(&(key, record)));
+            }
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Reads of large records: the entries that a client names, or those that another replica lacks.
+
+use std::cell::RefCell;
+use std::sync::{MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use super::LocalRecords;
+use crate::actors::view::replica::ReadReply;
+use crate::dynamo::key::Key;
+use crate::dynamo::quorum::Fault;
+use crate::dynamo::version::{Context, RecentChanges, State, Wanted};
+use crate::storage::{EngineError, FoundRecord};
+use crate::wire::record::decode_record;
+use crate::wire::split::SplitState;
+use crate::wire::state::{encode_context, encode_state};
+
+/// The refusal of a record of this size, unless it fits.
+pub(crate) fn check_room(bytes: usize, room: Option<usize>) -> Result<(), Fault> {
+    if room.is_some_and(|room| bytes > room) {
+        return Err(Fault::NoRoom(bytes.try_into().unwrap_or(u32::MAX)));
+    }
+    Ok(())
+}
+
+impl LocalRecords {
+    /// The latest changes of large records, which the store keeper notes before their commit.
+    pub(crate) fn recent_changes(&self) -> MutexGuard<'_, RecentChanges> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Answers a read of a record that had this head just now.
+    pub(super) fn read_large(
+        &self,
+        (key, head): (&Key, &Bytes),
+        wanted: &Wanted,
+        room: Option<usize>,
+    ) -> Result<ReadReply, Fault> {
+        let split = SplitState::decode(head).map_err(|why| self.damaged(key, &why))?;
+        let excerpt = match wanted {
+            Wanted::Context => return Ok(Some(encode_context(&split.head.context))),
+            Wanted::Whole => None,
+            Wanted::Entries(_) if !split.totals.is_uniform(&split.head) => None,
+            Wanted::Entries(names) if names.is_empty() => Some(split.excerpt(Vec::new())),
+            Wanted::Entries(names) => self.excerpt(key, |split| {
+                let is_uniform = split.totals.is_uniform(&split.head);
+                is_uniform.then(|| (split.head.context.clone(), names.clone()))
+            })?,
+            Wanted::Since(known) => self.excerpt(key, |SplitState { head, .. }| {
+                let (base, names) = self.recent_changes().since(key, known, &head.context)?;
+                Some((base, head.names_to_write(&names)))
+            })?,
+        };
+        if let Some(excerpt) = excerpt {
+            return Ok(Some(encode_state(&excerpt)));
+        }
+        check_room(split.whole_bytes(), room)?;
+        let record = self.engine.whole(key.hash().partition(), key);
+        let record = self
+            .rows_or_fault(key, record)?
+            .map(decode_record)
+            .transpose();
+        Ok(record
+            .map_err(|why| self.damaged(key, &why))?
+            .map(|it| it.state))
+    }
+
+    /// The excerpt with the base and the names that `choose` gives for the record's head.
+    fn excerpt(
+        &self,
+        key: &Key,
+        choose: impl Fn(&SplitState) -> Option<(Context, Vec<Bytes>)>,
+    ) -> Result<Option<State>, Fault> {
+        let chosen = RefCell::new(None);
+        let rows = |split: &SplitState| {
+            chosen.replace(choose(split));
+            let chosen = chosen.borrow();
+            chosen
+                .as_ref()
+                .map(|(_, names)| split.rows_for(names))
+                .unwrap_or_default()
+        };
+        let cut = |found| {
+            let (FoundRecord::Split(split, _), Some((base, names))) = (found, chosen.take()) else {
+                return Ok(None);
+            };
+            Ok(Some(split.excerpt(names).based_on(base)))
+        };
+        let excerpt = self
+            .engine
+            .with_rows((key.hash().partition(), key), rows, cut);
+        self.rows_or_fault(key, excerpt)
+    }
+
+    fn rows_or_fault<T>(&self, key: &Key, read: Result<T, EngineError>) -> Result<T, Fault> {
+        match read {
+            Err(EngineError::Damaged(why)) => Err(self.damaged(key, &*why)),
+            other => self.or_fault(other),
+        }
+    }
+
+    fn damaged(&self, key: &Key, why: &dyn std::error::Error) -> Fault {
+        self.note_damage(key, why);
+        Fault::Damaged
+    }
+}

@@ -1,0 +1,88 @@
+//! Writes and merges that touch only some entries of a large record.
+
+use bytes::Bytes;
+
+use super::batch::{GroupCommit, Stop};
+use super::staged::StagedRecord;
+use crate::dynamo::key::Key;
+use crate::dynamo::quorum::Fault;
+use crate::dynamo::version::{State, merge};
+use crate::storage::EngineError;
+use crate::wire::split::SplitState;
+
+impl GroupCommit<'_> {
+    /// The excerpt for a write or a merge of these names, if the record is large.
+    pub(super) fn excerpt<'a>(
+        &self,
+        (key, entry): (&Key, &mut StagedRecord),
+        names: impl IntoIterator<Item = &'a Bytes>,
+    ) -> Result<Option<State>, Stop> {
+        // Hints are stored whole.
+        if entry.rows.is_none() {
+            return Ok(None);
+        }
+        entry.split_if_large();
+        let names = entry.head().names_to_write(names);
+        self.store
+            .read_rows((key, entry), |split| split.rows_for(&names))?;
+        entry.check_undamaged()?;
+        Ok(entry.split().map(|split| split.excerpt(names)))
+    }
+
+    /// Stores what has become of such an excerpt.
+    pub(super) fn replace(
+        &self,
+        (key, entry): (&Key, &mut StagedRecord),
+        before: &State,
+        after: &State,
+    ) {
+        let (Some(split), Some(excerpt), true) =
+            (entry.split_mut(), &before.entries.excerpt, before != after)
+        else {
+            return;
+        };
+        split.replace(before, after);
+        entry.changed = true;
+        let contexts = (&before.context, &after.context);
+        (self.store.records.recent_changes()).note(key, contexts, &excerpt.names);
+    }
+
+    /// Merges another replica's change.
+    pub(super) fn merge_excerpt(
+        &self,
+        (key, entry): (&Key, &mut StagedRecord),
+        incoming: &State,
+    ) -> Result<(), Stop> {
+        let (known, excerpt) = (&entry.head().context, incoming.entries.excerpt.iter());
+        // These two need no row.
+        if excerpt.clone().any(|it| !known.covers_all(&it.base)) {
+            return Err(Fault::Behind.into());
+        } else if known.covers_all(&incoming.context) {
+            return Ok(());
+        }
+        if let Some(own) = self.excerpt((key, entry), excerpt.flat_map(|it| &it.names))? {
+            let merged = merge(&own, incoming).ok_or(Fault::Behind)?;
+            self.replace((key, entry), &own, &merged);
+        } else {
+            let merged = merge(&entry.state, incoming).ok_or(Fault::Behind)?;
+            entry.set_state(merged, entry.own_actor);
+        }
+        Ok(())
+    }
+
+    /// Gives a changed record the form and the number of rows that its size calls for.
+    pub(super) fn lay_out(&self, key: &Key, entry: &mut StagedRecord) -> Result<(), EngineError> {
+        if entry.split().is_some_and(SplitState::has_shrunk) {
+            self.store.join_rows(key, entry)?;
+        }
+        entry.split_if_large();
+        self.store
+            .read_rows((key, entry), SplitState::rows_for_growth)?;
+        if !entry.damaged
+            && let Some(split) = entry.split_mut()
+        {
+            split.grow();
+        }
+        Ok(())
+    }
+}
