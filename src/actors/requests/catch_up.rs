@@ -29,7 +29,7 @@ const MAX_PAUSES: usize = 3600;
 
 /// The way of a state to one replica.
 #[derive(Clone)]
-pub(super) struct Delivery {
+pub(super) struct ReplicaDelivery {
     pub(super) router: ReplicaRouter,
     pub(super) key: Key,
     pub(super) to: NodeId,
@@ -38,7 +38,7 @@ pub(super) struct Delivery {
     pub(super) source: Option<(NodeId, OwnerSet)>,
 }
 
-impl Delivery {
+impl ReplicaDelivery {
     /// Has the replica merge a state or an excerpt, durably.
     pub(super) async fn send(self, state: Bytes) -> Result<(), Fault> {
         let mut pause = Duration::ZERO;

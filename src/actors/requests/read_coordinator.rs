@@ -11,7 +11,7 @@ use bytes::Bytes;
 use slog::{debug, warn};
 use tokio::time::Instant;
 
-use crate::actors::requests::catch_up::Delivery;
+use crate::actors::requests::catch_up::ReplicaDelivery;
 use crate::actors::requests::knowledge::RequestKnowledge;
 use crate::actors::requests::memory::OperationMemory;
 use crate::actors::requests::read_counts::Counted;
@@ -182,8 +182,8 @@ impl ReadCoordinator {
         }
     }
 
-    fn delivery(&self, call: &ReplicaCall, holder: Option<NodeId>) -> Delivery {
-        Delivery {
+    fn delivery(&self, call: &ReplicaCall, holder: Option<NodeId>) -> ReplicaDelivery {
+        ReplicaDelivery {
             router: self.node.router.clone(),
             key: self.key.clone(),
             to: call.node.clone(),
@@ -274,7 +274,7 @@ impl ReadCoordinator {
         }));
     }
 
-    fn repair(&self, mut delivery: Delivery, state: Bytes) {
+    fn repair(&self, mut delivery: ReplicaDelivery, state: Bytes) {
         let router = self.node.router.clone();
         // When the queue is full, a later read or anti-entropy does the repair.
         if router.background().is_crowded(WorkKind::Repair) {

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use self::hints::MissedWrite;
-use crate::actors::requests::catch_up::Delivery;
+use crate::actors::requests::catch_up::ReplicaDelivery;
 use crate::actors::requests::knowledge::RequestKnowledge;
 use crate::actors::requests::memory::OperationMemory;
 use crate::actors::requests::read_coordinator::ReadCoordinator;
@@ -155,8 +155,8 @@ impl WriteCoordinator {
         }
     }
 
-    fn delivery(&self, to: NodeId, context: ReplicaContext) -> Delivery {
-        Delivery {
+    fn delivery(&self, to: NodeId, context: ReplicaContext) -> ReplicaDelivery {
+        ReplicaDelivery {
             router: self.node.router.clone(),
             key: self.read.key.clone(),
             to,

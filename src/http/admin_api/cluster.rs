@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use self::plan::{Plan, holds_its_data, mark_dry_run, next_ring, spared};
-use self::wanted::Wanted;
+use self::wanted::WantedChange;
 use super::api::{Answer, Api, Json, names, resource};
 use crate::actors::handles::cluster_query::{Answers, ClusterQuery, every_transfer};
 use crate::actors::requests::request::Applied;
@@ -54,7 +54,7 @@ async fn show_plan(api: Api) -> Answer {
 }
 
 /// The plan as if one more change were staged.
-async fn preview_change(api: Api, Json(wanted): Json<Wanted>) -> Answer {
+async fn preview_change(api: Api, Json(wanted): Json<WantedChange>) -> Answer {
     let ring = api.ring()?;
     let next = match wanted.into_change(&ring)? {
         Some(change) => next_ring(&ring, &Change::Stage(change))?,
@@ -63,7 +63,7 @@ async fn preview_change(api: Api, Json(wanted): Json<Wanted>) -> Answer {
     Plan::preview(&api, &ring, next.as_ref()).await
 }
 
-async fn stage(api: Api, Json(wanted): Json<Wanted>) -> Answer {
+async fn stage(api: Api, Json(wanted): Json<WantedChange>) -> Answer {
     let ring = api.ring()?;
     let accepts_loss = wanted.accepts_loss();
     let Some(change) = wanted.into_change(&ring)? else {

@@ -9,7 +9,7 @@ use crate::http::api_error::{ApiError, Code, excerpt};
 /// A change that is to be staged.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "change", rename_all = "lowercase", deny_unknown_fields)]
-pub(super) enum Wanted {
+pub(super) enum WantedChange {
     Leave {
         node: NodeId,
     },
@@ -33,7 +33,7 @@ pub(super) enum Wanted {
     },
 }
 
-impl Wanted {
+impl WantedChange {
     /// Whether the operator has accepted the possible data loss.
     pub(super) fn accepts_loss(&self) -> bool {
         match self {
