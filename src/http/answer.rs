@@ -1,6 +1,7 @@
 //! JSON answers. Clients' values are returned exactly as written, so an answer that contains them
 //! is assembled from bytes without parsing them.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use actix_web::HttpResponse;
@@ -11,7 +12,7 @@ use serde_json::Value;
 
 use crate::clock::Stamp;
 use crate::dynamo::quorum::Acks;
-use crate::dynamo::version::{State, ValueType};
+use crate::dynamo::version::{Entries, Shape, State, ValueType};
 use crate::wire::value::{conflicts, json, write_all};
 
 /// The header that tells how many replicas have acknowledged an answer.
@@ -57,12 +58,40 @@ impl Object {
             // A plain value keeps the white space around it, such as the last line break of a file.
             out.extend_from_slice(json(value.shape).trim_ascii());
         });
-        self = self.with_types(&state.types());
-        if let Some(fields) = conflicts(&state.entries) {
+        self = self
+            .with_types(&state.types())
+            .with_conflicts(&state.entries);
+        self.with_expiries(values.iter().map(|value| value.expires))
+    }
+
+    /// The same with only these members or fields of a set or a map, and `entries`, the number of all.
+    pub(super) fn with_entries(mut self, state: &State, names: &[Bytes]) -> Self {
+        let (values, names) = (state.values(), BTreeSet::from_iter(names));
+        let slots = state.entries.items.chunk_by(|a, b| a.slot == b.slot);
+        let slots = slots.filter(|items| items.iter().all(|it| it.slot.of != ValueType::Counter));
+        let count = slots.count() + state.entries.excerpt.as_ref().map_or(0, |it| it.omitted);
+        let mut part = state.entries.clone();
+        part.items.retain(|item| names.contains(&item.slot.name));
+        self.name("value");
+        write_all(&mut self.0, *b"[]", values.iter(), |out, value| {
+            let shape = match value.shape {
+                Shape::Set(_) => Shape::Set(&part),
+                Shape::Map(_) => Shape::Map(&part),
+                whole @ (Shape::Plain(_) | Shape::Counter(_)) => whole,
+            };
+            out.extend_from_slice(json(shape).trim_ascii());
+        });
+        let expiries = values.iter().map(|value| value.expires);
+        self = self.with_types(&state.types()).with_conflicts(&part);
+        self.with_expiries(expiries).with("entries", count)
+    }
+
+    fn with_conflicts(mut self, entries: &Entries) -> Self {
+        if let Some(fields) = conflicts(entries) {
             self.name("conflicts");
             self.0.extend_from_slice(&fields);
         }
-        self.with_expiries(values.iter().map(|value| value.expires))
+        self
     }
 
     /// Adds the `type` of a counter, a set or a map, or the `types` of a conflict that has one.

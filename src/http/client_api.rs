@@ -29,7 +29,7 @@ use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::actors::requests::request::{Failure, List, Read, ReadAnswer, Write};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::{Acks, Shortfall};
-use crate::dynamo::version::{Clock, Condition, State, WriteKind};
+use crate::dynamo::version::{Clock, Condition, State, Wanted, WriteKind};
 use crate::limits::Limits;
 use crate::metrics::requests::RequestCounts;
 use crate::security::tokens::Grant;
@@ -165,10 +165,14 @@ impl ClientApi {
         request: &HttpRequest,
         clocks: &ClockCodec,
     ) -> Result<HttpResponse, ApiError> {
-        let key = read.key.clone();
+        let (key, part) = (read.key.clone(), read.wanted.clone());
         let answer = self.node.read(read).await;
         let answer = answer
             .map_err(|failure| self.refusal(failure, true, |clock| clocks.encode(&key, clock)))?;
+        if let (Wanted::Entries(names), true) = (part, answer.state.is_live()) {
+            let body = Object::default().with_entries(&answer.state, &names);
+            return Ok(quorum_answer(StatusCode::OK, answer.acks, None).body(body.finish()));
+        }
         self.answer_read(&key, answer, wanted, request, clocks)
     }
 
@@ -207,15 +211,31 @@ impl ClientApi {
         clocks: &ClockCodec,
         may_read: bool,
     ) -> Result<HttpResponse, ApiError> {
-        let (key, kind) = (write.operation.key.clone(), write.operation.kind);
+        let (key, kind) = (write.operation.key.clone(), write.operation.op.kind());
         let refusal = |failure| self.refusal(failure, may_read, |clock| clocks.encode(&key, clock));
         let (status, message) = match kind {
             WriteKind::Create => (StatusCode::CREATED, "Created"),
             WriteKind::Put => (StatusCode::OK, "Updated"),
             WriteKind::Delete => (StatusCode::OK, "Deleted"),
             WriteKind::Change => {
+                let named = write
+                    .operation
+                    .op
+                    .names()
+                    .filter(|_| write.operation.is_brief);
+                let named: Option<Vec<_>> = named.map(|names| names.into_iter().cloned().collect());
                 let ReadAnswer { state, acks, .. } =
                     self.node.change(write).await.map_err(refusal)?;
+                if let Some(names) = named {
+                    let body = if may_read {
+                        Object::default().with_entries(&state, &names)
+                    } else {
+                        Object::default().with("message", "Changed")
+                    };
+                    let mut answer = quorum_answer(StatusCode::OK, acks, None);
+                    answer.insert_header(("preference-applied", "return=minimal"));
+                    return Ok(answer.body(body.finish()));
+                }
                 let body = if may_read {
                     Object::default().with_values(&state)
                 } else {

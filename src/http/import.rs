@@ -21,7 +21,9 @@ use super::request_parts::{default_options, idempotency_key, parameters};
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Failure, Options, Read, Write, WriteOperation};
 use crate::dynamo::key::Key;
-use crate::dynamo::version::{Clock, Condition, OtherValues, State, ValueChange, WriteKind};
+use crate::dynamo::version::{
+    Clock, Condition, OtherValues, State, ValueChange, WriteKind, WriteOp,
+};
 use crate::limits::{IMPORT_AT_ONCE, IMPORT_LINES, Limits};
 use crate::security::tokens::{Caller, Grant};
 use crate::text::without_mark;
@@ -254,24 +256,22 @@ impl Import {
         let mut operation = match &value.making {
             Making::Whole(body) => WriteOperation {
                 clock,
-                ..WriteOperation::new(key.clone(), kind, body.until(value.expires))
+                ..WriteOperation::new(key.clone(), WriteOp::whole(kind, body.until(value.expires)))
             },
             Making::Edit(edit) => {
                 let replaces = clock.is_some_and(|clock| !clock.seen.is_empty());
-                WriteOperation::of_change(
-                    key.clone(),
-                    ValueChange {
-                        edit: Some(edit.clone()),
-                        expires: value.expires,
-                        renews: replaces,
-                        latest: None,
-                        others: if replaces {
-                            OtherValues::Go
-                        } else {
-                            OtherValues::Stay
-                        },
+                let change = ValueChange {
+                    edit: Some(edit.clone()),
+                    expires: value.expires,
+                    renews: replaces,
+                    latest: None,
+                    others: if replaces {
+                        OtherValues::Go
+                    } else {
+                        OtherValues::Stay
                     },
-                )
+                };
+                WriteOperation::new(key.clone(), WriteOp::Change(change.into()))
             }
         };
         if is_create {
@@ -279,7 +279,7 @@ impl Import {
         }
         operation.request = self.id.map(|id| {
             let asked = AskedWrite {
-                kind: operation.kind,
+                kind: operation.op.kind(),
                 json: &value.json,
                 clock: None,
                 ttl: value.expires,

@@ -24,7 +24,7 @@ use super::request_parts::{
 use crate::actors::requests::request::{List, Options, Read, Write, WriteOperation};
 use crate::dynamo::coordinator::FOREVER;
 use crate::dynamo::key::Key;
-use crate::dynamo::version::{Body, Clock, Condition, Shape, WriteKind};
+use crate::dynamo::version::{Body, Clock, Condition, Shape, Wanted, WriteKind, WriteOp};
 use crate::limits::{LONGEST_TTL, LONGEST_WAIT, Limits};
 use crate::wire::request_id::AskedWrite;
 use crate::wire::value;
@@ -83,7 +83,14 @@ pub(super) async fn receive(
         ..default_options(request)
     };
     let Some(kind) = kind else {
-        let (read, wanted) = (Read::whole(key, options), condition::of_read(headers)?);
+        let (mut read, wanted) = (Read::whole(key, options), condition::of_read(headers)?);
+        if !query.entries.is_empty() {
+            if plain.is_some() || query.wait.is_some() || wanted != Condition::Any {
+                let why = "`entry` works only at /v1/, and without `wait` or If-Match";
+                return Err(Code::ParameterInvalid.about(why));
+            }
+            read.wanted = Wanted::Entries(query.entries);
+        }
         return Ok(match query.wait.filter(|time| !time.is_zero()) {
             Some(time) => KeyRequest::Wait(read, wanted, time),
             None => KeyRequest::Read(read, wanted),
@@ -128,9 +135,9 @@ impl WriteParts {
             id,
             is_plain,
         } = self;
-        let (mut operation, clock) = if kind == WriteKind::Change {
+        let (mut op, clock) = if kind == WriteKind::Change {
             let change = change::parse(headers, &body, query.ttl.is_some(), limits)?;
-            (WriteOperation::of_change(key, change), None)
+            (WriteOp::Change(change.into()), None)
         } else {
             let parse = if is_plain {
                 plain_value_and_clock
@@ -138,25 +145,28 @@ impl WriteParts {
                 value_and_clock
             };
             let (value, clock) = parse(kind, headers, &body, query.clock, limits)?;
-            (WriteOperation::new(key, kind, value), clock)
+            (WriteOp::whole(kind, value), clock)
         };
-        operation.condition = condition::of_write(headers)?;
+        let condition = condition::of_write(headers)?;
+        // A put that requires an absent value is handled as a create.
+        if let (WriteOp::Put(value), Condition::NoValue) = (&op, &condition) {
+            op = WriteOp::Create(value.clone());
+        }
+        let mut operation = WriteOperation::new(key, op);
+        operation.condition = condition;
+        operation.is_brief = kind == WriteKind::Change && prefers_minimal(headers);
         operation.ttl_ms = query.ttl.map(|seconds| seconds.saturating_mul(1000));
         let says_what_it_replaces =
             !matches!(operation.condition, Condition::Any | Condition::Except(_));
         if kind == WriteKind::Put && clock.is_none() && !says_what_it_replaces {
             return Err(ApiError::from(Code::ClockRequired).with("hint", NO_CLOCK_HINT));
         }
-        // A put that requires an absent value is handled as a create.
-        if kind == WriteKind::Put && operation.condition == Condition::NoValue {
-            operation.kind = WriteKind::Create;
-        }
         operation.clock = (clock.as_deref() == Some(NONE)).then(Clock::default);
         operation.request = id.map(|id| {
             let json = if kind == WriteKind::Change {
                 body
             } else {
-                value::json(Shape::Plain(&operation.body))
+                value::json(Shape::Plain(operation.op.body()))
             };
             let (clock, ttl) = (clock.as_deref(), query.ttl);
             AskedWrite {
@@ -170,6 +180,16 @@ impl WriteParts {
         let token = clock.filter(|clock| ![LATEST, NONE].contains(&&**clock));
         Ok(KeyRequest::Write(Write { operation, options }, token))
     }
+}
+
+/// Whether the request has `Prefer: return=minimal` (RFC 7240).
+fn prefers_minimal(headers: &HeaderMap) -> bool {
+    let lines = headers.get_all("prefer").filter_map(|it| it.to_str().ok());
+    lines.flat_map(|line| line.split([',', ';'])).any(|wish| {
+        let (name, value) = wish.split_once('=').unwrap_or_default();
+        let value = value.trim().trim_matches('"');
+        name.trim().eq_ignore_ascii_case("return") && value.eq_ignore_ascii_case("minimal")
+    })
 }
 
 /// The kind of write that a method asks for; `None` for a read.
@@ -215,6 +235,8 @@ pub(super) struct Query {
     ttl: Option<u64>,
     /// `wait`: how long a read waits for a change.
     wait: Option<Duration>,
+    /// `entry`, any number of times: the members or fields that a read needs.
+    entries: Vec<Bytes>,
 }
 
 impl Query {
@@ -249,6 +271,12 @@ impl Query {
                     query.ttl.replace(ttl).is_some()
                 }
                 b"wait" if kind.is_none() => query.wait.replace(wait_time(&value)?).is_some(),
+                b"entry" if kind.is_none() => {
+                    let name = String::from_utf8(value)
+                        .map_err(|_no_text| Code::ParameterInvalid.about("entry must be text"))?;
+                    query.entries.push(name.into());
+                    false
+                }
                 other => return Err(Code::ParameterUnknown.about(excerpt(other))),
             };
             if is_repeated {

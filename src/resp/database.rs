@@ -11,17 +11,14 @@ use super::arguments::{NO_MEMORY, Parsed, TIME_UNKNOWN, fixed};
 use super::collection::ReplyCollection;
 use super::reply::RespReply;
 use crate::actors::requests::handle::NodeHandle;
-use crate::actors::requests::request::{Applied, Failure, Options, Read, Write, WriteOperation};
+use crate::actors::requests::request::{Applied, Failure, Options, Read, Write};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
-use crate::dynamo::version::{
-    Body, CommandError, KeyCommand, NewExpiry, Returned, Wanted, WriteKind,
-};
+use crate::dynamo::version::{CommandError, KeyCommand, Returned, Wanted};
 use crate::limits::{
     MAX_REPLY_BYTES, MAX_REPLY_VALUES, MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES,
-    UNCOUNTED_BYTES, VALUE_BYTES,
+    UNCOUNTED_BYTES,
 };
-use crate::script::content;
-use crate::script::text::stored_string;
+use crate::script::{content, write_of};
 use crate::security::tokens::{Caller, Grant};
 use crate::wire::trace::TraceId;
 
@@ -152,47 +149,9 @@ impl Database {
         Ok(results.collect())
     }
 
-    /// A lone set or delete is an ordinary write, which another owner may try again.
     async fn write(&self, key: Key, commands: &[KeyCommand]) -> Result<Vec<Returned>, Failure> {
-        let put = |value: &Bytes, expires| {
-            WriteOperation::new(
-                key.clone(),
-                WriteKind::Put,
-                stored_string(value.clone()).until(expires),
-            )
-        };
-        let operation = match commands {
-            [KeyCommand::Set { value, .. }] if value.len() > VALUE_BYTES => {
-                return Ok(vec![Returned::Refused(CommandError::TooLarge)]);
-            }
-            [
-                KeyCommand::Set {
-                    value,
-                    exists: None,
-                    expiry: NewExpiry::Default,
-                },
-            ] => put(value, None),
-            [
-                KeyCommand::Set {
-                    value,
-                    exists: None,
-                    expiry: NewExpiry::At(expiry),
-                },
-            ] => put(value, Some(*expiry)),
-            [
-                KeyCommand::Set {
-                    value,
-                    exists: None,
-                    expiry: NewExpiry::In(millis),
-                },
-            ] => WriteOperation {
-                ttl_ms: Some(*millis),
-                ..put(value, None)
-            },
-            [KeyCommand::Delete] => WriteOperation::new(key, WriteKind::Delete, Body::Tombstone),
-            _ => WriteOperation::of_commands(key, commands.to_vec()),
-        };
-        let (is_plain, options) = (operation.kind != WriteKind::Change, self.options());
+        let (operation, options) = (write_of(key, commands), self.options());
+        let is_plain = operation.op.commands().is_empty();
         match self.node.write(Write { operation, options }).await {
             Ok(_) if is_plain => Ok(vec![Returned::Number(1)]),
             Err(Failure::NotFound(..)) => Ok(vec![Returned::Number(0)]),

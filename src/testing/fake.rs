@@ -30,7 +30,7 @@ use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::{Addresses, Member, Ring};
 use crate::dynamo::version::{
     Actor as Writer, Body, Bounds, Clock, Context as Seen, Decided, Dot, Edit, RequestId, Sibling,
-    State, ValueChange, WriteKind, decide,
+    State, ValueChange, WriteKind, WriteOp, decide,
 };
 use crate::wire::state::encode_state;
 use crate::wire::trace::TraceId;
@@ -41,7 +41,6 @@ pub(crate) type Answer<T> = oneshot::Sender<Result<T, Fault>>;
 
 /// What a replica was asked.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "tests match on the messages")]
 pub(crate) enum Asked {
     Read(ReplicaRead, Answer<ReadReply>),
     Write(ReplicaWrite, Answer<()>),
@@ -318,19 +317,19 @@ pub(crate) fn a_read() -> Read {
 }
 
 pub(crate) fn a_write(kind: WriteKind) -> Write {
-    let body = match kind {
-        WriteKind::Create | WriteKind::Put => Body::Value(Bytes::from_static(b"\"new\"")),
-        WriteKind::Delete | WriteKind::Change => Body::Tombstone,
-    };
     let add = ValueChange {
         edit: Some(Edit::add(1)),
         ..ValueChange::default()
     };
+    let op = if kind == WriteKind::Change {
+        WriteOp::Change(add.into())
+    } else {
+        WriteOp::whole(kind, Body::Value(Bytes::from_static(b"\"new\"")))
+    };
     Write {
         operation: WriteOperation {
             clock: (kind == WriteKind::Put).then(Clock::default),
-            change: (kind == WriteKind::Change).then(|| Box::new(add)),
-            ..WriteOperation::new(key("k"), kind, body)
+            ..WriteOperation::new(key("k"), op)
         },
         options: options(),
     }
@@ -394,6 +393,7 @@ pub(crate) fn applied(record: &State, asked: &ReplicaDecide) -> DecideReply {
         state: encode_state(&state),
         answer,
         wraps: false,
+        is_excerpt: false,
         returned: Vec::new(),
     })
 }

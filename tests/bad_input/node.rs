@@ -1,7 +1,6 @@
 //! A real client listener in front of a single replica. The replica keeps its records in a map and
 //! uses the product's decision logic.
 
-use quorate::dynamo::version::Terms;
 use std::collections::HashMap;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -196,22 +195,10 @@ impl Handler<Write> for OneReplica {
             return Err(Failure::ConditionFailed(record.clone(), ACKS));
         }
         let now = || Clock::of(record);
-        let to_decide = DecideRequest {
-            kind: write.kind,
-            seen: write.clock.clone().unwrap_or_else(now),
-            exact: false,
-            terms: Terms {
-                change: write.change.clone(),
-                ..Terms::default()
-            },
-            body: write.body.clone(),
-            request: write.request.unwrap_or(anonymous),
-            remember: write
-                .request
-                .filter(|_| write.remember)
-                .map(|_| Reason::Keyed),
-            merged: None,
-        };
+        let (seen, request) = (write.clock.clone(), write.request);
+        let (op, seen) = (write.op.clone(), seen.unwrap_or_else(now));
+        let mut to_decide = DecideRequest::new(op, seen, request.unwrap_or(anonymous));
+        to_decide.remember = request.filter(|_| write.remember).map(|_| Reason::Keyed);
         let epochs = &mut self.epochs;
         let open = || {
             *epochs += 1;

@@ -2,7 +2,10 @@
 
 use std::thread;
 
+use serde_json::{Value, json};
+
 use crate::node::{SOON, talk};
+use crate::support::connection::Connection;
 use crate::support::eventually;
 use crate::support::redis::start_cluster;
 
@@ -81,5 +84,46 @@ fn a_node_that_has_missed_changes_of_a_large_hash_loses_none() {
         eventually(SOON, "a write after the restart", || is_served(address));
         assert_eq!(talk(address, "hmget h n f0\r\n"), "*2|$2|30|$-1|");
         assert!(talk(address, "hkeys h\r\n").starts_with("*1972|"));
+    }
+}
+
+#[test]
+fn rest_reads_and_changes_single_entries_of_a_small_and_of_a_large_hash() {
+    let (cluster, addresses) = start_cluster(3, &[]);
+    let mut rest = Connection::to(&cluster.nodes[1].client);
+    let mut call = |head: &str, lines: &str, body: &str| {
+        let lines = format!("content-type: application/json\r\n{lines}");
+        let answer = rest.call(head, &lines, body).unwrap();
+        (
+            answer.status,
+            serde_json::from_str::<Value>(&answer.body).unwrap(),
+        )
+    };
+    for fields in [3, 2000] {
+        fill(&addresses[0], fields);
+        let part = |value| {
+            (
+                200,
+                json!({"value": [value], "type": "map", "entries": fields}),
+            )
+        };
+        let add = r#"{"fields":{"f1":{"add":4}}}"#;
+        let changed = call(
+            "PATCH /v1/redis/0/h",
+            "Prefer: wait=1, Return=minimal\r\n",
+            add,
+        );
+        assert_eq!(changed, part(json!({"f1": 5})));
+        let read = call("GET /v1/redis/0/h?entry=f2&entry=f1&entry=none", "", "");
+        assert_eq!(read, part(json!({"f1": 5, "f2": 2})));
+        assert_eq!(
+            call("GET /v1/redis/0/h?entry=none", "", ""),
+            part(json!({}))
+        );
+        let (_, whole) = call("PATCH /v1/redis/0/h", "", add);
+        assert_eq!(whole["value"][0].as_object().unwrap().len(), fields);
+        assert_eq!(call("GET /kv/redis/0/h?entry=f1", "", "").0, 400);
+        assert_eq!(talk(&addresses[2], "del h\r\n"), ":1|");
+        assert_eq!(call("GET /v1/redis/0/h?entry=f1", "", "").0, 404);
     }
 }

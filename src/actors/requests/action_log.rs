@@ -112,7 +112,7 @@ impl ActionLog {
     /// Starts the log entry of a write.
     #[must_use]
     pub fn write(&self, write: &Write) -> Option<LoggedOperation> {
-        let name = match write.operation.kind {
+        let name = match write.operation.op.kind() {
             WriteKind::Create => "set",
             WriteKind::Put => "update",
             WriteKind::Delete => "delete",

@@ -270,7 +270,7 @@ impl Handler<Write> for Admission {
     type Result = Deferred<Result<WriteAnswer, Failure>>;
 
     fn handle(&mut self, write: Write, _ctx: &mut Self::Context) -> Self::Result {
-        let operation = match write.operation.kind {
+        let operation = match write.operation.op.kind() {
             WriteKind::Create => Operation::Create,
             WriteKind::Put => Operation::Put,
             WriteKind::Delete => Operation::Delete,

@@ -14,8 +14,8 @@ use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::{Context, Wanted};
-use crate::wire::state::decode_state;
+use crate::dynamo::version::Wanted;
+use crate::wire::state::decode_context;
 
 /// How long one catch-up may take. It outlasts its request, since it may need the whole record.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
@@ -126,11 +126,11 @@ impl ReplicaDelivery {
         let known = match self.context.set {
             OwnerSet::Fallback(_) => None,
             own @ (OwnerSet::Current | OwnerSet::Incoming) => {
-                this.read((&self.to, own), Wanted::Context, &memory).await?
+                this.read((&self.to, own), Wanted::Base, &memory).await?
             }
         };
-        let known = known.and_then(|state| decode_state(&state).ok());
-        let since = Wanted::Since(known.map_or_else(Context::empty, |state| state.context));
+        let known = known.and_then(|state| decode_context(&state).ok());
+        let since = Wanted::Since(known.unwrap_or_default());
         let missing = this.read((source, *set), since, &memory).await?;
         this.write(missing.ok_or(Fault::Behind)?).await
     }

@@ -16,7 +16,7 @@ use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::life_view::{LifePublisher, LifeView};
 use crate::limits::Traffic;
 use crate::wire::clock::ClockCodec;
-use crate::wire::state::{decode_state, size_hint};
+use crate::wire::state::{decode_state_or_excerpt, size_hint};
 
 /// Other nodes refuse a restarted node until it has greeted them. Requests wait for that up to this
 /// time after the start, which is within the margin of P6.
@@ -203,7 +203,7 @@ impl NodeHandle {
     pub async fn change(&self, write: Write) -> Result<ReadAnswer, Failure> {
         let began = self.time.estimate();
         let written = self.write(write).await?;
-        let state = decode_state(&written.state).or(Err(ABANDONED))?;
+        let state = decode_state_or_excerpt(&written.state).or(Err(ABANDONED))?;
         // A repetition may find values that have expired.
         Ok(ReadAnswer::of(state, written.acks).without_expired(began))
     }

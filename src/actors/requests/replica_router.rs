@@ -169,7 +169,7 @@ impl ReplicaRouter {
         memory: &OperationMemory,
     ) -> Result<DecideReply, Fault> {
         // A read of the whole record has made room for it already.
-        if asked.write.merged.iter().any(|read| !read.is_excerpt()) {
+        if asked.write.read.state().is_some_and(|it| !it.is_excerpt()) {
             asked.context.room = None;
             let reply = self.replica(node).decide.send(asked).await;
             return reply.unwrap_or(Err(Fault::Broken));

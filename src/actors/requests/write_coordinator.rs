@@ -5,6 +5,7 @@ mod hints;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::{
@@ -22,7 +23,9 @@ use crate::actors::requests::memory::OperationMemory;
 use crate::actors::requests::read_coordinator::ReadCoordinator;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
 use crate::actors::requests::request::{AnswerTo, Failure, Read, Write, WriteAnswer};
-use crate::actors::view::replica::{Ahead, AppliedUnsynced, ReplicaContext, ReplicaDecide};
+use crate::actors::view::replica::{
+    Ahead, AppliedUnsynced, ReplicaContext, ReplicaDecide, ReplicaRead,
+};
 use crate::actors::view::timely::timely;
 use crate::crash_point::CrashPoint;
 use crate::dynamo::coordinator::{
@@ -31,9 +34,9 @@ use crate::dynamo::coordinator::{
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{Level, OwnerSet};
-use crate::dynamo::version::{DecideRequest, RequestId, Wanted};
+use crate::dynamo::version::{DecideRequest, RequestId, Wanted, WriteOp};
 use crate::limits::SIBLINGS_WARN;
-use crate::wire::state::is_excerpt;
+use crate::wire::state::{decode_context, is_excerpt};
 use crate::wire::value::for_earlier_releases;
 
 /// Owns one client's write.
@@ -69,12 +72,17 @@ impl WriteCoordinator {
         let (node, mut commands) = (RequestKnowledge::new(router), Vec::new());
         let is_early =
             || (node.router.view().ring.iter()).any(|ring| ring.level() < Level::Operations);
-        if operation.body.media().is_some() && is_early() {
-            operation.body = for_earlier_releases(&operation.body).unwrap_or(operation.body);
+        if let WriteOp::Create(body) | WriteOp::Put(body) = &mut operation.op
+            && body.media().is_some()
+            && is_early()
+            && let Some(earlier) = for_earlier_releases(body)
+        {
+            *body = earlier;
         }
         let settings = WriteSettings {
             anonymous,
             needed: node.router.write_quorum(options.quorum),
+            read_quorum: node.router.read_quorum(None),
             is_strict: options.strict,
             deadline: node.since_start(deadline),
         };
@@ -106,6 +114,7 @@ impl WriteCoordinator {
                     let known = async move { time.wait().await }.into_actor(self);
                     ctx.spawn(known.map(|_, act, ctx| act.on(WriteEvent::TimeAwaited, ctx)));
                 }
+                WriteCommand::Compare(owner, epoch) => self.compare(owner, epoch, ctx),
                 WriteCommand::Read {
                     needs_owner,
                     takes_excerpt,
@@ -119,7 +128,7 @@ impl WriteCoordinator {
                 } => {
                     let context = self.context(&target, epoch, until);
                     self.decider = Some((target.node.clone(), context.set));
-                    self.decide_write(target, *write, is_early, context, ctx);
+                    self.decide_write(target, write, is_early, context, ctx);
                 }
                 WriteCommand::Replicate {
                     target,
@@ -188,6 +197,30 @@ impl WriteCoordinator {
         );
     }
 
+    fn compare(&self, owner: NodeId, epoch: u64, ctx: &mut Context<Self>) {
+        let (owner, until) = (
+            ReplicaTarget::home(owner),
+            self.node.since_start(self.deadline),
+        );
+        let read = ReplicaRead {
+            key: self.read.key.clone(),
+            wanted: Wanted::Context,
+            context: self.context(&owner, epoch, until),
+        };
+        let asked = (owner.node != self.node.router.view().me).then(Instant::now);
+        let sent = self.node.router.replica(&owner.node).read.send(read);
+        ctx.spawn(sent.into_actor(self).map(move |reply, act, ctx| {
+            let known = reply.unwrap_or(Err(Fault::Broken)).and_then(|reply| {
+                let known = reply.as_deref().map(decode_context).transpose();
+                Ok(known.or(Err(Fault::Damaged))?.unwrap_or_default())
+            });
+            if let (Ok(_), Some(asked)) = (&known, asked) {
+                act.node.router.replied(asked.elapsed());
+            }
+            act.on(WriteEvent::Compared(known), ctx);
+        }));
+    }
+
     fn read_first(&self, needs_owner: bool, takes_excerpt: bool, ctx: &mut Context<Self>) {
         let ((sender, found), router) = (oneshot::channel(), self.node.router.clone());
         let mut read = self.read.clone();
@@ -207,7 +240,7 @@ impl WriteCoordinator {
     fn decide_write(
         &self,
         decider: ReplicaTarget,
-        write: DecideRequest,
+        write: Arc<DecideRequest>,
         is_early: bool,
         context: ReplicaContext,
         ctx: &mut Context<Self>,

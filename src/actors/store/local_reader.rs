@@ -35,7 +35,7 @@ use crate::limits::UNCOUNTED_BYTES;
 use crate::storage::{Engine, EngineError, HintTally, KeySource};
 use crate::wire::record::{Record, RecordError, decode_record, record_parts};
 use crate::wire::split::is_head;
-use crate::wire::state::{decode_state, encode_context, encode_state};
+use crate::wire::state::{decode_context, decode_state, encode_context, encode_state};
 
 /// Read access to this node's records. Cheap to clone; the clones share what is known of damage and
 /// hints.
@@ -120,15 +120,15 @@ impl LocalRecords {
         }
         let partition = read.key.hash().partition();
         // These two only make replicas equal, which any ring allows.
-        if !matches!(read.wanted, Wanted::Since(_) | Wanted::Context) {
+        if !matches!(read.wanted, Wanted::Since(_) | Wanted::Base) {
             view.admit_read(partition, read.context.epoch, read.context.set)?;
         }
         let (key, room) = (&read.key, read.context.room);
         let state = match self.held(key, read.context.set)? {
             Some(head) if is_head(&head) => self.read_large((key, &head), &read.wanted, room)?,
-            Some(state) if read.wanted == Wanted::Context => Some(encode_context(
-                &decode_state(&state).or(Err(Fault::Damaged))?.context,
-            )),
+            Some(state) if matches!(read.wanted, Wanted::Context | Wanted::Base) => Some(
+                encode_context(&decode_context(&state).or(Err(Fault::Damaged))?),
+            ),
             state => state,
         };
         check_room(state.as_ref().map_or(0, Bytes::len), room)?;

@@ -1,6 +1,7 @@
 //! The messages a replica understands. The local store and a remote peer handle the same ones, so
 //! a coordinator cannot tell them apart.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Message, Recipient};
@@ -64,7 +65,7 @@ pub struct ReplicaWrite {
 #[rtype(result = "Result<DecideReply, Fault>")]
 pub struct ReplicaDecide {
     pub key: Key,
-    pub write: DecideRequest,
+    pub write: Arc<DecideRequest>,
     /// The ring and the deadline.
     pub context: ReplicaContext,
     /// Whether the coordinator wants the new state before the deciding owner's sync.

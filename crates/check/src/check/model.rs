@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 use quorate_core::dynamo::node_id::Incarnation;
-use quorate_core::dynamo::version::Terms;
 use quorate_core::dynamo::version::{
-    Actor, Body, Bounds, Clock, DecideRequest, Refused, RequestId, State, WriteKind, decide, sync,
+    Actor, Body, Bounds, Clock, DecideRequest, PriorRead, Refused, RequestId, State, WriteKind,
+    WriteOp, decide, sync,
 };
 
 use crate::history::{ClientAction, ClientOutcome, History, Operation, RunPhase};
@@ -223,18 +223,13 @@ impl Model {
             Some(value) => Body::Value(Bytes::from(value.clone())),
             None => Body::Tombstone,
         };
+        let (id, fingerprint) = (wish.id, 0);
+        let op = WriteOp::whole(wish.kind, body);
         let write = DecideRequest {
-            kind: wish.kind,
-            seen,
-            exact: false,
-            terms: Terms::default(),
-            body,
-            request: RequestId {
-                id: wish.id,
-                fingerprint: 0,
-            },
-            remember: None,
-            merged: look.map(Box::new),
+            read: look
+                .map(Box::new)
+                .map_or(PriorRead::Skipped, PriorRead::Merged),
+            ..DecideRequest::new(op, seen, RequestId { id, fingerprint })
         };
         let replica = &mut self.replicas[r];
         let incarnation = Incarnation(replica.incarnation);

@@ -1,7 +1,7 @@
 //! The clients of a run, and what they ask.
 
 use quorate_core::dynamo::coordinator::WriteOperation;
-use quorate_core::dynamo::version::{Body, Condition, ValueChange, WriteKind};
+use quorate_core::dynamo::version::{Body, Condition, ValueChange, WriteKind, WriteOp};
 
 use super::exchange::{LastAnswer, request_of};
 use super::{FOUNDERS, KEYS, NAMES, RINGS, Simulation};
@@ -175,7 +175,7 @@ impl Simulation {
             clock: clock.map(|seen| seen.clock.clone()),
             condition,
             request: is_keyed.then_some(request_of(operation.id)),
-            ..WriteOperation::new(KEYS[key].clone(), kind, body)
+            ..WriteOperation::new(KEYS[key].clone(), WriteOp::whole(kind, body))
         })
     }
 
@@ -192,7 +192,7 @@ impl Simulation {
         }
         self.writes[key] += 1;
         let mark = WriteMark::new(format!("v{}", operation.id), number);
-        let mut write = WriteOperation::new(KEYS[key].clone(), WriteKind::Delete, Body::Tombstone);
+        let mut write = WriteOperation::new(KEYS[key].clone(), WriteOp::Delete);
         if matches!(turn, NextOperation::Delete | NextOperation::DeleteSeen) {
             operation.op = ClientAction::Delete;
         } else if matches!(
@@ -200,11 +200,11 @@ impl Simulation {
             NextOperation::Replace | NextOperation::Write | NextOperation::Create
         ) {
             let name = operation.value.insert(workload.name(mark));
-            write.body = Body::Value(workload.value(name, 0, &[]).to_string().into());
-            (operation.op, write.kind) = if turn == NextOperation::Create {
-                (ClientAction::Post, WriteKind::Create)
+            let body = Body::Value(workload.value(name, 0, &[]).to_string().into());
+            (operation.op, write.op) = if turn == NextOperation::Create {
+                (ClientAction::Post, WriteOp::Create(body))
             } else {
-                (ClientAction::Put, WriteKind::Put)
+                (ClientAction::Put, WriteOp::Put(body))
             };
         } else {
             let names = seen
@@ -217,13 +217,11 @@ impl Simulation {
             if let Some(edit) = &edit {
                 changes::note(edit, operation);
             }
-            write = WriteOperation::of_change(
-                write.key,
-                ValueChange {
-                    edit,
-                    ..ValueChange::default()
-                },
-            );
+            write.op = WriteOp::Change(Box::new(ValueChange {
+                edit,
+                ..ValueChange::default()
+            }));
+            write.is_brief = self.has_deltas && self.random.below(4) != 0;
             operation.op = ClientAction::Patch;
         }
         if let (NextOperation::DeleteSeen | NextOperation::Write, Some(seen)) = (turn, seen) {
@@ -233,7 +231,7 @@ impl Simulation {
             (operation.condition, write.condition) =
                 (Some(Expected::Present), Condition::SomeValue);
         }
-        if write.kind != WriteKind::Delete {
+        if write.op != WriteOp::Delete {
             operation.ttl = workload.ttl(turn, &mut self.random);
         }
         write.ttl_ms = operation.ttl.map(|seconds| 1000 * seconds);

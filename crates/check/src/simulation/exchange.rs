@@ -189,8 +189,11 @@ impl Simulation {
                 (ClientOutcome::Ok, "200".to_owned())
             }
             Some(Ok(Shown::Written(written))) if operation.op == ClientAction::Patch => {
-                let state = decode_state(&written.state).unwrap();
-                seen = Some(show(&mut operation, &state.at(now), written.acks));
+                let whole = self.observer.deltas.get(&written.state).cloned();
+                let state = whole.unwrap_or_else(|| decode_state(&written.state).unwrap());
+                // The answer hides only what had expired when its request arrived.
+                let began = now - (micros(self.now) - operation.invoked) / 1000;
+                seen = Some(show(&mut operation, &state.at(began), written.acks));
                 (ClientOutcome::Ok, "200".to_owned())
             }
             Some(Ok(Shown::Written(written))) => {

@@ -7,6 +7,7 @@
 
 mod background;
 mod clients;
+mod deltas;
 mod exchange;
 mod expiry;
 mod network;
@@ -26,7 +27,7 @@ use quorate_core::dynamo::ring::{Change, MemberChange, Ring, plan};
 use self::clients::Scenario;
 use self::observer::Observer;
 use self::requests::Request;
-use self::store::SimulatedNode;
+use self::store::{Address, SimulatedNode};
 use super::check::check;
 use crate::history::{AllUp, History, RecordedFault};
 use crate::random::Random;
@@ -79,6 +80,8 @@ struct Simulation {
     nodes: Vec<SimulatedNode>,
     /// Whether nodes crash, disks stall, and messages are lost, late or repeated.
     has_faults: bool,
+    /// Whether sets and maps count as large, so that only their changes travel.
+    has_deltas: bool,
     /// The number of the ring that follows the change, in [`RINGS`].
     last_ring: usize,
     /// Whether the clients save most of their operations for the end of the change.
@@ -91,6 +94,8 @@ struct Simulation {
     breaks: usize,
     /// The coordinators by their numbers; `None` for those that have ended.
     requests: Vec<Option<Request>>,
+    /// The node that each write has last asked to decide.
+    deciders: BTreeMap<usize, (usize, Address)>,
     /// The clients that still work.
     clients: usize,
     scenario: Scenario,
@@ -162,12 +167,14 @@ fn simulate(scenario: Scenario, seed: u64) -> Simulation {
             .map(|node| SimulatedNode::new(node, scenario.members()))
             .collect(),
         has_faults,
+        has_deltas: seed & 0x80 != 0,
         last_ring: if seed & 4 == 0 { 3 } else { 2 },
         awaits_change: changes && seed & 16 == 0,
         cuts: Vec::new(),
         full: Vec::new(),
         breaks: if seed & 8 == 0 { 3 } else { 12 },
         requests: Vec::new(),
+        deciders: BTreeMap::new(),
         clients: 0,
         scenario,
         pace,
@@ -224,7 +231,7 @@ fn check_seeds(scenario: Scenario, kinds: &[u64], count: usize) -> usize {
             .take(count)
             .collect(),
     };
-    let (mut ok, mut ordered) = (0, 0);
+    let (mut ok, mut ordered, mut deltas) = (0, 0, 0);
     for &seed in &seeds {
         let Ok(run) = catch_unwind(|| simulate(scenario, seed)) else {
             panic!("seed {seed} panics");
@@ -237,9 +244,15 @@ fn check_seeds(scenario: Scenario, kinds: &[u64], count: usize) -> usize {
         found.extend(report.violations.iter().map(ToString::to_string));
         assert!(found.is_empty(), "seed {seed}:\n{}", found.join("\n"));
         ok += report.counts.ok;
+        deltas += run.observer.deltas.len();
         ordered += report.counts.ordered_keys;
     }
     assert!(ok > 20 * seeds.len(), "only {ok} operations succeeded");
+    let has_entries = matches!(scenario, Scenario::Changes(Workload::W9 | Workload::W10));
+    assert!(
+        !has_entries || deltas > seeds.len() / 2 || chosen.is_some(),
+        "only {deltas} deltas"
+    );
     ordered / seeds.iter().filter(|seed| *seed % 4 == CALM).count().max(1)
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_core::dynamo::quorum::Acks;
 use quorate_core::dynamo::version::{Decided, Dot, State};
 
@@ -22,6 +23,8 @@ pub(super) struct Observer {
     firm: Vec<(usize, u128)>,
     /// The coordinators of deletes without a clock.
     pub(super) deletes: BTreeSet<usize>,
+    /// The whole state behind each change that has travelled alone. The checker judges it as the answer.
+    pub(super) deltas: BTreeMap<Bytes, State>,
     /// The broken promises, in words.
     pub(super) violations: Vec<String>,
 }

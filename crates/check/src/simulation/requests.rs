@@ -15,9 +15,10 @@ use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::dynamo::quorum::Fault;
 use quorate_core::dynamo::replica_state::View;
 use quorate_core::dynamo::ring::OwnerSet;
-use quorate_core::dynamo::version::{DecideRequest, RequestId, State, WriteKind};
-use quorate_core::wire::state::decode_state;
+use quorate_core::dynamo::version::{DecideRequest, RequestId, State, WriteOp};
+use quorate_core::wire::state::{decode_state, decode_state_or_excerpt, is_excerpt};
 
+use super::deltas::{SimulatedDelivery, excerpt};
 use super::network::Outcome;
 use super::store::{Address, DecideCall, EarlyReport};
 use super::{KEYS, NAMES, Simulation, Then};
@@ -163,13 +164,13 @@ impl Simulation {
         then: Then<Result<ReadAnswer, Failure>>,
     ) {
         let origin = self.origin(at, is_strict, READ_TIME);
-        self.start_read(origin, purpose, then);
+        self.start_read(origin, (purpose, false), then);
     }
 
     fn start_read(
         &mut self,
         origin: RequestOrigin,
-        purpose: ReadPurpose,
+        (purpose, takes_excerpt): (ReadPurpose, bool),
         then: Then<Result<ReadAnswer, Failure>>,
     ) {
         let settings = ReadSettings {
@@ -177,7 +178,7 @@ impl Simulation {
             purpose,
             is_strict: origin.is_strict,
             needed: QUORUM,
-            takes_excerpt: false,
+            takes_excerpt,
             write_quorum: QUORUM,
             deadline: origin.deadline.saturating_sub(origin.began),
         };
@@ -207,31 +208,36 @@ impl Simulation {
             (number_of(&call.node), Address { key, epoch, set })
         };
         match command {
-            ReadCommand::Ask(call, _) => {
+            ReadCommand::Ask(call, takes_excerpt) => {
                 let (to, address) = address(&call);
                 let work = move |it: &mut Self, reply| it.read_replica(to, address, reply);
+                let cut = move |state: State| {
+                    takes_excerpt
+                        .then(|| excerpt(&state, []))
+                        .flatten()
+                        .unwrap_or(state)
+                };
                 self.call(
                     (origin.node, to),
                     origin.deadline,
                     work,
                     move |it, outcome| {
-                        it.on_read(origin, ReadEvent::Replied(call, outcome));
+                        it.on_read(origin, ReadEvent::Replied(call, outcome.map(cut)));
                     },
                 );
             }
             ReadCommand::WriteBack(calls, found) | ReadCommand::Repair(calls, found) => {
                 // A read that has ended ignores the outcomes of its repairs.
                 for call in calls {
-                    let to = address(&call);
-                    self.replicate(
-                        origin.node,
-                        to,
-                        &found.state,
-                        origin.deadline,
-                        move |it, outcome| {
-                            it.on_read(origin, ReadEvent::WrittenBack(call, outcome));
-                        },
-                    );
+                    let (to, holder) = (address(&call), found.holder.as_ref());
+                    let way = SimulatedDelivery {
+                        source: holder.map(|holder| (number_of(holder), to.1)),
+                        ..self.way(origin, to, origin.deadline)
+                    };
+                    let then = move |it: &mut Self, outcome| {
+                        it.on_read(origin, ReadEvent::WrittenBack(call, outcome));
+                    };
+                    self.deliver(way, found.state.clone(), Box::new(then));
                 }
             }
             ReadCommand::Wake(at) => self.at(origin.began + at, move |it| {
@@ -246,17 +252,19 @@ impl Simulation {
         }
     }
 
-    fn replicate(
-        &mut self,
-        from: usize,
-        (to, address): (usize, Address),
-        state: &State,
+    fn way(
+        &self,
+        origin: RequestOrigin,
+        to: (usize, Address),
         until: Duration,
-        then: impl FnOnce(&mut Self, Result<(), Fault>) + 'static,
-    ) {
-        let state = state.clone();
-        let work = move |it: &mut Self, reply| it.write_replica(to, address, state.clone(), reply);
-        self.call((from, to), until, work, then);
+    ) -> SimulatedDelivery {
+        let (from, source) = (origin.node, self.deciders.get(&origin.number).copied());
+        SimulatedDelivery {
+            from,
+            to,
+            source,
+            until,
+        }
     }
 
     /// Starts a client's write of a key at a node.
@@ -272,10 +280,11 @@ impl Simulation {
         let settings = WriteSettings {
             anonymous,
             needed: QUORUM,
+            read_quorum: QUORUM,
             is_strict,
             deadline: WRITE_TIME,
         };
-        if operation.kind == WriteKind::Delete && operation.clock.is_none() {
+        if operation.op == WriteOp::Delete && operation.clock.is_none() {
             self.observer.deletes.insert(origin.number);
         }
         let machine =
@@ -309,22 +318,13 @@ impl Simulation {
         };
         match command {
             WriteCommand::AwaitTime => panic!("the time is known"),
-            WriteCommand::Read { needs_owner, .. } => {
-                let left = origin.deadline.saturating_sub(self.now);
-                let read = self.origin((origin.node, key), origin.is_strict, left);
-                let then = move |it: &mut Self, found: Result<ReadAnswer, Failure>| {
-                    if let Ok(found) = &found {
-                        it.observer.read_before_write(origin.number, found.acks);
-                    }
-                    it.on_write(origin, WriteEvent::Read(found));
-                };
-                let least = QUORUM;
-                self.start_read(
-                    read,
-                    ReadPurpose::Write { least, needs_owner },
-                    Box::new(then),
-                );
+            WriteCommand::Compare(owner, epoch) => {
+                self.compare(origin, address(&ReplicaTarget::home(owner), epoch))
             }
+            WriteCommand::Read {
+                needs_owner,
+                takes_excerpt,
+            } => self.read_first(origin, needs_owner, takes_excerpt),
             WriteCommand::Decide {
                 target,
                 epoch,
@@ -333,7 +333,8 @@ impl Simulation {
                 until,
             } => {
                 let to = address(&target, epoch);
-                self.ask_decider(origin, to, *write, is_early, origin.began + until);
+                self.deciders.insert(origin.number, to);
+                self.ask_decider(origin, to, (*write).clone(), is_early, origin.began + until);
             }
             WriteCommand::Replicate {
                 target,
@@ -341,23 +342,21 @@ impl Simulation {
                 state,
                 until,
             } => {
-                let to = address(&target, epoch);
-                let state = decode_state(&state).unwrap();
-                self.replicate(
-                    origin.node,
-                    to,
-                    &state,
-                    origin.began + until,
-                    move |it, outcome| {
-                        it.on_write(
-                            origin,
-                            WriteEvent::Replicated {
-                                target,
-                                epoch,
-                                outcome,
-                            },
-                        );
-                    },
+                let way = self.way(origin, address(&target, epoch), origin.began + until);
+                let then = move |it: &mut Self, outcome| {
+                    it.on_write(
+                        origin,
+                        WriteEvent::Replicated {
+                            target,
+                            epoch,
+                            outcome,
+                        },
+                    );
+                };
+                self.deliver(
+                    way,
+                    decode_state_or_excerpt(&state).unwrap(),
+                    Box::new(then),
                 );
             }
             WriteCommand::Wake(at) => self.at(origin.began + at, move |it| {
@@ -368,8 +367,37 @@ impl Simulation {
                     then.take().expect("one answer")(self, answer);
                 }
             }
+            WriteCommand::Hint(missed) if is_excerpt(&missed.state) => {
+                let epoch = self.nodes[origin.node].view.epoch();
+                let to = address(&ReplicaTarget::home(missed.owner), epoch);
+                let way = self.way(origin, to, self.now + WRITE_TIME);
+                self.catch_up(way, Box::new(|_, _| {}));
+            }
             WriteCommand::Hint(missed) => self.leave_hint(origin, missed),
         }
+    }
+
+    fn compare(&mut self, origin: RequestOrigin, (to, address): (usize, Address)) {
+        let work = move |it: &mut Self, reply| it.read_replica(to, address, reply);
+        let then = move |it: &mut Self, outcome: Result<State, Fault>| {
+            let known = outcome.map(|state| state.context);
+            it.on_write(origin, WriteEvent::Compared(known));
+        };
+        self.call((origin.node, to), origin.deadline, work, then);
+    }
+
+    fn read_first(&mut self, origin: RequestOrigin, needs_owner: bool, takes_excerpt: bool) {
+        let left = origin.deadline.saturating_sub(self.now);
+        let read = self.origin((origin.node, origin.key), origin.is_strict, left);
+        let then = move |it: &mut Self, found: Result<ReadAnswer, Failure>| {
+            if let Ok(found) = &found {
+                it.observer.read_before_write(origin.number, found.acks);
+            }
+            it.on_write(origin, WriteEvent::Read(found));
+        };
+        let least = QUORUM;
+        let purpose = ReadPurpose::Write { least, needs_owner };
+        self.start_read(read, (purpose, takes_excerpt), Box::new(then));
     }
 
     fn ask_decider(
@@ -443,10 +471,11 @@ impl Simulation {
             Address { key, epoch, set },
         );
         let (state, until) = (decode_state(&missed.state).unwrap(), self.now + WRITE_TIME);
-        self.replicate(origin.node, to, &state, until, move |it, outcome| {
+        let then = move |it: &mut Self, outcome: Result<(), Fault>| {
             if outcome.is_err() {
                 it.leave_hint(origin, missed);
             }
-        });
+        };
+        self.deliver(self.way(origin, to, until), state, Box::new(then));
     }
 }

@@ -12,7 +12,8 @@ use quorate_core::dynamo::quorum::Fault;
 use quorate_core::dynamo::replica_state::View;
 use quorate_core::dynamo::ring::{OwnerSet, Ring};
 use quorate_core::dynamo::version::{
-    Actor, AppliedWrite, Bounds, Circumstances, DecideRequest, Reason, RequestMemory, State, sync,
+    Actor, AppliedWrite, Bounds, Circumstances, DecideRequest, Decided, Reason, RecentChanges,
+    RequestMemory, State, decide, merge, sync,
 };
 use quorate_core::wire::peer::DecideReply;
 use quorate_core::wire::state::encode_state;
@@ -97,6 +98,7 @@ pub(super) struct SimulatedNode {
     /// For each node, since when it seems unreachable.
     pub(super) silent_since: [Option<Duration>; NAMES.len()],
     pub(super) requests: RequestMemory,
+    pub(super) recent: RecentChanges,
     /// The keys that it is pulling, and the hints that it is delivering.
     pub(super) under_way: BTreeSet<Place>,
     busy_until: Duration,
@@ -126,6 +128,7 @@ impl SimulatedNode {
             life: 0,
             silent_since: Default::default(),
             requests: RequestMemory::default(),
+            recent: RecentChanges::default(),
             under_way: BTreeSet::new(),
             busy_until: Duration::ZERO,
         }
@@ -136,6 +139,7 @@ impl SimulatedNode {
         (
             self.silent_since,
             self.requests,
+            self.recent,
             self.under_way,
             self.busy_until,
         ) = Default::default();
@@ -169,6 +173,16 @@ impl SimulatedNode {
         let (state, own_actor) = self.load(&place);
         self.records
             .insert(place, (sync(&state, incoming), own_actor));
+    }
+
+    /// Notes that a record has taken this excerpt.
+    pub(super) fn note_change(&mut self, key: usize, record: &State, change: &State) {
+        let mut after = record.context.clone();
+        after.join(&change.context);
+        if let Some(excerpt) = &change.entries.excerpt {
+            self.recent
+                .note(&KEYS[key], (&record.context, &after), &excerpt.names);
+        }
     }
 }
 
@@ -234,12 +248,17 @@ impl Simulation {
                 .and(simulation.has_room(node));
             let place = it.place(address);
             Box::new(move |simulation, ()| {
-                if admitted.is_ok() {
-                    let (now, it) = (simulation.now, &mut simulation.nodes[node]);
-                    it.requests.note_received(&it.load(&place).0, &state, now);
-                    it.merge(place, &state);
-                }
-                reply(simulation, admitted);
+                let (now, it) = (simulation.now, &mut simulation.nodes[node]);
+                let (record, own_actor) = it.load(&place);
+                let merged = admitted.and_then(|()| merge(&record, &state).ok_or(Fault::Behind));
+                let outcome = merged.map(|merged| {
+                    it.requests.note_received(&record, &state, now);
+                    if place.1.is_none() {
+                        it.note_change(place.0, &record, &state);
+                    }
+                    it.records.insert(place, (merged, own_actor));
+                });
+                reply(simulation, outcome);
             })
         });
     }
@@ -261,10 +280,55 @@ impl Simulation {
                 Ok(()) if call.write.terms.is_too_late(simulation.cluster_time(node)) => {
                     Box::new(move |simulation, ()| reply(simulation, Err(Fault::Overloaded)))
                 }
+                Ok(()) if simulation.is_behind(node, &call) => {
+                    Box::new(move |simulation, ()| reply(simulation, Err(Fault::Behind)))
+                }
                 Ok(()) => simulation.decide(node, call, reply),
                 Err(fault) => Box::new(move |simulation, ()| reply(simulation, Err(fault))),
             }
         });
+    }
+
+    fn is_behind(&self, node: usize, call: &DecideCall) -> bool {
+        let (it, address) = (&self.nodes[node], call.address);
+        let (known, now) = (
+            it.load(&it.place(address)).0.context,
+            self.cluster_time(node),
+        );
+        let admitted = (it.view).admit_read(address.partition(), address.epoch, address.set);
+        call.write.needs_whole_read(&known, now)
+            || call.write.read.counts_decider() && admitted.is_err()
+    }
+
+    /// The report of a decision, with only the change if that will do.
+    fn report(
+        &mut self,
+        node: usize,
+        call: &DecideCall,
+        record: &State,
+        decided: &Decided,
+    ) -> AppliedWrite {
+        let (bounds, actor) = (self.circumstances(node, call).bounds, decided.dot.actor);
+        let is_new = !record.context.covers(decided.dot) && call.address.set == OwnerSet::Current;
+        let on_part = |part: &State| {
+            Some(
+                decide(part, Some(actor), &call.write, bounds, || actor)
+                    .ok()?
+                    .state,
+            )
+        };
+        let at = (node, call.address.key);
+        let delta = is_new
+            .then(|| self.delta(at, (record, decided), &call.write, on_part))
+            .flatten();
+        AppliedWrite {
+            state: encode_state(delta.as_ref().unwrap_or(&decided.state)),
+            is_excerpt: delta.is_some(),
+            answer: decided.answer.clone(),
+            siblings: decided.state.live().len(),
+            wraps: false,
+            returned: decided.returned(),
+        }
     }
 
     fn circumstances(&self, node: usize, call: &DecideCall) -> Circumstances {
@@ -317,13 +381,7 @@ impl Simulation {
             &decided,
             self.now,
         );
-        let report = AppliedWrite {
-            state: encode_state(&decided.state),
-            answer: decided.answer.clone(),
-            siblings: decided.state.live().len(),
-            wraps: false,
-            returned: decided.returned(),
-        };
+        let report = self.report(node, &call, &record, &decided);
         if !matches!(call.early, EarlyReport::Nowhere) && self.strikes(4) {
             self.within(1, move |simulation| simulation.crash(node));
         }
@@ -374,7 +432,8 @@ impl Simulation {
             .as_ref()?
             .placement(KEYS[place.0].hash().partition());
         let has_it = |id| self.nodes[number_of(id)].load(place).0 == record;
-        let is_harmless = is_revealed && write.merged.is_none() && row.writers().all(has_it);
+        let is_harmless =
+            is_revealed && write.read.context().is_none() && row.writers().all(has_it);
         let stale = is_harmless.then(|| (before.clone(), own_actor));
         stale.filter(|_| self.strikes(90))
     }

@@ -6,13 +6,12 @@
 //! state that has left the node that decided it counts as acknowledged. There are two crashes. The
 //! record starts near the limit on actors.
 
-use quorate_core::dynamo::version::Terms;
 use std::collections::BTreeSet;
 
 use quorate_core::dynamo::node_id::Incarnation;
 use quorate_core::dynamo::version::{
-    Actor, Body, Bounds, Clock, DecideRequest, Dot, MAX_ACTORS_UNSYNCED, RequestId, State,
-    WriteKind, decide, sync,
+    Actor, Body, Bounds, Clock, DecideRequest, Dot, MAX_ACTORS_UNSYNCED, RequestId, State, WriteOp,
+    decide, sync,
 };
 use stateright::{Checker, Model, Property};
 
@@ -121,16 +120,8 @@ impl Syncs {
             .copied()
             .collect();
         world.seen.push(all);
-        let to_decide = DecideRequest {
-            kind: WriteKind::Put,
-            seen,
-            exact: false,
-            terms: Terms::default(),
-            body: Body::Value("1".into()),
-            request: RequestId { id, fingerprint: 0 },
-            remember: None,
-            merged: None,
-        };
+        let op = WriteOp::Put(Body::Value("1".into()));
+        let to_decide = DecideRequest::new(op, seen, RequestId { id, fingerprint: 0 });
         let owner = &mut world.owners[node];
         let (state, own_actor) = self.load(owner);
         let open = || {

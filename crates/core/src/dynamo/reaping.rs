@@ -163,7 +163,8 @@ mod tests {
     use super::*;
     use crate::dynamo::node_id::Incarnation;
     use crate::dynamo::version::{
-        Actor, Body, Bounds, Clock, DecideRequest, RequestId, State, WriteKind, decide, sync,
+        Actor, Body, Bounds, Clock, DecideRequest, RequestId, State, WriteKind, WriteOp, decide,
+        sync,
     };
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -253,18 +254,13 @@ mod tests {
             incarnation: Incarnation(life),
             epoch,
         };
-        let write_of = |kind, body, seen: &Clock| DecideRequest {
-            kind,
-            seen: seen.clone(),
-            exact: false,
-            terms: crate::dynamo::version::Terms::default(),
-            body,
-            request: RequestId {
-                id: 1,
-                fingerprint: u64::from(kind == WriteKind::Delete),
-            },
-            remember: None,
-            merged: None,
+        let write_of = |kind, body, seen: &Clock| {
+            let (id, fingerprint) = (1, u64::from(kind == WriteKind::Delete));
+            DecideRequest::new(
+                WriteOp::whole(kind, body),
+                seen.clone(),
+                RequestId { id, fingerprint },
+            )
         };
         let value = || Body::Value(Bytes::from_static(b"1"));
         let create = |request: u128| {

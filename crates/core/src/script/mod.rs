@@ -14,10 +14,12 @@ use bytes::Bytes;
 
 use self::content::{field_json, latest};
 use self::text::{decimal, decimal_sum, stored_field, stored_string, string_of, whole_number};
+use crate::dynamo::coordinator::WriteOperation;
+use crate::dynamo::key::Key;
 use crate::dynamo::version::{
     Actor, Body, Bounds, CommandError, DecideRequest, Edit, EntriesAside, ExpiryCondition,
     HeldValue, ItemSlot, KeyCommand, KeyContent, NewExpiry, OtherValues, Refused, RequestId,
-    Returned, SlotEdit, State, Terms, ValueChange, ValueType, WriteKind, decide,
+    Returned, SlotEdit, State, ValueChange, ValueType, WriteOp, decide,
 };
 use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
 
@@ -25,6 +27,33 @@ use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
 const MANY_COMMANDS: usize = 3;
 
 type Outcome<T> = Result<T, CommandError>;
+
+/// The write that runs these commands. A lone set or delete becomes a put or a delete, which another
+/// owner may try again. Its result is 1, or 0 if it finds nothing.
+#[must_use]
+pub fn write_of(key: Key, commands: &[KeyCommand]) -> WriteOperation {
+    let put = |value: &Bytes, expires| WriteOp::Put(stored_string(value.clone()).until(expires));
+    let (op, ttl_ms) = match commands {
+        [KeyCommand::Delete] => (WriteOp::Delete, None),
+        [
+            KeyCommand::Set {
+                value,
+                exists: None,
+                expiry,
+            },
+        ] if value.len() <= VALUE_BYTES => match *expiry {
+            NewExpiry::Default => (put(value, None), None),
+            NewExpiry::At(moment) => (put(value, Some(moment)), None),
+            NewExpiry::In(millis) => (put(value, None), Some(millis)),
+            NewExpiry::Keep => (WriteOp::Commands(commands.to_vec()), None),
+        },
+        _ => (WriteOp::Commands(commands.to_vec()), None),
+    };
+    WriteOperation {
+        ttl_ms,
+        ..WriteOperation::new(key, op)
+    }
+}
 
 /// A record while commands run on it.
 pub struct Script<'a> {
@@ -159,7 +188,7 @@ impl Script<'_> {
             (NewExpiry::In(millis), _) => self.allowed(self.bounds.now.saturating_add(millis)),
             (NewExpiry::Keep | NewExpiry::Default, _) => (self.rule)(None),
         };
-        self.write(WriteKind::Put, stored_string(value).until(expires), None)
+        self.write(WriteOp::Put(stored_string(value).until(expires)))
     }
 
     fn restore(&mut self, content: &KeyContent) -> Outcome<()> {
@@ -168,7 +197,7 @@ impl Script<'_> {
         let (of, steps) = match &content.value {
             HeldValue::Plain(value, media) => {
                 let body = Body::of(Some(value.clone()), expires).with_media(media.clone());
-                return self.write(WriteKind::Put, body, None);
+                return self.write(WriteOp::Put(body));
             }
             HeldValue::Set(members) => (
                 ValueType::Set,
@@ -196,7 +225,7 @@ impl Script<'_> {
     fn delete(&mut self) -> Outcome<bool> {
         let exists = self.expiry().is_some();
         if self.state.is_live() {
-            self.write(WriteKind::Delete, Body::Tombstone, None)?;
+            self.write(WriteOp::Delete)?;
         }
         Ok(exists)
     }
@@ -346,31 +375,14 @@ impl Script<'_> {
     }
 
     fn change(&mut self, change: ValueChange) -> Outcome<()> {
-        self.write(WriteKind::Change, Body::Tombstone, Some(Box::new(change)))
+        self.write(WriteOp::Change(Box::new(change)))
     }
 
     /// Decides one write. A put or a delete replaces every value.
-    fn write(
-        &mut self,
-        kind: WriteKind,
-        body: Body,
-        change: Option<Box<ValueChange>>,
-    ) -> Outcome<()> {
+    fn write(&mut self, op: WriteOp) -> Outcome<()> {
         self.request.id = self.request.id.wrapping_add(1 << 96);
-        let seen = change.is_none().then(|| self.state.context.clone());
-        let write = DecideRequest {
-            kind,
-            seen: seen.unwrap_or_default().into(),
-            exact: false,
-            terms: Terms {
-                change,
-                ..Terms::default()
-            },
-            body,
-            request: self.request,
-            remember: None,
-            merged: None,
-        };
+        let seen = op.change().is_none().then(|| self.state.context.clone());
+        let write = DecideRequest::new(op, seen.unwrap_or_default().into(), self.request);
         match decide(
             &self.state,
             self.own_actor,

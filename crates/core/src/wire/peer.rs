@@ -6,6 +6,7 @@ mod size;
 
 pub use size::request_size;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -58,17 +59,13 @@ pub struct Op {
 
 /// A replica operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would cost each write an allocation"
-)]
 pub enum Action {
     /// Return the state, or an excerpt.
     Read(Wanted),
     /// Merge this encoded state or excerpt.
     Write(Bytes),
     /// Apply a client's write.
-    Decide(DecideRequest),
+    Decide(Arc<DecideRequest>),
 }
 
 /// The answer to a [`Batch`]: one result per operation, in order.

@@ -20,8 +20,8 @@ use crate::dynamo::key::KeyHash;
 use crate::dynamo::merkle::record_digest;
 use crate::dynamo::version::{EntryTotals, Item, State};
 
-/// The serial number, the number of rows, three triples of totals, and the state.
-const HEAD_PARTS: u8 = 6;
+/// The serial number, the number of rows, the totals in two numbers and two triples, and the state.
+const HEAD_PARTS: u8 = 7;
 /// The serial number of the head that it was written with, and the items.
 const ROW_PARTS: u8 = 2;
 
@@ -130,7 +130,7 @@ impl SplitState {
         input.row()?;
         let (serial, row_count) = (input.number()?, u16::try_from(input.number()?).ok());
         let size = |number| usize::try_from(number).unwrap_or(usize::MAX / 64);
-        let (slots, [size_in_bytes, recent, _]) = (input.triple()?, input.triple()?);
+        let (slots, size_in_bytes, recent) = (input.triple()?, input.number()?, input.number()?);
         let [digest, oldest, latest] = input.triple()?;
         Ok(Self {
             head: decode_state(&bytes.slice_ref(input.0))?,
@@ -158,7 +158,8 @@ impl SplitState {
             .number(self.serial + 1)
             .number(self.row_count.into())
             .triple(totals.slots.map(|count| count as u64))
-            .triple([totals.bytes as u64, totals.recent as u64, 0])
+            .number(totals.bytes as u64)
+            .number(totals.recent as u64)
             .triple([totals.digest, totals.oldest, totals.latest]);
         append_state(&mut out, &self.head);
         out

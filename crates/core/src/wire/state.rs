@@ -63,6 +63,35 @@ pub fn encode_context(context: &Context) -> Bytes {
     })
 }
 
+/// The context of an encoded state, without reading its values.
+pub fn decode_context(bytes: &[u8]) -> Result<Context, StateError> {
+    let (mut vector, mut cloud) = (None, Vec::new());
+    let read = Unpacker(bytes).map(|input, name| {
+        match name {
+            b"vector" => vector = Some(input.list(|i| read_dot(i).map(|d| (d.actor, d.n)))?),
+            b"cloud" => cloud = input.list(read_dot)?,
+            // The context stands before them.
+            b"siblings" => return Err(ContextEnd::Reached),
+            _ => input.skip()?,
+        }
+        Ok(())
+    });
+    let is_whole = matches!(read, Err(ContextEnd::Reached));
+    context_in(vector.filter(|_| is_whole).ok_or(Malformed)?, cloud)
+}
+
+/// Why [`decode_context`] stops.
+enum ContextEnd {
+    Reached,
+    Malformed,
+}
+
+impl From<Malformed> for ContextEnd {
+    fn from(_: Malformed) -> Self {
+        Self::Malformed
+    }
+}
+
 /// Appends what [`encode_state`] gives for a whole state.
 pub(super) fn append_state(out: &mut Vec<u8>, state: &State) {
     let (vector, cloud) = (state.context.vector(), state.context.cloud());

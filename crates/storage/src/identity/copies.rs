@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_core::dynamo::fixture::Dice;
-use quorate_core::dynamo::version::Terms;
 use quorate_core::dynamo::version::{
-    Actor, Body, Bounds, Clock, DecideRequest, RequestId, State, WriteKind, decide, sync,
+    Actor, Body, Bounds, Clock, DecideRequest, RequestId, State, WriteOp, decide, sync,
 };
 
 use super::{EpochLease, Identity};
@@ -81,19 +80,9 @@ impl Node {
             self.lease = longer;
         }
         let (record, incarnation) = (&mut self.records[key], self.identity.incarnation);
-        let to_decide = DecideRequest {
-            kind: WriteKind::Put,
-            seen: clock.clone(),
-            exact: false,
-            terms: Terms::default(),
-            body: Body::Value(number.to_be_bytes().to_vec().into()),
-            request: RequestId {
-                id: number.into(),
-                fingerprint: 0,
-            },
-            remember: None,
-            merged: None,
-        };
+        let op = WriteOp::Put(Body::Value(number.to_be_bytes().to_vec().into()));
+        let (id, fingerprint) = (number.into(), 0);
+        let to_decide = DecideRequest::new(op, clock.clone(), RequestId { id, fingerprint });
         let own_actor = record
             .own_actor
             .filter(|actor| actor.incarnation == incarnation);

@@ -16,7 +16,6 @@ use crate::actors::view::timely::timely;
 use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::WriteKind;
 use crate::wire::peer::{Action, BATCH_PATH, Batch, BatchReply, DecideReply, Done, KEYS_PATH, Op};
 use crate::wire::ring::{decode_ring, encode_ring};
 
@@ -195,7 +194,7 @@ impl PeerParts {
 }
 
 fn may_repeat(op: &Op) -> bool {
-    !matches!(&op.action, Action::Decide(write) if write.kind == WriteKind::Change)
+    !matches!(&op.action, Action::Decide(write) if !write.op.may_be_repeated())
 }
 
 /// Decodes a reply, which must have one result for each operation.

@@ -6,7 +6,6 @@ mod hot;
 mod stalls;
 mod streams;
 
-use crate::dynamo::version::Terms;
 use actix::MailboxError;
 use actix::prelude::Addr;
 use bytes::Bytes;
@@ -16,7 +15,7 @@ use crate::actors::view::health::HealthBoard;
 use crate::actors::view::replica::ReplicaContext;
 use crate::dynamo::fixture::id;
 use crate::dynamo::ring::{OwnerSet, Ring};
-use crate::dynamo::version::{Body, Clock, DecideRequest, RequestId, State, WriteKind};
+use crate::dynamo::version::{Body, Clock, DecideRequest, RequestId, State, WriteOp};
 use crate::limits::{MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE};
 use crate::testing::fake::{applied, key, state};
 use crate::testing::fake_node::{Call, FakeNode, PATIENCE, Wire, proof, ring_of};
@@ -77,26 +76,12 @@ impl Bench {
     }
 
     fn request_with(&self, ahead: Ahead) -> Pending<DecideReply> {
-        self.decide_on(Terms::default(), ahead)
+        self.decide_on(WriteOp::Put(Body::Value("1".into())), ahead)
     }
 
-    fn decide_on(&self, terms: Terms, ahead: Ahead) -> Pending<DecideReply> {
-        let write = DecideRequest {
-            kind: terms
-                .change
-                .as_ref()
-                .map_or(WriteKind::Put, |_| WriteKind::Change),
-            seen: Clock::default(),
-            exact: false,
-            terms,
-            body: Body::Value(Bytes::from_static(b"1")),
-            request: RequestId {
-                id: 1,
-                fingerprint: 1,
-            },
-            remember: None,
-            merged: None,
-        };
+    fn decide_on(&self, op: WriteOp, ahead: Ahead) -> Pending<DecideReply> {
+        let (id, fingerprint) = (1, 1);
+        let write = DecideRequest::new(op, Clock::default(), RequestId { id, fingerprint }).into();
         let context = context(PATIENCE);
         let key = key("k");
         actix::spawn(self.peer.send(ReplicaDecide {
@@ -205,6 +190,7 @@ async fn each_operation_gets_its_own_result() {
             answer: done.answer.clone(),
             siblings: 1,
             wraps: false,
+            is_excerpt: false,
             returned: Vec::new(),
         }))),
     ];

@@ -1,5 +1,6 @@
 //! One write, step by step, against replicas that answer what each test says.
 
+mod comparing;
 mod order;
 mod read_first;
 mod sloppy;
@@ -139,9 +140,9 @@ async fn a_silent_decider_leaves_the_next_owner_its_share_and_nobody_is_answered
     assert_eq!(began.elapsed().as_millis(), 4000 / 3 + 1, "rounded up");
     let remembered = DecideRequest {
         remember: Some(Reason::Doubtful),
-        ..first.write.clone()
+        ..(*first.write).clone()
     };
-    assert_eq!((b.as_str(), &second.write), ("b", &remembered));
+    assert_eq!((b.as_str(), &*second.write), ("b", &remembered));
     assert!(second.context.deadline - began <= Duration::from_millis(2670));
     drop(late.send(Ok(applied(&State::default(), &first))));
     answer

@@ -38,7 +38,7 @@ impl LocalRecords {
     ) -> Result<ReadReply, Fault> {
         let split = SplitState::decode(head).map_err(|why| self.damaged(key, &why))?;
         let excerpt = match wanted {
-            Wanted::Context => return Ok(Some(encode_context(&split.head.context))),
+            Wanted::Context | Wanted::Base => return Ok(Some(encode_context(&split.head.context))),
             Wanted::Whole => None,
             Wanted::Entries(_) if !split.totals.is_uniform(&split.head) => None,
             Wanted::Entries(names) if names.is_empty() => Some(split.excerpt(Vec::new())),

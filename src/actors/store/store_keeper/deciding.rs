@@ -6,10 +6,10 @@ use crate::actors::store::local_reader::check_room;
 use crate::actors::view::replica::{AppliedWrite, DecideReply};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::ring::Level;
+use crate::dynamo::ring::{Level, OwnerSet};
 use crate::dynamo::version::{
     Actor, Body, Bounds, Circumstances, Clock, Condition, DecideRequest, KeyCommand, Reason,
-    Refused, Returned, State, ValueChange, WriteKind, known,
+    Refused, Returned, State, ValueChange, WriteKind, WriteOp, known,
 };
 use crate::limits::{ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX, VALUE_BYTES};
 use crate::script::Script;
@@ -32,27 +32,33 @@ impl GroupCommit<'_> {
         (is_remote, room): (bool, Option<usize>),
     ) -> Result<DecideReply, Stop> {
         entry.check_undamaged()?;
-        let merged = write.merged.as_ref().map(|merged| &merged.context);
-        for incoming in merged.into_iter().chain([&write.seen.seen]) {
+        for incoming in write.read.context().into_iter().chain([&write.seen.seen]) {
             self.store.renew_after_rollback(entry.history(), incoming)?;
         }
-        if write.is_ahead_of(&entry.head().context) {
+        let bounds = self.bounds(key, entry, write)?;
+        let (view, partition) = (&self.view, key.hash().partition());
+        let may_vouch = || (view.admit_read(partition, view.epoch(), OwnerSet::Current)).is_ok();
+        if write.needs_whole_read(&entry.head().context, bounds.now)
+            || write.read.counts_decider() && !may_vouch()
+        {
             return Err(Fault::Behind.into());
         }
-        if let Some(reply) = self.decide_on_excerpt((key, entry), write, is_remote)? {
+        if let Some(reply) = self.decide_on_excerpt((key, entry), write, (bounds, is_remote))? {
             return Ok(reply);
         }
-        check_room(entry.bytes, room)?;
+        if !write.replaces_unread() {
+            check_room(entry.bytes, room)?;
+        }
         self.store.join_rows(key, entry)?;
         entry.check_undamaged()?;
-        let bounds = self.bounds(key, &entry.state, write)?;
-        let wraps = wraps(&write.body, &entry.state);
+        let wraps = wraps(write.op.body(), &entry.state);
         let record = (&entry.state, entry.own_actor);
         Ok(match self.run(key, record, write, (bounds, is_remote))? {
             Ok(new) => {
                 entry.set_state(new.state, new.own_actor);
                 DecideReply::Applied(AppliedWrite {
                     state: entry.encode().1.clone(),
+                    is_excerpt: false,
                     answer: new.answer,
                     siblings: entry.state.at(bounds.now).values().len(),
                     wraps,
@@ -68,7 +74,7 @@ impl GroupCommit<'_> {
         &mut self,
         (key, entry): (&Key, &mut StagedRecord),
         write: &DecideRequest,
-        is_remote: bool,
+        (bounds, is_remote): (Bounds, bool),
     ) -> Result<Option<DecideReply>, Stop> {
         let Some(names) = write.names() else {
             return Ok(None);
@@ -77,7 +83,7 @@ impl GroupCommit<'_> {
         let Some((before, totals)) = before.zip(entry.split().map(|split| split.totals)) else {
             return Ok(None);
         };
-        let bounds = totals.narrow(self.bounds(key, &before, write)?, &before);
+        let bounds = totals.narrow(bounds, &before);
         let new = match self.run(key, (&before, entry.own_actor), write, (bounds, is_remote))? {
             Ok(new) if totals.is_exact(&before, &new.state) => new,
             Err(refused) if totals.is_uniform(&before) => return Ok(Some((&refused).into())),
@@ -87,6 +93,7 @@ impl GroupCommit<'_> {
         entry.own_actor = new.own_actor;
         Ok(Some(DecideReply::Applied(AppliedWrite {
             state: encode_state(&new.state),
+            is_excerpt: true,
             answer: new.answer,
             siblings: new.state.at(bounds.now).values().len(),
             wraps: false,
@@ -121,7 +128,7 @@ impl GroupCommit<'_> {
                 Actor { incarnation, epoch }
             })
         };
-        if write.terms.commands.is_empty() {
+        let WriteOp::Commands(commands) = &write.op else {
             let decided = requests.decide((record, own_actor), write, circumstances, open_epoch);
             return Ok(decided.map(|decided| NewState {
                 returned: decided.returned(),
@@ -129,7 +136,7 @@ impl GroupCommit<'_> {
                 own_actor: decided.own_actor,
                 answer: decided.answer,
             }));
-        }
+        };
         let ring = self.view.ring.as_ref();
         let mut script = Script {
             state: known(record, write),
@@ -144,7 +151,7 @@ impl GroupCommit<'_> {
             request: write.request,
         };
         Ok(Ok(NewState {
-            returned: script.run(&write.terms.commands),
+            returned: script.run(commands),
             state: script.state,
             own_actor: script.own_actor,
             answer: Clock::default(),
@@ -153,26 +160,32 @@ impl GroupCommit<'_> {
 
     /// The limits of a record, and the cluster's time. A node that does not know the time leaves a
     /// write to the next owner if an expiry could decide it. A late change is refused.
-    fn bounds(&self, key: &Key, record: &State, write: &DecideRequest) -> Result<Bounds, Fault> {
-        let has_expiry =
-            record.has_expiry() || write.merged.as_deref().is_some_and(State::has_expiry);
-        let (commands, mut rings) = (&write.terms.commands, self.view.ring.iter());
+    fn bounds(
+        &self,
+        key: &Key,
+        entry: &StagedRecord,
+        write: &DecideRequest,
+    ) -> Result<Bounds, Fault> {
+        let has_expiry = entry.expiry_times().next().is_some()
+            || write.read.state().is_some_and(State::has_expiry);
+        let (commands, mut rings) = (write.op.commands(), self.view.ring.iter());
         let has_expiry = has_expiry
             || commands.iter().any(KeyCommand::has_time)
-            || write.terms.change.as_deref().is_some_and(names_expiry)
+            || write.op.change().is_some_and(names_expiry)
             || !commands.is_empty()
                 && rings.any(|ring| ring.expiry_of(key.as_bytes(), 0, None).is_some());
         let time = self.store.health.time();
         let needs_time = has_expiry
-            || write.kind == WriteKind::Change
+            || write.op.kind() == WriteKind::Change
             || write.terms.replaces_until.is_some()
-            || !record.entries.lifetimes.is_empty();
+            || !entry.head().entries.lifetimes.is_empty();
         let now = needs_time.then(|| time.now()).flatten();
         if write.terms.is_too_late(now.unwrap_or(0)) {
             return Err(Fault::Overloaded);
         }
-        let is_judged =
-            write.kind != WriteKind::Put || write.exact || write.terms.condition != Condition::Any;
+        let is_judged = write.op.kind() != WriteKind::Put
+            || write.exact
+            || write.terms.condition != Condition::Any;
         if has_expiry && is_judged && now.is_none() {
             return Err(Fault::NotReady);
         }

@@ -22,7 +22,7 @@ use crate::actors::view::ring_view::View;
 use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::key::Key;
 use crate::dynamo::ring::ClusterId;
-use crate::dynamo::version::{Body, Clock, Reason, Remembered, State, WriteKind};
+use crate::dynamo::version::{Body, Clock, Reason, Remembered, State, WriteOp};
 use crate::limits::{SIBLINGS_BYTES, SIBLINGS_MAX};
 use crate::storage::{Mutation, Sync};
 use crate::wire::record::encode_record;
@@ -129,7 +129,7 @@ async fn what_was_not_decided_is_told_with_the_state() {
     let (_, run) = always();
     let (first, _) = run.put("k", Clock::default()).await;
     let mut create = put("k", "2", Clock::default());
-    create.write.kind = WriteKind::Create;
+    create.edit().op = WriteOp::Create(Body::Value("2".into()));
     let reply = run.decide_write(create.clone()).await;
     assert_eq!(reply, Ok(DecideReply::AlreadyExists(first.state.clone())));
     let reply = run.decide_write(delete("absent", Clock::default())).await;
@@ -142,22 +142,22 @@ async fn what_was_not_decided_is_told_with_the_state() {
     let full = encode_state(&run.state("k").unwrap());
     assert_eq!(reply, Ok(DecideReply::TooManySiblings(full)));
     let mut long = put("long", "", Clock::default());
-    long.write.body = Body::Value(vec![b'1'; SIBLINGS_BYTES / 8].into());
+    long.edit().op = WriteOp::Put(Body::Value(vec![b'1'; SIBLINGS_BYTES / 8].into()));
     for n in 0..8 {
-        long.write.request.id = u128::MAX - n;
+        long.edit().request.id = u128::MAX - n;
         applied(run.decide_write(long.clone()).await.unwrap());
     }
     let reply = run.decide_write(put("long", "1", Clock::default())).await;
     let full = run.state("long").unwrap();
     assert_eq!(reply, Ok(DecideReply::TooManySiblings(encode_state(&full))));
-    long.write.request.id = u128::MAX - 8;
-    long.write.seen = Clock::of(&full);
+    long.edit().request.id = u128::MAX - 8;
+    long.edit().seen = Clock::of(&full);
     assert_eq!(applied(run.decide_write(long).await.unwrap()).siblings, 1);
     let mut kept = put("r", "1", Clock::default());
-    kept.write.remember = Some(Reason::Keyed);
+    kept.edit().remember = Some(Reason::Keyed);
     let first = run.decide_write(kept.clone()).await.unwrap();
     assert_eq!(run.decide_write(kept.clone()).await, Ok(first));
-    kept.write.request.fingerprint += 1;
+    kept.edit().request.fingerprint += 1;
     assert_eq!(run.decide_write(kept).await, Ok(DecideReply::RequestReused));
 }
 

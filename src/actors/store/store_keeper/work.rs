@@ -11,7 +11,7 @@ use crate::crash_point::CrashPoint;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::{Reason, WriteKind};
+use crate::dynamo::version::Reason;
 use crate::storage::EngineError;
 use crate::wire::peer::{Done, request_size};
 use crate::wire::state::size_hint;
@@ -183,7 +183,7 @@ impl PendingDecision {
         match reply.deliver(self.answer.after(committed)) {
             Err(Ok(DecideReply::Applied(_)))
                 if self.write.write.remember != Some(Reason::Doubtful)
-                    && self.write.write.kind != WriteKind::Change =>
+                    && self.write.write.op.may_be_repeated() =>
             {
                 Some(Work::Remember(self.write, self.place))
             }

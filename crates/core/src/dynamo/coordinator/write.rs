@@ -3,7 +3,8 @@
 //! | phase | waits for | file |
 //! |---|---|---|
 //! | `Timing` | the cluster's time, if an expiry matters and the time is unknown | this one |
-//! | `Reading` | a quorum read, except for a put with a clock, no condition and no retry | this one |
+//! | `Comparing` | the contexts of other owners, before an unconditional write without a clock | `comparing.rs` |
+//! | `Reading` | or else a quorum read, except for a put with a clock, no condition and no retry | this one |
 //! | `Deciding` | one owner, which applies or refuses the write | `deciding.rs` |
 //! | `Replicating` | a quorum that holds the new state, or the state that a refusal judged | `replicating.rs` |
 //! | `Draining` | the remaining replicas, after the answer | `replicating.rs` |
@@ -11,6 +12,7 @@
 //! Unless the write is strict, a fallback replaces an owner that is away. A ring that changes in
 //! between is followed.
 
+mod comparing;
 mod deciding;
 mod messages;
 mod operation;
@@ -24,7 +26,8 @@ pub use slots::ReplicaTarget;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::deciding::Deciding;
+use self::comparing::Comparison;
+use self::deciding::{Deciders, Deciding};
 use self::replicating::Replication;
 use super::{Applied, Failure, Knowledge, ReadAnswer};
 use crate::dynamo::quorum::Shortfall;
@@ -42,6 +45,8 @@ pub struct WriteSettings {
     pub anonymous: RequestId,
     /// W.
     pub needed: usize,
+    /// R, for the read before the write.
+    pub read_quorum: usize,
     /// Whether only owners count.
     pub is_strict: bool,
     /// When the write must be answered.
@@ -59,7 +64,10 @@ pub struct WriteMachine {
 enum WritePhase {
     /// With the result of the read, if that came first.
     Timing(Option<ReadAnswer>),
-    Reading,
+    /// With the number of missing replies.
+    Comparing(usize),
+    /// With the remaining candidates, if an owner has failed to decide.
+    Reading(Option<Deciders>),
     Deciding(Deciding),
     Replicating(Replication),
     Draining(Replication),
@@ -75,6 +83,8 @@ struct WriteProgress {
     ring_changes: u32,
     /// The result of the read before the write, if there was one.
     read: Option<ReadAnswer>,
+    /// Or that of the comparison.
+    comparison: Option<Comparison>,
     /// Set once an attempt may have been applied unseen: until when it could replace newer values.
     doubt: Option<Duration>,
     /// The cluster's time from which a relative lifetime was counted.
@@ -86,13 +96,6 @@ struct WriteStep<'a, K> {
     write: &'a mut WriteProgress,
     node: &'a K,
     out: &'a mut Vec<WriteCommand>,
-}
-
-impl WriteProgress {
-    /// Whether the record is large, so that only the change travels.
-    fn has_excerpt(&self) -> bool {
-        self.read.iter().any(|found| found.state.is_excerpt())
-    }
 }
 
 impl WriteMachine {
@@ -109,6 +112,7 @@ impl WriteMachine {
             view: node.view(),
             ring_changes: 0,
             read: None,
+            comparison: None,
             doubt: None,
             counted_from: None,
         };
@@ -130,7 +134,7 @@ impl WriteMachine {
         node: &impl Knowledge,
         out: &mut Vec<WriteCommand>,
     ) {
-        use WritePhase::{Deciding, Done, Draining, Reading, Replicating, Timing};
+        use WritePhase::{Comparing, Deciding, Done, Draining, Reading, Replicating, Timing};
         let write = &mut self.progress;
         let mut step = WriteStep { write, node, out };
         self.phase = match (std::mem::replace(&mut self.phase, Done), event) {
@@ -138,16 +142,17 @@ impl WriteMachine {
                 step.fail(Failure::TimeUnknown)
             }
             (Timing(None), WriteEvent::TimeAwaited) => step.begin(),
-            (Timing(Some(found)), WriteEvent::TimeAwaited)
-            | (Reading, WriteEvent::Read(Ok(found))) => step.after_read(found),
-            (Reading, WriteEvent::Read(Err(failure))) => step.fail(failure),
-            (Timing(_) | Reading, WriteEvent::Deadline) => {
+            (Timing(Some(found)), WriteEvent::TimeAwaited) => step.after_read(found, None),
+            (Comparing(missing), event) => step.while_comparing(missing, event),
+            (Reading(left), WriteEvent::Read(Ok(found))) => step.after_read(found, left),
+            (Reading(_), WriteEvent::Read(Err(failure))) => step.fail(failure),
+            (Timing(_) | Reading(_), WriteEvent::Deadline) => {
                 step.fail(Failure::DeadlineExceeded(Applied::No))
             }
             (Deciding(deciding), event) => step.while_deciding(deciding, event),
             (Replicating(replication), event) => step.while_replicating(replication, event, false),
             (Draining(replication), event) => step.while_replicating(replication, event, true),
-            (phase @ (Timing(_) | Reading | Done), _) => phase,
+            (phase @ (Timing(_) | Reading(_) | Done), _) => phase,
         };
     }
 }
@@ -172,7 +177,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             self.write.counted_from = operation.fix_expiry(ring, now);
         }
         if self.write.operation.reads_first() {
-            self.read()
+            self.compare().unwrap_or_else(|| self.read(None))
         } else {
             self.plan()
         }
@@ -183,28 +188,33 @@ impl<K: Knowledge> WriteStep<'_, K> {
         WritePhase::Timing(found)
     }
 
-    fn read(&mut self) -> WritePhase {
+    fn read(&mut self, candidates: Option<Deciders>) -> WritePhase {
+        self.write.comparison = None;
         let operation = &self.write.operation;
-        let has_time = operation.commands.iter().any(KeyCommand::has_time);
+        let has_time = operation.op.commands().iter().any(KeyCommand::has_time);
         let now = has_time.then(|| self.node.cluster_time()).flatten();
         let needs_owner = operation.deletes_all(now.unwrap_or(0));
-        let takes_excerpt = operation.takes_excerpt();
+        let takes_excerpt = operation.takes_excerpt() && operation.op.names().is_some();
         self.out.push(WriteCommand::Read {
             needs_owner,
             takes_excerpt,
         });
-        WritePhase::Reading
+        WritePhase::Reading(candidates)
     }
 
-    fn after_read(&mut self, found: ReadAnswer) -> WritePhase {
+    fn after_read(&mut self, found: ReadAnswer, candidates: Option<Deciders>) -> WritePhase {
         let operation = &self.write.operation;
         // A put without a condition replaces values whether they have expired or not.
-        let is_blind = operation.kind == WriteKind::Put && operation.condition == Condition::Any;
+        let is_blind =
+            operation.op.kind() == WriteKind::Put && operation.condition == Condition::Any;
         if !is_blind && found.state.has_expiry() && self.node.cluster_time().is_none() {
             return self.await_time(Some(found));
         }
         self.write.read = Some(found);
-        self.plan()
+        match candidates {
+            Some(candidates) => self.ask_next(candidates),
+            None => self.plan(),
+        }
     }
 
     /// Switches to a newer ring, and returns whether there was one.

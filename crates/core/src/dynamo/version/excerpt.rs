@@ -45,8 +45,10 @@ pub enum Wanted {
     Entries(Vec<Bytes>),
     /// What a replica with this context lacks.
     Since(Context),
-    /// Only the context.
+    /// Only the context, from an owner that may answer reads.
     Context,
+    /// The same from any replica that is to be caught up.
+    Base,
 }
 
 /// What is known of all entries of a record without reading them.

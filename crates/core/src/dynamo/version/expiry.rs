@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use super::{Body, Context, DecideRequest, RequestId, Sibling, State, Terms, WriteKind};
+use super::{Body, Context, DecideRequest, RequestId, Sibling, State, WriteOp};
 
 /// The request's fingerprint in a tombstone that covers expired values and no other write.
 pub const ONLY_EXPIRED: u64 = u64::from_be_bytes(*b"expired.");
@@ -118,19 +118,10 @@ impl State {
         let over = self.expired(now);
         let is_all = over == self.context && self.entries.is_empty();
         let fingerprint = if is_all { ONLY_EXPIRED } else { 0 };
-        Some(DecideRequest {
-            kind: WriteKind::Put,
-            seen: over.into(),
-            exact: false,
-            terms: Terms {
-                expired_by: Some(now),
-                ..Terms::default()
-            },
-            body: Body::Tombstone,
-            request: RequestId { id, fingerprint },
-            remember: None,
-            merged: None,
-        })
+        let (op, request) = (WriteOp::Put(Body::Tombstone), RequestId { id, fingerprint });
+        let mut write = DecideRequest::new(op, over.into(), request);
+        write.terms.expired_by = Some(now);
+        Some(write)
     }
 
     /// The expiry times of all values, and of the parts of a value that expire earlier.

@@ -7,8 +7,8 @@
 use crate::dynamo::fixture::seeds;
 
 use super::{
-    Actor, Body, Bounds, Clock, DecideRequest, Reason, Refused, RequestId, State, WriteKind,
-    decide, sync,
+    Actor, Body, Bounds, Clock, DecideRequest, PriorRead, Reason, Refused, RequestId, State,
+    WriteKind, WriteOp, decide, sync,
 };
 use crate::dynamo::key::fmix64;
 use crate::dynamo::node_id::Incarnation;
@@ -150,18 +150,17 @@ impl World {
     ) -> Result<Option<Token>, Difference> {
         let (id, bit) = (self.writes, 1_u64 << self.writes);
         let value = (kind != WriteKind::Delete).then(|| id.to_string().into());
+        let request = RequestId {
+            id: id.into(),
+            fingerprint: 0,
+        };
+        let op = WriteOp::whole(kind, Body::of(value, None));
+        let read = |record: &Record| PriorRead::Merged(Box::new(record.state.clone()));
         let write = DecideRequest {
-            kind,
-            seen: seen.clock.clone(),
             exact: kind == WriteKind::Delete && id % 5 == 0,
-            terms: super::Terms::default(),
-            body: Body::of(value, None),
-            request: RequestId {
-                id: id.into(),
-                fingerprint: 0,
-            },
             remember: (id % 3 == 0).then_some(Reason::Keyed),
-            merged: merged.map(|m| Box::new(m.state.clone())),
+            read: merged.map_or(PriorRead::Skipped, read),
+            ..DecideRequest::new(op, seen.clock.clone(), request)
         };
         let tombstones = self.tombstones;
         let no_epochs = self.variant == Variant::NoEpochs;

@@ -9,7 +9,7 @@ use super::request_table::RequestTable;
 use super::update::{known, replay};
 use super::{
     Actor, Bounds, DecideRequest, Decided, Moment, Reason, Refused, Remembered, State, Terms,
-    WriteKind, decide,
+    WriteOp, decide,
 };
 use crate::dynamo::key::KeyHash;
 
@@ -98,7 +98,8 @@ impl RequestMemory {
             return Ok(decided);
         }
         let is_keyed = write.remember == Some(Reason::Keyed);
-        let depends_on_record = write.kind == WriteKind::Create || write.terms != Terms::default();
+        let depends_on_record = !matches!(write.op, WriteOp::Put(_) | WriteOp::Delete)
+            || write.terms != Terms::default();
         if depends_on_record && (is_keyed || at.is_remote) {
             let (dot, request) = (decided.dot, write.request);
             let reason = write.remember.unwrap_or(Reason::Remote);

@@ -21,6 +21,7 @@ mod expiry;
 mod laws;
 mod lifetime;
 mod memory;
+mod request;
 mod request_table;
 mod retries;
 mod shown;
@@ -46,15 +47,13 @@ pub use excerpt::{EntryTotals, Excerpt, Wanted};
 pub use expiry::{ONLY_EXPIRED, majority_expired};
 pub use lifetime::{BEFORE_INTERVALS, Lifetime, UNSTAMPED};
 pub use memory::{Circumstances, RequestMemory};
+pub use request::{DecideRequest, PriorRead, Terms, WriteKind, WriteOp};
 pub use retries::Moment;
 pub use shown::{FieldValue, Shape, ShownValue, tag_of};
 pub use state::{Body, Reason, Remembered, RequestId, Sibling, State};
 pub use sync::sync;
 pub use unsynced::MAX_ACTORS_UNSYNCED;
-pub use update::{
-    AppliedWrite, DecideRequest, Decided, Refused, Terms, WriteKind, decide, is_amnesia, judge,
-    known, names_of,
-};
+pub use update::{AppliedWrite, Decided, Refused, decide, is_amnesia, judge, known};
 
 use super::node_id::Incarnation;
 

@@ -12,8 +12,8 @@ use crate::dynamo::version::Terms;
 use bytes::Bytes;
 
 use super::{
-    Actor, Body, Bounds, Clock, Context, DecideRequest, Decided, Dot, Moment, Reason, Refused,
-    RequestId, State, WriteKind, decide, is_amnesia, sync, tag_of,
+    Actor, Body, Bounds, Clock, Context, DecideRequest, Decided, Dot, Moment, PriorRead, Reason,
+    Refused, RequestId, State, WriteOp, decide, is_amnesia, sync, tag_of,
 };
 use crate::dynamo::node_id::Incarnation;
 
@@ -43,25 +43,14 @@ fn node(name: u64) -> Node {
 }
 
 fn put(value: &str, seen: &Clock) -> DecideRequest {
-    DecideRequest {
-        kind: WriteKind::Put,
-        seen: seen.clone(),
-        exact: false,
-        terms: Terms::default(),
-        body: Body::Value(Bytes::copy_from_slice(value.as_bytes())),
-        request: RequestId {
-            id: value.bytes().fold(0, |id, b| id << 8 | u128::from(b)),
-            fingerprint: 1,
-        },
-        remember: None,
-        merged: None,
-    }
+    let id = value.bytes().fold(0, |id, b| id << 8 | u128::from(b));
+    let op = WriteOp::Put(Body::Value(Bytes::copy_from_slice(value.as_bytes())));
+    DecideRequest::new(op, seen.clone(), RequestId { id, fingerprint: 1 })
 }
 
 fn delete(name: &str, seen: &Clock) -> DecideRequest {
     DecideRequest {
-        kind: WriteKind::Delete,
-        body: Body::Tombstone,
+        op: WriteOp::Delete,
         ..put(name, seen)
     }
 }
@@ -77,8 +66,8 @@ fn exact(write: DecideRequest) -> DecideRequest {
 /// As a coordinator does it, after a quorum read.
 fn create(value: &str, read: &State) -> DecideRequest {
     DecideRequest {
-        kind: WriteKind::Create,
-        merged: Some(Box::new(read.clone())),
+        op: WriteOp::Create(Body::Value(value.to_owned().into())),
+        read: PriorRead::Merged(Box::new(read.clone())),
         ..put(value, &Clock::of(read))
     }
 }
@@ -386,7 +375,7 @@ fn a_request_again_does_not_cover_what_was_written_since() {
     a.write(&request).unwrap();
     let since = a.write(&put("since", &NOTHING())).unwrap();
     let retried = DecideRequest {
-        merged: Some(Box::new(a.state.clone())),
+        read: PriorRead::Merged(Box::new(a.state.clone())),
         seen: Clock::of(&a.state),
         ..request
     };

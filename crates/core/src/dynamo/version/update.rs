@@ -8,126 +8,10 @@
 use bytes::Bytes;
 
 use super::{
-    Actor, Body, Bounds, Clock, Condition, Context, Dot, Item, KeyCommand, OtherValues, Reason,
-    Remembered, RequestId, Returned, Sibling, State, Unfit, ValueChange, sync,
+    Actor, Body, Bounds, Clock, Context, DecideRequest, Dot, Item, OtherValues, PriorRead, Reason,
+    Remembered, Returned, Sibling, State, Unfit, WriteKind, WriteOp, sync,
 };
 use crate::dynamo::node_id::Incarnation;
-
-/// The kind of a write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum WriteKind {
-    /// Refused when a live value is known.
-    Create,
-    /// Supersedes what its clock saw; else becomes a sibling.
-    Put,
-    /// Replaces the seen values with a tombstone.
-    Delete,
-    /// Applies a [`ValueChange`], or runs commands. Two attempts would both count, so it gets only one.
-    Change,
-}
-
-/// A client's write on its way to the deciding owner.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DecideRequest {
-    /// The kind of write.
-    pub kind: WriteKind,
-    /// Every write its client has seen: the clock it sent, or what a quorum read just saw.
-    pub seen: Clock,
-    /// Whether to refuse it if there are values beside those that it replaces.
-    pub exact: bool,
-    /// What the record must hold, and what else the write replaces.
-    pub terms: Terms,
-    /// The new value; [`Body::Tombstone`] for a delete or a change.
-    pub body: Body,
-    /// The request that asks for it.
-    pub request: RequestId,
-    /// The reason to remember the request after its value is replaced, if any.
-    pub remember: Option<Reason>,
-    /// The result of the read before the write, if any. It is merged first, so that a stale deciding owner
-    /// decides as the quorum would.
-    pub merged: Option<Box<State>>,
-}
-
-impl DecideRequest {
-    /// The names to decide it on, if its read has found a large record and it needs no more.
-    #[must_use]
-    pub fn names(&self) -> Option<Vec<&Bytes>> {
-        self.merged.as_ref().filter(|read| read.is_excerpt())?;
-        names_of(self.terms.change.as_deref(), &self.terms.commands)
-    }
-
-    /// Whether its read has found writes that a record with this context lacks, and has not brought them.
-    #[must_use]
-    pub fn is_ahead_of(&self, record: &Context) -> bool {
-        let mut read = self.merged.iter();
-        read.any(|read| read.is_excerpt() && !record.covers_all(&read.context))
-    }
-}
-
-/// The members or fields that a change or commands name; `None` if they surely touch all.
-#[must_use]
-pub fn names_of<'a>(
-    change: Option<&'a ValueChange>,
-    commands: &'a [KeyCommand],
-) -> Option<Vec<&'a Bytes>> {
-    let steps = change.iter().flat_map(|change| &change.edit);
-    let mut names: Vec<_> = steps
-        .flat_map(|edit| &edit.steps)
-        .map(|(name, _)| name)
-        .collect();
-    for command in commands {
-        names.extend(command.entries(0)?);
-    }
-    let is_part = change.map_or(!commands.is_empty(), |it| it.others != OtherValues::Go);
-    is_part.then_some(names)
-}
-
-/// The part of a write that depends on the record at the moment of its decision.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Terms {
-    /// The precondition.
-    pub condition: Condition,
-    /// For a write without a clock: it replaces every value if it is decided by this moment of the
-    /// cluster's time. A later attempt replaces only what its coordinator had read, since its
-    /// client may have got an answer meanwhile.
-    pub replaces_until: Option<u64>,
-    /// For a change: the moment of the cluster's time at which its coordinator stops waiting.
-    pub deadline: Option<u64>,
-    /// What a write of the kind [`WriteKind::Change`] does.
-    pub change: Option<Box<ValueChange>>,
-    /// Or the commands that it runs instead.
-    pub commands: Vec<KeyCommand>,
-    /// For a relative lifetime: the cluster's time from which the coordinator has counted it.
-    pub counted_from: Option<u64>,
-    /// For the removal of expired values: the moment up to which they go. It never leaves its node.
-    pub expired_by: Option<u64>,
-}
-
-impl Terms {
-    /// Whether a change must be refused at `now`, which is 0 if the time is unknown. Its client has
-    /// had an answer, and may since have written what the change would remove.
-    #[must_use]
-    pub fn is_too_late(&self, now: u64) -> bool {
-        self.deadline.is_some_and(|deadline| now > deadline)
-    }
-
-    /// Whether a write without a clock is decided in time to replace every value.
-    fn replaces_all(&self, now: u64) -> bool {
-        let is_in_time = |until: u64| (1..=until).contains(&now);
-        self.replaces_until.is_some_and(is_in_time)
-    }
-
-    /// An expiry of the write, counted from its decision at `now`. Only a write that cannot be decided
-    /// after its answer is counted anew, or a late attempt would outlive what its client was told.
-    pub(super) fn expiry_at(&self, now: u64, expiry: Option<u64>) -> Option<u64> {
-        let is_timely = now > 0 && (self.deadline.is_some() || self.replaces_all(now));
-        match self.counted_from.filter(|_| is_timely) {
-            Some(from) => expiry.map(|expiry| now.saturating_add(expiry.saturating_sub(from))),
-            None => expiry,
-        }
-    }
-}
 
 /// A write that was applied, now or by an earlier attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -157,6 +41,8 @@ impl Decided {
 pub struct AppliedWrite {
     /// The record's new state, encoded, for the other owners.
     pub state: Bytes,
+    /// Whether that is only an excerpt of a large record.
+    pub is_excerpt: bool,
     /// The clock of the answer.
     pub answer: Clock,
     /// Live values in the new state.
@@ -202,8 +88,8 @@ pub fn decide(
     }
     let bounds = bounds.after(&state);
     let mut answer = judge(&state, write, bounds)?;
-    if matches!(write.kind, WriteKind::Create | WriteKind::Put) {
-        make_room(&state, write, bounds, &mut answer)?;
+    if let WriteOp::Create(body) | WriteOp::Put(body) = &write.op {
+        make_room(&state, (body, &write.read), bounds, &mut answer)?;
     }
     let seen = &answer.seen;
     let in_order = |actor: &Actor| seen.highest(*actor) <= state.context.highest(*actor);
@@ -212,9 +98,9 @@ pub fn decide(
         actor,
         n: state.context.highest(actor) + 1,
     };
-    let found_nothing = write.kind == WriteKind::Delete && finds_nothing(&state, write, bounds.now);
+    let found_nothing = write.op == WriteOp::Delete && finds_nothing(&state, write, bounds.now);
     let expired_stamp = remove(&mut state, (write, seen), dot, bounds);
-    if let Some(change) = &write.terms.change {
+    if let WriteOp::Change(change) = &write.op {
         let applied = change.apply(&mut state, dot, (&write.terms, bounds));
         applied.map_err(|why| Refused::Unfit(why, known(record, write)))?;
         state.remember_all(own_in_doubt(write, dot).into_iter().collect());
@@ -226,12 +112,13 @@ pub fn decide(
         } else {
             request.id
         };
-        let expires = write.terms.expiry_at(bounds.now, write.body.expires());
+        let body = write.op.body();
+        let expires = write.terms.expiry_at(bounds.now, body.expires());
         state.siblings.push(Sibling {
             dot,
-            body: write.body.until(expires),
+            body: body.until(expires),
             request,
-            written: write.body.value().map_or(expired_stamp, |_| bounds.written),
+            written: body.value().map_or(expired_stamp, |_| bounds.written),
         });
         state.siblings.sort_unstable_by_key(|s| s.dot);
     }
@@ -266,11 +153,11 @@ fn remove(
     dot: Dot,
     at: Bounds,
 ) -> u64 {
-    let has_read = write.merged.is_some() || write.kind == WriteKind::Change;
+    let has_read = write.read != PriorRead::Skipped || write.op.kind() == WriteKind::Change;
     let expired_by = (write.terms.expired_by).unwrap_or(if has_read { at.now } else { 0 });
-    let is_tombstone = write.terms.change.is_none() && write.body == Body::Tombstone;
+    let is_tombstone = write.op.change().is_none() && *write.op.body() == Body::Tombstone;
     let stamp = is_tombstone.then(|| state.stamp_of_expired(at.now));
-    let (lives, read) = (state.lives(), write.merged.as_deref());
+    let (lives, read) = (state.lives(), write.read.state());
     (state.siblings).retain(|s| s.body.value().is_some() && !replaced.covers(s.dot));
     let is_gone = |item: &Item| replaced.covers(item.dot) || lives.expiry_of(item) <= expired_by;
     state
@@ -285,13 +172,12 @@ fn remove(
 /// replaced too, but only after a read: this replica alone may have missed a renewal.
 fn make_room(
     state: &State,
-    write: &DecideRequest,
+    (body, read): (&Body, &PriorRead),
     bounds: Bounds,
     replaced: &mut Clock,
 ) -> Result<(), Refused> {
-    let is_full =
-        |replaced: &Clock| exceeds(bounds, state, |s| !replaced.seen.covers(s.dot), &write.body);
-    if write.merged.is_some() && is_full(replaced) {
+    let is_full = |replaced: &Clock| exceeds(bounds, state, |s| !replaced.seen.covers(s.dot), body);
+    if *read != PriorRead::Skipped && is_full(replaced) {
         replaced.seen.join(&state.expired(bounds.now));
     }
     if is_full(replaced) {
@@ -303,7 +189,7 @@ fn make_room(
 /// The record, together with what the read before the write has found.
 #[must_use]
 pub fn known(record: &State, write: &DecideRequest) -> State {
-    match &write.merged {
+    match write.read.state() {
         Some(merged) if !merged.is_excerpt() => sync(record, merged),
         Some(_) | None => record.clone(),
     }
@@ -315,8 +201,9 @@ pub fn known(record: &State, write: &DecideRequest) -> State {
 /// # Errors
 /// [`Refused`], with the state.
 pub fn judge(state: &State, write: &DecideRequest, bounds: Bounds) -> Result<Clock, Refused> {
-    let (now, change) = (bounds.now, write.terms.change.as_deref());
+    let (now, change) = (bounds.now, write.op.change());
     let replaces_all = write.terms.replaces_all(now)
+        || write.replaces_unread()
         || change.is_some_and(|change| change.others == OtherValues::Go);
     let replaced = if replaces_all {
         with_other_attempts(state, &Clock::of(state))
@@ -334,7 +221,7 @@ pub fn judge(state: &State, write: &DecideRequest, bounds: Bounds) -> Result<Clo
     };
     let fails = !write.terms.condition.holds(&shown)
         || write.exact && has_others()
-        || write.kind == WriteKind::Create && shown.is_live();
+        || write.op.kind() == WriteKind::Create && shown.is_live();
     if fails {
         return Err(Refused::AlreadyExists(state.clone()));
     }
@@ -345,7 +232,7 @@ pub fn judge(state: &State, write: &DecideRequest, bounds: Bounds) -> Result<Clo
         let mut dots = values.map(|s| s.dot).chain(items);
         bounds.has_intervals && state.is_live() && dots.any(|dot| replaced.seen.covers(dot))
     };
-    let needs_value = match write.kind {
+    let needs_value = match write.op.kind() {
         WriteKind::Delete => !shown.is_live() && !removes_expired(),
         WriteKind::Change => change.is_some_and(|change| change.edit.is_none()),
         WriteKind::Create | WriteKind::Put => false,

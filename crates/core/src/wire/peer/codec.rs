@@ -13,10 +13,13 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
 use crate::dynamo::version::{
-    Body, Clock, Condition, DecideRequest, Reason, RequestId, State, Terms, Wanted,
+    Body, Clock, Condition, DecideRequest, PriorRead, Reason, RequestId, State, Terms, Wanted,
+    WriteKind, WriteOp,
 };
 use crate::wire::pack::{Malformed, MapWriter, Unpacker};
-use crate::wire::state::{decode_state, decode_state_or_excerpt, encode_context, encode_state};
+use crate::wire::state::{
+    decode_context, decode_state, decode_state_or_excerpt, encode_context, encode_state, is_excerpt,
+};
 use crate::wire::trace::TraceId;
 
 /// The states in a reply up to this size are all slices of it.
@@ -113,6 +116,7 @@ fn write_op(out: &mut Vec<u8>, op: &Op) {
         Action::Read(Wanted::Entries(names)) => map.value("names", names),
         Action::Read(Wanted::Since(known)) => map.bytes("since", Some(encode_context(known))),
         Action::Read(Wanted::Context) => map.flag("context", true),
+        Action::Read(Wanted::Base) => map.flag("base", true),
         Action::Write(state) => map.bytes("state", Some(state)),
         Action::Decide(write) => write_request_to_decide(map.map("mint"), write),
     }
@@ -133,13 +137,11 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
                 let names = input.list(|input| input.bytes().map(|it| message.slice_ref(it)))?;
                 action = Action::Read(Wanted::Entries(names));
             }
-            b"since" => {
-                let known = decode_clock(&message.slice_ref(input.bytes()?))?;
-                action = Action::Read(Wanted::Since(known.seen));
-            }
+            b"since" => action = Action::Read(Wanted::Since(decode_context(input.bytes()?)?)),
             b"context" => action = input.flag().map(|_| Action::Read(Wanted::Context))?,
+            b"base" => action = input.flag().map(|_| Action::Read(Wanted::Base))?,
             b"state" => action = Action::Write(message.slice_ref(input.bytes()?)),
-            b"mint" => action = Action::Decide(read_request_to_decide(input, message)?),
+            b"mint" => action = Action::Decide(read_request_to_decide(input, message)?.into()),
             _ => input.skip()?,
         }
         Decoded::Ok(())
@@ -161,7 +163,8 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
 }
 
 fn write_request_to_decide(mut map: MapWriter<'_>, write: &DecideRequest) {
-    map.value("kind", write.kind);
+    let body = write.op.body();
+    map.value("kind", write.op.kind());
     map.bytes("seen", Some(encode_clock(&write.seen)));
     map.flag("exact", write.exact);
     if write.terms.condition != Condition::Any {
@@ -170,27 +173,31 @@ fn write_request_to_decide(mut map: MapWriter<'_>, write: &DecideRequest) {
     map.number("replaces_until", write.terms.replaces_until);
     map.number("deadline", write.terms.deadline);
     map.number("counted_from", write.terms.counted_from);
-    map.bytes("value", write.body.value());
-    map.number("expires", write.body.expires());
-    map.bytes("media", write.body.media());
-    if let Some(change) = &write.terms.change {
-        change::write(map.map("change"), change);
-    }
-    if !write.terms.commands.is_empty() {
-        map.value("commands", &write.terms.commands);
+    map.bytes("value", body.value());
+    map.number("expires", body.expires());
+    map.bytes("media", body.media());
+    match &write.op {
+        WriteOp::Change(change) => change::write(map.map("change"), change),
+        WriteOp::Commands(commands) => map.value("commands", commands),
+        WriteOp::Create(_) | WriteOp::Put(_) | WriteOp::Delete => {}
     }
     map.bytes("request", Some(write.request.id.to_be_bytes()));
     map.number("fingerprint", write.request.fingerprint);
     map.flag("remember", write.remember.is_some());
     map.flag("doubtful", write.remember == Some(Reason::Doubtful));
-    map.bytes("merged", write.merged.as_deref().map(encode_state));
+    match &write.read {
+        PriorRead::Skipped => {}
+        PriorRead::Compared(known) => map.bytes("compared", Some(encode_context(known))),
+        PriorRead::Merged(state) => map.bytes("merged", Some(encode_state(state))),
+    }
+    map.flag("excerpt", write.takes_excerpt);
 }
 
 fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<DecideRequest> {
     let (mut kind, mut seen, mut id, mut fingerprint) = (None, None, None, None);
-    let (mut value, mut expires, mut merged, mut media) = (None, None, None, None);
+    let (mut value, mut expires, mut change, mut media) = (None, None, None, None);
     let (mut exact, mut remember, mut doubtful) = (false, false, false);
-    let mut terms = Terms::default();
+    let (mut terms, mut read, mut takes_excerpt) = (Terms::default(), PriorRead::Skipped, false);
     input.map(|input, name| {
         match name {
             b"kind" => kind = Some(input.value()?),
@@ -203,25 +210,32 @@ fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<
             b"value" => value = Some(message.slice_ref(input.bytes()?)),
             b"expires" => expires = Some(input.number()?),
             b"media" => media = Some(message.slice_ref(input.bytes()?)),
-            b"change" => terms.change = Some(Box::new(change::read(input, message)?)),
-            b"commands" => terms.commands = input.value()?,
+            b"change" => change = Some(WriteOp::Change(change::read(input, message)?.into())),
+            b"commands" => change = Some(WriteOp::Commands(input.value()?)),
             b"request" => id = input.bytes()?.try_into().ok().map(u128::from_be_bytes),
             b"fingerprint" => fingerprint = Some(input.number()?),
             b"remember" => remember = input.flag()?,
             b"doubtful" => doubtful = input.flag()?,
             b"merged" => {
-                merged = Some(decode_state_or_excerpt(&message.slice_ref(input.bytes()?))?);
+                let state = decode_state_or_excerpt(&message.slice_ref(input.bytes()?))?;
+                read = PriorRead::Merged(Box::new(state));
             }
+            b"compared" => read = PriorRead::Compared(decode_context(input.bytes()?)?),
+            b"excerpt" => takes_excerpt = input.flag()?,
             _ => input.skip()?,
         }
         Decoded::Ok(())
     })?;
     Ok(DecideRequest {
-        kind: kind.ok_or(Malformed)?,
+        op: match kind.ok_or(Malformed)? {
+            WriteKind::Change => change.ok_or(Malformed)?,
+            kind @ (WriteKind::Create | WriteKind::Put | WriteKind::Delete) => {
+                WriteOp::whole(kind, Body::of(value, expires).with_media(media))
+            }
+        },
         seen: seen.ok_or(Malformed)?,
         exact,
         terms,
-        body: Body::of(value, expires).with_media(media),
         request: RequestId {
             id: id.ok_or(Malformed)?,
             fingerprint: fingerprint.ok_or(Malformed)?,
@@ -231,7 +245,8 @@ fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<
             (true, false) => Some(Reason::Keyed),
             (true, true) => Some(Reason::Doubtful),
         },
-        merged: merged.map(Box::new),
+        read,
+        takes_excerpt,
     })
 }
 
@@ -291,7 +306,8 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
         Decoded::Ok(())
     })?;
     let or_empty = |state: Option<Bytes>| state.unwrap_or_else(|| encode_state(&State::default()));
-    let applied = |state| AppliedWrite {
+    let applied = |state: Option<Bytes>| AppliedWrite {
+        is_excerpt: state.as_deref().is_some_and(is_excerpt),
         state: or_empty(state),
         answer: clock,
         siblings,

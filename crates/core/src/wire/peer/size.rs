@@ -3,26 +3,13 @@
 use bytes::Bytes;
 
 use super::{Action, DecideReply, Done};
-use crate::dynamo::version::{DecideRequest, Edit, KeyCommand, Returned, Wanted};
+use crate::dynamo::version::{DecideRequest, Returned, Wanted};
 use crate::wire::state::size_hint;
 
 /// About how many bytes the values of a write to decide take.
 #[must_use]
 pub fn request_size(write: &DecideRequest) -> usize {
-    let edit = write
-        .terms
-        .change
-        .as_ref()
-        .and_then(|change| change.edit.as_ref());
-    write.body.length()
-        + edit.map_or(0, Edit::size)
-        + write
-            .terms
-            .commands
-            .iter()
-            .map(KeyCommand::size)
-            .sum::<usize>()
-        + write.merged.as_deref().map_or(0, size_hint)
+    write.op.size() + write.read.state().map_or(0, size_hint)
 }
 
 impl Action {
@@ -33,7 +20,7 @@ impl Action {
             Self::Read(Wanted::Entries(names)) => {
                 names.iter().fold(64, |sum, it| sum + 5 + it.len())
             }
-            Self::Read(Wanted::Whole | Wanted::Since(_) | Wanted::Context) => 64,
+            Self::Read(Wanted::Whole | Wanted::Since(_) | Wanted::Context | Wanted::Base) => 64,
             Self::Write(state) => 64 + state.len(),
             Self::Decide(write) => 256 + request_size(write),
         }

@@ -6,7 +6,8 @@ use super::*;
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::ring::MemberNumber;
 use crate::dynamo::version::{
-    Actor, Body, Context, Dot, Reason, Remembered, RequestId, State, Wanted, WriteKind,
+    Actor, Body, Context, Dot, PriorRead, Reason, Remembered, RequestId, State, Wanted, WriteKind,
+    WriteOp,
 };
 use crate::dynamo::version::{Clock, Condition, Terms};
 
@@ -51,14 +52,12 @@ fn decide_request(kind: WriteKind, body: Body, merged: Option<State>) -> DecideR
         fingerprint: 42,
     };
     DecideRequest {
-        kind,
-        seen: context().into(),
         exact: merged.is_some(),
-        terms: Terms::default(),
-        body,
-        request,
         remember: merged.is_some().then_some(Reason::Keyed),
-        merged: merged.map(Box::new),
+        read: merged
+            .map(Box::new)
+            .map_or(PriorRead::Skipped, PriorRead::Merged),
+        ..DecideRequest::new(WriteOp::whole(kind, body), context().into(), request)
     }
 }
 
@@ -81,16 +80,26 @@ fn batches_arrive_as_they_were_sent() {
         ),
         op(Action::Write(Bytes::new()), OwnerSet::Current),
         op(
-            Action::Decide(decide_request(WriteKind::Put, value.clone(), None)),
+            Action::Decide(Arc::new(decide_request(
+                WriteKind::Put,
+                value.clone(),
+                None,
+            ))),
             OwnerSet::Current,
         ),
         op(
-            Action::Decide(decide_request(WriteKind::Create, value, Some(merged))),
+            Action::Decide(Arc::new(decide_request(
+                WriteKind::Create,
+                value,
+                Some(merged),
+            ))),
             OwnerSet::Current,
         ),
         op(
-            Action::Decide(DecideRequest {
+            Action::Decide(Arc::new(DecideRequest {
                 seen: clock(),
+                read: PriorRead::Compared(context()),
+                takes_excerpt: true,
                 terms: Terms {
                     condition: Condition::Exactly(vec![7, u64::MAX]),
                     replaces_until: Some(1 << 41),
@@ -98,7 +107,7 @@ fn batches_arrive_as_they_were_sent() {
                     ..Terms::default()
                 },
                 ..decide_request(WriteKind::Delete, Body::Tombstone, None)
-            }),
+            })),
             OwnerSet::Current,
         ),
     ];
@@ -122,6 +131,7 @@ fn replies_arrive_as_they_were_sent() {
             answer: context().into(),
             siblings: 2,
             wraps: true,
+            is_excerpt: false,
             returned: Vec::new(),
         }))),
         Ok(Done::Decide(DecideReply::Applied(AppliedWrite {
@@ -129,6 +139,7 @@ fn replies_arrive_as_they_were_sent() {
             answer: clock(),
             siblings: 2,
             wraps: false,
+            is_excerpt: false,
             returned: Vec::new(),
         }))),
         Ok(Done::Decide(DecideReply::Unsynced(AppliedWrite {
@@ -136,6 +147,7 @@ fn replies_arrive_as_they_were_sent() {
             answer: clock(),
             siblings: 2,
             wraps: false,
+            is_excerpt: false,
             returned: Vec::new(),
         }))),
         Ok(Done::Decide(DecideReply::AlreadyExists(state.clone()))),
@@ -186,7 +198,7 @@ fn the_format_on_the_wire_is_frozen() {
             OwnerSet::Current,
         ),
         op(
-            Action::Decide(decide_request(WriteKind::Put, value, None)),
+            Action::Decide(Arc::new(decide_request(WriteKind::Put, value, None))),
             OwnerSet::Current,
         ),
     ];
@@ -221,7 +233,10 @@ fn a_batch_tells_which_replies_were_confirmed_and_which_decisions_are_second_att
     };
     let batch = Batch {
         confirmed: vec![258],
-        ..batch_of(vec![op(Action::Decide(second), OwnerSet::Current)])
+        ..batch_of(vec![op(
+            Action::Decide(Arc::new(second)),
+            OwnerSet::Current,
+        )])
     };
     let golden = include_str!("../../../../../tests/golden/batch-heard-v1.hex").trim();
     is_frozen(golden, &batch);
@@ -247,6 +262,7 @@ fn the_format_of_replies_is_frozen_and_unknown_fields_are_skipped() {
             answer: Clock::default(),
             siblings: 2,
             wraps: true,
+            is_excerpt: false,
             returned: Vec::new(),
         }))),
         Ok(Done::Decide(DecideReply::AlreadyExists(state.clone()))),
@@ -303,7 +319,7 @@ proptest! {
         byte: u8,
     ) {
         let put = decide_request(WriteKind::Put, Body::Value(Bytes::from_static(b"1")), None);
-        let ops = [Action::Decide(put), Action::Read(Wanted::Whole)].map(|action| op(action, OwnerSet::Incoming));
+        let ops = [Action::Decide(Arc::new(put)), Action::Read(Wanted::Whole)].map(|action| op(action, OwnerSet::Incoming));
         let mut bytes = batch_of(ops.into()).encode();
         let at = at.index(bytes.len());
         assert!(Batch::decode(&Bytes::copy_from_slice(&bytes[..at])).is_err());

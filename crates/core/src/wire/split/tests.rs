@@ -5,7 +5,7 @@ use crate::dynamo::key::{Key, fmix64};
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::version::{
     Actor, Bounds, Edit, ExpiryCondition, KeyCommand, RecentChanges, RequestId, Returned, SlotEdit,
-    ValueType, merge, names_of, sync,
+    ValueType, WriteOp, merge, sync,
 };
 use crate::script::Script;
 use crate::wire::state::decode_state_or_excerpt;
@@ -137,7 +137,8 @@ fn a_change_of_an_excerpt_equals_that_of_the_whole_here_and_on_every_replica() {
         for step in 0..40 {
             let (dice, bounds) = (fmix64(seed * 100 + step + 1), at(110 + 10 * step));
             let commands: Vec<_> = (0..=dice % 4).map(|n| command(fmix64(dice + n))).collect();
-            let names = names_of(None, &commands).unwrap();
+            let op = WriteOp::Commands(commands.clone());
+            let names = op.names().unwrap();
             let names: Vec<_> = names.into_iter().cloned().collect();
             let (mut split, before) = owner.excerpt(&names);
             let (after, returned) =

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{StateError, append_state, decode_state, encode_context, size_hint};
+use super::{StateError, append_state, decode_context, decode_state, encode_context, size_hint};
 use crate::dynamo::version::{Excerpt, State};
 use crate::wire::pack::{Malformed, RowWriter, Unpacker, is_row};
 
@@ -34,7 +34,7 @@ pub fn decode_state_or_excerpt(bytes: &Bytes) -> Result<State, StateError> {
     let mut input = Unpacker(bytes);
     input.row()?;
     let excerpt = Excerpt {
-        base: decode_state(&bytes.slice_ref(input.bytes()?))?.context,
+        base: decode_context(input.bytes()?)?,
         omitted: usize::try_from(input.number()?).or(Err(Malformed))?,
         names: input.list(|input| input.bytes().map(|name| bytes.slice_ref(name)))?,
     };

@@ -4,11 +4,7 @@ use super::*;
 
 impl Bench {
     fn change(&self) -> Pending<DecideReply> {
-        let terms = Terms {
-            change: Some(Box::default()),
-            ..Terms::default()
-        };
-        self.decide_on(terms, Ahead::No)
+        self.decide_on(WriteOp::Change(Box::default()), Ahead::No)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Writes without a clock: where they are decided, and when they are answered (P14).
 
-use super::read_first::read_first;
+use super::read_first::{read_first, reading};
 use super::*;
 use crate::clock::stamp;
 use crate::dynamo::ring::Level;
@@ -30,7 +30,7 @@ async fn p14_the_first_owner_judges_the_condition_and_replaces_what_it_holds() {
         let _started = start(&stage, without_clock(kind, Condition::SomeValue));
         read_first(&mut stage, &[7], &[7]).await;
         let (decider, asked, _) = stage.decide_write().await;
-        let terms = asked.write.terms;
+        let terms = asked.write.terms.clone();
         assert_eq!((&*decider, terms.condition), ("b", Condition::SomeValue));
         let until = terms.replaces_until.unwrap();
         assert!(
@@ -101,8 +101,7 @@ async fn p2_the_answer_waits_until_a_lost_attempt_can_no_longer_replace_newer_va
 #[actix::test]
 async fn a_change_goes_to_the_next_owner_only_if_it_cannot_have_been_applied() {
     pause();
-    let mut stage = Stage::new(&["b", "a", "c"], None);
-    stage.past_the_tenth();
+    let mut stage = reading(&["b", "a", "c"]);
     let (_, outcome) = start(&stage, a_write(WriteKind::Change));
     read_first(&mut stage, &[], &[]).await;
     for (owner, fault) in [("b", Fault::Unreachable), ("a", Fault::Broken)] {
@@ -120,7 +119,8 @@ async fn below_the_level_bytes_go_in_the_earlier_form_and_the_new_is_refused() {
     pause();
     let bytes = |length| {
         let mut write = put();
-        write.operation.body = Body::Value(vec![0; length].into()).with_media(Some("a/b".into()));
+        let body = Body::Value(vec![0; length].into());
+        write.operation.op = WriteOp::Put(body.with_media(Some("a/b".into())));
         write
     };
     let mut stage = led_by_b();
@@ -133,5 +133,17 @@ async fn below_the_level_bytes_go_in_the_earlier_form_and_the_new_is_refused() {
     }
     let _started = start(&stage, bytes(1));
     let earlier = Body::Value(r#"{"type":"a/b","base64":"AA=="}"#.into());
-    assert_eq!(stage.decide_write().await.1.write.body, earlier);
+    assert_eq!(*stage.decide_write().await.1.write.op.body(), earlier);
+}
+
+#[actix::test]
+async fn a_put_without_a_clock_that_came_too_late_for_its_siblings_goes_to_the_next_owner() {
+    pause();
+    let mut stage = led_by_b();
+    let _started = start(&stage, without_clock(WriteKind::Put, Condition::Any));
+    read_first(&mut stage, &[], &[]).await;
+    let refusal = DecideReply::TooManySiblings(encode_state(&state(&[7, 8])));
+    stage.decide_write().await.2.send(Ok(refusal)).unwrap();
+    settle().await;
+    assert_eq!(stage.deciders(), ["a"]);
 }

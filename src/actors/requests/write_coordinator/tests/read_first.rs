@@ -5,11 +5,20 @@ use tokio::time::pause;
 use super::{Outcome, failure, not_met, put, start};
 use crate::actors::requests::request::{Applied, Failure};
 use crate::actors::view::replica::DecideReply;
-use crate::dynamo::fixture::id;
+use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::ring::Level;
 use crate::dynamo::version::{Clock, Reason, RequestId, Sibling, State, WriteKind, sync};
 use crate::testing::fake::{Stage, a_write, applied, has_stopped, held, state};
 use crate::wire::state::{decode_state, encode_state};
+
+/// Owners at a level at which no comparison stands for a read.
+pub(super) fn reading(owners: &[&str]) -> Stage {
+    let stage = Stage::new(owners, None);
+    stage.publish(owned_by(owners, None).at_level(Level::Operations));
+    stage.past_the_tenth();
+    stage
+}
 
 /// Answers the first read of a write: the two owners asked first hold these.
 pub(super) async fn read_first(stage: &mut Stage, a: &[u64], b: &[u64]) {
@@ -28,14 +37,16 @@ async fn done(stage: &mut Stage, outcome: Outcome, record: &State) -> (State, us
         answer.send(Ok(())).unwrap();
     }
     let answer = outcome.await.unwrap().unwrap();
-    (*asked.write.merged.unwrap_or_default(), answer.siblings)
+    (
+        asked.write.read.state().cloned().unwrap_or_default(),
+        answer.siblings,
+    )
 }
 
 #[actix::test]
 async fn a_create_on_a_value_that_a_quorum_holds_is_refused_without_a_decision() {
     pause();
-    let mut stage = Stage::new(&["a", "b", "c"], None);
-    stage.past_the_tenth();
+    let mut stage = reading(&["a", "b", "c"]);
     let (coordinator, outcome) = start(&stage, a_write(WriteKind::Create));
     read_first(&mut stage, &[7], &[7]).await;
     let Failure::AlreadyExists(seen, acks) = failure(outcome.await.unwrap()) else {
@@ -49,12 +60,11 @@ async fn a_create_on_a_value_that_a_quorum_holds_is_refused_without_a_decision()
 #[actix::test]
 async fn a_create_takes_what_the_quorum_saw_to_its_decider_which_may_know_more() {
     pause();
-    let mut stage = Stage::new(&["a", "b", "c"], None);
-    stage.past_the_tenth();
+    let mut stage = reading(&["a", "b", "c"]);
     let (_coordinator, outcome) = start(&stage, a_write(WriteKind::Create));
     read_first(&mut stage, &[], &[]).await;
     let (_, asked, answer) = stage.decide_write().await;
-    assert_eq!(asked.write.merged, Some(Box::default()));
+    assert_eq!(asked.write.read.state(), Some(&State::default()));
     let other = encode_state(&state(&[8]));
     answer.send(Ok(DecideReply::AlreadyExists(other))).unwrap();
     for _ in 0..2 {
@@ -99,8 +109,7 @@ async fn a_create_goes_to_the_first_reachable_owner_in_the_order_of_the_ring() {
 #[actix::test]
 async fn a_delete_with_nothing_to_delete_is_not_found_and_writes_nothing() {
     pause();
-    let mut stage = Stage::new(&["a", "b", "c"], None);
-    stage.past_the_tenth();
+    let mut stage = reading(&["a", "b", "c"]);
     let (coordinator, outcome) = start(&stage, a_write(WriteKind::Delete));
     read_first(&mut stage, &[], &[]).await;
     let failed = failure(outcome.await.unwrap());
@@ -115,8 +124,7 @@ async fn a_delete_with_nothing_to_delete_is_not_found_and_writes_nothing() {
 #[actix::test]
 async fn a_delete_with_news_in_its_clock_is_decided_although_nothing_lives() {
     pause();
-    let mut stage = Stage::new(&["a", "b", "c"], None);
-    stage.past_the_tenth();
+    let mut stage = reading(&["a", "b", "c"]);
     let mut delete = a_write(WriteKind::Delete);
     delete.operation.clock = Some(state(&[7]).context.into());
     let (_coordinator, outcome) = start(&stage, delete);
@@ -127,8 +135,7 @@ async fn a_delete_with_news_in_its_clock_is_decided_although_nothing_lives() {
 #[actix::test]
 async fn a_delete_at_a_decider_that_does_not_know_the_time_covers_only_what_the_quorum_sees() {
     pause();
-    let mut stage = Stage::new(&["a", "b", "c"], None);
-    stage.past_the_tenth();
+    let mut stage = reading(&["a", "b", "c"]);
     let (_coordinator, outcome) = start(&stage, a_write(WriteKind::Delete));
     read_first(&mut stage, &[7], &[7]).await;
     // The deciding owner knows a second value, which the first read did not see.
@@ -139,8 +146,7 @@ async fn a_delete_at_a_decider_that_does_not_know_the_time_covers_only_what_the_
 #[actix::test]
 async fn a_first_read_without_a_quorum_ends_the_write_unapplied() {
     pause();
-    let mut stage = Stage::new(&["a", "b", "c"], None);
-    stage.past_the_tenth();
+    let mut stage = reading(&["a", "b", "c"]);
     let (coordinator, outcome) = start(&stage, a_write(WriteKind::Create));
     for _ in 0..3 {
         let (_, _, answer) = stage.read().await;
@@ -155,8 +161,7 @@ async fn a_first_read_without_a_quorum_ends_the_write_unapplied() {
 async fn p5_with_a_quorum_of_one_any_write_succeeds_at_the_only_owner_that_is_there() {
     for kind in [WriteKind::Create, WriteKind::Put, WriteKind::Delete] {
         pause();
-        let mut stage = Stage::new(&["a", "b", "c"], None);
-        stage.past_the_tenth();
+        let mut stage = reading(&["a", "b", "c"]);
         let mut write = a_write(kind);
         write.options.quorum = Some(1);
         write.operation.request = Some(RequestId {
@@ -280,15 +285,14 @@ async fn one_sibling_too_many_is_told_with_what_a_quorum_has_to_merge() {
     pause();
     let noise = bytes::Bytes::from_static(b"\xc1");
     for (again, readable) in [(encode_state(&state(&[1, 2, 3])), true), (noise, false)] {
-        let mut stage = Stage::new(&["a", "b", "c"], None);
-        stage.past_the_tenth();
+        let mut stage = reading(&["a", "b", "c"]);
         let (coordinator, mut outcome) = start(&stage, put());
         let (_, _, answer) = stage.decide_write().await;
         let full = encode_state(&state(&[1, 2]));
         answer.send(Ok(DecideReply::TooManySiblings(full))).unwrap();
         read_first(&mut stage, &[1, 2, 3], &[1, 2, 3]).await;
         let (_, asked, answer) = stage.decide_write().await;
-        assert_eq!(asked.write.merged, Some(Box::new(state(&[1, 2, 3]))));
+        assert_eq!(asked.write.read.state(), Some(&state(&[1, 2, 3])));
         assert!(outcome.try_recv().is_err(), "no quorum has answered");
         answer
             .send(Ok(DecideReply::TooManySiblings(again)))
@@ -331,8 +335,7 @@ async fn p6_a_refusal_after_a_decision_that_may_have_happened_leaves_the_outcome
     for (kind, refusal) in rows {
         for (fault, expected) in [(Fault::TimedOut, true), (Fault::Unreachable, false)] {
             pause();
-            let mut stage = Stage::new(&["a", "b", "c"], None);
-            stage.past_the_tenth();
+            let mut stage = reading(&["a", "b", "c"]);
             let (_coordinator, outcome) = start(&stage, a_write(kind));
             let lives: &[u64] = if kind == WriteKind::Delete { &[7] } else { &[] };
             read_first(&mut stage, lives, lives).await;

@@ -1,6 +1,5 @@
 //! An engine that can be held up, made to fail, and counted; and a keeper on top of it.
 
-use crate::dynamo::version::Terms;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
@@ -25,7 +24,7 @@ use crate::dynamo::node_id::{Incarnation, NodeId};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::{
-    Actor as Writer, Body, Clock, Context, DecideRequest, Dot, RequestId, Sibling, State, WriteKind,
+    Actor as Writer, Body, Clock, Context, DecideRequest, Dot, RequestId, Sibling, State, WriteOp,
 };
 use crate::storage::{
     Counts, Disk, Durability, Engine, EngineError, Entry, EpochLease, HintTally, Identity,
@@ -288,20 +287,18 @@ pub(super) fn context() -> ReplicaContext {
 pub(super) fn put(text: &str, value: &'static str, seen: Clock) -> ReplicaDecide {
     static LAST: AtomicUsize = AtomicUsize::new(0);
     let id = LAST.fetch_add(1, Ordering::SeqCst) as u128;
+    let op = WriteOp::Put(Body::Value(Bytes::from(value)));
     ReplicaDecide {
         key: key(text),
-        write: DecideRequest {
-            kind: WriteKind::Put,
-            seen,
-            exact: false,
-            terms: Terms::default(),
-            body: Body::Value(Bytes::from(value)),
-            request: RequestId { id, fingerprint: 0 },
-            remember: None,
-            merged: None,
-        },
+        write: DecideRequest::new(op, seen, RequestId { id, fingerprint: 0 }).into(),
         context: context(),
         ahead: Ahead::No,
+    }
+}
+
+impl ReplicaDecide {
+    pub(super) fn edit(&mut self) -> &mut DecideRequest {
+        Arc::make_mut(&mut self.write)
     }
 }
 
@@ -314,8 +311,7 @@ pub(super) fn apply(ops: Vec<StoreOp>) -> Apply {
 
 pub(super) fn delete(text: &str, seen: Clock) -> ReplicaDecide {
     let mut request = put(text, "", seen);
-    request.write.kind = WriteKind::Delete;
-    request.write.body = Body::Tombstone;
+    request.edit().op = WriteOp::Delete;
     request
 }
 

@@ -12,7 +12,7 @@ use crate::actors::view::ring_view::View;
 use crate::dynamo::fixture::id;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
-use crate::dynamo::version::{Body, Clock, Dot, State, sync};
+use crate::dynamo::version::{Body, Clock, Dot, State, WriteOp, sync};
 use crate::storage::{Durability, Engine, Mutation, Sync};
 use crate::testing::fake::member;
 use crate::wire::state::{decode_state, encode_state};
@@ -185,7 +185,7 @@ async fn hints_beyond_their_bound_are_refused_and_records_are_not() {
     assert_eq!(run.hint("c", 2, &long(3)).await, Err(Fault::HintsFull));
     assert_eq!(run.hint("a", 2, &long(3)).await, Err(Fault::HintsFull));
     let mut asked = put("c", "1", Clock::default());
-    asked.write.body = Body::Value(vec![b'1'; 400].into());
+    asked.edit().op = WriteOp::Put(Body::Value(vec![b'1'; 400].into()));
     publish(&run, &["n2", "n3", "n4"]);
     asked.context.set = for_node(2);
     assert_eq!(run.decide_write(asked).await, Err(Fault::HintsFull));

@@ -13,7 +13,7 @@ use crate::dynamo::version::{Actor, Bounds, Clock, Reason, decide};
 
 fn keyed(seen: Clock) -> ReplicaDecide {
     let mut asked = put("k", "1", seen);
-    asked.write.remember = Some(Reason::Keyed);
+    asked.edit().remember = Some(Reason::Keyed);
     asked
 }
 

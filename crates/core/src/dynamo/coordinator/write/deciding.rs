@@ -1,6 +1,7 @@
 //! The phase in which one owner decides a write. If that owner fails, the next one is asked, except
 //! for a change that may have been applied.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,9 +11,9 @@ use super::slots::{OwnerSlots, ReplicaTarget};
 use super::{DecideOutcome, WriteCommand, WriteEvent, WritePhase, WriteStep};
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::quorum::{Decision, Fault};
+use crate::dynamo::quorum::{Acks, Decision, Fault};
 use crate::dynamo::ring::Level;
-use crate::dynamo::version::{Bounds, DecideRequest, Reason, Refused, WriteKind, judge};
+use crate::dynamo::version::{Bounds, DecideRequest, PriorRead, Reason, Refused, State, judge};
 
 /// How far two nodes' ideas of the cluster's time may differ.
 const TIME_MARGIN: Duration = Duration::from_millis(100);
@@ -28,7 +29,7 @@ pub(super) struct Deciding {
 
 /// The nodes that may still be asked to decide.
 #[derive(Debug)]
-struct Deciders {
+pub(super) struct Deciders {
     slots: OwnerSlots,
     /// The reachable owners, the preferred one last.
     untried: Vec<NodeId>,
@@ -71,6 +72,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
         };
         let (untried, last_resort): (Vec<_>, Vec<_>) =
             order.into_iter().rev().partition(|id| node.reaches(id));
+        let first = (untried.last(), slots.ring.epoch);
+        let mut counted = self.write.comparison.iter().map(|it| &it.decider);
+        if counted.any(|(decider, epoch)| (Some(decider), *epoch) != first) {
+            return self.read(None);
+        }
         if !last_resort.is_empty() {
             slots.find_fallbacks(node);
         }
@@ -81,7 +87,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         })
     }
 
-    fn ask_next(&mut self, mut candidates: Deciders) -> WritePhase {
+    pub(super) fn ask_next(&mut self, mut candidates: Deciders) -> WritePhase {
         let (node, decider) = (self.node, candidates.next(self.node));
         let mut write = self.decide_request();
         if let Some(refused) = self.refusal_by_read(&write) {
@@ -104,16 +110,16 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let now = node.elapsed();
         let left = self.write.settings.deadline.saturating_sub(now);
         // After a silent node no other is asked for a change. The rest of its time is for replication.
-        let share = if write.kind == WriteKind::Change {
-            left * 3 / 4
-        } else {
+        let share = if write.op.may_be_repeated() {
             candidates.share(left)
+        } else {
+            left * 3 / 4
         };
         let lasts = u64::try_from(share.saturating_sub(TIME_MARGIN).as_millis()).unwrap_or(0);
         let end = || node.cluster_time().map(|time| time + lasts);
         if self.write.operation.replaces_all() {
             write.terms.replaces_until = end();
-        } else if write.kind == WriteKind::Change {
+        } else if !write.op.may_be_repeated() {
             write.terms.deadline = end();
         }
         let limit = write.terms.replaces_until.or(write.terms.deadline);
@@ -125,7 +131,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         self.out.push(WriteCommand::Decide {
             target: decider.clone(),
             epoch: slots.ring.epoch,
-            write: Box::new(write),
+            write: Arc::new(write),
             // A quorum of one would gain nothing, and a hint is synced first.
             is_early: self.write.settings.needed > 1 && *decider.owner() == decider.node,
             until: now + share,
@@ -138,14 +144,15 @@ impl<K: Knowledge> WriteStep<'_, K> {
     }
 
     fn decide_request(&self) -> DecideRequest {
-        let read = self.write.read.as_ref().map(|found| &found.state);
-        let now = read
-            .filter(|state| state.has_expiry())
-            .and_then(|_| self.node.cluster_time());
-        let mut write =
-            self.write
-                .operation
-                .to_decide(self.write.settings.anonymous, read, now.unwrap_or(0));
+        let read = match (&self.write.comparison, &self.write.read) {
+            (Some(comparison), _) => PriorRead::Compared(comparison.known.clone()),
+            (None, Some(found)) => PriorRead::Merged(Box::new(found.state.clone())),
+            (None, None) => PriorRead::Skipped,
+        };
+        let has_expiry = read.state().is_some_and(State::has_expiry);
+        let now = has_expiry.then(|| self.node.cluster_time()).flatten();
+        let (operation, anonymous) = (&self.write.operation, self.write.settings.anonymous);
+        let mut write = operation.to_decide(anonymous, read, now.unwrap_or(0));
         if self.write.doubt.is_some() {
             write.remember = Some(Reason::Doubtful);
         }
@@ -172,7 +179,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
     }
 
     fn refusal(&self, refused: Refused) -> Failure {
-        let acks = self.write.read.as_ref().map(|found| found.acks);
+        let compared = self.write.comparison.as_ref().map(|it| Acks {
+            home: it.owners,
+            ..Acks::default()
+        });
+        let acks = compared.or(self.write.read.as_ref().map(|found| found.acks));
         let now = self.node.cluster_time().unwrap_or(0);
         (self.write.operation).refusal(refused, acks.unwrap_or_default(), now)
     }
@@ -195,19 +206,26 @@ impl<K: Knowledge> WriteStep<'_, K> {
                     Replication::new(deciding.candidates.slots, Ruling::Applied(applied));
                 self.replicate(replication.during_own_sync())
             }
+            // It came too late to replace them all, which its client cannot mend by a merge.
+            WriteEvent::Decided(Ok(DecideOutcome::Refused(Refused::TooManySiblings(_), _)))
+                if self.write.operation.replaces_all() =>
+            {
+                self.decider_failed(deciding, Fault::Overloaded)
+            }
             WriteEvent::Decided(Ok(DecideOutcome::Refused(refused, state))) => {
                 self.refused(deciding.candidates.slots, refused, state)
             }
             // The deciding owner is stale, and gets the whole state of a quorum.
-            WriteEvent::Decided(Err(Fault::Behind)) if self.write.has_excerpt() => {
+            WriteEvent::Decided(Err(Fault::Behind)) => {
                 self.write.operation.is_brief = false;
-                self.read()
+                self.read(None)
             }
             WriteEvent::Decided(Err(fault)) => self.decider_failed(deciding, fault),
             // The attempt may yet be applied.
             WriteEvent::Deadline => self.fail(Failure::DeadlineExceeded(Applied::Unknown)),
             WriteEvent::Syncing(_)
             | WriteEvent::TimeAwaited
+            | WriteEvent::Compared(_)
             | WriteEvent::Read(_)
             | WriteEvent::Replicated { .. }
             | WriteEvent::Woken => WritePhase::Deciding(deciding),
@@ -217,12 +235,14 @@ impl<K: Knowledge> WriteStep<'_, K> {
     /// A refusal waits until a quorum holds the state that it judged, so that no client is refused
     /// for a value that later reads do not show.
     fn refused(&mut self, slots: OwnerSlots, refused: Refused, state: Bytes) -> WritePhase {
+        let mut is_excerpt = false;
         let waits = match &refused {
             // The refusal shows the values to merge, which takes a quorum read.
-            Refused::TooManySiblings(_) if self.write.read.is_none() => return self.read(),
+            Refused::TooManySiblings(_) if self.write.read.is_none() => return self.read(None),
             Refused::AlreadyExists(judged)
             | Refused::NothingToDelete(judged)
             | Refused::Unfit(_, judged) => {
+                is_excerpt = judged.is_excerpt();
                 let mut read = self.write.read.iter();
                 !judged.is_empty() && !read.any(|found| found.is_settled && found.state == *judged)
             }
@@ -230,7 +250,10 @@ impl<K: Knowledge> WriteStep<'_, K> {
         };
         let failure = self.refusal(refused);
         if waits && self.write.doubt.is_none() {
-            self.replicate(Replication::new(slots, Ruling::Refused(failure, state)))
+            self.replicate(Replication::new(
+                slots,
+                Ruling::Refused(failure, state, is_excerpt),
+            ))
         } else {
             self.fail(failure)
         }
@@ -239,8 +262,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
     fn decider_failed(&mut self, deciding: Deciding, fault: Fault) -> WritePhase {
         if fault.may_have_applied() {
             self.write.doubt = self.write.doubt.max(Some(deciding.replaces_until));
-            // Two attempts of a change would both count.
-            if self.write.operation.kind == WriteKind::Change {
+            if !self.write.operation.op.may_be_repeated() {
                 let shortfall = deciding.candidates.slots.quorum.shortfall();
                 return self.fail(Failure::QuorumNotMet(shortfall, Applied::Unknown));
             }
@@ -251,6 +273,9 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let mut candidates = deciding.candidates;
         candidates.slots.find_fallbacks(self.node);
         candidates.slots.record(&deciding.decider, Err(fault));
+        if self.write.comparison.is_some() {
+            return self.read(Some(candidates));
+        }
         self.ask_next(candidates)
     }
 }

@@ -1,5 +1,6 @@
 //! The events and commands of a write's coordinator.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,13 +9,15 @@ use super::ReplicaTarget;
 use crate::dynamo::coordinator::{Failure, ReadAnswer, WriteAnswer};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{AppliedWrite, DecideRequest, Refused};
+use crate::dynamo::version::{AppliedWrite, Context, DecideRequest, Refused};
 
 /// What happens to a write.
 #[derive(Debug)]
 pub enum WriteEvent {
     /// The result of [`WriteCommand::AwaitTime`].
     TimeAwaited,
+    /// The result of [`WriteCommand::Compare`].
+    Compared(Result<Context, Fault>),
     /// The result of [`WriteCommand::Read`].
     Read(Result<ReadAnswer, Failure>),
     /// This node's own store has applied the write and still syncs it. Its reply follows.
@@ -52,6 +55,8 @@ pub enum DecideOutcome {
 pub enum WriteCommand {
     /// Wait briefly until the cluster's time is known.
     AwaitTime,
+    /// Ask an owner for its context, under this epoch.
+    Compare(NodeId, u64),
     /// Read the key from a quorum.
     Read {
         /// Whether an owner must be among its replicas.
@@ -65,7 +70,7 @@ pub enum WriteCommand {
         target: ReplicaTarget,
         /// The epoch of the ring.
         epoch: u64,
-        write: Box<DecideRequest>,
+        write: Arc<DecideRequest>,
         /// Whether the node may report the new state before its sync.
         is_early: bool,
         /// The deadline of the call.

@@ -6,8 +6,8 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Acks;
 use crate::dynamo::ring::{Level, Ring};
 use crate::dynamo::version::{
-    Body, Clock, Condition, DecideRequest, KeyCommand, Reason, Refused, RequestId, State, Terms,
-    ValueChange, WriteKind, names_of,
+    Clock, Condition, DecideRequest, KeyCommand, PriorRead, Reason, Refused, RequestId, State,
+    WriteKind, WriteOp,
 };
 
 /// The lifetime of a change that makes its key permanent.
@@ -17,18 +17,11 @@ pub const FOREVER: u64 = u64::MAX;
 #[derive(Debug, Clone)]
 pub struct WriteOperation {
     pub key: Key,
-    /// The kind of write.
-    pub kind: WriteKind,
+    pub op: WriteOp,
     /// The client's clock. Without one, a put or a delete replaces every value.
     pub clock: Option<Clock>,
     /// The precondition.
     pub condition: Condition,
-    /// The new value; a tombstone for a delete or a change.
-    pub body: Body,
-    /// What a write of the kind [`WriteKind::Change`] does.
-    pub change: Option<Box<ValueChange>>,
-    /// Or the commands that it runs instead.
-    pub commands: Vec<KeyCommand>,
     /// The lifetime in milliseconds.
     pub ttl_ms: Option<u64>,
     /// Identifies the write if its client may send it again.
@@ -40,40 +33,18 @@ pub struct WriteOperation {
 }
 
 impl WriteOperation {
-    /// A write of a whole value or a delete, without clock, condition, lifetime or id.
+    /// A write without clock, condition, lifetime or id. Commands return results, and so are brief.
     #[must_use]
-    pub fn new(key: Key, kind: WriteKind, body: Body) -> Self {
+    pub fn new(key: Key, op: WriteOp) -> Self {
         Self {
+            is_brief: matches!(op, WriteOp::Commands(_)),
             key,
-            kind,
+            op,
             clock: None,
             condition: Condition::Any,
-            body,
-            change: None,
-            commands: Vec::new(),
             ttl_ms: None,
             request: None,
             remember: true,
-            is_brief: false,
-        }
-    }
-
-    /// The same for a change.
-    #[must_use]
-    pub fn of_change(key: Key, change: ValueChange) -> Self {
-        Self {
-            change: Some(Box::new(change)),
-            ..Self::new(key, WriteKind::Change, Body::Tombstone)
-        }
-    }
-
-    /// The same for commands.
-    #[must_use]
-    pub fn of_commands(key: Key, commands: Vec<KeyCommand>) -> Self {
-        Self {
-            commands,
-            is_brief: true,
-            ..Self::new(key, WriteKind::Change, Body::Tombstone)
         }
     }
 
@@ -87,71 +58,73 @@ impl WriteOperation {
 
     /// When the value expires if it is written at `now`, by its own wish and the ring's rule.
     pub(super) fn expiry(&self, ring: &Ring, now: u64) -> Option<u64> {
-        if self.change.is_none() && self.body == Body::Tombstone {
-            return None;
-        }
+        let given = match &self.op {
+            WriteOp::Create(body) | WriteOp::Put(body) => body.expires(),
+            WriteOp::Change(change) => change.expires,
+            WriteOp::Delete | WriteOp::Commands(_) => return None,
+        };
         let wanted = self.ttl_ms.map(|ttl| now.saturating_add(ttl));
-        let expiry = ring.expiry_of(self.key.as_bytes(), now, wanted.or(self.given_expiry()));
+        let expiry = ring.expiry_of(self.key.as_bytes(), now, wanted.or(given));
         expiry.filter(|expiry| *expiry < u64::MAX)
-    }
-
-    fn given_expiry(&self) -> Option<u64> {
-        let of_change = self.change.as_ref().and_then(|change| change.expires);
-        of_change.or(self.body.expires())
     }
 
     /// Whether it is decided by a time, or by commands that an earlier release may have to run.
     pub(super) fn needs_time(&self, ring: &Ring) -> bool {
         self.expiry(ring, 0).is_some()
-            || ring.level() < Level::Lifetimes && self.commands.iter().any(KeyCommand::has_time)
+            || ring.level() < Level::Lifetimes
+                && self.op.commands().iter().any(KeyCommand::has_time)
     }
 
     /// Makes its commands read whole values, since earlier releases know no other read.
     pub(super) fn widen_reads(&mut self) {
-        let reads = self.commands.iter_mut().filter(|command| command.is_read());
-        reads.for_each(|read| *read = KeyCommand::Read);
+        if let WriteOp::Commands(commands) = &mut self.op {
+            let reads = commands.iter_mut().filter(|command| command.is_read());
+            reads.for_each(|read| *read = KeyCommand::Read);
+        }
     }
 
     /// Turns the lifetime into a moment. Returns `now` if the deciding owner may count it anew.
     pub(super) fn fix_expiry(&mut self, ring: &Ring, now: u64) -> Option<u64> {
-        let (expires, is_relative) = (self.expiry(ring, now), self.given_expiry().is_none());
-        for command in &mut self.commands {
-            command.count_from(now);
-        }
-        self.body = self.body.until(expires);
-        if let Some(change) = &mut self.change {
-            let latest = ring.expiry_of(self.key.as_bytes(), now, Some(u64::MAX));
-            (change.expires, change.latest) = (expires, latest.filter(|expiry| *expiry < u64::MAX));
-        }
-        is_relative.then_some(now)
+        let expires = self.expiry(ring, now);
+        let given = match &mut self.op {
+            WriteOp::Create(body) | WriteOp::Put(body) => {
+                std::mem::replace(body, body.until(expires)).expires()
+            }
+            WriteOp::Change(change) => {
+                let latest = ring.expiry_of(self.key.as_bytes(), now, Some(u64::MAX));
+                change.latest = latest.filter(|expiry| *expiry < u64::MAX);
+                std::mem::replace(&mut change.expires, expires)
+            }
+            WriteOp::Commands(commands) => {
+                for command in commands {
+                    command.count_from(now);
+                }
+                None
+            }
+            WriteOp::Delete => None,
+        };
+        given.is_none().then_some(now)
     }
 
     /// Whether it deletes whatever its key holds at `now`. Fallbacks alone cannot do that.
     pub(super) fn deletes_all(&self, now: u64) -> bool {
-        let mut commands = self.commands.iter();
-        let deletes = self.kind == WriteKind::Delete && self.clock.is_none();
+        let mut commands = self.op.commands().iter();
+        let deletes = self.op == WriteOp::Delete && self.clock.is_none();
         deletes || commands.any(|command| command.deletes(now))
     }
 
     /// Whether it can be decided on an excerpt of a large record. A tag stands for all entries.
     pub(super) fn takes_excerpt(&self) -> bool {
-        self.is_brief
-            && self.condition == Condition::Any
-            && names_of(self.change.as_deref(), &self.commands).is_some()
+        self.is_brief && self.condition == Condition::Any
     }
 
     /// The least feature level at which members can take part in it.
     pub(super) fn level(&self) -> Level {
-        if self.kind == WriteKind::Change || self.body.media().is_some() {
+        if self.op.kind() == WriteKind::Change || self.op.body().media().is_some() {
             Level::Operations
         } else {
             Level::Plain
         }
-    }
-
-    /// Whether the condition names the values that a whole value or a delete must replace.
-    fn is_exact(&self) -> bool {
-        matches!(self.condition, Condition::Exactly(_)) && self.change.is_none()
     }
 
     pub(super) fn is_remembered(&self) -> bool {
@@ -161,18 +134,29 @@ impl WriteOperation {
     /// Only a put with a clock and no condition needs no quorum read. One that may be a repetition
     /// needs it to find the earlier attempt.
     pub(super) fn reads_first(&self) -> bool {
-        self.kind != WriteKind::Put || self.depends_on_record() || self.request.is_some()
+        self.op.kind() != WriteKind::Put || self.depends_on_record() || self.request.is_some()
+    }
+
+    /// Whether a comparison of contexts can stand for that read. A create or a condition is often
+    /// refused, and a read answers that at once.
+    pub(super) fn may_compare(&self) -> bool {
+        self.clock.is_none() && !self.is_conditional()
+    }
+
+    fn is_conditional(&self) -> bool {
+        self.condition != Condition::Any || self.op.kind() == WriteKind::Create
     }
 
     fn depends_on_record(&self) -> bool {
-        self.clock.is_none() || self.condition != Condition::Any || self.kind == WriteKind::Create
+        self.clock.is_none() || self.is_conditional()
     }
 
     /// Whether the key's first reachable owner must decide it (P14). Any owner may decide a write
     /// whose clock says what it replaces. So may it a put that requires an absent value, as an
     /// import sends it: unlike a create, that accepts a conflict.
     pub(super) fn is_ordered(&self) -> bool {
-        let accepts_conflict = self.kind == WriteKind::Put && self.condition == Condition::NoValue;
+        let accepts_conflict =
+            self.op.kind() == WriteKind::Put && self.condition == Condition::NoValue;
         self.depends_on_record() && !accepts_conflict
     }
 
@@ -180,7 +164,7 @@ impl WriteOperation {
     pub(super) fn replaces_all(&self) -> bool {
         self.is_ordered()
             && self.clock.is_none()
-            && matches!(self.kind, WriteKind::Put | WriteKind::Delete)
+            && matches!(self.op, WriteOp::Put(_) | WriteOp::Delete)
     }
 
     /// The write for its deciding owner, after this read at the cluster's time `now`. `anonymous`
@@ -188,34 +172,27 @@ impl WriteOperation {
     pub(super) fn to_decide(
         &self,
         anonymous: RequestId,
-        read: Option<&State>,
+        read: PriorRead,
         now: u64,
     ) -> DecideRequest {
-        let seen = match (self.kind, &self.clock, read) {
-            (_, Some(clock), _) => clock.clone(),
-            (WriteKind::Delete, None, Some(read)) => Clock::from(read.context.clone()),
-            (WriteKind::Put, None, Some(read)) => Clock::of(read),
-            (WriteKind::Create, None, Some(read)) => Clock::from(read.expired(now)),
-            (WriteKind::Change, None, _) | (_, None, None) => Clock::default(),
+        let seen = match (&self.clock, self.op.kind(), read.state()) {
+            (Some(clock), ..) => clock.clone(),
+            (None, WriteKind::Change, _) => Clock::default(),
+            (None, WriteKind::Put, Some(read)) => Clock::of(read),
+            (None, WriteKind::Create, Some(read)) => read.expired(now).into(),
+            (None, ..) => read.context().cloned().unwrap_or_default().into(),
         };
-        DecideRequest {
-            kind: self.kind,
-            seen,
-            exact: self.is_exact(),
-            terms: Terms {
-                condition: self.condition.clone(),
-                commands: self.commands.clone(),
-                change: self.change.clone().map(|mut change| {
-                    change.renews |= self.ttl_ms.is_some();
-                    change
-                }),
-                ..Terms::default()
-            },
-            body: self.body.clone(),
-            request: self.request.unwrap_or(anonymous),
-            remember: self.is_remembered().then_some(Reason::Keyed),
-            merged: read.cloned().map(Box::new),
+        let mut op = self.op.clone();
+        if let WriteOp::Change(change) = &mut op {
+            change.renews |= self.ttl_ms.is_some();
         }
+        let mut write = DecideRequest::new(op, seen, self.request.unwrap_or(anonymous));
+        // Such a condition names the values that a whole value or a delete must replace.
+        write.exact = matches!(self.condition, Condition::Exactly(_)) && self.op.change().is_none();
+        write.terms.condition = self.condition.clone();
+        write.remember = self.is_remembered().then_some(Reason::Keyed);
+        (write.read, write.takes_excerpt) = (read, self.takes_excerpt());
+        write
     }
 
     /// The answer to a refusal. It shows the judged state as a reader sees it at `now`.

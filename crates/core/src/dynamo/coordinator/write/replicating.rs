@@ -9,7 +9,7 @@ use super::{DecideOutcome, MissedOwner, WriteCommand, WriteEvent, WritePhase, Wr
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge, WriteAnswer};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault};
-use crate::dynamo::version::{AppliedWrite, Body, WriteKind, tag_of};
+use crate::dynamo::version::{AppliedWrite, Body, WriteOp, tag_of};
 
 /// How long reachable owners are awaited although hints would meet the quorum. An owner that returns
 /// may be read before it has its hints, and the other owners must then have the write.
@@ -19,8 +19,8 @@ const OWNERS_FIRST: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) enum Ruling {
     Applied(AppliedWrite),
-    /// The answer, and the judged state.
-    Refused(Failure, Bytes),
+    /// The answer, the judged state, and whether that is an excerpt.
+    Refused(Failure, Bytes, bool),
 }
 
 /// A state on its way to the owners.
@@ -58,7 +58,15 @@ impl Replication {
 
     fn state(&self) -> &Bytes {
         match &self.ruling {
-            Ruling::Applied(AppliedWrite { state, .. }) | Ruling::Refused(_, state) => state,
+            Ruling::Applied(AppliedWrite { state, .. }) | Ruling::Refused(_, state, _) => state,
+        }
+    }
+
+    fn is_excerpt(&self) -> bool {
+        match self.ruling {
+            Ruling::Applied(AppliedWrite { is_excerpt, .. }) | Ruling::Refused(.., is_excerpt) => {
+                is_excerpt
+            }
         }
     }
 
@@ -104,6 +112,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             WriteEvent::Woken
             | WriteEvent::Syncing(_)
             | WriteEvent::TimeAwaited
+            | WriteEvent::Compared(_)
             | WriteEvent::Read(_) => {}
         }
         self.conclude(replication, is_answered)
@@ -141,7 +150,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let ring = replication.slots.ring.clone();
         let partition = self.write.operation.key.hash().partition();
         for owner in ring.placement(partition).writers() {
-            let slots = &mut replication.slots;
+            let slots = &replication.slots;
             if slots.quorum.is_filled(owner)
                 || *owner == self.write.view.me && replication.held.is_some()
             {
@@ -150,7 +159,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             let is_silent =
                 (slots.quorum.outcome(owner)).is_some_and(|o| o.is_err_and(Fault::is_silence));
             let is_away = is_silent || !self.node.reaches(owner);
-            let fallback = is_away.then(|| self.fallback_for(slots, owner));
+            let fallback = is_away.then(|| self.fallback_for(replication, owner));
             let target = fallback
                 .flatten()
                 .unwrap_or_else(|| ReplicaTarget::home(owner.clone()));
@@ -159,15 +168,14 @@ impl<K: Knowledge> WriteStep<'_, K> {
     }
 
     /// A fallback would need all of a large record, so it is used only if the quorum depends on it.
-    fn fallback_for(&self, slots: &mut OwnerSlots, owner: &NodeId) -> Option<ReplicaTarget> {
+    fn fallback_for(&self, replication: &mut Replication, owner: &NodeId) -> Option<ReplicaTarget> {
+        let (is_excerpt, slots) = (replication.is_excerpt(), &mut replication.slots);
         let may_take = |id: &NodeId| {
             id != owner
                 && self.node.reaches(id)
                 && !matches!(slots.quorum.outcome(id), Some(Err(_)))
         };
-        if self.write.has_excerpt()
-            && !matches!(slots.quorum.foresee(may_take), Decision::Failed(_))
-        {
+        if is_excerpt && !matches!(slots.quorum.foresee(may_take), Decision::Failed(_)) {
             return None;
         }
         slots.fallback_for(owner, self.node)
@@ -221,7 +229,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             return;
         }
         let untried = slots.quorum.outcome(owner).is_none();
-        let next = self.fallback_for(slots, owner);
+        let next = self.fallback_for(replication, owner);
         if let Some(next) = next.or_else(|| untried.then(|| ReplicaTarget::home(owner.clone()))) {
             self.send(replication, next);
         }
@@ -261,9 +269,9 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let operation = &self.write.operation;
         self.out
             .push(WriteCommand::Answer(match &replication.ruling {
-                Ruling::Refused(failure, _) => Err(failure.clone()),
+                Ruling::Refused(failure, ..) => Err(failure.clone()),
                 Ruling::Applied(applied)
-                    if operation.kind == WriteKind::Delete && !applied.returned.is_empty() =>
+                    if operation.op == WriteOp::Delete && !applied.returned.is_empty() =>
                 {
                     Err(Failure::NotFound(applied.answer.clone(), quorum.acks()))
                 }
@@ -271,9 +279,9 @@ impl<K: Knowledge> WriteStep<'_, K> {
                     clock: applied.answer.clone(),
                     siblings: applied.siblings,
                     wraps: applied.wraps,
-                    tag: (applied.siblings == 1 && operation.body != Body::Tombstone).then(|| {
-                        tag_of([operation.request.unwrap_or(self.write.settings.anonymous)])
-                    }),
+                    tag: (applied.siblings == 1 && *operation.op.body() != Body::Tombstone).then(
+                        || tag_of([operation.request.unwrap_or(self.write.settings.anonymous)]),
+                    ),
                     state: applied.state.clone(),
                     returned: applied.returned.clone(),
                     acks: quorum.acks(),

@@ -6,7 +6,7 @@ use crate::wire::value::{conflicts, json};
 
 pub(super) fn change(number: usize, change: ValueChange) -> DecideRequest {
     let mut write = delete(&format!("change {number}"), &Clock::default());
-    (write.kind, write.terms.change) = (WriteKind::Change, Some(Box::new(change)));
+    write.op = WriteOp::Change(Box::new(change));
     write
 }
 
@@ -55,7 +55,7 @@ pub(super) fn at(now: u64) -> Bounds {
 
 pub(super) fn expiring(value: &str, expiry: u64) -> DecideRequest {
     let mut write = put(value, &Clock::default());
-    write.body = write.body.until(Some(expiry));
+    write.op = WriteOp::Put(write.op.body().until(Some(expiry)));
     write
 }
 
@@ -183,7 +183,7 @@ fn a_delete_takes_what_it_saw_and_a_reset_is_not_undone() {
     assert_eq!(merged(&a, &b, 0), ["1"]);
     // A delete that comes too late to replace all takes what its coordinator had read.
     let mut late = delete("late", &read.context.clone().into());
-    late.merged = Some(Box::new(read));
+    late.read = PriorRead::Merged(Box::new(read));
     a.write_beside(&late, at(0)).unwrap();
     assert_eq!(shown(&a.state, 0), ["1"]);
 }
@@ -314,7 +314,7 @@ fn the_maximum_of_a_rule_shortens_the_end_that_a_key_would_keep() {
 #[test]
 fn bytes_that_spell_a_number_are_no_base() {
     let (mut a, mut b, mut bytes) = (node(1), node(2), put("5", &Clock::default()));
-    bytes.body = bytes.body.with_media(Some("image/png".into()));
+    bytes.op = WriteOp::Put(bytes.op.body().clone().with_media(Some("image/png".into())));
     a.write_beside(&bytes, at(0)).unwrap();
     assert!(a.change(0, add(1)).is_err());
     b.change(0, add(1)).unwrap();

@@ -232,10 +232,7 @@ fn a_relative_lifetime_counts_from_the_decision_unless_that_may_follow_the_answe
         ..Terms::default()
     };
     let mut counting = change(0, until(300, add(1)));
-    counting.terms = Terms {
-        change: counting.terms.change,
-        ..limited(Some(900), None)
-    };
+    counting.terms = limited(Some(900), None);
     let setting = |until| DecideRequest {
         terms: limited(None, Some(until)),
         ..expiring("1", 300)

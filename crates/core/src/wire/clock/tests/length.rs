@@ -1,7 +1,7 @@
 //! A node accepts every clock that it hands out, whatever the history of the key.
 
 use super::*;
-use crate::dynamo::version::Terms;
+use crate::dynamo::version::WriteOp;
 use crate::dynamo::version::{
     Body, Bounds, DecideRequest, Decided, State, WriteKind, decide, sync,
 };
@@ -19,19 +19,10 @@ fn returned(clock: &Clock) -> Clock {
 /// A write by this actor. Each has a request of its own, which is remembered.
 fn write(state: &State, by: Actor, kind: WriteKind, seen: &Clock) -> Decided {
     let n = state.context.highest(by);
-    let write = DecideRequest {
-        kind,
-        seen: returned(seen),
-        exact: false,
-        terms: Terms::default(),
-        body: Body::of((kind == WriteKind::Put).then(|| "1".into()), None),
-        request: RequestId {
-            id: u128::from(by.incarnation.0) << 64 | u128::from(n),
-            fingerprint: 0,
-        },
-        remember: Some(Reason::Keyed),
-        merged: None,
-    };
+    let id = u128::from(by.incarnation.0) << 64 | u128::from(n);
+    let op = WriteOp::whole(kind, Body::Value("1".into()));
+    let mut write = DecideRequest::new(op, returned(seen), RequestId { id, fingerprint: 0 });
+    write.remember = Some(Reason::Keyed);
     decide(state, Some(by), &write, Bounds::NONE, || by).unwrap()
 }
 

@@ -1,0 +1,257 @@
+//! A client's write as its deciding owner gets it. Both protocols translate into a [`WriteOp`].
+
+use bytes::Bytes;
+
+use super::{
+    Body, Clock, Condition, Context, Edit, KeyCommand, OtherValues, Reason, RequestId, State,
+    ValueChange,
+};
+
+/// What a write does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WriteOp {
+    /// Stores a value, and is refused if the key has one.
+    Create(Body),
+    /// Replaces what its clock has seen, and becomes a sibling of the rest.
+    Put(Body),
+    /// Replaces what its clock has seen by a tombstone.
+    Delete,
+    /// Edits a counter, a set or a map, or renews the key. It is applied whole, or not at all.
+    Change(Box<ValueChange>),
+    /// Runs commands in order. Each becomes a put, a delete or a change, and may be refused alone.
+    Commands(Vec<KeyCommand>),
+}
+
+/// A [`WriteOp`] as requests, logs and metrics name it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WriteKind {
+    Create,
+    Put,
+    Delete,
+    /// A change, or commands.
+    Change,
+}
+
+/// A client's write on its way to the deciding owner.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DecideRequest {
+    pub op: WriteOp,
+    /// Every write its client has seen: the clock it sent, or what the read before it saw.
+    pub seen: Clock,
+    /// Whether to refuse it if there are values beside those that it replaces.
+    pub exact: bool,
+    /// What the record must hold, and what else the write replaces.
+    pub terms: Terms,
+    /// The request that asks for it.
+    pub request: RequestId,
+    /// The reason to remember the request after its value is replaced, if any.
+    pub remember: Option<Reason>,
+    pub read: PriorRead,
+    /// Whether the reply may hold only an excerpt of a large record.
+    pub takes_excerpt: bool,
+}
+
+/// What a coordinator has learned from other owners, so that a stale one decides as a quorum would.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PriorRead {
+    /// Nothing: the client's clock says what the write replaces.
+    Skipped,
+    /// The writes that R − 1 other owners know. The deciding owner completes the quorum if it knows them too.
+    Compared(Context),
+    /// The result of a quorum read. A whole state is merged first.
+    Merged(Box<State>),
+}
+
+/// The part of a write that depends on the record at the moment of its decision.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Terms {
+    /// The precondition.
+    pub condition: Condition,
+    /// For a write without a clock: it replaces every value if it is decided by this moment of the
+    /// cluster's time. A later attempt replaces only what its coordinator had read, since its
+    /// client may have got an answer meanwhile.
+    pub replaces_until: Option<u64>,
+    /// For a change: the moment of the cluster's time at which its coordinator stops waiting.
+    pub deadline: Option<u64>,
+    /// For a relative lifetime: the cluster's time from which the coordinator has counted it.
+    pub counted_from: Option<u64>,
+    /// For the removal of expired values: the moment up to which they go. It never leaves its node.
+    pub expired_by: Option<u64>,
+}
+
+impl WriteOp {
+    /// The create or the put of a value, or else a delete.
+    #[must_use]
+    pub fn whole(kind: WriteKind, body: Body) -> Self {
+        match kind {
+            WriteKind::Create => Self::Create(body),
+            WriteKind::Put => Self::Put(body),
+            WriteKind::Delete | WriteKind::Change => Self::Delete,
+        }
+    }
+
+    #[must_use]
+    pub fn kind(&self) -> WriteKind {
+        match self {
+            Self::Create(_) => WriteKind::Create,
+            Self::Put(_) => WriteKind::Put,
+            Self::Delete => WriteKind::Delete,
+            Self::Change(_) | Self::Commands(_) => WriteKind::Change,
+        }
+    }
+
+    /// Whether it may be sent to an owner, or to the next one, after an attempt that may have been
+    /// applied. Two attempts of a change would both count.
+    #[must_use]
+    pub fn may_be_repeated(&self) -> bool {
+        self.kind() != WriteKind::Change
+    }
+
+    /// The whole value that it stores; a tombstone if there is none.
+    #[must_use]
+    pub fn body(&self) -> &Body {
+        match self {
+            Self::Create(body) | Self::Put(body) => body,
+            Self::Delete | Self::Change(_) | Self::Commands(_) => &Body::Tombstone,
+        }
+    }
+
+    #[must_use]
+    pub fn change(&self) -> Option<&ValueChange> {
+        if let Self::Change(change) = self {
+            return Some(change);
+        }
+        None
+    }
+
+    #[must_use]
+    pub fn commands(&self) -> &[KeyCommand] {
+        if let Self::Commands(commands) = self {
+            return commands;
+        }
+        &[]
+    }
+
+    /// The members or fields that it names; `None` if it surely touches all.
+    #[must_use]
+    pub fn names(&self) -> Option<Vec<&Bytes>> {
+        match self {
+            Self::Change(change) if change.others != OtherValues::Go => {
+                let steps = change.edit.iter().flat_map(|edit| &edit.steps);
+                Some(steps.map(|(name, _)| name).collect())
+            }
+            Self::Commands(commands) => commands.iter().try_fold(Vec::new(), |mut all, one| {
+                all.extend(one.entries(0)?);
+                Some(all)
+            }),
+            Self::Create(_) | Self::Put(_) | Self::Delete | Self::Change(_) => None,
+        }
+    }
+
+    /// About how many bytes it takes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        match self {
+            Self::Create(_) | Self::Put(_) | Self::Delete => self.body().length(),
+            Self::Change(change) => change.edit.as_ref().map_or(0, Edit::size),
+            Self::Commands(commands) => commands.iter().map(KeyCommand::size).sum(),
+        }
+    }
+}
+
+impl PriorRead {
+    /// The state that a quorum read has found.
+    #[must_use]
+    pub fn state(&self) -> Option<&State> {
+        if let Self::Merged(state) = self {
+            return Some(state);
+        }
+        None
+    }
+
+    /// The writes that it has found.
+    #[must_use]
+    pub fn context(&self) -> Option<&Context> {
+        match self {
+            Self::Skipped => None,
+            Self::Compared(context) => Some(context),
+            Self::Merged(state) => Some(&state.context),
+        }
+    }
+
+    /// Whether the deciding owner is one of the read's quorum.
+    #[must_use]
+    pub fn counts_decider(&self) -> bool {
+        matches!(self, Self::Compared(_))
+    }
+
+    /// Whether it has only named the writes that it has found, and has not brought them.
+    fn is_summary(&self) -> bool {
+        self.counts_decider() || self.state().is_some_and(State::is_excerpt)
+    }
+}
+
+impl DecideRequest {
+    /// A write with no terms and no read before it.
+    #[must_use]
+    pub fn new(op: WriteOp, seen: Clock, request: RequestId) -> Self {
+        Self {
+            op,
+            seen,
+            exact: false,
+            terms: Terms::default(),
+            request,
+            remember: None,
+            read: PriorRead::Skipped,
+            takes_excerpt: false,
+        }
+    }
+
+    /// The names to decide it on, if it needs no more of a large record.
+    #[must_use]
+    pub fn names(&self) -> Option<Vec<&Bytes>> {
+        let needs_no_merge = self.takes_excerpt && self.read.is_summary();
+        needs_no_merge.then(|| self.op.names())?
+    }
+
+    /// Whether an owner with this context must refuse it at `now`, until a quorum read brings the
+    /// record. The owner is stale, or it is too late to replace values that no read has seen.
+    #[must_use]
+    pub fn needs_whole_read(&self, record: &Context, now: u64) -> bool {
+        let is_stale = !self.read.context().is_none_or(|it| record.covers_all(it));
+        let is_late = self.replaces_unread() && !self.terms.replaces_all(now);
+        self.read.is_summary() && is_stale || is_late
+    }
+
+    /// Whether it replaces every value, although its coordinator has read none of them.
+    #[must_use]
+    pub fn replaces_unread(&self) -> bool {
+        self.read.counts_decider() && self.op.kind() != WriteKind::Change
+    }
+}
+
+impl Terms {
+    /// Whether a change must be refused at `now`, which is 0 if the time is unknown. Its client has
+    /// had an answer, and may since have written what the change would remove.
+    #[must_use]
+    pub fn is_too_late(&self, now: u64) -> bool {
+        self.deadline.is_some_and(|deadline| now > deadline)
+    }
+
+    /// Whether a write without a clock is decided in time to replace every value.
+    pub(super) fn replaces_all(&self, now: u64) -> bool {
+        let is_in_time = |until: u64| (1..=until).contains(&now);
+        self.replaces_until.is_some_and(is_in_time)
+    }
+
+    /// An expiry of the write, counted from its decision at `now`. Only a write that cannot be decided
+    /// after its answer is counted anew, or a late attempt would outlive what its client was told.
+    pub(super) fn expiry_at(&self, now: u64, expiry: Option<u64>) -> Option<u64> {
+        let is_timely = now > 0 && (self.deadline.is_some() || self.replaces_all(now));
+        match self.counted_from.filter(|_| is_timely) {
+            Some(from) => expiry.map(|expiry| now.saturating_add(expiry.saturating_sub(from))),
+            None => expiry,
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Unconditional writes without a clock, which compare contexts instead of reading a quorum.
+
+use super::read_first::read_first;
+use super::*;
+use crate::dynamo::version::PriorRead;
+use crate::testing::fake::{held, state};
+
+/// Starts an addition, and answers its comparison. Returns the node that was asked.
+async fn compared(stage: &mut Stage) -> (String, Outcome) {
+    stage.past_the_tenth();
+    let (_, outcome) = start(stage, a_write(WriteKind::Change));
+    let (node, read, answer) = stage.read().await;
+    assert_eq!(read.wanted, Wanted::Context);
+    answer.send(Ok(held(&[7]))).unwrap();
+    (node, outcome)
+}
+
+#[actix::test]
+async fn one_other_owner_is_asked_for_its_context_and_this_node_if_it_can_be() {
+    pause();
+    for (owners, other) in [(["b", "c", "a"], "a"), (["a", "b", "c"], "b")] {
+        let mut stage = Stage::new(&owners, None);
+        assert_eq!(compared(&mut stage).await.0, other);
+        let (decider, asked, _) = stage.decide_write().await;
+        assert_eq!(decider, owners[0]);
+        assert_eq!(asked.write.read, PriorRead::Compared(state(&[7]).context));
+    }
+}
+
+#[actix::test]
+async fn p14_a_stale_decider_and_the_next_owner_get_the_state_of_a_quorum() {
+    pause();
+    for (fault, next) in [(Fault::Behind, "b"), (Fault::Overloaded, "a")] {
+        let mut stage = Stage::new(&["b", "a", "c"], None);
+        let _started = compared(&mut stage).await;
+        stage.decide_write().await.2.send(Err(fault)).unwrap();
+        read_first(&mut stage, &[7], &[7]).await;
+        let (decider, asked, _) = stage.decide_write().await;
+        assert_eq!(
+            (&*decider, asked.write.read.state()),
+            (next, Some(&state(&[7])))
+        );
+    }
+}
+
+#[actix::test]
+async fn an_owner_that_fails_or_is_slow_is_followed_by_a_quorum_read() {
+    pause();
+    for is_slow in [false, true] {
+        let (mut stage, began) = (Stage::new(&["a", "b", "c"], None), Instant::now());
+        stage.past_the_tenth();
+        let _started = start(&stage, a_write(WriteKind::Change));
+        let _kept_back = Some(stage.read().await).filter(|_| is_slow);
+        read_first(&mut stage, &[7], &[7]).await;
+        let (_, asked, _) = stage.decide_write().await;
+        assert_eq!(asked.write.read.state(), Some(&state(&[7])));
+        assert!(began.elapsed() < Duration::from_millis(500));
+    }
+}
