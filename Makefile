@@ -72,12 +72,16 @@ fix: rust
 	cargo clippy --fix --allow-dirty --allow-staged --features extra $(WAITING:%=--test %) $(BUSY:%=--test %)
 	cargo fmt
 
-# A cluster beside what the machine allows, a release, and etcd and Redis if they are installed; about
-# ten minutes after the builds. Fails if a target is missed. RELEASE is any commit.
+# Instruction counts, then a cluster beside Redis, what the machine allows, a release, and etcd if it is installed;
+# about fifteen minutes after the builds. Fails if a target is missed. RELEASE is any commit.
 RELEASE = 7710563
 bench: rust $(TOOLS)/release-$(RELEASE)
+	{ command -v valgrind && command -v redis-server && command -v redis-benchmark; } >/dev/null || \
+		tests/packages.sh valgrind redis-server redis-tools
 	cargo build --release
-	cargo run --release --features extra --example limits -- --release $(TOOLS)/release-$(RELEASE)/bin/quorate
+	for bench in instructions redis entries; do benches/$$bench.sh target/release/quorate || failed=1; done; \
+		cargo run --release --features extra --example limits -- --release $(TOOLS)/release-$(RELEASE)/bin/quorate && \
+		[ -z "$$failed" ]
 
 $(TOOLS)/release-%:
 	cargo install --locked --git file://$(CURDIR) --rev $$(git rev-parse $*) --root $@.new quorate
@@ -89,7 +93,7 @@ bench-large: rust
 	cargo run --release --features extra --example limits -- growth --seconds 15
 	benches/everyday.sh target/release/quorate
 	benches/expiring.sh target/release/quorate
-	for bench in large cores watch many changes redis transactions entries; do benches/$$bench.sh target/release/quorate || failed=1; done; \
+	for bench in large cores watch many changes transactions; do benches/$$bench.sh target/release/quorate || failed=1; done; \
 		[ -z "$$failed" ]
 
 # What faults cost, and how long repair takes; about six minutes after the build.

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# redis-benchmark against three local nodes, beside their REST interface and a Redis that syncs every write.
+# redis-benchmark against three local nodes, beside their REST interface and a Redis with two replicas that
+# syncs every write.
 # About a minute. Needs redis-server and redis-tools. Fails if a target is missed or a request fails.
 #
 #   benches/redis.sh PROGRAM [KEYS [PORT]]
@@ -35,9 +36,15 @@ resp() {
 }
 
 start
-redis-server --bind 127.0.0.1 --port "$redis" --dir "$work" --save '' --appendonly yes --appendfsync always >/dev/null &
+for at in "$redis" $((redis + 1)) $((redis + 2)); do
+	leader=(127.0.0.1 "$redis")
+	[ "$at" != "$redis" ] || leader=(no one)
+	mkdir "$work/$at"
+	redis-server --bind 127.0.0.1 --port "$at" --dir "$work/$at" --save '' --appendonly yes --appendfsync always \
+		--repl-diskless-sync-delay 0 --replicaof "${leader[@]}" >/dev/null &
+done
 for _ in {1..100}; do
-	redis-cli -p "$redis" ping >/dev/null 2>&1 && break
+	[ "$(redis-cli -p "$redis" info replication 2>/dev/null | grep -c state=online)" = 2 ] && break
 	sleep 0.1
 done
 # Every GET finds a value.
@@ -56,9 +63,10 @@ for round in 0 1 2 3; do
 		resp "$command" "$command" 1 "${nodes[@]}"
 		resp "piped-$command" "$command" 16 "${nodes[@]}"
 		resp "redis-$command" "$command" 1 "$redis" "$redis" "$redis"
+		resp "piped-redis-$command" "$command" 16 "$redis" "$redis" "$redis"
 	done
 done
-sed -i 1d "$work"/{,piped-,redis-}{set,incr,get}
+sed -i 1d "$work"/{,piped-,redis-,piped-redis-}{set,incr,get}
 
 echo "$((3 * each)) connections, $records keys, values of $bytes bytes; median of three rounds (least-greatest)"
 spread "PUT at /kv/, ops/s" <"$work/rest-kv"
@@ -69,7 +77,8 @@ judge get rest-get 1.2 "GET, of the GET at /v1/"
 for command in set incr get; do
 	spread "${command^^}, ops/s" <"$work/$command"
 	judge "piped-$command" "$command" 2 "  with -P 16, of that"
-	spread "  Redis with appendfsync always, ops/s" <"$work/redis-$command"
+	spread "  Redis with two replicas and appendfsync always, ops/s" <"$work/redis-$command"
 	ratios "$command" "redis-$command" | spread "  Quorate, of Redis"
+	ratios "piped-$command" "piped-redis-$command" | spread "  the same with -P 16"
 done
 exit "$missed"
