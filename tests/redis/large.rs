@@ -109,21 +109,21 @@ fn rest_reads_and_changes_single_entries_of_a_small_and_of_a_large_hash() {
         };
         let add = r#"{"fields":{"f1":{"add":4}}}"#;
         let changed = call(
-            "PATCH /v1/redis/0/h",
+            "PATCH /v1/redis%2F0%2Fh",
             "Prefer: wait=1, Return=minimal\r\n",
             add,
         );
         assert_eq!(changed, part(json!({"f1": 5})));
-        let read = call("GET /v1/redis/0/h?entry=f2&entry=f1&entry=none", "", "");
+        let read = call("GET /v1/redis%2F0%2Fh?entry=f2&entry=f1&entry=none", "", "");
         assert_eq!(read, part(json!({"f1": 5, "f2": 2})));
         assert_eq!(
-            call("GET /v1/redis/0/h?entry=none", "", ""),
+            call("GET /v1/redis%2F0%2Fh?entry=none", "", ""),
             part(json!({}))
         );
-        let (_, whole) = call("PATCH /v1/redis/0/h", "", add);
+        let (_, whole) = call("PATCH /v1/redis%2F0%2Fh", "", add);
         assert_eq!(whole["value"][0].as_object().unwrap().len(), fields);
-        assert_eq!(call("GET /kv/redis/0/h?entry=f1", "", "").0, 400);
+        assert_eq!(call("GET /kv/redis%2F0%2Fh?entry=f1", "", "").0, 400);
         assert_eq!(talk(&addresses[2], "del h\r\n"), ":1|");
-        assert_eq!(call("GET /v1/redis/0/h?entry=f1", "", "").0, 404);
+        assert_eq!(call("GET /v1/redis%2F0%2Fh?entry=f1", "", "").0, 404);
     }
 }

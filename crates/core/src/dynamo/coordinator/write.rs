@@ -26,7 +26,7 @@ pub use slots::ReplicaTarget;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::comparing::Comparison;
+use self::comparing::ComparedOwners;
 use self::deciding::{Deciders, Deciding};
 use self::replicating::Replication;
 use super::{Applied, Failure, Knowledge, ReadAnswer};
@@ -84,7 +84,7 @@ struct WriteProgress {
     /// The result of the read before the write, if there was one.
     read: Option<ReadAnswer>,
     /// Or that of the comparison.
-    comparison: Option<Comparison>,
+    comparison: Option<ComparedOwners>,
     /// Set once an attempt may have been applied unseen: until when it could replace newer values.
     doubt: Option<Duration>,
     /// The cluster's time from which a relative lifetime was counted.

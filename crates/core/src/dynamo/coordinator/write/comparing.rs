@@ -16,7 +16,7 @@ const SLOW_AFTER: u32 = 2;
 
 /// What the other owners know.
 #[derive(Debug)]
-pub(super) struct Comparison {
+pub(super) struct ComparedOwners {
     /// The owner that completes the quorum, and the epoch of its ring.
     pub(super) decider: (NodeId, u64),
     /// The size of that quorum.
@@ -42,7 +42,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             others.retain(|id| id != decider && node.reaches(id));
         }
         let others = others.get(..owners - 1)?;
-        write.comparison = Some(Comparison {
+        write.comparison = Some(ComparedOwners {
             decider: (decider.clone(), ring.epoch),
             owners,
             known: Context::empty(),

@@ -267,14 +267,17 @@ impl<K: Knowledge> WriteStep<'_, K> {
             return false;
         }
         let operation = &self.write.operation;
+        if let (Ruling::Applied(applied), WriteOp::Delete) = (&replication.ruling, &operation.op)
+            && !applied.returned.is_empty()
+        {
+            // Like any refusal, this is unknown if an earlier attempt may have deleted something.
+            let failure = Failure::NotFound(applied.answer.clone(), quorum.acks());
+            self.fail(failure);
+            return true;
+        }
         self.out
             .push(WriteCommand::Answer(match &replication.ruling {
                 Ruling::Refused(failure, ..) => Err(failure.clone()),
-                Ruling::Applied(applied)
-                    if operation.op == WriteOp::Delete && !applied.returned.is_empty() =>
-                {
-                    Err(Failure::NotFound(applied.answer.clone(), quorum.acks()))
-                }
                 Ruling::Applied(applied) => Ok(WriteAnswer {
                     clock: applied.answer.clone(),
                     siblings: applied.siblings,
