@@ -319,7 +319,7 @@ impl Simulation {
         match command {
             WriteCommand::AwaitTime => panic!("the time is known"),
             WriteCommand::Compare(owner, epoch) => {
-                self.compare(origin, address(&ReplicaTarget::home(owner), epoch))
+                self.compare(origin, address(&ReplicaTarget::home(owner), epoch));
             }
             WriteCommand::Read {
                 needs_owner,
