@@ -3,7 +3,7 @@
 # Needs redis-tools.
 #
 #   benches/entries.sh PROGRAM [FIELDS [PORT]]
-set -- "$1" "${2:-9000}" "${@:3}"
+set -- "$1" "${2:-100000}" "${@:3}"
 . "$(dirname "$0")/clusters.sh"
 
 # rate FIELDS CLIENTS COMMAND [VALUE]: the commands a second on random fields of the hash of that size.

@@ -68,6 +68,7 @@ pub(crate) async fn serve(address: &str, log: &str, peers: &[&str]) -> Outcome<(
             .app_data(web::Data::new(node))
             .route("/batch", web::post().to(batch))
             .route("/v1/{key}", web::put().to(put))
+            .route("/kv/{key}", web::put().to(put_plain))
             .default_service(web::to(|| async { HttpResponse::NotFound().body(ANSWER) }))
     });
     Ok(server.workers(1).bind(address)?.run().await?)
@@ -158,12 +159,23 @@ async fn put(node: web::Data<Node>, key: web::Path<String>, body: web::Bytes) ->
     let Ok(put) = serde_json::from_slice::<Put<'_>>(&body) else {
         return HttpResponse::BadRequest().finish();
     };
-    let mut bytes = Vec::with_capacity(key.len() + put.value.get().len() + put.clock.len() + 2);
-    for part in [&*key, put.clock, put.value.get()] {
-        bytes.extend_from_slice(part.as_bytes());
-        bytes.push(b'\n');
-    }
-    let bytes = web::Bytes::from(bytes);
+    store(
+        &node,
+        &[&*key, put.clock, put.value.get()].map(str::as_bytes),
+    )
+    .await
+}
+
+async fn put_plain(
+    node: web::Data<Node>,
+    key: web::Path<String>,
+    body: web::Bytes,
+) -> HttpResponse {
+    store(&node, &[key.as_bytes(), &body]).await
+}
+
+async fn store(node: &Node, parts: &[&[u8]]) -> HttpResponse {
+    let bytes = web::Bytes::from(parts.join(&b'\n'));
     let mut open: FuturesUnordered<_> = node.peers.iter().map(|p| p.send(&bytes)).collect();
     open.push(node.append(bytes));
     let mut stored = 0;

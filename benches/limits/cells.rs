@@ -59,6 +59,12 @@ pub(crate) const PUT: Load = Load {
     value_bytes: 100,
     rate: None,
 };
+/// A write without a clock.
+pub(crate) const PUT_PLAIN: Load = Load {
+    name: "PUT at /kv/ c=64",
+    op: "kv",
+    ..PUT
+};
 pub(crate) const GET: Load = Load {
     name: "GET c=64",
     op: "get",

@@ -5,7 +5,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use super::cells::{Cell, GET, GET_ALONE, Load, PUT, PUT_ALONE, PUT_SLOWLY, Plan, cell};
+use super::cells::{Cell, GET, GET_ALONE, Load, PUT, PUT_ALONE, PUT_PLAIN, PUT_SLOWLY, Plan, cell};
 use super::others::Other;
 use super::process::{Processes, largest_rss};
 use super::spread::Spread;
@@ -40,7 +40,8 @@ enum Bound {
 }
 
 /// A figure of the cluster under a load, divided by that of another system if one is named.
-const TARGETS: [(Load, Figure, Option<&str>, Bound); 7] = [
+const TARGETS: [(Load, Figure, Option<&str>, Bound); 8] = [
+    (PUT_PLAIN, RATE, Some(BARE), Bound::AtLeast(0.6)),
     (PUT, RATE, Some(BARE), Bound::AtLeast(0.7)),
     (PUT, CPU, Some(BARE), Bound::AtMost(1.8)),
     (PUT_ALONE, MEDIAN, Some(BARE), Bound::AtMost(1.1)),
@@ -56,7 +57,7 @@ pub(crate) fn measure(plan: &Plan, dir: &Path, processes: &Processes) -> Outcome
     let ours = cluster("new", &plan.quorate)?;
     let (nodes, loads) = (
         ours.ids.clone(),
-        [PUT, GET, PUT_ALONE, GET_ALONE, PUT_SLOWLY],
+        [PUT, PUT_PLAIN, GET, PUT_ALONE, GET_ALONE, PUT_SLOWLY],
     );
     let mut systems = vec![
         (ECHO, systems::echo(processes)?, None, vec![GET]),
@@ -64,12 +65,17 @@ pub(crate) fn measure(plan: &Plan, dir: &Path, processes: &Processes) -> Outcome
             BARE,
             systems::bare(processes, dir)?,
             None,
-            vec![PUT, PUT_ALONE, PUT_SLOWLY],
+            vec![PUT, PUT_PLAIN, PUT_ALONE, PUT_SLOWLY],
         ),
         (OURS, ours, None, loads.to_vec()),
     ];
     if let Some(release) = &plan.release {
-        systems.push((RELEASE, cluster("old", release)?, None, vec![PUT, GET]));
+        systems.push((
+            RELEASE,
+            cluster("old", release)?,
+            None,
+            vec![PUT, PUT_PLAIN, GET],
+        ));
     }
     let mut out = String::new();
     for (name, other) in [("etcd", Other::Etcd), ("Redis", Other::Redis)] {

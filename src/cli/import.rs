@@ -37,7 +37,7 @@ use super::failure::{AnswerExt, CliError};
 use super::records::idempotency_key;
 use crate::client::Request;
 use crate::clock::Stamp;
-use crate::limits::{IMPORT_AT_ONCE, Limits};
+use crate::limits::{IMPORT_AT_ONCE, IMPORT_BYTES, Limits};
 use crate::terminal::{Progress, Streams, printable};
 use crate::wire::export::{BadLine, Existing, ExportLine, FailedLine, ImportReport};
 
@@ -276,13 +276,12 @@ async fn send_chunk(
     Ok(total)
 }
 
-/// Sends a record whose siblings exceed one request, one value at a time.
+/// Sends a large record, one value at a time.
 async fn send_in_parts(
     client: &mut RetryingClient,
     (number, line): &Numbered,
     mut mode: ImportMode,
 ) -> Result<ImportReport, CliError> {
-    let max_bytes = Limits::default().body_bytes();
     let mut report = ImportReport::default();
     let mut refuse = |code: &str, message| {
         let (line, code) = (*number, code.to_owned());
@@ -294,10 +293,11 @@ async fn send_in_parts(
         Vec::new()
     };
     let parts = match ExportLine::checked(line).map(|record| split(&record)) {
-        Ok(Some(parts)) if parts.iter().all(|part| part.len() <= max_bytes) => parts,
+        Ok(Some(parts)) if parts.iter().all(|part| part.len() <= IMPORT_BYTES) => parts,
         Ok(_) => refuse(
             "value_too_large",
-            "not a record with values of at most 1 MiB".to_owned(),
+            "not a record with values of at most 1 MiB, or sets and maps of at most 8 MiB"
+                .to_owned(),
         ),
         Err(why @ BadLine::UnknownField(_)) => refuse("field_unknown", why.to_string()),
         Err(why) => refuse("body_invalid", format!("invalid record: {why}")),

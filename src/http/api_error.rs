@@ -100,7 +100,7 @@ codes! {
     WrongType CONFLICT "wrong_type" "The change does not match the key's type"
     Overflow CONFLICT "overflow" "The sum would not fit into a signed 64-bit number"
     TooManyEntries CONFLICT "too_many_entries"
-        "The set or map would exceed 10000 entries, or about 1 MiB of names and values"
+        "The set or map would exceed 100000 entries, or about 8 MiB of names and values"
     QuorumNotMet SERVICE_UNAVAILABLE "quorum_not_met" "Too few replicas responded"
     DeadlineExceeded GATEWAY_TIMEOUT "deadline_exceeded" "The replicas did not answer in time"
     Overloaded SERVICE_UNAVAILABLE "overloaded"

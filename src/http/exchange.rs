@@ -15,6 +15,7 @@ use actix_web::HttpRequest;
 use actix_web::web::Bytes;
 use futures_util::stream::{Stream, StreamExt, poll_fn, unfold};
 
+use super::import::body_limit;
 use super::upload::Upload;
 use crate::connections::{Activity, TimedStream};
 use crate::limits::{PoolCharge, Traffic, UNCOUNTED_BYTES};
@@ -44,7 +45,7 @@ impl Exchanges {
 
     /// Makes a large body reserve memory, for as long as the result is kept.
     fn meter(&self, request: &mut Request) -> Option<Rc<Upload>> {
-        let limit = self.body_bytes?;
+        let limit = body_limit(request.head(), self.body_bytes?);
         let is_chunked = request.chunked().unwrap_or(false);
         let length = if is_chunked {
             limit

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use actix_web::HttpRequest;
+use actix_web::dev::RequestHead;
 use actix_web::http::Method;
 use actix_web::http::header::CONTENT_TYPE;
 use actix_web::web::Bytes;
@@ -16,15 +17,15 @@ use tokio::time::{Instant, timeout_at};
 use self::line::{Making, NewValue, Step, drop_expired, has_exactly, may_merge, missing, record};
 use super::access::caller_of;
 use super::api_error::{ApiError, Code, excerpt};
-use super::body;
 use super::request_parts::{default_options, idempotency_key, parameters};
+use super::{body, listing};
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Failure, Options, Read, Write, WriteOperation};
 use crate::dynamo::key::Key;
 use crate::dynamo::version::{
     Clock, Condition, OtherValues, State, ValueChange, WriteKind, WriteOp,
 };
-use crate::limits::{IMPORT_AT_ONCE, IMPORT_LINES, Limits};
+use crate::limits::{IMPORT_AT_ONCE, IMPORT_BYTES, IMPORT_LINES, Limits};
 use crate::security::tokens::{Caller, Grant};
 use crate::text::without_mark;
 use crate::wire::export::{Existing, FailedLine, ImportReport, Imported, SEVERAL_VALUES};
@@ -58,9 +59,21 @@ pub(super) struct Import {
 }
 
 /// Whether a request to `/v1/` is an import. A POST with an accidentally empty key is not.
-pub(super) fn is_asked_for(request: &HttpRequest) -> bool {
-    let mut given = parameters(request.query_string()).flatten();
-    request.method() == Method::POST && given.any(|(name, _)| name == b"import")
+pub(super) fn is_asked_for(head: &RequestHead) -> bool {
+    let names_import = || {
+        let mut given = parameters(head.uri.query().unwrap_or_default()).flatten();
+        given.any(|(name, _)| name == b"import")
+    };
+    head.method == Method::POST && head.uri.path() == listing::PATH && names_import()
+}
+
+/// The limit of a request's body, if that of other requests than imports is `usual`.
+pub(super) fn body_limit(head: &RequestHead, usual: usize) -> usize {
+    if is_asked_for(head) {
+        usual.max(IMPORT_BYTES)
+    } else {
+        usual
+    }
 }
 
 impl Import {

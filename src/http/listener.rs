@@ -18,6 +18,7 @@ use actix_web::{Error, ResponseError};
 use super::body::{announces_too_much, too_large};
 use super::correlation::answer_with_id;
 use super::exchange::{Exchanges, serve};
+use super::import::body_limit;
 use super::peer_api::stream::{Upgrade, serve_stream};
 use crate::actors::handles::peer_handle::PeerHandle;
 use crate::connections::{Connections, TimedStream, accept};
@@ -122,10 +123,11 @@ where
 
 /// Answers `Expect: 100-continue`.
 fn may_continue(request: Request, body_bytes: usize) -> Result<Request, Response<BoxBody>> {
-    if !announces_too_much(request.headers(), body_bytes) {
+    let limit = body_limit(request.head(), body_bytes);
+    if !announces_too_much(request.headers(), limit) {
         return Ok(request);
     }
-    let mut refusal = too_large(body_bytes).error_response();
+    let mut refusal = too_large(limit).error_response();
     answer_with_id(request.headers(), refusal.headers_mut());
     Err(refusal.into())
 }

@@ -58,13 +58,14 @@ pub(super) async fn receive(
     payload: Payload,
     limits: &Limits,
 ) -> Result<KeyRequest, ApiError> {
-    let (headers, limit) = (request.headers(), limits.body_bytes());
+    let (headers, head) = (request.headers(), request.head());
+    let limit = import::body_limit(head, limits.body_bytes());
     let body = body::read(headers, payload, limit, limits.body_timeout).await?;
     check_whole(request)?;
+    if import::is_asked_for(head) {
+        return Ok(KeyRequest::Import(Import::parse(request, &body)?));
+    }
     if request.uri().path() == listing::PATH {
-        if import::is_asked_for(request) {
-            return Ok(KeyRequest::Import(Import::parse(request, &body)?));
-        }
         return Ok(KeyRequest::List(listing::parse(request)?));
     }
     let plain = request.uri().path().strip_prefix(plain::PATH);

@@ -2,12 +2,14 @@
 //! costs no allocation.
 
 use std::cell::{Cell, RefCell};
+use std::fmt;
 use std::io::{self, Write};
 
-use slog::{Drain, Level, OwnedKVList, Record, Serializer, o};
+use slog::{Drain, KV, Key, Level, OwnedKVList, Record, Serializer, o};
 use slog_json::Json;
 
-use crate::clock;
+use crate::actors::requests::action_log::FREQUENT;
+use crate::clock::{self, Stamp};
 
 /// The version of the field names.
 const ECS_VERSION: &str = "8.11.0";
@@ -18,6 +20,7 @@ const LINE_BYTES: usize = 512;
 thread_local! {
     static LINE: RefCell<Vec<u8>> = RefCell::new(Vec::with_capacity(LINE_BYTES));
     static FORMAT: Json<LineBuffer> = format();
+    static STAMP: RefCell<(Option<Stamp>, String)> = RefCell::default();
     static IS_BUSY: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -35,13 +38,67 @@ pub(super) fn with_line(
         return true;
     }
     LINE.with_borrow_mut(Vec::clear);
-    let done = FORMAT.with(|format| format.log(record, values)).is_ok();
+    let done = if record.tag() == FREQUENT {
+        LINE.with_borrow_mut(|line| write_frequent(line, record, values).is_ok())
+    } else {
+        FORMAT.with(|format| format.log(record, values)).is_ok()
+    };
     if done {
         LINE.with_borrow_mut(|line| finish(line, tail));
         LINE.with_borrow(|line| take(line));
     }
     IS_BUSY.set(false);
     done
+}
+
+/// Writes what `slog_json` would, in a quarter of the instructions.
+fn write_frequent(line: &mut Vec<u8>, record: &Record<'_>, values: &OwnedKVList) -> slog::Result {
+    let mut fields = PlainFields(line);
+    Head.serialize(record, &mut fields)?;
+    values.serialize(record, &mut fields)?;
+    record.kv().serialize(record, &mut fields)?;
+    line.push(b'}');
+    Ok(())
+}
+
+/// Appends text and unsigned numbers to a JSON object, under names that need no escapes.
+struct PlainFields<'a>(&'a mut Vec<u8>);
+
+impl PlainFields<'_> {
+    fn field(&mut self, name: Key) -> &mut Vec<u8> {
+        let start = if self.0.is_empty() { b"{\"" } else { b",\"" };
+        self.0.extend_from_slice(start);
+        self.0.extend_from_slice(name.as_bytes());
+        self.0.extend_from_slice(b"\":");
+        self.0
+    }
+}
+
+impl Serializer for PlainFields<'_> {
+    fn emit_arguments(&mut self, name: Key, text: &fmt::Arguments<'_>) -> slog::Result {
+        self.emit_str(name, &text.to_string())
+    }
+
+    fn emit_str(&mut self, name: Key, text: &str) -> slog::Result {
+        let out = self.field(name);
+        if text
+            .bytes()
+            .any(|byte| matches!(byte, ..b' ' | b'"' | b'\\'))
+        {
+            return Ok(serde_json::to_writer(out, text).map_err(io::Error::from)?);
+        }
+        out.push(b'"');
+        out.extend_from_slice(text.as_bytes());
+        out.push(b'"');
+        Ok(())
+    }
+
+    fn emit_u64(&mut self, name: Key, number: u64) -> slog::Result {
+        let mut digits = itoa::Buffer::new();
+        self.field(name)
+            .extend_from_slice(digits.format(number).as_bytes());
+        Ok(())
+    }
 }
 
 /// Formats the record without its values, and without the thread's buffers.
@@ -86,9 +143,15 @@ impl Write for LineBuffer {
 /// The first fields of every line.
 struct Head;
 
-impl slog::KV for Head {
+impl KV for Head {
     fn serialize(&self, record: &Record<'_>, out: &mut dyn Serializer) -> slog::Result {
-        out.emit_arguments("@timestamp", &format_args!("{}", clock::stamp()))?;
+        STAMP.with_borrow_mut(|(stamp, text)| {
+            let now = clock::stamp();
+            if stamp.replace(now) != Some(now) {
+                *text = now.to_string();
+            }
+            out.emit_str("@timestamp", text)
+        })?;
         out.emit_str("log.level", level_name(record.level()))?;
         match record.msg().as_str() {
             Some(constant) => out.emit_str("message", constant)?,

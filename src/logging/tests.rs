@@ -76,6 +76,24 @@ fn the_strict_reader_refuses_a_field_that_is_there_twice() {
 }
 
 #[test]
+fn a_frequent_line_has_the_bytes_of_any_other() {
+    let log = Fixture::start(LogLevel::Info);
+    let narrowed = log.log.new(o!("log.logger" => "coordinator"));
+    for name in ["", "plain é", "a\"b", "c\\d", "\n\u{1b}\u{7f}\u{2028}"] {
+        let fields = || slog::kv!("user.name" => name, "event.duration" => u64::MAX);
+        slog::info!(narrowed, #crate::actors::requests::action_log::FREQUENT, "one"; fields());
+        slog::info!(narrowed, "one"; fields());
+    }
+    let lines = log.lines();
+    let after_time = |line: &String| line.split_once('Z').unwrap().1.to_owned();
+    assert_eq!(lines.len(), 10);
+    for [frequent, other] in lines.as_chunks().0 {
+        assert!(Line::parse(frequent).is_ok(), "{frequent}");
+        assert_eq!(after_time(frequent), after_time(other));
+    }
+}
+
+#[test]
 fn a_line_is_one_object_whose_first_fields_are_time_level_and_message() {
     let log = Fixture::start(LogLevel::Info);
     let narrowed = log.log.new(o!("log.logger" => "store"));

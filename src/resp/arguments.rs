@@ -178,7 +178,7 @@ impl From<CommandError> for RespReply {
             CommandError::NoNumber => NO_INTEGER,
             CommandError::Overflow => fixed("ERR increment or decrement would overflow"),
             CommandError::TooLarge => fixed(
-                "ERR value too large: a string has at most 1 MiB, a hash or a set 10000 entries and 1 MiB as JSON",
+                "ERR value too large: a string has at most 1 MiB, a hash or a set 100000 entries and 8 MiB as JSON",
             ),
             CommandError::TooMuchReturned => fixed(
                 "ERR not applied: earlier commands on this key have returned over 16 MiB in total",

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::arguments::is;
 use super::collection::ReplyCollection;
 use super::table::RespCommand;
-use crate::limits::{MAX_REPLY_VALUES, VALUE_BYTES};
+use crate::limits::{ENTRIES_BYTES, MAX_REPLY_BYTES, VALUE_BYTES};
 use crate::security::tokens::{Caller, Grant};
 
 /// Commands that run in order, in one database and for one caller.
@@ -20,8 +20,8 @@ pub(super) struct CommandBatch {
     pub(super) collection: Option<Rc<ReplyCollection>>,
     /// The memory that their arguments take.
     bytes: usize,
-    /// How many of them get the whole value of their key from the store.
-    values: usize,
+    /// The most bytes that the store may return to them.
+    returned: usize,
 }
 
 impl CommandBatch {
@@ -32,14 +32,18 @@ impl CommandBatch {
         command: &RespCommand,
         args: Vec<Bytes>,
     ) -> Self {
-        let gets_value = command.grant == Some(Grant::Read)
-            || command.name.starts_with("get")
-            || command.name == "set" && args.iter().skip(3).any(|option| is(option, "get"));
+        let returned = match command.name {
+            "hgetall" | "hkeys" | "hvals" | "hscan" | "hrandfield" | "smembers" | "sscan"
+            | "srandmember" => ENTRIES_BYTES,
+            "set" if args.iter().skip(3).any(|option| is(option, "get")) => VALUE_BYTES,
+            name if command.grant == Some(Grant::Read) || name.starts_with("get") => VALUE_BYTES,
+            _ => 0,
+        };
         Self {
             database,
             caller,
             bytes: args.iter().map(|arg| size_of::<Bytes>() + arg.len()).sum(),
-            values: gets_value.into(),
+            returned,
             commands: vec![args],
             collection: None,
         }
@@ -58,12 +62,12 @@ impl CommandBatch {
     pub(super) fn can_join(&self, next: &Self) -> bool {
         self.is_like(next)
             && self.bytes + next.bytes <= VALUE_BYTES
-            && self.values + next.values.max(1) <= MAX_REPLY_VALUES
+            && self.returned + next.returned.max(VALUE_BYTES) <= MAX_REPLY_BYTES
     }
 
     pub(super) fn join(&mut self, next: Self) {
         self.commands.extend(next.commands);
         self.bytes += next.bytes;
-        self.values += next.values;
+        self.returned += next.returned;
     }
 }

@@ -15,8 +15,7 @@ use crate::actors::requests::request::{Applied, Failure, Options, Read, Write};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
 use crate::dynamo::version::{CommandError, KeyCommand, Returned, Wanted};
 use crate::limits::{
-    MAX_REPLY_BYTES, MAX_REPLY_VALUES, MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES,
-    UNCOUNTED_BYTES,
+    MAX_REPLY_BYTES, MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES,
 };
 use crate::script::{content, write_of};
 use crate::security::tokens::{Caller, Grant};
@@ -40,7 +39,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 #[derive(Clone)]
 pub struct Database {
     /// The node's actors.
-    pub node: NodeHandle,
+    pub node: Rc<NodeHandle>,
     /// The number of the database.
     pub number: u8,
     /// The client, if the node has tokens.
@@ -133,7 +132,7 @@ impl Database {
         drop(found);
         let results = reads.iter().enumerate().map(|(at, read)| {
             // A transaction may read one large value many thousand times.
-            if bytes > MAX_REPLY_BYTES && at >= MAX_REPLY_VALUES {
+            if bytes > MAX_REPLY_BYTES {
                 return Returned::Refused(CommandError::TooMuchReturned);
             }
             let returned = Returned::Content(if let KeyCommand::ReadEntries(names) = read {
@@ -276,7 +275,7 @@ mod tests {
     #[actix::test]
     async fn a_large_answer_is_refused_for_now_only_under_critical_pressure() {
         let database = Database {
-            node: node_handle(&Stage::new(&["a"], None)),
+            node: node_handle(&Stage::new(&["a"], None)).into(),
             number: 0,
             caller: None,
             trace: TraceId::given_or_new(None),

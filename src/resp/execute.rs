@@ -102,19 +102,7 @@ impl Database {
             let commands = queue.iter().map(|(_, one)| one.command.clone());
             (self.run(&key, commands.collect()).await, queue)
         };
-        // Nearly every call has one key, and then needs no set of futures.
-        let is_one = queues.len() <= 1;
-        let queues = stream::iter(std::mem::take(queues));
-        let done = if is_one {
-            queues.then(run).left_stream()
-        } else {
-            queues
-                .map(run)
-                .buffer_unordered(KEYS_AT_ONCE)
-                .right_stream()
-        };
-        let mut done = std::pin::pin!(done);
-        while let Some((outcome, queue)) = done.next().await {
+        let mut fill = |(outcome, queue): (Parsed<Vec<Returned>>, Vec<(usize, Translated)>)| {
             let mut results = outcome.map(Vec::into_iter);
             for (place, translated) in queue {
                 let returned = match &mut results {
@@ -126,6 +114,16 @@ impl Database {
                     *reply = returned.and_then(answer).unwrap_or_else(|error| error);
                 }
             }
+        };
+        // Nearly every call has one key, and then needs no set of futures.
+        if queues.len() > 1 {
+            let running = stream::iter(std::mem::take(queues)).map(run);
+            let mut running = running.buffer_unordered(KEYS_AT_ONCE);
+            while let Some(done) = running.next().await {
+                fill(done);
+            }
+        } else if let Some(only) = queues.pop_first() {
+            fill(run(only).await);
         }
     }
 

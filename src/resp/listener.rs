@@ -32,7 +32,7 @@ pub fn listen(
 ) -> io::Result<ServerBuilder> {
     let (server, stopping) = (Arc::new(server), builder.graceful_shutdown_signal());
     builder.listen("redis", socket, move || {
-        let run = runner(open(), server.counts.clone());
+        let run = runner(Rc::new(open()), server.counts.clone());
         let (server, stopping) = (server.clone(), stopping.clone());
         fn_service(move |stream: TcpStream| {
             let (server, stopping) = (server.clone(), stopping.clone());
@@ -78,7 +78,7 @@ async fn serve(
 }
 
 /// Runs batches on the node, and counts their commands.
-fn runner(node: NodeHandle, counts: Arc<RedisCounts>) -> RunBatch {
+fn runner(node: Rc<NodeHandle>, counts: Arc<RedisCounts>) -> RunBatch {
     Rc::new(move |batch: CommandBatch| {
         let database = Database {
             node: node.clone(),

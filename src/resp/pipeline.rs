@@ -7,12 +7,13 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use fnv::FnvHashMap;
 use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -77,8 +78,9 @@ pub(super) struct CommandPipeline {
     /// The number of the first unanswered command.
     first: usize,
     bytes: usize,
-    /// The keys that are in use, with the commands that wait for each.
-    keys: HashMap<DatabaseKey, VecDeque<(usize, CommandBatch)>>,
+    /// The keys that are in use, with the commands that wait for each. They are too few for a client
+    /// to gain anything by collisions.
+    keys: FnvHashMap<DatabaseKey, VecDeque<(usize, CommandBatch)>>,
     /// Those among them whose commands wait until answers have left.
     paused: Vec<DatabaseKey>,
     exclusive: Option<Exclusive>,
@@ -92,7 +94,7 @@ impl CommandPipeline {
             unanswered: VecDeque::new(),
             first: 0,
             bytes: 0,
-            keys: HashMap::new(),
+            keys: FnvHashMap::default(),
             paused: Vec::new(),
             exclusive: None,
             running: FuturesUnordered::new(),

@@ -260,8 +260,9 @@ fn nginx_has_the_limits_of_the_nodes() {
     let conf = std::fs::read_to_string(lb("nginx.conf")).unwrap();
     let seconds = |of: Duration| format!("{}s", of.as_secs());
     let body = limits.body_bytes().to_string();
+    let longest = [body.clone(), quorate::limits::IMPORT_BYTES.to_string()];
+    assert_eq!(directives(&conf, "client_max_body_size"), longest);
     let rows = [
-        ("client_max_body_size", body.clone()),
         ("client_body_buffer_size", body),
         ("client_header_timeout", seconds(limits.head_timeout)),
         ("client_body_timeout", seconds(limits.body_timeout)),

@@ -9,6 +9,7 @@
 )]
 
 mod contention;
+mod largest;
 mod memory;
 mod pressure;
 mod replacements;

@@ -23,6 +23,9 @@ const BASE: i64 = -3;
 /// How many amounts a key has. Their sums fit into 64 bits.
 pub const AMOUNTS: usize = 39;
 
+/// A client may append any number of these to the name of a member or a field, to make its key large.
+pub const PADDING: &str = "~";
+
 /// What makes a write unique within its key.
 pub struct WriteMark {
     pub name: String,
@@ -143,7 +146,7 @@ pub fn names<'a>(
                 for (field, shown) in &fields {
                     let others = conflicts.get(field).and_then(Value::as_array);
                     for value in others.into_iter().flatten().chain([shown]) {
-                        unite(&mut parts, in_field(field, value));
+                        unite(&mut parts, in_field(field.trim_end_matches(PADDING), value));
                     }
                 }
                 parts
@@ -179,9 +182,10 @@ fn in_field(field: &str, value: &Value) -> Vec<String> {
 }
 
 fn plain_text(value: &Value) -> String {
-    value
-        .as_str()
-        .map_or_else(|| value.to_string(), str::to_owned)
+    value.as_str().map_or_else(
+        || value.to_string(),
+        |text| text.trim_end_matches(PADDING).to_owned(),
+    )
 }
 
 #[cfg(test)]

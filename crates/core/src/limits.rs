@@ -1,6 +1,6 @@
 //! The limits that formats and scripts enforce. A node's other limits build on them.
 
-/// Longest value: its JSON, its bytes, or the JSON of a set or a map.
+/// Longest value: its JSON, or its bytes.
 pub const VALUE_BYTES: usize = 1024 * 1024;
 
 /// The longest media type. Proxies and clients limit the size of an answer's headers.

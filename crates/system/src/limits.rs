@@ -38,7 +38,16 @@ pub const SIBLINGS_MAX: usize = 100;
 pub const SIBLINGS_BYTES: usize = 4 * VALUE_BYTES;
 
 /// The most members of a set, or fields of a map, after a change that adds some. Merges are exempt.
-pub const ENTRIES_MAX: usize = 10_000;
+pub const ENTRIES_MAX: usize = 100_000;
+
+/// The limit on their size as JSON.
+pub const ENTRIES_BYTES: usize = 8 * VALUE_BYTES;
+
+/// Both limits while a member of an earlier release handles the whole record for each change.
+pub const EARLIER_ENTRIES: (usize, usize) = (10_000, VALUE_BYTES);
+
+/// The longest body of an import. It holds the line of the largest set or map.
+pub const IMPORT_BYTES: usize = ENTRIES_BYTES + VALUE_BYTES;
 
 /// The longest lifetime in seconds: a hundred years.
 pub const LONGEST_TTL: u64 = 36_525 * 86_400;
@@ -104,9 +113,6 @@ pub const MAX_BATCH_OPS: usize = 256;
 
 /// A batch is full at this size.
 pub const MAX_BATCH_BYTES: usize = 1024 * 1024;
-
-/// This many of the longest values fit into such a reply.
-pub const MAX_REPLY_VALUES: usize = MAX_REPLY_BYTES / VALUE_BYTES;
 
 /// Operations of one kind that may wait for one peer on one worker; beyond it they are refused.
 pub const MAX_PEER_QUEUE: usize = 2048;

@@ -17,6 +17,9 @@ use crate::wire::trace::TraceId;
 /// The names of operations in log lines.
 pub const ACTIONS: [&str; 5] = ["set", "update", "delete", "get", "list"];
 
+/// The tag of lines that are formatted by a faster way. Their values are only text and `u64`.
+pub const FREQUENT: &str = "frequent";
+
 /// A duration in the unit of log lines.
 #[must_use]
 pub fn nanos(duration: Duration) -> u64 {
@@ -47,6 +50,13 @@ impl KeyNames {
             Self::Hashed => format!("{:016x}", key.hash().as_u64()),
         }
     }
+}
+
+fn hex_digits(number: u64) -> [u8; 16] {
+    std::array::from_fn(|place| match ((number >> (60 - 4 * place)) & 15) as u8 {
+        digit @ ..10 => b'0' + digit,
+        digit => b'a' + digit - 10,
+    })
 }
 
 /// A key as text, with escapes if it is not UTF-8.
@@ -196,7 +206,7 @@ impl LoggedOperation {
             end,
             took,
         };
-        info!(self.log, "client operation"; fields);
+        info!(self.log, #FREQUENT, "client operation"; fields);
     }
 }
 
@@ -233,20 +243,24 @@ impl slog::KV for OperationFields<'_> {
             out.emit_str("user.name", user)?;
         }
         out.emit_str("quorate.result", end.result)?;
-        out.emit_arguments("quorate.key.hash", &format_args!("{:016x}", hash.as_u64()))?;
+        let digits = hex_digits(hash.as_u64());
+        out.emit_str(
+            "quorate.key.hash",
+            str::from_utf8(&digits).unwrap_or_default(),
+        )?;
         if action.keys == KeyNames::Shown {
             out.emit_str("quorate.key.name", &name(&action.key))?;
         }
-        out.emit_u16("quorate.partition", hash.partition().number())?;
+        out.emit_u64("quorate.partition", hash.partition().number().into())?;
         if let Some(siblings) = end.siblings {
-            out.emit_usize("quorate.siblings", siblings)?;
+            out.emit_u64("quorate.siblings", siblings as u64)?;
         }
         if let Some(acks) = end.acks {
-            out.emit_usize("quorate.acks.home", acks.home)?;
+            out.emit_u64("quorate.acks.home", acks.home as u64)?;
             if let Some(incoming) = acks.incoming {
-                out.emit_usize("quorate.acks.incoming", incoming)?;
+                out.emit_u64("quorate.acks.incoming", incoming as u64)?;
             }
-            out.emit_usize("quorate.acks.hinted", acks.hinted)?;
+            out.emit_u64("quorate.acks.hinted", acks.hinted as u64)?;
         }
         Ok(())
     }
@@ -267,6 +281,8 @@ mod tests {
         ];
         for (names, key, shown) in rows {
             assert_eq!(names.show(&key), shown);
+            let hashed = KeyNames::Hashed.show(&key);
+            assert_eq!(hex_digits(key.hash().as_u64()), hashed.as_bytes());
         }
     }
 }

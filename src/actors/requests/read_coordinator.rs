@@ -33,7 +33,7 @@ const REPAIR_TIME: Duration = Duration::from_secs(4);
 
 /// Owns one client's read, or the read before a write.
 pub struct ReadCoordinator {
-    machine: ReadMachine,
+    machine: Box<ReadMachine>,
     node: RequestKnowledge,
     key: Key,
     wanted: Wanted,
@@ -115,7 +115,7 @@ impl ReadCoordinator {
             deadline: node.since_start(deadline),
         };
         Self {
-            machine: ReadMachine::start(settings, &node, &mut commands),
+            machine: Box::new(ReadMachine::start(settings, &node, &mut commands)),
             log: node.router.request_log(&read.options),
             node,
             key: read.key,

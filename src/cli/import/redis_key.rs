@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::clock::Stamp;
 use crate::dynamo::version::ValueType;
-use crate::limits::{ENTRIES_MAX, VALUE_BYTES};
+use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, VALUE_BYTES};
 use crate::script::text::{stored_field, stored_name};
 use crate::wire::export::KeyName;
 use crate::wire::value::write_all;
@@ -62,7 +62,7 @@ impl CopiedValue {
         match self {
             Self::String(text) => text.len() <= VALUE_BYTES,
             Self::Entries { entries, bytes, .. } => {
-                entries.len() <= ENTRIES_MAX && *bytes <= VALUE_BYTES
+                entries.len() <= ENTRIES_MAX && *bytes <= ENTRIES_BYTES
             }
         }
     }

@@ -300,9 +300,9 @@ impl RedisSource {
     fn too_large(&self, key: &SourceKey) {
         let reason = match key.of {
             None => "strings over 1 MiB".to_owned(),
-            Some(ValueType::Map) => format!("hashes over 1 MiB or {ENTRIES_MAX} fields"),
+            Some(ValueType::Map) => format!("hashes over 8 MiB or {ENTRIES_MAX} fields"),
             Some(ValueType::Set | ValueType::Counter) => {
-                format!("sets over 1 MiB or {ENTRIES_MAX} members")
+                format!("sets over 8 MiB or {ENTRIES_MAX} members")
             }
         };
         self.leave_out(reason, &key.name);

@@ -128,13 +128,14 @@ fn an_import_counts_what_it_leaves_out() {
         Cluster::start(1),
     );
     let mut source = RedisConnection::to(&redis.address);
-    let (half, members) = ("x".repeat(600_000), (0..10_001).map(|n| n.to_string()));
+    let (half, members) = ("x".repeat(600_000), (0..100_001).map(|n| n.to_string()));
     let (key, members) = ("k".repeat(1016), members.collect::<Vec<_>>().join(" "));
+    let heavy = half.repeat(7);
     run(
         &mut source,
         &format!(
             "SET kept 1|RPUSH l1 a|RPUSH l2 a|ZADD z 1 a|XADD x * a b|SET {key} 1|SET long {half}{half}|\
-         HSET heavy a {half} b {half}|SADD wide {members}|SADD full {members}|SREM full 0|\
+         HSET heavy a {heavy} b {heavy}|SADD wide {members}|SADD full {members}|SREM full 0|\
          SET far 1 PXAT 9000000000000000|SELECT 17|MSET a 1 b 1"
         ),
     );
@@ -151,8 +152,8 @@ fn an_import_counts_what_it_leaves_out() {
         "1 skipped: of type stream",
         "1 skipped: keys over 1015 bytes",
         "1 skipped: strings over 1 MiB",
-        "1 skipped: hashes over 1 MiB",
-        "1 skipped: sets over 1 MiB or 10000 members, such as \"wide\"",
+        "1 skipped: hashes over 8 MiB",
+        "1 skipped: sets over 8 MiB or 100000 members, such as \"wide\"",
         "2 skipped: in a database above 15",
         "lifetimes of 100 years or more were shortened",
     ] {

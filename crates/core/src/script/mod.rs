@@ -132,7 +132,7 @@ impl Script<'_> {
             KeyCommand::Splice(offset, bytes) => self.splice(*offset, bytes)?,
             KeyCommand::Add(field, amount) => self.add(field.as_ref(), *amount)?,
             KeyCommand::AddDecimal(field, amount) => {
-                let before = self.number_text(field.as_ref())?;
+                let (before, _) = self.number_text(field.as_ref())?;
                 decimal(&before).ok_or(CommandError::NoNumber)?;
                 let sum = Bytes::from(decimal_sum(&before, amount).ok_or(CommandError::Overflow)?);
                 self.replace(field.as_ref(), sum.clone())?;
@@ -272,13 +272,22 @@ impl Script<'_> {
         Ok(count(text.len()))
     }
 
-    /// The text of the string or the field; 0 if there is none.
-    fn number_text(&self, field: Option<&Bytes>) -> Outcome<Bytes> {
-        let text = match field {
-            None => string(self.content().as_ref())?,
-            Some(name) => self.field(name)?.as_ref().map(string_of),
+    /// The text of the string or the field, which is 0 if there is none, and whether it is stored as
+    /// just that text.
+    fn number_text(&self, field: Option<&Bytes>) -> Outcome<(Bytes, bool)> {
+        let (text, json) = if let Some(name) = field {
+            let json = self.field(name)?;
+            (json.as_ref().map(string_of), json)
+        } else {
+            let content = self.content();
+            let text = string(content.as_ref())?;
+            match content.map(|content| content.value) {
+                Some(HeldValue::Plain(json, None)) => (text, Some(json)),
+                Some(_) | None => (text, None),
+            }
         };
-        Ok(text.unwrap_or(Bytes::from_static(b"0")))
+        let is_bare = text == json;
+        Ok((text.unwrap_or(Bytes::from_static(b"0")), is_bare))
     }
 
     fn field(&self, name: &Bytes) -> Outcome<Option<Bytes>> {
@@ -307,22 +316,11 @@ impl Script<'_> {
     }
 
     fn add(&mut self, field: Option<&Bytes>, amount: i64) -> Outcome<i64> {
-        let text = self.number_text(field)?;
+        let (text, is_bare) = self.number_text(field)?;
         let before = whole_number(&text).ok_or(CommandError::NoNumber)?;
         let sum = before.checked_add(amount).ok_or(CommandError::Overflow)?;
-        let stored = match (field, self.content().filter(|_| field.is_none())) {
-            (Some(name), _) => self.field(name)?,
-            (
-                None,
-                Some(KeyContent {
-                    value: HeldValue::Plain(stored, media),
-                    ..
-                }),
-            ) => Some(media.map_or(stored, |_| Bytes::new())),
-            (None, _) => None,
-        };
         // A number that REST has written in quotes or as bytes is no base for additions.
-        if stored.is_some_and(|stored| stored != text) {
+        if !is_bare {
             self.replace(field, text)?;
         }
         let of = field.map_or(ValueType::Counter, |_| ValueType::Map);

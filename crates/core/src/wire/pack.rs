@@ -182,8 +182,19 @@ impl<'a> Unpacker<'a> {
         Ok(None)
     }
 
+    /// Most numbers are tiny, or random and so of full length.
+    #[inline]
     pub(super) fn number(&mut self) -> Result<u64, Malformed> {
-        read_int(&mut self.0).or(Err(Malformed))
+        let (number, rest) = match *self.0 {
+            [tiny @ ..0x80, ref rest @ ..] => (tiny.into(), rest),
+            [0xcf, ref rest @ ..] => {
+                let (bytes, rest) = rest.split_first_chunk().ok_or(Malformed)?;
+                (u64::from_be_bytes(*bytes), rest)
+            }
+            _ => return read_int(&mut self.0).or(Err(Malformed)),
+        };
+        self.0 = rest;
+        Ok(number)
     }
 
     pub(super) fn flag(&mut self) -> Result<bool, Malformed> {
@@ -209,7 +220,12 @@ impl<'a> Unpacker<'a> {
     /// Reads a string without checking its encoding.
     #[inline]
     pub(super) fn text(&mut self) -> Result<&'a [u8], Malformed> {
-        let length = read_str_len(&mut self.0).or(Err(Malformed))?;
+        let length = if let [short @ 0xa0..0xc0, ref rest @ ..] = *self.0 {
+            self.0 = rest;
+            u32::from(short & 0x1f)
+        } else {
+            read_str_len(&mut self.0).or(Err(Malformed))?
+        };
         self.0.split_off(..length as usize).ok_or(Malformed)
     }
 

@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::io::Write as _;
 
 /// Longest id.
 pub const MAX_TRACE_BYTES: usize = 64;
@@ -46,11 +45,11 @@ impl TraceId {
 impl From<u64> for TraceId {
     fn from(number: u64) -> Self {
         let mut text = [0; MAX_TRACE_BYTES];
-        let mut rest = &mut text[..];
+        let mut digits = itoa::Buffer::new();
+        let digits = digits.format(number).as_bytes();
         // A number has at most 20 digits.
-        write!(rest, "{number}").unwrap_or_default();
-        let left = rest.len();
-        let length = u8::try_from(MAX_TRACE_BYTES - left).unwrap_or(0);
+        text.split_at_mut(digits.len()).0.copy_from_slice(digits);
+        let length = u8::try_from(digits.len()).unwrap_or(0);
         Self { text, length }
     }
 }

@@ -2,11 +2,14 @@
 //!
 //! A Redis client has no clock and no strict mode. So each change is sent in a MULTI block with
 //! reads of its key: the one before it shows what a removal has seen, and the one after it the result.
+//! Every second set or map is large. A change that removes nothing does not read it, so that only
+//! the change travels.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io;
 
+use quorate_check::changes::PADDING;
 use quorate_check::history::{ClientAction, ClientOutcome, Operation};
 use quorate_core::dynamo::version::{Edit, SlotEdit, ValueType};
 use serde_json::value::{RawValue, to_raw_value};
@@ -21,6 +24,9 @@ use crate::harness::node::redis_beside;
 
 /// The records of database 0 begin with this.
 pub(super) const PREFIX: &str = "redis/0/";
+
+/// The padding of a name in a large key. Three such entries are stored in rows.
+const PADDING_BYTES: usize = 1500;
 
 /// A command with its arguments.
 type Words = Vec<String>;
@@ -98,11 +104,17 @@ impl RedisCaller {
         let of = type_of(&operation.key)?;
         (operation.redis, operation.strict) = (true, false);
         let removes = operation.op == ClientAction::Delete || !operation.removes.is_empty();
-        let commands = commands(&operation, of, edit, removes);
+        let mut commands = commands(&operation, of, edit, removes);
+        let is_brief = is_large(&operation.key) && edit.is_some() && !removes;
+        commands.truncate(commands.len() - usize::from(is_brief));
         recorder.borrow_mut().begins(&mut operation);
         let results = self.ask(&operation.endpoint, commands).await;
         let mut recorder = recorder.borrow_mut();
         let answer = match results {
+            Ok(_) if is_brief => ObservedAnswer {
+                values: None,
+                ..observed(of, None)
+            },
             Ok(results) => {
                 if removes {
                     let before = observed(of, results.first());
@@ -148,6 +160,10 @@ pub(super) fn type_of(key: &str) -> Option<ValueType> {
     types.into_iter().cycle().nth(number.parse().ok()?)
 }
 
+fn is_large(key: &str) -> bool {
+    key.ends_with(['0', '2', '4', '6', '8']) && type_of(key) != Some(ValueType::Counter)
+}
+
 /// The commands of an operation. The last one shows the key's value.
 fn commands(
     operation: &Operation,
@@ -170,7 +186,8 @@ fn commands(
         commands.push(command("DEL", &[]));
     }
     for (name, step) in edit.iter().flat_map(|edit| &edit.steps) {
-        let name = &*String::from_utf8_lossy(name);
+        let padding = PADDING.repeat(PADDING_BYTES * usize::from(is_large(&operation.key)));
+        let name = &*format!("{}{padding}", String::from_utf8_lossy(name));
         commands.push(match (of, step) {
             (ValueType::Counter, SlotEdit::Add(amount)) => {
                 return vec![command("INCRBY", &[&amount.to_string()])];

@@ -17,6 +17,10 @@ use tokio::time::Instant;
 /// The sizes that mimalloc 3 keeps in its medium and large pages.
 const MEDIUM_BYTES: RangeInclusive<usize> = 10 * 1024 + 1..=512 * 1024;
 
+/// The alignment that `malloc` gives every block of at least this size. Asking for it costs as much as
+/// the allocation itself.
+const MALLOC_ALIGN: usize = 16;
+
 /// glibc blocks other threads while it searches for free pages. So a pause follows each search, this
 /// many times as long.
 const TRIM_PAUSE: u32 = 9;
@@ -35,6 +39,8 @@ unsafe impl GlobalAlloc for SizedAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if is_medium(layout.size()) {
             unsafe { System.alloc(layout) }
+        } else if layout.align() <= MALLOC_ALIGN.min(layout.size()) {
+            unsafe { libmimalloc_sys::mi_malloc(layout.size()).cast() }
         } else {
             unsafe { MiMalloc.alloc(layout) }
         }
@@ -101,6 +107,18 @@ mod tests {
     use std::slice::from_raw_parts_mut;
 
     use super::*;
+
+    #[test]
+    fn small_blocks_are_aligned() {
+        for (size, align) in (1..=1100).flat_map(|size| [8, 16, 32].map(|align| (size, align))) {
+            let layout = Layout::from_size_align(size, align).unwrap();
+            // SAFETY: each block is freed once, with its layout.
+            for block in [(); 4].map(|()| unsafe { SizedAllocator.alloc(layout) }) {
+                assert_eq!(block.addr() % align, 0, "{layout:?}");
+                unsafe { SizedAllocator.dealloc(block, layout) };
+            }
+        }
+    }
 
     #[test]
     fn a_block_keeps_its_bytes_and_its_alignment_between_any_two_sizes() {

@@ -11,7 +11,7 @@ use crate::dynamo::version::{
     Actor, Body, Bounds, Circumstances, Clock, Condition, DecideRequest, KeyCommand, Reason,
     Refused, Returned, State, ValueChange, WriteKind, WriteOp, known,
 };
-use crate::limits::{ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX, VALUE_BYTES};
+use crate::limits::{EARLIER_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX};
 use crate::script::Script;
 use crate::wire::state::encode_state;
 
@@ -190,9 +190,14 @@ impl GroupCommit<'_> {
             return Err(Fault::NotReady);
         }
         let level = self.view.level();
+        let (entries, entry_bytes) = if level >= Level::Lifetimes {
+            (ENTRIES_MAX, ENTRIES_BYTES)
+        } else {
+            EARLIER_ENTRIES
+        };
         Ok(Bounds {
-            entries: ENTRIES_MAX,
-            entry_bytes: VALUE_BYTES,
+            entries,
+            entry_bytes,
             written: if level >= Level::Operations {
                 now.unwrap_or_else(|| time.estimate())
             } else {

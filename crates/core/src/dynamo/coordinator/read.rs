@@ -344,7 +344,7 @@ impl<K: Knowledge> ReadStep<'_, K> {
     }
 
     fn answer_with_replies(&mut self) {
-        let read = &*self.read;
+        let read = &mut *self.read;
         if read.set == OwnerSet::Incoming {
             self.out.push(ReadCommand::NoteIncoming);
         }
@@ -352,7 +352,11 @@ impl<K: Knowledge> ReadStep<'_, K> {
         let is_settled = matches!(settings.purpose, ReadPurpose::Write { .. })
             && acks.home >= settings.write_quorum
             && read.is_agreed();
-        let state = read.quorum.merged();
+        let state = if read.open == 0 && !read.quorum.differs() {
+            read.quorum.take_merged()
+        } else {
+            read.quorum.merged()
+        };
         self.answer(Ok(ReadAnswer {
             state,
             acks,

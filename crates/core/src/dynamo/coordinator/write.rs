@@ -56,21 +56,21 @@ pub struct WriteSettings {
 /// The coordinator of one write.
 #[derive(Debug)]
 pub struct WriteMachine {
-    progress: WriteProgress,
+    progress: Box<WriteProgress>,
     phase: WritePhase,
 }
 
 #[derive(Debug)]
 enum WritePhase {
     /// With the result of the read, if that came first.
-    Timing(Option<ReadAnswer>),
+    Timing(Option<Box<ReadAnswer>>),
     /// With the number of missing replies.
     Comparing(usize),
     /// With the remaining candidates, if an owner has failed to decide.
-    Reading(Option<Deciders>),
-    Deciding(Deciding),
-    Replicating(Replication),
-    Draining(Replication),
+    Reading(Option<Box<Deciders>>),
+    Deciding(Box<Deciding>),
+    Replicating(Box<Replication>),
+    Draining(Box<Replication>),
     Done,
 }
 
@@ -106,7 +106,7 @@ impl WriteMachine {
         node: &impl Knowledge,
         out: &mut Vec<WriteCommand>,
     ) -> Self {
-        let mut progress = WriteProgress {
+        let mut progress = Box::new(WriteProgress {
             operation: operation.with_clock_as_condition(),
             settings,
             view: node.view(),
@@ -115,7 +115,7 @@ impl WriteMachine {
             comparison: None,
             doubt: None,
             counted_from: None,
-        };
+        });
         let write = &mut progress;
         let phase = WriteStep { write, node, out }.begin();
         Self { progress, phase }
@@ -142,9 +142,11 @@ impl WriteMachine {
                 step.fail(Failure::TimeUnknown)
             }
             (Timing(None), WriteEvent::TimeAwaited) => step.begin(),
-            (Timing(Some(found)), WriteEvent::TimeAwaited) => step.after_read(found, None),
+            (Timing(Some(found)), WriteEvent::TimeAwaited) => step.after_read(*found, None),
             (Comparing(missing), event) => step.while_comparing(missing, event),
-            (Reading(left), WriteEvent::Read(Ok(found))) => step.after_read(found, left),
+            (Reading(left), WriteEvent::Read(Ok(found))) => {
+                step.after_read(found, left.map(|it| *it))
+            }
             (Reading(_), WriteEvent::Read(Err(failure))) => step.fail(failure),
             (Timing(_) | Reading(_), WriteEvent::Deadline) => {
                 step.fail(Failure::DeadlineExceeded(Applied::No))
@@ -185,7 +187,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
 
     fn await_time(&mut self, found: Option<ReadAnswer>) -> WritePhase {
         self.out.push(WriteCommand::AwaitTime);
-        WritePhase::Timing(found)
+        WritePhase::Timing(found.map(Box::new))
     }
 
     fn read(&mut self, candidates: Option<Deciders>) -> WritePhase {
@@ -199,7 +201,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             needs_owner,
             takes_excerpt,
         });
-        WritePhase::Reading(candidates)
+        WritePhase::Reading(candidates.map(Box::new))
     }
 
     fn after_read(&mut self, found: ReadAnswer, candidates: Option<Deciders>) -> WritePhase {

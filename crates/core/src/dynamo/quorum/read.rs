@@ -23,8 +23,8 @@ pub struct ReadQuorum {
     read: Count,
     /// If the incoming owners are read: the previous owners, which confirm the ring.
     before: Option<Count>,
-    /// The replies of the owners that are read.
-    replies: Vec<(NodeId, State)>,
+    /// The owners that are read and have replied, and whether each has all of the merged state.
+    replies: Vec<(NodeId, bool)>,
     /// How many previous owners have confirmed the ring themselves.
     confirmed: usize,
     /// Replies of fallbacks.
@@ -181,9 +181,9 @@ impl ReadQuorum {
         self.confirmed += usize::from(counts && is_before);
         match outcome {
             Ok(state) => {
-                self.merge(&state);
+                let is_current = self.merge(state);
                 if is_read {
-                    self.replies.push((node.clone(), state));
+                    self.replies.push((node.clone(), is_current));
                 }
             }
             Err(_) if confirms => {}
@@ -197,7 +197,7 @@ impl ReadQuorum {
         self.count(owner, outcome.is_ok());
         match outcome {
             Ok(state) => {
-                self.merge(&state);
+                self.merge(state);
                 let stands_in = self.counts().any(|count| count.has(owner));
                 self.hinted += usize::from(stands_in);
             }
@@ -221,19 +221,31 @@ impl ReadQuorum {
         }
     }
 
-    fn merge(&mut self, state: &State) {
-        match &mut self.merged {
-            None => self.merged = Some(state.clone()),
-            Some(merged) if is_current(state, merged) => {}
+    /// Returns whether the state has all that the others had.
+    fn merge(&mut self, state: State) -> bool {
+        let (merged, has_all) = match &self.merged {
+            None => (state, true),
+            Some(merged) if is_current(&state, merged) => return true,
             // Excerpts do not merge, but one that knows all writes of another needs nothing of it.
             Some(merged) if merged.is_excerpt() || state.is_excerpt() => {
-                if state.context.covers_all(&merged.context) {
-                    *merged = state.clone();
+                if !state.context.covers_all(&merged.context) {
+                    self.is_torn |= !merged.context.covers_all(&state.context);
+                    return false;
                 }
-                self.is_torn |= !merged.context.covers_all(&state.context);
+                (state, true)
             }
-            Some(merged) => *merged = sync(merged, state),
-        }
+            Some(merged) => {
+                let both = sync(merged, &state);
+                if both == *merged {
+                    return false;
+                }
+                let has_all = both == state;
+                (both, has_all)
+            }
+        };
+        self.replies.iter_mut().for_each(|reply| reply.1 = false);
+        self.merged = Some(merged);
+        has_all
     }
 
     /// Whether the quorum is met, out of reach, or open.
@@ -263,6 +275,11 @@ impl ReadQuorum {
     #[must_use]
     pub fn merged(&self) -> State {
         self.merged.clone().unwrap_or_default()
+    }
+
+    /// The same without a copy, after the last outcome and if no owner [differs](Self::differs).
+    pub fn take_merged(&mut self) -> State {
+        self.merged.take().unwrap_or_default()
     }
 
     /// The replicas that have answered so far. When the incoming owners are read, a previous owner
@@ -296,8 +313,7 @@ impl ReadQuorum {
     /// Whether an owner has replied with less than the merged state.
     #[must_use]
     pub fn differs(&self) -> bool {
-        let is_behind = |state| !self.merged.iter().any(|merged| is_current(state, merged));
-        self.replies.iter().any(|(_, state)| is_behind(state))
+        self.replies.iter().any(|(_, is_current)| !is_current)
     }
 
     /// Whether only whole states can give the result.
@@ -309,9 +325,13 @@ impl ReadQuorum {
     /// If the merged state is an excerpt: an owner that has replied with it.
     #[must_use]
     pub fn holder(&self) -> Option<&NodeId> {
-        let merged = self.merged.as_ref().filter(|it| it.is_excerpt())?;
-        let holds = |(_, state): &&(NodeId, State)| is_current(state, merged);
-        self.replies.iter().find(holds).map(|(node, _)| node)
+        self.merged.as_ref().filter(|it| it.is_excerpt())?;
+        self.holders().next()
+    }
+
+    fn holders(&self) -> impl Iterator<Item = &NodeId> {
+        let replies = self.replies.iter();
+        replies.filter_map(|(node, is_current)| is_current.then_some(node))
     }
 
     /// Plans the write-back to W owners, and to enough owners that R later replies cannot miss them
@@ -322,11 +342,7 @@ impl ReadQuorum {
         let overlap = (placement.owners.len() + 1).saturating_sub(self.read.needed);
         let merged = self.merged();
         let mut quorum = WriteQuorum::new(placement, w.max(overlap));
-        let holds = |id: &&NodeId| {
-            self.replies
-                .iter()
-                .any(|(n, s)| n == *id && is_current(s, &merged))
-        };
+        let holds = |id: &&NodeId| self.holders().any(|node| node == *id);
         let (holders, missing): (Vec<_>, Vec<_>) = placement.writers().partition(holds);
         for id in holders {
             quorum.record(id, Ok(()));
@@ -349,7 +365,7 @@ impl ReadQuorum {
         let behind = self
             .replies
             .into_iter()
-            .filter(|(_, state)| !is_current(state, &merged));
+            .filter(|(_, is_current)| !is_current);
         let stale: Vec<NodeId> = behind.map(|(node, _)| node).collect();
         (!stale.is_empty()).then_some((stale, merged))
     }

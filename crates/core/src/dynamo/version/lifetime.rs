@@ -150,6 +150,10 @@ impl Sibling {
 impl State {
     /// The lives that its lifetimes and its counter's bases make.
     pub(super) fn lives(&self) -> Lives {
+        let is_permanent = |s: &Sibling| s.body.expires().is_none();
+        if self.entries.lifetimes.is_empty() && self.siblings.iter().all(is_permanent) {
+            return Lives::default();
+        }
         let lifetimes = || self.entries.lifetimes.iter();
         let stated = lifetimes().filter(|one| !one.is_restated);
         // Beside a set or a map, an integer is a value in conflict, and its expiry is its own.

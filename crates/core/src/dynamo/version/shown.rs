@@ -63,7 +63,7 @@ impl State {
     /// a counter, each plain whole number is a base to which the counter is added.
     #[must_use]
     pub fn values(&self) -> Vec<ShownValue<'_>> {
-        self.values_with(self.live().into_iter().map(|(sibling, _)| sibling))
+        self.values_with(self.live_siblings())
     }
 
     /// The same for an operator, with the tombstones and with every attempt of a write.
@@ -100,6 +100,9 @@ impl State {
             }
         });
         let mut values: Vec<ShownValue<'_>> = plain.collect();
+        if entries.items.is_empty() {
+            return values;
+        }
         let has_base = values.iter().any(|one| one.shape.value_type().is_some());
         let counter = added.filter(|_| !has_base).map(Shape::Counter);
         let shapes = [
@@ -136,8 +139,7 @@ impl State {
     /// Whether a reader would see a value.
     #[must_use]
     pub fn is_live(&self) -> bool {
-        let is_shown = |s: &Sibling| s.body.value().is_some() && !self.is_obsolete_attempt(s);
-        !self.entries.items.is_empty() || self.siblings.iter().any(is_shown)
+        !self.entries.items.is_empty() || self.live_siblings().next().is_some()
     }
 
     /// Identifies the values that a reader sees. Other values have another tag, and a renewal keeps it.

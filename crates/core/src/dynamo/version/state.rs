@@ -213,18 +213,21 @@ impl State {
     /// The attempts of one request appear once, or not at all if one of them was superseded.
     #[must_use]
     pub fn live(&self) -> Vec<(&Sibling, &Bytes)> {
-        let mut seen: Vec<(&Sibling, &Bytes)> = Vec::with_capacity(self.siblings.len());
-        for sibling in &self.siblings {
-            if let Some(value) = sibling.body.value()
-                && !seen
-                    .iter()
-                    .any(|(s, v)| s.request == sibling.request && *v == value)
-                && !self.is_obsolete_attempt(sibling)
-            {
-                seen.push((sibling, value));
-            }
-        }
-        seen
+        let live = self.live_siblings();
+        live.filter_map(|s| Some((s, s.body.value()?))).collect()
+    }
+
+    pub(super) fn live_siblings(&self) -> impl Iterator<Item = &Sibling> {
+        let is_shown = |s: &Sibling| s.body.value().is_some() && !self.is_obsolete_attempt(s);
+        self.siblings.iter().filter(move |sibling| {
+            let is_twin = |s: &Sibling| {
+                s.request == sibling.request
+                    && s.body.value() == sibling.body.value()
+                    && is_shown(s)
+            };
+            let mut earlier = self.siblings.iter().take_while(|s| s.dot != sibling.dot);
+            is_shown(sibling) && !earlier.any(is_twin)
+        })
     }
 
     /// Whether another attempt of the same request was superseded before this one appeared. This

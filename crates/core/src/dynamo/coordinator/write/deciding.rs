@@ -136,11 +136,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
             is_early: self.write.settings.needed > 1 && *decider.owner() == decider.node,
             until: now + share,
         });
-        WritePhase::Deciding(Deciding {
+        WritePhase::Deciding(Box::new(Deciding {
             candidates,
             decider,
             replaces_until,
-        })
+        }))
     }
 
     fn decide_request(&self) -> DecideRequest {
@@ -188,7 +188,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
         (self.write.operation).refusal(refused, acks.unwrap_or_default(), now)
     }
 
-    pub(super) fn while_deciding(&mut self, deciding: Deciding, event: WriteEvent) -> WritePhase {
+    pub(super) fn while_deciding(
+        &mut self,
+        deciding: Box<Deciding>,
+        event: WriteEvent,
+    ) -> WritePhase {
         let is_own = deciding.decider.node == self.write.view.me;
         match event {
             WriteEvent::Decided(Ok(DecideOutcome::Synced(applied))) => {
@@ -210,7 +214,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             WriteEvent::Decided(Ok(DecideOutcome::Refused(Refused::TooManySiblings(_), _)))
                 if self.write.operation.replaces_all() =>
             {
-                self.decider_failed(deciding, Fault::Overloaded)
+                self.decider_failed(*deciding, Fault::Overloaded)
             }
             WriteEvent::Decided(Ok(DecideOutcome::Refused(refused, state))) => {
                 self.refused(deciding.candidates.slots, refused, state)
@@ -220,7 +224,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
                 self.write.operation.is_brief = false;
                 self.read(None)
             }
-            WriteEvent::Decided(Err(fault)) => self.decider_failed(deciding, fault),
+            WriteEvent::Decided(Err(fault)) => self.decider_failed(*deciding, fault),
             // The attempt may yet be applied.
             WriteEvent::Deadline => self.fail(Failure::DeadlineExceeded(Applied::Unknown)),
             WriteEvent::Syncing(_)

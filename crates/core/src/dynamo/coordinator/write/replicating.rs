@@ -38,22 +38,20 @@ pub(super) struct Replication {
 }
 
 impl Replication {
-    pub(super) fn new(slots: OwnerSlots, ruling: Ruling) -> Self {
-        Self {
+    pub(super) fn new(slots: OwnerSlots, ruling: Ruling) -> Box<Self> {
+        Box::new(Self {
             slots,
             ruling,
             held: None,
             owners_until: Duration::ZERO,
             open: 0,
-        }
+        })
     }
 
     /// The same while this node's own store still syncs the state.
-    pub(super) fn during_own_sync(self) -> Self {
-        Self {
-            held: Some(Vec::new()),
-            ..self
-        }
+    pub(super) fn during_own_sync(mut self: Box<Self>) -> Box<Self> {
+        self.held = Some(Vec::new());
+        self
     }
 
     fn state(&self) -> &Bytes {
@@ -80,14 +78,14 @@ impl Replication {
 }
 
 impl<K: Knowledge> WriteStep<'_, K> {
-    pub(super) fn replicate(&mut self, mut replication: Replication) -> WritePhase {
+    pub(super) fn replicate(&mut self, mut replication: Box<Replication>) -> WritePhase {
         self.send_to_all(&mut replication);
         self.conclude(replication, false)
     }
 
     pub(super) fn while_replicating(
         &mut self,
-        mut replication: Replication,
+        mut replication: Box<Replication>,
         event: WriteEvent,
         is_answered: bool,
     ) -> WritePhase {
@@ -122,7 +120,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
     /// does not hold the state, it receives it like any other owner.
     fn own_sync_ended(
         &mut self,
-        mut replication: Replication,
+        mut replication: Box<Replication>,
         outcome: Option<DecideOutcome>,
         mut is_answered: bool,
     ) -> WritePhase {
@@ -235,7 +233,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         }
     }
 
-    fn conclude(&mut self, replication: Replication, is_answered: bool) -> WritePhase {
+    fn conclude(&mut self, replication: Box<Replication>, is_answered: bool) -> WritePhase {
         if !is_answered && !self.answer_if_decided(&replication) {
             WritePhase::Replicating(replication)
         } else if replication.open > 0 {
