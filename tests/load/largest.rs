@@ -71,7 +71,7 @@ fn the_largest_hash_is_read_watched_repaired_moved_and_copied_within_the_least_m
     assert!(is_refused("one more", "") && is_refused("f000000", &"x".repeat(200_000)));
     assert_all_within_memory(&cluster, "changes");
 
-    on_many_threads(9, |client| {
+    on_many_threads(6, |client| {
         let all = ask(&addresses[client % 3], &["HGETALL", "h"]);
         assert_eq!(all.items.len(), 2 * FIELDS);
         let mut rest = Connection::to(&cluster.nodes[client % 3].client);

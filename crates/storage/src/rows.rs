@@ -1,6 +1,7 @@
 //! Large records, which are stored as a head and rows. Scans and snapshots give them whole.
 
 use std::iter::Peekable;
+use std::sync::Mutex;
 
 use bytes::Bytes;
 use quorate_core::dynamo::key::{Key, KeyHash, Partition};
@@ -11,6 +12,9 @@ use quorate_core::wire::split::{RowError, SplitState, is_head_record};
 
 use super::engine::not_a_key;
 use super::{Engine, EngineError, KeySource, Visitor, keys};
+
+/// Records with more rows are made whole one at a time, since that takes several times their size.
+const MANY_ROWS: u16 = 512;
 
 /// A record as of one moment.
 #[derive(Debug)]
@@ -77,6 +81,8 @@ impl dyn Engine + '_ {
 
     /// A record as it would be stored in one piece.
     pub fn whole(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError> {
+        static TURN: Mutex<()> = Mutex::new(());
+        let _turn = (self.row_count(partition, key)? > MANY_ROWS).then(|| TURN.lock());
         self.with_rows(
             (partition, key),
             SplitState::rows_for_whole,

@@ -25,7 +25,9 @@ use crate::dynamo::coordinator::{
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::ring::Level;
 use crate::dynamo::version::{State, Wanted};
+use crate::wire::split::encode_briefly;
 use crate::wire::state::{decode_state_or_excerpt, encode_state};
 
 /// How long the repair of a stale replica may take.
@@ -37,6 +39,8 @@ pub struct ReadCoordinator {
     node: RequestKnowledge,
     key: Key,
     wanted: Wanted,
+    /// The replica that sends the whole record, once that is known to be large.
+    source: Option<NodeId>,
     memory: OperationMemory,
     purpose: ReadPurpose,
     /// The time by which values have expired, if it is not the cluster time.
@@ -120,6 +124,7 @@ impl ReadCoordinator {
             node,
             key: read.key,
             wanted: read.wanted,
+            source: None,
             memory: OperationMemory::default(),
             purpose,
             now: None,
@@ -141,9 +146,9 @@ impl ReadCoordinator {
             match command {
                 ReadCommand::Ask(call, takes_excerpt) => self.ask(call, takes_excerpt, ctx),
                 ReadCommand::Hedge => router.counts().count(Counted::Hedge),
-                ReadCommand::WriteBack(calls, ReadResult { state, holder }) => {
+                ReadCommand::WriteBack(calls, result) => {
                     router.counts().count(Counted::WriteBack);
-                    let state = encode_state(&state);
+                    let (state, holder) = encoded(result);
                     for call in calls {
                         let delivery = self.delivery(&call, holder.clone());
                         self.write_back(call, delivery.send(state.clone()), ctx);
@@ -158,8 +163,8 @@ impl ReadCoordinator {
                     router.read_incoming(self.machine.view(), self.key.hash().partition());
                 }
                 ReadCommand::Answer(answer) => self.answer(answer),
-                ReadCommand::Repair(calls, ReadResult { state, holder }) => {
-                    let state = encode_state(&state);
+                ReadCommand::Repair(calls, result) => {
+                    let (state, holder) = encoded(result);
                     for call in calls {
                         self.repair(self.delivery(&call, holder.clone()), state.clone());
                     }
@@ -198,6 +203,7 @@ impl ReadCoordinator {
         ctx.spawn(sent.into_actor(self).map(move |outcome, act, ctx| {
             let outcome = outcome.unwrap_or(Err(Fault::Broken));
             if let Err(Fault::NoRoom(bytes)) = outcome {
+                act.source.get_or_insert_with(|| call.node.clone());
                 return act.ask_with_room(call, (takes_excerpt, bytes), ctx);
             }
             if outcome.is_ok() && call.node != act.machine.view().me {
@@ -231,6 +237,8 @@ impl ReadCoordinator {
             key: self.key.clone(),
             wanted: if takes_excerpt {
                 self.wanted.clone()
+            } else if self.source.iter().any(|it| *it != call.node) && !call.is_repeated() {
+                Wanted::Entries(Vec::new())
             } else {
                 Wanted::Whole
             },
@@ -315,10 +323,20 @@ impl ReadCoordinator {
     }
 }
 
+fn encoded(ReadResult { state, holder }: ReadResult) -> (Bytes, Option<NodeId>) {
+    let encode = if holder.is_some() { encode_briefly } else { encode_state };
+    (encode(&state), holder)
+}
+
 impl Actor for ReadCoordinator {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        let router = &self.node.router;
+        if self.key.is_long() && router.view().level() < Level::Lifetimes {
+            self.answer(Err(Failure::MemberTooOld(router.holding_level_back())));
+            return ctx.stop();
+        }
         self.carry_out(ctx);
     }
 }

@@ -76,6 +76,16 @@ pub fn state_digest(key: &[u8], state: &State, encoded: &[u8]) -> u64 {
     }
 }
 
+/// A state for a replica that lacks some of it. Of a large one that is an excerpt without entries, for
+/// which the replica is then sent only what it lacks.
+#[must_use]
+pub fn encode_briefly(state: &State) -> Bytes {
+    match large_totals(state).filter(|_| !state.is_excerpt()) {
+        Some(totals) => encode_state(&state.excerpt(&totals, Vec::new(), [].iter())),
+        None => encode_state(state),
+    }
+}
+
 fn digest(key: &[u8], head: &State, totals: &EntryTotals) -> u64 {
     record_digest(key, &encode_state(head)) ^ totals.digest
 }

@@ -9,6 +9,7 @@
 
 mod fallbacks;
 mod messages;
+mod repair;
 
 pub use messages::{ReadCommand, ReadEvent, ReadPurpose, ReadResult, ReadSettings, ReplicaCall};
 
@@ -307,7 +308,14 @@ impl<K: Knowledge> ReadStep<'_, K> {
         if !matches!(self.read.phase, ReadPhase::Asking) {
             return;
         }
-        if self.read.quorum.is_torn() {
+        let (quorum, is_last) = (&self.read.quorum, self.read.awaited.is_empty());
+        // Only one replica sends a large record whole. The others confirm it by an excerpt.
+        let lacks_whole = quorum.has_only_excerpt()
+            && !self.read.settings.takes_excerpt
+            && quorum.decide() == Decision::Done;
+        if lacks_whole && !is_last {
+            return;
+        } else if lacks_whole || quorum.is_torn() {
             self.read.settings.takes_excerpt = false;
             self.read.round += 1;
             return self.ask_anew();
@@ -453,37 +461,5 @@ impl<K: Knowledge> ReadStep<'_, K> {
                 ReadPhase::Draining(None)
             }
         };
-    }
-
-    /// Ends the read after its last reply, and repairs the stale replicas that got no write-back.
-    fn finish_if_drained(&mut self) {
-        let read = &mut *self.read;
-        let (ReadPhase::Draining(back), 0) = (&mut read.phase, read.open) else {
-            return;
-        };
-        let back = back.take();
-        read.phase = ReadPhase::Done;
-        if !read.quorum.differs() {
-            return;
-        }
-        // During a move, the owners outside this read's quorum may be as stale as those in it.
-        let (asked, writers) = (read.quorum.owners(), read.placement().into_iter());
-        let unread = writers
-            .flat_map(Placement::writers)
-            .filter(|id| !asked.contains(id));
-        let unread: Vec<NodeId> = unread.cloned().collect();
-        let holder = read.quorum.holder().cloned();
-        let Some((mut behind, state)) = std::mem::take(&mut read.quorum).finish() else {
-            return;
-        };
-        behind.extend(unread);
-        if let Some(back) = back.filter(|back| back.merged == state) {
-            behind.retain(|node| !back.missing.contains(node));
-        }
-        let calls = behind.into_iter().map(|node| read.call(node, read.set));
-        self.out.push(ReadCommand::Repair(
-            calls.collect(),
-            ReadResult { state, holder },
-        ));
     }
 }

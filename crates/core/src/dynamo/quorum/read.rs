@@ -225,7 +225,12 @@ impl ReadQuorum {
     fn merge(&mut self, state: State) -> bool {
         let (merged, has_all) = match &self.merged {
             None => (state, true),
-            Some(merged) if is_current(&state, merged) => return true,
+            Some(merged) if is_current(&state, merged) => {
+                if merged.is_excerpt() && !state.is_excerpt() {
+                    self.merged = Some(state);
+                }
+                return true;
+            }
             // Excerpts do not merge, but one that knows all writes of another needs nothing of it.
             Some(merged) if merged.is_excerpt() || state.is_excerpt() => {
                 if !state.context.covers_all(&merged.context) {
@@ -322,10 +327,15 @@ impl ReadQuorum {
         self.is_torn
     }
 
-    /// If the merged state is an excerpt: an owner that has replied with it.
+    /// Whether the merged state is an excerpt.
+    #[must_use]
+    pub fn has_only_excerpt(&self) -> bool {
+        self.merged.as_ref().is_some_and(State::is_excerpt)
+    }
+
+    /// An owner that has replied with the merged state.
     #[must_use]
     pub fn holder(&self) -> Option<&NodeId> {
-        self.merged.as_ref().filter(|it| it.is_excerpt())?;
         self.holders().next()
     }
 

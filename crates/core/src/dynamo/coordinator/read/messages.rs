@@ -67,11 +67,19 @@ pub struct ReplicaCall {
     pub(super) round: u32,
 }
 
+impl ReplicaCall {
+    /// Whether the read has started over before it.
+    #[must_use]
+    pub fn is_repeated(&self) -> bool {
+        self.round > 0
+    }
+}
+
 /// The merged state of a read, for replicas that lack it.
 #[derive(Debug)]
 pub struct ReadResult {
     pub state: State,
-    /// For an excerpt: an owner that has the rest.
+    /// An owner that has all of it, which a large record needs.
     pub holder: Option<NodeId>,
 }
 
