@@ -26,6 +26,9 @@ use self::text::{Text, text};
 pub use crate::config::LogLevel;
 use crate::config::{Config, LogFormat};
 
+/// The tag of lines that are formatted in a faster way. Their values are only text and `u64`.
+pub const FREQUENT: &str = "frequent";
+
 /// Why logging could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {

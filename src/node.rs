@@ -26,6 +26,7 @@ use tokio::time::sleep;
 
 use self::shared::{Shared, named, random_u64};
 use self::signals::Signals;
+use crate::actors::channels::hub::ChannelHub;
 use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::handles::watcher;
 use crate::actors::replication::anti_entropy::AntiEntropy;
@@ -233,7 +234,7 @@ impl Node {
         let kept = retired_partitions::QuarantineHistory::restore(&*engine)?;
         let publisher = RingPublisher::new(first_view(config, &past));
         let view = publisher.view();
-        let records = LocalRecords::new(engine.clone(), named(log, "local_reader"));
+        let records = local_records(&engine, config, log);
         let health = HealthBoard::new(ClusterTime::unknown());
         let store = start_store(&engine, &records, &view, &health, identity, config, log)?;
         let (control, background) = (Arbiter::new(), low_priority_thread());
@@ -249,6 +250,7 @@ impl Node {
             reads: ReadCounts::default(),
             background: Background::start(&control.handle()),
             watches: WatchHub::default(),
+            channels: ChannelHub::new(config.memory.channels()),
             traffic: Arc::new(Traffic::new(config.memory)),
             quorums: quorums(config),
             records,
@@ -295,6 +297,11 @@ impl Node {
             refused,
         })
     }
+}
+
+fn local_records(engine: &Arc<dyn Engine>, config: &Config, log: &Logger) -> LocalRecords {
+    let records = LocalRecords::new(engine.clone(), named(log, "local_reader"));
+    records.with_ranking_bytes(config.memory.rankings())
 }
 
 /// A low-priority thread, for work that no client waits for.
@@ -366,6 +373,7 @@ fn start_store(
         identity,
         hint_bytes: config.hint_bytes,
         random: Box::new(random_u64),
+        run_script: crate::resp::lua::run_briefly,
         on_fatal: Box::new(move |reason| {
             crit!(fatal, "the node is exiting"; "error.message" => reason);
             std::process::exit(EXIT_FATAL);

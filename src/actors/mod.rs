@@ -16,4 +16,5 @@ pub mod replication;
 
 pub mod watch;
 
+pub mod channels;
 pub mod handles;

@@ -54,7 +54,7 @@ pub(super) struct Args {
         value_delimiter = ',',
         value_name = "W1,…",
         // Earlier ones get the spare clients, and races need several.
-        default_value = "w7,w1,w2,w3,w4,w5,w6,w8,w9,w10,w11,w13,w14,w12",
+        default_value = "w7,w1,w2,w3,w4,w5,w6,w8,w9,w10,w11,w13,w14,w12,w15,w16",
         default_value_if("endpoints", ArgPredicate::IsPresent, "w7,w1,w2,w3,w4,w5,w6,w8,w9,w10,w11,w13,w14")
     )]
     workloads: Vec<Workload>,

@@ -77,6 +77,7 @@ impl Object {
             let shape = match value.shape {
                 Shape::Set(_) => Shape::Set(&part),
                 Shape::Map(_) => Shape::Map(&part),
+                Shape::SortedSet(_) => Shape::SortedSet(&part),
                 whole @ (Shape::Plain(_) | Shape::Counter(_)) => whole,
             };
             out.extend_from_slice(json(shape).trim_ascii());

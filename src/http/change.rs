@@ -1,4 +1,4 @@
-//! Parses the body of `PATCH /v1/{key}`, and the counters, sets and maps of an import.
+//! Parses the body of `PATCH /v1/{key}`, and the values of an import that merge.
 
 use actix_web::http::header::HeaderMap;
 use bytes::Bytes;
@@ -6,10 +6,10 @@ use serde_json::value::RawValue;
 
 use super::api_error::{ApiError, Code, excerpt};
 use super::body;
-use crate::dynamo::version::{Edit, SlotEdit, ValueChange, ValueType};
+use crate::dynamo::version::{Edit, Score, SlotEdit, ValueChange, ValueType};
 use crate::limits::Limits;
 
-const FORMS: &str = r#"Send {"add":1}, {"insert":["a"],"remove":["b"]} or {"fields":{"name":{"set":"Ada"}}}, or {} with ?ttl= to renew the key"#;
+const FORMS: &str = r#"Send {"add":1}, {"insert":["a"],"remove":["b"]}, {"fields":{"name":{"set":"Ada"}}} or {"scores":{"ada":{"add":1}}}, or {} with ?ttl= to renew the key"#;
 const FIELD_FORMS: &str = r#"one of {"set":…}, {"add":1} and {"remove":true}"#;
 
 type Steps = Vec<(Bytes, SlotEdit)>;
@@ -25,7 +25,8 @@ pub(super) fn parse(
     if !body.is_empty() {
         body::check_declared(headers)?;
         body::check_depth(body, limits.body_depth)?;
-        let is_known = |name: &str| matches!(name, "add" | "insert" | "remove" | "fields");
+        let is_known =
+            |name: &str| matches!(name, "add" | "insert" | "remove" | "fields" | "scores");
         fields = body::fields(body, is_known).map_err(|error| error.with("hint", FORMS))?;
     }
     let field = |wanted| {
@@ -40,9 +41,15 @@ pub(super) fn parse(
         field("insert"),
         field("remove"),
     ) {
+        (None, None, None, None) if field("scores").is_some() => field("scores")
+            .map(|scores| named(ValueType::SortedSet, "scores", scores, score_edit))
+            .transpose()?,
+        _ if field("scores").is_some() => return Err(Code::BodyInvalid.saying(FORMS.to_owned())),
         (None, None, None, None) if has_ttl => None,
         (Some(amount), None, None, None) => Some(Edit::add(whole_number("add", amount)?)),
-        (None, Some(fields), None, None) => Some(map("fields", fields, field_edit)?),
+        (None, Some(fields), None, None) => {
+            Some(named(ValueType::Map, "fields", fields, field_edit)?)
+        }
         (None, None, inserted, removed) if inserted.or(removed).is_some() => {
             let mut steps = members("insert", inserted, &SlotEdit::Put(Bytes::new()))?;
             steps.extend(members("remove", removed, &SlotEdit::Remove)?);
@@ -61,7 +68,10 @@ pub(super) fn making(of: ValueType, value: &RawValue) -> Result<Edit, ApiError> 
     match of {
         ValueType::Counter => Ok(Edit::add(whole_number("a counter", value)?)),
         ValueType::Set => set(members("a set", Some(value), &SlotEdit::Put(Bytes::new()))?),
-        ValueType::Map => map("a map", value, |_, json| Ok(put(json))),
+        ValueType::Map => named(of, "a map", value, |_, json| Ok(put(json))),
+        ValueType::SortedSet => named(of, "a sorted set", value, |name, json| {
+            Ok(SlotEdit::Put(score(name, json)?.json()))
+        }),
     }
 }
 
@@ -99,7 +109,8 @@ fn set(steps: Steps) -> Result<Edit, ApiError> {
     })
 }
 
-fn map(
+fn named(
+    of: ValueType,
     what: &str,
     json: &RawValue,
     step: impl Fn(&str, &RawValue) -> Result<SlotEdit, ApiError>,
@@ -111,7 +122,7 @@ fn map(
         let step = step(&name, json)?;
         steps.push((name.into(), step));
     }
-    Edit::of(ValueType::Map, steps).map_err(|name| Code::FieldRepeated.about(excerpt(&name)))
+    Edit::of(of, steps).map_err(|name| Code::FieldRepeated.about(excerpt(&name)))
 }
 
 fn field_edit(name: &str, json: &RawValue) -> Result<SlotEdit, ApiError> {
@@ -126,6 +137,23 @@ fn field_edit(name: &str, json: &RawValue) -> Result<SlotEdit, ApiError> {
             Err(Code::FieldInvalid.about(format_args!("\"{}\" needs {FIELD_FORMS}", name())))
         }
     }
+}
+
+fn score_edit(name: &str, json: &RawValue) -> Result<SlotEdit, ApiError> {
+    match body::all_fields(json).as_deref() {
+        Some([(how, value)]) if how == "set" => Ok(SlotEdit::Put(score(name, value)?.json())),
+        Some([(how, amount)]) if how == "add" => score(name, amount).map(SlotEdit::AddScore),
+        Some(_) | None => field_edit(name, json),
+    }
+}
+
+fn score(name: &str, json: &RawValue) -> Result<Score, ApiError> {
+    Score::of_json(json.get().as_bytes()).ok_or_else(|| {
+        let (name, got) = (excerpt(name.as_bytes()), excerpt(json.get().as_bytes()));
+        Code::FieldInvalid.about(format_args!(
+            r#"the score of "{name}" must be a number, "inf" or "-inf", got {got}"#
+        ))
+    })
 }
 
 fn put(json: &RawValue) -> SlotEdit {

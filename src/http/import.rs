@@ -42,7 +42,7 @@ const LINES: [&str; 3] = [
 ];
 
 /// The refusal of a line that cannot be merged with what its key holds.
-const NO_MERGE: &str = "The key holds other values, and counters and maps cannot be merged with them. \
+const NO_MERGE: &str = "The key holds other values, and counters, maps and sorted sets cannot be merged with them. \
     Import the line with keep or replace";
 
 /// One request's lines, and how to write them.

@@ -16,7 +16,7 @@ use super::answer::Object;
 use super::api_error::{ApiError, Code, excerpt};
 use super::request_parts::{default_options, parameters, positive};
 use crate::actors::requests::request::{List, ListAnswer, Listed};
-use crate::dynamo::key::MAX_KEY_BYTES;
+use crate::dynamo::key::longest_key;
 use crate::dynamo::listing::KeyRange;
 use crate::dynamo::version::Clock;
 use crate::text::percent_encoded;
@@ -80,7 +80,7 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
             b"estimate" if value == b"true" => list.with_estimate = true,
             b"estimate" if value == b"false" => {}
             b"time" if value == b"optional" => list.without_time = true,
-            b"prefix" | b"after" | b"delimiter" if value.len() > MAX_KEY_BYTES => {
+            b"prefix" | b"after" | b"delimiter" if value.len() > longest_key(&value) => {
                 return Err(invalid("must not be longer than a key, 1024 bytes"));
             }
             b"prefix" => list.range.prefix = value.into(),

@@ -20,6 +20,7 @@ use serde::de::DeserializeOwned;
 
 use self::intake::BatchIntake;
 use super::body;
+use crate::actors::channels::feed::FEED_PATH;
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::cluster_query::{ClusterQuery, RunQuery};
 use crate::actors::handles::node_statistics;
@@ -99,6 +100,7 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
         "/peer/v1/hello" => reply(node.lifecycle.send(Greet(decoded(&body)?)).await?),
         KEYS_PATH => reply(node.scanner.send(ReplicaKeys::now(decoded(&body)?)).await?),
         NOTICES_PATH => reply(node.notices(&decoded(&body)?).await?),
+        FEED_PATH => reply(node.channels.answer(&decoded(&body)?).await),
         "/peer/v1/found" => reply(node.lifecycle.send(FoundCluster(decoded(&body)?)).await?),
         "/peer/v1/ring/get" => Ok(HttpResponse::Ok().body(node.ring().map_err(conflict)?)),
         "/peer/v1/ring" => {

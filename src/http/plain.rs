@@ -99,7 +99,11 @@ pub(super) fn answer(mut found: HttpResponseBuilder, state: &State, clock: &str)
 fn shown(shape: Shape<'_>) -> (HeaderValue, Bytes) {
     let (media, bytes) = match shape {
         Shape::Plain(Body::Raw { media, bytes, .. }) => (media.clone(), bytes.clone()),
-        Shape::Plain(_) | Shape::Counter(_) | Shape::Set(_) | Shape::Map(_) => {
+        Shape::Plain(_)
+        | Shape::Counter(_)
+        | Shape::Set(_)
+        | Shape::Map(_)
+        | Shape::SortedSet(_) => {
             let json = value::json(shape);
             let bytes = shape
                 .value_type()

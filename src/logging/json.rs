@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use slog::{Drain, KV, Key, Level, OwnedKVList, Record, Serializer, o};
 use slog_json::Json;
 
-use crate::actors::requests::action_log::FREQUENT;
+use super::FREQUENT;
 use crate::clock::{self, Stamp};
 
 /// The version of the field names.

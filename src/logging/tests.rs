@@ -81,7 +81,7 @@ fn a_frequent_line_has_the_bytes_of_any_other() {
     let narrowed = log.log.new(o!("log.logger" => "coordinator"));
     for name in ["", "plain é", "a\"b", "c\\d", "\n\u{1b}\u{7f}\u{2028}"] {
         let fields = || slog::kv!("user.name" => name, "event.duration" => u64::MAX);
-        slog::info!(narrowed, #crate::actors::requests::action_log::FREQUENT, "one"; fields());
+        slog::info!(narrowed, #FREQUENT, "one"; fields());
         slog::info!(narrowed, "one"; fields());
     }
     let lines = log.lines();

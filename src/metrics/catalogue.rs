@@ -68,7 +68,10 @@ catalogue! {
     REDIS_CLOSED Counter "quorate_redis_connections_closed" ["reason"]
         "Closed Redis client connections by reason: client, stopping, no_quorum, evicted (idle at \
          the limit), refused (all busy), handshake, protocol, http, unfinished (incomplete \
-         command), unread (unread replies)";
+         command), unread (unread replies or messages), missed (a subscriber may have missed a message), \
+         killed (CLIENT KILL)";
+    REDIS_SCRIPTS_APART Counter "quorate_redis_scripts_not_atomic" []
+        "Scripts that ran command by command, since they declared no key or touched another one";
     OPERATIONS Counter "quorate_coordinator_operations" ["operation", "outcome"]
         "Operations coordinated by this node, by type and outcome";
     DURATION Histogram "quorate_coordinator_duration_seconds" ["operation"]

@@ -1,6 +1,8 @@
 //! Counts the commands and connections of Redis clients.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, PoisonError};
 
 use super::counter::{Counters, Label, labels};
 
@@ -27,6 +29,10 @@ labels! {
         Unfinished "unfinished",
         /// The client has not read its answers in time.
         Unread "unread",
+        /// A subscriber may have missed a message.
+        Missed "missed",
+        /// CLIENT KILL has named it.
+        Killed "killed",
     }
 }
 
@@ -41,6 +47,8 @@ pub struct RedisCounts {
     commands: Counters,
     opened: AtomicU64,
     closed: Counters,
+    scripts_apart: AtomicU64,
+    missed: Mutex<BTreeMap<&'static str, u64>>,
 }
 
 impl RedisCounts {
@@ -51,6 +59,8 @@ impl RedisCounts {
             commands: Counters::new(2 * (names.len() + 1)),
             names,
             opened: AtomicU64::new(0),
+            scripts_apart: AtomicU64::new(0),
+            missed: Mutex::default(),
             closed: Counters::new(CloseReason::ALL.len()),
         }
     }
@@ -68,6 +78,30 @@ impl RedisCounts {
     /// Counts an answer.
     pub fn answered(&self, place: usize, is_error: bool) {
         self.commands.count(2 * place + usize::from(is_error));
+    }
+
+    /// Counts a script that is not atomic.
+    pub fn ran_script_apart(&self) {
+        self.scripts_apart.fetch_add(1, Relaxed);
+    }
+
+    /// The scripts so far that were not atomic.
+    pub fn scripts_apart(&self) -> u64 {
+        self.scripts_apart.load(Relaxed)
+    }
+
+    /// Counts a command that Quorate lacks, and returns how often it has come.
+    pub fn missed(&self, name: &'static str) -> u64 {
+        let mut all = self.missed.lock().unwrap_or_else(PoisonError::into_inner);
+        *all.entry(name).and_modify(|count| *count += 1).or_insert(1)
+    }
+
+    /// How often each such command has come.
+    pub fn unsupported(&self) -> BTreeMap<&'static str, u64> {
+        self.missed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// Counts a new connection, and returns its number, from 1.

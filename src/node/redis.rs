@@ -9,10 +9,11 @@ use slog::info;
 use tokio::sync::Semaphore;
 
 use super::client_worker::ClientWorker;
+use super::shared::named;
 use crate::config::{Config, Durability};
 use crate::http::admin_api::AdminApi;
 use crate::resp::listener;
-use crate::resp::server::RespServer;
+use crate::resp::server::{ClientList, KeyCounts, KnownScripts, RespServer, SlowLog};
 use crate::security::entrance::Entrance;
 
 /// Adds the listener, if there is a socket. It uses the limits and counters that `admin` shows.
@@ -36,6 +37,13 @@ pub(super) fn listen(
         counts: admin.redis.clone(),
         readiness: worker.shared.is_ready.clone(),
         started: admin.node.started,
+        channels: worker.shared.channels.clone(),
+        long_scripts: Arc::new(Semaphore::new(config.memory.long_scripts())),
+        log: named(&worker.shared.log, "redis"),
+        scripts: KnownScripts::default(),
+        clients: ClientList::default(),
+        slowlog: SlowLog::default(),
+        key_counts: KeyCounts::default(),
         appendfsync: match config.durability {
             Durability::Always => "always",
             Durability::Interval => "everysec",

@@ -223,6 +223,7 @@ impl Node {
             view: shared.view.clone(),
             life: shared.life.clone(),
             records: shared.records.clone(),
+            channels: shared.channels.clone(),
             scanner: shared.scanner.clone(),
             store: shared.store.clone(),
             transfer_source: self.transfer_source.clone(),

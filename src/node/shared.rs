@@ -7,6 +7,8 @@ use arc_swap::ArcSwapOption;
 use slog::{Logger, o};
 use tokio::sync::{mpsc, watch};
 
+use crate::actors::channels::hub::ChannelHub;
+use crate::actors::channels::relay::ChannelRelay;
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::heartbeat::Heartbeat;
 use crate::actors::handles::watcher::Watcher;
@@ -54,6 +56,7 @@ pub(super) struct Shared {
     pub(super) reads: ReadCounts,
     pub(super) background: Background,
     pub(super) watches: WatchHub,
+    pub(super) channels: ChannelHub,
     pub(super) traffic: Arc<Traffic>,
     pub(super) quorums: Quorums,
     pub(super) records: LocalRecords,
@@ -145,8 +148,12 @@ impl Shared {
             Prober::new(node.view, node.health, node.peers, node.log)
         });
         let (hub, traffic) = (self.watches.clone(), self.traffic.clone());
-        self.start(&Arbiter::new(), "subscriber", |node| {
+        let (listening, channels) = (Arbiter::new(), self.channels.clone());
+        self.start(&listening, "subscriber", |node| {
             Subscriber::new(node, hub, traffic)
+        });
+        self.start(&listening, "subscriber", |node| {
+            ChannelRelay::new(node, channels)
         });
         self.start(background, "recovery", Recovery::new);
         self.start(background, "mender", RecordRepair);
@@ -171,6 +178,7 @@ impl Shared {
     /// Ends the requests of clients and other nodes that wait for changes.
     pub(super) fn end_watches(&self) {
         self.watches.close();
+        self.channels.close();
         self.records.commits().close();
     }
 

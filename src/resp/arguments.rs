@@ -5,12 +5,12 @@ use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
 
-use super::glob;
 use super::reply::RespReply;
 use crate::dynamo::version::{
-    CommandError, ExpiryCondition, KeyCommand, KeyContent, NewExpiry, Returned,
+    CommandError, ExpiryCondition, KeyCommand, KeyContent, NewExpiry, Returned, ScriptLimit,
 };
 use crate::limits::LONGEST_TTL;
+use crate::script::glob;
 use crate::script::string;
 use crate::script::text::{stored_name, whole_number};
 
@@ -178,11 +178,24 @@ impl From<CommandError> for RespReply {
             CommandError::NoNumber => NO_INTEGER,
             CommandError::Overflow => fixed("ERR increment or decrement would overflow"),
             CommandError::TooLarge => fixed(
-                "ERR value too large: a string has at most 1 MiB, a hash or a set 100000 entries and 8 MiB as JSON",
+                "ERR value too large: a string has at most 1 MiB, a hash, a set or a sorted set 100000 entries and 8 MiB as JSON",
             ),
             CommandError::TooMuchReturned => fixed(
                 "ERR not applied: earlier commands on this key have returned over 16 MiB in total",
             ),
+            CommandError::Changed => Self::NullArray,
+            CommandError::ScriptLimit(ScriptLimit::Time) => fixed(
+                "ERR the script was stopped: it may compute for 1 s, and send commands for 30 s",
+            ),
+            CommandError::ScriptLimit(ScriptLimit::Memory) => fixed(
+                "ERR the script was stopped: its values, its writes and its reply may each take 16 MiB",
+            ),
+            CommandError::ScriptLimit(ScriptLimit::Depth) => fixed(
+                "ERR the script was stopped: its reply contains itself, or a reply or a pattern is nested too deeply",
+            ),
+            CommandError::OtherKeys => {
+                fixed("ERR after WATCH, a script may touch only the watched key")
+            }
         }
     }
 }
@@ -221,6 +234,13 @@ pub(super) fn plain(returned: Returned) -> Parsed<RespReply> {
         Returned::Number(number) => Ok(RespReply::Integer(number)),
         Returned::Decimal(text) => Ok(RespReply::Bulk(text)),
         Returned::Content(content) => Ok(bulk_or_null(string(content.as_ref())?)),
+        Returned::Numbers(numbers) => {
+            let each = |number: Option<i64>| number.map_or(RespReply::Null, RespReply::Integer);
+            Ok(RespReply::Array(numbers.into_iter().map(each).collect()))
+        }
+        Returned::Score(score) => Ok(score.map_or(RespReply::Null, RespReply::Double)),
+        Returned::Ranked(ranked) => Ok(count(ranked.count)),
+        Returned::Encoded(reply) => Ok(RespReply::Encoded(reply)),
         Returned::Refused(error) => Err(error.into()),
     }
 }
@@ -230,7 +250,12 @@ pub(super) fn content(returned: Returned) -> Parsed<Option<KeyContent>> {
     match returned {
         Returned::Content(content) => Ok(content),
         Returned::Refused(error) => Err(error.into()),
-        Returned::Number(_) | Returned::Decimal(_) => Ok(None),
+        Returned::Number(_)
+        | Returned::Decimal(_)
+        | Returned::Numbers(_)
+        | Returned::Score(_)
+        | Returned::Ranked(_)
+        | Returned::Encoded(_) => Ok(None),
     }
 }
 
@@ -278,7 +303,7 @@ pub(super) fn cursor(text: &[u8]) -> Parsed<u64> {
     cursor.ok_or(fixed("ERR invalid cursor"))
 }
 
-/// `HSCAN` and `SSCAN`. One answer holds all entries that match, since a key has a bounded number.
+/// `HSCAN`, `SSCAN` and `ZSCAN`. One answer holds all entries that match, since a key has a bounded number.
 pub(super) fn scan(
     asked: KeyArguments<'_>,
     entries: fn(KeyContent) -> Parsed<Vec<Vec<Bytes>>>,

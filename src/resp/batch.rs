@@ -6,7 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::arguments::is;
+use super::client::RespClient;
 use super::collection::ReplyCollection;
+use super::encoder::RespVersion;
 use super::table::RespCommand;
 use crate::limits::{ENTRIES_BYTES, MAX_REPLY_BYTES, VALUE_BYTES};
 use crate::security::tokens::{Caller, Grant};
@@ -15,6 +17,10 @@ use crate::security::tokens::{Caller, Grant};
 pub(super) struct CommandBatch {
     pub(super) database: u8,
     pub(super) caller: Option<Arc<Caller>>,
+    pub(super) version: RespVersion,
+    pub(super) client: Arc<RespClient>,
+    /// The key that they need in this version. That condition gets the first result.
+    pub(super) watched: Option<(Bytes, i64)>,
     pub(super) commands: Vec<Vec<Bytes>>,
     /// The memory of their answers, if they are on several keys.
     pub(super) collection: Option<Rc<ReplyCollection>>,
@@ -27,14 +33,16 @@ pub(super) struct CommandBatch {
 impl CommandBatch {
     /// A batch of one command.
     pub(super) fn new(
-        database: u8,
-        caller: Option<Arc<Caller>>,
+        (database, version): (u8, RespVersion),
+        (caller, client): (Option<Arc<Caller>>, Arc<RespClient>),
         command: &RespCommand,
         args: Vec<Bytes>,
     ) -> Self {
         let returned = match command.name {
             "hgetall" | "hkeys" | "hvals" | "hscan" | "hrandfield" | "smembers" | "sscan"
-            | "srandmember" => ENTRIES_BYTES,
+            | "srandmember" | "spop" | "zscan" | "zrandmember" => ENTRIES_BYTES,
+            name if name.starts_with("zrange") || name.starts_with("zrevrange") => ENTRIES_BYTES,
+            name if name.starts_with("eval") => VALUE_BYTES,
             "set" if args.iter().skip(3).any(|option| is(option, "get")) => VALUE_BYTES,
             name if command.grant == Some(Grant::Read) || name.starts_with("get") => VALUE_BYTES,
             _ => 0,
@@ -42,6 +50,9 @@ impl CommandBatch {
         Self {
             database,
             caller,
+            version,
+            client,
+            watched: None,
             bytes: args.iter().map(|arg| size_of::<Bytes>() + arg.len()).sum(),
             returned,
             commands: vec![args],
@@ -53,14 +64,18 @@ impl CommandBatch {
         self.bytes
     }
 
-    /// Whether both are in one database and for one caller.
+    /// Whether both are in one database, for one caller, and in one version of the protocol.
     pub(super) fn is_like(&self, other: &Self) -> bool {
-        self.database == other.database && self.caller == other.caller
+        self.database == other.database
+            && self.caller == other.caller
+            && self.version == other.version
     }
 
     /// Whether both fit into one operation on their key, with its arguments and its results.
     pub(super) fn can_join(&self, next: &Self) -> bool {
         self.is_like(next)
+            && self.watched.is_none()
+            && next.watched.is_none()
             && self.bytes + next.bytes <= VALUE_BYTES
             && self.returned + next.returned.max(VALUE_BYTES) <= MAX_REPLY_BYTES
     }

@@ -12,6 +12,7 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Sleep, sleep, timeout};
 
+use super::channels::message_reply;
 use super::metering::ConnectionMeter;
 use super::output::RespOutput;
 use super::parser::{CommandParser, READ_BYTES};
@@ -26,6 +28,7 @@ use super::pipeline::{CommandPipeline, CommandWork, PlannedReply};
 use super::reply::RespReply;
 use super::session::RespSession;
 use super::transaction_meter::TransactionMeter;
+use crate::actors::channels::mailbox::Dismissal;
 use crate::actors::requests::handle::cut_off;
 use crate::connections::Activity;
 use crate::limits::{
@@ -35,6 +38,9 @@ use crate::metrics::redis::CloseReason;
 
 /// After this many rounds of reading and writing, other connections get their turn.
 const ROUNDS: usize = 4;
+
+/// A subscriber takes no more messages while this many bytes are unsent.
+const MESSAGES_BYTES: usize = 32 * 1024;
 
 /// How long input is discarded before the close. Unread input would reset the connection, and the
 /// client would lose its last answers.
@@ -111,9 +117,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             if self.closing.is_none() && cut_off.as_mut().poll(cx).is_ready() {
                 self.closing = Some(CloseReason::NoQuorum);
             }
+            let client = &self.session.client;
+            client.waker.register(cx.waker());
+            if self.closing.is_none() && client.is_killed.load(Relaxed) {
+                self.close(CloseReason::Killed);
+            }
             self.poll_serve(cx)
         });
         let reason = serving.await;
+        drop(self.session);
         // An evicted connection has no answers to lose, and its file descriptor is needed.
         if self.writing != Writing::Broken {
             drop(timeout(LINGER, linger(self.stream)).await);
@@ -125,6 +137,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
         for _ in 0..ROUNDS {
             let steps = [
                 self.meter_transaction(cx),
+                self.deliver(cx),
                 self.read(cx),
                 self.accept_commands(),
                 self.pipeline.poll_work(cx),
@@ -199,7 +212,31 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
                 }
             }
         }
+        if has_accepted {
+            self.session.show();
+        }
         has_accepted
+    }
+
+    /// Takes messages while few bytes are unsent. The others wait where their memory is shared.
+    fn deliver(&mut self, cx: &Context<'_>) -> bool {
+        let mut has_changed = false;
+        while self.closing.is_none() && self.session.client.has_subscribed.load(Relaxed) {
+            let has_room = self.pipeline.has_room()
+                && self.pipeline.bytes() + self.output.len() < MESSAGES_BYTES;
+            match self.session.client.mailbox.poll_next(cx, has_room) {
+                Poll::Pending => break,
+                Poll::Ready(Ok(message)) if self.session.may_receive(&message.1.channel) => {
+                    let reply = PlannedReply::Known(message_reply(message));
+                    self.pipeline
+                        .push(CommandWork::Nothing, reply, self.session.version());
+                }
+                Poll::Ready(Ok(_) | Err(Dismissal::Missed)) => self.close(CloseReason::Missed),
+                Poll::Ready(Err(Dismissal::Unread)) => self.abandon(CloseReason::Unread),
+            }
+            has_changed = true;
+        }
+        has_changed
     }
 
     fn accept(&mut self, arguments: Vec<Bytes>) {

@@ -8,24 +8,25 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::arguments::{NO_MEMORY, Parsed, TIME_UNKNOWN, fixed};
+use super::client::RespClient;
 use super::collection::ReplyCollection;
+use super::encoder::RespVersion;
 use super::reply::RespReply;
+use super::server::RespServer;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Applied, Failure, Options, Read, Write};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
-use crate::dynamo::version::{CommandError, KeyCommand, Returned, Wanted};
-use crate::limits::{
-    MAX_REPLY_BYTES, MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES,
-};
-use crate::script::{content, write_of};
+use crate::dynamo::version::{KeyCommand, Returned};
+use crate::limits::{MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES};
+use crate::script::{read, wanted, write_of};
 use crate::security::tokens::{Caller, Grant};
 use crate::wire::trace::TraceId;
 
 /// The number of databases.
 pub const DATABASES: u8 = 16;
 
-/// The longest key. It fits behind the prefix of every database.
-pub const KEY_BYTES: usize = MAX_KEY_BYTES - "redis/15/".len();
+/// The longest key. Its record is longer by the prefix of its database.
+pub const KEY_BYTES: usize = MAX_KEY_BYTES;
 
 /// How many keys of one command or transaction are worked on at once.
 pub(super) const KEYS_AT_ONCE: usize = 32;
@@ -40,6 +41,9 @@ const PAUSE: Duration = Duration::from_millis(10);
 pub struct Database {
     /// The node's actors.
     pub node: Rc<NodeHandle>,
+    pub(super) server: Arc<RespServer>,
+    pub(super) client: Arc<RespClient>,
+    pub(super) version: RespVersion,
     /// The number of the database.
     pub number: u8,
     /// The client, if the node has tokens.
@@ -53,20 +57,19 @@ pub struct Database {
 impl Database {
     /// Runs one command on a key.
     pub(super) async fn one(&self, key: &[u8], command: KeyCommand) -> Parsed<Returned> {
-        self.run(key, vec![command]).await?.pop().ok_or(UNKNOWN)
+        self.run(key, &[command]).await?.pop().ok_or(UNKNOWN)
     }
 
-    /// Runs commands on a key together. While the node is full, they wait.
-    pub(super) async fn run(&self, key: &[u8], commands: Vec<KeyCommand>) -> Parsed<Vec<Returned>> {
+    /// Runs commands on a key together, if the client has the grant for them.
+    pub(super) async fn run(&self, key: &[u8], commands: &[KeyCommand]) -> Parsed<Vec<Returned>> {
+        let writes = commands.iter().any(KeyCommand::writes);
+        let key = self.key(key, if writes { Grant::Write } else { Grant::Read })?;
+        self.run_on(key, commands).await
+    }
+
+    /// The same on any record. While the node is full, they wait.
+    pub(super) async fn run_on(&self, key: Key, commands: &[KeyCommand]) -> Parsed<Vec<Returned>> {
         let only_reads = commands.iter().all(KeyCommand::is_read);
-        let key = self.key(
-            key,
-            if only_reads {
-                Grant::Read
-            } else {
-                Grant::Write
-            },
-        )?;
         let collection = self.collection.as_deref();
         if let Some(collection) = collection
             && !only_reads
@@ -78,9 +81,9 @@ impl Database {
         let mut until = Instant::now() + PATIENCE;
         loop {
             let outcome = if only_reads {
-                self.read(key.clone(), &commands, until).await
+                self.read(key.clone(), commands, until).await
             } else {
-                self.write(key.clone(), &commands).await
+                self.write(key.clone(), commands).await
             };
             let size =
                 |results: &Vec<Returned>| results.iter().map(Returned::size).max().unwrap_or(0);
@@ -116,10 +119,7 @@ impl Database {
             let room = Box::pin(timeout_at(until, answers.reserve(UNCOUNTED_BYTES)));
             room.await.or(Err(Failure::Overloaded))?;
         }
-        let options = self.options();
-        let names: Option<Vec<_>> = reads.iter().map(|read| read.entries(0)).collect();
-        let names = names.map(|names| names.into_iter().flatten().cloned().collect());
-        let wanted = names.map_or(Wanted::Whole, Wanted::Entries);
+        let (wanted, options) = (wanted(reads), self.options());
         let found = self
             .node
             .read(Read {
@@ -128,24 +128,7 @@ impl Database {
                 options,
             })
             .await?;
-        let (mut content, mut bytes) = (content(&found.state), 0);
-        drop(found);
-        let results = reads.iter().enumerate().map(|(at, read)| {
-            // A transaction may read one large value many thousand times.
-            if bytes > MAX_REPLY_BYTES {
-                return Returned::Refused(CommandError::TooMuchReturned);
-            }
-            let returned = Returned::Content(if let KeyCommand::ReadEntries(names) = read {
-                content.as_ref().map(|all| all.only(names))
-            } else if at + 1 == reads.len() {
-                content.take()
-            } else {
-                content.clone()
-            });
-            bytes += returned.size();
-            returned
-        });
-        Ok(results.collect())
+        Ok(read(&found.state, reads))
     }
 
     async fn write(&self, key: Key, commands: &[KeyCommand]) -> Result<Vec<Returned>, Failure> {
@@ -201,6 +184,11 @@ impl Database {
         Ok(())
     }
 
+    /// Whether the client has this grant for all records with a prefix.
+    pub(super) fn may(&self, grant: Grant, prefix: &[u8]) -> bool {
+        self.caller.iter().all(|caller| caller.may(grant, prefix))
+    }
+
     /// What the records of this database begin with.
     pub(super) fn prefix(&self) -> Bytes {
         prefix_of(self.number)
@@ -221,7 +209,7 @@ pub(crate) fn prefix_of(database: u8) -> Bytes {
     record_of(database, b"")
 }
 
-fn record_of(database: u8, key: &[u8]) -> Bytes {
+pub(super) fn record_of(database: u8, key: &[u8]) -> Bytes {
     let mut digits = itoa::Buffer::new();
     let number = digits.format(database).as_bytes();
     [b"redis/", number, b"/", key].concat().into()
@@ -276,6 +264,9 @@ mod tests {
     async fn a_large_answer_is_refused_for_now_only_under_critical_pressure() {
         let database = Database {
             node: node_handle(&Stage::new(&["a"], None)).into(),
+            server: RespServer::for_tests(crate::connections::Connections::at_most(1)).into(),
+            client: Arc::default(),
+            version: RespVersion::Two,
             number: 0,
             caller: None,
             trace: TraceId::given_or_new(None),

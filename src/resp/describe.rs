@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::arguments::{Parsed, SYNTAX, fixed, is};
 use super::reply::RespReply;
-use super::table::{COMMANDS, RespCommand, find};
+use super::table::{COMMANDS, CommandRun, RespCommand, find};
 use crate::security::tokens::Grant;
 
 /// Answers COMMAND, whose subcommand has been checked.
@@ -45,7 +45,7 @@ fn description(command: &RespCommand) -> RespReply {
     let number = |number: i32| RespReply::Integer(number.into());
     // Redis names the key of a subcommand in a row of its own.
     let (first, last, step) = Some(command.keys)
-        .filter(|keys| keys.0 < 2)
+        .filter(|_| command.name != "memory")
         .unwrap_or_default();
     let mut fields = vec![
         RespReply::word(command.name),
@@ -63,7 +63,7 @@ fn description(command: &RespCommand) -> RespReply {
 fn keys(args: &[Bytes]) -> Parsed<RespReply> {
     let command = args.first().and_then(named);
     let command = command.ok_or(fixed("ERR Invalid command specified"))?;
-    if command.keys.0 == 0 {
+    if command.keys.0 == 0 && !matches!(command.run, CommandRun::Script) {
         return Err(fixed("ERR The command has no key arguments"));
     }
     find(args).or(Err(fixed(

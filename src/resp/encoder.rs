@@ -3,6 +3,8 @@
 use bytes::{Bytes, BytesMut};
 
 use super::reply::RespReply;
+use crate::dynamo::version::Score;
+use crate::script::text::general;
 
 /// The most bytes that the type, the length and the line ends of one element take.
 const FRAME_BYTES: usize = 24;
@@ -34,8 +36,17 @@ impl RespVersion {
             (RespReply::Text(text), Self::Two) => string(b'$', b"", text.as_bytes(), out),
             (RespReply::Text(text), Self::Three) => string(b'=', b"txt:", text.as_bytes(), out),
             (RespReply::Null, Self::Two) => head(b'$', -1, out),
-            (RespReply::Null, Self::Three) => line(b'_', "", out),
-            (RespReply::Array(items), _) | (RespReply::Set(items), Self::Two) => {
+            (RespReply::NullArray, Self::Two) => head(b'*', -1, out),
+            (RespReply::Null | RespReply::NullArray, Self::Three) => line(b'_', "", out),
+            (RespReply::Double(score), Self::Two) => {
+                string(b'$', b"", digits(score).as_bytes(), out);
+            }
+            (RespReply::Double(score), Self::Three) => line(b',', &digits(score), out),
+            (RespReply::Encoded(bytes), _) => out.extend_from_slice(&bytes),
+            (RespReply::Several(items), _) => return items,
+            (RespReply::Push(items), Self::Three) => return list(b'>', items, out),
+            (RespReply::Array(items), _)
+            | (RespReply::Set(items) | RespReply::Push(items), Self::Two) => {
                 return list(b'*', items, out);
             }
             (RespReply::Set(items), Self::Three) => return list(b'~', items, out),
@@ -61,6 +72,11 @@ pub(super) fn begin_string(bytes: Bytes, out: &mut BytesMut) -> [Bytes; 2] {
     [bytes, Bytes::from_static(b"\r\n")]
 }
 
+/// A score as Redis 7.0 prints it.
+pub(super) fn digits(score: Score) -> String {
+    general(score.get(), 17)
+}
+
 fn list(kind: u8, items: Vec<RespReply>, out: &mut BytesMut) -> Vec<RespReply> {
     head(kind, items.len(), out);
     items
@@ -73,12 +89,16 @@ fn flat(pairs: Vec<(RespReply, RespReply)>) -> Vec<RespReply> {
 /// An upper bound of an answer's length in either version.
 pub(super) fn encoded_bytes(reply: &RespReply) -> usize {
     let content = match reply {
-        RespReply::Integer(_) | RespReply::Null => 0,
+        RespReply::Integer(_) | RespReply::Null | RespReply::NullArray => 0,
+        RespReply::Double(_) => FRAME_BYTES,
         RespReply::Simple(text) => text.len(),
         RespReply::Error(text) => text.len(),
         RespReply::Text(text) => text.len(),
-        RespReply::Bulk(bytes) => bytes.len(),
-        RespReply::Array(items) | RespReply::Set(items) => items.iter().map(encoded_bytes).sum(),
+        RespReply::Bulk(bytes) | RespReply::Encoded(bytes) => bytes.len(),
+        RespReply::Array(items)
+        | RespReply::Set(items)
+        | RespReply::Push(items)
+        | RespReply::Several(items) => items.iter().map(encoded_bytes).sum(),
         RespReply::Map(pairs) | RespReply::Pairs(pairs) => {
             let both = |(name, value): &_| encoded_bytes(name) + encoded_bytes(value);
             pairs.iter().map(both).sum()
@@ -93,7 +113,7 @@ fn line(kind: u8, text: &str, out: &mut BytesMut) {
     out.extend_from_slice(b"\r\n");
 }
 
-fn head(kind: u8, number: impl itoa::Integer, out: &mut BytesMut) {
+pub(super) fn head(kind: u8, number: impl itoa::Integer, out: &mut BytesMut) {
     line(kind, itoa::Buffer::new().format(number), out);
 }
 

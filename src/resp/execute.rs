@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 
-use super::arguments::{KeyArguments, Parsed, SYNTAX, TIME_UNKNOWN, Translated, fixed};
+use super::arguments::{KeyArguments, Parsed, TIME_UNKNOWN, Translated, fixed};
 use super::database::{Database, KEYS_AT_ONCE, UNKNOWN};
 use super::encoder::encoded_bytes;
 use super::reply::RespReply;
 use super::table::{CommandRun, RespCommand, find};
-use crate::dynamo::version::Returned;
+use crate::dynamo::version::{KeyCommand, Returned};
 use crate::limits::{REDIS_BUFFER_BYTES, UNCOUNTED_BYTES, VALUE_BYTES};
 use crate::security::tokens::Grant;
 
@@ -21,28 +21,49 @@ type KeyQueues = BTreeMap<Bytes, Vec<(usize, Translated)>>;
 
 impl Database {
     /// Runs commands that are not about the connection, in order, and checks their grants. Those on one
-    /// key commit together, unless a command on several keys stands between them.
-    pub async fn execute(&self, commands: Vec<Vec<Bytes>>) -> Vec<RespReply> {
+    /// key commit together, unless a command on several keys stands between them. The version of a
+    /// `watched` key is a condition for those on it, and gets the first answer.
+    pub async fn execute(
+        &self,
+        commands: &[Vec<Bytes>],
+        watched: Option<(Bytes, i64)>,
+    ) -> Vec<RespReply> {
         self.node.await_start().await;
         let (mut replies, mut queues) = (Vec::with_capacity(commands.len()), KeyQueues::new());
         let own = Cell::new(0);
         let answered = self.collection.as_ref().map_or(&own, |all| &all.answered);
+        if let Some((key, version)) = watched {
+            queues.insert(
+                key,
+                vec![(0, Translated::ok(KeyCommand::IfVersion(version)))],
+            );
+            replies.push(RespReply::Null);
+        }
         for args in commands {
-            let reply = match find(&args).map(|command| (command, command.run_for(&args))) {
+            let place = replies.len();
+            let mut queue = |(key, translated)| {
+                queues.entry(key).or_default().push((place, translated));
+                RespReply::Null
+            };
+            let reply = match find(args).map(|command| (command, command.run_for(args))) {
                 Err(error) => Err(error),
                 Ok((command, CommandRun::Key(translate))) => {
-                    let translated = self.translate(command, translate, &args).await;
-                    translated.map(|(key, translated)| {
-                        queues
-                            .entry(key)
-                            .or_default()
-                            .push((replies.len(), translated));
-                        RespReply::Null
-                    })
+                    self.translate(command, translate, args).await.map(queue)
                 }
-                Ok((_, CommandRun::Keys(run))) => {
-                    self.drain(&mut queues, &mut replies, answered).await;
-                    let mut reply = run(self.clone(), args).await;
+                Ok((command, CommandRun::Script)) if command.only_key(args).is_some() => {
+                    let key = command.only_key(args).cloned().unwrap_or_default();
+                    let call = Box::pin(self.script_call(command, args)).await;
+                    call.map(|call| queue((key, Translated::plain(KeyCommand::Lua(call)))))
+                }
+                Ok((command, run @ (CommandRun::Keys(_) | CommandRun::Script))) => {
+                    Box::pin(self.drain(&mut queues, &mut replies, answered)).await;
+                    let mut reply = if let CommandRun::Keys(run) = run {
+                        run(self.clone(), args.clone()).await
+                    } else {
+                        Box::pin(self.run_keyless(command, args))
+                            .await
+                            .unwrap_or_else(|error| error)
+                    };
                     if answered.get() > REDIS_BUFFER_BYTES {
                         reply = RespReply::too_large();
                     }
@@ -65,8 +86,7 @@ impl Database {
         translate: fn(KeyArguments<'_>) -> Parsed<Translated>,
         args: &[Bytes],
     ) -> Parsed<(Bytes, Translated)> {
-        let from_key = args.get(usize::try_from(command.keys.0).unwrap_or(0)..);
-        let (key, rest) = from_key.and_then(<[_]>::split_first).ok_or(SYNTAX)?;
+        let (key, rest) = command.key_and_rest(args)?;
         self.check(key, command.grant.unwrap_or(Grant::Read))?;
         let (name, time) = (command.name, self.node.time());
         let mut translated = translate(KeyArguments {
@@ -99,8 +119,13 @@ impl Database {
         answered: &Cell<usize>,
     ) {
         let run = async |(key, queue): (Bytes, Vec<(usize, Translated)>)| {
-            let commands = queue.iter().map(|(_, one)| one.command.clone());
-            (self.run(&key, commands.collect()).await, queue)
+            let commands: Vec<_> = queue.iter().map(|(_, one)| one.command.clone()).collect();
+            let outcome = if commands.iter().any(|one| matches!(one, KeyCommand::Lua(_))) {
+                Box::pin(self.run_scripts(&key, &commands)).await
+            } else {
+                self.run(&key, &commands).await
+            };
+            (outcome, queue)
         };
         let mut fill = |(outcome, queue): (Parsed<Vec<Returned>>, Vec<(usize, Translated)>)| {
             let mut results = outcome.map(Vec::into_iter);

@@ -18,11 +18,15 @@ use crate::script::text::{decimal, name_of, stored_field, stored_name, string_of
 /// Names and JSON in stored form, sorted.
 type StoredFields = Vec<(Bytes, Bytes)>;
 
+type ReplyPairs = Vec<(RespReply, RespReply)>;
+
 fn stored(content: Option<KeyContent>) -> Parsed<StoredFields> {
     match content.map(|content| content.value) {
         None => Ok(Vec::new()),
         Some(HeldValue::Map(fields)) => Ok(fields),
-        Some(HeldValue::Plain(..) | HeldValue::Set(_)) => Err(CommandError::WrongType.into()),
+        Some(HeldValue::Plain(..) | HeldValue::Set(_) | HeldValue::SortedSet(_)) => {
+            Err(CommandError::WrongType.into())
+        }
     }
 }
 
@@ -96,7 +100,7 @@ pub(super) fn set(asked: KeyArguments<'_>) -> Parsed<Translated> {
     })
 }
 
-/// `HDEL`, `SADD` and `SREM`, whose arguments are names.
+/// `HDEL`, `SADD`, `SREM` and `ZREM`, whose arguments are names.
 #[expect(
     clippy::unnecessary_wraps,
     reason = "the signature of all translations"
@@ -105,6 +109,7 @@ pub(super) fn each_name(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (of, step) = match asked.name {
         "sadd" => (ValueType::Set, SlotEdit::Put(Bytes::new())),
         "srem" => (ValueType::Set, SlotEdit::Remove),
+        "zrem" => (ValueType::SortedSet, SlotEdit::Remove),
         _ => (ValueType::Map, SlotEdit::Remove),
     };
     let steps = asked.rest.iter().map(|name| (name, step.clone()));
@@ -143,25 +148,35 @@ pub(super) fn hscan(asked: KeyArguments<'_>) -> Parsed<Translated> {
 }
 
 pub(super) fn hrandfield(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    draw_pairs(asked, "withvalues", |content| {
+        Ok(stored(content)?.iter().map(pair).collect())
+    })
+}
+
+/// `HRANDFIELD` and `ZRANDMEMBER`. With `option`, names come with their values.
+pub(super) fn draw_pairs(
+    asked: KeyArguments<'_>,
+    option: &str,
+    pairs: fn(Option<KeyContent>) -> Parsed<ReplyPairs>,
+) -> Parsed<Translated> {
     let wanted = asked.rest.first().map(|count| draws(count)).transpose()?;
     let with_values = match asked.from(1) {
         [] => false,
-        [word] if is(word, "withvalues") => true,
+        [word] if is(word, option) => true,
         _ => return Err(SYNTAX),
     };
     if with_values && wanted > Some(i64::MAX / 2) {
         return Err(OUT_OF_RANGE);
     }
     Ok(Translated::read(move |content| {
-        let (fields, draws) = (stored(content)?, wanted.unwrap_or(1));
-        let pairs = fields.iter().map(pair);
+        let drawn = drawn(pairs(content)?, wanted.unwrap_or(1));
         if with_values {
-            return Ok(RespReply::Pairs(drawn(pairs.collect(), draws)));
+            return Ok(RespReply::Pairs(drawn));
         }
-        let mut names = drawn(pairs.map(|(name, _)| name).collect(), draws);
+        let mut names = drawn.into_iter().map(|(name, _)| name);
         Ok(match wanted {
-            None => names.pop().unwrap_or(RespReply::Null),
-            Some(_) => RespReply::Array(names),
+            None => names.next().unwrap_or(RespReply::Null),
+            Some(_) => RespReply::Array(names.collect()),
         })
     }))
 }

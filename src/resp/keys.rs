@@ -90,6 +90,7 @@ pub(super) fn type_name(content: Option<KeyContent>) -> &'static str {
         Some(HeldValue::Plain(..)) => "string",
         Some(HeldValue::Set(_)) => "set",
         Some(HeldValue::Map(_)) => "hash",
+        Some(HeldValue::SortedSet(_)) => "zset",
     }
 }
 

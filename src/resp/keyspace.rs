@@ -6,20 +6,22 @@ use tokio::task::yield_now;
 
 use super::arguments::{Parsed, SYNTAX, content, count, cursor, fixed, integer, is, plain};
 use super::database::{DATABASES, Database, KEY_BYTES, failure_reply};
-use super::glob;
 use super::keys::type_name;
 use super::reply::RespReply;
 use super::several::in_part;
 use crate::actors::requests::request::{List, ListAnswer, Listed};
-use crate::dynamo::key::MAX_KEY_BYTES;
+use crate::dynamo::key::longest_key;
 use crate::dynamo::listing::KeyRange;
 use crate::dynamo::listing::sweep::{MAX_SWEPT, RingPosition, RingSweep};
 use crate::dynamo::version::{KeyCommand, ValueType};
+use crate::script::glob;
 use crate::security::tokens::Grant;
 
 /// A page of `SCAN` aims at this many keys at least, whatever `COUNT` says. A smaller one would
 /// cost nearly as much.
 const MIN_COUNT: usize = 1000;
+/// About how many keys `RANDOMKEY` draws from.
+const DRAWN_FROM: usize = 16;
 /// The keys on each page of the other commands.
 const PAGE_KEYS: usize = 5000;
 /// How many keys a flush deletes at once.
@@ -85,6 +87,33 @@ pub(super) async fn keys(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
         }
     }
     Ok(RespReply::Array(names))
+}
+
+/// Draws from the keys that follow a random place on the ring.
+pub(super) async fn randomkey(db: Database, _: Vec<Bytes>) -> Parsed<RespReply> {
+    let mut list = list_of(&db, Grant::Read, b"*")?;
+    let (mut from, mut has_wrapped) = (Some(RingPosition(fastrand::u64(..))), false);
+    while let Some(start) = from {
+        (list.range.sweep, list.limit) = (
+            Some(RingSweep {
+                from: start,
+                enough: DRAWN_FROM,
+            }),
+            MAX_SWEPT,
+        );
+        let page = page_of(&db, &list).await?;
+        let names: Vec<_> = page
+            .keys
+            .iter()
+            .filter_map(|listed| name_of(&db, listed))
+            .collect();
+        if let Some(name) = fastrand::choice(names) {
+            return Ok(RespReply::Bulk(name));
+        }
+        let beginning = || (!std::mem::replace(&mut has_wrapped, true)).then(RingPosition::default);
+        from = page.next_position.or_else(beginning);
+    }
+    Ok(RespReply::Null)
 }
 
 pub(super) async fn dbsize(db: Database, _: Vec<Bytes>) -> Parsed<RespReply> {
@@ -190,7 +219,7 @@ impl<'a> KeyPages<'a> {
 }
 
 /// The list of the keys that have the grant, and begin as the pattern does.
-fn list_of(db: &Database, grant: Grant, pattern: &[u8]) -> Parsed<List> {
+pub(super) fn list_of(db: &Database, grant: Grant, pattern: &[u8]) -> Parsed<List> {
     if pattern.len() > PATTERN_BYTES {
         let bytes = pattern.len();
         return Err(RespReply::error(format!(
@@ -208,7 +237,7 @@ fn list_of(db: &Database, grant: Grant, pattern: &[u8]) -> Parsed<List> {
         }
         Some(caller) => caller.granted(grant, &prefix),
     };
-    within.retain(|prefix| prefix.len() <= MAX_KEY_BYTES);
+    within.retain(|prefix| prefix.len() <= longest_key(prefix));
     Ok(List {
         range: KeyRange::default(),
         within: within.into_iter().map(Bytes::from).collect(),
@@ -220,7 +249,7 @@ fn list_of(db: &Database, grant: Grant, pattern: &[u8]) -> Parsed<List> {
     })
 }
 
-async fn page_of(db: &Database, list: &List) -> Parsed<ListAnswer> {
+pub(super) async fn page_of(db: &Database, list: &List) -> Parsed<ListAnswer> {
     if list.within.is_empty() {
         return Ok(ListAnswer::default());
     }
@@ -256,6 +285,7 @@ async fn type_of(db: &Database, name: &[u8], listed: &Listed) -> Parsed<&'static
         [] | [Some(ValueType::Counter)] => "string",
         [Some(ValueType::Set)] => "set",
         [Some(ValueType::Map)] => "hash",
+        [Some(ValueType::SortedSet)] => "zset",
         _ => type_name(content(db.one(name, KeyCommand::Read).await?)?),
     })
 }

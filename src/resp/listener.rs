@@ -11,15 +11,16 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use super::batch::CommandBatch;
+use super::client::RespClient;
 use super::connection::RespConnection;
 use super::database::Database;
 use super::pipeline::{CommandPipeline, RunBatch};
-use super::reply::RespReply;
 use super::server::RespServer;
 use super::session::RespSession;
 use crate::actors::requests::handle::NodeHandle;
+use crate::clock::monotonic;
 use crate::connections::handshake;
-use crate::metrics::redis::{CloseReason, RedisCounts};
+use crate::metrics::redis::CloseReason;
 use crate::security::entrance::Entrance;
 use crate::wire::trace::TraceId;
 
@@ -32,7 +33,7 @@ pub fn listen(
 ) -> io::Result<ServerBuilder> {
     let (server, stopping) = (Arc::new(server), builder.graceful_shutdown_signal());
     builder.listen("redis", socket, move || {
-        let run = runner(Rc::new(open()), server.counts.clone());
+        let run = runner(Rc::new(open()), server.clone());
         let (server, stopping) = (server.clone(), stopping.clone());
         fn_service(move |stream: TcpStream| {
             let (server, stopping) = (server.clone(), stopping.clone());
@@ -64,39 +65,45 @@ async fn serve(
         }
         return CloseReason::Refused;
     };
+    let client = RespClient::new(id, stream.peer_addr().ok());
     let shaken = handshake(stream, &permit, &server.entrance, server.handshake_timeout);
     // Boxed, because TLS needs kilobytes that a connection would keep.
     let Ok(stream) = Box::pin(shaken).await else {
         return CloseReason::Handshake;
     };
     let (session, pipeline) = (
-        RespSession::new(server.clone(), id),
+        RespSession::new(server.clone(), client),
         CommandPipeline::new(run),
     );
     let connection = RespConnection::new(stream, permit.activity(), session, pipeline);
     connection.serve(stopping).await
 }
 
-/// Runs batches on the node, and counts their commands.
-fn runner(node: Rc<NodeHandle>, counts: Arc<RedisCounts>) -> RunBatch {
+/// Runs batches on the node, counts their commands, and notes the slow ones.
+fn runner(node: Rc<NodeHandle>, server: Arc<RespServer>) -> RunBatch {
     Rc::new(move |batch: CommandBatch| {
         let database = Database {
             node: node.clone(),
+            server: server.clone(),
             number: batch.database,
             caller: batch.caller,
+            client: batch.client,
+            version: batch.version,
             collection: batch.collection,
             trace: TraceId::given_or_new(None),
         };
-        let counts = counts.clone();
         Box::pin(async move {
-            let places: Vec<_> = batch
-                .commands
-                .iter()
-                .map(|words| counts.place(words))
-                .collect();
-            let replies = database.execute(batch.commands).await;
-            for (place, reply) in places.into_iter().zip(&replies) {
-                counts.answered(place, matches!(reply, RespReply::Error(_)));
+            let (began, server) = (monotonic(), &database.server);
+            let replies = database.execute(&batch.commands, batch.watched).await;
+            for (words, reply) in batch.commands.iter().rev().zip(replies.iter().rev()) {
+                server
+                    .counts
+                    .answered(server.counts.place(words), reply.is_error());
+            }
+            if let Some(first) = batch.commands.first() {
+                server
+                    .slowlog
+                    .note(first, monotonic().duration_since(began), &database);
             }
             replies
         })

@@ -46,7 +46,9 @@ impl RespOutput {
 
     /// Appends an answer whose [`encoded_bytes`] are `size`.
     pub(super) fn push(&mut self, version: RespVersion, reply: RespReply, size: usize) {
-        let is_large = size > COPIED_BYTES;
+        // All subscribers share one message.
+        let is_shared = matches!(reply, RespReply::Push(_)) && size > PIECE_BYTES;
+        let is_large = size > COPIED_BYTES || is_shared;
         if !self.last.is_empty() && self.last.len() + size > PIECE_BYTES {
             let full = std::mem::take(&mut self.last).freeze();
             self.parts.push_back(OutputPart::Encoded(full));

@@ -44,6 +44,8 @@ pub(super) enum PlannedReply {
     Result,
     /// The array of EXEC. The results fill its gaps.
     Transaction(Vec<Option<RespReply>>),
+    /// The same after WATCH. The first result takes its place unless it is `OK`.
+    Watched(Vec<Option<RespReply>>),
 }
 
 /// A command whose answer has not been encoded.
@@ -252,12 +254,11 @@ impl CommandPipeline {
         let mut reply = match std::mem::replace(&mut command.reply, PlannedReply::Result) {
             PlannedReply::Known(reply) => reply,
             PlannedReply::Result => result(),
-            PlannedReply::Transaction(replies) => {
-                let filled = replies
-                    .into_iter()
-                    .map(|known| known.unwrap_or_else(&mut result));
-                RespReply::Array(filled.collect())
-            }
+            PlannedReply::Transaction(replies) => filled(replies, result),
+            PlannedReply::Watched(replies) => match result() {
+                verdict if verdict == RespReply::OK => filled(replies, result),
+                refusal => refusal,
+            },
         };
         let mut bytes = encoded_bytes(&reply);
         if bytes > REDIS_BUFFER_BYTES {
@@ -267,4 +268,13 @@ impl CommandPipeline {
         self.bytes = self.bytes - command.bytes + bytes;
         (command.reply, command.bytes) = (PlannedReply::Known(reply), bytes);
     }
+}
+
+fn filled(replies: Vec<Option<RespReply>>, mut result: impl FnMut() -> RespReply) -> RespReply {
+    let replies = replies.into_iter();
+    RespReply::Array(
+        replies
+            .map(|known| known.unwrap_or_else(&mut result))
+            .collect(),
+    )
 }

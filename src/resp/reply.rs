@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use crate::dynamo::version::Score;
 use crate::limits::REDIS_BUFFER_BYTES;
 
 /// An answer, in the types of RESP3. RESP2 has arrays in the place of sets and maps.
@@ -29,6 +30,16 @@ pub enum RespReply {
     Map(Vec<(RespReply, RespReply)>),
     /// A list of pairs: nested in RESP3, flat in RESP2.
     Pairs(Vec<(RespReply, RespReply)>),
+    /// A score: a string in RESP2.
+    Double(Score),
+    /// No list.
+    NullArray,
+    /// A message or the confirmation of a subscription: a list in RESP2.
+    Push(Vec<RespReply>),
+    /// Several answers to one command.
+    Several(Vec<RespReply>),
+    /// An answer that is encoded already.
+    Encoded(Bytes),
 }
 
 impl RespReply {
@@ -52,15 +63,29 @@ impl RespReply {
     pub(super) fn detach(&mut self) {
         match self {
             Self::Bulk(bytes) => *bytes = Bytes::copy_from_slice(bytes),
-            Self::Array(items) | Self::Set(items) => items.iter_mut().for_each(Self::detach),
+            Self::Array(items) | Self::Set(items) | Self::Push(items) | Self::Several(items) => {
+                items.iter_mut().for_each(Self::detach);
+            }
             Self::Map(pairs) | Self::Pairs(pairs) => {
                 for (name, value) in pairs {
                     name.detach();
                     value.detach();
                 }
             }
-            Self::Simple(_) | Self::Error(_) | Self::Integer(_) | Self::Text(_) | Self::Null => {}
+            Self::Simple(_)
+            | Self::Error(_)
+            | Self::Integer(_)
+            | Self::Text(_)
+            | Self::Null
+            | Self::Double(_)
+            | Self::NullArray
+            | Self::Encoded(_) => {}
         }
+    }
+
+    pub(super) fn is_error(&self) -> bool {
+        matches!(self, Self::Error(_))
+            || matches!(self, Self::Encoded(bytes) if bytes.starts_with(b"-"))
     }
 
     /// An error. The text begins with its code, such as `ERR`.

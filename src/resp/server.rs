@@ -1,21 +1,27 @@
-//! What the connections of a node share, and what INFO and CONFIG GET tell of it.
+//! What the connections of a node share, and what CONFIG GET tells of it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::sync::watch;
+use slog::Logger;
+use tokio::sync::{Semaphore, watch};
 
 use super::arguments::is;
+pub use super::clients::ClientList;
 use super::database::DATABASES;
-use super::glob;
+pub use super::info::KeyCounts;
 use super::reply::RespReply;
+pub use super::script_store::KnownScripts;
+pub use super::slowlog::SlowLog;
+use super::slowlog::{ENTRIES, SLOWER_THAN};
+use crate::actors::channels::hub::ChannelHub;
 use crate::actors::requests::handle::Readiness;
-use crate::clock::monotonic;
 use crate::connections::Connections;
 use crate::limits::REDIS_COMMAND_BYTES;
 use crate::metrics::redis::RedisCounts;
+use crate::script::glob;
 use crate::security::entrance::Entrance;
 use crate::security::tokens::Tokens;
 use crate::security::watched::Watched;
@@ -46,56 +52,40 @@ pub struct RespServer {
     pub started: Instant,
     /// The node's durability, as a value of Redis's `appendfsync`.
     pub appendfsync: &'static str,
+    /// The subscribers.
+    pub channels: ChannelHub,
+    /// The turns of scripts that run on threads of their own.
+    pub long_scripts: Arc<Semaphore>,
+    /// For the commands that Quorate lacks.
+    pub log: Logger,
+    pub scripts: KnownScripts,
+    pub clients: ClientList,
+    pub slowlog: SlowLog,
+    pub key_counts: KeyCounts,
 }
 
 impl RespServer {
-    /// The answer to INFO.
-    pub(super) fn info(&self, asked: &[Bytes]) -> RespReply {
-        let is_asked = |name: &str| asked.iter().any(|word| is(word, name));
-        let is_all = asked.is_empty() || ["default", "all", "everything"].into_iter().any(is_asked);
-        let sections = self.sections().into_iter();
-        let sections = sections.filter(|(title, _)| is_all || is_asked(title));
-        let texts = sections.map(|(title, fields)| format!("# {title}\n{fields}"));
-        RespReply::Text(texts.collect::<Vec<_>>().join("\n").replace('\n', "\r\n"))
-    }
-
-    fn sections(&self) -> [(&'static str, String); 8] {
-        let uptime = monotonic().duration_since(self.started).as_secs();
-        let server = format!(
-            "redis_version:{REDIS_VERSION}\nquorate_version:{}\nredis_mode:standalone\narch_bits:{}\n\
-             process_id:{}\ntcp_port:{}\nuptime_in_seconds:{uptime}\nuptime_in_days:{}\n",
-            env!("CARGO_PKG_VERSION"),
-            usize::BITS,
-            std::process::id(),
-            self.address.port(),
-            uptime / 86_400,
-        );
-        let (open, most) = (self.counts.open(), self.connections.count().1);
-        let clients = format!("connected_clients:{open}\nmaxclients:{most}\nblocked_clients:0\n");
-        let connections = self.counts.connections();
-        let commands: u64 = self.counts.commands().map(|(_, count)| count).sum();
-        let stats = format!(
-            "total_connections_received:{connections}\ntotal_commands_processed:{commands}\n\
-             evicted_keys:0\n"
-        );
-        // Some clients hold their commands back until this is 0.
-        let loading = u8::from(*self.readiness.borrow() == Readiness::New);
-        [
-            ("Server", server),
-            ("Clients", clients),
-            (
-                "Memory",
-                "maxmemory:0\nmaxmemory_policy:noeviction\n".to_owned(),
-            ),
-            ("Persistence", format!("loading:{loading}\n")),
-            ("Stats", stats),
-            (
-                "Replication",
-                "role:master\nconnected_slaves:0\n".to_owned(),
-            ),
-            ("Cluster", "cluster_enabled:0\n".to_owned()),
-            ("Keyspace", String::new()),
-        ]
+    /// A listener without tokens whose node is not asked.
+    #[cfg(test)]
+    pub(super) fn for_tests(connections: Arc<Connections>) -> Self {
+        Self {
+            address: ([127, 0, 0, 1], 6379).into(),
+            entrance: Entrance::Plain,
+            handshake_timeout: Duration::from_mins(1),
+            tokens: None,
+            connections,
+            counts: Arc::new(RedisCounts::new([])),
+            readiness: watch::channel(Readiness::Ready).1,
+            started: crate::clock::monotonic(),
+            appendfsync: "always",
+            channels: ChannelHub::new(0),
+            long_scripts: Arc::new(Semaphore::new(1)),
+            log: Logger::root(slog::Discard, slog::o!()),
+            scripts: KnownScripts::default(),
+            clients: ClientList::default(),
+            slowlog: SlowLog::default(),
+            key_counts: KeyCounts::default(),
+        }
     }
 
     /// The answer to CONFIG GET: the settings that clients ask for.
@@ -114,6 +104,11 @@ impl RespServer {
             ("replica-read-only", "yes".to_owned()),
             ("save", String::new()),
             ("slave-read-only", "yes".to_owned()),
+            (
+                "slowlog-log-slower-than",
+                SLOWER_THAN.as_micros().to_string(),
+            ),
+            ("slowlog-max-len", ENTRIES.to_string()),
             ("timeout", "0".to_owned()),
         ];
         let patterns = patterns

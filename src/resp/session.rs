@@ -6,6 +6,8 @@ mod commands;
 mod login;
 mod transaction;
 
+pub(super) use commands::time;
+
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -15,6 +17,8 @@ use self::login::RespLogin;
 use self::transaction::{ABORTED, Transaction};
 use super::arguments::{Parsed, fixed, integer, is};
 use super::batch::CommandBatch;
+use super::channels::check_channel;
+use super::client::{ClientState, RespClient};
 use super::collection::ReplyCollection;
 use super::database::DATABASES;
 use super::encoder::RespVersion;
@@ -22,37 +26,73 @@ use super::pipeline::{CommandWork, PlannedReply};
 use super::reply::RespReply;
 use super::server::RespServer;
 use super::table::{CommandRun, RespCommand, find};
+use crate::clock::monotonic;
+use crate::security::tokens::Grant;
 
 /// The commands that need no token.
 const BEFORE_AUTH: [&str; 4] = ["auth", "hello", "quit", "reset"];
 
 /// The commands that a transaction does not queue.
-const NOT_QUEUED: [&str; 5] = ["exec", "discard", "multi", "quit", "reset"];
+const NOT_QUEUED: [&str; 6] = ["exec", "discard", "multi", "watch", "quit", "reset"];
 
 /// See the module.
 pub(super) struct RespSession {
     server: Arc<RespServer>,
-    id: u64,
-    name: Option<Bytes>,
+    pub(super) client: Arc<RespClient>,
     version: RespVersion,
     database: u8,
     login: Option<RespLogin>,
     transaction: Option<Transaction>,
+    /// The name of its latest command.
+    latest: Option<&'static str>,
     has_quit: bool,
 }
 
 impl RespSession {
-    pub(super) fn new(server: Arc<RespServer>, id: u64) -> Self {
+    pub(super) fn new(server: Arc<RespServer>, client: RespClient) -> Self {
+        let client = Arc::new(client);
+        server.clients.lock().insert(client.id, client.clone());
         Self {
             server,
-            id,
-            name: None,
+            client,
             version: RespVersion::default(),
             database: 0,
             login: None,
             transaction: None,
+            latest: None,
             has_quit: false,
         }
+    }
+
+    /// Returns to the state of a new connection.
+    fn reset(&mut self) {
+        let mailbox = &self.client.mailbox;
+        if self.client.is_subscriber() {
+            self.server
+                .channels
+                .unsubscribe((self.client.id, mailbox), &mailbox.topics());
+        }
+        *self.client.state() = ClientState::default();
+        (self.version, self.database) = Default::default();
+        (self.login, self.transaction) = (None, None);
+    }
+
+    /// Whether it has subscribed in RESP2, where replies cannot be told from messages.
+    fn is_only_subscriber(&self) -> bool {
+        self.version == RespVersion::Two && self.client.is_subscriber()
+    }
+
+    /// Whether a message of this channel may be shown. A token may have lost its grant.
+    pub(super) fn may_receive(&mut self, channel: &[u8]) -> bool {
+        self.authenticate_again() && check_channel(self.caller(), Grant::Read, channel).is_ok()
+    }
+
+    /// Shows other connections what this one does.
+    pub(super) fn show(&self) {
+        let mut state = self.client.state();
+        (state.database, state.version) = (self.database, self.version);
+        state.user = self.caller().map(|caller| caller.name.clone());
+        state.latest = self.latest.map(|name| (name, monotonic()));
     }
 
     pub(super) fn server(&self) -> &RespServer {
@@ -74,7 +114,17 @@ impl RespSession {
             Ok(command) => command,
             Err(refusal) => return known(self.refuse(&args, refusal)),
         };
+        self.latest = Some(command.name);
+        match (command.name, args.get(1)) {
+            ("client", _) => self.show(),
+            // An EVALSHA on another key may run before it. Its own run reports any error.
+            ("eval" | "eval_ro", Some(source)) => drop(self.server.scripts.remember(source)),
+            _ => {}
+        }
         match &mut self.transaction {
+            Some(_) if command.name == "watch" => {
+                known(fixed("ERR WATCH inside MULTI is not allowed"))
+            }
             Some(transaction) if !NOT_QUEUED.contains(&command.name) => {
                 transaction.push(command, args);
                 known(RespReply::Simple("QUEUED"))
@@ -97,10 +147,23 @@ impl RespSession {
 
     /// The checks before a command runs or is queued, in the order of Redis.
     fn admit(&self, args: &[Bytes]) -> Parsed<&'static RespCommand> {
-        let command = find(args)?;
-        commands::check_subcommand(command, args)?;
+        let command = find(args)
+            .and_then(|command| commands::check_subcommand(command, args).map(|()| command));
+        let command = command.inspect_err(|_| self.server.note_unsupported(args))?;
         if !self.is_authenticated() && !BEFORE_AUTH.contains(&command.name) {
             return Err(fixed("NOAUTH Authentication required."));
+        }
+        let subscribes = command.name.ends_with("subscribe");
+        if self.is_only_subscriber()
+            && !subscribes
+            && !matches!(command.name, "ping" | "quit" | "reset")
+        {
+            return Err(RespReply::error(format!(
+                "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+                command.name
+            )));
+        } else if subscribes && self.transaction.is_some() {
+            return Err(fixed("ERR Command not allowed inside a transaction"));
         }
         if let Some(transaction) = &self.transaction
             && !NOT_QUEUED.contains(&command.name)
@@ -118,7 +181,7 @@ impl RespSession {
             let why = why.strip_prefix("ERR ").unwrap_or(why);
             refusal =
                 RespReply::error(format!("EXECABORT Transaction discarded because of: {why}"));
-            self.transaction = None;
+            (self.transaction, self.client.state().watched) = (None, None);
         }
         if let Some(transaction) = &mut self.transaction {
             *transaction = Transaction::Failed(ABORTED);
@@ -150,12 +213,20 @@ impl RespSession {
     }
 
     fn batch(&self, command: &RespCommand, args: Vec<Bytes>) -> CommandBatch {
-        CommandBatch::new(self.database, self.caller().cloned(), command, args)
+        let sender = (self.caller().cloned(), self.client.clone());
+        CommandBatch::new((self.database, self.version), sender, command, args)
+    }
+}
+
+impl Drop for RespSession {
+    fn drop(&mut self) {
+        self.reset();
+        self.server.clients.lock().remove(&self.client.id);
     }
 }
 
 /// The argument of SELECT.
-fn database_number(number: &[u8]) -> Parsed<u8> {
+pub(super) fn database_number(number: &[u8]) -> Parsed<u8> {
     let number = i32::try_from(integer(number)?).or(Err(fixed(
         "ERR value is out of range, value must between -2147483648 and 2147483647",
     )))?;

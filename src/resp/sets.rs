@@ -1,22 +1,25 @@
-//! The commands that read one set.
+//! The commands that read one set, or draw from it.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
 use super::arguments::{
-    KeyArguments, Parsed, SYNTAX, Translated, bulk_or_null, count, drawn, draws, scan,
+    KeyArguments, Parsed, SYNTAX, Translated, bulk_or_null, content, count, drawn, draws, fixed,
+    scan,
 };
 use super::reply::RespReply;
-use crate::dynamo::version::{CommandError, HeldValue, KeyContent};
-use crate::script::text::name_of;
+use crate::dynamo::version::{CommandError, HeldValue, KeyCommand, KeyContent};
+use crate::script::text::{name_of, whole_number};
 
 /// The members of what a key holds.
 pub(super) fn members(content: Option<KeyContent>) -> Parsed<BTreeSet<Bytes>> {
     match content.map(|content| content.value) {
         None => Ok(BTreeSet::new()),
         Some(HeldValue::Set(members)) => Ok(members.iter().map(name_of).collect()),
-        Some(HeldValue::Plain(..) | HeldValue::Map(_)) => Err(CommandError::WrongType.into()),
+        Some(HeldValue::Plain(..) | HeldValue::Map(_) | HeldValue::SortedSet(_)) => {
+            Err(CommandError::WrongType.into())
+        }
     }
 }
 
@@ -70,6 +73,23 @@ pub(super) fn srandmember(asked: KeyArguments<'_>) -> Parsed<Translated> {
         Ok(match wanted {
             None => bulk_or_null(members.pop()),
             Some(_) => RespReply::Array(members.into_iter().map(RespReply::Bulk).collect()),
+        })
+    }))
+}
+
+pub(super) fn spop(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    let size = |text| usize::try_from(whole_number(text)?).ok();
+    let wanted = match asked.rest {
+        [] => None,
+        [count] => Some(size(count).ok_or(fixed("ERR value is out of range, must be positive"))?),
+        _ => return Err(SYNTAX),
+    };
+    let command = KeyCommand::Pop(wanted.unwrap_or(1), fastrand::u64(..));
+    Ok(Translated::new(command, move |returned| {
+        let mut popped = members(content(returned)?)?;
+        Ok(match wanted {
+            None => bulk_or_null(popped.pop_first()),
+            Some(_) => set_reply(popped),
         })
     }))
 }

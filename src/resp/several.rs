@@ -18,14 +18,14 @@ use crate::script::string;
 use crate::script::text::whole_number;
 use crate::security::tokens::Grant;
 
-const TOO_MUCH: RespReply =
+pub(super) const TOO_MUCH: RespReply =
     fixed("ERR these keys hold over 64 MiB in total; request fewer at once");
 
-fn after_name(args: &[Bytes]) -> &[Bytes] {
+pub(super) fn after_name(args: &[Bytes]) -> &[Bytes] {
     args.get(1..).unwrap_or_default()
 }
 
-fn read<'a>(
+pub(super) fn read<'a>(
     db: &'a Database,
     keys: &'a [Bytes],
 ) -> impl Stream<Item = Parsed<Option<KeyContent>>> + 'a {
@@ -34,7 +34,7 @@ fn read<'a>(
 }
 
 /// Runs a write on each key, if the caller may write all of them. Returns the sum of their results.
-async fn write(db: &Database, writes: Vec<(&Bytes, KeyCommand)>) -> Parsed<i64> {
+pub(super) async fn write(db: &Database, writes: Vec<(&Bytes, KeyCommand)>) -> Parsed<i64> {
     for (key, _) in &writes {
         db.key(key, Grant::Write)?;
     }
@@ -73,7 +73,8 @@ pub(super) fn in_part(error: &RespReply) -> RespReply {
 pub(super) fn on_one_key(asked: KeyArguments<'_>) -> Parsed<Translated> {
     Ok(match asked.name {
         "del" | "unlink" => Translated::plain(KeyCommand::Delete),
-        "mset" => Translated::ok(set(&asked.get(0))),
+        "mset" => Translated::ok(set(&asked.get(0), false)),
+        "msetnx" => Translated::plain(set(&asked.get(0), true)),
         "exists" | "touch" => {
             Translated::read_entries(&[], |content| Ok(count(content.iter().len())))
         }
@@ -85,10 +86,10 @@ pub(super) fn on_one_key(asked: KeyArguments<'_>) -> Parsed<Translated> {
     })
 }
 
-fn set(value: &Bytes) -> KeyCommand {
+pub(super) fn set(value: &Bytes, only_new: bool) -> KeyCommand {
     KeyCommand::Set {
         value: value.clone(),
-        exists: None,
+        exists: only_new.then_some(false),
         expiry: NewExpiry::Default,
     }
 }
@@ -107,16 +108,23 @@ pub(super) async fn mget(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
 
 /// `EXISTS` and `TOUCH`. A key counts as often as it is named.
 pub(super) async fn exists(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let found = read(&db, after_name(&args));
-    let sum = found.try_fold(0, async |sum, content| {
-        Ok(sum + usize::from(content.is_some()))
-    });
-    sum.await.map(count)
+    existing(&db, after_name(&args).iter()).await.map(count)
 }
 
+async fn existing(db: &Database, keys: impl Iterator<Item = &Bytes>) -> Parsed<usize> {
+    let head = async |key: &Bytes| content(db.one(key, KeyCommand::ReadEntries(Vec::new())).await?);
+    let found = stream::iter(keys).map(head).buffered(KEYS_AT_ONCE);
+    (found.try_fold(0, async |sum, content| {
+        Ok(sum + usize::from(content.is_some()))
+    }))
+    .await
+}
+
+/// `MSET` and `MSETNX`. That checks all keys first, and replaces none that appears meanwhile.
 pub(super) async fn mset(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let only_new = args.first().is_some_and(|name| is(name, "msetnx"));
     let (pairs, []) = after_name(&args).as_chunks() else {
-        return Err(wrong_arity("mset"));
+        return Err(wrong_arity(if only_new { "msetnx" } else { "mset" }));
     };
     if pairs.iter().any(|[_, value]| value.len() > VALUE_BYTES) {
         return Err(CommandError::TooLarge.into());
@@ -124,8 +132,19 @@ pub(super) async fn mset(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     // Of a repeated key the last value counts.
     let mut named = BTreeSet::new();
     let last = pairs.iter().rev().filter(|[key, _]| named.insert(key));
-    write(&db, last.map(|[key, value]| (key, set(value))).collect()).await?;
-    Ok(RespReply::OK)
+    let writes: Vec<_> = last
+        .map(|[key, value]| (key, set(value, only_new)))
+        .collect();
+    if !only_new {
+        return write(&db, writes).await.map(|_| RespReply::OK);
+    } else if existing(&db, named.iter().copied()).await? > 0 {
+        return Ok(count(0));
+    }
+    match usize::try_from(write(&db, writes).await?) {
+        Ok(0) => Ok(count(0)),
+        Ok(written) if written == named.len() => Ok(count(1)),
+        Ok(_) | Err(_) => Err(in_part(&fixed("another client has set it meanwhile"))),
+    }
 }
 
 /// `DEL` and `UNLINK`.
@@ -135,24 +154,12 @@ pub(super) async fn del(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     write(&db, deletes.collect()).await.map(RespReply::Integer)
 }
 
-/// Copies the value, and then deletes the old key, so a failure in between loses nothing.
-pub(super) async fn rename(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let [from, to] = after_name(&args) else {
-        return Err(wrong_arity("rename"));
-    };
-    db.key(from, Grant::Write).and(db.key(to, Grant::Write))?;
-    let found = content(db.one(from, KeyCommand::Read).await?)?;
-    let found = found.ok_or(fixed("ERR no such key"))?;
-    if from != to {
-        plain(db.one(to, KeyCommand::Restore(found)).await?)?;
-        let deleted = db.one(from, KeyCommand::Delete).await;
-        deleted.map_err(|error| in_part(&error))?;
-    }
-    Ok(RespReply::OK)
-}
-
 /// Folds the sets of some keys into the first.
-async fn combined(db: &Database, keys: &[Bytes], name: &[u8]) -> Parsed<BTreeSet<Bytes>> {
+pub(super) async fn combined(
+    db: &Database,
+    keys: &[Bytes],
+    name: &[u8],
+) -> Parsed<BTreeSet<Bytes>> {
     let (mut found, mut bytes) = (std::pin::pin!(read(db, keys)), 0);
     let mut all = members(found.try_next().await?.flatten())?;
     while let Some(content) = found.try_next().await? {

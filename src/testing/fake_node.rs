@@ -115,6 +115,7 @@ impl FakeNode {
             identity,
             hint_bytes: 1 << 20,
             random: Box::new(random),
+            run_script: |_, _, _| Ok(bytes::Bytes::new()),
             on_fatal: Box::new(|why| panic!("{why}")),
             log: quiet(),
         });
@@ -237,6 +238,7 @@ impl FakeNode {
 
     fn peer_handle_with(&self, grace: Duration) -> PeerHandle {
         PeerHandle {
+            channels: crate::actors::channels::hub::ChannelHub::new(0),
             traffic: std::sync::Arc::default(),
             reaper: self.reaper(grace).start(),
             entropy: self.entropy(PATIENCE * 100).start(),

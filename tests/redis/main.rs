@@ -8,12 +8,16 @@
 
 mod access;
 mod bad_input;
+mod channels;
 mod keyspace;
 mod large;
 mod lifetimes;
 mod listener;
 mod node;
+mod operator;
 mod pipelines;
+mod scripts;
+mod sorted_sets;
 #[path = "../support/mod.rs"]
 mod support;
 mod verified;

@@ -110,7 +110,7 @@ const ROOMS: &[Room] = &[
 ];
 
 /// The rooms of `actors`, each of which imports only those before it.
-const ACTOR_ROOMS: [&str; 8] = [
+const ACTOR_ROOMS: [&str; 9] = [
     "view",
     "store",
     "peers",
@@ -118,6 +118,7 @@ const ACTOR_ROOMS: [&str; 8] = [
     "ring",
     "replication",
     "watch",
+    "channels",
     "handles",
 ];
 

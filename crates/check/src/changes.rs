@@ -12,13 +12,16 @@
 //! Each amount of a key is another power of −3. So the digits of a sum to the base −3 say whether an
 //! addition is missing, or counts once or twice.
 
-use quorate_core::dynamo::version::{Edit, SlotEdit, ValueType};
+use quorate_core::dynamo::version::{Edit, Score, SlotEdit, ValueType};
 use serde_json::{Map, Value, json};
 
 use crate::history::Operation;
 use crate::random::Random;
 
 const BASE: i64 = -3;
+
+/// Sums of smaller amounts are exact in a score.
+const EXACT_SCORES: i64 = 1 << 51;
 
 /// How many amounts a key has. Their sums fit into 64 bits.
 pub const AMOUNTS: usize = 39;
@@ -73,7 +76,14 @@ pub fn pick(of: ValueType, mark: &WriteMark, seen: &[String], random: &mut Rando
         ],
         (ValueType::Map, 3..5) => vec![("n".to_owned(), SlotEdit::Add(mark.amount))],
         (ValueType::Map, 5) => vec![("n".to_owned(), put(mark.amount.to_string()))],
-        (ValueType::Set | ValueType::Map, _) => vec![(known, SlotEdit::Remove)],
+        (ValueType::SortedSet, 0..4) if mark.amount.abs() < EXACT_SCORES => {
+            let amount = Score::of_json(mark.amount.to_string().as_bytes()).unwrap_or_default();
+            vec![(shared, SlotEdit::AddScore(amount))]
+        }
+        (ValueType::SortedSet, 0..6) => vec![(own, put("1".to_owned()))],
+        (ValueType::Set | ValueType::Map | ValueType::SortedSet, _) => {
+            vec![(known, SlotEdit::Remove)]
+        }
     };
     steps.sort_by(|a, b| a.0.cmp(&b.0));
     let steps = steps.into_iter().map(|(name, step)| (name.into(), step));
@@ -89,6 +99,7 @@ pub fn note(edit: &Edit, operation: &mut Operation) {
         let field = String::from_utf8_lossy(field).into_owned();
         match step {
             SlotEdit::Add(amount) => operation.adds.push(format!("{field}{amount:+}")),
+            SlotEdit::AddScore(amount) => operation.adds.push(format!("{field}{:+}", amount.get())),
             SlotEdit::Put(_) if edit.of == ValueType::Set => operation.adds.push(field),
             SlotEdit::Put(json) => {
                 let value = serde_json::from_slice(json).unwrap_or_default();
@@ -107,6 +118,7 @@ pub fn body(edit: &Edit) -> Value {
         let name = String::from_utf8_lossy(name).into_owned();
         let change = match step {
             SlotEdit::Add(amount) => json!({"add": amount}),
+            SlotEdit::AddScore(amount) => json!({"add": amount}),
             SlotEdit::Put(json) => {
                 insert.push(name.clone());
                 json!({"set": serde_json::from_slice::<Value>(json).unwrap_or_default()})
@@ -122,6 +134,7 @@ pub fn body(edit: &Edit) -> Value {
         ValueType::Counter => fields.remove("").unwrap_or_default(),
         ValueType::Set => json!({"insert": insert, "remove": remove}),
         ValueType::Map => json!({"fields": fields}),
+        ValueType::SortedSet => json!({"scores": fields}),
     }
 }
 

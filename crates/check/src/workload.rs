@@ -42,6 +42,10 @@ pub enum Workload {
     W13,
     /// Fixed-window rate limiters: counters that get a lifetime when they are created
     W14,
+    /// The keys of W12, changed by Lua scripts
+    W15,
+    /// Sorted sets whose members Redis clients add, increment and remove
+    W16,
 }
 
 /// For how many seconds a value of W6, W11, W13 or W14 lasts.
@@ -90,7 +94,7 @@ impl Workload {
         let roll = random.below(100);
         let turn = match (self, roll) {
             (Self::W1, 0..25)
-            | (Self::W2 | Self::W3 | Self::W7 | Self::W12, 0..20)
+            | (Self::W2 | Self::W3 | Self::W7 | Self::W12 | Self::W15 | Self::W16, 0..20)
             | (Self::W4, 0..10)
             | (Self::W5, 50..)
             | (Self::W6, 0..50) => NextOperation::Read,
@@ -104,7 +108,9 @@ impl Workload {
                 NextOperation::Create
             }
             (Self::W3, 65..85) => NextOperation::DeleteSeen,
-            (Self::W3, 85..) | (Self::W7, 28..35) | (Self::W12, 92..) => NextOperation::Delete,
+            (Self::W3, 85..) | (Self::W7, 28..35) | (Self::W12 | Self::W15 | Self::W16, 92..) => {
+                NextOperation::Delete
+            }
             (Self::W7, 35..47) => NextOperation::Replace,
             (Self::W7, 47..55) => NextOperation::PutIfAbsent,
             (Self::W7, 55..63) => NextOperation::IfPresent(ClientAction::Put),
@@ -116,7 +122,7 @@ impl Workload {
             (Self::W8 | Self::W9 | Self::W10 | Self::W11 | Self::W13 | Self::W14, _) => {
                 return self.changing_turn(roll, has_seen);
             }
-            (Self::W12, 20..92) => NextOperation::Change,
+            (Self::W12 | Self::W15 | Self::W16, 20..92) => NextOperation::Change,
         };
         let needs_clock = matches!(turn, NextOperation::Write | NextOperation::DeleteSeen);
         if needs_clock && !has_seen {
@@ -143,14 +149,20 @@ impl Workload {
         }
     }
 
-    /// The type of its values, if the store changes them. W12 also has keys of the other types.
+    /// The type of its values, if the store changes them. W12 and W15 also have keys of the other types.
     pub fn value_type(self) -> Option<ValueType> {
         match self {
             Self::W1 | Self::W2 | Self::W3 | Self::W4 | Self::W5 | Self::W6 | Self::W7 => None,
-            Self::W8 | Self::W12 | Self::W14 => Some(ValueType::Counter),
+            Self::W8 | Self::W12 | Self::W14 | Self::W15 => Some(ValueType::Counter),
+            Self::W16 => Some(ValueType::SortedSet),
             Self::W9 => Some(ValueType::Set),
             Self::W10 | Self::W11 | Self::W13 => Some(ValueType::Map),
         }
+    }
+
+    /// Whether its clients speak the Redis protocol.
+    pub fn uses_redis(self) -> bool {
+        matches!(self, Self::W12 | Self::W15 | Self::W16)
     }
 
     /// Whether its keys are used slowly, so that their lifetimes end between two operations.
@@ -226,7 +238,9 @@ impl Workload {
             | Self::W10
             | Self::W11
             | Self::W12
-            | Self::W13 => {
+            | Self::W13
+            | Self::W15
+            | Self::W16 => {
                 json!({"w": name})
             }
             Self::W8 | Self::W14 => json!(name.parse::<i64>().ok()),

@@ -3,8 +3,9 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use rustix::time::{ClockId, clock_gettime};
 use time::format_description::well_known::Rfc3339;
 use time::{OffsetDateTime, UtcDateTime};
 
@@ -19,6 +20,12 @@ const JUMP_MILLIS: u128 = 500;
 )]
 pub fn monotonic() -> Instant {
     Instant::now()
+}
+
+/// How long the calling thread has computed. Unlike the other clocks, it costs a system call.
+#[must_use]
+pub fn thread_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
 /// The wall-clock time. A clock set before 1970 reads as 1970.

@@ -105,6 +105,25 @@ pub const REDIS_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long it may take to read any of its answers once its connection is full.
 pub const REDIS_FULL_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The longest script. Compiling it cannot be interrupted.
+pub const SCRIPT_BYTES: usize = 64 * 1024;
+
+/// How long a script may compute, and the memory for its values and for its reply.
+pub const SCRIPT_ALLOWANCE: (Duration, usize) = (Duration::from_secs(1), 16 * 1024 * 1024);
+
+/// The same for the scripts of one write on the store's thread. Longer ones run again beside it.
+pub const BRIEF_SCRIPT_ALLOWANCE: (Duration, usize) = (Duration::from_millis(8), 1024 * 1024);
+
+/// How long a script that is not atomic may go on sending commands.
+pub const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The longest published message.
+pub const MESSAGE_BYTES: usize = VALUE_BYTES;
+
+/// The longest pattern of channels, and the most that a node's clients may subscribe to. Each message
+/// is compared with all of them.
+pub const CHANNEL_PATTERNS: (usize, usize) = (256, 1024);
+
 /// The default size limit of a node's hints.
 pub const HINT_BYTES: u64 = 1024 * 1024 * 1024;
 

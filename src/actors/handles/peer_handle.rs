@@ -7,6 +7,7 @@ use futures_util::{StreamExt, stream};
 use slog::{Drain, Level, Logger, debug};
 use tokio::time::Instant;
 
+use crate::actors::channels::hub::ChannelHub;
 use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::reaper::Reaper;
@@ -46,6 +47,8 @@ pub struct PeerHandle {
     pub life: LifeView,
     /// For reads, which do not queue behind writes.
     pub records: LocalRecords,
+    /// For the subscribers of other nodes.
+    pub channels: ChannelHub,
     /// For lists.
     pub scanner: Addr<KeyScanner>,
     /// For writes.

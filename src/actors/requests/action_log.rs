@@ -12,13 +12,11 @@ use crate::actors::requests::request::{
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Acks;
 use crate::dynamo::version::WriteKind;
+use crate::logging::FREQUENT;
 use crate::wire::trace::TraceId;
 
 /// The names of operations in log lines.
 pub const ACTIONS: [&str; 5] = ["set", "update", "delete", "get", "list"];
-
-/// The tag of lines that are formatted by a faster way. Their values are only text and `u64`.
-pub const FREQUENT: &str = "frequent";
 
 /// A duration in the unit of log lines.
 #[must_use]

@@ -324,7 +324,11 @@ impl ReadCoordinator {
 }
 
 fn encoded(ReadResult { state, holder }: ReadResult) -> (Bytes, Option<NodeId>) {
-    let encode = if holder.is_some() { encode_briefly } else { encode_state };
+    let encode = if holder.is_some() {
+        encode_briefly
+    } else {
+        encode_state
+    };
     (encode(&state), holder)
 }
 

@@ -32,6 +32,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::{RecentChanges, State, Wanted, sync};
 use crate::limits::UNCOUNTED_BYTES;
+use crate::script::RankingCache;
 use crate::storage::{Engine, EngineError, HintTally, KeySource};
 use crate::wire::record::{Record, RecordError, decode_record, record_parts};
 use crate::wire::split::is_head;
@@ -47,6 +48,8 @@ pub struct LocalRecords {
     next_expiry: NextExpiry,
     commits: CommitFeed,
     recent: Arc<Mutex<RecentChanges>>,
+    rankings: Arc<Mutex<RankingCache>>,
+    ranking_bytes: usize,
     /// The nodes that hints are kept for. Finding them in the engine would scan all recently
     /// delivered hints.
     hinted: Arc<ArcSwap<Vec<NodeId>>>,
@@ -103,6 +106,8 @@ impl LocalRecords {
             next_expiry: NextExpiry::default(),
             commits: CommitFeed::default(),
             recent: Arc::default(),
+            rankings: Arc::default(),
+            ranking_bytes: 0,
             hinted: Arc::default(),
             log,
         }

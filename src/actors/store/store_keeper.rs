@@ -12,6 +12,7 @@ mod messages;
 mod prefetch;
 mod reap;
 mod received;
+mod scripts;
 mod shrinkage;
 mod staged;
 mod status;
@@ -26,6 +27,7 @@ pub use discard::{Clear, Discard, DiscardHints, Removed};
 pub use expiry::RemoveExpired;
 pub use reap::Reap;
 pub use received::ReceivedWrite;
+pub use scripts::RunScript;
 pub use status::{GetStoreStatus, StoreStatus};
 
 use std::collections::{BTreeMap, VecDeque};
@@ -89,6 +91,8 @@ pub struct StoreParts {
     pub hint_bytes: u64,
     /// Random numbers for new incarnations.
     pub random: Box<dyn FnMut() -> u64 + Send>,
+    /// The interpreter of scripts.
+    pub run_script: RunScript,
     /// Ends the process. Called once, with the reason, when the engine can no longer be trusted.
     pub on_fatal: Box<dyn Fn(&str) + Send>,
     /// The logger.
@@ -159,6 +163,7 @@ impl StoreKeeper {
                 health: parts.health,
                 has_written: false,
                 random: parts.random,
+                scripts: scripts::ScriptTime::new(parts.run_script),
                 log: parts.log,
                 commits: 0,
                 syncs: 0,

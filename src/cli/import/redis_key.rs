@@ -6,9 +6,9 @@ use bytes::Bytes;
 use serde_json::json;
 
 use crate::clock::Stamp;
-use crate::dynamo::version::ValueType;
+use crate::dynamo::version::{Score, ValueType};
 use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, VALUE_BYTES};
-use crate::script::text::{stored_field, stored_name};
+use crate::script::text::{decimal, stored_field, stored_name};
 use crate::wire::export::KeyName;
 use crate::wire::value::write_all;
 
@@ -35,7 +35,7 @@ impl CopiedValue {
         }
     }
 
-    /// Adds the items of an answer to `SSCAN` or `HSCAN`.
+    /// Adds the items of an answer to `SSCAN`, `HSCAN` or `ZSCAN`.
     pub(super) fn extend(&mut self, items: Vec<Bytes>) {
         let Self::Entries { of, entries, bytes } = self else {
             return;
@@ -46,9 +46,17 @@ impl CopiedValue {
             let mut entry = json!(String::from_utf8_lossy(&name))
                 .to_string()
                 .into_bytes();
-            if *of == ValueType::Map {
+            if *of != ValueType::Set {
+                let value = items.next().unwrap_or_default();
                 entry.push(b':');
-                entry.extend(stored_field(&items.next().unwrap_or_default()));
+                entry.extend(if *of == ValueType::Map {
+                    stored_field(&value)
+                } else {
+                    decimal(&value)
+                        .and_then(Score::new)
+                        .unwrap_or_default()
+                        .json()
+                });
             }
             *bytes += entry.len() + ",".len();
             if let Some(earlier) = entries.insert(name, entry) {
@@ -77,10 +85,10 @@ impl CopiedValue {
                 line.push(b']');
             }
             Self::Entries { of, entries, .. } => {
-                let brackets = if *of == ValueType::Map {
-                    *b"{}"
-                } else {
+                let brackets = if *of == ValueType::Set {
                     *b"[]"
+                } else {
+                    *b"{}"
                 };
                 write_all(&mut line, brackets, entries.values(), Vec::extend);
                 line.extend(format!(r#"],"type":{}"#, json!(of)).bytes());

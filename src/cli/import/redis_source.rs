@@ -197,6 +197,7 @@ impl RedisSource {
                 b"string" => None,
                 b"hash" => Some(ValueType::Map),
                 b"set" => Some(ValueType::Set),
+                b"zset" => Some(ValueType::SortedSet),
                 other => {
                     let other = printable(&String::from_utf8_lossy(other));
                     self.leave_out(format!("of type {other}"), &name);
@@ -301,6 +302,9 @@ impl RedisSource {
         let reason = match key.of {
             None => "strings over 1 MiB".to_owned(),
             Some(ValueType::Map) => format!("hashes over 8 MiB or {ENTRIES_MAX} fields"),
+            Some(ValueType::SortedSet) => {
+                format!("sorted sets over 8 MiB or {ENTRIES_MAX} members")
+            }
             Some(ValueType::Set | ValueType::Counter) => {
                 format!("sets over 8 MiB or {ENTRIES_MAX} members")
             }
@@ -344,6 +348,7 @@ impl SourceKey {
         match self.of {
             None => vec![b"GET", &self.name],
             Some(ValueType::Map) => scan(b"HSCAN"),
+            Some(ValueType::SortedSet) => scan(b"ZSCAN"),
             Some(ValueType::Set | ValueType::Counter) => scan(b"SSCAN"),
         }
     }

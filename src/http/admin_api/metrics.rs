@@ -55,6 +55,7 @@ fn redis(page: &mut MetricsPage, counts: &RedisCounts) {
     for (labels, count) in counts.commands() {
         page.count(is::REDIS_COMMANDS, &labels, count);
     }
+    page.count(is::REDIS_SCRIPTS_APART, &[], counts.scripts_apart());
     page.count(is::REDIS_CONNECTIONS, &[], counts.open());
     for reason in CloseReason::ALL {
         page.count(

@@ -28,7 +28,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         });
         extend(shown, of_ring);
     }
-    let redis = |address| json!({"address": address, "connections": api.redis.open()});
+    let redis = |address| json!({"address": address, "connections": api.redis.open(), "unsupported": api.redis.unsupported()});
     let more = json!({
         "incarnation": store.incarnation,
         "boot": store.boot,

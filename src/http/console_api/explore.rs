@@ -123,7 +123,7 @@ fn value_shown(value: &ShownValue<'_>, room: &mut usize) -> Value {
     *room -= end;
     let conflicts = match value.shape {
         Shape::Map(entries) => value::conflicts(entries).filter(|json| json.len() <= *room),
-        Shape::Plain(_) | Shape::Counter(_) | Shape::Set(_) => None,
+        Shape::Plain(_) | Shape::Counter(_) | Shape::Set(_) | Shape::SortedSet(_) => None,
     };
     json!({
         "dot": dot(&value.dot),

@@ -10,13 +10,10 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::actors::requests::handle::{CUT_OFF_TIME, Readiness};
-use crate::clock::monotonic;
 use crate::connections::Connections;
 use crate::limits::PRESSURE_BYTES;
-use crate::metrics::redis::RedisCounts;
 use crate::resp::batch::CommandBatch;
 use crate::resp::server::RespServer;
-use crate::security::entrance::Entrance;
 
 const WORK: Duration = Duration::from_mins(1);
 
@@ -35,17 +32,8 @@ async fn sent(bytes: &[u8], stopping: impl Future<Output = ()> + 'static) -> Con
     client.write_all(bytes).await.unwrap();
     let (connections, ran) = (Connections::at_most(1), Rc::new(Cell::new(0)));
     let readiness = watch::Sender::new(Readiness::Ready);
-    let server = RespServer {
-        address: ([127, 0, 0, 1], 6379).into(),
-        entrance: Entrance::Plain,
-        handshake_timeout: WORK,
-        tokens: None,
-        connections: connections.clone(),
-        counts: Arc::new(RedisCounts::new([])),
-        readiness: readiness.subscribe(),
-        started: monotonic(),
-        appendfsync: "always",
-    };
+    let mut server = RespServer::for_tests(connections.clone());
+    server.readiness = readiness.subscribe();
     let counted = ran.clone();
     let pipeline = CommandPipeline::new(Rc::new(move |batch: CommandBatch| {
         let counted = counted.clone();
@@ -57,7 +45,7 @@ async fn sent(bytes: &[u8], stopping: impl Future<Output = ()> + 'static) -> Con
     }));
     let (permit, session) = (
         connections.admit().unwrap(),
-        RespSession::new(server.into(), 1),
+        RespSession::new(server.into(), crate::resp::client::RespClient::default()),
     );
     let serving = Box::pin(async move {
         RespConnection::new(stream, permit.activity(), session, pipeline)

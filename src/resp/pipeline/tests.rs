@@ -43,7 +43,12 @@ impl PipelineRig {
         let text = Bytes::from(text.to_owned());
         let incr = COMMANDS.iter().find(|command| command.name == "incr");
         let key = text.slice(..1);
-        let batch = CommandBatch::new(database, None, incr.unwrap(), vec![text]);
+        let batch = CommandBatch::new(
+            (database, RespVersion::Two),
+            (None, std::sync::Arc::default()),
+            incr.unwrap(),
+            vec![text],
+        );
         let work = if key == "*" {
             CommandWork::Alone(vec![batch])
         } else {

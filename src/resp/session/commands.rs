@@ -7,6 +7,7 @@ use super::{RespSession, database_number};
 use crate::actors::requests::handle::Readiness;
 use crate::clock::stamp;
 use crate::resp::arguments::{NO_MEMORY, Parsed, fixed, integer, is, shown, wrong_arity};
+use crate::resp::database::KEY_BYTES;
 use crate::resp::describe;
 use crate::resp::encoder::RespVersion;
 use crate::resp::reply::RespReply;
@@ -14,11 +15,24 @@ use crate::resp::server::REDIS_VERSION;
 use crate::resp::table::RespCommand;
 
 /// Each subcommand with its command, and the least and the most arguments after its name.
-const SUBCOMMANDS: [(&str, &str, usize, usize); 10] = [
+const SUBCOMMANDS: [(&str, &str, usize, usize); 23] = [
     ("client", "id", 0, 0),
     ("client", "getname", 0, 0),
     ("client", "setname", 1, 1),
     ("client", "setinfo", 2, 2),
+    ("client", "info", 0, 0),
+    ("client", "list", 0, usize::MAX),
+    ("client", "kill", 1, 12),
+    ("slowlog", "get", 0, 1),
+    ("slowlog", "len", 0, 0),
+    ("slowlog", "reset", 0, 0),
+    ("script", "load", 1, 1),
+    ("script", "exists", 1, usize::MAX),
+    ("script", "flush", 0, usize::MAX),
+    ("script", "kill", 0, 0),
+    ("pubsub", "channels", 0, 1),
+    ("pubsub", "numsub", 0, usize::MAX),
+    ("pubsub", "numpat", 0, 0),
     ("config", "get", 1, usize::MAX),
     ("command", "count", 0, 0),
     ("command", "list", 0, usize::MAX),
@@ -71,16 +85,25 @@ impl RespSession {
                     "TRYAGAIN this node reaches too few other nodes; connect to another node",
                 ));
             }
+            ("ping", [] | [_]) if self.is_only_subscriber() => {
+                let text = RespReply::Bulk(args.first().cloned().unwrap_or_default());
+                return Ok(RespReply::Array(vec![RespReply::word("pong"), text]));
+            }
             ("ping", []) => return Ok(RespReply::Simple("PONG")),
             ("ping" | "echo", [text]) => return self.echo(text),
             ("hello", _) => return self.hello(args),
             ("client", [asked, rest @ ..]) => return self.client(asked, rest),
             ("config", [_get, patterns @ ..]) => return Ok(self.server.config(patterns)),
-            ("info", _) => return Ok(self.server.info(args)),
+            ("slowlog", [asked, rest @ ..]) => {
+                return self
+                    .server
+                    .slowlog
+                    .answer(self.caller().map(AsRef::as_ref), asked, rest);
+            }
             ("command", _) => return describe::command(args),
-            ("time", _) => return Ok(time()),
+            ("time", _) => return Ok(time(stamp().0)),
             ("reset", _) => {
-                *self = Self::new(self.server.clone(), self.id);
+                self.reset();
                 return Ok(RespReply::Simple("RESET"));
             }
             ("auth", _) => self.auth(args)?,
@@ -92,7 +115,10 @@ impl RespSession {
             ("multi", _) => {
                 self.transaction = Some(Transaction::Queuing(QueuedCommands::default()));
             }
-            ("discard", _) if self.transaction.is_some() => self.transaction = None,
+            ("discard", _) if self.transaction.take().is_some() => {
+                self.client.state().watched = None;
+            }
+            ("unwatch", _) => self.client.state().watched = None,
             ("discard", _) => return Err(fixed("ERR DISCARD without MULTI")),
             ("exec", _) => return Err(fixed("ERR EXEC without MULTI")),
             _ => return Err(wrong_arity(name)),
@@ -136,7 +162,7 @@ impl RespSession {
             ("server", RespReply::word("redis")),
             ("version", RespReply::word(REDIS_VERSION)),
             ("proto", RespReply::Integer(number)),
-            ("id", RespReply::Integer(self.id.cast_signed())),
+            ("id", RespReply::Integer(self.client.id.cast_signed())),
             ("mode", RespReply::word("standalone")),
             ("role", RespReply::word("master")),
             ("modules", RespReply::Array(Vec::new())),
@@ -145,18 +171,32 @@ impl RespSession {
         Ok(RespReply::Map(fields.into()))
     }
 
-    fn client(&mut self, asked: &[u8], args: &[Bytes]) -> Parsed<RespReply> {
+    fn client(&self, asked: &[u8], args: &[Bytes]) -> Parsed<RespReply> {
+        let (server, caller) = (&self.server, self.caller().map(AsRef::as_ref));
         match args {
+            _ if is(asked, "list") => server.list_clients(caller, args),
+            _ if is(asked, "kill") => server.kill_clients((caller, self.client.id), args),
+            _ if is(asked, "info") => Ok(RespReply::Text(server.describe(&self.client))),
             [name] => self.set_name(name).map(|()| RespReply::OK),
             [attribute, value] => check_library(attribute, value).map(|()| RespReply::OK),
-            _ if is(asked, "id") => Ok(RespReply::Integer(self.id.cast_signed())),
-            _ => Ok(self.name.clone().map_or(RespReply::Null, RespReply::Bulk)),
+            _ if is(asked, "id") => Ok(RespReply::Integer(self.client.id.cast_signed())),
+            _ => Ok(self
+                .client
+                .state()
+                .name
+                .clone()
+                .map_or(RespReply::Null, RespReply::Bulk)),
         }
     }
 
-    fn set_name(&mut self, name: &Bytes) -> Parsed<()> {
+    fn set_name(&self, name: &Bytes) -> Parsed<()> {
         check_visible("Client names", name)?;
-        self.name = Some(name.clone()).filter(|name| !name.is_empty());
+        if name.len() > KEY_BYTES {
+            return Err(RespReply::error(format!(
+                "ERR a client's name has at most {KEY_BYTES} bytes"
+            )));
+        }
+        self.client.state().name = (!name.is_empty()).then(|| Bytes::copy_from_slice(name));
         Ok(())
     }
 }
@@ -182,8 +222,7 @@ fn check_visible(what: &str, text: &[u8]) -> Parsed<()> {
 }
 
 /// Seconds and microseconds.
-fn time() -> RespReply {
-    let millis = stamp().0;
+pub(in crate::resp) fn time(millis: u64) -> RespReply {
     let parts = [millis / 1000, millis % 1000 * 1000];
     RespReply::Array(
         parts

@@ -8,6 +8,7 @@ use super::{RespSession, database_number};
 use crate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES};
 use crate::resp::arguments::{Parsed, fixed};
 use crate::resp::batch::CommandBatch;
+use crate::resp::client::{ONE_KEY, WatchedKey};
 use crate::resp::database::{authorize, prefix_of};
 use crate::resp::encoder::encoded_bytes;
 use crate::resp::pipeline::{CommandWork, PlannedReply};
@@ -27,7 +28,7 @@ const TOO_SLOW: RespReply = fixed(
 const ARGUMENT_BYTES: usize = 80;
 
 /// The commands that change nothing, and whose answers are much longer than they are.
-const DESCRIBING: [&str; 3] = ["command", "config", "info"];
+const DESCRIBING: [&str; 4] = ["command", "config", "client", "slowlog"];
 
 /// An open transaction.
 pub(super) enum Transaction {
@@ -67,7 +68,11 @@ impl Transaction {
                  {REDIS_COMMAND_BYTES} bytes: split it, or send a pipeline without MULTI"
             )));
         }
-        let (Some(caller), Some(grant)) = (caller, command.grant) else {
+        // A script needs only the grants of what it does.
+        let grant = command
+            .grant
+            .filter(|_| !matches!(command.run, CommandRun::Script));
+        let (Some(caller), Some(grant)) = (caller, grant) else {
             return Ok(());
         };
         let prefix = prefix_of(queued.selected.unwrap_or(database));
@@ -86,6 +91,22 @@ impl Transaction {
     }
 }
 
+impl QueuedCommands {
+    /// Checks that the commands touch only the watched key, in one commit.
+    fn check_only(&self, watched: WatchedKey, database: u8) -> Parsed<(Bytes, i64)> {
+        let fits = |(command, args): &(&RespCommand, Vec<Bytes>)| match command.run {
+            CommandRun::Connection => !matches!(command.name, "select" | "auth" | "hello"),
+            CommandRun::Key(_) | CommandRun::Keys(_) | CommandRun::Script => {
+                command.only_key(args) == Some(&watched.key)
+            }
+        };
+        let is_one_key = watched.database == database && self.commands.iter().all(fits);
+        is_one_key
+            .then_some((watched.key, watched.version))
+            .ok_or(ONE_KEY)
+    }
+}
+
 fn bytes(args: &[Bytes]) -> usize {
     args.iter().map(Bytes::len).sum()
 }
@@ -101,6 +122,12 @@ impl RespSession {
         }
     }
 
+    fn batch_of_nothing(&self) -> CommandBatch {
+        let mut batch = self.batch(&crate::resp::table::NOTHING, Vec::new());
+        batch.commands.clear();
+        batch
+    }
+
     /// Drops the queued commands, since other clients need their memory.
     pub(in crate::resp) fn give_up_transaction(&mut self) {
         if let Some(transaction) = &mut self.transaction {
@@ -111,6 +138,7 @@ impl RespSession {
     /// Answers the queued commands that need no key, and returns the others as work. A transaction on
     /// one key does not wait for commands on other keys.
     pub(super) fn exec(&mut self, args: &[Bytes]) -> (CommandWork, PlannedReply) {
+        let watched = self.client.state().watched.take();
         let queued = match self.transaction.take() {
             Some(Transaction::Queuing(queued)) => queued,
             Some(Transaction::Failed(error)) => {
@@ -118,6 +146,18 @@ impl RespSession {
                 return (CommandWork::Nothing, PlannedReply::Known(error));
             }
             None => return (CommandWork::Nothing, PlannedReply::Known(ABORTED)),
+        };
+        let watched = match watched
+            .map(|it| it.and_then(|it| queued.check_only(it, self.database)))
+            .transpose()
+        {
+            Ok(watched) => watched,
+            Err(why) => {
+                return (
+                    CommandWork::Nothing,
+                    PlannedReply::Known(self.refuse(args, why)),
+                );
+            }
         };
         self.count(args, false);
         let (mut replies, mut keys, mut answered) = (Vec::new(), Vec::new(), 0);
@@ -143,6 +183,14 @@ impl RespSession {
                 Some(last) if last.is_like(&batch) => last.join(batch),
                 Some(_) | None => batches.push(batch),
             }
+        }
+        if let Some((key, version)) = watched {
+            let mut batch = batches.pop().unwrap_or_else(|| self.batch_of_nothing());
+            batch.watched = Some((key.clone(), version));
+            return (
+                CommandWork::OnKey(key, batch),
+                PlannedReply::Watched(replies),
+            );
         }
         keys.dedup();
         let work = match (&*keys, batches.len()) {

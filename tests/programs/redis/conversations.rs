@@ -29,6 +29,23 @@ const AS_IN_REDIS: &[&str] = &[
     "multi|exec x|exec|multi|discard x|exec|multi|multi x|exec|exec x|multi|reset|exec|multi|quit",
     "multi|set t x|incr t|ping|select 1|incr t|select 99|mget t u|ping a b|exec|get t",
     "multi|incr r|echo a|expire r 100|exec|multi|ping|exec",
+    "watch w|set w 1|multi|incr w|exec|get w|watch w w|multi|incr w|ping|exec|watch w|multi|watch w|exec",
+    "watch w|unwatch|set w 2|multi|get w|exec|watch w|incr w|multi|discard|multi|unwatch|exec|watch|unwatch x",
+    "watch gone|set gone 1|del gone|multi|exec|hello 3|watch w|expire w 99|multi|get w|exec|watch w|multi|exec",
+    "subscribe a b|subscribe a|psubscribe n*|ping|ping x|get k|unsubscribe a nope|punsubscribe|punsubscribe|unsubscribe|get k",
+    "unsubscribe|subscribe|subscribe a|reset|pubsub channels|pubsub numsub a|pubsub numpat|publish a 1|publish a",
+    "hello 3|subscribe a|psubscribe a*|pubsub channels a*|pubsub numsub a b|pubsub numpat|ping|get k|unsubscribe|punsubscribe",
+    "select 9|randomkey|set only 1|randomkey|randomkey x|sadd one a|spop one|spop one|spop one 1|spop one -1|spop one 1 2",
+    "slowlog reset|slowlog get 0|slowlog get -2|slowlog get x|slowlog len x|config get slowlog-max-len",
+    "client kill 1.2.3.4:5|client kill id 0|client kill id 99999|client kill type x|client kill a b|client list x|client list type x",
+    "client list type replica|client list id 99999|client list id x|client kill skipme x|client kill addr 1.2.3.4:5",
+    "script flush|script exists a|script load 'return 7'|script load 'return ('|script flush x|script kill|script load",
+    "evalsha 59b6ab2fbe0ee4b25733de0f62e6cda4899ef8e9 0|evalsha_ro 59B6AB2FBE0EE4B25733DE0F62E6CDA4899EF8E9 0|evalsha a 0",
+    "eval 'return 8' 0|script exists c2db959528781f82a78b455e9842f46a02a43b61 a|eval 1 x|eval 1 -1|eval 1 2 a|eval 1",
+    r#"eval_ro "return redis.call('set', KEYS[1], 1)" 1 e|eval_ro "return redis.call('get', KEYS[1])" 2 e e"#,
+    r#"multi|set e 1|eval "redis.call('incr', KEYS[1]) return redis.call('incr', 'f')" 1 e|incr e|exec|mget e f"#,
+    r#"watch e|multi|eval "return redis.call('incr', KEYS[1])" 1 e|exec|command getkeys eval x 1 e f"#,
+    "zadd fine 0.1 a 1e-7 b 1e17 c -0 d 123456789.123456789 e|zrange fine 0 -1 withscores|zadd fine nan a|zincrby fine nan a",
     "*0|*-1||ping|*1|$4|pingxxping",
     r#"echo a"b c"|echo 'a\'b\n'|echo "\x41\xZ\n\q""#,
     "ping|*x",
@@ -53,6 +70,83 @@ const WITH_PASSWORD: &[&str] = &[
     "*1|$16385",
     "auth pw|*11|$4|mget|$0||$0||$0||$0||$0||$0||$0||$0||$0||$0|",
 ];
+
+/// Scripts, one on each line. `K` is their key, which holds the hash `a = 1` at first.
+const SCRIPTS: &str = r#"return {1, 2.9, -2.9, 'a', true, false, {}, {ok = 'A'}, {err = 'B c'}, nil, 9}
+return {KEYS[1], ARGV[1], #KEYS, #ARGV, type(ARGV[2]), 1e30, 0 / 0, type}
+return {double = 1.5}
+return {map = {a = 1}}
+return {set = {a = true}}
+return redis.status_reply('a\r\nb')
+return redis.error_reply('MY fault')
+return redis.error_reply('fault')
+return redis.error_reply(1)
+return {redis.call('hgetall', K), redis.call('hget', K, 'x'), redis.call('type', K), redis.call('ttl', K)}
+redis.setresp(3) return {redis.call('hgetall', K), true, false, redis.call('hget', K, 'x')}
+redis.setresp(4)
+redis.call('del', K) redis.call('zadd', K, 1.5, 'a', 2, 'b') return {redis.call('zrange', K, 0, -1, 'withscores'), redis.call('zscore', K, 'a')}
+redis.call('del', K) redis.call('zadd', K, 1.5, 'a') redis.setresp(3) return {redis.call('zrange', K, 0, -1, 'withscores'), redis.call('zscore', K, 'a')}
+redis.call('set', K, 0.1) return redis.call('get', K)
+redis.call('set', K, 1e15, 'px', 99999) return {redis.call('incr', K), redis.call('pttl', K) > 90000, #redis.call('time')}
+redis.call('hset', K, 'b', 2) return redis.call('incr', K)
+return redis.pcall('incr', K)
+return {pcall(redis.call, 'incr', K)}
+return {xpcall(function() redis.call('incr', K) end, function(why) return why.err end)}
+return {pcall(error, {code = 1}), pcall(error, 'x')}
+redis.call('hset', K, 'b', 2) error('stop')
+error({err = 'MY fault'})
+redis.call()
+redis.call('nosuch')
+redis.call('get')
+redis.call('get', {})
+redis.call('multi')
+redis.call('eval', 'return 1', 0)
+redis.call('hincrby', K, 'a', 1) return redis.call('mget', K, 'other')
+x = 1
+return x
+string.x = 1
+return nil + 1
+return (
+return {redis.sha1hex(''), redis.replicate_commands(), redis.log(redis.LOG_DEBUG, 'x'), redis.REDIS_VERSION_NUM}
+return cjson.encode({1, 'a/\n\1', {b = 0.1}, {}, cjson.null, true, 1e20})
+return {cjson.decode('{"a":[1,"\\u00e9",null]}').a, cjson.decode(' 12 '), (pcall(cjson.decode, '{')), (pcall(cjson.encode, type))}
+return {bit.band(7, 13, -1), bit.bor(1, 2), bit.bxor(5, 1), bit.bnot(0), bit.lshift(1, 31), bit.rshift(-1, 28), bit.arshift(-16, 2)}
+return {bit.tohex(255), bit.tohex(255, -2), bit.tobit(2 ^ 32 + 1), bit.rol(1, 33), bit.ror(1, 1), bit.bswap(1)}
+return {string.find('a.b', '.', 1, true), ('k:12'):match('(%a):(%d+)'), (('abc'):gsub('%w', '%0%0')), ('x'):rep(3), string.format('%5.1f', 1)}
+local t = {3, 1, 2} table.sort(t) table.insert(t, 1, 0) table.insert(t, 9) table.remove(t, 2) return {unpack(t)}
+local n = 0 for at = 1, 3e6 do n = n + 1 end return {n, redis.call('hincrby', K, 'a', 1), math.random(1), math.floor(2.5)}
+redis.call('set', K, string.rep('a', 900000)) return #(redis.call('get', K) .. redis.call('get', K))"#;
+
+/// Whether the conversations compare a command that random sequences do not.
+pub(super) fn covers(name: &str) -> bool {
+    let mut commands = AS_IN_REDIS.iter().flat_map(|lines| lines.split('|'));
+    commands.any(|command| command.split(' ').next() == Some(name))
+}
+
+#[test]
+fn scripts_are_answered_as_by_redis_with_and_without_a_declared_key() {
+    let (redis, (_cluster, addresses)) = (RedisServer::start(&[]), start_cluster(3, &[]));
+    let mut both = [&redis.address, &addresses[0]].map(|address| RedisConnection::to(address));
+    let mut differences = Vec::new();
+    for (version, keys) in [("2", "1"), ("3", "1"), ("2", "0")] {
+        for line in SCRIPTS.lines() {
+            let script = format!("local K = KEYS[1] or ARGV[1]\n{line}");
+            let [expected, got] = both.each_mut().map(|connection| {
+                for command in [&format!("HELLO {version}"), "DEL k", "HSET k a 1"] {
+                    ask(connection, command);
+                }
+                let answer = connection.ask(&["EVAL", &script, keys, "k", "x"]).text();
+                answer + &ask(connection, "HGETALL k").text()
+            });
+            if got != expected {
+                differences.push(format!(
+                    "RESP{version}, {keys} keys: {line}\n{expected:?}\n{got:?}"
+                ));
+            }
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n\n"));
+}
 
 fn compare(node: &RedisNode, redis: &RedisServer, conversations: &[&str]) {
     // The number of the connection differs.

@@ -12,7 +12,16 @@ pub const PARTITIONS: u16 = 256;
 /// Longest key in bytes, after percent-decoding.
 pub const MAX_KEY_BYTES: usize = 1024;
 
-/// The name of a record: any 1 to 1024 bytes.
+/// What the records of Redis clients begin with.
+const REDIS_PREFIX: &[u8] = b"redis/";
+
+/// The longest key with this beginning. Redis clients have [`MAX_KEY_BYTES`] behind their database.
+#[must_use]
+pub fn longest_key(start: &[u8]) -> usize {
+    MAX_KEY_BYTES + usize::from(start.starts_with(REDIS_PREFIX)) * "redis/15/".len()
+}
+
+/// The name of a record: any bytes, up to [`longest_key`].
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key(Bytes);
 
@@ -44,9 +53,15 @@ impl Key {
     pub fn new(bytes: Bytes) -> Result<Self, KeyError> {
         match bytes.len() {
             0 => Err(KeyError::Empty),
-            1..=MAX_KEY_BYTES => Ok(Self(bytes)),
+            length if length <= longest_key(&bytes) => Ok(Self(bytes)),
             _ => Err(KeyError::TooLong),
         }
+    }
+
+    /// Whether release 0.3 refuses it.
+    #[must_use]
+    pub fn is_long(&self) -> bool {
+        self.0.len() > MAX_KEY_BYTES
     }
 
     /// The key's bytes.

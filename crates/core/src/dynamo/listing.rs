@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use self::sweep::{LowestKeys, RingPosition, RingSweep};
-use super::key::{Key, KeyHash, MAX_KEY_BYTES};
+use super::key::{Key, KeyHash, MAX_KEY_BYTES, longest_key};
 use super::node_id::NodeId;
 use super::quorum::{ListQuorum, SERVES, has_role};
 use super::ring::Ring;
@@ -110,7 +110,11 @@ impl KeyRange {
     /// The key after which the range begins; `None` if it begins with the first key.
     #[must_use]
     pub fn start(&self) -> Option<Key> {
-        let after = self.after.clone().and_then(|after| Key::new(after).ok());
+        let after = self.after.as_ref().and_then(|after| {
+            let is_cut = after.len() == MAX_KEY_BYTES && after.ends_with(&[u8::MAX]);
+            let last = self.folded(after).filter(|_| is_cut).and_then(last_of);
+            last.or_else(|| Key::new(after.clone()).ok())
+        });
         after.max(last_before(&self.prefix))
     }
 
@@ -120,7 +124,9 @@ impl KeyRange {
             Some(prefix) if prefix == next => last_of(prefix),
             Some(_) | None => None,
         };
-        self.after = Some(last.map_or(next, |last| last.as_bytes().clone()));
+        // Release 0.3 reads no longer key.
+        let length = next.len().max(MAX_KEY_BYTES);
+        self.after = Some(last.map_or(next, |last| last.as_bytes().slice(..length)));
     }
 
     /// The prefix that the key is folded into, if any.
@@ -138,7 +144,7 @@ impl KeyRange {
 #[must_use]
 pub fn last_of(prefix: &[u8]) -> Option<Key> {
     let mut last = prefix.to_vec();
-    last.resize(MAX_KEY_BYTES, u8::MAX);
+    last.resize(longest_key(prefix), u8::MAX);
     Key::new(last.into()).ok()
 }
 

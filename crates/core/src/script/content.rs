@@ -26,6 +26,15 @@ pub(super) fn latest(state: &State) -> Option<ShownValue<'_>> {
     (used >= state.expired_stamp()).then_some(latest)
 }
 
+/// Whether a state as a reader sees it shows a value. That must have this type, or else be a string.
+pub(super) fn holds(state: &State, wanted: Option<ValueType>) -> Result<bool, CommandError> {
+    let is_typed = |of: &ValueType| *of != ValueType::Counter;
+    match latest(state).map(|value| value.shape.value_type().filter(is_typed)) {
+        Some(of) if of != wanted => Err(CommandError::WrongType),
+        of => Ok(of.is_some()),
+    }
+}
+
 /// What a state as a reader sees it shows.
 #[must_use]
 pub fn content(state: &State) -> Option<KeyContent> {
@@ -34,6 +43,10 @@ pub fn content(state: &State) -> Option<KeyContent> {
         Shape::Plain(body) => HeldValue::Plain(body.value()?.clone(), body.media().cloned()),
         Shape::Counter(_) => HeldValue::Plain(json(shape), None),
         Shape::Set(entries) => HeldValue::Set(entries.members().cloned().collect()),
+        Shape::SortedSet(entries) => {
+            let members = entries.scores().map(|(name, score)| (name.clone(), score));
+            HeldValue::SortedSet(members.collect())
+        }
         Shape::Map(entries) => {
             let fields = entries.fields();
             let fields = fields
@@ -62,6 +75,8 @@ pub fn string(content: Option<&KeyContent>) -> Result<Option<Bytes>, CommandErro
         None => Ok(None),
         Some(HeldValue::Plain(json, None)) => Ok(Some(string_of(json))),
         Some(HeldValue::Plain(bytes, Some(_))) => Ok(Some(bytes.clone())),
-        Some(HeldValue::Set(_) | HeldValue::Map(_)) => Err(CommandError::WrongType),
+        Some(HeldValue::Set(_) | HeldValue::Map(_) | HeldValue::SortedSet(_)) => {
+            Err(CommandError::WrongType)
+        }
     }
 }

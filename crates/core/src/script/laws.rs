@@ -5,7 +5,7 @@ use fastrand::Rng;
 use super::*;
 use crate::dynamo::fixture::seeds;
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::version::sync;
+use crate::dynamo::version::{EntriesAside, sync};
 
 /// A node that decides commands.
 #[derive(Clone, Default)]

@@ -2,29 +2,33 @@
 //! that REST has too, so they merge by the same rules. It is pure, like `dynamo`.
 
 mod content;
+pub mod glob;
 #[cfg(test)]
 mod laws;
+mod reads;
+mod scores;
+mod sequence;
 #[cfg(test)]
 mod tests;
 pub mod text;
 
 pub use content::{content, string};
+pub use reads::{read, version, wanted};
+pub use scores::{RankingCache, ranked, ranking_of};
+pub use sequence::{CommandHost, Interpreter, Shortage, Surroundings};
 
 use bytes::Bytes;
 
-use self::content::{field_json, latest};
+use self::content::{field_json, holds, latest};
 use self::text::{decimal, decimal_sum, stored_field, stored_string, string_of, whole_number};
 use crate::dynamo::coordinator::WriteOperation;
-use crate::dynamo::key::Key;
+use crate::dynamo::key::{Key, fmix64};
 use crate::dynamo::version::{
-    Actor, Body, Bounds, CommandError, DecideRequest, Edit, EntriesAside, ExpiryCondition,
-    HeldValue, ItemSlot, KeyCommand, KeyContent, NewExpiry, OtherValues, Refused, RequestId,
-    Returned, SlotEdit, State, ValueChange, ValueType, WriteOp, decide,
+    Actor, BitField, Body, Bounds, CommandError, DecideRequest, Edit, ExpiryCondition, HeldValue,
+    ItemSlot, KeyCommand, KeyContent, NewExpiry, OtherValues, Refused, RequestId, Returned,
+    SlotEdit, State, ValueChange, ValueType, WriteOp, decide,
 };
-use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
-
-/// For fewer commands, setting entries aside costs more than it saves.
-const MANY_COMMANDS: usize = 3;
+use crate::limits::VALUE_BYTES;
 
 type Outcome<T> = Result<T, CommandError>;
 
@@ -72,33 +76,6 @@ pub struct Script<'a> {
 }
 
 impl Script<'_> {
-    /// Runs the commands in order, all at the same time. One that is refused changes nothing, and stops no other.
-    pub fn run(&mut self, commands: &[KeyCommand]) -> Vec<Returned> {
-        let (mut bytes, mut aside) = (0, EntriesAside::default());
-        let bounds = self.bounds.after(&self.state);
-        let results = commands.iter().map(|command| {
-            if bytes > MAX_REPLY_BYTES {
-                return Returned::Refused(CommandError::TooMuchReturned);
-            }
-            let is_many = commands.len() >= MANY_COMMANDS;
-            match is_many.then(|| command.entries(bounds.now)).flatten() {
-                Some(names) => aside.keep_only(&mut self.state, &names, bounds),
-                None => aside.restore(&mut self.state),
-            }
-            self.bounds = aside.narrow(bounds);
-            let mut returned = self.one(command).unwrap_or_else(Returned::Refused);
-            if let Returned::Content(Some(content)) = &mut returned {
-                content.omitted = content.omitted.map(|omitted| omitted + aside.count());
-            }
-            bytes += returned.size();
-            returned
-        });
-        let results = results.collect();
-        aside.restore(&mut self.state);
-        self.bounds = bounds;
-        results
-    }
-
     fn one(&mut self, command: &KeyCommand) -> Outcome<Returned> {
         Ok(Returned::Number(match command {
             KeyCommand::Read => return Ok(Returned::Content(self.content())),
@@ -122,7 +99,6 @@ impl Script<'_> {
                 }
                 is_due.into()
             }
-            KeyCommand::Restore(content) => self.restore(content).map(|()| 1)?,
             KeyCommand::Delete => self.delete()?.into(),
             KeyCommand::Expire(expiry, condition) => self.expire(*expiry, *condition)?.into(),
             KeyCommand::ExpireIn(millis, condition) => {
@@ -140,6 +116,24 @@ impl Script<'_> {
             }
             KeyCommand::Edit(edit) => self.edit(edit, false)?,
             KeyCommand::EditIfNew(edit) => self.edit(edit, true)?,
+            KeyCommand::RestoreIfAbsent(_) if self.expiry().is_some() => 0,
+            KeyCommand::Restore(content) | KeyCommand::RestoreIfAbsent(content) => {
+                self.restore(content).map(|()| 1)?
+            }
+            KeyCommand::Pop(most, seed) => return self.pop(*most, *seed),
+            KeyCommand::Bits(fields) => return self.bits(fields),
+            KeyCommand::Score(change) => return self.score(change),
+            KeyCommand::Version => version(&self.state.at(self.bounds.now)),
+            KeyCommand::IfVersion(wanted)
+                if *wanted == version(&self.state.at(self.bounds.now)) =>
+            {
+                1
+            }
+            KeyCommand::IfVersion(_) => return Err(CommandError::Changed),
+            // A sequence runs these, and no command holds them.
+            KeyCommand::Rank(_) | KeyCommand::RemoveSpan(_) | KeyCommand::Lua(_) => {
+                return Err(CommandError::WrongType);
+            }
         }))
     }
 
@@ -165,18 +159,8 @@ impl Script<'_> {
         (self.rule)(Some(expiry)).filter(|expiry| *expiry < u64::MAX)
     }
 
-    /// Checks that the key is absent, or shows a set, a map or else a string.
     fn check_type(&self, wanted: Option<ValueType>) -> Outcome<()> {
-        let shown = self.state.at(self.bounds.now);
-        let of = latest(&shown).map(|value| {
-            value
-                .shape
-                .value_type()
-                .filter(|of| *of != ValueType::Counter)
-        });
-        of.is_none_or(|of| of == wanted)
-            .then_some(())
-            .ok_or(CommandError::WrongType)
+        holds(&self.state.at(self.bounds.now), wanted).map(drop)
     }
 
     fn set(&mut self, value: Bytes, expiry: NewExpiry) -> Outcome<()> {
@@ -204,6 +188,13 @@ impl Script<'_> {
                 members
                     .iter()
                     .map(|name| put(name, &Bytes::new()))
+                    .collect(),
+            ),
+            HeldValue::SortedSet(members) => (
+                ValueType::SortedSet,
+                members
+                    .iter()
+                    .map(|(name, score)| put(name, &score.json()))
                     .collect(),
             ),
             HeldValue::Map(fields) => (
@@ -270,6 +261,37 @@ impl Script<'_> {
             self.set(text.clone().into(), NewExpiry::Keep)?;
         }
         Ok(count(text.len()))
+    }
+
+    fn bits(&mut self, fields: &[BitField]) -> Outcome<Returned> {
+        let old = string(self.content().as_ref())?.unwrap_or_default();
+        let needed = fields.iter().map(BitField::needs).max().unwrap_or(0);
+        if needed > VALUE_BYTES {
+            return Err(CommandError::TooLarge);
+        }
+        let mut text = old.to_vec();
+        text.resize(old.len().max(needed), 0);
+        let results = fields.iter().map(|field| field.apply(&mut text)).collect();
+        if text != old {
+            self.set(text.into(), NewExpiry::Keep)?;
+        }
+        Ok(Returned::Numbers(results))
+    }
+
+    fn pop(&mut self, most: usize, seed: u64) -> Outcome<Returned> {
+        self.check_type(Some(ValueType::Set))?;
+        let mut content = self.content();
+        if let Some(HeldValue::Set(members)) = content.as_mut().map(|it| &mut it.value) {
+            let mut drawn: Vec<_> = (0..)
+                .map(|n| fmix64(seed ^ n))
+                .zip(members.drain(..))
+                .collect();
+            drawn.sort_unstable();
+            members.extend(drawn.into_iter().take(most).map(|(_, name)| name));
+            members.sort_unstable();
+            self.edit(&removal(ValueType::Set, members.iter().cloned()), false)?;
+        }
+        Ok(Returned::Content(content))
     }
 
     /// The text of the string or the field, which is 0 if there is none, and whether it is stored as
@@ -396,6 +418,13 @@ impl Script<'_> {
         }
         Ok(())
     }
+}
+
+/// The edit that removes the entries of these stored names.
+fn removal(of: ValueType, names: impl Iterator<Item = Bytes>) -> Edit {
+    let mut steps: Vec<_> = names.map(|name| (name, SlotEdit::Remove)).collect();
+    steps.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+    Edit { of, steps }
 }
 
 fn count(number: usize) -> i64 {

@@ -6,7 +6,7 @@ use std::slice::from_ref;
 use super::*;
 use crate::dynamo::fixture::sibling;
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::version::sync;
+use crate::dynamo::version::{LuaCall, RankSpan, Score, ScoreChange, ScriptLimit, sync};
 
 /// Runs commands at a moment, as an actor of its own, under a rule of at most 1000 ms.
 fn run(state: &State, now: u64, commands: &[KeyCommand]) -> (State, Vec<Returned>) {
@@ -247,7 +247,7 @@ fn p16_no_race_of_two_commands_brings_an_expired_key_back_or_makes_it_permanent(
     let has_first = |state: &State| match content(&state.at(16)).map(|it| it.value) {
         Some(HeldValue::Map(fields)) => fields.iter().any(|(name, _)| name == "user"),
         Some(HeldValue::Plain(number, _)) => number.len() == 3,
-        Some(HeldValue::Set(_)) | None => false,
+        Some(HeldValue::Set(_) | HeldValue::SortedSet(_)) | None => false,
     };
     for commands in [&hash[..], &counter, &base] {
         let (start, _) = run(&State::default(), 1, &[commands[0].clone(), expire(9)]);
@@ -274,4 +274,92 @@ fn p16_no_race_of_two_commands_brings_an_expired_key_back_or_makes_it_permanent(
             assert!(content(&both.at(2000)).is_none() || may_last, "{what}");
         }
     }
+}
+
+fn scoring(name: &'static str, number: f64, adds: bool) -> KeyCommand {
+    KeyCommand::Score(ScoreChange {
+        members: vec![(name.into(), Score::new(number).unwrap())],
+        adds,
+        ..ScoreChange::default()
+    })
+}
+
+/// Both sides of a cut begin with the score 10. The second one writes later.
+#[test]
+fn p1_each_pair_of_concurrent_changes_of_a_score_merges_in_both_orders() {
+    let (start, _) = run(&State::default(), 1, &[scoring("a", 10.0, false)]);
+    let remove = KeyCommand::Edit(removal(ValueType::SortedSet, ["a".into()].into_iter()));
+    let (add, set, infinite) = (
+        |n| scoring("a", n, true),
+        |n| scoring("a", n, false),
+        f64::INFINITY,
+    );
+    let rows = [
+        (add(1.5), add(2.0), Some(13.5)),
+        (set(1.0), set(2.0), Some(2.0)),
+        (add(1.0), set(2.0), Some(3.0)),
+        (add(1.0), remove.clone(), Some(1.0)),
+        (set(1.0), remove.clone(), Some(1.0)),
+        (add(1.0), KeyCommand::Delete, Some(1.0)),
+        (
+            KeyCommand::RemoveSpan(RankSpan::Ranks(0, -1)),
+            add(2.0),
+            Some(2.0),
+        ),
+        (remove.clone(), remove, None),
+        (add(infinite), add(-infinite), Some(-infinite)),
+        (
+            add(1.0),
+            KeyCommand::ExpireIn(5, ExpiryCondition::default()),
+            None,
+        ),
+    ];
+    for (first, second, expected) in rows {
+        let (a, b) = (
+            run(&start, 2, std::slice::from_ref(&first)).0,
+            run(&start, 3, std::slice::from_ref(&second)).0,
+        );
+        assert_eq!(sync(&a, &b), sync(&b, &a));
+        let shown = sync(&a, &b)
+            .at(20)
+            .entries
+            .scores()
+            .next()
+            .map(|(_, score)| score.get());
+        assert_eq!(shown, expected, "{first:?}, {second:?}");
+    }
+}
+
+#[test]
+fn p14_a_condition_or_a_script_that_declines_undoes_the_whole_write() {
+    let (start, results) = run(
+        &State::default(),
+        1,
+        &[KeyCommand::Add(None, 1), KeyCommand::Version],
+    );
+    let Returned::Number(version) = results[1] else {
+        panic!("{results:?}")
+    };
+    let conditional = [KeyCommand::IfVersion(version), KeyCommand::Add(None, 1)];
+    let (changed, results) = run(&start, 2, &conditional);
+    assert_eq!(results[1], Returned::Number(2));
+    let refused = |why| vec![Returned::Refused(why); 2];
+    assert_eq!(
+        run(&changed, 3, &conditional),
+        (changed.clone(), refused(CommandError::Changed))
+    );
+    let script = KeyCommand::Lua(Box::new(LuaCall {
+        source: Bytes::new(),
+        keys: Vec::new(),
+        args: Vec::new(),
+        may_read: true,
+        may_write: true,
+        is_read_only: false,
+        is_resp3: false,
+    }));
+    let too_long = refused(CommandError::ScriptLimit(ScriptLimit::Time));
+    assert_eq!(
+        run(&changed, 3, &[KeyCommand::Add(None, 1), script]),
+        (changed, too_long)
+    );
 }

@@ -90,6 +90,28 @@ pub fn decimal(text: &[u8]) -> Option<f64> {
     (!number.is_nan() && !is_lost).then_some(number)
 }
 
+/// A number as C's `%g` prints it with so many significant digits.
+#[must_use]
+pub fn general(number: f64, digits: usize) -> String {
+    let rounded = format!("{number:.*e}", digits - 1);
+    let Some((mantissa, Ok(exponent))) =
+        (rounded.split_once('e')).map(|(m, e)| (m, e.parse::<isize>()))
+    else {
+        return rounded.to_lowercase();
+    };
+    let trimmed = |text: &str| match text.split_once('.') {
+        Some(_) => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
+        None => text.to_owned(),
+    };
+    match (digits - 1)
+        .checked_add_signed(-exponent)
+        .filter(|_| exponent >= -4)
+    {
+        Some(places) => trimmed(&format!("{number:.places$}")),
+        None => format!("{}e{exponent:+03}", trimmed(mantissa)),
+    }
+}
+
 /// The exact sum of two numbers without exponents, if it fits into 38 digits.
 fn exact_sum(a: &[u8], b: &[u8]) -> Option<String> {
     let parts = |text| {
@@ -142,6 +164,23 @@ mod tests {
             assert!(serde_json::from_slice::<serde_json::Value>(&field).is_ok());
             assert!(str::from_utf8(&name).is_ok());
             assert_eq!([string_of(&field), name_of(&name)], [&bytes[..], &bytes]);
+        }
+    }
+
+    #[test]
+    fn numbers_are_printed_as_c_prints_them() {
+        let rows = [
+            (1.1, "1.1000000000000001"),
+            (-0.0, "-0"),
+            (100.0, "100"),
+            (0.0001, "0.0001"),
+            (0.00001, "1.0000000000000001e-05"),
+            (1e16, "10000000000000000"),
+            (1e17, "1e+17"),
+            (f64::NEG_INFINITY, "-inf"),
+        ];
+        for (number, text) in rows {
+            assert_eq!(general(number, 17), text);
         }
     }
 

@@ -109,6 +109,12 @@ impl<'a> RowWriter<'a> {
         self
     }
 
+    /// Adds any other value.
+    pub(super) fn value(self, value: impl Serialize) -> Self {
+        in_memory(rmp_serde::encode::write(self.0, &value));
+        self
+    }
+
     pub(super) fn list(self, all: &[impl AsRef<[u8]>]) -> Self {
         write_list(self.0, all, |out, one| {
             in_memory(write_bin(out, one.as_ref()));

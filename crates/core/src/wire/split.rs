@@ -20,8 +20,8 @@ use crate::dynamo::key::KeyHash;
 use crate::dynamo::merkle::record_digest;
 use crate::dynamo::version::{EntryTotals, Item, State};
 
-/// The serial number, the number of rows, the totals in two numbers and two triples, and the state.
-const HEAD_PARTS: u8 = 7;
+/// The serial number, the number of rows, the totals in three numbers and two triples, and the state.
+const HEAD_PARTS: u8 = 8;
 /// The serial number of the head that it was written with, and the items.
 const ROW_PARTS: u8 = 2;
 
@@ -140,12 +140,13 @@ impl SplitState {
         input.row()?;
         let (serial, row_count) = (input.number()?, u16::try_from(input.number()?).ok());
         let size = |number| usize::try_from(number).unwrap_or(usize::MAX / 64);
-        let (slots, size_in_bytes, recent) = (input.triple()?, input.number()?, input.number()?);
+        let ([counters, members, fields], scores) = (input.triple()?, input.number()?);
+        let (size_in_bytes, recent) = (input.number()?, input.number()?);
         let [digest, oldest, latest] = input.triple()?;
         Ok(Self {
             head: decode_state(&bytes.slice_ref(input.0))?,
             totals: EntryTotals {
-                slots: slots.map(size),
+                slots: [counters, members, fields, scores].map(size),
                 bytes: size(size_in_bytes),
                 recent: size(recent),
                 digest,
@@ -164,10 +165,12 @@ impl SplitState {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let (mut out, totals) = (Vec::with_capacity(96 + size_hint(&self.head)), &self.totals);
+        let [counters, members, fields, scores] = totals.slots.map(|count| count as u64);
         RowWriter::new(&mut out, HEAD_PARTS)
             .number(self.serial + 1)
             .number(self.row_count.into())
-            .triple(totals.slots.map(|count| count as u64))
+            .triple([counters, members, fields])
+            .number(scores)
             .number(totals.bytes as u64)
             .number(totals.recent as u64)
             .triple([totals.digest, totals.oldest, totals.latest]);

@@ -66,6 +66,13 @@ pub fn json(shape: Shape<'_>) -> Bytes {
         Shape::Set(entries) => write_all(&mut out, *b"[]", entries.members(), |out, member| {
             write_text(out, member);
         }),
+        Shape::SortedSet(entries) => {
+            write_all(&mut out, *b"{}", entries.scores(), |out, (name, score)| {
+                write_text(out, name);
+                out.push(b':');
+                out.extend_from_slice(&score.json());
+            });
+        }
         Shape::Map(entries) => write_all(
             &mut out,
             *b"{}",
@@ -88,7 +95,9 @@ pub fn json(shape: Shape<'_>) -> Bytes {
 pub fn length(shape: Shape<'_>) -> u64 {
     match shape {
         Shape::Plain(body) => body.length() as u64,
-        Shape::Counter(_) | Shape::Set(_) | Shape::Map(_) => json(shape).len() as u64,
+        Shape::Counter(_) | Shape::Set(_) | Shape::Map(_) | Shape::SortedSet(_) => {
+            json(shape).len() as u64
+        }
     }
 }
 

@@ -93,10 +93,10 @@ async fn run_and_check(
     format: Format,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
-    if options.workloads.contains(&Workload::W12) && !options.endpoints.is_empty() {
+    if options.workloads.iter().any(|it| it.uses_redis()) && !options.endpoints.is_empty() {
         return Err(Error::Usage(
-            "W12 requires the Redis listeners of a cluster that verify starts: omit W12 or \
-             --endpoints",
+            "these workloads require the Redis listeners of a cluster that verify starts: omit W12, \
+             W15 and W16, or --endpoints",
         ));
     }
     let skipped = support::skip_unsupported(&mut options, streams).await?;

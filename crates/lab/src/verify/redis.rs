@@ -1,4 +1,4 @@
-//! Performs operations on counters, sets and maps through the nodes' Redis listeners.
+//! Performs operations on values that merge through the nodes' Redis listeners.
 //!
 //! A Redis client has no clock and no strict mode. So each change is sent in a MULTI block with
 //! reads of its key: the one before it shows what a removal has seen, and the one after it the result.
@@ -27,6 +27,16 @@ pub(super) const PREFIX: &str = "redis/0/";
 
 /// The padding of a name in a large key. Three such entries are stored in rows.
 const PADDING_BYTES: usize = 1500;
+
+/// The commands on keys with this part are sent by [`SCRIPT`].
+const SCRIPTED: &str = "-w15-";
+
+/// The keys with this part are sorted sets.
+const SORTED: &str = "-w16-";
+
+const SCRIPT: &str = "local results = {} \
+    for at, words in ipairs(cjson.decode(ARGV[1])) do results[at] = redis.call(unpack(words)) end \
+    return results";
 
 /// A command with its arguments.
 type Words = Vec<String>;
@@ -71,12 +81,30 @@ impl RedisCaller {
         connected.map_err(Broken::Connect)
     }
 
-    /// Sends the commands once, in a MULTI block if there are several, and returns their results.
+    /// Sends the commands once, by a script or in a MULTI block if there are several, and returns their results.
     pub(super) async fn ask(
         &mut self,
         node: &str,
         mut commands: Vec<Words>,
     ) -> Result<Vec<RedisValue>, NoRedisAnswer> {
+        let is_script = commands
+            .first()
+            .and_then(|words| words.get(1))
+            .is_some_and(|key| key.contains(SCRIPTED));
+        if is_script {
+            let key = commands
+                .iter()
+                .filter_map(|words| words.get(1))
+                .take(1)
+                .cloned();
+            let start = ["EVAL", SCRIPT, "1"].map(str::to_owned).into_iter();
+            commands = vec![
+                start
+                    .chain(key)
+                    .chain([serde_json::json!(commands).to_string()])
+                    .collect(),
+            ];
+        }
         let is_block = commands.len() > 1;
         if is_block {
             commands.insert(0, vec!["MULTI".to_owned()]);
@@ -88,7 +116,7 @@ impl RedisCaller {
         let last = answers?.pop().map(|answer| answer.value);
         self.0.insert(node.to_owned(), client);
         without_errors(match last {
-            Some(RedisValue::Array(results)) if is_block => results,
+            Some(RedisValue::Array(results)) if is_block || is_script => results,
             last => Vec::from_iter(last),
         })
     }
@@ -156,6 +184,9 @@ fn without_errors(results: Vec<RedisValue>) -> Result<Vec<RedisValue>, NoRedisAn
 /// The type of a key that Redis clients change. It follows from the number at the key's end.
 pub(super) fn type_of(key: &str) -> Option<ValueType> {
     let (_, number) = key.strip_prefix(PREFIX)?.rsplit_once('-')?;
+    if key.contains(SORTED) {
+        return Some(ValueType::SortedSet);
+    }
     let types = [ValueType::Counter, ValueType::Set, ValueType::Map];
     types.into_iter().cycle().nth(number.parse().ok()?)
 }
@@ -180,6 +211,7 @@ fn commands(
         ValueType::Counter => command("GET", &[]),
         ValueType::Set => command("SMEMBERS", &[]),
         ValueType::Map => command("HGETALL", &[]),
+        ValueType::SortedSet => command("ZRANGE", &["0", "-1", "WITHSCORES"]),
     };
     let mut commands = Vec::from_iter(removes.then(|| read.clone()));
     if operation.op == ClientAction::Delete {
@@ -189,6 +221,17 @@ fn commands(
         let padding = PADDING.repeat(PADDING_BYTES * usize::from(is_large(&operation.key)));
         let name = &*format!("{}{padding}", String::from_utf8_lossy(name));
         commands.push(match (of, step) {
+            // A number of Lua has too few digits for the sum.
+            (ValueType::Counter, SlotEdit::Add(amount)) if key.contains(SCRIPTED) => {
+                command("INCRBY", &[&amount.to_string()])
+            }
+            (_, SlotEdit::AddScore(amount)) => {
+                command("ZINCRBY", &[&amount.get().to_string(), name])
+            }
+            (ValueType::SortedSet, SlotEdit::Put(json)) => {
+                command("ZADD", &[&String::from_utf8_lossy(json), name])
+            }
+            (ValueType::SortedSet, SlotEdit::Remove) => command("ZREM", &[name]),
             (ValueType::Counter, SlotEdit::Add(amount)) => {
                 return vec![command("INCRBY", &[&amount.to_string()])];
             }
@@ -230,7 +273,7 @@ pub(super) fn json(of: ValueType, result: &RedisValue) -> Value {
                 .map_or_else(|_| text.into(), Value::from)
         }
         RedisValue::Array(items) if items.is_empty() => Value::Null,
-        RedisValue::Array(items) if of == ValueType::Map => {
+        RedisValue::Array(items) if matches!(of, ValueType::Map | ValueType::SortedSet) => {
             let (mut items, mut fields) = (items.iter().map(|item| json(of, item)), Map::new());
             while let Some((name, value)) = items.next().zip(items.next()) {
                 fields.insert(name.as_str().unwrap_or_default().to_owned(), value);

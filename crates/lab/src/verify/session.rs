@@ -90,7 +90,7 @@ pub(super) fn key_prefix(options: &VerifyOptions, workload: Workload) -> String 
     } else {
         format!("{}-{}", options.seed, std::process::id())
     };
-    let database = if workload == Workload::W12 {
+    let database = if workload.uses_redis() {
         redis::PREFIX
     } else {
         ""

@@ -120,6 +120,23 @@ impl MemoryBudget {
         self.memtables / MEMTABLES
     }
 
+    /// The memory for the orders of large sorted sets. It is a part of `other`.
+    pub fn rankings(&self) -> usize {
+        usize::try_from(self.total / 16).unwrap_or(usize::MAX)
+    }
+
+    /// The memory for subscriptions, and as much again for messages that wait. Both are parts of `other`.
+    pub fn channels(&self) -> usize {
+        usize::try_from(self.total / 32).unwrap_or(usize::MAX)
+    }
+
+    /// How many scripts may run beside the store's thread at once.
+    pub fn long_scripts(&self) -> usize {
+        usize::try_from(self.total / (128 * MIB))
+            .unwrap_or(usize::MAX)
+            .min(16)
+    }
+
     /// The most workers that a node starts by default.
     pub fn workers(&self) -> usize {
         usize::try_from(self.total / BYTES_A_WORKER).unwrap_or(usize::MAX)

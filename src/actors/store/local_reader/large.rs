@@ -9,11 +9,12 @@ use super::LocalRecords;
 use crate::actors::view::replica::ReadReply;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Context, RecentChanges, State, Wanted};
+use crate::dynamo::version::{Context, RankQuery, RecentChanges, State, Wanted};
+use crate::script::{RankingCache, ranked, ranking_of};
 use crate::storage::{EngineError, FoundRecord};
 use crate::wire::record::decode_record;
 use crate::wire::split::SplitState;
-use crate::wire::state::{encode_context, encode_state};
+use crate::wire::state::{decode_state, encode_context, encode_state};
 
 /// The refusal of a record of this size, unless it fits.
 pub(crate) fn check_room(bytes: usize, room: Option<usize>) -> Result<(), Fault> {
@@ -29,6 +30,32 @@ impl LocalRecords {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Sets the memory for the orders of sorted sets. The latest one is kept whatever its size.
+    #[must_use]
+    pub fn with_ranking_bytes(self, ranking_bytes: usize) -> Self {
+        Self {
+            ranking_bytes,
+            ..self
+        }
+    }
+
+    /// The orders of large sorted sets. Lock them before [`Self::recent_changes`].
+    pub(crate) fn rankings(&self) -> MutexGuard<'_, RankingCache> {
+        self.rankings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sorts a whole sorted set, and keeps its order.
+    pub(crate) fn keep_ranking(&self, key: &Key, whole: State) {
+        let ranking = ranking_of(&whole);
+        (self.rankings()).keep(key, (whole.context, ranking), self.ranking_bytes);
+    }
+
+    /// Forgets what follows from a failed commit, since other writes may get its dots.
+    pub(crate) fn forget_changes(&self) {
+        let mut rankings = self.rankings();
+        (*rankings, *self.recent_changes()) = Default::default();
+    }
+
     /// Answers a read of a record that had this head just now.
     pub(super) fn read_large(
         &self,
@@ -37,12 +64,23 @@ impl LocalRecords {
         room: Option<usize>,
     ) -> Result<ReadReply, Fault> {
         let split = SplitState::decode(head).map_err(|why| self.damaged(key, &why))?;
+        let [.., scores] = split.totals.slots;
         let excerpt = match wanted {
             Wanted::Context | Wanted::Base => return Ok(Some(encode_context(&split.head.context))),
             Wanted::Whole => None,
-            Wanted::Entries(_) if !split.totals.is_uniform(&split.head) => None,
+            Wanted::Entries(_) | Wanted::Ranks(..) if !split.totals.is_uniform(&split.head) => None,
+            Wanted::Ranks(names, queries) if scores > 0 => {
+                let mut ranked = self.ranked(key, names, queries)?;
+                if ranked.is_none() {
+                    let whole = self.join(key, &split, room)?.map(|it| decode_state(&it));
+                    let whole = whole.transpose().map_err(|why| self.damaged(key, &why))?;
+                    self.keep_ranking(key, whole.unwrap_or_default());
+                    ranked = self.ranked(key, names, queries)?;
+                }
+                ranked
+            }
             Wanted::Entries(names) if names.is_empty() => Some(split.excerpt(Vec::new())),
-            Wanted::Entries(names) => self.excerpt(key, |split| {
+            Wanted::Entries(names) | Wanted::Ranks(names, _) => self.excerpt(key, |split| {
                 let is_uniform = split.totals.is_uniform(&split.head);
                 is_uniform.then(|| (split.head.context.clone(), names.clone()))
             })?,
@@ -51,9 +89,34 @@ impl LocalRecords {
                 Some((base, head.names_to_write(&names)))
             })?,
         };
-        if let Some(excerpt) = excerpt {
-            return Ok(Some(encode_state(&excerpt)));
+        match excerpt {
+            Some(excerpt) => Ok(Some(encode_state(&excerpt))),
+            None => self.join(key, &split, room),
         }
+    }
+
+    /// The excerpt with the answers to these queries, if the order is kept.
+    fn ranked(
+        &self,
+        key: &Key,
+        names: &[Bytes],
+        queries: &[RankQuery],
+    ) -> Result<Option<State>, Fault> {
+        let mut rankings = self.rankings();
+        let excerpt = self.excerpt(key, |SplitState { head, totals, .. }| {
+            let mut lacking = rankings.lacks(key, &head.context, &self.recent_changes())?;
+            lacking.extend_from_slice(names);
+            totals
+                .is_uniform(head)
+                .then(|| (head.context.clone(), lacking))
+        })?;
+        Ok(excerpt.and_then(|mut state| {
+            state.entries.excerpt.as_mut()?.ranked = ranked(rankings.at(key, &state)?, queries);
+            Some(state)
+        }))
+    }
+
+    fn join(&self, key: &Key, split: &SplitState, room: Option<usize>) -> Result<ReadReply, Fault> {
         check_room(split.whole_bytes(), room)?;
         let record = self.engine.whole(key.hash().partition(), key);
         let record = self

@@ -22,7 +22,7 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::{Reason, RecentChanges, sync};
+use crate::dynamo::version::{Reason, sync};
 use crate::storage::{Counts, EngineError, HintTally, Mutation, hint_bytes};
 use crate::wire::state::encode_state;
 
@@ -314,8 +314,7 @@ impl<'a> GroupCommit<'a> {
         if committed.is_ok() {
             self.store.note_hints(tally, now);
         } else {
-            // Other writes may get the same dots.
-            *self.store.records.recent_changes() = RecentChanges::default();
+            self.store.records.forget_changes();
         }
         self.store.records.commits().publish(watched);
         match committed {

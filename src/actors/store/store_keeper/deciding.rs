@@ -8,11 +8,11 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{Level, OwnerSet};
 use crate::dynamo::version::{
-    Actor, Body, Bounds, Circumstances, Clock, Condition, DecideRequest, KeyCommand, Reason,
-    Refused, Returned, State, ValueChange, WriteKind, WriteOp, known,
+    Actor, Body, Bounds, Circumstances, Clock, Condition, DecideRequest, KeyCommand, Ranking,
+    Reason, Refused, Returned, State, ValueChange, WriteKind, WriteOp, known,
 };
 use crate::limits::{EARLIER_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX};
-use crate::script::Script;
+use crate::script::{Script, Shortage, Surroundings};
 use crate::wire::state::encode_state;
 
 /// What a write has made of a record, or of an excerpt.
@@ -21,7 +21,11 @@ struct NewState {
     own_actor: Option<Actor>,
     answer: Clock,
     returned: Vec<Returned>,
+    shortage: Shortage,
 }
+
+/// How often commands run again on a larger excerpt, before they get the whole record.
+const ATTEMPTS: usize = 4;
 
 impl GroupCommit<'_> {
     /// `is_remote` says whether the coordinator is on another node, and `room` how large a record it can take.
@@ -52,7 +56,7 @@ impl GroupCommit<'_> {
         self.store.join_rows(key, entry)?;
         entry.check_undamaged()?;
         let wraps = wraps(write.op.body(), &entry.state);
-        let record = (&entry.state, entry.own_actor);
+        let record = (&entry.state, entry.own_actor, None);
         Ok(match self.run(key, record, write, (bounds, is_remote))? {
             Ok(new) => {
                 entry.set_state(new.state, new.own_actor);
@@ -79,12 +83,35 @@ impl GroupCommit<'_> {
         let Some(names) = write.names() else {
             return Ok(None);
         };
-        let before = self.excerpt((key, entry), names)?;
-        let Some((before, totals)) = before.zip(entry.split().map(|split| split.totals)) else {
-            return Ok(None);
+        let mut needed = Shortage {
+            names: names.into_iter().cloned().collect(),
+            ..Shortage::default()
         };
-        let bounds = totals.narrow(bounds, &before);
-        let new = match self.run(key, (&before, entry.own_actor), write, (bounds, is_remote))? {
+        let (mut attempts, caller) = (1..=ATTEMPTS, (bounds, is_remote));
+        let (before, totals, outcome) = loop {
+            let before = self.excerpt((key, entry), &needed.names)?;
+            let Some((before, totals)) = before.zip(entry.split().map(|split| split.totals)) else {
+                return Ok(None);
+            };
+            let caller = (totals.narrow(caller.0, &before), caller.1);
+            let outcome = if needed.ranking {
+                self.run_ranked((key, entry), &before, write, caller)?
+            } else {
+                Some(self.run(key, (&before, entry.own_actor, None), write, caller)?)
+            };
+            match outcome {
+                Some(Ok(NewState { shortage, .. })) if shortage != Shortage::default() => {
+                    if shortage.whole || attempts.next().is_none() {
+                        return Ok(None);
+                    }
+                    needed.names.extend(shortage.names);
+                    needed.ranking |= shortage.ranking;
+                }
+                Some(outcome) => break (before, totals, outcome),
+                None => return Ok(None),
+            }
+        };
+        let new = match outcome {
             Ok(new) if totals.is_exact(&before, &new.state) => new,
             Err(refused) if totals.is_uniform(&before) => return Ok(Some((&refused).into())),
             Ok(_) | Err(_) => return Ok(None),
@@ -101,10 +128,30 @@ impl GroupCommit<'_> {
         })))
     }
 
+    /// Runs a write on an excerpt of a sorted set, with the order of all of it.
+    fn run_ranked(
+        &mut self,
+        (key, entry): (&Key, &mut StagedRecord),
+        before: &State,
+        write: &DecideRequest,
+        caller: (Bounds, bool),
+    ) -> Result<Option<Result<NewState, Refused>>, Stop> {
+        let records = self.store.records.clone();
+        let Some((mut rankings, changed)) = self.for_ranking((key, entry), &records)? else {
+            return Ok(None);
+        };
+        let record = (before, entry.own_actor, rankings.at(key, &changed));
+        let outcome = self.run(key, record, write, caller);
+        if let Some(excerpt) = &before.entries.excerpt {
+            rankings.doubt(key, &excerpt.names);
+        }
+        outcome.map(Some)
+    }
+
     fn run(
         &mut self,
         key: &Key,
-        (record, own_actor): (&State, Option<Actor>),
+        (record, own_actor, ranking): (&State, Option<Actor>, Option<&mut Ranking>),
         write: &DecideRequest,
         (bounds, is_remote): (Bounds, bool),
     ) -> Result<Result<NewState, Refused>, Stop> {
@@ -135,6 +182,7 @@ impl GroupCommit<'_> {
                 state: decided.state,
                 own_actor: decided.own_actor,
                 answer: decided.answer,
+                shortage: Shortage::default(),
             }));
         };
         let ring = self.view.ring.as_ref();
@@ -150,8 +198,17 @@ impl GroupCommit<'_> {
             },
             request: write.request,
         };
+        let (run, mut left) = (self.store.scripts.run, self.store.scripts.allowed(self.now));
+        let mut around = Surroundings {
+            interpreter: Some(&mut |call, now, host| run(call, (now, &mut left), host)),
+            ranking: ranking.map(|ranking| &mut *ranking),
+            ..Surroundings::default()
+        };
+        let (returned, shortage) = (script.run_in(commands, &mut around), around.shortage);
+        self.store.scripts.note(left);
         Ok(Ok(NewState {
-            returned: script.run(commands),
+            returned,
+            shortage,
             state: script.state,
             own_actor: script.own_actor,
             answer: Clock::default(),

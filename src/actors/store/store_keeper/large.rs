@@ -1,12 +1,16 @@
 //! Writes and merges that touch only some entries of a large record.
 
+use std::sync::MutexGuard;
+
 use bytes::Bytes;
 
 use super::batch::{GroupCommit, Stop};
 use super::staged::StagedRecord;
+use crate::actors::store::local_reader::LocalRecords;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::{State, merge};
+use crate::script::RankingCache;
 use crate::storage::EngineError;
 use crate::wire::split::SplitState;
 
@@ -27,6 +31,30 @@ impl GroupCommit<'_> {
             .read_rows((key, entry), |split| split.rows_for(&names))?;
         entry.check_undamaged()?;
         Ok(entry.split().map(|split| split.excerpt(names)))
+    }
+
+    /// An excerpt that brings the kept order of a large sorted set up to date. Another reader may move
+    /// that order before the caller locks it, so the lock is returned too.
+    pub(super) fn for_ranking<'r>(
+        &self,
+        (key, entry): (&Key, &mut StagedRecord),
+        records: &'r LocalRecords,
+    ) -> Result<Option<(MutexGuard<'r, RankingCache>, State)>, Stop> {
+        for is_sorted in [false, true] {
+            let rankings = records.rankings();
+            let lacking = rankings.lacks(key, &entry.head().context, &records.recent_changes());
+            if let Some(names) = lacking {
+                return Ok(self.excerpt((key, entry), &names)?.map(|it| (rankings, it)));
+            }
+            drop(rankings);
+            self.store
+                .read_rows((key, entry), SplitState::rows_for_whole)?;
+            match entry.split().filter(|_| !is_sorted).map(SplitState::whole) {
+                Some(Ok(whole)) => records.keep_ranking(key, whole),
+                Some(Err(_)) | None => break,
+            }
+        }
+        Ok(None)
     }
 
     /// Stores what has become of such an excerpt.

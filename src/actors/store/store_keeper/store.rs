@@ -7,6 +7,7 @@ use std::time::Duration;
 use slog::{Logger, warn};
 use tokio::time::Instant;
 
+use super::scripts::ScriptTime;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::view::health::HealthBoard;
 use crate::clock::monotonic;
@@ -37,6 +38,7 @@ pub(super) struct Store {
     /// Whether records or hints have changed since the boot number last rose.
     pub(super) has_written: bool,
     pub(super) random: Box<dyn FnMut() -> u64 + Send>,
+    pub(super) scripts: ScriptTime,
     pub(super) log: Logger,
     pub(super) commits: u64,
     pub(super) syncs: u64,

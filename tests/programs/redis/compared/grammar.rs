@@ -23,17 +23,64 @@ const ANYWHERE: &str = "\
     SADD set field+|SADD set field field+|SREM set field+|SMEMBERS set|SISMEMBER set field|\
     SMISMEMBER set field+|SCARD set|SINTER set+|SUNION set+|SDIFF set+|\
     SINTERCARD counted-sets limit*|\
+    SMOVE set set field|SINTERSTORE set set+|SUNIONSTORE set set+|SDIFFSTORE key set+|SPOP set 100|\
+    COPY key key copy-option*|RENAMENX key key|MSETNX string-value+|SUBSTR string index index|\
+    GETBIT string bit-offset|SETBIT string bit-offset bit|BITCOUNT string bit-range?|BITPOS string bit index?|\
+    BITPOS string bit bit-range|BITFIELD string bit-step+|BITFIELD_RO string bit-read*|BITOP bit-op string string+|\
+    sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|\
+    sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|\
+    sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|PUBLISH field value|\
     connection|connection|server";
+
+/// The members of `NAMES` all have the same score, which ranges of names need.
+const SORTED: &str = "\
+    ZADD zset score-field+|ZADD zset score-field+|ZADD zset score-field score-field+|ZADD zset add-option+ score-field+|\
+    ZADD zset add-option* INCR score field|ZINCRBY zset score field|ZINCRBY zset score field|ZREM zset field+|\
+    ZSCORE zset field|ZMSCORE zset field+|ZCARD zset|ZCOUNT zset bound bound|ZRANK zset field|ZREVRANK zset field|\
+    ZRANGE zset index index range-option*|ZRANGE zset bound bound BYSCORE range-option*|\
+    ZREVRANGE zset index index WITHSCORES?|ZRANGEBYSCORE zset bound bound range-option*|\
+    ZREVRANGEBYSCORE zset bound bound range-option*|ZREMRANGEBYRANK zset index index|ZREMRANGEBYSCORE zset bound bound|\
+    ZADD NAMES 0 field 0 field 0 field|ZRANGE NAMES name-bound name-bound BYLEX range-option*|\
+    ZRANGEBYLEX NAMES name-bound name-bound range-option*|ZREVRANGEBYLEX NAMES name-bound name-bound range-option*|\
+    ZLEXCOUNT NAMES name-bound name-bound|ZREMRANGEBYLEX NAMES name-bound name-bound|\
+    ZUNION counted-zsets union-option*|ZINTER counted-zsets union-option*|ZDIFF counted-zsets WITHSCORES?";
 
 /// Commands whose check needs further commands, or that end the connection.
 const ALONE: &str = "\
     SCAN 0 scan-option* of-type?|HSCAN hash 0 scan-option*|SSCAN set 0 scan-option*|\
-    HRANDFIELD hash|HRANDFIELD hash count WITHVALUES?|SRANDMEMBER set count?|ending";
+    HRANDFIELD hash|HRANDFIELD hash count WITHVALUES?|SRANDMEMBER set count?|\
+    ZSCAN zset 0 scan-option*|ZRANDMEMBER zset count?|ending";
 
 /// Alternatives are separated by `|`. One that is repeated is more likely.
 const PHRASES: &[(&str, &str)] = &[
     ("anywhere", ANYWHERE),
     ("alone", ALONE),
+    ("sorted", SORTED),
+    (
+        "zset",
+        "zset-key|zset-key|zset-key|zset-key|zset-key|zset-key|key",
+    ),
+    ("score-field", "score field"),
+    ("add-option", "NX|XX|GT|LT|CH|CH"),
+    (
+        "range-option",
+        "REV|WITHSCORES|WITHSCORES|LIMIT index index",
+    ),
+    ("counted-zsets", "1 zset|2 zset zset|2 zset set|2 zset+"),
+    (
+        "union-option",
+        "WITHSCORES|WITHSCORES|WEIGHTS score score|AGGREGATE SUM|AGGREGATE MIN|AGGREGATE MAX",
+    ),
+    ("copy-option", "REPLACE|REPLACE|DB database"),
+    ("bit", "0|1"),
+    ("bit-offset", "0|1|7|8|13|100"),
+    ("bit-range", "index index|index index BIT|index index BYTE"),
+    ("bit-read", "GET bit-type bit-offset|GET bit-type #1"),
+    (
+        "bit-step",
+        "bit-read|SET bit-type bit-offset integer|INCRBY bit-type bit-offset integer|OVERFLOW SAT|OVERFLOW FAIL",
+    ),
+    ("bit-op", "AND|OR|XOR|NOT"),
     (
         "connection",
         "PING value?|ECHO value|SELECT database|HELLO|HELLO protocol hello-option*|\
@@ -47,7 +94,7 @@ const PHRASES: &[(&str, &str)] = &[
     ("ending", "QUIT|RESET|EXEC|DISCARD"),
     ("in-block", "MULTI|RESET|anywhere|anywhere|anywhere"),
     ("block-end", "EXEC|EXEC|EXEC|EXEC|EXEC|EXEC|DISCARD"),
-    ("key", "string-key|counter-key|hash-key|set-key"),
+    ("key", "string-key|counter-key|hash-key|set-key|zset-key"),
     ("string", "string-key|string-key|counter-key|key"),
     ("counter", "counter-key|counter-key|counter-key|key"),
     ("hash", "hash-key|hash-key|hash-key|hash-key|hash-key|key"),
@@ -75,7 +122,10 @@ const PHRASES: &[(&str, &str)] = &[
     ("counted-sets", "1 set|2 set set|3 set set set|2 set+"),
     ("limit", "LIMIT 0|LIMIT 1|LIMIT 2"),
     ("scan-option", "MATCH pattern|COUNT 1|COUNT 1000"),
-    ("of-type", "TYPE STRING|TYPE HASH|TYPE SET|TYPE LIST"),
+    (
+        "of-type",
+        "TYPE STRING|TYPE HASH|TYPE SET|TYPE ZSET|TYPE LIST",
+    ),
     ("database", "0|0|0|1|15|16"),
     ("protocol", "2|3|2|3|1|4"),
     ("hello-option", "SETNAME value|AUTH user secret"),
@@ -89,6 +139,12 @@ const WORDS: &[(&str, &[u8])] = &[
     ("counter-key", b"n|n|n/../%6e ?"),
     ("hash-key", b"h|h|h\xff\0\r\n"),
     ("set-key", b"m|m|m\xc3\xa9|[m]*"),
+    ("zset-key", b"z|z|z|z2"),
+    // Their sums are exact, in any order.
+    ("score", b"0|1|1|2|-3|2.5|0.125|1e3|1000000007|inf|-inf"),
+    ("bound", b"-inf|-inf|+inf|+inf|0|1|(1|2.5|(2.5|(-inf|(inf"),
+    ("name-bound", b"-|-|+|+|[a|(a|[b|(c|[|[\xff"),
+    ("bit-type", b"u1|u8|i8|i5|u63|i64"),
     ("field", b"a|a|b|b|c|7||\xff\0\r\n|\xc3\xa9"),
     (
         "text",

@@ -38,8 +38,10 @@ pub(super) fn is_alike(args: &Args, redis: &Frame, node: &Frame, elapsed: Durati
     };
     let verb = args.get(1).map(|verb| verb.to_ascii_lowercase());
     match (name(args).as_str(), verb.as_deref()) {
-        ("keys" | "hkeys" | "hvals" | "smembers" | "sinter" | "sunion" | "sdiff", _) => {
-            redis.head == node.head && sorted(&redis.items, 1) == sorted(&node.items, 1)
+        ("keys" | "hkeys" | "hvals" | "smembers" | "sinter" | "sunion" | "sdiff" | "spop", _) => {
+            redis.head == node.head
+                && redis.content == node.content
+                && sorted(&redis.items, 1) == sorted(&node.items, 1)
         }
         ("hgetall", _) => {
             redis.head == node.head && sorted(&redis.items, 2) == sorted(&node.items, 2)

@@ -12,7 +12,7 @@ use crate::support::redis::{Frame, RedisConnection, RedisServer, encode, start_c
 use grammar::{Args, Step, Steps};
 use likeness::{has_same_shape, is_alike, is_choice, is_rounded, name, sorted};
 
-const SEQUENCES: u64 = 60;
+const SEQUENCES: u64 = 120;
 const STEPS: usize = 50;
 
 /// Characters shown of an answer.
@@ -44,6 +44,8 @@ struct Sequence<'a> {
     turn: usize,
     began: Instant,
     sent: Vec<String>,
+    /// Whether the data differ by chance.
+    has_diverged: bool,
     /// The commands that have succeeded at least once.
     exercised: &'a mut BTreeSet<String>,
 }
@@ -112,6 +114,10 @@ impl Sequence<'_> {
             let read: &[u8] = match &*self.pairs[self.turn].redis.ask(&[b"TYPE", key]).text() {
                 "+hash\r\n" => b"HGETALL",
                 "+set\r\n" => b"SMEMBERS",
+                "+zset\r\n" => {
+                    self.send(&[words(&[b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"])])?;
+                    b"ZCARD"
+                }
                 _ => b"GET",
             };
             self.send(&[words(&[read, key]), words(&[b"PEXPIRETIME", key])])?;
@@ -158,7 +164,17 @@ impl Sequence<'_> {
                 check(pair.node.try_receive().is_err())?;
                 *pair = Pair::open(self.redis, &self.nodes[self.turn]);
             }
-            "scan" | "hscan" | "sscan" => return self.compare_scans(args, redis, node),
+            "scan" | "hscan" | "sscan" | "zscan" => return self.compare_scans(args, redis, node),
+            "zrandmember" => {
+                let all = pair.redis.ask(&[b"ZRANGE", &args[1][..], b"0", b"-1"]);
+                return check(has_same_shape(redis, node) && is_choice(args, node, &all));
+            }
+            // Each has drawn members of its own.
+            "spop" if !is_alike(args, redis, node, Duration::ZERO) => {
+                check(has_same_shape(redis, node))?;
+                self.has_diverged = true;
+                return check(false);
+            }
             "hrandfield" | "srandmember" => {
                 let is_hash = name == "hrandfield";
                 let read: &[u8] = if is_hash { b"HGETALL" } else { b"SMEMBERS" };
@@ -193,7 +209,11 @@ impl Sequence<'_> {
         let pair = &mut self.pairs[self.turn];
         let redis = to_the_end(&mut pair.redis, redis);
         let node = to_the_end(&mut pair.node, node);
-        let group = if name(args) == "hscan" { 2 } else { 1 };
+        let group = if matches!(&*name(args), "hscan" | "zscan") {
+            2
+        } else {
+            1
+        };
         // Redis may return an element twice.
         let mut expected = sorted(&redis.items, group);
         expected.dedup();
@@ -247,9 +267,11 @@ fn random_commands_get_the_answers_of_redis() {
             turn: 0,
             began: Instant::now(),
             sent: Vec::new(),
+            has_diverged: false,
             exercised: &mut exercised,
         };
         if let Err(found) = sequence.run(seed)
+            && !sequence.has_diverged
             && !is_rounded(&found.args, &found.redis, &found.node)
         {
             kinds.entry(found.kind()).or_insert_with(|| {
@@ -264,7 +286,8 @@ fn random_commands_get_the_answers_of_redis() {
     let reports: Vec<String> = kinds.into_values().collect();
     let (found, reports) = (reports.len(), reports.join("\n\n"));
     assert!(found == 0, "{found} kinds of differences:\n\n{reports}");
-    let table = commands(&mut Pair::open(&redis.address, &nodes[0]));
+    let mut table = commands(&mut Pair::open(&redis.address, &nodes[0]));
+    table.retain(|name| !super::conversations::covers(name) || exercised.contains(name));
     if count.is_none() {
         assert_eq!(exercised, table, "the commands that succeeded, and all");
     }

@@ -8,7 +8,7 @@ use super::expiry::latest;
 use super::shown::plus;
 use super::{
     BEFORE_INTERVALS, Bounds, Content, CounterShare, Dot, Entries, FieldValue, Item, ItemSlot,
-    Lifetime, Shape, ShownValue, State, Terms, ValueType,
+    Lifetime, Score, Shape, ShownValue, State, Terms, ValueType,
 };
 
 /// The most characters of a 64-bit number.
@@ -55,10 +55,12 @@ pub struct Edit {
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SlotEdit {
-    /// A field gets this JSON. For a member it is empty.
+    /// A field or a score gets this JSON. For the member of a set it is empty.
     Put(Bytes),
     /// This is added.
     Add(i64),
+    /// This is added to a score.
+    AddScore(Score),
     /// What is there goes.
     Remove,
 }
@@ -76,10 +78,16 @@ pub enum Unfit {
     },
     /// The change adds to this field, which holds no whole number.
     NoNumber(String),
-    /// The sum would not fit into 64 bits.
+    /// The sum would not fit into 64 bits, or be no number.
     Overflow,
     /// The entries would be too many, or too long together.
     TooManyEntries,
+}
+
+impl SlotEdit {
+    fn is_addition(&self) -> bool {
+        matches!(self, Self::Add(_) | Self::AddScore(_))
+    }
 }
 
 impl Edit {
@@ -98,7 +106,7 @@ impl Edit {
     /// A name for which the steps contradict each other.
     pub fn of(of: ValueType, mut steps: Vec<(Bytes, SlotEdit)>) -> Result<Self, Bytes> {
         steps.sort_by(|a, b| a.0.cmp(&b.0));
-        steps.dedup_by(|a, b| a == b && !matches!(a.1, SlotEdit::Add(_)));
+        steps.dedup_by(|a, b| a == b && !a.1.is_addition());
         let mut pairs = steps.iter().zip(steps.iter().skip(1));
         match pairs.find(|(a, b)| a.0 == b.0) {
             Some(((name, _), _)) => Err(name.clone()),
@@ -111,7 +119,7 @@ impl Edit {
     pub fn size(&self) -> usize {
         let value = |step: &SlotEdit| match step {
             SlotEdit::Put(json) => json.len(),
-            SlotEdit::Add(_) | SlotEdit::Remove => 0,
+            SlotEdit::Add(_) | SlotEdit::AddScore(_) | SlotEdit::Remove => 0,
         };
         let steps = self.steps.iter();
         steps
@@ -123,8 +131,9 @@ impl Edit {
     fn check_type(&self, values: &[ShownValue<'_>]) -> Result<(), Unfit> {
         let fits = |value: &ShownValue<'_>| match value.shape {
             Shape::Plain(body) if self.of == ValueType::Counter => body.plus(0).is_some(),
-            shape @ (Shape::Plain(_) | Shape::Counter(_) | Shape::Set(_) | Shape::Map(_)) => {
-                shape.value_type() == Some(self.of)
+            Shape::Plain(_) => false,
+            Shape::Counter(_) | Shape::Set(_) | Shape::Map(_) | Shape::SortedSet(_) => {
+                value.shape.value_type() == Some(self.of)
             }
         };
         match values.last() {
@@ -152,10 +161,13 @@ impl Edit {
                     check_number(name, &entries.values_in(there))?;
                     Some(Content::Share(next_share(there, dot, *amount)))
                 }
+                SlotEdit::AddScore(amount) => {
+                    Some(Content::Share(next_share(there, dot, 0).plus(*amount)))
+                }
                 SlotEdit::Put(json) => Some(Content::Value(json.clone())),
                 SlotEdit::Remove => None,
             };
-            let born = if matches!(step, SlotEdit::Add(_)) {
+            let born = if step.is_addition() {
                 state.birth_of_counter(there, self.of == ValueType::Counter, *expired, bounds.now)
             } else {
                 offsets.extend(there.iter().filter_map(Item::offset));
@@ -187,7 +199,7 @@ impl Edit {
         let step = at.ok().and_then(|at| self.steps.get(at));
         match step.filter(|_| item.slot.of == self.of) {
             None => false,
-            Some((_, SlotEdit::Add(_))) => own_share(item, dot).is_some(),
+            Some((_, SlotEdit::Add(_) | SlotEdit::AddScore(_))) => own_share(item, dot).is_some(),
             Some((_, SlotEdit::Put(_) | SlotEdit::Remove)) => true,
         }
     }
@@ -195,7 +207,7 @@ impl Edit {
     /// Checks the sums that the edit has changed.
     fn check_sums(&self, state: &State) -> Result<(), Unfit> {
         let (entries, mut sums) = (&state.entries, Vec::new());
-        let added = (self.steps.iter()).filter(|(_, step)| matches!(step, SlotEdit::Add(_)));
+        let added = (self.steps.iter()).filter(|(_, step)| step.is_addition());
         if self.of == ValueType::Counter {
             for value in state.values() {
                 if let Shape::Counter(sum) = value.shape {
@@ -203,7 +215,11 @@ impl Edit {
                 }
             }
         } else {
-            let slots = added.map(|(name, _)| entries.in_slot(&self.slot(name)));
+            let mut slots = added.map(|(name, _)| entries.in_slot(&self.slot(name)));
+            if self.of == ValueType::SortedSet {
+                let are_numbers = slots.all(|items| entries.sum_of_score(items).is_some());
+                return are_numbers.then_some(()).ok_or(Unfit::Overflow);
+            }
             sums.extend(slots.flat_map(|items| entries.values_in(items)));
         }
         let overflows =

@@ -1,12 +1,10 @@
 //! Commands on one key whose effect and answer depend on its value, as Redis clients send them. A
 //! list of them is decided together, at the deciding owner; `script` runs it.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Edit, Unfit};
+use super::{BitField, Edit, KeyContent, RankQuery, RankSpan, Ranked, Score, Unfit, ValueType};
 
 /// One command. Strings are a client's own bytes; names and values of an [`Edit`] are in stored form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +44,55 @@ pub enum KeyCommand {
     Edit(Edit),
     /// The same if none of its members or fields is there yet.
     EditIfNew(Edit),
+    /// Like [`Self::Restore`] if the key is absent. Returns 1 if it was.
+    RestoreIfAbsent(KeyContent),
+    /// Removes up to so many members of a set, and returns them. The second number seeds their choice.
+    Pop(usize, u64),
+    /// Reads and writes numbers within a string.
+    Bits(Vec<BitField>),
+    /// Sets scores, or adds to one.
+    Score(ScoreChange),
+    /// Asks about the order of a sorted set.
+    Rank(RankQuery),
+    /// Removes a span of a sorted set. Returns the number of its members.
+    RemoveSpan(RankSpan),
+    /// Returns a number that changes with every write, and when the key expires.
+    Version,
+    /// Declines the whole write unless the key has this version.
+    IfVersion(i64),
+    /// Runs a script, which may send any other command.
+    Lua(Box<LuaCall>),
+}
+
+/// A change of scores. It returns how many members came, or after an addition the new score.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScoreChange {
+    /// They are applied in this order.
+    pub members: Vec<(Bytes, Score)>,
+    /// Whether a member must exist, or must not.
+    pub exists: Option<bool>,
+    /// Whether a new score must be higher than the old one, or lower.
+    pub higher: Option<bool>,
+    /// Whether the result also counts the members whose score has changed.
+    pub counts_changes: bool,
+    /// Whether the score is added.
+    pub adds: bool,
+}
+
+/// A script with its arguments, and what its caller may do with its key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
+pub struct LuaCall {
+    pub source: Bytes,
+    /// As the client has named them. All are equal.
+    pub keys: Vec<Bytes>,
+    pub args: Vec<Bytes>,
+    pub may_read: bool,
+    pub may_write: bool,
+    /// Whether the client has asked that the script writes nothing.
+    pub is_read_only: bool,
+    /// Whether the result is encoded in RESP3.
+    pub is_resp3: bool,
 }
 
 /// The expiry of a string that is set.
@@ -71,32 +118,6 @@ pub struct ExpiryCondition {
     pub later: Option<bool>,
 }
 
-/// The one value that a key shows to a caller that can take just one, in stored form.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyContent {
-    pub value: HeldValue,
-    /// When it expires.
-    pub expires: Option<u64>,
-    /// If it expires and a commit has read it: the time of that commit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub read_at: Option<u64>,
-    /// How many more members or fields there are, if a read has asked for only some.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub omitted: Option<usize>,
-}
-
-/// The value of a [`KeyContent`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum HeldValue {
-    /// JSON, or bytes of a media type. A counter is its number.
-    Plain(Bytes, Option<Bytes>),
-    /// The members, sorted.
-    Set(Vec<Bytes>),
-    /// The fields, sorted, each with its JSON.
-    Map(Vec<(Bytes, Bytes)>),
-}
-
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -107,6 +128,14 @@ pub enum Returned {
     Decimal(Bytes),
     /// What the key held before the command.
     Content(Option<KeyContent>),
+    /// The result of each bit field.
+    Numbers(Vec<Option<i64>>),
+    /// A score after an addition, unless a condition has prevented that.
+    Score(Option<Score>),
+    /// The answer to a query.
+    Ranked(Ranked),
+    /// The reply of a script, as its client gets it.
+    Encoded(Bytes),
     /// The command has changed nothing.
     Refused(CommandError),
 }
@@ -125,20 +154,94 @@ pub enum CommandError {
     TooLarge,
     /// The results of the commands so far are too large to return more.
     TooMuchReturned,
+    /// The key has another version. This and the next two decline the whole write.
+    Changed,
+    /// A script has exceeded a limit.
+    ScriptLimit(ScriptLimit),
+    /// A script has touched more than its key.
+    OtherKeys,
+}
+
+/// What a script may use only so much of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ScriptLimit {
+    /// The time that it computes or waits.
+    Time,
+    /// The memory of its values, its commands and its reply.
+    Memory,
+    /// The nesting of its reply or its patterns.
+    Depth,
+}
+
+impl CommandError {
+    /// Whether it undoes the earlier commands of its write, and stops the later ones.
+    #[must_use]
+    pub fn declines_write(&self) -> bool {
+        matches!(self, Self::Changed | Self::ScriptLimit(_) | Self::OtherKeys)
+    }
 }
 
 impl KeyCommand {
     /// Whether it changes nothing, whatever its key holds.
     #[must_use]
     pub fn is_read(&self) -> bool {
-        matches!(self, Self::Read | Self::ReadEntries(_))
+        matches!(
+            self,
+            Self::Read | Self::ReadEntries(_) | Self::Rank(_) | Self::Version
+        )
     }
 
-    /// The members or fields that it needs of a set or a map at `now`; `None` if it needs all.
+    /// Whether it may change its key. A condition or a script without that right is no read, since
+    /// the deciding owner runs it.
+    #[must_use]
+    pub fn writes(&self) -> bool {
+        if let Self::Lua(call) = self {
+            return call.may_write && !call.is_read_only;
+        }
+        !self.is_read() && !matches!(self, Self::IfVersion(_))
+    }
+
+    /// Whether release 0.3 can run it, or a read of the whole value in its place.
+    #[must_use]
+    pub fn suits_earlier_releases(&self) -> bool {
+        match self {
+            Self::Read
+            | Self::ReadEntries(_)
+            | Self::Exchange(_)
+            | Self::Set { .. }
+            | Self::Delete
+            | Self::Expire(..)
+            | Self::ExpireIn(..)
+            | Self::Splice(..)
+            | Self::Add(..)
+            | Self::AddDecimal(..)
+            | Self::Restore(_)
+            | Self::EditIfNew(_) => true,
+            Self::Edit(edit) => edit.of != ValueType::SortedSet,
+            Self::RestoreIfAbsent(_)
+            | Self::Pop(..)
+            | Self::Bits(_)
+            | Self::Score(_)
+            | Self::Rank(_)
+            | Self::RemoveSpan(_)
+            | Self::Version
+            | Self::IfVersion(_)
+            | Self::Lua(_) => false,
+        }
+    }
+
+    /// The members or fields that it needs of a set or a map at `now`; `None` if it needs all. A script
+    /// and the removal of a span find theirs as they run.
     #[must_use]
     pub fn entries(&self, now: u64) -> Option<Vec<&Bytes>> {
         Some(match self {
-            Self::Read | Self::Restore(_) | Self::Delete => return None,
+            Self::Read
+            | Self::Restore(_)
+            | Self::RestoreIfAbsent(_)
+            | Self::Delete
+            | Self::Pop(..) => return None,
+            Self::Score(change) => change.members.iter().map(|(name, _)| name).collect(),
             Self::Set { exists, .. } if *exists != Some(false) => return None,
             Self::Expire(..) | Self::ExpireIn(..) if self.deletes(now) => return None,
             Self::ReadEntries(names) => names.iter().collect(),
@@ -150,7 +253,13 @@ impl KeyCommand {
             | Self::Set { .. }
             | Self::Expire(..)
             | Self::ExpireIn(..)
-            | Self::Splice(..) => Vec::new(),
+            | Self::Splice(..)
+            | Self::Bits(_)
+            | Self::Rank(_)
+            | Self::RemoveSpan(_)
+            | Self::Version
+            | Self::IfVersion(_)
+            | Self::Lua(_) => Vec::new(),
         })
     }
 
@@ -160,11 +269,16 @@ impl KeyCommand {
         self.is_read()
             || matches!(
                 self,
-                Self::Exchange(_) | Self::Add(..) | Self::AddDecimal(..)
+                Self::Exchange(_)
+                    | Self::Add(..)
+                    | Self::AddDecimal(..)
+                    | Self::Pop(..)
+                    | Self::Bits(_)
+                    | Self::Score(ScoreChange { adds: true, .. })
             )
     }
 
-    /// Whether it names a moment.
+    /// Whether it names a moment, or may.
     #[must_use]
     pub fn has_time(&self) -> bool {
         if let Self::Exchange(command) = self {
@@ -174,6 +288,7 @@ impl KeyCommand {
             self,
             Self::Expire(Some(_), _)
                 | Self::ExpireIn(..)
+                | Self::Lua(_)
                 | Self::Set {
                     expiry: NewExpiry::At(_) | NewExpiry::In(_),
                     ..
@@ -208,62 +323,27 @@ impl KeyCommand {
     #[must_use]
     pub fn size(&self) -> usize {
         64 + match self {
-            Self::Read | Self::Delete | Self::Expire(..) | Self::ExpireIn(..) => 0,
+            Self::Read
+            | Self::Delete
+            | Self::Expire(..)
+            | Self::ExpireIn(..)
+            | Self::Pop(..)
+            | Self::Version
+            | Self::IfVersion(_) => 0,
+            Self::Bits(fields) => 96 * fields.len(),
+            Self::Score(change) => change.members.iter().map(|(name, _)| 32 + name.len()).sum(),
+            Self::Rank(query) => query.size(),
+            Self::RemoveSpan(span) => RankQuery::all(span.clone()).size(),
+            Self::Lua(call) => {
+                let words = call.keys.iter().chain(&call.args).chain([&call.source]);
+                words.map(|word| 32 + word.len()).sum()
+            }
             Self::ReadEntries(names) => names.iter().map(|name| 32 + name.len()).sum(),
             Self::Exchange(command) => command.size(),
             Self::Set { value, .. } | Self::Splice(_, value) => value.len(),
-            Self::Restore(content) => content.size(),
+            Self::Restore(content) | Self::RestoreIfAbsent(content) => content.size(),
             Self::Add(name, _) | Self::AddDecimal(name, _) => name.as_ref().map_or(0, Bytes::len),
             Self::Edit(edit) | Self::EditIfNew(edit) => edit.size(),
-        }
-    }
-}
-
-impl KeyContent {
-    /// The same with only the members or fields of these names.
-    #[must_use]
-    pub fn only(&self, names: &[Bytes]) -> Self {
-        fn named<T: Clone>(all: &[T], names: &[Bytes], name: fn(&T) -> &Bytes) -> Vec<T> {
-            let place = |wanted| all.binary_search_by_key(&wanted, name).ok();
-            let places: BTreeSet<usize> = names.iter().filter_map(place).collect();
-            let found = places.into_iter().filter_map(|at| all.get(at));
-            found.cloned().collect()
-        }
-        let value = match &self.value {
-            HeldValue::Plain(..) => return self.clone(),
-            HeldValue::Set(members) => HeldValue::Set(named(members, names, |name| name)),
-            HeldValue::Map(fields) => HeldValue::Map(named(fields, names, |(name, _)| name)),
-        };
-        let part = Self {
-            value,
-            omitted: None,
-            ..*self
-        };
-        let omitted = Some(self.count() - part.count());
-        Self { omitted, ..part }
-    }
-
-    /// The number of members or fields, with the omitted ones.
-    #[must_use]
-    pub fn count(&self) -> usize {
-        self.omitted.unwrap_or(0)
-            + match &self.value {
-                HeldValue::Plain(..) => 0,
-                HeldValue::Set(members) => members.len(),
-                HeldValue::Map(fields) => fields.len(),
-            }
-    }
-
-    /// About how many bytes it takes.
-    #[must_use]
-    pub fn size(&self) -> usize {
-        match &self.value {
-            HeldValue::Plain(value, _) => value.len(),
-            HeldValue::Set(members) => members.iter().map(|member| 4 + member.len()).sum(),
-            HeldValue::Map(fields) => fields
-                .iter()
-                .map(|(name, json)| 4 + name.len() + json.len())
-                .sum(),
         }
     }
 }
@@ -274,7 +354,14 @@ impl Returned {
     pub fn size(&self) -> usize {
         match self {
             Self::Content(Some(content)) => 32 + content.size(),
-            Self::Content(None) | Self::Number(_) | Self::Decimal(_) | Self::Refused(_) => 32,
+            Self::Numbers(numbers) => 32 + 16 * numbers.len(),
+            Self::Ranked(ranked) => ranked.size(),
+            Self::Encoded(reply) => 32 + reply.len(),
+            Self::Content(None)
+            | Self::Number(_)
+            | Self::Decimal(_)
+            | Self::Score(_)
+            | Self::Refused(_) => 32,
         }
     }
 }

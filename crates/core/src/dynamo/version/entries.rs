@@ -22,11 +22,13 @@ pub enum ValueType {
     Set,
     /// Named fields, each a value or a counter.
     Map,
+    /// Strings, each with a score.
+    SortedSet,
 }
 
 impl ValueType {
     /// Every one, in order.
-    pub const ALL: [Self; 3] = [Self::Counter, Self::Set, Self::Map];
+    pub const ALL: [Self; 4] = [Self::Counter, Self::Set, Self::Map, Self::SortedSet];
 
     /// The type as answers show it.
     #[must_use]
@@ -35,6 +37,7 @@ impl ValueType {
             Self::Counter => "counter",
             Self::Set => "set",
             Self::Map => "map",
+            Self::SortedSet => "sorted_set",
         }
     }
 }
@@ -65,7 +68,7 @@ pub struct Item {
 /// The content of an [`Item`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Content {
-    /// The JSON of a field; empty for a member.
+    /// The JSON of a field or a score; empty for the member of a set.
     Value(Bytes),
     /// The additions of the dot's actor.
     Share(CounterShare),
@@ -139,11 +142,18 @@ impl Entries {
         let Content::Share(share) = item.content else {
             return None;
         };
+        Some((share.sum).saturating_sub(self.removed_of(item).map_or(0, |removed| removed.sum)))
+    }
+
+    /// The part of a share that a concurrent write has removed.
+    pub(super) fn removed_of(&self, item: &Item) -> Option<CounterShare> {
+        let Content::Share(share) = item.content else {
+            return None;
+        };
         let place = (item.dot.actor, &item.slot);
         let at = self.offsets.binary_search_by_key(&place, Offset::place);
         let removed = at.ok().and_then(|at| self.offsets.get(at));
-        let removed = removed.filter(|offset| offset.share.run == share.run);
-        Some((share.sum).saturating_sub(removed.map_or(0, |offset| offset.share.sum)))
+        Some(removed?.share).filter(|removed| removed.run == share.run)
     }
 
     /// Removes items. `read` is what the read before the write has found: it may hold a replaced

@@ -11,8 +11,8 @@ use fnv::FnvHasher;
 
 use super::change::slot_bytes;
 use super::{
-    BEFORE_INTERVALS, Bounds, Content, Context, Dot, Entries, Item, ItemSlot, State, UNSTAMPED,
-    ValueType,
+    BEFORE_INTERVALS, Bounds, Content, Context, Dot, Entries, Item, ItemSlot, RankQuery, Ranked,
+    State, UNSTAMPED, ValueType,
 };
 use crate::dynamo::key::fmix64;
 
@@ -34,6 +34,8 @@ pub struct Excerpt {
     pub omitted: usize,
     /// The writes before those that it brings: all later ones have touched only its names.
     pub base: Context,
+    /// The answers to the queries of [`Wanted::Ranks`], until they are too large together.
+    pub ranked: Vec<Ranked>,
 }
 
 /// What a read needs of a record. A replica may always answer with all of it.
@@ -43,6 +45,8 @@ pub enum Wanted {
     Whole,
     /// The members or fields of these names, and what the rest has in common.
     Entries(Vec<Bytes>),
+    /// The same, and the answers to these queries of a sorted set.
+    Ranks(Vec<Bytes>, Vec<RankQuery>),
     /// What a replica with this context lacks.
     Since(Context),
     /// Only the context, from an owner that may answer reads.
@@ -55,7 +59,7 @@ pub enum Wanted {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EntryTotals {
     /// The number of slots of each of [`ValueType::ALL`].
-    pub slots: [usize; 3],
+    pub slots: [usize; 4],
     /// What they count towards [`Bounds::entry_bytes`].
     pub bytes: usize,
     /// The number of items that were written since lifetimes are intervals.
@@ -124,7 +128,7 @@ impl EntryTotals {
     /// Whether one item can stand for any others of this record: it is one set or map, all of one life.
     #[must_use]
     pub fn is_uniform(&self, record: &State) -> bool {
-        let ([counters, members, fields], lifetimes) = (self.slots, &record.entries.lifetimes);
+        let ([counters, others @ ..], lifetimes) = (self.slots, &record.entries.lifetimes);
         let is_one_life = || {
             let lives = record.lives();
             self.oldest != UNSTAMPED
@@ -132,7 +136,8 @@ impl EntryTotals {
                 && lives.running(self.oldest) == lives.running(self.latest)
         };
         record.siblings.is_empty()
-            && counters + members.min(fields) == 0
+            && counters == 0
+            && others.iter().filter(|count| **count > 0).count() <= 1
             && (lifetimes.is_empty() || is_one_life())
     }
 
@@ -252,6 +257,7 @@ impl State {
             names,
             omitted: others.saturating_sub(1),
             base: self.context.clone(),
+            ranked: Vec::new(),
         }));
         out
     }

@@ -7,6 +7,7 @@
 #[cfg(test)]
 mod algebra;
 mod aside;
+mod bits;
 mod bounds;
 mod change;
 mod clock;
@@ -17,13 +18,16 @@ mod delta;
 mod entries;
 mod excerpt;
 mod expiry;
+mod held;
 #[cfg(test)]
 mod laws;
 mod lifetime;
 mod memory;
+mod ranks;
 mod request;
 mod request_table;
 mod retries;
+mod score;
 mod shown;
 mod state;
 mod sync;
@@ -33,11 +37,13 @@ mod unsynced;
 mod update;
 
 pub use aside::EntriesAside;
+pub use bits::{BitAction, BitField, BitOverflow};
 pub use bounds::Bounds;
 pub use change::{Edit, OtherValues, SlotEdit, Unfit, ValueChange};
 pub use clock::Clock;
 pub use command::{
-    CommandError, ExpiryCondition, HeldValue, KeyCommand, KeyContent, NewExpiry, Returned,
+    CommandError, ExpiryCondition, KeyCommand, LuaCall, NewExpiry, Returned, ScoreChange,
+    ScriptLimit,
 };
 pub use condition::Condition;
 pub use context::Context;
@@ -45,10 +51,13 @@ pub use delta::{RecentChanges, merge};
 pub use entries::{Content, CounterShare, Entries, Item, ItemSlot, MAX_OFFSETS, Offset, ValueType};
 pub use excerpt::{EntryTotals, Excerpt, Wanted};
 pub use expiry::{ONLY_EXPIRED, majority_expired};
+pub use held::{HeldValue, KeyContent};
 pub use lifetime::{BEFORE_INTERVALS, Lifetime, UNSTAMPED};
 pub use memory::{Circumstances, RequestMemory};
+pub use ranks::{RankQuery, RankSpan, Ranked, Ranking};
 pub use request::{DecideRequest, PriorRead, Terms, WriteKind, WriteOp};
 pub use retries::Moment;
+pub use score::Score;
 pub use shown::{FieldValue, Shape, ShownValue, tag_of};
 pub use state::{Body, Reason, Remembered, RequestId, Sibling, State};
 pub use sync::sync;

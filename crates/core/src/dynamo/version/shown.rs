@@ -34,6 +34,8 @@ pub enum Shape<'a> {
     Set(&'a Entries),
     /// A map: see [`Entries::fields`].
     Map(&'a Entries),
+    /// A sorted set: see [`Entries::scores`].
+    SortedSet(&'a Entries),
 }
 
 /// One of the concurrent values of a map's field.
@@ -54,12 +56,13 @@ impl Shape<'_> {
             Self::Counter(_) => Some(ValueType::Counter),
             Self::Set(_) => Some(ValueType::Set),
             Self::Map(_) => Some(ValueType::Map),
+            Self::SortedSet(_) => Some(ValueType::SortedSet),
         }
     }
 }
 
 impl State {
-    /// The values: the plain ones in the order of their dots, then a counter, a set and a map. Beside
+    /// The values: the plain ones in the order of their dots, then one of each type that merges. Beside
     /// a counter, each plain whole number is a base to which the counter is added.
     #[must_use]
     pub fn values(&self) -> Vec<ShownValue<'_>> {
@@ -109,6 +112,7 @@ impl State {
             counter,
             Some(Shape::Set(entries)),
             Some(Shape::Map(entries)),
+            Some(Shape::SortedSet(entries)),
         ];
         for (of, shape) in ValueType::ALL.into_iter().zip(shapes) {
             let writes = entries.of(of).iter().map(|item| (item.written, item.dot));
@@ -210,7 +214,7 @@ impl Entries {
         shares.reduce(i128::saturating_add)
     }
 
-    fn slots(&self, of: ValueType) -> impl Iterator<Item = (&Bytes, &[Item])> {
+    pub(super) fn slots(&self, of: ValueType) -> impl Iterator<Item = (&Bytes, &[Item])> {
         let slots = self.of(of).chunk_by(|a, b| a.slot == b.slot);
         slots.filter_map(|items| Some((&items.first()?.slot.name, items)))
     }

@@ -114,6 +114,7 @@ fn write_op(out: &mut Vec<u8>, op: &Op) {
     match &op.action {
         Action::Read(Wanted::Whole) => {}
         Action::Read(Wanted::Entries(names)) => map.value("names", names),
+        Action::Read(Wanted::Ranks(names, queries)) => map.value("ranks", (names, queries)),
         Action::Read(Wanted::Since(known)) => map.bytes("since", Some(encode_context(known))),
         Action::Read(Wanted::Context) => map.flag("context", true),
         Action::Read(Wanted::Base) => map.flag("base", true),
@@ -136,6 +137,10 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
             b"names" => {
                 let names = input.list(|input| input.bytes().map(|it| message.slice_ref(it)))?;
                 action = Action::Read(Wanted::Entries(names));
+            }
+            b"ranks" => {
+                let (names, queries) = input.value()?;
+                action = Action::Read(Wanted::Ranks(names, queries));
             }
             b"since" => action = Action::Read(Wanted::Since(decode_context(input.bytes()?)?)),
             b"context" => action = input.flag().map(|_| Action::Read(Wanted::Context))?,

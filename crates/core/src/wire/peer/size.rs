@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{Action, DecideReply, Done};
-use crate::dynamo::version::{DecideRequest, Returned, Wanted};
+use crate::dynamo::version::{DecideRequest, RankQuery, Returned, Wanted};
 use crate::wire::state::size_hint;
 
 /// About how many bytes the values of a write to decide take.
@@ -19,6 +19,12 @@ impl Action {
         match self {
             Self::Read(Wanted::Entries(names)) => {
                 names.iter().fold(64, |sum, it| sum + 5 + it.len())
+            }
+            Self::Read(Wanted::Ranks(names, queries)) => {
+                let names = names.iter().map(|name| 8 + name.len());
+                64 + names
+                    .chain(queries.iter().map(RankQuery::size))
+                    .sum::<usize>()
             }
             Self::Read(Wanted::Whole | Wanted::Since(_) | Wanted::Context | Wanted::Base) => 64,
             Self::Write(state) => 64 + state.len(),

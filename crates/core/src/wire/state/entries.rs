@@ -105,6 +105,7 @@ fn write_slot<'a>(row: RowWriter<'a>, slot: &ItemSlot, flags: u64) -> RowWriter<
         ValueType::Counter => 0,
         ValueType::Set => 1,
         ValueType::Map => 2,
+        ValueType::SortedSet => 3,
     };
     row.number(of | flags).bytes(&slot.name)
 }
@@ -114,6 +115,7 @@ fn read_slot(of: u64, input: &mut Unpacker<'_>, whole: &Bytes) -> Result<ItemSlo
         0 => ValueType::Counter,
         1 => ValueType::Set,
         2 => ValueType::Map,
+        3 => ValueType::SortedSet,
         _ => return Err(Malformed),
     };
     let name = whole.slice_ref(input.bytes()?);

@@ -7,15 +7,16 @@ use super::{StateError, append_state, decode_context, decode_state, encode_conte
 use crate::dynamo::version::{Excerpt, State};
 use crate::wire::pack::{Malformed, RowWriter, Unpacker, is_row};
 
-/// The base, the number of omitted entries, the names, and the state.
-const PARTS: u8 = 4;
+/// The base, the number of omitted entries, the names, the answers to queries, and the state.
+const PARTS: u8 = 5;
 
 pub(super) fn encode(state: &State, excerpt: &Excerpt) -> Bytes {
     let mut out = Vec::with_capacity(128 + size_hint(state));
     RowWriter::new(&mut out, PARTS)
         .bytes(&encode_context(&excerpt.base))
         .number(excerpt.omitted as u64)
-        .list(&excerpt.names);
+        .list(&excerpt.names)
+        .value(&excerpt.ranked);
     append_state(&mut out, state);
     out.into()
 }
@@ -37,6 +38,7 @@ pub fn decode_state_or_excerpt(bytes: &Bytes) -> Result<State, StateError> {
         base: decode_context(input.bytes()?)?,
         omitted: usize::try_from(input.number()?).or(Err(Malformed))?,
         names: input.list(|input| input.bytes().map(|name| bytes.slice_ref(name)))?,
+        ranked: input.value()?,
     };
     let mut state = decode_state(&bytes.slice_ref(input.0))?;
     let (items, _) = state.entries.named();

@@ -224,6 +224,7 @@ pub(super) fn parts(engine: Arc<dyn Engine>, durability: Durability) -> (StorePa
         identity,
         hint_bytes: HINT_LIMIT,
         random: Box::new(random),
+        run_script: |_, _, _| Ok(bytes::Bytes::new()),
         on_fatal: Box::new(move |why| told.lock().unwrap().push(why.to_owned())),
         log,
     };

@@ -7,7 +7,7 @@ use crate::dynamo::quorum::Acks;
 use crate::dynamo::ring::{Level, Ring};
 use crate::dynamo::version::{
     Clock, Condition, DecideRequest, KeyCommand, PriorRead, Reason, Refused, RequestId, State,
-    WriteKind, WriteOp,
+    ValueType, WriteKind, WriteOp,
 };
 
 /// The lifetime of a change that makes its key permanent.
@@ -120,7 +120,17 @@ impl WriteOperation {
 
     /// The least feature level at which members can take part in it.
     pub(super) fn level(&self) -> Level {
-        if self.op.kind() == WriteKind::Change || self.op.body().media().is_some() {
+        let mut edits = self.op.change().into_iter().flat_map(|change| &change.edit);
+        if edits.any(|edit| edit.of == ValueType::SortedSet)
+            || !self
+                .op
+                .commands()
+                .iter()
+                .all(KeyCommand::suits_earlier_releases)
+            || self.key.is_long()
+        {
+            Level::Lifetimes
+        } else if self.op.kind() == WriteKind::Change || self.op.body().media().is_some() {
             Level::Operations
         } else {
             Level::Plain

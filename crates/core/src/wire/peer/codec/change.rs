@@ -18,6 +18,7 @@ pub(super) fn write(mut map: MapWriter<'_>, change: &ValueChange) {
         match step {
             SlotEdit::Put(value) => map.bytes("put", Some(value)),
             SlotEdit::Add(amount) => map.value("add", amount),
+            SlotEdit::AddScore(amount) => map.value("add_score", amount),
             SlotEdit::Remove => map.flag("remove", true),
         }
     });
@@ -51,6 +52,7 @@ fn read_step(input: &mut Unpacker<'_>, message: &Bytes) -> Result<(Bytes, SlotEd
             b"name" => slot = Some(message.slice_ref(input.bytes()?)),
             b"put" => step = Some(SlotEdit::Put(message.slice_ref(input.bytes()?))),
             b"add" => step = Some(SlotEdit::Add(input.value()?)),
+            b"add_score" => step = Some(SlotEdit::AddScore(input.value()?)),
             b"remove" => step = input.flag()?.then_some(SlotEdit::Remove),
             _ => input.skip()?,
         }

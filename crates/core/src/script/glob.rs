@@ -3,7 +3,8 @@
 /// Whether `text` fits `pattern`, as Redis decides it. No pattern is invalid.
 ///
 /// The time is at most proportional to the product of the two lengths.
-pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
+#[must_use]
+pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     if text.is_empty() {
         // In Redis, `**` does not match the empty text.
         return matches!(pattern, b"" | b"*");
@@ -28,7 +29,8 @@ pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
 }
 
 /// The bytes with which every text that fits `pattern` begins.
-pub(super) fn literal_prefix(mut pattern: &[u8]) -> Vec<u8> {
+#[must_use]
+pub fn literal_prefix(mut pattern: &[u8]) -> Vec<u8> {
     let mut prefix = Vec::new();
     loop {
         match pattern {

@@ -1,0 +1,315 @@
+//! The subscriptions of a node, and the way of a message to them.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::Topic;
+use super::feed::Feed;
+use super::mailbox::{Dismissal, Mailbox, Published, ReceivedMessage};
+use super::topics::Topics;
+use crate::dynamo::node_id::NodeId;
+use crate::limits::{BytePool, CHANNEL_PATTERNS, PoolCharge, UNCOUNTED_BYTES};
+
+/// How long a message waits for memory before the slowest subscribers are dismissed.
+const PATIENCE: Duration = Duration::from_millis(250);
+
+/// Another node gets this many times as long, since it may be waiting for a subscriber of its own.
+const TURNS_OF_A_NODE: usize = 4;
+
+/// About the memory of a message beside its bytes.
+const MESSAGE_OVERHEAD: usize = 128;
+
+/// The subscriptions would take too much memory, or be too many patterns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TooManyTopics;
+
+/// One for each node; cheap to clone.
+#[derive(Debug, Clone)]
+pub struct ChannelHub(Arc<SharedChannels>);
+
+#[derive(Debug)]
+struct SharedChannels {
+    state: Mutex<ChannelState>,
+    /// Signals a change of the topics or of a link.
+    changed: watch::Sender<()>,
+    messages: BytePool,
+    topic_bytes: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ChannelState {
+    /// The subscribers of this node, by the ids of their connections.
+    pub(super) own: Topics<BTreeMap<u64, Arc<Mailbox>>>,
+    /// The memory of their subscriptions.
+    bytes: usize,
+    /// Counts the changes of subscriptions.
+    pub(super) version: u64,
+    pub(super) links: HashMap<NodeId, LinkState>,
+    pub(super) feeds: HashMap<NodeId, Feed>,
+    pub(super) published: Option<Instant>,
+    pub(super) is_closed: bool,
+}
+
+/// What another member knows of this node's subscriptions.
+#[derive(Debug, Default)]
+pub(super) struct LinkState {
+    /// The topics whose counts it has not been sent.
+    pub(super) untold: HashSet<Topic>,
+    /// The version that it has.
+    pub(super) told: u64,
+    /// Whether it does not answer, so that no subscriber waits for it.
+    pub(super) is_down: bool,
+}
+
+impl ChannelState {
+    /// Each subscriber, once for each of its topics.
+    pub(super) fn mailboxes(&self) -> impl Iterator<Item = &Arc<Mailbox>> {
+        let all = self.own.channels.values().chain(self.own.patterns.values());
+        all.flat_map(BTreeMap::values)
+    }
+
+    fn note(&mut self, topic: &Topic) {
+        self.version += 1;
+        for link in self.links.values_mut() {
+            link.untold.insert(topic.clone());
+        }
+    }
+}
+
+impl ChannelHub {
+    /// A hub with this much memory for subscriptions, and as much for messages.
+    #[must_use]
+    pub fn new(bytes: usize) -> Self {
+        Self(Arc::new(SharedChannels {
+            state: Mutex::default(),
+            changed: watch::Sender::new(()),
+            messages: BytePool::new(bytes),
+            topic_bytes: bytes,
+        }))
+    }
+
+    /// Lock it before a mailbox.
+    pub(super) fn lock(&self) -> MutexGuard<'_, ChannelState> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the state, and wakes those who wait for that.
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut ChannelState) -> T) -> T {
+        let result = change(&mut self.lock());
+        self.0.changed.send_replace(());
+        result
+    }
+
+    pub(super) async fn until(&self, holds: impl Fn(&ChannelState) -> bool) {
+        let mut changes = self.0.changed.subscribe();
+        while !holds(&self.lock()) && changes.changed().await.is_ok() {}
+    }
+
+    /// Adds all of these subscriptions or none. Returns how many the subscriber has after each.
+    ///
+    /// # Errors
+    /// [`TooManyTopics`]. One subscriber may take half of what the node allows.
+    pub fn subscribe(
+        &self,
+        (id, mailbox): (u64, &Arc<Mailbox>),
+        topics: &[Topic],
+    ) -> Result<Vec<usize>, TooManyTopics> {
+        self.change(|state| {
+            let mut own = mailbox.lock();
+            let new = topics.iter().filter(|topic| !own.topics.contains(topic));
+            let bytes: usize = new.clone().map(Topic::bytes).sum();
+            let patterns = new.filter(|topic| topic.is_pattern).count();
+            let fits = |more, own, all, most| all + more <= most && own + more <= most / 2;
+            if !fits(bytes, own.taken.0, state.bytes, self.0.topic_bytes)
+                || !fits(
+                    patterns,
+                    own.taken.1,
+                    state.own.patterns.len(),
+                    CHANNEL_PATTERNS.1,
+                )
+            {
+                return Err(TooManyTopics);
+            }
+            let counts = topics.iter().map(|topic| {
+                // A slice would keep its whole command alive.
+                let topic = Topic {
+                    name: Bytes::copy_from_slice(&topic.name),
+                    ..*topic
+                };
+                if own.topics.insert(topic.clone()) {
+                    state.bytes += topic.bytes();
+                    own.taken = (
+                        own.taken.0 + topic.bytes(),
+                        own.taken.1 + usize::from(topic.is_pattern),
+                    );
+                    state.note(&topic);
+                    state
+                        .own
+                        .like(&topic)
+                        .entry(topic.name)
+                        .or_default()
+                        .insert(id, mailbox.clone());
+                }
+                own.topics.len()
+            });
+            Ok(counts.collect())
+        })
+    }
+
+    /// Removes subscriptions with their waiting messages. Returns how many are left after each.
+    pub fn unsubscribe(&self, (id, mailbox): (u64, &Mailbox), topics: &[Topic]) -> Vec<usize> {
+        self.change(|state| {
+            let own = &mut *mailbox.lock();
+            let counts = topics.iter().map(|topic| {
+                if let Some(topic) = own.topics.take(topic) {
+                    state.bytes -= topic.bytes();
+                    own.taken = (
+                        own.taken.0 - topic.bytes(),
+                        own.taken.1 - usize::from(topic.is_pattern),
+                    );
+                    state.note(&topic);
+                    let table = state.own.like(&topic);
+                    let left = table
+                        .get_mut(&topic.name)
+                        .map(|all| all.remove(&id).map(|_| all.len()));
+                    if left == Some(Some(0)) {
+                        table.remove(&topic.name);
+                    }
+                }
+                own.topics.len()
+            });
+            let counts = counts.collect();
+            own.queue.retain(|(pattern, message)| {
+                let name = pattern.as_ref().unwrap_or(&message.channel).clone();
+                own.topics.contains(&Topic {
+                    is_pattern: pattern.is_some(),
+                    name,
+                })
+            });
+            own.confirmed = own.confirmed.filter(|_| !own.topics.is_empty());
+            counts
+        })
+    }
+
+    /// Returns when every member that answers knows the subscriptions of this moment.
+    pub async fn confirm(&self, mailbox: &Mailbox) {
+        let version = self.lock().version;
+        self.until(|state| {
+            let is_known = (state.links.values()).all(|link| link.is_down || link.told >= version);
+            let mut own = mailbox.lock();
+            if is_known && !own.topics.is_empty() {
+                own.confirmed.get_or_insert_with(Instant::now);
+            }
+            is_known
+        })
+        .await;
+    }
+
+    /// Passes a client's message on. Returns the number of subscriptions that get it, on all nodes.
+    pub async fn publish(&self, channel: &[u8], payload: &[u8]) -> usize {
+        self.pass(channel, payload, true).await
+    }
+
+    /// Passes a message to the subscribers of this node, and one from a client to other nodes too.
+    pub(super) async fn pass(&self, channel: &[u8], payload: &[u8], is_own: bool) -> usize {
+        let mut charge = self.make_room().await;
+        let state = &mut *self.lock();
+        let subscribers = state.own.matching(channel);
+        let own: Vec<_> = subscribers
+            .flat_map(|(by, all)| all.values().map(move |one| (by, one)))
+            .collect();
+        let feeds = state
+            .feeds
+            .values_mut()
+            .filter(|_| is_own)
+            .filter_map(|feed| {
+                let count: usize = feed.topics.matching(channel).map(|(_, count)| count).sum();
+                (count > 0).then_some((count, feed))
+            });
+        let (counts, feeds): (Vec<usize>, Vec<_>) = feeds.unzip();
+        if is_own {
+            state.published = Some(Instant::now());
+        }
+        let places = 2 * size_of::<ReceivedMessage>() * (own.len() + feeds.len());
+        if places > 0 {
+            charge.resize(MESSAGE_OVERHEAD + channel.len() + payload.len() + places);
+            let (channel, payload) = (
+                Bytes::copy_from_slice(channel),
+                Bytes::copy_from_slice(payload),
+            );
+            let message = Arc::new(Published {
+                channel,
+                payload,
+                charge,
+            });
+            for (pattern, mailbox) in &own {
+                mailbox.lock().put((pattern.cloned(), message.clone()));
+            }
+            for feed in feeds {
+                feed.put(message.clone());
+            }
+        }
+        own.len() + counts.iter().sum::<usize>()
+    }
+
+    /// A burst waits for subscribers that read. Those that do not are dismissed.
+    async fn make_room(&self) -> PoolCharge {
+        let mut turn = 0;
+        loop {
+            let reserving = self.0.messages.reserve(UNCOUNTED_BYTES);
+            if let Ok(charge) = timeout(PATIENCE, reserving).await {
+                return charge;
+            }
+            turn += 1;
+            let (mut state, mut seen) = (self.lock(), HashSet::new());
+            let own = state
+                .mailboxes()
+                .filter(|one| seen.insert(Arc::as_ptr(one)));
+            let own: Vec<_> = own.map(|one| (one.lock().backlog(), one.clone())).collect();
+            let backlogs = own.iter().map(|(backlog, _)| *backlog);
+            let longest = backlogs
+                .chain(state.feeds.values().map(Feed::backlog))
+                .max();
+            let is_slow = |backlog: usize| Some(2 * backlog) > longest;
+            for (_, mailbox) in own.iter().filter(|(backlog, _)| is_slow(*backlog)) {
+                mailbox.lock().dismiss(Dismissal::Unread);
+            }
+            (state.feeds).retain(|_, feed| turn < TURNS_OF_A_NODE || !is_slow(feed.backlog()));
+        }
+    }
+
+    /// The number of subscribers of each topic, on all nodes.
+    #[must_use]
+    pub fn subscriptions(&self) -> BTreeMap<Topic, usize> {
+        let (state, mut all) = (self.lock(), BTreeMap::new());
+        let own = state.own.all().map(|(topic, all)| (topic, all.len()));
+        let others = state.feeds.values().flat_map(|feed| feed.topics.all());
+        for (topic, count) in own.chain(others.map(|(topic, count)| (topic, *count))) {
+            *all.entry(topic).or_default() += count;
+        }
+        all
+    }
+
+    /// The numbers of channels and of patterns that have subscribers at this node.
+    #[must_use]
+    pub fn own_topics(&self) -> (usize, usize) {
+        let state = self.lock();
+        (state.own.channels.len(), state.own.patterns.len())
+    }
+
+    /// The number of subscribers of one channel, on all nodes.
+    #[must_use]
+    pub fn subscribers(&self, channel: &[u8]) -> usize {
+        let state = self.lock();
+        let others = state
+            .feeds
+            .values()
+            .filter_map(|feed| feed.topics.channels.get(channel));
+        state.own.channels.get(channel).map_or(0, BTreeMap::len) + others.sum::<usize>()
+    }
+}

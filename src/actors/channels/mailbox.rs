@@ -1,0 +1,105 @@
+//! The messages that wait for one subscriber.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::Topic;
+use crate::limits::PoolCharge;
+
+/// A message. All who wait for it share it, and its memory.
+#[derive(Debug)]
+pub struct Published {
+    pub channel: Bytes,
+    pub payload: Bytes,
+    pub(super) charge: PoolCharge,
+}
+
+/// A message, and the pattern by which a subscriber gets it.
+pub type ReceivedMessage = (Option<Bytes>, Arc<Published>);
+
+/// Why a subscriber gets no more messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dismissal {
+    /// It may have missed some.
+    Missed,
+    /// Others have needed the memory of those that it did not take.
+    Unread,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Mailbox(Mutex<MailboxState>);
+
+#[derive(Debug, Default)]
+pub(super) struct MailboxState {
+    pub(super) topics: BTreeSet<Topic>,
+    /// The memory of its subscriptions, and how many of them are patterns.
+    pub(super) taken: (usize, usize),
+    /// Since when its client counts on getting messages.
+    pub(super) confirmed: Option<Instant>,
+    pub(super) queue: VecDeque<ReceivedMessage>,
+    dismissal: Option<Dismissal>,
+    waker: Option<Waker>,
+}
+
+impl Mailbox {
+    pub(super) fn lock(&self) -> MutexGuard<'_, MailboxState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Its channels, and then its patterns.
+    #[must_use]
+    pub fn topics(&self) -> Vec<Topic> {
+        self.lock().topics.iter().cloned().collect()
+    }
+
+    /// How many channels and patterns it has.
+    #[must_use]
+    pub fn counts(&self) -> (usize, usize) {
+        let state = self.lock();
+        (state.topics.len() - state.taken.1, state.taken.1)
+    }
+
+    /// The next message, if the caller has room for one. A dismissal needs no room.
+    pub fn poll_next(
+        &self,
+        cx: &Context<'_>,
+        has_room: bool,
+    ) -> Poll<Result<ReceivedMessage, Dismissal>> {
+        let mut state = self.lock();
+        if let Some(message) = state.queue.pop_front_if(|_| has_room) {
+            return Poll::Ready(Ok(message));
+        }
+        if state.queue.is_empty() {
+            state.queue.shrink_to(4);
+        }
+        state.waker = Some(cx.waker().clone());
+        state
+            .dismissal
+            .map_or(Poll::Pending, |why| Poll::Ready(Err(why)))
+    }
+}
+
+impl MailboxState {
+    pub(super) fn put(&mut self, message: ReceivedMessage) {
+        if self.dismissal.is_none() {
+            self.queue.push_back(message);
+            self.waker.take().into_iter().for_each(Waker::wake);
+        }
+    }
+
+    pub(super) fn dismiss(&mut self, why: Dismissal) {
+        self.dismissal.get_or_insert(why);
+        self.queue = VecDeque::new();
+        self.waker.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// The memory that its messages keep.
+    pub(super) fn backlog(&self) -> usize {
+        self.queue.iter().map(|(_, one)| one.charge.bytes()).sum()
+    }
+}

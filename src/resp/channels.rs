@@ -1,0 +1,175 @@
+//! The commands of publishers and subscribers. For grants, a channel counts as that key of database 0.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+
+use super::arguments::{Parsed, SYNTAX, count, fixed, is};
+use super::database::{Database, KEY_BYTES, authorize, record_of};
+use super::reply::RespReply;
+use super::several::after_name;
+use crate::actors::channels::Topic;
+use crate::actors::channels::mailbox::ReceivedMessage;
+use crate::limits::{CHANNEL_PATTERNS, MESSAGE_BYTES};
+use crate::script::glob;
+use crate::security::tokens::{Caller, Grant};
+
+const TOO_MANY: RespReply = fixed(
+    "ERR too many subscriptions or patterns for one connection or this node; none of these was added",
+);
+
+pub(super) fn check_channel(
+    caller: Option<&Arc<Caller>>,
+    grant: Grant,
+    channel: &[u8],
+) -> Parsed<()> {
+    check_length("channel", channel, KEY_BYTES)?;
+    caller.map_or(Ok(()), |caller| {
+        authorize(caller, grant, &record_of(0, channel))
+    })
+}
+
+fn check_length(what: &str, text: &[u8], limit: usize) -> Parsed<()> {
+    match text.len() {
+        bytes if bytes > limit => Err(RespReply::error(format!(
+            "ERR the {what} has {bytes} bytes; the limit is {limit}"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn message_reply((pattern, message): ReceivedMessage) -> RespReply {
+    let kind = Bytes::from(if pattern.is_some() {
+        "pmessage"
+    } else {
+        "message"
+    });
+    let parts = [
+        Some(kind),
+        pattern,
+        Some(message.channel.clone()),
+        Some(message.payload.clone()),
+    ];
+    RespReply::Push(parts.into_iter().flatten().map(RespReply::Bulk).collect())
+}
+
+pub(super) async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let [channel, payload] = after_name(&args) else {
+        return Err(SYNTAX);
+    };
+    check_channel(db.caller.as_ref(), Grant::Write, channel)?;
+    check_length("message", payload, MESSAGE_BYTES)?;
+    Ok(count(db.server.channels.publish(channel, payload).await))
+}
+
+/// The name of a command in lower case, whether it is about patterns, and its topics.
+fn topics(args: &[Bytes]) -> (Bytes, bool, Vec<Topic>) {
+    let kind = args
+        .first()
+        .map(|name| name.to_ascii_lowercase())
+        .unwrap_or_default();
+    let is_pattern = kind.starts_with(b"p");
+    let topics = after_name(args).iter().map(|name| Topic {
+        is_pattern,
+        name: name.clone(),
+    });
+    (kind.into(), is_pattern, topics.collect())
+}
+
+/// Answers once for each topic, when a message that is published from now on at any node finds the change.
+async fn confirm(db: &Database, kind: &Bytes, topics: Vec<Topic>, counts: Vec<usize>) -> RespReply {
+    db.server.channels.confirm(&db.client.mailbox).await;
+    let replies = topics.into_iter().zip(counts).map(|(topic, left)| {
+        RespReply::Push(vec![
+            RespReply::Bulk(kind.clone()),
+            RespReply::Bulk(topic.name),
+            count(left),
+        ])
+    });
+    RespReply::Several(replies.collect())
+}
+
+/// `SUBSCRIBE` and `PSUBSCRIBE`.
+pub(super) async fn subscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let (kind, is_pattern, topics) = topics(&args);
+    for Topic { name, .. } in &topics {
+        if is_pattern {
+            check_length("pattern", name, CHANNEL_PATTERNS.0)?;
+        }
+        let known = if is_pattern {
+            glob::literal_prefix(name).into()
+        } else {
+            name.clone()
+        };
+        check_channel(db.caller.as_ref(), Grant::Read, &known)?;
+    }
+    db.client.has_subscribed.store(true, Relaxed);
+    let counts = db
+        .server
+        .channels
+        .subscribe((db.client.id, &db.client.mailbox), &topics);
+    Ok(confirm(&db, &kind, topics, counts.or(Err(TOO_MANY))?).await)
+}
+
+/// `UNSUBSCRIBE` and `PUNSUBSCRIBE`.
+pub(super) async fn unsubscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let ((kind, is_pattern, mut topics), mailbox) = (topics(&args), &db.client.mailbox);
+    if topics.is_empty() {
+        let others;
+        (topics, others) = (mailbox.topics().into_iter())
+            .partition::<Vec<_>, _>(|topic| topic.is_pattern == is_pattern);
+        if topics.is_empty() {
+            return Ok(RespReply::Push(vec![
+                RespReply::Bulk(kind),
+                RespReply::Null,
+                count(others.len()),
+            ]));
+        }
+    }
+    let counts = db
+        .server
+        .channels
+        .unsubscribe((db.client.id, mailbox), &topics);
+    Ok(confirm(&db, &kind, topics, counts).await)
+}
+
+/// PUBSUB, whose subcommand has been checked. It tells of the whole cluster.
+pub(super) async fn pubsub(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let [_, name, rest @ ..] = &args[..] else {
+        return Err(SYNTAX);
+    };
+    let (hub, check) = (&db.server.channels, |name: &[u8]| {
+        check_channel(db.caller.as_ref(), Grant::Read, name)
+    });
+    if is(name, "numsub") {
+        rest.iter().try_for_each(|channel| check(channel))?;
+        let pair = |channel: &Bytes| {
+            [
+                RespReply::Bulk(channel.clone()),
+                count(hub.subscribers(channel)),
+            ]
+        };
+        return Ok(RespReply::Array(rest.iter().flat_map(pair).collect()));
+    }
+    rest.iter()
+        .try_for_each(|pattern| check_length("pattern", pattern, CHANNEL_PATTERNS.0))?;
+    let all = hub
+        .subscriptions()
+        .into_keys()
+        .filter(|topic| check(&topic.name).is_ok());
+    if is(name, "numpat") {
+        return Ok(count(all.filter(|topic| topic.is_pattern).count()));
+    }
+    let fits = |topic: &Topic| {
+        !topic.is_pattern
+            && rest
+                .iter()
+                .all(|pattern| glob::matches(pattern, &topic.name))
+    };
+    Ok(RespReply::Array(
+        all.filter(fits)
+            .map(|topic| RespReply::Bulk(topic.name))
+            .collect(),
+    ))
+}

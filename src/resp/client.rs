@@ -1,0 +1,110 @@
+//! What a connection shares with its running commands, and with the commands that list clients.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use bytes::Bytes;
+use futures_util::task::AtomicWaker;
+
+use super::arguments::{Parsed, fixed, plain};
+use super::database::{Database, UNKNOWN};
+use super::encoder::RespVersion;
+use super::reply::RespReply;
+use super::several::after_name;
+use crate::actors::channels::mailbox::Mailbox;
+use crate::clock::monotonic;
+use crate::dynamo::version::KeyCommand;
+
+pub(super) const ONE_KEY: RespReply =
+    fixed("ERR Quorate can WATCH only one key, and the transaction may touch no other");
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct RespClient {
+    pub(super) id: u64,
+    pub(super) address: Option<SocketAddr>,
+    pub(super) opened: Instant,
+    pub(super) mailbox: Arc<Mailbox>,
+    /// Whether it has ever subscribed. Until then its mailbox needs no look.
+    pub(super) has_subscribed: AtomicBool,
+    pub(super) is_killed: AtomicBool,
+    pub(super) waker: AtomicWaker,
+    state: Mutex<ClientState>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ClientState {
+    pub(super) name: Option<Bytes>,
+    pub(super) user: Option<Arc<str>>,
+    pub(super) database: u8,
+    pub(super) version: RespVersion,
+    /// Its latest command, and when that came.
+    pub(super) latest: Option<(&'static str, Instant)>,
+    /// A WATCH that has failed fails the next EXEC too.
+    pub(super) watched: Option<Parsed<WatchedKey>>,
+}
+
+#[derive(Debug)]
+pub(super) struct WatchedKey {
+    pub(super) database: u8,
+    pub(super) key: Bytes,
+    pub(super) version: i64,
+}
+
+impl Default for RespClient {
+    fn default() -> Self {
+        Self::new(0, None)
+    }
+}
+
+impl RespClient {
+    pub(super) fn new(id: u64, address: Option<SocketAddr>) -> Self {
+        Self {
+            id,
+            address,
+            opened: monotonic(),
+            mailbox: Arc::default(),
+            has_subscribed: AtomicBool::new(false),
+            is_killed: AtomicBool::new(false),
+            waker: AtomicWaker::new(),
+            state: Mutex::default(),
+        }
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, ClientState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn is_subscriber(&self) -> bool {
+        self.has_subscribed.load(Relaxed) && self.mailbox.counts() != (0, 0)
+    }
+
+    pub(super) fn kill(&self) {
+        self.is_killed.store(true, Relaxed);
+        self.waker.wake();
+    }
+}
+
+/// Notes the version of a key. EXEC makes it the condition of its write.
+pub(super) async fn watch(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let mut watched = db.client.state().watched.take();
+    for key in after_name(&args) {
+        watched = Some(match watched {
+            Some(Ok(one)) if (one.database, &one.key) != (db.number, key) => Err(ONE_KEY),
+            Some(earlier) => earlier,
+            None => match db.one(key, KeyCommand::Version).await.and_then(plain) {
+                Ok(RespReply::Integer(version)) => Ok(WatchedKey {
+                    database: db.number,
+                    key: Bytes::copy_from_slice(key),
+                    version,
+                }),
+                other => other.and(Err(UNKNOWN)),
+            },
+        });
+    }
+    let refusal = watched.as_ref().and_then(|it| it.as_ref().err().cloned());
+    db.client.state().watched = watched;
+    refusal.map_or(Ok(RespReply::OK), Err)
+}

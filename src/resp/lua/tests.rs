@@ -1,0 +1,215 @@
+//! The limits of scripts, and what they cannot reach. `tests/programs/redis` compares their replies with Redis.
+
+use super::*;
+
+fn call(source: &str, args: &[&[u8]]) -> LuaCall {
+    LuaCall {
+        source: source.to_owned().into(),
+        keys: vec!["k".into()],
+        args: args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
+        may_read: true,
+        may_write: true,
+        is_read_only: false,
+        is_resp3: false,
+    }
+}
+
+fn run(call: &LuaCall) -> Ran<String> {
+    let mut left = Duration::from_millis(200);
+    let reply = run_briefly(call, (1, &mut left), &mut |_| Returned::Number(7))?;
+    Ok(String::from_utf8_lossy(&reply).into_owned())
+}
+
+#[test]
+fn no_script_outlasts_or_catches_its_limits() {
+    use ScriptLimit::{Depth, Memory, Time};
+    let rows = [
+        ("while true do end", Time),
+        ("local function f() return f() end f()", Time),
+        (
+            "string.find(string.rep('a', 99), string.rep('a*', 30) .. 'b')",
+            Time,
+        ),
+        (
+            "(string.rep('a', 99)):gsub(string.rep('a-', 30) .. 'b', '')",
+            Time,
+        ),
+        (
+            "for _ in string.rep('a', 99):gmatch(string.rep('a?', 60) .. 'b') do end",
+            Time,
+        ),
+        (
+            "local s = string.rep('a', 1e5) s:find(s:sub(5e4) .. 'b', 1, true)",
+            Time,
+        ),
+        ("while true do redis.call('incr', 'k') end", Time),
+        (
+            "string.match(string.rep('a', 999), string.rep('a?', 999))",
+            Depth,
+        ),
+        ("local t = {} while true do t[#t + 1] = {} end", Memory),
+        ("local s = 'a' while true do s = s .. s end", Memory),
+        ("string.rep('a', 1e9)", Memory),
+        (
+            "local t = {string.rep('a', 999)} for _ = 1, 60 do t = {t, t} end cjson.encode(t)",
+            Memory,
+        ),
+        (
+            "cjson.decode('[' .. string.rep('[],', 1e5) .. '1]')",
+            Memory,
+        ),
+    ];
+    for (source, limit) in rows {
+        let catching = [
+            source.to_owned(),
+            format!("pcall(function() {source} end) return 1"),
+            format!("xpcall(function() {source} end, function() while true do end end) return 1"),
+        ];
+        for source in catching {
+            assert_eq!(
+                run(&call(&source, &[])),
+                Err(CommandError::ScriptLimit(limit)),
+                "{source}"
+            );
+        }
+    }
+    let endless = run(&call("local t = {} t[1] = t return t", &[]));
+    assert_eq!(endless, Err(CommandError::ScriptLimit(Depth)));
+}
+
+#[test]
+fn what_could_hang_or_crash_the_library_of_lua_ends() {
+    let sparse = "local t = {} for n = 29, 0, -1 do t[2 ^ n] = 1 end";
+    let ending = [
+        "local function f() return 1 + f() end return f()",
+        "local function f(s) return (s:gsub('.', f)) end return f('a')",
+        "return string.rep('', 2 ^ 31 - 1)",
+        "table.insert({}, -2 ^ 31, 1)",
+        "return unpack({}, -2 ^ 31, 2 ^ 31 - 1)",
+        "return cjson.decode(string.rep('[', 9999))",
+        "local t = {} for n = 1, 7999 do t[n] = 'a' end for n = 7900, 7999 do pcall(function() redis.call('echo', unpack(t, 1, n)) end) end",
+        &format!("{sparse} table.remove(t, 1) table.sort(t) table.insert(t, 1, 1)"),
+    ];
+    for source in ending {
+        drop(run(&call(source, &[])));
+        assert_eq!(
+            run(&call("return 1", &[])).unwrap(),
+            ":1\r\n",
+            "after {source}"
+        );
+    }
+}
+
+#[test]
+fn a_script_reaches_nothing_outside_and_leaves_nothing_behind() {
+    let absent = "os io debug package require load loadstring loadfile dofile print getfenv setfenv newproxy coroutine module";
+    for name in absent.split(' ') {
+        assert!(
+            run(&call(&format!("return {name}"), &[]))
+                .unwrap()
+                .contains("nonexistent global"),
+            "{name}"
+        );
+    }
+    let changes = "x = 1|_G.x = 1|rawset(_G, 'x', 1)|string.x = 1|table.insert(string, 1)|setmetatable(_G, {})|\
+        getmetatable('').__index = {}|redis.call = nil|cjson.x = 1|rawset(math, 'x', 1)|string.dump(type)";
+    for source in changes.split('|') {
+        assert!(
+            run(&call(source, &[])).unwrap().starts_with("-ERR"),
+            "{source}"
+        );
+    }
+    let leaves = call(
+        "KEYS.x = (KEYS.x or 0) + 1 redis.setresp(3) return KEYS.x",
+        &[],
+    );
+    assert_eq!(
+        [run(&leaves), run(&leaves)].map(Result::unwrap),
+        [":1\r\n"; 2]
+    );
+    assert_eq!(run(&call("return false", &[])).unwrap(), "$-1\r\n");
+    assert!(check(b"\x1bLuaQ\0\x01\x04\x08\x04\x08\0").is_err());
+}
+
+#[test]
+fn a_script_keeps_to_its_key_and_its_grants() {
+    for source in [
+        "redis.call('get', 'other')",
+        "pcall(redis.pcall, 'del', 'k', 'other')",
+        "redis.call('scan', 0)",
+    ] {
+        assert_eq!(
+            run(&call(source, &[])),
+            Err(CommandError::OtherKeys),
+            "{source}"
+        );
+    }
+    let rows = [
+        ("'get', 'k'", true, false),
+        ("'set', 'k', 1", false, true),
+        ("'incr', 'k'", true, true),
+    ];
+    for (command, reads, writes) in rows {
+        let asked = call(&format!("return redis.pcall({command})"), &[]);
+        let is_refused = |call| run(&call).unwrap().starts_with("-NOPERM");
+        assert_eq!(
+            is_refused(LuaCall {
+                may_read: false,
+                ..asked.clone()
+            }),
+            reads,
+            "{command}"
+        );
+        assert_eq!(
+            is_refused(LuaCall {
+                may_write: false,
+                ..asked
+            }),
+            writes,
+            "{command}"
+        );
+    }
+}
+
+#[test]
+fn json_is_read_as_another_parser_reads_it() {
+    let parts = [
+        r#"{"a":"#,
+        "}",
+        "[",
+        "]",
+        ",",
+        " ",
+        "1.5",
+        "-20",
+        "true",
+        "null",
+        r#""é\n\/""#,
+        r#""\ud83d\ude00""#,
+        "\"",
+        "\\",
+    ];
+    let (mut random, mut valid) = (fastrand::Rng::with_seed(54), 0);
+    for _ in 0..20_000 {
+        let text: String = (0..random.usize(1..6))
+            .map(|_| parts[random.usize(..parts.len())])
+            .collect();
+        let reply = run(&call(
+            "return cjson.encode(cjson.decode(ARGV[1]))",
+            &[text.as_bytes()],
+        ))
+        .unwrap();
+        // An empty table is an object.
+        let expected = serde_json::from_str::<serde_json::Value>(&text)
+            .ok()
+            .map(|it| it.to_string().replace("[]", "{}"));
+        let written = reply.lines().nth(1).map(|json| {
+            serde_json::from_str::<serde_json::Value>(json)
+                .unwrap()
+                .to_string()
+        });
+        assert_eq!(written, expected, "{text}");
+        valid += usize::from(written.is_some());
+    }
+    assert!(valid > 1000, "{valid}");
+}

@@ -1,0 +1,237 @@
+//! EVAL and its forms.
+//!
+//! | the script | runs |
+//! |---|---|
+//! | declares one key | at the deciding owner, as one write |
+//! | is too long for the store's thread there | here on a copy of the record. Its writes are sent on, and apply if the key has not changed |
+//! | declares no key, or touches another | here, command by command |
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout};
+
+use super::arguments::{Parsed, SYNTAX, TIME_UNKNOWN, fixed, integer};
+use super::database::{Database, UNKNOWN, failure_reply};
+use super::encoder::RespVersion;
+use super::lua;
+use super::reply::RespReply;
+use super::table::RespCommand;
+use crate::actors::requests::request::Read;
+use crate::dynamo::node_id::Incarnation;
+use crate::dynamo::version::{
+    Actor, Bounds, CommandError, KeyCommand, LuaCall, RequestId, Returned, ScriptLimit, State,
+};
+use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, SCRIPT_ALLOWANCE, SCRIPT_TIMEOUT};
+use crate::script::{Script, Surroundings, version};
+use crate::security::tokens::Grant;
+
+/// How long a script waits for a thread, and for a moment in which its key does not change.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+const SEVERAL_KEYS: RespReply = fixed(
+    "ERR this script declares several keys, and Quorate changes only one key atomically; hash tags have no effect",
+);
+const CROWDED: RespReply = fixed("TRYAGAIN too many long scripts are running on this node");
+const CONTENDED: RespReply =
+    fixed("TRYAGAIN the key changes faster than this long script runs, and nothing was applied");
+
+/// The keys and the arguments of EVAL.
+pub(super) fn parts(args: &[Bytes]) -> Parsed<(&[Bytes], &[Bytes])> {
+    let [_, _, number, rest @ ..] = args else {
+        return Err(SYNTAX);
+    };
+    let number =
+        usize::try_from(integer(number)?).or(Err(fixed("ERR Number of keys can't be negative")))?;
+    let (keys, rest) = (rest.split_at_checked(number)).ok_or(fixed(
+        "ERR Number of keys can't be greater than number of args",
+    ))?;
+    let is_one = keys.iter().all(|key| Some(key) == keys.first());
+    is_one.then_some((keys, rest)).ok_or(SEVERAL_KEYS)
+}
+
+fn declined(results: &[Returned]) -> Option<&CommandError> {
+    let Some(Returned::Refused(why)) = results.first() else {
+        return None;
+    };
+    why.declines_write().then_some(why)
+}
+
+impl Database {
+    /// Finds the script, and checks what the client may do with its key.
+    pub(super) async fn script_call(
+        &self,
+        command: &RespCommand,
+        words: &[Bytes],
+    ) -> Parsed<Box<LuaCall>> {
+        let ((keys, args), named) = (parts(words)?, words.get(1).ok_or(SYNTAX)?);
+        let source = if command.name.starts_with("evalsha") {
+            self.find_script(named)
+                .await?
+                .ok_or(fixed("NOSCRIPT No matching script. Please use EVAL."))?
+        } else {
+            self.server.scripts.remember(named).map(|_| named.clone())?
+        };
+        let is_read_only = command.grant == Some(Grant::Read);
+        let [read, write] = [Grant::Read, Grant::Write]
+            .map(|grant| keys.first().map_or(Ok(()), |key| self.check(key, grant)));
+        let (may_read, may_write) = (read.is_ok(), write.is_ok());
+        if is_read_only || !may_write {
+            read?;
+        }
+        Ok(Box::new(LuaCall {
+            source,
+            keys: keys.to_vec(),
+            args: args.to_vec(),
+            may_read,
+            may_write,
+            is_read_only,
+            is_resp3: self.version == RespVersion::Three,
+        }))
+    }
+
+    pub(super) async fn run_keyless(
+        &self,
+        command: &RespCommand,
+        args: &[Bytes],
+    ) -> Parsed<RespReply> {
+        let call = self.script_call(command, args).await?;
+        self.run_apart(*call).await.map(RespReply::Encoded)
+    }
+
+    /// Runs commands on a key, some of which are scripts. If a script fails them all, each runs alone.
+    pub(super) async fn run_scripts(
+        &self,
+        key: &[u8],
+        commands: &[KeyCommand],
+    ) -> Parsed<Vec<Returned>> {
+        let results = self.run_atomically(key, commands).await?;
+        match (declined(&results), commands) {
+            (Some(CommandError::OtherKeys), [KeyCommand::Lua(call)]) => {
+                Ok(vec![Returned::Encoded(
+                    self.run_apart((**call).clone()).await?,
+                )])
+            }
+            (None, _) | (_, [_] | [KeyCommand::IfVersion(_), ..]) => Ok(results),
+            (Some(_), _) => {
+                let mut results = Vec::new();
+                for command in commands.chunks(1) {
+                    let alone = Box::pin(self.run_scripts(key, command)).await;
+                    results.extend(alone.unwrap_or_else(|error| {
+                        let mut encoded = BytesMut::new();
+                        self.version.encode(error, &mut encoded);
+                        vec![Returned::Encoded(encoded.freeze())]
+                    }));
+                }
+                Ok(results)
+            }
+        }
+    }
+
+    async fn run_atomically(&self, key: &[u8], commands: &[KeyCommand]) -> Parsed<Vec<Returned>> {
+        let until = Instant::now() + PATIENCE;
+        while Instant::now() < until {
+            let results = self.run(key, commands).await?;
+            if !matches!(
+                declined(&results),
+                Some(CommandError::ScriptLimit(
+                    ScriptLimit::Time | ScriptLimit::Memory
+                ))
+            ) {
+                return Ok(results);
+            }
+            let (results, writes) = self.run_on_copy(key, commands.to_vec()).await?;
+            if declined(&results).is_some()
+                || writes.len() < 2
+                || declined(&self.run(key, &writes).await?).is_none()
+            {
+                return Ok(results);
+            }
+        }
+        Err(CONTENDED)
+    }
+
+    /// Returns the results, and the writes behind the condition that the key is still as it was.
+    async fn run_on_copy(
+        &self,
+        key: &[u8],
+        commands: Vec<KeyCommand>,
+    ) -> Parsed<(Vec<Returned>, Vec<KeyCommand>)> {
+        let turn = timeout(PATIENCE, self.server.long_scripts.clone().acquire_owned())
+            .await
+            .or(Err(CROWDED))?;
+        let key = self
+            .key(key, Grant::Write)
+            .or_else(|_| self.key(key, Grant::Read))?;
+        let found = self.node.read(Read::whole(key, self.options())).await;
+        let state = found.map_err(|failure| failure_reply(&failure))?.state;
+        let now = self.node.time().wait().await.ok_or(TIME_UNKNOWN)?;
+        let running = spawn_blocking(move || (turn, rehearse(state, now, &commands)).1);
+        running.await.or(Err(UNKNOWN))
+    }
+
+    /// Runs a script on a thread of its own, and each of its commands as a client's.
+    async fn run_apart(&self, call: LuaCall) -> Parsed<Bytes> {
+        self.server.counts.ran_script_apart();
+        let turn = timeout(PATIENCE, self.server.long_scripts.clone().acquire_owned())
+            .await
+            .or(Err(CROWDED))?;
+        let (sender, mut commands) = mpsc::channel::<(Vec<Bytes>, oneshot::Sender<RespReply>)>(1);
+        let (now, until) = (self.node.time().estimate(), Instant::now() + SCRIPT_TIMEOUT);
+        let running = spawn_blocking(move || {
+            let _turn = turn;
+            lua::run_apart(&call, now, &mut |args| {
+                let (reply, replied) = oneshot::channel();
+                let sent = sender.blocking_send((args, reply)).ok();
+                let replied = sent.and_then(|()| replied.blocking_recv().ok());
+                replied.ok_or(CommandError::ScriptLimit(ScriptLimit::Time))
+            })
+        });
+        // Each reply is gone before the next one comes.
+        let database = Self {
+            collection: None,
+            ..self.clone()
+        };
+        while let Some((args, reply)) = commands.recv().await
+            && Instant::now() < until
+        {
+            let mut replies = Box::pin(database.execute(&[args], None)).await;
+            drop(reply.send(replies.pop().unwrap_or(UNKNOWN)));
+        }
+        drop(commands);
+        Ok(running.await.or(Err(UNKNOWN))??)
+    }
+}
+
+fn rehearse(state: State, now: u64, commands: &[KeyCommand]) -> (Vec<Returned>, Vec<KeyCommand>) {
+    let (condition, mut left) = (KeyCommand::IfVersion(version(&state)), SCRIPT_ALLOWANCE.0);
+    let mut around = Surroundings {
+        interpreter: Some(&mut |call, now, host| lua::run_at_length(call, (now, &mut left), host)),
+        effects: Some(vec![condition]),
+        ..Surroundings::default()
+    };
+    let mut script = Script {
+        state,
+        own_actor: None,
+        // No node has this one, and the state is discarded.
+        open_epoch: &mut || Actor {
+            incarnation: Incarnation(0),
+            epoch: u64::MAX,
+        },
+        bounds: Bounds {
+            now,
+            written: now,
+            entries: ENTRIES_MAX,
+            entry_bytes: ENTRIES_BYTES,
+            ..Bounds::NONE
+        },
+        rule: &|wanted| wanted,
+        request: RequestId::default(),
+    };
+    (
+        script.run_in(commands, &mut around),
+        around.effects.unwrap_or_default(),
+    )
+}

@@ -1,0 +1,221 @@
+//! The commands on the members and scores of sorted sets. Those on their order are in `ranges`.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+
+use super::arguments::{
+    KeyArguments, Parsed, SYNTAX, Translated, count, fixed, integer, is, plain, scan,
+};
+use super::database::Database;
+use super::encoder::digits;
+use super::hashes::draw_pairs;
+use super::ranges::members_reply;
+use super::reply::RespReply;
+use super::several::{TOO_MUCH, read};
+use super::strings::NO_FLOAT;
+use crate::dynamo::version::{
+    CommandError, HeldValue, KeyCommand, KeyContent, Returned, Score, ScoreChange,
+};
+use crate::script::text::{decimal, name_of, stored_name};
+
+const OPTIONS: [&str; 6] = ["nx", "xx", "gt", "lt", "ch", "incr"];
+
+/// The members of what a key holds, with their scores.
+fn scores(content: Option<KeyContent>) -> Parsed<BTreeMap<Bytes, Score>> {
+    match content.map(|content| content.value) {
+        None => Ok(BTreeMap::new()),
+        Some(HeldValue::SortedSet(all)) => Ok(all
+            .iter()
+            .map(|(name, score)| (name_of(name), *score))
+            .collect()),
+        Some(HeldValue::Plain(..) | HeldValue::Set(_) | HeldValue::Map(_)) => {
+            Err(CommandError::WrongType.into())
+        }
+    }
+}
+
+pub(super) fn score(text: &[u8]) -> Option<Score> {
+    decimal(text).and_then(Score::new)
+}
+
+/// `ZADD` and `ZINCRBY`.
+pub(super) fn add(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    let is_option = |word: &&Bytes| OPTIONS.iter().any(|option| is(word, option));
+    let (words, rest) = asked
+        .rest
+        .split_at(asked.rest.iter().take_while(is_option).count());
+    let [nx, xx, gt, lt, ch, incr] =
+        OPTIONS.map(|option| words.iter().any(|word| is(word, option)));
+    let (pairs @ [_, ..], []) = rest.as_chunks() else {
+        return Err(SYNTAX);
+    };
+    if nx && xx {
+        return Err(fixed(
+            "ERR XX and NX options at the same time are not compatible",
+        ));
+    } else if gt && lt || nx && (gt || lt) {
+        return Err(fixed(
+            "ERR GT, LT, and/or NX options at the same time are not compatible",
+        ));
+    } else if incr && pairs.len() > 1 {
+        return Err(fixed(
+            "ERR INCR option supports a single increment-element pair",
+        ));
+    }
+    let member = |[text, name]: &[Bytes; 2]| Some((stored_name(name), score(text)?));
+    let command = KeyCommand::Score(ScoreChange {
+        members: pairs
+            .iter()
+            .map(member)
+            .collect::<Option<_>>()
+            .ok_or(NO_FLOAT)?,
+        exists: (nx || xx).then_some(xx),
+        higher: (gt || lt).then_some(gt),
+        counts_changes: ch,
+        adds: incr || asked.name == "zincrby",
+    });
+    Ok(Translated::new(command, |returned| {
+        if let Returned::Refused(CommandError::NoNumber | CommandError::Overflow) = returned {
+            return Err(fixed("ERR resulting score is not a number (NaN)"));
+        }
+        plain(returned)
+    }))
+}
+
+/// `ZSCORE`, `ZMSCORE` and `ZCARD`.
+#[expect(
+    clippy::unnecessary_wraps,
+    reason = "the signature of all translations"
+)]
+pub(super) fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    let (command, names) = (asked.name, asked.rest.to_vec());
+    Ok(Translated::read_entries(asked.rest, move |content| {
+        let length = content.as_ref().map_or(0, KeyContent::count);
+        let scores = scores(content)?;
+        let found = names.iter().map(|name| scores.get(name).copied());
+        let mut found = found.map(|score| score.map_or(RespReply::Null, RespReply::Double));
+        Ok(match command {
+            "zscore" => found.next().unwrap_or(RespReply::Null),
+            "zmscore" => RespReply::Array(found.collect()),
+            _ => count(length),
+        })
+    }))
+}
+
+pub(super) fn zscan(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    scan(asked, |content| {
+        let members = ordered(scores(Some(content))?).into_iter();
+        Ok(members
+            .map(|(name, score)| vec![name, digits(score).into()])
+            .collect())
+    })
+}
+
+pub(super) fn zrandmember(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    draw_pairs(asked, "withscores", |content| {
+        let members = scores(content)?.into_iter();
+        Ok(members
+            .map(|(name, score)| (RespReply::Bulk(name), RespReply::Double(score)))
+            .collect())
+    })
+}
+
+fn ordered(members: BTreeMap<Bytes, Score>) -> Vec<(Bytes, Score)> {
+    let mut members = Vec::from_iter(members);
+    members.sort_by_key(|(_, score)| *score);
+    members
+}
+
+/// The options of `ZUNION`, `ZINTER` and `ZDIFF`.
+struct Aggregation {
+    weights: Vec<f64>,
+    combine: fn(f64, f64) -> f64,
+    with_scores: bool,
+}
+
+impl Aggregation {
+    fn parse(mut words: &[Bytes], keys: usize, has_weights: bool) -> Parsed<Self> {
+        let mut options = Self {
+            weights: vec![1.0; keys],
+            combine: |a, b| a + b,
+            with_scores: false,
+        };
+        while let [word, rest @ ..] = words {
+            words = rest;
+            if is(word, "withscores") {
+                options.with_scores = true;
+            } else if has_weights && is(word, "weights") {
+                let weights = words
+                    .split_off(..keys)
+                    .ok_or(SYNTAX)?
+                    .iter()
+                    .map(|text| decimal(text));
+                let weights = weights.collect::<Option<_>>();
+                options.weights = weights.ok_or(fixed("ERR weight value is not a float"))?;
+            } else {
+                let name = words
+                    .split_off_first()
+                    .filter(|_| has_weights && is(word, "aggregate"));
+                options.combine = match &name.ok_or(SYNTAX)?.to_ascii_lowercase()[..] {
+                    b"sum" => |a, b| a + b,
+                    b"min" => f64::min,
+                    b"max" => f64::max,
+                    _ => return Err(SYNTAX),
+                };
+            }
+        }
+        Ok(options)
+    }
+}
+
+/// `ZUNION`, `ZINTER` and `ZDIFF`. The members of a set have the score 1, and NaN counts as 0.
+pub(super) async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let [name, number, rest @ ..] = &args[..] else {
+        return Err(SYNTAX);
+    };
+    let name = String::from_utf8_lossy(name).to_lowercase();
+    let number = usize::try_from(integer(number)?)
+        .ok()
+        .filter(|number| *number > 0);
+    let number = number.ok_or_else(|| {
+        RespReply::error(format!(
+            "ERR at least 1 input key is needed for '{name}' command"
+        ))
+    })?;
+    let (keys, words) = rest.split_at_checked(number).ok_or(SYNTAX)?;
+    let options = Aggregation::parse(words, number, name != "zdiff")?;
+    let (mut found, mut all, mut bytes) = (
+        std::pin::pin!(read(&db, keys)),
+        BTreeMap::<Bytes, Score>::new(),
+        0,
+    );
+    let or_zero = |number| Score::new(number).unwrap_or_default();
+    for (at, weight) in options.weights.into_iter().enumerate() {
+        let other = match found.try_next().await?.flatten() {
+            Some(KeyContent {
+                value: HeldValue::Set(names),
+                ..
+            }) => names
+                .iter()
+                .map(|name| (name_of(name), or_zero(1.0)))
+                .collect(),
+            content => scores(content)?,
+        };
+        if name != "zunion" {
+            all.retain(|member, _| other.contains_key(member) == (name == "zinter"));
+        }
+        for (member, score) in other {
+            let score = or_zero(weight * score.get());
+            if let Some(sum) = all.get_mut(&member) {
+                *sum = or_zero((options.combine)(sum.get(), score.get()));
+            } else if at == 0 || name == "zunion" {
+                bytes += 96 + member.len();
+                all.insert(Bytes::copy_from_slice(&member), score);
+            }
+        }
+        db.check_answer(bytes, TOO_MUCH)?;
+    }
+    Ok(members_reply(ordered(all), options.with_scores))
+}

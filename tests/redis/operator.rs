@@ -1,0 +1,120 @@
+//! What an operator sees of Redis clients, and what grants hide of it.
+
+use crate::node::{RedisNode, SOON, talk, until_closed};
+use crate::support::eventually;
+use crate::support::redis::{RedisConnection, start_cluster};
+
+/// Their tokens are `pw` and `a`.
+const TOKENS: &str = "\
+    app sha256:30c952fab122c3f9759f02a6d95c3758b246b4fee239957b2d4fee46e26170c4 read,write redis/0/app:\n\
+    ops sha256:ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb read,write redis/\n";
+
+const SLOW: &str = "eval 'for _ = 1, 3e6 do end' 0";
+
+#[test]
+fn info_counts_the_keys_of_the_whole_cluster() {
+    let (_cluster, addresses) = start_cluster(3, &[]);
+    let pairs: Vec<_> = (0..3000).map(|n| format!("k{n} 1")).collect();
+    talk(
+        &addresses[0],
+        &format!("mset {}|select 3|set a 1|set b 1 ex 900", pairs.join(" ")),
+    );
+    let mut info = String::new();
+    eventually(SOON, "the keys are counted", || {
+        info = talk(&addresses[1], "info");
+        info.contains("db3:keys=2,expires=1,avg_ttl=8")
+    });
+    let figure = |name| {
+        let digits = info.split_once(name).unwrap().1.split([',', '|']).next();
+        digits.unwrap().parse::<u64>().unwrap()
+    };
+    assert!((2400..3600).contains(&figure("db0:keys=")), "{info}");
+    assert!(figure("used_memory:") > 1 << 20);
+    assert!(talk(&addresses[0], "info commandstats").contains("cmdstat_set:calls=2,"));
+}
+
+#[test]
+fn the_status_and_the_log_name_what_clients_have_missed() {
+    let node = RedisNode::start(&[]);
+    talk(&node.address, "lpush q 1|LPUSH q 2|config set a b|s3cret");
+    let process = &node.cluster.nodes[0];
+    assert_eq!(
+        process.status()["redis"]["unsupported"],
+        serde_json::json!({"lpush": 2, "config|set": 1})
+    );
+    eventually(SOON, "the log line", || {
+        process.log_text().contains("config|set")
+    });
+    assert_eq!(
+        process
+            .log_text()
+            .matches(r#""quorate.redis.command":"lpush""#)
+            .count(),
+        1
+    );
+}
+
+#[test]
+fn a_token_reaches_the_clients_commands_channels_and_keys_of_its_grants() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("tokens");
+    std::fs::write(&file, TOKENS).unwrap();
+    let node = RedisNode::start(&["--client-tokens-file", file.to_str().unwrap()]);
+    let app =
+        |lines: &str| talk(&node.address, &format!("auth app pw|{lines}")).replacen("+OK|", "", 1);
+    let ops =
+        |lines: &str| talk(&node.address, &format!("auth ops a|{lines}")).replacen("+OK|", "", 1);
+    let mut idle = RedisConnection::to(&node.address);
+    idle.ask(&["HELLO", "2", "AUTH", "ops", "a", "SETNAME", "idle-one"]);
+    ops(&format!("set hidden 1|{SLOW} of-ops"));
+    app(&format!("{SLOW} of-app"));
+    let (own, all) = (
+        app("slowlog get 99|client list"),
+        ops("slowlog get 99|client list"),
+    );
+    assert!(
+        own.contains("of-app") && !own.contains("ops") && !own.contains("idle-one"),
+        "{own}"
+    );
+    assert!(
+        all.contains("of-app") && all.contains("of-ops") && all.contains("name=idle-one"),
+        "{all}"
+    );
+    assert!(!app("info keyspace").contains("db0"));
+    assert_eq!(app("client kill user ops"), ":0|");
+    assert_eq!(ops("client kill user ops"), ":1|");
+    assert_eq!(until_closed(&mut idle), "");
+
+    assert_eq!(
+        app("publish app:1 x|eval \"return redis.call('incr', KEYS[1])\" 1 app:n"),
+        ":0|:1|"
+    );
+    let refused = [
+        "publish other x",
+        "subscribe app:1 other",
+        "psubscribe ap*",
+        "watch hidden",
+        "script flush",
+        "eval 'return 1' 1 hidden",
+        "eval \"return redis.call('get', 'hidden')\" 1 app:n",
+        "eval \"return redis.call('set', 'hidden', 2)\" 0",
+        "copy app:n hidden replace",
+    ];
+    for line in refused {
+        assert!(app(line).starts_with("-NOPERM"), "{line}: {}", app(line));
+    }
+}
+
+#[test]
+fn a_key_has_up_to_1024_bytes_in_every_database() {
+    let node = RedisNode::start(&[]);
+    let key = "k".repeat(1024);
+    let answers = talk(
+        &node.address,
+        &format!("select 15|set {key} 1|get {key}|keys {key}|dbsize|set {key}k 1"),
+    );
+    assert_eq!(
+        answers,
+        format!("+OK|+OK|$1|1|*1|$1024|{key}|:1|-ERR the key has 1025 bytes; the limit is 1024|")
+    );
+}

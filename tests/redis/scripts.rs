@@ -1,0 +1,155 @@
+//! Scripts and WATCH on real nodes.
+
+use std::thread;
+
+use crate::node::{RedisNode, SOON, talk};
+use crate::support::eventually;
+use crate::support::redis::{RedisConnection, start_cluster};
+
+const LIMITER: &str = "local used = tonumber(redis.call('get', KEYS[1]) or 0) \
+    for _ = 1, ARGV[1] do end \
+    if used >= 40 then return 0 end \
+    redis.call('set', KEYS[1], used + 1, 'ex', 600) return 1";
+
+/// The sum of what six clients on three nodes count.
+fn in_parallel(addresses: &[String], client: impl Fn(usize, RedisConnection) -> i64 + Sync) -> i64 {
+    thread::scope(|scope| {
+        let client = &client;
+        let spawn =
+            |n: usize| scope.spawn(move || client(n, RedisConnection::to(&addresses[n % 3])));
+        let clients: Vec<_> = (0..6).map(spawn).collect();
+        clients.into_iter().map(|one| one.join().unwrap()).sum()
+    })
+}
+
+/// One client's script is too long for the store's thread.
+#[test]
+fn short_and_long_scripts_on_one_key_take_effect_one_after_the_other() {
+    let (_cluster, addresses) = start_cluster(3, &[]);
+    let admitted = in_parallel(&addresses, |client, mut connection| {
+        let (steps, attempts) = if client < 2 {
+            ("1000000", 8)
+        } else {
+            ("0", 15)
+        };
+        let attempt = |_| {
+            connection
+                .ask(&["EVAL", LIMITER, "1", "limit", steps])
+                .integer()
+                .unwrap()
+        };
+        (0..attempts).map(attempt).sum()
+    });
+    assert_eq!(admitted, 40);
+    assert_eq!(talk(&addresses[1], "get limit|persist limit"), "$2|40|:1|");
+}
+
+#[test]
+fn a_watched_transaction_loses_no_update() {
+    let (_cluster, addresses) = start_cluster(3, &[]);
+    talk(&addresses[0], "set n 0");
+    let committed = in_parallel(&addresses, |_, mut connection| {
+        let attempt = |_| {
+            connection.ask(&["WATCH", "n"]);
+            let read = connection.ask(&["GET", "n"]);
+            let read: i64 = str::from_utf8(read.string().unwrap())
+                .unwrap()
+                .parse()
+                .unwrap();
+            connection.ask(&["MULTI"]);
+            connection.ask(&["SET", "n", &(read + 1).to_string()]);
+            i64::from(connection.ask(&["EXEC"]).text() == "*1\r\n+OK\r\n")
+        };
+        (0..30).map(attempt).sum()
+    });
+    assert!((10..180).contains(&committed), "{committed}");
+    assert_eq!(talk(&addresses[2], "incrby n 0"), format!(":{committed}|"));
+    for lines in [
+        "watch a b|multi|set a 1|exec",
+        "watch a|multi|set a 1|set b 1|exec",
+    ] {
+        let answers = talk(&addresses[0], &format!("{lines}|exists a b"));
+        assert!(
+            answers.contains("EXECABORT") && answers.ends_with("no other|:0|"),
+            "{answers}"
+        );
+    }
+}
+
+#[test]
+fn a_loaded_script_is_known_at_every_node_and_after_a_restart() {
+    let (mut cluster, addresses) = start_cluster(3, &[]);
+    let hash = "59b6ab2fbe0ee4b25733de0f62e6cda4899ef8e9";
+    assert_eq!(
+        talk(&addresses[0], "script load 'return 7'"),
+        format!("$40|{hash}|")
+    );
+    let run = format!("evalsha {hash} 1 k");
+    assert_eq!(talk(&addresses[1], &run), ":7|");
+    cluster.kill_all();
+    cluster.spawn_dead();
+    cluster.wait_ready();
+    eventually(SOON, "the script runs", || {
+        talk(&addresses[2], &run) == ":7|"
+    });
+    assert!(talk(&addresses[2], &format!("script flush|{run}")).starts_with("+OK|-NOSCRIPT"));
+}
+
+#[test]
+fn a_script_beyond_a_limit_applies_nothing_and_stops_no_other_command() {
+    let node = RedisNode::start(&["--memory", "256MiB"]);
+    let rows = [
+        ("while true do end", "1 s"),
+        (
+            "local t = {} while true do t[#t + 1] = string.rep('a', 999) .. #t end",
+            "16 MiB",
+        ),
+        ("local t = {} t[1] = t return t", "contains itself"),
+    ];
+    for (end, limit) in rows {
+        let script = format!("eval \"redis.call('incrby', KEYS[1], 100) {end}\" 1 k");
+        let answers = talk(
+            &node.address,
+            &format!("multi|set k 1|{script}|incr k|exec"),
+        );
+        assert!(
+            answers.contains(limit) && answers.ends_with("|:2|"),
+            "{answers}"
+        );
+    }
+    assert!(talk(&node.address, "eval 'return 1' 2 {a}1 {a}2").contains("several keys"));
+    let long = format!("return 1 --{}", "x".repeat(70_000));
+    assert!(
+        node.connect()
+            .ask(&["EVAL", &long, "0"])
+            .text()
+            .contains("the limit is 65536")
+    );
+    let apart = "quorate_redis_scripts_not_atomic_total";
+    assert!(node.metric(apart) < 1.0);
+    assert_eq!(
+        talk(
+            &node.address,
+            "eval \"return redis.call('del', 'k')\" 1 other"
+        ),
+        ":1|"
+    );
+    assert!(node.metric(apart) >= 1.0);
+}
+
+#[test]
+fn a_script_changes_single_entries_of_a_large_hash() {
+    let (_cluster, addresses) = start_cluster(3, &[]);
+    let pairs: Vec<_> = (0..2000).map(|n| format!("f{n} f{}", n + 1)).collect();
+    talk(&addresses[0], &format!("hset h {}", pairs.join(" ")));
+    // Each field names the next, so the excerpt is too small several times.
+    let follow = "local at = 'f0' for _ = 1, ARGV[1] do at = redis.call('hget', KEYS[1], at) end \
+        return {at, redis.call('hincrby', KEYS[1], 'n', 1), redis.call('hlen', KEYS[1])}";
+    for (turn, steps) in [(1, 1), (2, 3), (3, 9)] {
+        let answer = talk(
+            &addresses[turn % 3],
+            &format!("eval \"{follow}\" 1 h {steps}"),
+        );
+        assert_eq!(answer, format!("*3|$2|f{steps}|:{turn}|:2001|"));
+    }
+}

@@ -1,0 +1,122 @@
+//! Sorted sets on real nodes: large ones, whose order each replica keeps, and their form in REST.
+
+use std::thread;
+
+use serde_json::{Value, json};
+
+use crate::node::{RedisNode, SOON, talk};
+use crate::support::connection::Connection;
+use crate::support::eventually;
+use crate::support::redis::start_cluster;
+
+fn fill(address: &str) {
+    let pairs: Vec<_> = (0..2000).map(|n| format!("{n} m{n}")).collect();
+    assert_eq!(
+        talk(address, &format!("zadd z {}", pairs.join(" "))),
+        ":2000|"
+    );
+}
+
+#[test]
+fn the_order_of_a_large_set_follows_changes_from_all_nodes() {
+    let (mut cluster, addresses) = start_cluster(3, &[]);
+    fill(&addresses[0]);
+    thread::scope(|scope| {
+        for (client, address) in addresses.iter().enumerate() {
+            let other = &addresses[(client + 1) % 3];
+            scope.spawn(move || {
+                for n in (0..30).map(|round| 100 + 3 * round + client) {
+                    let change = format!(
+                        "multi|zincrby z 5000 m{n}|zcount z {0} {0}|zremrangebyrank z 0 0|exec",
+                        5000 + n
+                    );
+                    assert!(talk(address, &change).ends_with(&format!("|{}|:1|:1|", 5000 + n)));
+                    let read = format!("zrangebyscore z {0} {0}|zcount z {n} {n}", 5000 + n);
+                    assert_eq!(talk(other, &read), format!("*1|$4|m{n}|:0|"));
+                }
+            });
+        }
+    });
+    let (read, order) = (
+        "zcard z|zrank z m90|zrank z m190|zrevrange z 0 0 withscores",
+        ":1910|:0|:10|*2|$4|m189|$4|5189|",
+    );
+    for address in &addresses {
+        assert_eq!(talk(address, read), order);
+    }
+    // A declined write has changed the order, and must leave no trace in it.
+    let declined = "eval \"redis.call('zadd', KEYS[1], -1, 'x') redis.call('zrank', KEYS[1], 'x') local t = {} t[1] = t return t\" 1 z";
+    assert!(talk(&addresses[0], declined).starts_with("-ERR"));
+    for address in &addresses {
+        assert_eq!(talk(address, read), order);
+    }
+    cluster.kill_all();
+    cluster.spawn_dead();
+    cluster.wait_ready();
+    eventually(SOON, "the order after a restart", || {
+        talk(&addresses[1], read) == order
+    });
+}
+
+#[test]
+fn a_large_set_that_has_expired_begins_anew() {
+    let node = RedisNode::start(&[]);
+    fill(&node.address);
+    assert_eq!(talk(&node.address, "zrank z m7|pexpire z 50"), ":7|:1|");
+    eventually(SOON, "the set expires", || {
+        talk(&node.address, "zrange z 0 0") == "*0|"
+    });
+    assert_eq!(
+        talk(
+            &node.address,
+            "multi|zincrby z 1 m7|zrank z m7|zcard z|ttl z|exec"
+        )
+        .rsplit_once("*4|")
+        .unwrap()
+        .1,
+        "$1|1|:0|:1|:-1|"
+    );
+}
+
+#[test]
+fn rest_changes_exports_and_imports_a_sorted_set() {
+    let node = RedisNode::start(&[]);
+    let mut rest = Connection::to(&node.cluster.nodes[0].client);
+    let mut call = |head: &str, body: &str| {
+        let answer = rest
+            .call(head, "content-type: application/json\r\n", body)
+            .unwrap();
+        (
+            answer.status,
+            serde_json::from_str::<Value>(&answer.body).unwrap(),
+        )
+    };
+    talk(&node.address, "zadd z 1 a 2 b 3 c");
+    let patch = "PATCH /v1/redis%2F0%2Fz";
+    let (_, changed) = call(
+        patch,
+        r#"{"scores":{"a":{"add":0.5},"b":{"remove":true},"d":{"set":"-inf"}}}"#,
+    );
+    let value = json!([{"a": 1.5, "c": 3, "d": "-inf"}]);
+    assert_eq!(
+        (&changed["value"], &changed["type"]),
+        (&value, &json!("sorted_set"))
+    );
+    let refusals = [
+        (r#"{"scores":{"a":{"set":"x"}}}"#, "field_invalid"),
+        (r#"{"scores":{"a":{"set":1e999}}}"#, "field_invalid"),
+        (r#"{"scores":{},"add":1}"#, "body_invalid"),
+        (r#"{"scores":{"d":{"add":"inf"}}}"#, "overflow"),
+        (r#"{"fields":{"a":{"add":1}}}"#, "wrong_type"),
+    ];
+    for (body, code) in refusals {
+        assert_eq!(call(patch, body).1["code"], code, "{body}");
+    }
+    let line = json!({"key": "redis/0/copy", "value": value, "type": "sorted_set"}).to_string();
+    assert_eq!(call("POST /v1/?import=keep", &line).1["created"], 1);
+    assert_eq!(call("POST /v1/?import=keep", &line).1["unchanged"], 1);
+    assert_eq!(
+        talk(&node.address, "zrange copy 0 -1|type copy"),
+        "*3|$1|d|$1|a|$1|c|+zset|"
+    );
+}
