@@ -8,9 +8,12 @@ PROGRAMS = ip:iproute2 nft:nftables faketime:faketime strace:strace curl:curl \
 	rsyslogd:rsyslog java:openjdk-17-jre-headless mvn:maven unzip:unzip \
 	prometheus:prometheus promtool:prometheus chromium:chromium openssl:openssl \
 	node:nodejs npm:npm dpkg-shlibdeps:dpkg-dev strip:binutils adduser:adduser \
-	systemd-analyze:systemd man:man-db hostname:hostname
+	systemd-analyze:systemd man:man-db hostname:hostname php:php-cli
 # The same for what is no program, by a file of it.
-FILES = /usr/lib/$(shell uname -m)-linux-gnu/rsyslog/omelasticsearch.so:rsyslog-elasticsearch
+FILES = /usr/lib/$(shell uname -m)-linux-gnu/rsyslog/omelasticsearch.so:rsyslog-elasticsearch \
+	/etc/php/8.2/mods-available/redis.ini:php-redis \
+	/usr/share/php/Illuminate/Cache/autoload.php:php-illuminate-cache \
+	/usr/share/php/Illuminate/Redis/autoload.php:php-illuminate-redis
 
 # What no package has. Elasticsearch is the server alone, as Maven has it for tests.
 TOOLS = target/tools
@@ -49,7 +52,6 @@ test-packages: tools
 
 # The programs for Redis that `make test` leaves out, in Go, Java and PHP. Needs Go 1.26 and a JDK.
 test-redis-more: tools
-	php -m 2>/dev/null | grep -qx redis || tests/packages.sh php-cli php-redis
 	command -v javac >/dev/null || tests/packages.sh openjdk-17-jdk-headless
 	cargo build
 	clients/redis/test.sh target/debug/quorate $(TOOLS)/clients more.py

@@ -2,16 +2,26 @@
 
 from collections.abc import Iterator
 
+import django
 import pytest
 import redis
+from django.conf import settings
 
 from servers import HOST, cluster, redis_server
 
+settings.configure(SECRET_KEY="for tests")
+django.setup()
+
 
 @pytest.fixture(scope="session", params=["redis", "quorate"])
-def started(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[int]]:
-    start = redis_server if request.param == "redis" else cluster
-    with start(tmp_path_factory.mktemp(request.param)) as ports:
+def server(request: pytest.FixtureRequest) -> str:
+    return str(request.param)
+
+
+@pytest.fixture(scope="session")
+def started(server: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[int]]:
+    start = redis_server if server == "redis" else cluster
+    with start(tmp_path_factory.mktemp(server)) as ports:
         yield ports
 
 

@@ -6,7 +6,7 @@ import random
 import socket
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 HOST = "127.0.0.1"
@@ -21,7 +21,7 @@ def free_port() -> int:
 
 
 @contextlib.contextmanager
-def running(command: list[str], ports: list[int]) -> Iterator[None]:
+def running(command: list[str], ports: list[int]) -> Iterator[subprocess.Popen[bytes]]:
     """Run a server, and wait until it listens on these ports."""
     with subprocess.Popen(command, stdin=subprocess.DEVNULL) as process:
         try:
@@ -31,9 +31,16 @@ def running(command: list[str], ports: list[int]) -> Iterator[None]:
                     assert process.poll() is None, f"{command} has ended"
                     assert time.monotonic() < deadline, f"{command} does not listen on {port}"
                     time.sleep(0.05)
-            yield
+            yield process
         finally:
             process.terminate()
+
+
+def wait_until(condition: Callable[[], object], what: str) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting until {what}"
+        time.sleep(0.02)
 
 
 def is_open(port: int) -> bool:
@@ -45,8 +52,12 @@ def is_open(port: int) -> bool:
 def redis_server(directory: Path) -> Iterator[list[int]]:
     """Run Redis. It stands in for each of three nodes."""
     port = free_port()
-    with running(["redis-server", "--bind", HOST, "--port", str(port), "--dir", str(directory), "--save", ""], [port]):
+    with running(redis_command(directory, port), [port]):
         yield [port] * 3
+
+
+def redis_command(directory: Path, port: int) -> list[str]:
+    return ["redis-server", "--bind", HOST, "--port", str(port), "--dir", str(directory), "--save", ""]
 
 
 @contextlib.contextmanager
@@ -61,6 +72,11 @@ def cluster(directory: Path, *flags: str) -> Iterator[list[int]]:
                 yield [base + 10 * node + REDIS_OFFSET for node in range(3)]
             finally:
                 process.terminate()
+
+
+def dev(directory: Path, *words: str) -> None:
+    """Run a subcommand of `quorate dev`, such as `kill n1`, on the cluster in this directory."""
+    subprocess.run([os.environ["QUORATE"], "dev", *words, "--dir", str(directory)], check=True, timeout=120)
 
 
 @contextlib.contextmanager

@@ -10,8 +10,12 @@ set -eu
 [ -f "$1" ] && [ -x "$1" ] || { echo "$1 is not a program" >&2; exit 2; }
 
 missing=
-for it in node:nodejs npm:npm redis-server:redis-server redis-cli:redis-tools; do
+for it in node:nodejs npm:npm php:php-cli redis-server:redis-server redis-cli:redis-tools; do
   command -v "${it%%:*}" >/dev/null || missing="$missing ${it##*:}"
+done
+php -m 2>/dev/null | grep -qx redis || missing="$missing php-redis"
+for it in Cache:cache Redis:redis; do
+  php -r "require 'Illuminate/${it%%:*}/autoload.php';" >/dev/null 2>&1 || missing="$missing php-illuminate-${it##*:}"
 done
 python3 -c 'import ensurepip' 2>/dev/null || missing="$missing python3-venv"
 [ -z "$missing" ] || { echo "Debian packages are missing: apt install$missing" >&2; exit 2; }

@@ -2,20 +2,15 @@
 
 from typing import Any
 
-import django
 import flask
 import flask_session
 import pytest
 import redis
-from django.conf import settings
 from django.contrib.sessions.backends.cache import SessionStore
 from django.core.cache import caches
 from django.test import override_settings
 
 from servers import HOST, run
-
-settings.configure(SECRET_KEY="for tests")
-django.setup()
 
 
 def caches_at(ports: list[int]) -> Any:
