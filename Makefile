@@ -81,7 +81,7 @@ bench: rust $(TOOLS)/release-$(RELEASE)
 	{ command -v valgrind && command -v redis-server && command -v redis-benchmark; } >/dev/null || \
 		tests/packages.sh valgrind redis-server redis-tools
 	cargo build --release
-	for bench in instructions redis entries; do benches/$$bench.sh target/release/quorate || failed=1; done; \
+	for bench in instructions redis entries channels; do benches/$$bench.sh target/release/quorate || failed=1; done; \
 		cargo run --release --features extra --example limits -- --release $(TOOLS)/release-$(RELEASE)/bin/quorate && \
 		[ -z "$$failed" ]
 

@@ -1,27 +1,35 @@
 #!/usr/bin/env bash
-# One field of a large hash beside one of a hash of ten, on three local nodes, as the ratio of their times.
+# One entry of a large hash or sorted set beside one of a small one, on three local nodes, as the ratio of their times.
 # Needs redis-tools.
 #
-#   benches/entries.sh PROGRAM [FIELDS [PORT]]
+#   benches/entries.sh PROGRAM [ENTRIES [PORT]]
 set -- "$1" "${2:-100000}" "${@:3}"
 . "$(dirname "$0")/clusters.sh"
 
-# rate FIELDS CLIENTS COMMAND [VALUE]: the commands a second on random fields of the hash of that size.
+# rate ENTRIES CLIENTS COMMAND KEY ARGUMENTS...: the commands a second on random entries of the key of that size.
 rate() {
-	redis-benchmark -p $((port + 3)) -r "$1" -c "$2" -n "${REQUESTS:-2000}" --csv "$3" "hash-$1" __rand_int__ "${@:4}" |
+	redis-benchmark -p $((port + 3)) -r "$1" -c "$2" -n "${REQUESTS:-2000}" --csv "$3" "$4-$1" "${@:5}" |
 		tail -n 1 | cut -d '"' -f 4
 }
 
-start
-for fields in 10 "$records"; do
-	seq -f '%012g' 0 $((fields - 1)) | sed 's/$/ value/' | xargs redis-cli -p $((port + 3)) HSET "hash-$fields" >/dev/null
-done
-echo "time in a hash of $records fields, of that in one of 10; median of three rounds (least-greatest)"
-for clients in 1 16; do
-	for command in "HSET value" HGET; do
-		read -ra words <<<"$command"
+# compare ENTRIES COMMAND KEY ARGUMENTS...
+compare() {
+	for clients in 1 16; do
 		for _ in 1 2 3; do
-			echo "$(rate 10 "$clients" "${words[@]}") $(rate "$records" "$clients" "${words[@]}")"
-		done | awk '{ print $1 / $2 }' | spread "${words[0]}, $clients at once"
+			echo "$(rate "$1" "$clients" "${@:2}") $(rate "$records" "$clients" "${@:2}")"
+		done | awk '{ print $1 / $2 }' | spread "$2, of $1 entries, $clients at once"
 	done
+}
+
+start
+for entries in 10 100 "$records"; do
+	seq -f '%012g' 0 $((entries - 1)) >"$work/names"
+	sed 's/$/ value/' "$work/names" | xargs -n 4000 redis-cli -p $((port + 3)) HSET "hash-$entries" >/dev/null
+	awk '{ print int(rand() * 1000), $0 }' "$work/names" | xargs -n 4000 redis-cli -p $((port + 3)) ZADD "board-$entries" >/dev/null
 done
+echo "time with $records entries; median of three rounds (least-greatest)"
+compare 10 HSET hash __rand_int__ value
+compare 10 HGET hash __rand_int__
+compare 100 ZINCRBY board 1 __rand_int__
+compare 100 ZRANK board __rand_int__
+compare 100 ZREVRANGE board 0 9 WITHSCORES

@@ -1,4 +1,4 @@
-// Shows a counter, a set or a map, with the controls that change it.
+// Shows a counter, a set, a map or a sorted set, with the controls that change it.
 
 import { button, controls, make, replace, say, textField, visible } from "./dom.js";
 import { fields, items } from "./values.js";
@@ -87,4 +87,28 @@ function map(record, one) {
   ];
 }
 
-export const changeable = (record, one) => make("div", { class: "changeable" }, { counter, set, map }[one.type](record, one));
+function scoreOf(text) {
+  const word = text.trim().toLowerCase().replace(/^\+/, "");
+  if (/^-?inf$/.test(word)) return word;
+  if (word === "" || !Number.isFinite(Number(word))) throw new Error(`A number is required, such as 5 or -1.5, got "${visible(text)}".`);
+  return Number(word);
+}
+
+// The highest score comes first.
+function sortedSet(record, one) {
+  const scores = new Map(fields(one.text));
+  const number = (name) => Number(scores.get(name).replace(/"(-?)inf"/, "$1Infinity"));
+  const member = textField("member", { "aria-label": "Member", placeholder: "a member", required: true });
+  const score = textField("score", { "aria-label": "Score", placeholder: "a score, or a number to add", required: true });
+  const change = (name, step) => record.handler(() => record.change(JSON.stringify({ scores: { [name()]: step() } })));
+  const typed = (how) => change(() => member.value, () => ({ [how]: scoreOf(score.value) }));
+  const row = (name) => [code(name, "name"), code(scores.get(name), "content"), action("Remove", name, change(() => name, () => ({ remove: true })))];
+  const add = typed("add");
+  return [
+    ...entries([...scores.keys()].sort((a, b) => number(b) - number(a) || 0), row),
+    controls(typed("set"), member, score,
+      make("button", { id: "set" }, "Set"), button("Add", () => member.reportValidity() && add(), { id: "add" })),
+  ];
+}
+
+export const changeable = (record, one) => make("div", { class: "changeable" }, { counter, set, map, sorted_set: sortedSet }[one.type](record, one));

@@ -35,7 +35,12 @@ LONGEST_WAIT = 20
 """Seconds for which one request waits. A longer wait takes several, so that it leaves a node that has gone silent."""
 
 _TYPES: dict[object, str] = {int: "counter", set: "set", dict: "map"}
-_CALLS = {"counter": "`add`", "set": "`insert` and `remove`", "map": "`change_fields`"}
+_CALLS = {
+    "counter": "`add`",
+    "set": "`insert` and `remove`",
+    "map": "`change_fields`",
+    "sorted_set": "a Redis client, or PATCH with `scores`",
+}
 
 
 @dataclass
