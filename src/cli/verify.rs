@@ -46,7 +46,7 @@ pub(super) struct Args {
     token_file: Option<PathBuf>,
     #[command(flatten)]
     authority: AuthorityArgs,
-    /// Client workloads; with --endpoints the default excludes W12
+    /// Client workloads; with --endpoints the default excludes those of Redis clients
     #[arg(
         long,
         value_enum,
@@ -237,7 +237,8 @@ mod tests {
     #[test]
     fn redis_clients_work_by_default_only_in_a_cluster_of_the_run() {
         let mut all = args("quorate verify").workloads;
-        assert_eq!(all.pop(), Some(Workload::W12));
+        let of_redis = all.split_off(all.len() - 3);
+        assert_eq!(of_redis, [Workload::W12, Workload::W15, Workload::W16]);
         assert_eq!(args("quorate verify --endpoints a:1").workloads, all);
     }
 

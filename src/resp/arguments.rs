@@ -27,6 +27,13 @@ pub(super) const TIME_UNKNOWN: RespReply = fixed(
 pub(super) const NO_MEMORY: RespReply =
     fixed("TRYAGAIN this node has no memory for a reply of this size now");
 
+pub(super) const SEVERAL_KEYS: RespReply = fixed(
+    "ERR this script declares several keys, and Quorate changes only one key atomically; hash tags have no effect",
+);
+
+/// The number of databases.
+pub const DATABASES: u8 = 16;
+
 /// The most members or fields that a command may draw at random.
 const MAX_DRAWN: usize = 100_000;
 
@@ -338,4 +345,29 @@ fn scan_pattern(options: &[Bytes]) -> Parsed<Option<&Bytes>> {
         }
     }
     Ok(pattern)
+}
+
+/// The argument of SELECT.
+pub(super) fn database_number(number: &[u8]) -> Parsed<u8> {
+    let number = i32::try_from(integer(number)?).or(Err(fixed(
+        "ERR value is out of range, value must between -2147483648 and 2147483647",
+    )))?;
+    let number = u8::try_from(number)
+        .ok()
+        .filter(|number| *number < DATABASES);
+    number.ok_or(fixed("ERR DB index is out of range"))
+}
+
+/// The keys and the arguments of EVAL.
+pub(super) fn script_parts(args: &[Bytes]) -> Parsed<(&[Bytes], &[Bytes])> {
+    let [_, _, number, rest @ ..] = args else {
+        return Err(SYNTAX);
+    };
+    let number =
+        usize::try_from(integer(number)?).or(Err(fixed("ERR Number of keys can't be negative")))?;
+    let (keys, rest) = (rest.split_at_checked(number)).ok_or(fixed(
+        "ERR Number of keys can't be greater than number of args",
+    ))?;
+    let is_one = keys.iter().all(|key| Some(key) == keys.first());
+    is_one.then_some((keys, rest)).ok_or(SEVERAL_KEYS)
 }

@@ -9,7 +9,7 @@ use super::arguments::{Parsed, SYNTAX, count, fixed, is};
 use super::database::{Database, KEY_BYTES, authorize, record_of};
 use super::reply::RespReply;
 use super::several::after_name;
-use crate::actors::channels::Topic;
+use crate::actors::channels::ChannelTopic;
 use crate::actors::channels::mailbox::ReceivedMessage;
 use crate::limits::{CHANNEL_PATTERNS, MESSAGE_BYTES};
 use crate::script::glob;
@@ -64,13 +64,13 @@ pub(super) async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply>
 }
 
 /// The name of a command in lower case, whether it is about patterns, and its topics.
-fn topics(args: &[Bytes]) -> (Bytes, bool, Vec<Topic>) {
+fn topics(args: &[Bytes]) -> (Bytes, bool, Vec<ChannelTopic>) {
     let kind = args
         .first()
         .map(|name| name.to_ascii_lowercase())
         .unwrap_or_default();
     let is_pattern = kind.starts_with(b"p");
-    let topics = after_name(args).iter().map(|name| Topic {
+    let topics = after_name(args).iter().map(|name| ChannelTopic {
         is_pattern,
         name: name.clone(),
     });
@@ -78,7 +78,12 @@ fn topics(args: &[Bytes]) -> (Bytes, bool, Vec<Topic>) {
 }
 
 /// Answers once for each topic, when a message that is published from now on at any node finds the change.
-async fn confirm(db: &Database, kind: &Bytes, topics: Vec<Topic>, counts: Vec<usize>) -> RespReply {
+async fn confirm(
+    db: &Database,
+    kind: &Bytes,
+    topics: Vec<ChannelTopic>,
+    counts: Vec<usize>,
+) -> RespReply {
     db.server.channels.confirm(&db.client.mailbox).await;
     let replies = topics.into_iter().zip(counts).map(|(topic, left)| {
         RespReply::Push(vec![
@@ -93,7 +98,7 @@ async fn confirm(db: &Database, kind: &Bytes, topics: Vec<Topic>, counts: Vec<us
 /// `SUBSCRIBE` and `PSUBSCRIBE`.
 pub(super) async fn subscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let (kind, is_pattern, topics) = topics(&args);
-    for Topic { name, .. } in &topics {
+    for ChannelTopic { name, .. } in &topics {
         if is_pattern {
             check_length("pattern", name, CHANNEL_PATTERNS.0)?;
         }
@@ -161,7 +166,7 @@ pub(super) async fn pubsub(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> 
     if is(name, "numpat") {
         return Ok(count(all.filter(|topic| topic.is_pattern).count()));
     }
-    let fits = |topic: &Topic| {
+    let fits = |topic: &ChannelTopic| {
         !topic.is_pattern
             && rest
                 .iter()

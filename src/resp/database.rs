@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout_at};
 
+pub use super::arguments::DATABASES;
 use super::arguments::{NO_MEMORY, Parsed, TIME_UNKNOWN, fixed};
 use super::client::RespClient;
 use super::collection::ReplyCollection;
@@ -21,9 +22,6 @@ use crate::limits::{MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTE
 use crate::script::{read, wanted, write_of};
 use crate::security::tokens::{Caller, Grant};
 use crate::wire::trace::TraceId;
-
-/// The number of databases.
-pub const DATABASES: u8 = 16;
 
 /// The longest key. Its record is longer by the prefix of its database.
 pub const KEY_BYTES: usize = MAX_KEY_BYTES;

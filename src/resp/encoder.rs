@@ -18,6 +18,12 @@ pub(super) enum RespVersion {
 }
 
 impl RespVersion {
+    pub(super) fn encoded(self, reply: RespReply) -> Bytes {
+        let mut encoded = BytesMut::new();
+        self.encode(reply, &mut encoded);
+        encoded.freeze()
+    }
+
     /// Appends an answer to `out`.
     pub(super) fn encode(self, reply: RespReply, out: &mut BytesMut) {
         for item in self.begin(reply, out) {

@@ -1,8 +1,7 @@
 //! INFO. Keys are those of the whole cluster, and all other figures those of this node.
 
 use std::fmt::Write;
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::timeout;
@@ -10,42 +9,19 @@ use tokio::time::timeout;
 use super::arguments::{Parsed, is};
 use super::database::{DATABASES, Database, prefix_of};
 use super::keyspace::{list_of, page_of};
-use super::reply::RespReply;
-use super::server::{REDIS_VERSION, RespServer};
+use super::reply::{REDIS_VERSION, RespReply};
+use super::server::{DatabaseLines, RespServer};
 use super::several::after_name;
 use crate::actors::requests::handle::Readiness;
 use crate::clock::monotonic;
 use crate::metrics::process::Process;
 use crate::security::tokens::Grant;
 
-/// Many clients send INFO when they connect, so keys are counted at most this often.
-const KEPT_FOR: Duration = Duration::from_secs(2);
-
 /// A client waits at most this long for a count, and otherwise gets the last one.
 const COUNT_TIME: Duration = Duration::from_millis(500);
 
 /// Up to so many keys of a database are counted exactly. They are the sample of the lifetimes too.
 const SAMPLE: usize = 200;
-
-/// The line of each database that has keys.
-type DatabaseLines = Vec<(u8, String)>;
-
-/// The last count, and when it began.
-#[derive(Debug, Default)]
-pub struct KeyCounts(Mutex<(DatabaseLines, Option<Instant>)>);
-
-impl KeyCounts {
-    fn lock(&self) -> MutexGuard<'_, (DatabaseLines, Option<Instant>)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether the caller is to count anew.
-    fn take_turn(&self) -> bool {
-        let (began, now) = (&mut self.lock().1, monotonic());
-        began.take_if(|began| now >= *began + KEPT_FOR);
-        *began.get_or_insert(now) == now
-    }
-}
 
 pub(super) async fn info(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let is_asked = |name: &str| after_name(&args).iter().any(|word| is(word, name));

@@ -103,7 +103,7 @@ fn runner(node: Rc<NodeHandle>, server: Arc<RespServer>) -> RunBatch {
             if let Some(first) = batch.commands.first() {
                 server
                     .slowlog
-                    .note(first, monotonic().duration_since(began), &database);
+                    .note(first, monotonic().duration_since(began), &database.client);
             }
             replies
         })

@@ -1,4 +1,4 @@
-//! Runs the Lua scripts of Redis clients. Their commands pass the same table as a client's own.
+//! Lua 5.1 with the library of Redis, within limits that no script can escape.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -6,32 +6,23 @@
 )]
 
 mod bit;
+mod functions;
 mod json;
 mod machine;
 mod meter;
 mod patterns;
-#[cfg(test)]
-mod tests;
 mod values;
 
 use std::cell::RefCell;
 use std::fmt::Write;
-use std::time::Duration;
 
-use bytes::Bytes;
 use sha1::{Digest, Sha1};
 
-use self::machine::{CommandSender, LuaMachine};
-use super::arguments::{KeyArguments, Parsed, fixed, is};
-use super::reply::RespReply;
-use super::session::time;
-use super::table::{COMMANDS, CommandRun, RespCommand, find};
-use crate::dynamo::version::{CommandError, LuaCall, Returned, ScriptLimit};
-use crate::limits::{BRIEF_SCRIPT_ALLOWANCE, SCRIPT_ALLOWANCE};
-use crate::script::CommandHost;
-use crate::security::tokens::Grant;
+pub(super) use self::machine::{CommandSender, LuaMachine};
+use super::arguments::Parsed;
+use crate::dynamo::version::{CommandError, ScriptLimit};
 
-type Ran<T> = Result<T, CommandError>;
+pub(super) type Ran<T> = Result<T, CommandError>;
 
 const NO_MEMORY: CommandError = CommandError::ScriptLimit(ScriptLimit::Memory);
 
@@ -41,8 +32,7 @@ thread_local! {
 }
 
 /// The name of a script.
-#[must_use]
-pub fn sha1_hex(bytes: &[u8]) -> String {
+pub(super) fn sha1_hex(bytes: &[u8]) -> String {
     Sha1::digest(bytes)
         .iter()
         .fold(String::new(), |mut hex, byte| {
@@ -52,7 +42,7 @@ pub fn sha1_hex(bytes: &[u8]) -> String {
 }
 
 /// Uses the thread's machine. One that has met a limit is replaced.
-fn with_kept<T>(work: impl FnOnce(&mut LuaMachine) -> Ran<T>) -> Ran<T> {
+pub(super) fn with_kept<T>(work: impl FnOnce(&mut LuaMachine) -> Ran<T>) -> Ran<T> {
     let mut machine = KEPT.take().map_or_else(LuaMachine::new, Ok)?;
     let outcome = work(&mut machine);
     if !matches!(outcome, Err(CommandError::ScriptLimit(_))) {
@@ -64,101 +54,4 @@ fn with_kept<T>(work: impl FnOnce(&mut LuaMachine) -> Ran<T>) -> Ran<T> {
 /// Checks that a script compiles.
 pub(super) fn check(source: &[u8]) -> Parsed<()> {
     with_kept(|machine| machine.compile(source))?.map(drop)
-}
-
-/// Runs a script on its key with little memory, and subtracts what it has computed from the time left.
-///
-/// # Errors
-/// A limit, or a command on another key.
-pub fn run_briefly(
-    call: &LuaCall,
-    (now, left): (u64, &mut Duration),
-    host: &mut CommandHost<'_>,
-) -> Ran<Bytes> {
-    let allowance = (left, BRIEF_SCRIPT_ALLOWANCE.1);
-    with_kept(|machine| machine.run(call, allowance, &mut |args| on_key(call, now, &args, host)))
-}
-
-/// The same with all the memory that a script may have.
-pub(super) fn run_at_length(
-    call: &LuaCall,
-    (now, left): (u64, &mut Duration),
-    host: &mut CommandHost<'_>,
-) -> Ran<Bytes> {
-    LuaMachine::new()?.run(call, (left, SCRIPT_ALLOWANCE.1), &mut |args| {
-        on_key(call, now, &args, host)
-    })
-}
-
-/// Runs a script that may touch any key. `send` runs each command, and checks its grants.
-pub(super) fn run_apart(call: &LuaCall, now: u64, send: &mut CommandSender<'_>) -> Ran<Bytes> {
-    let (mut left, memory) = SCRIPT_ALLOWANCE;
-    LuaMachine::new()?.run(
-        call,
-        (&mut left, memory),
-        &mut |args| match admit(call, now, &args) {
-            Ok(_) => send(args),
-            Err(reply) => Ok(reply),
-        },
-    )
-}
-
-/// The command that needs the store. All others have their reply at once.
-fn admit(call: &LuaCall, now: u64, args: &[Bytes]) -> Result<&'static RespCommand, RespReply> {
-    let name = args.first().ok_or(fixed(
-        "ERR Please specify at least one argument for this redis lib call",
-    ))?;
-    let command =
-        find(args).map_err(
-            |_| match COMMANDS.iter().any(|command| is(name, command.name)) {
-                true => fixed("ERR Wrong number of args calling Redis command from script"),
-                false => fixed("ERR Unknown Redis command called from script"),
-            },
-        )?;
-    let is_for_clients = matches!(command.run, CommandRun::Connection | CommandRun::Script)
-        || matches!(command.name, "script" | "watch" | "pubsub")
-        || command.name.ends_with("subscribe");
-    Err(match (command.name, args) {
-        ("time", _) => time(now),
-        ("ping", [_]) => RespReply::Simple("PONG"),
-        ("ping" | "echo", [_, text]) => RespReply::Bulk(text.clone()),
-        _ if is_for_clients => fixed("ERR This Redis command is not allowed from script"),
-        _ if call.is_read_only && command.grant == Some(Grant::Write) => {
-            fixed("ERR Write commands are not allowed from read-only scripts.")
-        }
-        _ => return Ok(command),
-    })
-}
-
-fn on_key(call: &LuaCall, now: u64, args: &[Bytes], host: &mut CommandHost<'_>) -> Ran<RespReply> {
-    let command = match admit(call, now, args) {
-        Ok(command) => command,
-        Err(reply) => return Ok(reply),
-    };
-    let (CommandRun::Key(translate), Ok((key, rest))) =
-        (command.run_for(args), command.key_and_rest(args))
-    else {
-        return Err(CommandError::OtherKeys);
-    };
-    if Some(key) != call.keys.first() {
-        return Err(CommandError::OtherKeys);
-    }
-    let (name, now) = (command.name, Some(now));
-    let translated = match translate(KeyArguments { name, rest, now }) {
-        Ok(translated) => translated,
-        Err(reply) => return Ok(reply),
-    };
-    if translated.command.writes() && !call.may_write {
-        return Ok(fixed(
-            "NOPERM the token does not grant write for the script's key",
-        ));
-    } else if translated.command.reveals() && !call.may_read {
-        return Ok(fixed(
-            "NOPERM the token does not grant read for the script's key",
-        ));
-    }
-    match host(&translated.command) {
-        Returned::Refused(why) if why.declines_write() => Err(why),
-        returned => Ok((translated.answer)(returned).unwrap_or_else(|error| error)),
-    }
 }

@@ -3,11 +3,10 @@
 
 use bytes::Bytes;
 
-use super::arguments::{Parsed, SYNTAX, content, count, fixed, is, plain};
+use super::arguments::{Parsed, SYNTAX, content, count, database_number, fixed, is, plain};
 use super::database::Database;
 use super::hashes::edit;
 use super::reply::RespReply;
-use super::session::database_number;
 use super::sets::members;
 use super::several::{after_name, combined, in_part};
 use crate::dynamo::version::{HeldValue, KeyCommand, KeyContent, SlotEdit, ValueType};

@@ -43,10 +43,13 @@ pub(super) enum PlannedReply {
     /// The only result.
     Result,
     /// The array of EXEC. The results fill its gaps.
-    Transaction(Vec<Option<RespReply>>),
+    Transaction(QueuedReplies),
     /// The same after WATCH. The first result takes its place unless it is `OK`.
-    Watched(Vec<Option<RespReply>>),
+    Watched(QueuedReplies),
 }
+
+/// Each with the version at its turn, which a queued HELLO changes.
+pub(super) type QueuedReplies = Vec<(Option<RespReply>, RespVersion)>;
 
 /// A command whose answer has not been encoded.
 struct Unanswered {
@@ -254,9 +257,9 @@ impl CommandPipeline {
         let mut reply = match std::mem::replace(&mut command.reply, PlannedReply::Result) {
             PlannedReply::Known(reply) => reply,
             PlannedReply::Result => result(),
-            PlannedReply::Transaction(replies) => filled(replies, result),
+            PlannedReply::Transaction(replies) => filled(replies, command.version, result),
             PlannedReply::Watched(replies) => match result() {
-                verdict if verdict == RespReply::OK => filled(replies, result),
+                verdict if verdict == RespReply::OK => filled(replies, command.version, result),
                 refusal => refusal,
             },
         };
@@ -270,11 +273,18 @@ impl CommandPipeline {
     }
 }
 
-fn filled(replies: Vec<Option<RespReply>>, mut result: impl FnMut() -> RespReply) -> RespReply {
-    let replies = replies.into_iter();
-    RespReply::Array(
-        replies
-            .map(|known| known.unwrap_or_else(&mut result))
-            .collect(),
-    )
+fn filled(
+    replies: QueuedReplies,
+    last: RespVersion,
+    mut result: impl FnMut() -> RespReply,
+) -> RespReply {
+    let replies = replies.into_iter().map(|(known, version)| {
+        let reply = known.unwrap_or_else(&mut result);
+        if version == last {
+            reply
+        } else {
+            RespReply::Encoded(version.encoded(reply))
+        }
+    });
+    RespReply::Array(replies.collect())
 }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::arguments::{KeyArguments, Parsed, SYNTAX, Translated, count, fixed, integer, plain};
 use super::reply::RespReply;
-use super::sorted_sets::score;
 use crate::dynamo::version::{KeyCommand, RankQuery, RankSpan, Ranked, Returned, Score};
+use crate::script::text::decimal;
 
 /// What the two ends of a range are.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,13 +50,13 @@ impl RangeKind {
     }
 }
 
-/// As in Redis, nothing is 0.
+/// As in Redis, nothing is 0, and a number may follow blanks.
 fn score_bound(text: &[u8]) -> Option<Bound<Score>> {
     let number = |text: &[u8]| {
         if text.is_empty() {
             Some(Score::default())
         } else {
-            score(text)
+            decimal(text.trim_ascii_start()).and_then(Score::new)
         }
     };
     match text {

@@ -7,6 +7,9 @@ use bytes::Bytes;
 use crate::dynamo::version::Score;
 use crate::limits::REDIS_BUFFER_BYTES;
 
+/// The version whose answers are matched. Clients choose their commands by it.
+pub(super) const REDIS_VERSION: &str = "7.0.15";
+
 /// An answer, in the types of RESP3. RESP2 has arrays in the place of sets and maps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RespReply {

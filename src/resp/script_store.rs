@@ -1,63 +1,24 @@
-//! The scripts that a node knows by their hashes. Loaded ones are the fields of one record, so every
-//! node finds them, also after a restart, and the limits of a map bound them.
-
-use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+//! SCRIPT. Loaded scripts are the fields of one record, so every node finds them, also after a restart,
+//! and the limits of a map bound them.
 
 use bytes::Bytes;
 
 use super::arguments::{Parsed, SYNTAX, content, count, fixed, is, plain};
 use super::database::{Database, UNKNOWN, authorize};
 use super::hashes::edit;
-use super::lua;
 use super::reply::RespReply;
 use crate::dynamo::key::Key;
 use crate::dynamo::version::{CommandError, HeldValue, KeyCommand, Returned, SlotEdit, ValueType};
-use crate::limits::SCRIPT_BYTES;
 use crate::script::text::{stored_field, string_of};
 use crate::security::tokens::Grant;
 
 const RECORD: &[u8] = b"redis/scripts";
 
-/// At this size a node forgets the scripts that it has seen. Clients of EVAL then send theirs again.
-const KEPT_BYTES: usize = 2 * 1024 * 1024;
-
-/// The scripts that this node has seen, and their size.
-#[derive(Debug, Default)]
-pub struct KnownScripts(Mutex<(HashMap<Bytes, Bytes>, usize)>);
-
-impl KnownScripts {
-    fn lock(&self) -> MutexGuard<'_, (HashMap<Bytes, Bytes>, usize)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Keeps a script if it compiles, and returns its hash.
-    pub(super) fn remember(&self, source: &[u8]) -> Parsed<Bytes> {
-        if source.len() > SCRIPT_BYTES {
-            let bytes = source.len();
-            return Err(RespReply::error(format!(
-                "ERR the script has {bytes} bytes; the limit is {SCRIPT_BYTES}"
-            )));
-        }
-        let hash = Bytes::from(lua::sha1_hex(source));
-        if !self.lock().0.contains_key(&hash) {
-            lua::check(source)?;
-            let mut known = self.lock();
-            if known.1 > KEPT_BYTES {
-                *known = Default::default();
-            }
-            known.1 += 160 + source.len();
-            known.0.insert(hash.clone(), Bytes::copy_from_slice(source));
-        }
-        Ok(hash)
-    }
-}
-
 impl Database {
     /// The script with this hash.
     pub(super) async fn find_script(&self, hash: &[u8]) -> Parsed<Option<Bytes>> {
         let hash = Bytes::from(hash.to_ascii_lowercase());
-        let known = self.server.scripts.lock().0.get(&hash).cloned();
+        let known = self.server.scripts.source(&hash);
         if known.is_some() || hash.len() != 40 || !hash.is_ascii() {
             return Ok(known);
         }
@@ -117,7 +78,7 @@ pub(super) async fn script(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> 
                 authorize(caller, Grant::Write, RECORD)?;
             }
             db.on_scripts(KeyCommand::Delete).await?;
-            *db.server.scripts.lock() = Default::default();
+            db.server.scripts.forget_all();
             Ok(RespReply::OK)
         }
         [_, _, ..] => Err(fixed("ERR SCRIPT FLUSH only support SYNC|ASYNC option")),

@@ -8,16 +8,16 @@
 
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use tokio::sync::{mpsc, oneshot};
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::arguments::{Parsed, SYNTAX, TIME_UNKNOWN, fixed, integer};
+use super::arguments::{Parsed, SEVERAL_KEYS, SYNTAX, TIME_UNKNOWN, fixed, script_parts};
 use super::database::{Database, UNKNOWN, failure_reply};
 use super::encoder::RespVersion;
-use super::lua;
 use super::reply::RespReply;
+use super::script_host;
 use super::table::RespCommand;
 use crate::actors::requests::request::Read;
 use crate::dynamo::node_id::Incarnation;
@@ -25,32 +25,18 @@ use crate::dynamo::version::{
     Actor, Bounds, CommandError, KeyCommand, LuaCall, RequestId, Returned, ScriptLimit, State,
 };
 use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, SCRIPT_ALLOWANCE, SCRIPT_TIMEOUT};
-use crate::script::{Script, Surroundings, version};
+use crate::script::{CommandSurroundings, Script, version};
 use crate::security::tokens::Grant;
 
 /// How long a script waits for a thread, and for a moment in which its key does not change.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-const SEVERAL_KEYS: RespReply = fixed(
-    "ERR this script declares several keys, and Quorate changes only one key atomically; hash tags have no effect",
-);
+/// The workers of job queues repeat a refused script at once, and would keep a core busy.
+const REFUSAL_TIME: Duration = Duration::from_millis(250);
+
 const CROWDED: RespReply = fixed("TRYAGAIN too many long scripts are running on this node");
 const CONTENDED: RespReply =
     fixed("TRYAGAIN the key changes faster than this long script runs, and nothing was applied");
-
-/// The keys and the arguments of EVAL.
-pub(super) fn parts(args: &[Bytes]) -> Parsed<(&[Bytes], &[Bytes])> {
-    let [_, _, number, rest @ ..] = args else {
-        return Err(SYNTAX);
-    };
-    let number =
-        usize::try_from(integer(number)?).or(Err(fixed("ERR Number of keys can't be negative")))?;
-    let (keys, rest) = (rest.split_at_checked(number)).ok_or(fixed(
-        "ERR Number of keys can't be greater than number of args",
-    ))?;
-    let is_one = keys.iter().all(|key| Some(key) == keys.first());
-    is_one.then_some((keys, rest)).ok_or(SEVERAL_KEYS)
-}
 
 fn declined(results: &[Returned]) -> Option<&CommandError> {
     let Some(Returned::Refused(why)) = results.first() else {
@@ -66,7 +52,7 @@ impl Database {
         command: &RespCommand,
         words: &[Bytes],
     ) -> Parsed<Box<LuaCall>> {
-        let ((keys, args), named) = (parts(words)?, words.get(1).ok_or(SYNTAX)?);
+        let ((keys, args), named) = (script_parts(words)?, words.get(1).ok_or(SYNTAX)?);
         let source = if command.name.starts_with("evalsha") {
             self.find_script(named)
                 .await?
@@ -97,8 +83,11 @@ impl Database {
         command: &RespCommand,
         args: &[Bytes],
     ) -> Parsed<RespReply> {
-        let call = self.script_call(command, args).await?;
-        self.run_apart(*call).await.map(RespReply::Encoded)
+        let call = self.script_call(command, args).await;
+        if matches!(&call, Err(refusal) if *refusal == SEVERAL_KEYS) {
+            sleep(REFUSAL_TIME).await;
+        }
+        self.run_apart(*call?).await.map(RespReply::Encoded)
     }
 
     /// Runs commands on a key, some of which are scripts. If a script fails them all, each runs alone.
@@ -120,9 +109,7 @@ impl Database {
                 for command in commands.chunks(1) {
                     let alone = Box::pin(self.run_scripts(key, command)).await;
                     results.extend(alone.unwrap_or_else(|error| {
-                        let mut encoded = BytesMut::new();
-                        self.version.encode(error, &mut encoded);
-                        vec![Returned::Encoded(encoded.freeze())]
+                        vec![Returned::Encoded(self.version.encoded(error))]
                     }));
                 }
                 Ok(results)
@@ -153,15 +140,18 @@ impl Database {
         Err(CONTENDED)
     }
 
+    async fn turn_for_long_script(&self) -> Parsed<OwnedSemaphorePermit> {
+        let turn = timeout(PATIENCE, self.server.long_scripts.clone().acquire_owned()).await;
+        turn.ok().and_then(Result::ok).ok_or(CROWDED)
+    }
+
     /// Returns the results, and the writes behind the condition that the key is still as it was.
     async fn run_on_copy(
         &self,
         key: &[u8],
         commands: Vec<KeyCommand>,
     ) -> Parsed<(Vec<Returned>, Vec<KeyCommand>)> {
-        let turn = timeout(PATIENCE, self.server.long_scripts.clone().acquire_owned())
-            .await
-            .or(Err(CROWDED))?;
+        let turn = self.turn_for_long_script().await?;
         let key = self
             .key(key, Grant::Write)
             .or_else(|_| self.key(key, Grant::Read))?;
@@ -175,14 +165,12 @@ impl Database {
     /// Runs a script on a thread of its own, and each of its commands as a client's.
     async fn run_apart(&self, call: LuaCall) -> Parsed<Bytes> {
         self.server.counts.ran_script_apart();
-        let turn = timeout(PATIENCE, self.server.long_scripts.clone().acquire_owned())
-            .await
-            .or(Err(CROWDED))?;
+        let turn = self.turn_for_long_script().await?;
         let (sender, mut commands) = mpsc::channel::<(Vec<Bytes>, oneshot::Sender<RespReply>)>(1);
         let (now, until) = (self.node.time().estimate(), Instant::now() + SCRIPT_TIMEOUT);
         let running = spawn_blocking(move || {
             let _turn = turn;
-            lua::run_apart(&call, now, &mut |args| {
+            script_host::run_apart(&call, now, &mut |args| {
                 let (reply, replied) = oneshot::channel();
                 let sent = sender.blocking_send((args, reply)).ok();
                 let replied = sent.and_then(|()| replied.blocking_recv().ok());
@@ -207,10 +195,12 @@ impl Database {
 
 fn rehearse(state: State, now: u64, commands: &[KeyCommand]) -> (Vec<Returned>, Vec<KeyCommand>) {
     let (condition, mut left) = (KeyCommand::IfVersion(version(&state)), SCRIPT_ALLOWANCE.0);
-    let mut around = Surroundings {
-        interpreter: Some(&mut |call, now, host| lua::run_at_length(call, (now, &mut left), host)),
+    let mut around = CommandSurroundings {
+        interpreter: Some(&mut |call, now, host| {
+            script_host::run_at_length(call, (now, &mut left), host)
+        }),
         effects: Some(vec![condition]),
-        ..Surroundings::default()
+        ..CommandSurroundings::default()
     };
     let mut script = Script {
         state,

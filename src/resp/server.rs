@@ -1,5 +1,10 @@
 //! What the connections of a node share, and what CONFIG GET tells of it.
 
+mod clients;
+mod key_counts;
+mod known_scripts;
+mod slowlog;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,14 +13,14 @@ use bytes::Bytes;
 use slog::Logger;
 use tokio::sync::{Semaphore, watch};
 
-use super::arguments::is;
-pub use super::clients::ClientList;
-use super::database::DATABASES;
-pub use super::info::KeyCounts;
+pub use self::clients::ClientList;
+pub(super) use self::key_counts::DatabaseLines;
+pub use self::key_counts::KeyCounts;
+pub use self::known_scripts::KnownScripts;
+pub use self::slowlog::SlowLog;
+use self::slowlog::{ENTRIES, SLOWER_THAN};
+use super::arguments::{DATABASES, is};
 use super::reply::RespReply;
-pub use super::script_store::KnownScripts;
-pub use super::slowlog::SlowLog;
-use super::slowlog::{ENTRIES, SLOWER_THAN};
 use crate::actors::channels::hub::ChannelHub;
 use crate::actors::requests::handle::Readiness;
 use crate::connections::Connections;
@@ -25,9 +30,6 @@ use crate::script::glob;
 use crate::security::entrance::Entrance;
 use crate::security::tokens::Tokens;
 use crate::security::watched::Watched;
-
-/// The version whose answers are matched. Clients choose their commands by it.
-pub(super) const REDIS_VERSION: &str = "7.0.15";
 
 /// A longer pattern of CONFIG GET matches nothing. This bounds the time of matching.
 const PATTERN_BYTES: usize = 64;

@@ -15,12 +15,11 @@ use bytes::Bytes;
 
 use self::login::RespLogin;
 use self::transaction::{ABORTED, Transaction};
-use super::arguments::{Parsed, fixed, integer, is};
+use super::arguments::{Parsed, fixed, is};
 use super::batch::CommandBatch;
 use super::channels::check_channel;
 use super::client::{ClientState, RespClient};
 use super::collection::ReplyCollection;
-use super::database::DATABASES;
 use super::encoder::RespVersion;
 use super::pipeline::{CommandWork, PlannedReply};
 use super::reply::RespReply;
@@ -223,15 +222,4 @@ impl Drop for RespSession {
         self.reset();
         self.server.clients.lock().remove(&self.client.id);
     }
-}
-
-/// The argument of SELECT.
-pub(super) fn database_number(number: &[u8]) -> Parsed<u8> {
-    let number = i32::try_from(integer(number)?).or(Err(fixed(
-        "ERR value is out of range, value must between -2147483648 and 2147483647",
-    )))?;
-    let number = u8::try_from(number)
-        .ok()
-        .filter(|number| *number < DATABASES);
-    number.ok_or(fixed("ERR DB index is out of range"))
 }

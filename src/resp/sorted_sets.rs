@@ -36,10 +36,6 @@ fn scores(content: Option<KeyContent>) -> Parsed<BTreeMap<Bytes, Score>> {
     }
 }
 
-pub(super) fn score(text: &[u8]) -> Option<Score> {
-    decimal(text).and_then(Score::new)
-}
-
 /// `ZADD` and `ZINCRBY`.
 pub(super) fn add(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let is_option = |word: &&Bytes| OPTIONS.iter().any(|option| is(word, option));
@@ -64,7 +60,9 @@ pub(super) fn add(asked: KeyArguments<'_>) -> Parsed<Translated> {
             "ERR INCR option supports a single increment-element pair",
         ));
     }
-    let member = |[text, name]: &[Bytes; 2]| Some((stored_name(name), score(text)?));
+    // Adding 0 turns -0 into 0, as Redis stores it.
+    let member =
+        |[text, name]: &[Bytes; 2]| Some((stored_name(name), Score::new(decimal(text)? + 0.0)?));
     let command = KeyCommand::Score(ScoreChange {
         members: pairs
             .iter()
@@ -185,7 +183,11 @@ pub(super) async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply>
         ))
     })?;
     let (keys, words) = rest.split_at_checked(number).ok_or(SYNTAX)?;
-    let options = Aggregation::parse(words, number, name != "zdiff")?;
+    // As in Redis, a key of the wrong type is reported before a wrong option.
+    let (options, refusal) = match Aggregation::parse(words, number, name != "zdiff") {
+        Ok(options) => (options, None),
+        Err(refusal) => (Aggregation::parse(&[], number, false)?, Some(refusal)),
+    };
     let (mut found, mut all, mut bytes) = (
         std::pin::pin!(read(&db, keys)),
         BTreeMap::<Bytes, Score>::new(),
@@ -217,5 +219,5 @@ pub(super) async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply>
         }
         db.check_answer(bytes, TOO_MUCH)?;
     }
-    Ok(members_reply(ordered(all), options.with_scores))
+    refusal.map_or_else(|| Ok(members_reply(ordered(all), options.with_scores)), Err)
 }

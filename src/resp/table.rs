@@ -3,12 +3,14 @@
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
-use super::arguments::{KeyArguments, Parsed, SYNTAX, Translated, is, shown, wrong_arity};
+use super::arguments::{
+    KeyArguments, Parsed, SYNTAX, Translated, is, script_parts, shown, wrong_arity,
+};
 use super::database::Database;
 use super::reply::RespReply;
 use super::{
-    bits, channels, client, hashes, info, keys, keyspace, moves, ranges, script_store, sets,
-    several, sorted_sets, strings,
+    bits, channels, hashes, info, keys, keyspace, moves, ranges, script_store, sets, several,
+    sorted_sets, strings, watch,
 };
 use crate::security::tokens::Grant::{self, Read, Write};
 
@@ -215,7 +217,7 @@ pub const COMMANDS: &[RespCommand] = &[
         keys: (2, 2, 1),
         ..on_key("memory", -2, Read, keys::memory_usage)
     },
-    on_keys!("watch", -2, Read, (1, -1, 1), client::watch),
+    on_keys!("watch", -2, Read, (1, -1, 1), watch::watch),
     on_keys!("publish", 3, Write, NONE, channels::publish),
     on_keys!("pubsub", -2, Read, NONE, channels::pubsub),
     on_keys!("subscribe", -2, Read, NONE, channels::subscribe),
@@ -294,7 +296,7 @@ impl RespCommand {
     pub fn only_key<'a>(&self, args: &'a [Bytes]) -> Option<&'a Bytes> {
         match self.run_for(args) {
             CommandRun::Key(_) => args.get(usize::try_from(self.keys.0).ok()?),
-            CommandRun::Script => super::scripts::parts(args).ok()?.0.first(),
+            CommandRun::Script => script_parts(args).ok()?.0.first(),
             CommandRun::Keys(_) | CommandRun::Connection => None,
         }
     }

@@ -59,7 +59,7 @@ fn p1_p14_changes_of_redis_clients_count_once_while_nodes_are_killed() {
 
 #[test]
 fn p1_p14_scripts_and_sorted_sets_lose_nothing_while_nodes_are_killed() {
-    let words = "--nodes 3 --nemesis kill --workloads w15,w16 --sessions 12 --settle 1 --seed 54";
+    let words = "--nodes 3 --nemesis kill --workloads w15,w16 --sessions 12 --settle 1 --seed 1483";
     run_until(words, 10, |report, _| count(report, "acked_writes") > 200);
 }
 

@@ -7,10 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-use super::Topic;
-use super::hub::ChannelHub;
+use super::ChannelTopic;
 use super::mailbox::Published;
 use super::topics::Topics;
 use crate::dynamo::node_id::NodeId;
@@ -38,7 +37,7 @@ pub struct FeedCall {
 #[serde(rename_all = "snake_case")]
 pub(super) enum FeedAction {
     /// How many subscribers these topics have now. Such calls are numbered, and number 0 opens the link.
-    Count(u64, Vec<(Topic, usize)>),
+    Count(u64, Vec<(ChannelTopic, usize)>),
     /// Confirms so many messages, and waits for the next ones.
     Poll(usize),
 }
@@ -53,18 +52,40 @@ pub struct FeedReply {
 }
 
 #[derive(Debug)]
-pub(super) struct Feed {
-    link: u64,
+pub(super) struct ChannelFeed {
+    pub(super) link: u64,
     pub(super) topics: Topics<usize>,
     last_count: u64,
     /// The messages after the confirmed ones.
     queue: VecDeque<Arc<Published>>,
     confirmed: usize,
-    arrived: Arc<Notify>,
+    pub(super) arrived: Arc<Notify>,
     called: Instant,
 }
 
-impl Feed {
+impl ChannelFeed {
+    pub(super) fn new(link: u64) -> Self {
+        Self {
+            link,
+            topics: Topics::default(),
+            last_count: 0,
+            queue: VecDeque::new(),
+            confirmed: 0,
+            arrived: Arc::default(),
+            called: Instant::now(),
+        }
+    }
+
+    /// Renews the lease, and returns the messages that a poll has not confirmed.
+    pub(super) fn answer(&mut self, action: &FeedAction) -> Vec<(Bytes, Bytes)> {
+        self.called = Instant::now();
+        match action {
+            FeedAction::Count(number, counts) => self.count(*number, counts),
+            FeedAction::Poll(confirmed) => return self.after(*confirmed),
+        }
+        Vec::new()
+    }
+
     pub(super) fn put(&mut self, message: Arc<Published>) {
         self.queue.push_back(message);
         self.arrived.notify_waiters();
@@ -79,7 +100,7 @@ impl Feed {
         self.called.elapsed() > LEASE_TIME
     }
 
-    fn count(&mut self, number: u64, counts: &[(Topic, usize)]) {
+    fn count(&mut self, number: u64, counts: &[(ChannelTopic, usize)]) {
         if number < self.last_count {
             return;
         }
@@ -105,61 +126,5 @@ impl Feed {
         fitting
             .map(|one| (one.channel.clone(), one.payload.clone()))
             .collect()
-    }
-}
-
-impl ChannelHub {
-    /// Ends all links of other nodes, so that no poll delays this node's stop.
-    pub fn close(&self) {
-        let mut state = self.lock();
-        state.is_closed = true;
-        state
-            .feeds
-            .drain()
-            .for_each(|(_, feed)| feed.arrived.notify_waiters());
-    }
-
-    /// Answers another node. `None` tells it that its link has ended.
-    pub async fn answer(&self, call: &FeedCall) -> Option<FeedReply> {
-        let (reply, arrived) = self.answer_now(call)?;
-        if matches!(call.action, FeedAction::Count(..)) || !reply.messages.is_empty() {
-            return Some(reply);
-        }
-        let _message_or_none = timeout(WAIT_TIME, arrived).await;
-        Some(self.answer_now(call)?.0)
-    }
-
-    fn answer_now(&self, call: &FeedCall) -> Option<(FeedReply, impl Future<Output = ()> + use<>)> {
-        let (mut state, link) = (self.lock(), call.link);
-        let is_open = state
-            .feeds
-            .get(&call.from)
-            .is_some_and(|feed| feed.link == link);
-        if !is_open && !state.is_closed && matches!(call.action, FeedAction::Count(0, _)) {
-            let feed = Feed {
-                link,
-                topics: Topics::default(),
-                last_count: 0,
-                queue: VecDeque::new(),
-                confirmed: 0,
-                arrived: Arc::default(),
-                called: Instant::now(),
-            };
-            state.feeds.insert(call.from.clone(), feed);
-        }
-        let mut reply = FeedReply {
-            published_ago: state.published.map(|at| at.elapsed()),
-            ..FeedReply::default()
-        };
-        let feed = state
-            .feeds
-            .get_mut(&call.from)
-            .filter(|feed| feed.link == link)?;
-        feed.called = Instant::now();
-        match &call.action {
-            FeedAction::Count(number, counts) => feed.count(*number, counts),
-            FeedAction::Poll(confirmed) => reply.messages = feed.after(*confirmed),
-        }
-        Some((reply, feed.arrived.clone().notified_owned()))
     }
 }

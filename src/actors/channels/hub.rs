@@ -8,8 +8,8 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::Topic;
-use super::feed::Feed;
+use super::ChannelTopic;
+use super::feed::{ChannelFeed, FeedAction, FeedCall, FeedReply, WAIT_TIME};
 use super::mailbox::{Dismissal, Mailbox, Published, ReceivedMessage};
 use super::topics::Topics;
 use crate::dynamo::node_id::NodeId;
@@ -50,7 +50,7 @@ pub(super) struct ChannelState {
     /// Counts the changes of subscriptions.
     pub(super) version: u64,
     pub(super) links: HashMap<NodeId, LinkState>,
-    pub(super) feeds: HashMap<NodeId, Feed>,
+    pub(super) feeds: HashMap<NodeId, ChannelFeed>,
     pub(super) published: Option<Instant>,
     pub(super) is_closed: bool,
 }
@@ -59,7 +59,7 @@ pub(super) struct ChannelState {
 #[derive(Debug, Default)]
 pub(super) struct LinkState {
     /// The topics whose counts it has not been sent.
-    pub(super) untold: HashSet<Topic>,
+    pub(super) untold: HashSet<ChannelTopic>,
     /// The version that it has.
     pub(super) told: u64,
     /// Whether it does not answer, so that no subscriber waits for it.
@@ -73,7 +73,7 @@ impl ChannelState {
         all.flat_map(BTreeMap::values)
     }
 
-    fn note(&mut self, topic: &Topic) {
+    fn note(&mut self, topic: &ChannelTopic) {
         self.version += 1;
         for link in self.links.values_mut() {
             link.untold.insert(topic.clone());
@@ -117,12 +117,12 @@ impl ChannelHub {
     pub fn subscribe(
         &self,
         (id, mailbox): (u64, &Arc<Mailbox>),
-        topics: &[Topic],
+        topics: &[ChannelTopic],
     ) -> Result<Vec<usize>, TooManyTopics> {
         self.change(|state| {
             let mut own = mailbox.lock();
             let new = topics.iter().filter(|topic| !own.topics.contains(topic));
-            let bytes: usize = new.clone().map(Topic::bytes).sum();
+            let bytes: usize = new.clone().map(ChannelTopic::bytes).sum();
             let patterns = new.filter(|topic| topic.is_pattern).count();
             let fits = |more, own, all, most| all + more <= most && own + more <= most / 2;
             if !fits(bytes, own.taken.0, state.bytes, self.0.topic_bytes)
@@ -137,7 +137,7 @@ impl ChannelHub {
             }
             let counts = topics.iter().map(|topic| {
                 // A slice would keep its whole command alive.
-                let topic = Topic {
+                let topic = ChannelTopic {
                     name: Bytes::copy_from_slice(&topic.name),
                     ..*topic
                 };
@@ -162,7 +162,11 @@ impl ChannelHub {
     }
 
     /// Removes subscriptions with their waiting messages. Returns how many are left after each.
-    pub fn unsubscribe(&self, (id, mailbox): (u64, &Mailbox), topics: &[Topic]) -> Vec<usize> {
+    pub fn unsubscribe(
+        &self,
+        (id, mailbox): (u64, &Mailbox),
+        topics: &[ChannelTopic],
+    ) -> Vec<usize> {
         self.change(|state| {
             let own = &mut *mailbox.lock();
             let counts = topics.iter().map(|topic| {
@@ -186,7 +190,7 @@ impl ChannelHub {
             let counts = counts.collect();
             own.queue.retain(|(pattern, message)| {
                 let name = pattern.as_ref().unwrap_or(&message.channel).clone();
-                own.topics.contains(&Topic {
+                own.topics.contains(&ChannelTopic {
                     is_pattern: pattern.is_some(),
                     name,
                 })
@@ -273,7 +277,7 @@ impl ChannelHub {
             let own: Vec<_> = own.map(|one| (one.lock().backlog(), one.clone())).collect();
             let backlogs = own.iter().map(|(backlog, _)| *backlog);
             let longest = backlogs
-                .chain(state.feeds.values().map(Feed::backlog))
+                .chain(state.feeds.values().map(ChannelFeed::backlog))
                 .max();
             let is_slow = |backlog: usize| Some(2 * backlog) > longest;
             for (_, mailbox) in own.iter().filter(|(backlog, _)| is_slow(*backlog)) {
@@ -285,7 +289,7 @@ impl ChannelHub {
 
     /// The number of subscribers of each topic, on all nodes.
     #[must_use]
-    pub fn subscriptions(&self) -> BTreeMap<Topic, usize> {
+    pub fn subscriptions(&self) -> BTreeMap<ChannelTopic, usize> {
         let (state, mut all) = (self.lock(), BTreeMap::new());
         let own = state.own.all().map(|(topic, all)| (topic, all.len()));
         let others = state.feeds.values().flat_map(|feed| feed.topics.all());
@@ -311,5 +315,50 @@ impl ChannelHub {
             .values()
             .filter_map(|feed| feed.topics.channels.get(channel));
         state.own.channels.get(channel).map_or(0, BTreeMap::len) + others.sum::<usize>()
+    }
+}
+
+impl ChannelHub {
+    /// Ends all links of other nodes, so that no poll delays this node's stop.
+    pub fn close(&self) {
+        let mut state = self.lock();
+        state.is_closed = true;
+        state
+            .feeds
+            .drain()
+            .for_each(|(_, feed)| feed.arrived.notify_waiters());
+    }
+
+    /// Answers another node. `None` tells it that its link has ended.
+    pub async fn answer(&self, call: &FeedCall) -> Option<FeedReply> {
+        let (reply, arrived) = self.answer_now(call)?;
+        if matches!(call.action, FeedAction::Count(..)) || !reply.messages.is_empty() {
+            return Some(reply);
+        }
+        let _message_or_none = timeout(WAIT_TIME, arrived).await;
+        Some(self.answer_now(call)?.0)
+    }
+
+    fn answer_now(&self, call: &FeedCall) -> Option<(FeedReply, impl Future<Output = ()> + use<>)> {
+        let (mut state, link) = (self.lock(), call.link);
+        let is_open = state
+            .feeds
+            .get(&call.from)
+            .is_some_and(|feed| feed.link == link);
+        if !is_open && !state.is_closed && matches!(call.action, FeedAction::Count(0, _)) {
+            state
+                .feeds
+                .insert(call.from.clone(), ChannelFeed::new(link));
+        }
+        let mut reply = FeedReply {
+            published_ago: state.published.map(|at| at.elapsed()),
+            ..FeedReply::default()
+        };
+        let feed = state
+            .feeds
+            .get_mut(&call.from)
+            .filter(|feed| feed.link == link)?;
+        reply.messages = feed.answer(&call.action);
+        Some((reply, feed.arrived.clone().notified_owned()))
     }
 }

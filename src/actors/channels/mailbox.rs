@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::Topic;
+use super::ChannelTopic;
 use crate::limits::PoolCharge;
 
 /// A message. All who wait for it share it, and its memory.
@@ -36,7 +36,7 @@ pub struct Mailbox(Mutex<MailboxState>);
 
 #[derive(Debug, Default)]
 pub(super) struct MailboxState {
-    pub(super) topics: BTreeSet<Topic>,
+    pub(super) topics: BTreeSet<ChannelTopic>,
     /// The memory of its subscriptions, and how many of them are patterns.
     pub(super) taken: (usize, usize),
     /// Since when its client counts on getting messages.
@@ -53,7 +53,7 @@ impl Mailbox {
 
     /// Its channels, and then its patterns.
     #[must_use]
-    pub fn topics(&self) -> Vec<Topic> {
+    pub fn topics(&self) -> Vec<ChannelTopic> {
         self.lock().topics.iter().cloned().collect()
     }
 

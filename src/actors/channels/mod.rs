@@ -10,7 +10,7 @@ pub mod mailbox;
 pub mod relay;
 mod topics;
 
-pub use topics::Topic;
+pub use topics::ChannelTopic;
 
 #[cfg(test)]
 mod tests;

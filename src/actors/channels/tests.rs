@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{pause, sleep, timeout};
+use tokio::time::{self, sleep, timeout};
 
-use super::Topic;
+use super::ChannelTopic;
 use super::feed::FeedCall;
 use super::hub::{ChannelHub, TooManyTopics};
 use super::mailbox::{Dismissal, Mailbox};
@@ -30,14 +30,14 @@ struct LinkedHubs {
     calls: Rc<Cell<usize>>,
 }
 
-fn topic(name: &str) -> Topic {
+fn topic(name: &str) -> ChannelTopic {
     let (is_pattern, name) = (name.contains('*'), name.to_owned().into());
-    Topic { is_pattern, name }
+    ChannelTopic { is_pattern, name }
 }
 
 impl LinkedHubs {
     async fn start() -> Self {
-        pause();
+        time::pause();
         let hubs = Self {
             here: ChannelHub::new(1 << 20),
             there: ChannelHub::new(1 << 20),

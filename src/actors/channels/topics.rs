@@ -9,7 +9,7 @@ use crate::script::glob;
 
 /// A channel, or a pattern of channels.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Topic {
+pub struct ChannelTopic {
     pub is_pattern: bool,
     pub name: Bytes,
 }
@@ -20,7 +20,7 @@ pub(super) struct Topics<T> {
     pub(super) patterns: HashMap<Bytes, T>,
 }
 
-impl Topic {
+impl ChannelTopic {
     /// About the memory of a subscription.
     pub(super) fn bytes(&self) -> usize {
         320 + self.name.len()
@@ -36,7 +36,7 @@ impl<T> Default for Topics<T> {
 
 impl<T> Topics<T> {
     /// The table of this topic's kind.
-    pub(super) fn like(&mut self, topic: &Topic) -> &mut HashMap<Bytes, T> {
+    pub(super) fn like(&mut self, topic: &ChannelTopic) -> &mut HashMap<Bytes, T> {
         if topic.is_pattern {
             &mut self.patterns
         } else {
@@ -44,10 +44,10 @@ impl<T> Topics<T> {
         }
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = (Topic, &T)> {
+    pub(super) fn all(&self) -> impl Iterator<Item = (ChannelTopic, &T)> {
         let tables = [(false, &self.channels), (true, &self.patterns)].into_iter();
         tables.flat_map(|(is_pattern, table)| {
-            let topic = move |name: &Bytes| Topic {
+            let topic = move |name: &Bytes| ChannelTopic {
                 is_pattern,
                 name: name.clone(),
             };

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString, Table, Value};
 
-use super::machine::{add, raised};
+use super::functions::{add, raised};
 use super::meter::ScriptMeter;
 use super::values::{MAX_DEPTH, number};
 use crate::script::text::general;

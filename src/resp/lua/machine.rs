@@ -11,19 +11,17 @@ use mlua::{
     VmState,
 };
 
+use super::functions::{CHUNK, add, line, raised};
 use super::meter::ScriptMeter;
 use super::values::{ReplyEncoder, arguments, to_lua};
 use super::{NO_MEMORY, Ran, bit, json, patterns, sha1_hex};
 use crate::dynamo::version::{LuaCall, ScriptLimit};
 use crate::resp::arguments::Parsed;
 use crate::resp::encoder::RespVersion;
-use crate::resp::reply::RespReply;
+use crate::resp::reply::{REDIS_VERSION, RespReply};
 
 /// The time is checked after so many instructions.
 const STEPS: u32 = 32;
-
-/// The name of every script in Lua's messages, as in Redis.
-const CHUNK: &str = "@user_script";
 
 /// Compiled scripts are dropped when their sources have this size.
 const COMPILED_BYTES: usize = 128 * 1024;
@@ -35,14 +33,14 @@ const ELEMENT_BYTES: usize = 16;
 const ERROR_BYTES: usize = 4096;
 
 /// Runs a command of a script.
-pub(super) type CommandSender<'a> = dyn FnMut(Vec<Bytes>) -> Ran<RespReply> + 'a;
+pub(in crate::resp) type CommandSender<'a> = dyn FnMut(Vec<Bytes>) -> Ran<RespReply> + 'a;
 
 /// The error of a command, which `redis.call` raises.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct CommandFailed(String);
 
-pub(super) struct LuaMachine {
+pub(in crate::resp) struct LuaMachine {
     meter: Rc<ScriptMeter>,
     redis: Table,
     globals: Table,
@@ -53,7 +51,7 @@ pub(super) struct LuaMachine {
 }
 
 impl LuaMachine {
-    pub(super) fn new() -> Ran<Self> {
+    pub(in crate::resp) fn new() -> Ran<Self> {
         Self::build().or(Err(NO_MEMORY))
     }
 
@@ -91,7 +89,7 @@ impl LuaMachine {
     }
 
     /// The function of a script, or the reply that says why it has none.
-    pub(super) fn compile(&mut self, source: &[u8]) -> Ran<Parsed<Function>> {
+    pub(in crate::resp) fn compile(&mut self, source: &[u8]) -> Ran<Parsed<Function>> {
         match self.try_compile(source) {
             Ok(function) => Ok(Ok(function)),
             Err(Error::SyntaxError { message, .. }) => Ok(Err(RespReply::error(format!(
@@ -127,7 +125,7 @@ impl LuaMachine {
     }
 
     /// Runs a script with this memory, subtracts what it has computed from the time, and encodes its reply.
-    pub(super) fn run(
+    pub(in crate::resp) fn run(
         &mut self,
         call: &LuaCall,
         (time, memory): (&mut Duration, usize),
@@ -225,26 +223,6 @@ impl LuaMachine {
     }
 }
 
-/// The line of the script that is running.
-fn line(lua: &Lua) -> Option<usize> {
-    let of_level = |level| {
-        lua.inspect_stack(level, |frame| {
-            frame
-                .current_line()
-                .filter(|_| frame.source().source.as_deref() == Some(CHUNK))
-        })
-    };
-    (0..16).map_while(of_level).flatten().next()
-}
-
-/// An error of a library function, with its place as Lua's own functions give it.
-pub(super) fn raised(lua: &Lua, text: impl std::fmt::Display) -> Error {
-    Error::runtime(match line(lua) {
-        Some(line) => format!("user_script:{line}: {text}"),
-        None => text.to_string(),
-    })
-}
-
 /// Turns an error that a script has caught into a value of Lua, unless it must not be caught.
 fn caught(lua: &Lua, meter: &ScriptMeter, why: Value) -> mlua::Result<Value> {
     meter.check()?;
@@ -284,19 +262,6 @@ fn located(lua: &Lua, meter: &ScriptMeter, why: Value) -> mlua::Result<Table> {
     });
     let located = lua.create_sequence_from([text.as_deref().unwrap_or("ERR unknown error")])?;
     located.raw_push(line(lua)).map(|()| located)
-}
-
-/// Adds a function that needs the meter to a table.
-pub(super) fn add<A: mlua::FromLuaMulti, R: mlua::IntoLuaMulti>(
-    (lua, meter): (&Lua, &Rc<ScriptMeter>),
-    (table, name): (&Table, &str),
-    function: impl Fn(&Lua, &ScriptMeter, A) -> mlua::Result<R> + 'static,
-) -> mlua::Result<()> {
-    let meter = meter.clone();
-    table.raw_set(
-        name,
-        lua.create_function(move |lua, args| function(lua, &meter, args))?,
-    )
 }
 
 /// The functions that `library.lua` needs.
@@ -345,7 +310,7 @@ fn redis_library(lua: &Lua, meter: &Rc<ScriptMeter>) -> mlua::Result<Table> {
         meter.is_resp3.set(version > 2.0);
         Ok(())
     })?;
-    redis.raw_set("REDIS_VERSION", crate::resp::server::REDIS_VERSION)?;
+    redis.raw_set("REDIS_VERSION", REDIS_VERSION)?;
     redis.raw_set("REDIS_VERSION_NUM", 0x07_00_0f)?;
     Ok(redis)
 }

@@ -14,7 +14,7 @@ const MAX_DEPTH: usize = 200;
 const STEPS: usize = 4096;
 
 /// Why a search ends early.
-enum SearchEnd {
+enum MatchEnd {
     Malformed,
     Stopped(mlua::Error),
 }
@@ -63,13 +63,13 @@ pub(super) fn rehearse(
     };
     match search.all(&pattern, start.min(text.len()), &how.as_bytes()) {
         Ok(count) => Ok(count),
-        Err(SearchEnd::Malformed) => Ok(text.len()),
-        Err(SearchEnd::Stopped(error)) => Err(error),
+        Err(MatchEnd::Malformed) => Ok(text.len()),
+        Err(MatchEnd::Stopped(error)) => Err(error),
     }
 }
 
 impl PatternSearch<'_> {
-    fn all(&mut self, whole: &[u8], mut at: usize, how: &[u8]) -> Result<usize, SearchEnd> {
+    fn all(&mut self, whole: &[u8], mut at: usize, how: &[u8]) -> Result<usize, MatchEnd> {
         // To Lua, a pattern ends at a zero byte, and one without special bytes before that is plain for `find`.
         let pattern = whole.split(|byte| *byte == 0).next().unwrap_or_default();
         let (is_plain, mut count) = (how == b"plain", 0);
@@ -95,11 +95,11 @@ impl PatternSearch<'_> {
         Ok(count)
     }
 
-    fn spend(&mut self, steps: usize) -> Result<(), SearchEnd> {
+    fn spend(&mut self, steps: usize) -> Result<(), MatchEnd> {
         self.steps += steps;
         if self.steps >= STEPS {
             self.steps = 0;
-            self.meter.check().map_err(SearchEnd::Stopped)?;
+            self.meter.check().map_err(MatchEnd::Stopped)?;
         }
         Ok(())
     }
@@ -110,9 +110,9 @@ impl PatternSearch<'_> {
         mut at: usize,
         mut pattern: &[u8],
         depth: usize,
-    ) -> Result<Option<usize>, SearchEnd> {
+    ) -> Result<Option<usize>, MatchEnd> {
         if depth > MAX_DEPTH {
-            return Err(SearchEnd::Stopped(self.meter.exceed(ScriptLimit::Depth)));
+            return Err(MatchEnd::Stopped(self.meter.exceed(ScriptLimit::Depth)));
         }
         loop {
             self.spend(1)?;
@@ -124,7 +124,7 @@ impl PatternSearch<'_> {
                 [b'%', b'b', opening, closing, later @ ..] => {
                     (self.balanced(rest, (*opening, *closing))?, later)
                 }
-                [b'%', b'b', ..] => return Err(SearchEnd::Malformed),
+                [b'%', b'b', ..] => return Err(MatchEnd::Malformed),
                 [b'%', b'f', later @ ..] => {
                     let (set, later) = self.class(later)?;
                     let byte = |at: Option<usize>| {
@@ -141,7 +141,7 @@ impl PatternSearch<'_> {
                         .checked_sub(b'1')
                         .and_then(|number| self.captures.get(usize::from(number)));
                     let Some(&(from, Some(to))) = capture else {
-                        return Err(SearchEnd::Malformed);
+                        return Err(MatchEnd::Malformed);
                     };
                     let captured = self.text.get(from..to);
                     self.spend(captured.map_or(0, <[u8]>::len))?;
@@ -174,7 +174,7 @@ impl PatternSearch<'_> {
         at: usize,
         pattern: &[u8],
         depth: usize,
-    ) -> Result<Option<usize>, SearchEnd> {
+    ) -> Result<Option<usize>, MatchEnd> {
         let before = self.captures.clone();
         let later = match pattern {
             // A position equals no text.
@@ -188,7 +188,7 @@ impl PatternSearch<'_> {
             }
             [_, later @ ..] => {
                 let open = self.captures.iter_mut().rfind(|(_, end)| end.is_none());
-                open.ok_or(SearchEnd::Malformed)?.1 = Some(at);
+                open.ok_or(MatchEnd::Malformed)?.1 = Some(at);
                 later
             }
             [] => pattern,
@@ -206,7 +206,7 @@ impl PatternSearch<'_> {
         (class, kind): (&[u8], u8),
         later: &[u8],
         depth: usize,
-    ) -> Result<Option<usize>, SearchEnd> {
+    ) -> Result<Option<usize>, MatchEnd> {
         let mut taken = 0;
         loop {
             self.spend(class.len())?;
@@ -241,7 +241,7 @@ impl PatternSearch<'_> {
         &mut self,
         text: &[u8],
         (opening, closing): (u8, u8),
-    ) -> Result<Option<usize>, SearchEnd> {
+    ) -> Result<Option<usize>, MatchEnd> {
         let mut open = usize::from(text.first() == Some(&opening));
         for (at, byte) in text.iter().enumerate().skip(1).take(open * text.len()) {
             self.spend(1)?;
@@ -258,17 +258,17 @@ impl PatternSearch<'_> {
     }
 
     /// Splits off the class of one byte.
-    fn class<'p>(&mut self, pattern: &'p [u8]) -> Result<(&'p [u8], &'p [u8]), SearchEnd> {
+    fn class<'p>(&mut self, pattern: &'p [u8]) -> Result<(&'p [u8], &'p [u8]), MatchEnd> {
         let mut length = 1 + usize::from(pattern.starts_with(b"%") || pattern.starts_with(b"[^"));
         while pattern.starts_with(b"[") {
-            length += 1 + usize::from(*pattern.get(length).ok_or(SearchEnd::Malformed)? == b'%');
+            length += 1 + usize::from(*pattern.get(length).ok_or(MatchEnd::Malformed)? == b'%');
             if pattern.get(length) == Some(&b']') {
                 length += 1;
                 break;
             }
         }
         self.spend(length)?;
-        pattern.split_at_checked(length).ok_or(SearchEnd::Malformed)
+        pattern.split_at_checked(length).ok_or(MatchEnd::Malformed)
     }
 }
 

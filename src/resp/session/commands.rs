@@ -2,16 +2,17 @@
 
 use bytes::Bytes;
 
+use super::RespSession;
 use super::transaction::{QueuedCommands, Transaction};
-use super::{RespSession, database_number};
 use crate::actors::requests::handle::Readiness;
 use crate::clock::stamp;
-use crate::resp::arguments::{NO_MEMORY, Parsed, fixed, integer, is, shown, wrong_arity};
+use crate::resp::arguments::{
+    NO_MEMORY, Parsed, database_number, fixed, integer, is, shown, wrong_arity,
+};
 use crate::resp::database::KEY_BYTES;
 use crate::resp::describe;
 use crate::resp::encoder::RespVersion;
-use crate::resp::reply::RespReply;
-use crate::resp::server::REDIS_VERSION;
+use crate::resp::reply::{REDIS_VERSION, RespReply};
 use crate::resp::table::RespCommand;
 
 /// Each subcommand with its command, and the least and the most arguments after its name.

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{RespSession, database_number};
+use super::RespSession;
 use crate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES};
-use crate::resp::arguments::{Parsed, fixed};
+use crate::resp::arguments::{Parsed, database_number, fixed};
 use crate::resp::batch::CommandBatch;
 use crate::resp::client::{ONE_KEY, WatchedKey};
 use crate::resp::database::{authorize, prefix_of};
@@ -173,10 +173,10 @@ impl RespSession {
                     self.answer(command, &args)
                 };
                 answered += encoded_bytes(&reply);
-                replies.push(Some(reply));
+                replies.push((Some(reply), self.version));
                 continue;
             }
-            replies.push(None);
+            replies.push((None, self.version));
             keys.push(command.only_key(&args).cloned());
             let batch = self.batch(command, args);
             match batches.last_mut() {

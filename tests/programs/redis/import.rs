@@ -50,6 +50,9 @@ fn contents(address: &str) -> Vec<String> {
                     .into_iter()
                     .map(|member| member.content)
                     .collect(),
+                "+zset" => {
+                    vec![(connection.ask(&[b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"])).bytes()]
+                }
                 _ => vec![ask("GET").bytes()],
             };
             value.sort();
@@ -92,15 +95,20 @@ fn an_import_copies_any_bytes_with_their_lifetimes_and_can_be_run_again() {
         source.ask(&[b"SET", text, text]);
         source.ask(&[b"HSET", &b"hash\xfe"[..], text, text]);
         source.ask(&[b"SADD", &b"set"[..], text]);
+        source.ask(&[b"ZADD", &b"board"[..], b"0.1", text]);
     }
-    source.ask(&[&b"SET"[..], &[b'k'; 1015], &vec![1; 1 << 20]]);
+    source.ask(&[&b"SET"[..], &[b'k'; 1024], &vec![1; 1 << 20]]);
     for n in 0..600 {
-        run(&mut source, &format!("HSET wide f{n} {n}|SADD many m{n}"));
+        run(
+            &mut source,
+            &format!("HSET wide f{n} {n}|SADD many m{n}|ZADD ranks {n}e-3 m{n}"),
+        );
     }
     (0..250).for_each(|n| run(&mut source, &format!("SET k{n} v")));
     run(
         &mut source,
-        "SELECT 15|SET s 1 EX 900|HSET h a 1 b 2|EXPIRE h 900|SADD m a b|EXPIRE m 900|SADD n a|SET t x",
+        "SELECT 15|SET s 1 EX 900|HSET h a 1 b 2|EXPIRE h 900|SADD m a b|EXPIRE m 900|SADD n a|SET t x|\
+         ZADD z inf a -inf b|EXPIRE z 900",
     );
     let from = ["--from", &format!("redis://{}", redis.address)];
     let copy = |report: &str| {
@@ -108,8 +116,8 @@ fn an_import_copies_any_bytes_with_their_lifetimes_and_can_be_run_again() {
         assert!(code == 0 && said.contains(report), "{said}");
         assert_equal(&redis.address, &nodes[1]);
     };
-    copy("269 created, 0 unchanged");
-    copy("0 created, 269 unchanged");
+    copy("272 created, 0 unchanged");
+    copy("0 created, 272 unchanged");
     run(
         &mut RedisConnection::to(&nodes[2]),
         "SELECT 15|INCR s|HINCRBY h a 5",
@@ -118,7 +126,7 @@ fn an_import_copies_any_bytes_with_their_lifetimes_and_can_be_run_again() {
         &mut source,
         "PERSIST s|HDEL h b|PERSIST h|SREM m a|EXPIRE n 900|DEL t|HSET t a b",
     );
-    copy("264 unchanged, 0 merged, 5 replaced");
+    copy("267 unchanged, 0 merged, 5 replaced");
 }
 
 #[test]
@@ -129,7 +137,7 @@ fn an_import_counts_what_it_leaves_out() {
     );
     let mut source = RedisConnection::to(&redis.address);
     let (half, members) = ("x".repeat(600_000), (0..100_001).map(|n| n.to_string()));
-    let (key, members) = ("k".repeat(1016), members.collect::<Vec<_>>().join(" "));
+    let (key, members) = ("k".repeat(1025), members.collect::<Vec<_>>().join(" "));
     let heavy = half.repeat(7);
     run(
         &mut source,
@@ -146,11 +154,10 @@ fn an_import_counts_what_it_leaves_out() {
     );
     assert_eq!(code, 0, "{said}");
     for line in [
-        "3 created",
+        "4 created",
         "2 skipped: of type list",
-        "1 skipped: of type zset, such as \"z\" in database 0",
-        "1 skipped: of type stream",
-        "1 skipped: keys over 1015 bytes",
+        "1 skipped: of type stream, such as \"x\" in database 0",
+        "1 skipped: keys over 1024 bytes",
         "1 skipped: strings over 1 MiB",
         "1 skipped: hashes over 8 MiB",
         "1 skipped: sets over 8 MiB or 100000 members, such as \"wide\"",

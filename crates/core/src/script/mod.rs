@@ -15,7 +15,7 @@ pub mod text;
 pub use content::{content, string};
 pub use reads::{read, version, wanted};
 pub use scores::{RankingCache, ranked, ranking_of};
-pub use sequence::{CommandHost, Interpreter, Shortage, Surroundings};
+pub use sequence::{CommandHost, CommandSurroundings, Interpreter, Shortage};
 
 use bytes::Bytes;
 

@@ -23,7 +23,7 @@ pub type Interpreter<'a> = dyn FnMut(&LuaCall, u64, &mut CommandHost<'_>) -> Out
 
 /// What commands use beside their record, and what they leave beside their results.
 #[derive(Default)]
-pub struct Surroundings<'a> {
+pub struct CommandSurroundings<'a> {
     /// Without one, a script has no time to run.
     pub interpreter: Option<&'a mut Interpreter<'a>>,
     /// The order of the whole sorted set, if the record is an excerpt.
@@ -47,7 +47,7 @@ pub struct Shortage {
 
 struct Sequence<'a, 'b, 's> {
     script: &'s mut Script<'a>,
-    around: &'s mut Surroundings<'b>,
+    around: &'s mut CommandSurroundings<'b>,
     bounds: Bounds,
     aside: EntriesAside,
     /// The order of a whole record, once a command has needed it.
@@ -60,7 +60,7 @@ struct Sequence<'a, 'b, 's> {
 impl Script<'_> {
     /// Runs commands that need nothing but a whole record.
     pub fn run(&mut self, commands: &[KeyCommand]) -> Vec<Returned> {
-        self.run_in(commands, &mut Surroundings::default())
+        self.run_in(commands, &mut CommandSurroundings::default())
     }
 
     /// Runs the commands in order, all at the same time. One that is refused changes nothing and stops
@@ -68,7 +68,7 @@ impl Script<'_> {
     pub fn run_in(
         &mut self,
         commands: &[KeyCommand],
-        around: &mut Surroundings<'_>,
+        around: &mut CommandSurroundings<'_>,
     ) -> Vec<Returned> {
         let may_decline = |one: &_| matches!(one, KeyCommand::Lua(_) | KeyCommand::IfVersion(_));
         let before =

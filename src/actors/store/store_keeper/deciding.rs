@@ -12,7 +12,7 @@ use crate::dynamo::version::{
     Reason, Refused, Returned, State, ValueChange, WriteKind, WriteOp, known,
 };
 use crate::limits::{EARLIER_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX};
-use crate::script::{Script, Shortage, Surroundings};
+use crate::script::{CommandSurroundings, Script, Shortage};
 use crate::wire::state::encode_state;
 
 /// What a write has made of a record, or of an excerpt.
@@ -199,10 +199,10 @@ impl GroupCommit<'_> {
             request: write.request,
         };
         let (run, mut left) = (self.store.scripts.run, self.store.scripts.allowed(self.now));
-        let mut around = Surroundings {
+        let mut around = CommandSurroundings {
             interpreter: Some(&mut |call, now, host| run(call, (now, &mut left), host)),
             ranking: ranking.map(|ranking| &mut *ranking),
-            ..Surroundings::default()
+            ..CommandSurroundings::default()
         };
         let (returned, shortage) = (script.run_in(commands, &mut around), around.shortage);
         self.store.scripts.note(left);

@@ -165,6 +165,10 @@ impl Sequence<'_> {
                 *pair = Pair::open(self.redis, &self.nodes[self.turn]);
             }
             "scan" | "hscan" | "sscan" | "zscan" => return self.compare_scans(args, redis, node),
+            // Redis counts a key that was set with a past date until it looks at the key.
+            "dbsize" if redis.integer() > node.integer() && self.has_set_past_date() => {
+                return Ok(());
+            }
             "zrandmember" => {
                 let all = pair.redis.ask(&[b"ZRANGE", &args[1][..], b"0", b"-1"]);
                 return check(has_same_shape(redis, node) && is_choice(args, node, &all));
@@ -184,6 +188,11 @@ impl Sequence<'_> {
             _ => {}
         }
         check(is_alike(args, redis, node, self.began.elapsed()))
+    }
+
+    fn has_set_past_date(&self) -> bool {
+        let mut sent = self.sent.iter().map(|line| line.to_lowercase());
+        sent.any(|line| line.contains(r#"xat" "1""#))
     }
 
     /// Each server has cursors of its own, so only whole iterations are compared.

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use super::arguments::{Parsed, SYNTAX, count, fixed, is, shown};
-use super::client::RespClient;
-use super::encoder::RespVersion;
-use super::reply::RespReply;
-use super::server::RespServer;
+use super::RespServer;
 use crate::clock::monotonic;
+use crate::resp::arguments::{Parsed, SYNTAX, count, fixed, is, shown};
+use crate::resp::client::RespClient;
+use crate::resp::encoder::RespVersion;
+use crate::resp::reply::RespReply;
 use crate::script::text::whole_number;
 use crate::security::tokens::{Caller, Grant};
 
@@ -20,7 +20,7 @@ use crate::security::tokens::{Caller, Grant};
 pub struct ClientList(Mutex<BTreeMap<u64, Arc<RespClient>>>);
 
 impl ClientList {
-    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<RespClient>>> {
+    pub(in crate::resp) fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<RespClient>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -56,7 +56,7 @@ fn is_of_type(client: &RespClient, word: &[u8]) -> Parsed<bool> {
 
 impl RespServer {
     /// A connection as CLIENT LIST shows it. Figures that have no meaning here are 0, since parsers expect them.
-    pub(super) fn describe(&self, client: &RespClient) -> String {
+    pub(in crate::resp) fn describe(&self, client: &RespClient) -> String {
         let (channels, patterns) = client.mailbox.counts();
         let (state, now) = (client.state(), monotonic());
         let (command, at) = state.latest.unwrap_or(("NULL", client.opened));
@@ -81,7 +81,7 @@ impl RespServer {
         )
     }
 
-    pub(super) fn list_clients(
+    pub(in crate::resp) fn list_clients(
         &self,
         caller: Option<&Caller>,
         args: &[Bytes],
@@ -108,7 +108,7 @@ impl RespServer {
         Ok(RespReply::Text(text))
     }
 
-    pub(super) fn kill_clients(
+    pub(in crate::resp) fn kill_clients(
         &self,
         (caller, own): (Option<&Caller>, u64),
         args: &[Bytes],

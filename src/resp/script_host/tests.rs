@@ -1,6 +1,7 @@
 //! The limits of scripts, and what they cannot reach. `tests/programs/redis` compares their replies with Redis.
 
 use super::*;
+use crate::dynamo::version::ScriptLimit;
 
 fn call(source: &str, args: &[&[u8]]) -> LuaCall {
     LuaCall {

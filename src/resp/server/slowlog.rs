@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::arguments::{Parsed, count, fixed, is};
 use super::clients::{address, oversees};
-use super::database::Database;
-use super::reply::RespReply;
 use crate::clock::stamp;
+use crate::resp::arguments::{Parsed, count, fixed, is};
+use crate::resp::client::RespClient;
+use crate::resp::reply::RespReply;
 use crate::script::text::whole_number;
 use crate::security::tokens::{Caller, Grant};
 
@@ -52,28 +52,28 @@ impl SlowLog {
     }
 
     /// Keeps a command if it was slow.
-    pub(super) fn note(&self, args: &[Bytes], took: Duration, db: &Database) {
+    pub(in crate::resp) fn note(&self, args: &[Bytes], took: Duration, client: &RespClient) {
         if took < SLOWER_THAN {
             return;
         }
-        let name = db.client.state().name.clone().unwrap_or_default();
+        let name = client.state().name.clone().unwrap_or_default();
+        let user = client.state().user.clone();
         let (entries, id) = &mut *self.lock();
         let shown = RespReply::Array(vec![
             RespReply::Integer(*id),
             RespReply::Integer((stamp().0 / 1000).cast_signed()),
             RespReply::Integer(took.as_micros().try_into().unwrap_or(i64::MAX)),
             shortened(args),
-            RespReply::Bulk(address(db.client.address).into()),
+            RespReply::Bulk(address(client.address).into()),
             RespReply::Bulk(name),
         ]);
         *id += 1;
-        let user = db.caller.as_ref().map(|caller| caller.name.clone());
         entries.truncate(ENTRIES - 1);
         entries.push_front(SlowEntry { user, shown });
     }
 
     /// SLOWLOG, whose subcommand has been checked.
-    pub(super) fn answer(
+    pub(in crate::resp) fn answer(
         &self,
         caller: Option<&Caller>,
         asked: &[u8],
