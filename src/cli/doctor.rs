@@ -1,7 +1,8 @@
 //! `quorate doctor`: checks the machine and the network of a node, and says what to change. The
-//! node may be running or stopped.
+//! node may be running or stopped. With `--from` it checks a Redis before a move instead.
 
 mod node_user;
+mod redis_move;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -15,8 +16,11 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::endpoints::{AuthorityArgs, TimeoutArgs};
 use super::failure::CliError;
 use super::health::connectable;
+use super::import::redis_source::survey;
+use super::import::redis_url::RedisUrl;
 use crate::client::connection::{Broken, Connection, write_request};
 use crate::client::response::header;
 use crate::client::{Client, HTTPS, Request};
@@ -43,6 +47,13 @@ const CLOCK_SECONDS: u64 = 2;
 /// The arguments of `doctor`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
+    /// Check instead what the programs of this Redis would miss in Quorate; a URL as for import
+    #[arg(long, value_name = "URL")]
+    from: Option<String>,
+    #[command(flatten)]
+    authority: AuthorityArgs,
+    #[command(flatten)]
+    timeout: TimeoutArgs,
     #[command(flatten)]
     node: Settings,
     #[command(flatten)]
@@ -54,9 +65,34 @@ type Finding = Result<String, String>;
 
 /// Runs all checks. Fails if any of them finds a problem.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let config = Config::load(args.node.clone())?;
+    let (notices, findings) = match &args.from {
+        Some(url) => check_redis(url, &args).await?,
+        None => check_node(args.node).await?,
+    };
+    print(&notices, &findings, args.output, streams)?;
+    match findings.iter().filter(|finding| finding.is_err()).count() {
+        0 => Ok(()),
+        wrong => Err(CliError::Problems(wrong)),
+    }
+}
+
+async fn check_redis(url: &str, args: &Args) -> Result<(Vec<String>, Vec<Finding>), CliError> {
+    let url = RedisUrl::given(url).map_err(CliError::Usage)?;
+    let tls = url
+        .is_encrypted
+        .then(|| args.authority.trusted())
+        .transpose()?;
+    let found = survey(&url, tls.as_ref(), args.timeout.timeout).await;
+    let address = url.address;
+    Ok(redis_move::judge(
+        &found.map_err(|source| CliError::Redis { address, source })?,
+    ))
+}
+
+async fn check_node(node: Settings) -> Result<(Vec<String>, Vec<Finding>), CliError> {
+    let config = Config::load(node.clone())?;
     let mut findings: Vec<Finding> = vec![Ok("the configuration is valid".to_owned())];
-    findings.extend(node_user::can_read(args.node, &config.data_dir));
+    findings.extend(node_user::can_read(node, &config.data_dir));
     match running_node(&config).await {
         Some(finding) => {
             findings.push(finding);
@@ -87,14 +123,10 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     if let Some(consul) = &config.consul {
         findings.push(reachable("the Consul agent", &consul.address).await);
     }
-    print(&config.notices, &findings, args.output, streams)?;
-    match findings.iter().filter(|finding| finding.is_err()).count() {
-        0 => Ok(()),
-        wrong => Err(CliError::Problems(wrong)),
-    }
+    Ok((config.notices, findings))
 }
 
-/// Prints the findings. `notices` are the node's start-up warnings, and do not count as problems.
+/// Prints the findings. `notices`, such as the node's start-up warnings, do not count as problems.
 fn print(
     notices: &[String],
     findings: &[Finding],

@@ -35,7 +35,7 @@ pub(super) struct EndpointArgs {
     #[arg(long, env = "QUORATE_CLIENT_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
     #[command(flatten)]
-    authority: AuthorityArgs,
+    pub(super) authority: AuthorityArgs,
     #[command(flatten)]
     pub(super) timeout: TimeoutArgs,
 }
@@ -54,14 +54,14 @@ impl EndpointArgs {
         let token = self.token_file.as_deref();
         self.authority.credentials(&self.endpoints, token)
     }
-
-    /// Loads the trusted authorities.
-    pub(super) fn trusted(&self) -> Result<Arc<ClientConfig>, CliError> {
-        trusting("--ca-file", self.authority.ca_file.as_deref()).map_err(CliError::Trust)
-    }
 }
 
 impl AuthorityArgs {
+    /// Loads the trusted authorities.
+    pub(super) fn trusted(&self) -> Result<Arc<ClientConfig>, CliError> {
+        trusting("--ca-file", self.ca_file.as_deref()).map_err(CliError::Trust)
+    }
+
     /// Loads the token, and the trusted authorities if an endpoint uses HTTPS.
     pub(super) fn credentials(
         &self,
@@ -82,10 +82,10 @@ impl AuthorityArgs {
             }
         };
         let needs_tls = endpoints.iter().any(|endpoint| endpoint.starts_with(HTTPS));
-        let tls = needs_tls.then(|| trusting("--ca-file", self.ca_file.as_deref()));
+        let tls = needs_tls.then(|| self.trusted());
         Ok(Credentials {
             authorization,
-            tls: tls.transpose().map_err(CliError::Trust)?,
+            tls: tls.transpose()?,
         })
     }
 }

@@ -9,8 +9,8 @@ mod json;
 mod oddities;
 mod redis_health;
 mod redis_key;
-mod redis_source;
-mod redis_url;
+pub(super) mod redis_source;
+pub(super) mod redis_url;
 mod repeats;
 mod sheet;
 mod stores;
@@ -56,7 +56,7 @@ const RETRY_TIME: Duration = Duration::from_secs(10);
 const PREVIEW_RECORDS: usize = 3;
 const PREVIEW_CHARS: usize = 300;
 
-const FROM_HELP: &str = "Copy the strings, hashes and sets of a running Redis instead: \
+const FROM_HELP: &str = "Copy the keys of a running Redis instead: \
     redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS. The password may be in \
     REDISCLI_AUTH";
 

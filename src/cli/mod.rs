@@ -119,7 +119,7 @@ enum Verb {
     Export(export::Args),
     /// Import an export, CSV, JSON, the keys of Consul or etcd, or a running Redis server
     Import(import::Args),
-    /// Check this machine and its network for a node, and suggest fixes
+    /// Check this machine and its network for a node, or a Redis server before a move
     Doctor(doctor::Args),
     /// Exit with 0 if a node is ready to serve
     Health(health::Args),

@@ -34,6 +34,7 @@ mod sets;
 mod several;
 mod sorted_sets;
 mod strings;
+pub mod subcommands;
 pub mod table;
 mod transaction_meter;
 mod unsupported;

@@ -24,6 +24,7 @@ use super::encoder::RespVersion;
 use super::pipeline::{CommandWork, PlannedReply};
 use super::reply::RespReply;
 use super::server::RespServer;
+use super::subcommands::check_subcommand;
 use super::table::{CommandRun, RespCommand, find};
 use crate::clock::monotonic;
 use crate::security::tokens::Grant;
@@ -146,8 +147,8 @@ impl RespSession {
 
     /// The checks before a command runs or is queued, in the order of Redis.
     fn admit(&self, args: &[Bytes]) -> Parsed<&'static RespCommand> {
-        let command = find(args)
-            .and_then(|command| commands::check_subcommand(command, args).map(|()| command));
+        let command =
+            find(args).and_then(|command| check_subcommand(command, args).map(|()| command));
         let command = command.inspect_err(|_| self.server.note_unsupported(args))?;
         if !self.is_authenticated() && !BEFORE_AUTH.contains(&command.name) {
             return Err(fixed("NOAUTH Authentication required."));

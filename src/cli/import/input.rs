@@ -1,10 +1,8 @@
 //! The input of an import, a file or a Redis, cut into the lines of one request each.
 
 use std::collections::{BTreeMap, HashMap};
-use std::env;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
@@ -133,10 +131,11 @@ impl ImportInput {
         at: &EndpointArgs,
         cutting: Cutting,
     ) -> Result<Self, CliError> {
-        let mut url = RedisUrl::parse(url).map_err(CliError::Usage)?;
-        let variable = env::var_os("REDISCLI_AUTH").filter(|password| !password.is_empty());
-        url.password = url.password.or(variable.map(OsStringExt::into_vec));
-        let tls = url.is_encrypted.then(|| at.trusted()).transpose()?;
+        let url = RedisUrl::given(url).map_err(CliError::Usage)?;
+        let tls = url
+            .is_encrypted
+            .then(|| at.authority.trusted())
+            .transpose()?;
         let (address, patience) = (url.address.clone(), at.timeout.timeout);
         let (counting, tally) = watch::channel(RedisTally::default());
         Self::start(InputOrigin::Redis { address, tally }, cutting, move || {

@@ -1,5 +1,7 @@
-//! Reads the strings, hashes and sets of a running Redis as lines of an import. It only reads, and
+//! Reads the keys of a running Redis as lines of an import. It only reads, and
 //! in small steps, so that Redis goes on serving its other clients.
+
+mod survey;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Write};
@@ -11,6 +13,7 @@ use rustls::ClientConfig;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+pub(in crate::cli) use self::survey::{RedisSurvey, survey};
 use super::redis_health::{advice, check_hello, check_info, field_lifetimes};
 use super::redis_key::CopiedValue;
 use super::redis_url::RedisUrl;
@@ -162,6 +165,17 @@ impl RedisSource {
             // A replica may have lost its primary during the import.
             return self.checked_info().await.map(|_| None);
         };
+        let (next, keys) = self.next_keys(database).await?;
+        let lines = self.lines(&keys, database).await?;
+        self.cursor = next;
+        if self.cursor.is_none() {
+            self.databases.pop_front();
+        }
+        Ok(Some(lines))
+    }
+
+    /// The next keys that Quorate may be able to hold, and the cursor after them.
+    async fn next_keys(&mut self, database: u8) -> io::Result<(Option<Bytes>, Vec<SourceKey>)> {
         // A connection begins in database 0, and some proxies have no `SELECT`.
         if self.cursor.is_none() && database > 0 {
             let number = database.to_string();
@@ -176,13 +190,7 @@ impl RedisSource {
         self.tally
             .send_modify(|tally| tally.seen += names.len() as u64);
         let keys = self.typed(names).await?;
-        let keys = self.without_long_strings(keys).await?;
-        let lines = self.lines(&keys, database).await?;
-        self.cursor = next;
-        if self.cursor.is_none() {
-            self.databases.pop_front();
-        }
-        Ok(Some(lines))
+        Ok((next, self.without_long_strings(keys).await?))
     }
 
     /// The keys whose names and types Quorate can hold.

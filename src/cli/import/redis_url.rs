@@ -1,5 +1,8 @@
 //! The value of `--from`. No error repeats it, since it may hold a password.
 
+use std::env;
+use std::os::unix::ffi::OsStringExt;
+
 use crate::config::is_host_port;
 use crate::resp::database::DATABASES;
 use crate::text::percent_decoded;
@@ -9,10 +12,10 @@ const FORM: &str = "--from: must have the form redis://[USER:PASSWORD@]HOST[:POR
 /// A Redis, and how to log in to it.
 #[derive(Default, PartialEq, Eq)]
 #[cfg_attr(test, derive(Debug))]
-pub(super) struct RedisUrl {
+pub(in crate::cli) struct RedisUrl {
     /// `host:port`.
-    pub(super) address: String,
-    pub(super) is_encrypted: bool,
+    pub(in crate::cli) address: String,
+    pub(in crate::cli) is_encrypted: bool,
     pub(super) user: Option<Vec<u8>>,
     pub(super) password: Option<Vec<u8>>,
     /// `None` stands for all.
@@ -20,7 +23,15 @@ pub(super) struct RedisUrl {
 }
 
 impl RedisUrl {
-    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+    /// Takes the password from `REDISCLI_AUTH` if the URL has none.
+    pub(in crate::cli) fn given(text: &str) -> Result<Self, &'static str> {
+        let mut url = Self::parse(text)?;
+        let variable = env::var_os("REDISCLI_AUTH").filter(|password| !password.is_empty());
+        url.password = url.password.or(variable.map(OsStringExt::into_vec));
+        Ok(url)
+    }
+
+    fn parse(text: &str) -> Result<Self, &'static str> {
         let (scheme, rest) = text.split_once("://").ok_or(FORM)?;
         let is_encrypted = match &*scheme.to_ascii_lowercase() {
             "redis" => false,

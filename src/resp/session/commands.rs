@@ -13,60 +13,12 @@ use crate::resp::database::KEY_BYTES;
 use crate::resp::describe;
 use crate::resp::encoder::RespVersion;
 use crate::resp::reply::{REDIS_VERSION, RespReply};
-use crate::resp::table::RespCommand;
-
-/// Each subcommand with its command, and the least and the most arguments after its name.
-const SUBCOMMANDS: [(&str, &str, usize, usize); 23] = [
-    ("client", "id", 0, 0),
-    ("client", "getname", 0, 0),
-    ("client", "setname", 1, 1),
-    ("client", "setinfo", 2, 2),
-    ("client", "info", 0, 0),
-    ("client", "list", 0, usize::MAX),
-    ("client", "kill", 1, 12),
-    ("slowlog", "get", 0, 1),
-    ("slowlog", "len", 0, 0),
-    ("slowlog", "reset", 0, 0),
-    ("script", "load", 1, 1),
-    ("script", "exists", 1, usize::MAX),
-    ("script", "flush", 0, usize::MAX),
-    ("script", "kill", 0, 0),
-    ("pubsub", "channels", 0, 1),
-    ("pubsub", "numsub", 0, usize::MAX),
-    ("pubsub", "numpat", 0, 0),
-    ("config", "get", 1, usize::MAX),
-    ("command", "count", 0, 0),
-    ("command", "list", 0, usize::MAX),
-    ("command", "info", 0, usize::MAX),
-    ("command", "docs", 0, usize::MAX),
-    ("command", "getkeys", 2, usize::MAX),
-];
 
 const NOT_AUTHENTICATED: RespReply = fixed(
     "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH \
      <user> <pass> option can be used to authenticate the client and select the RESP protocol \
      version at the same time",
 );
-
-/// Checks the name and the number of arguments of a subcommand, if the command has any.
-pub(super) fn check_subcommand(command: &RespCommand, args: &[Bytes]) -> Parsed<()> {
-    let own = SUBCOMMANDS.iter().filter(|row| row.0 == command.name);
-    let ([_, asked, rest @ ..], Some(_)) = (args, own.clone().next()) else {
-        return Ok(());
-    };
-    match own.clone().find(|row| is(asked, row.1)) {
-        Some((_, _, least, most)) if (least..=most).contains(&&rest.len()) => Ok(()),
-        Some((command, name, ..)) => Err(wrong_arity(&format!("{command}|{name}"))),
-        None => {
-            let names: Vec<_> = own.map(|row| row.1).collect();
-            let known = format!("{} {}", command.name, names.join(", ")).to_uppercase();
-            Err(RespReply::error(format!(
-                "ERR unknown subcommand '{}'. Quorate has only {known}",
-                shown(asked)
-            )))
-        }
-    }
-}
 
 impl RespSession {
     /// Unlike the reply of a read, an echo has not waited for memory.

@@ -25,7 +25,7 @@ fn import(cluster: &Cluster, args: &[&str], variable: &str) -> (i32, String) {
     (output.status.code().unwrap(), said)
 }
 
-fn run(connection: &mut RedisConnection, commands: &str) {
+pub(super) fn run(connection: &mut RedisConnection, commands: &str) {
     for command in commands.split('|') {
         let answer = connection.ask(&command.split(' ').collect::<Vec<_>>());
         assert!(!answer.is_error(), "{command}: {}", answer.text());

@@ -3,4 +3,5 @@
 mod cli;
 mod compared;
 mod conversations;
+mod doctor;
 mod import;

@@ -1,0 +1,102 @@
+//! Looks at a Redis as an import would, but only at a sample of its keys.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::ClientConfig;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::{RedisSource, RedisTally, SourceKey, string};
+use crate::cli::import::redis_url::RedisUrl;
+use crate::client::redis::RedisValue;
+
+/// All databases share these keys and this time equally.
+const SAMPLE: (u64, Duration) = (10_000, Duration::from_secs(10));
+
+/// A value that takes less memory in Redis is within every limit, and is not read.
+const SMALL_BYTES: i64 = 128 * 1024;
+
+/// What a Redis has told.
+pub(in crate::cli) struct RedisSurvey {
+    /// Its reply to `INFO all`.
+    pub(in crate::cli) info: String,
+    /// Whether it publishes keyspace events, as far as it tells.
+    pub(in crate::cli) has_events: bool,
+    /// The keys of the sample, and all keys.
+    pub(in crate::cli) keys: (u64, u64),
+    /// Each reason why an import would skip keys, with their number and an example.
+    pub(in crate::cli) skipped: Vec<(u64, String)>,
+    /// What else a copy would lack.
+    pub(in crate::cli) notes: Vec<&'static str>,
+}
+
+/// Sends only commands that read.
+pub(in crate::cli) async fn survey(
+    url: &RedisUrl,
+    tls: Option<&Arc<ClientConfig>>,
+    patience: Duration,
+) -> io::Result<RedisSurvey> {
+    let (counting, tally) = watch::channel(RedisTally::default());
+    let mut source = RedisSource::open(url, tls, patience, counting).await?;
+    let info = string(source.call(&[b"INFO", b"all"]).await?)?;
+    let events = source
+        .call(&[b"CONFIG", b"GET", b"notify-keyspace-events"])
+        .await?;
+    let has_events = matches!(events, RedisValue::Array(pair)
+        if matches!(&pair[..], [_, RedisValue::Bulk(flags)] if !flags.is_empty()));
+    let shares = u32::try_from(source.databases.len()).unwrap_or(1).max(1);
+    while let Some(&database) = source.databases.front() {
+        let most = tally.borrow().seen + SAMPLE.0 / u64::from(shares);
+        let until = Instant::now() + SAMPLE.1 / shares;
+        loop {
+            let (next, keys) = source.next_keys(database).await?;
+            source.measure(keys, until).await?;
+            source.cursor = next.filter(|_| tally.borrow().seen < most && Instant::now() < until);
+            if source.cursor.is_none() {
+                break;
+            }
+        }
+        source.databases.pop_front();
+    }
+    let tally = tally.borrow();
+    let skipped = tally.left_out.iter();
+    Ok(RedisSurvey {
+        info: String::from_utf8_lossy(&info).into_owned(),
+        has_events,
+        keys: (tally.seen.min(tally.total), tally.total),
+        skipped: skipped
+            .map(|(why, keys)| (keys.keys, format!("{why}{}", keys.example)))
+            .collect(),
+        notes: tally.notes.iter().copied().collect(),
+    })
+}
+
+impl RedisSource {
+    /// Notes the hashes and sets that are too large. Those that are left at `until` do not count as seen.
+    async fn measure(&mut self, mut keys: Vec<SourceKey>, until: Instant) -> io::Result<()> {
+        keys.retain(|key| key.of.is_some());
+        let usage = keys
+            .iter()
+            .map(|key| vec![&b"MEMORY"[..], b"USAGE", &key.name]);
+        let sizes = self.each(usage).await?;
+        for (key, size) in keys.iter().zip(sizes) {
+            if matches!(size, RedisValue::Integer(..SMALL_BYTES)) {
+                continue;
+            } else if Instant::now() >= until {
+                self.tally.send_modify(|tally| tally.seen -= 1);
+                continue;
+            }
+            let first = self.call(&key.read_from(b"0")).await?;
+            if self
+                .value(key, first)
+                .await?
+                .is_some_and(|value| !value.fits())
+            {
+                self.too_large(key);
+            }
+        }
+        Ok(())
+    }
+}

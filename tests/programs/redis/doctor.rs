@@ -1,0 +1,116 @@
+//! `quorate doctor --from redis://`, against Debian's `redis-server`.
+
+use std::process::Command;
+
+use super::import::run;
+use crate::support::free_address;
+use crate::support::redis::{RedisConnection, RedisServer};
+
+/// Returns the exit code, and everything that was printed.
+fn doctor(url: &str) -> (i32, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let output = command
+        .args(["doctor", "-o", "table", "--from", url])
+        .output()
+        .unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(!said.contains("s3cret") && !said.contains('\x1b'), "{said}");
+    (output.status.code().unwrap(), said)
+}
+
+fn assert_lines(said: &str, starts: &[&str]) {
+    for start in starts {
+        assert!(
+            said.lines().any(|line| line.starts_with(start)),
+            "{start}: {said}"
+        );
+    }
+}
+
+#[test]
+fn the_doctor_names_what_programs_would_miss_and_changes_nothing() {
+    let redis = RedisServer::start(&["--databases", "20"]);
+    let (mut source, url) = (
+        RedisConnection::to(&redis.address),
+        format!("redis://{}", redis.address),
+    );
+    run(
+        &mut source,
+        "SET a 1|HSET h a 1|ZADD z 1 a|EVAL return(1) 0|CLIENT LIST|CONFIG SET timeout 0",
+    );
+    let (code, said) = doctor(&url);
+    assert_eq!(code, 0, "{said}");
+    assert_lines(
+        &said,
+        &[
+            "ok     keys looked at: 3 of 3",
+            "note   EVAL: a script is atomic if",
+            "note   CONFIG SET: Quorate has its own",
+        ],
+    );
+
+    let members: Vec<_> = (0..100_001).map(|n| n.to_string()).collect();
+    let (members, heavy) = (members.join(" "), "x".repeat(4_200_000));
+    run(
+        &mut source,
+        &format!(
+            "RPUSH \x1b[2Jjobs a|RPUSH \x1b[2Jjobs b|CLIENT TRACKING off|SADD wide {members}|SADD full {members}|SREM full 0|\
+         SET long {heavy}|CONFIG SET notify-keyspace-events Ex maxmemory 1gb maxmemory-policy allkeys-lru|\
+         SELECT 3|HSET heavy a {heavy} b {heavy}|SELECT 17|SET a 1"
+        ),
+    );
+    let mut changes = || {
+        let info = source.ask(&["INFO", "persistence"]).text();
+        info.lines()
+            .find(|line| line.starts_with("rdb_changes"))
+            .unwrap()
+            .to_owned()
+    };
+    let (before, (code, said)) = (changes(), doctor(&url));
+    assert_eq!((code, changes()), (1, before), "{said}");
+    assert_lines(
+        &said,
+        &[
+            "change Quorate lacks RPUSH (calls: 2)",
+            "change Quorate lacks CLIENT TRACKING",
+            "change the server publishes keyspace events",
+            "note   the server may evict keys",
+            "change an import would skip at least 1: of type list",
+            "change an import would skip at least 1: strings over 1 MiB",
+            "change an import would skip at least 1: sets over 8 MiB or 100000 members, such as \"wide\"",
+            "change an import would skip at least 1: hashes over 8 MiB or 100000 fields, such as \"heavy\" in database 3",
+            "change an import would skip at least 1: in a database above 15",
+        ],
+    );
+}
+
+#[test]
+fn the_doctor_samples_a_large_server_with_the_rules_of_an_import() {
+    let redis = RedisServer::start(&[]);
+    let pairs: Vec<_> = (0..30_000).map(|n| format!("k{n} v")).collect();
+    let user = "ACL SETUSER ada on >s3cret ~* +@read +select +info";
+    run(
+        &mut RedisConnection::to(&redis.address),
+        &format!("MSET {}|{user}|ACL SETUSER default off", pairs.join(" ")),
+    );
+    let (code, said) = doctor(&format!("redis://ada:s3cret@{}", redis.address));
+    assert_eq!(code, 0, "{said}");
+    assert_lines(&said, &["ok     keys looked at: 10"]);
+    assert!(said.contains(" of 30000\n"), "{said}");
+    for (url, expected, words) in [
+        (
+            format!("redis://{}", redis.address),
+            1,
+            "requires a password",
+        ),
+        (
+            format!("redis://:s3cret@{}", free_address()),
+            1,
+            "cannot read",
+        ),
+        ("http://:s3cret@host".to_owned(), 2, "must have the form"),
+    ] {
+        let (code, said) = doctor(&url);
+        assert!(code == expected && said.contains(words), "{url}: {said}");
+    }
+}
