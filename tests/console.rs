@@ -22,6 +22,8 @@ mod live;
 #[cfg(feature = "extra")]
 #[path = "console/pictures.rs"]
 mod pictures;
+#[path = "console/redis.rs"]
+mod redis;
 mod support;
 
 use support::browser::Browser;
@@ -300,6 +302,7 @@ fn with_a_token_the_page_asks_for_it_and_holds_no_data_before() {
         ("/console/app.js", 200),
         ("/console/no.js", 404),
         ("/figures", 401),
+        ("/top", 401),
         ("/events", 401),
         ("/explore?key=a", 401),
         ("/metrics", 401),

@@ -30,6 +30,7 @@ mod ring;
 mod server;
 mod status;
 mod token;
+mod top;
 mod value_argument;
 mod verify;
 mod watch;
@@ -78,6 +79,7 @@ const TASKS: [(&str, &[&str]); 6] = [
         &[
             "status",
             "members",
+            "top",
             "ring",
             "cluster",
             "backup",
@@ -127,6 +129,8 @@ enum Verb {
     Status(AdminArgs),
     /// List the cluster's members
     Members(AdminArgs),
+    /// Show the cluster's hottest keys and slowest requests of the last minute
+    Top(AdminArgs),
     /// Show partition ownership, or the owners of one key
     Ring(ring::Args),
     /// Configure a load balancer
@@ -261,6 +265,7 @@ fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
         Verb::Health(args) => block_on(health::run(args, streams)),
         Verb::Status(args) => block_on(status::run(args, streams)),
         Verb::Members(args) => block_on(members::run(args, streams)),
+        Verb::Top(args) => block_on(args.print("/top", top::show, streams)),
         Verb::Ring(args) => block_on(ring::run(args, streams)),
         Verb::Lb(lb::Verb::Render(args)) => block_on(lb::run(args, streams)),
         Verb::Cluster(verb) => block_on(cluster::run(verb, streams)),

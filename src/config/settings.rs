@@ -191,7 +191,7 @@ pub struct Settings {
     /// Whether to log every client operation [default: yes]
     #[arg(long, env = "QUORATE_LOG_ACTIONS", value_enum)]
     pub log_actions: Option<YesNo>,
-    /// Whether to log keys as well as their hashes [default: no]
+    /// Whether the log and `quorate top` show keys as well as their hashes [default: no]
     #[arg(long, env = "QUORATE_LOG_KEYS", value_enum)]
     pub log_keys: Option<YesNo>,
     /// Shut down gracefully when standard input closes

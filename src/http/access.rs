@@ -60,6 +60,7 @@ pub(super) const ADMIN_PATHS: &Table = &[
     ("/console/", Need::Nothing),
     ("/status", Need::ToOperate),
     ("/figures", Need::ToOperate),
+    ("/top", Need::ToOperate),
     ("/events", Need::ToOperate),
     ("/ring", Need::ToOperate),
     ("/ring/", Need::ToOperate),

@@ -4,6 +4,7 @@
 pub(super) mod assets;
 mod events;
 mod explore;
+mod top;
 
 use actix::Addr;
 use actix_web::{HttpResponse, web};
@@ -40,6 +41,7 @@ pub fn configure(config: &mut web::ServiceConfig, console: ConsoleApi, records: 
         .service(resource("/", "GET").get(assets::asset))
         .service(resource("/console/{file}", "GET").get(assets::asset))
         .service(resource("/figures", "GET").get(figures))
+        .service(resource("/top", "GET").get(top::top))
         .service(resource("/explore", "GET").get(explore::explore))
         .service(resource("/events", "GET").get(events::events));
     client_api::configure(config, records);

@@ -86,6 +86,11 @@ async fn serve(request: HttpRequest, payload: web::Payload) -> Result<HttpRespon
 
 async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answer {
     let queries = &node.cluster_query;
+    let admin = || {
+        request
+            .app_data::<web::Data<AdminHandle>>()
+            .ok_or(GoingDown)
+    };
     match request.path() {
         BATCH_PATH => {
             let batch = admitted_batch(node, request.head(), &body)?;
@@ -128,10 +133,8 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
             reply(queries.send(limit).await?)
         }
         // For the console of another node.
-        node_statistics::PATH => match request.app_data::<web::Data<AdminHandle>>() {
-            Some(node) => reply(node.figures().await?),
-            None => Err(GoingDown.into()),
-        },
+        node_statistics::PATH => reply(admin()?.figures().await?),
+        node_statistics::TOP_PATH => reply(admin()?.top()),
         _ => Err(CallRefusal(
             StatusCode::NOT_FOUND,
             "no such call".to_owned(),

@@ -6,7 +6,7 @@ use actix_web::http::header::{HeaderMap, HeaderName};
 use super::access::caller_of;
 use super::api_error::{ApiError, Code, excerpt};
 use super::correlation::trace_of;
-use crate::actors::requests::request::Options;
+use crate::actors::requests::request::{Options, Protocol};
 use crate::dynamo::key::{Key, KeyError};
 use crate::text::percent_decoded;
 use crate::wire::request_id::id_of;
@@ -22,6 +22,7 @@ pub(super) fn default_options(request: &HttpRequest) -> Options {
         quorum: None,
         strict: false,
         monotonic: false,
+        protocol: Protocol::Http,
         trace: trace_of(request),
         user: caller_of(request).map(|caller| caller.name.clone()),
     }

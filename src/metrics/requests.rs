@@ -37,6 +37,7 @@ labels! {
         Metrics "/metrics",
         Console "/console/{file}",
         Figures "/figures",
+        Top "/top",
         Explore "/explore",
         Events "/events",
         Backup "/backup",

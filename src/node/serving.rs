@@ -202,6 +202,7 @@ impl Node {
             started: monotonic(),
             reads: shared.reads.clone(),
             in_flight,
+            keys: shared.keys,
             background: shared.background.clone(),
             store: shared.store.clone(),
             records: shared.records.clone(),

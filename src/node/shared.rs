@@ -68,7 +68,7 @@ pub(super) struct Shared {
     pub(super) proof: PeerIdentity,
     pub(super) log: Logger,
     pub(super) logs: LogControl,
-    /// How log lines name keys.
+    /// How log lines and the sample of requests name keys.
     pub(super) keys: KeyNames,
     /// The thread for short, urgent work.
     pub(super) control: ArbiterHandle,

@@ -15,7 +15,7 @@ use super::encoder::RespVersion;
 use super::reply::RespReply;
 use super::server::RespServer;
 use crate::actors::requests::handle::NodeHandle;
-use crate::actors::requests::request::{Applied, Failure, Options, Read, Write};
+use crate::actors::requests::request::{Applied, Failure, Options, Protocol, Read, Write};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
 use crate::dynamo::version::{KeyCommand, Returned};
 use crate::limits::{MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES};
@@ -197,6 +197,7 @@ impl Database {
             quorum: None,
             strict: false,
             monotonic: true,
+            protocol: Protocol::Redis,
             trace: self.trace,
             user: self.caller.as_ref().map(|caller| caller.name.clone()),
         }

@@ -109,8 +109,11 @@ fn on_key(call: &LuaCall, now: u64, args: &[Bytes], host: &mut CommandHost<'_>) 
             "NOPERM the token does not grant read for the script's key",
         ));
     }
-    match host(&translated.command) {
-        Returned::Refused(why) if why.declines_write() => Err(why),
-        returned => Ok((translated.answer)(returned).unwrap_or_else(|error| error)),
+    let returned = host(&translated.command);
+    if let Returned::Refused(why) = &returned
+        && why.declines_write()
+    {
+        return Err(why.clone());
     }
+    Ok((translated.answer)(returned).unwrap_or_else(|error| error))
 }

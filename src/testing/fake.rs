@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::replica_router::{Quorums, ReplicaRouter, RouterShared};
-use crate::actors::requests::request::{Options, Read, Write};
+use crate::actors::requests::request::{Options, Protocol, Read, Write};
 use crate::actors::view::background::tests::background;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifePublisher;
@@ -307,6 +307,7 @@ pub(crate) fn options() -> Options {
         quorum: None,
         strict: false,
         monotonic: false,
+        protocol: Protocol::Http,
         trace: TraceId::new("test").unwrap(),
         user: None,
     }

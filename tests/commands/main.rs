@@ -12,6 +12,7 @@ mod manual;
 mod many;
 #[path = "../support/mod.rs"]
 mod support;
+mod top;
 mod values;
 mod verify;
 mod watch;

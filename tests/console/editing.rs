@@ -64,7 +64,7 @@ pub(crate) fn confirm(browser: &Browser, button: &str) {
     browser.click("#sure-yes");
 }
 
-fn create(browser: &Browser, key: &str, kind: &str, text: &str) {
+pub(crate) fn create(browser: &Browser, key: &str, kind: &str, text: &str) {
     show_key(browser, key);
     browser.eval(&format!("document.getElementById('kind').value = '{kind}'"));
     fill(browser, "#first-value", text);

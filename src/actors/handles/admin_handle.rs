@@ -11,6 +11,7 @@ use crate::actors::replication::reaper::{GetReapingStatus, Reaper, ReapingStatus
 use crate::actors::replication::retired_partitions::{
     GetQuarantineStatus, QuarantineStatus, RetiredPartitions,
 };
+use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::admission::InFlight;
 use crate::actors::requests::read_counts::{ReadCounts, ReadTotals};
 use crate::actors::ring::lifecycle::{Lifecycle, ProposeChange};
@@ -48,6 +49,8 @@ pub struct AdminHandle {
     pub reads: ReadCounts,
     /// The client requests in flight.
     pub in_flight: InFlight,
+    /// How the sample of these requests names keys.
+    pub keys: KeyNames,
     /// Paces background work.
     pub background: Background,
     /// The store keeper.

@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 use crate::actors::handles::admin_handle::AdminHandle;
+use crate::actors::handles::cluster_query::Answers;
 use crate::actors::peers::call::ask;
 use crate::actors::peers::client::PeerClient;
 use crate::actors::view::life_view::GoingDown;
@@ -14,9 +17,12 @@ use crate::metrics::counter::Label;
 use crate::metrics::operations::Operation;
 use crate::metrics::process::Process;
 use crate::wire::figures::{Figures, HintFigures, OperationFigures};
+use crate::wire::top::TopReport;
 
 /// The path at which a node serves its statistics.
 pub const PATH: &str = "/peer/v1/figures";
+/// The path at which a node serves its hottest keys and slowest requests.
+pub const TOP_PATH: &str = "/peer/v1/top";
 /// The timeout for each member. The console polls once a second.
 const ASK_TIME: Duration = Duration::from_millis(800);
 
@@ -70,8 +76,28 @@ impl AdminHandle {
         &self,
         client: &PeerClient,
         ring: &Ring,
-    ) -> Result<Vec<(NodeId, Option<Figures>)>, GoingDown> {
-        let own = self.figures().await?;
+    ) -> Result<Answers<Figures>, GoingDown> {
+        Ok(self.gather(client, ring, PATH, self.figures().await?).await)
+    }
+
+    /// This node's hottest keys and slowest requests.
+    pub fn top(&self) -> TopReport {
+        self.in_flight.sample().report(self.keys, Instant::now())
+    }
+
+    /// The same of every member; `None` for one that timed out, or whose version has no sample.
+    pub async fn all_tops(&self, client: &PeerClient, ring: &Ring) -> Answers<TopReport> {
+        self.gather(client, ring, TOP_PATH, self.top()).await
+    }
+
+    /// This node's own answer and those of the other members, in ring order.
+    async fn gather<T: DeserializeOwned>(
+        &self,
+        client: &PeerClient,
+        ring: &Ring,
+        path: &str,
+        own: T,
+    ) -> Answers<T> {
         let me = &self.view().me;
         let others = ring.members.iter().filter(|member| member.id != *me);
         let asked = others.map(|member| async move {
@@ -79,14 +105,14 @@ impl AdminHandle {
             if !self.health.of(&member.id).is_reachable() {
                 return (member.id.clone(), None);
             }
-            let figures = ask(client, (ring, &member.id), PATH, &(), ASK_TIME).await;
-            (member.id.clone(), figures.ok())
+            let answer = ask(client, (ring, &member.id), path, &(), ASK_TIME).await;
+            (member.id.clone(), answer.ok())
         });
         let mut all = join_all(asked).await;
         all.push((me.clone(), Some(own)));
         let place = |id: &NodeId| ring.members.iter().position(|member| member.id == *id);
         all.sort_by_key(|(id, _)| place(id));
-        Ok(all)
+        all
     }
 
     fn operations(&self) -> std::collections::BTreeMap<String, OperationFigures> {

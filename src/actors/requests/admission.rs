@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use actix::prelude::{Actor, Context, Handler, ResponseFuture};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout_at;
 
 use crate::actors::requests::action_log::{ActionLog, LoggedOperation};
 use crate::actors::requests::list_coordinator::ListCoordinator;
@@ -14,6 +14,7 @@ use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::requests::request::{
     AnswerTo, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer, refused_bytes,
 };
+use crate::actors::requests::sample::{RequestSample, SampledRequest};
 use crate::actors::requests::write_coordinator::WriteCoordinator;
 use crate::actors::view::background::Background;
 use crate::actors::view::deferred::Deferred;
@@ -34,6 +35,7 @@ pub struct InFlight {
 struct InFlightCounts {
     now: AtomicUsize,
     counts: OperationCounts,
+    sample: RequestSample,
     traffic: Arc<Traffic>,
 }
 
@@ -63,6 +65,7 @@ impl InFlight {
         let shared = Arc::new(InFlightCounts {
             now: AtomicUsize::new(0),
             counts: OperationCounts::default(),
+            sample: RequestSample::default(),
             traffic,
         });
         Self { shared, limit }
@@ -86,6 +89,12 @@ impl InFlight {
         &self.shared.counts
     }
 
+    /// The hottest keys and the slowest requests.
+    #[must_use]
+    pub fn sample(&self) -> &RequestSample {
+        &self.shared.sample
+    }
+
     /// The limit of concurrent requests.
     #[must_use]
     pub fn capacity(&self) -> usize {
@@ -103,11 +112,11 @@ impl RequestPermit {
     /// Counts the outcome, and releases the permit.
     fn release<T: CountedAnswer>(
         self,
-        operation: Operation,
+        request: &SampledRequest,
         answer: &Result<T, Failure>,
         took: Duration,
     ) {
-        let counts = &self.0.counts;
+        let (counts, operation) = (&self.0.counts, request.operation);
         counts.took(operation, took);
         if let Some(bytes) = answer
             .as_ref()
@@ -115,10 +124,12 @@ impl RequestPermit {
         {
             self.0.traffic.saw_record(bytes);
         }
-        match answer {
+        let outcome = match answer {
             Ok(answer) => answer.count(operation, counts),
-            Err(failure) => counts.ended(operation, failure.into()),
-        }
+            Err(failure) => failure.into(),
+        };
+        counts.ended(operation, outcome);
+        self.0.sample.ended(request, outcome, took);
     }
 }
 
@@ -126,7 +137,8 @@ impl RequestPermit {
 trait CountedAnswer {
     /// The size of its largest record.
     fn record_bytes(&self) -> usize;
-    fn count(&self, operation: Operation, counts: &OperationCounts);
+    /// Counts its details, and returns its outcome.
+    fn count(&self, operation: Operation, counts: &OperationCounts) -> Outcome;
 }
 
 impl CountedAnswer for ReadAnswer {
@@ -134,18 +146,17 @@ impl CountedAnswer for ReadAnswer {
         size_hint(&self.state)
     }
 
-    fn count(&self, operation: Operation, counts: &OperationCounts) {
+    fn count(&self, operation: Operation, counts: &OperationCounts) -> Outcome {
         let siblings = self.state.values().len();
         counts.showed(siblings);
         if self.acks.hinted > 0 {
             counts.hinted(operation);
         }
-        let outcome = if siblings > 0 {
+        if siblings > 0 {
             Outcome::Done
         } else {
             Outcome::NotFound
-        };
-        counts.ended(operation, outcome);
+        }
     }
 }
 
@@ -154,11 +165,11 @@ impl CountedAnswer for WriteAnswer {
         self.state.len()
     }
 
-    fn count(&self, operation: Operation, counts: &OperationCounts) {
+    fn count(&self, operation: Operation, counts: &OperationCounts) -> Outcome {
         if self.acks.hinted > 0 {
             counts.hinted(operation);
         }
-        counts.ended(operation, Outcome::Done);
+        Outcome::Done
     }
 }
 
@@ -168,8 +179,8 @@ impl CountedAnswer for ListAnswer {
         largest.and_then(|bytes| bytes.try_into().ok()).unwrap_or(0)
     }
 
-    fn count(&self, operation: Operation, counts: &OperationCounts) {
-        counts.ended(operation, Outcome::Done);
+    fn count(&self, _: Operation, _: &OperationCounts) -> Outcome {
+        Outcome::Done
     }
 }
 
@@ -189,6 +200,8 @@ pub struct Admission {
     actions: ActionLog,
     /// Distinguishes the requests that brought no `Idempotency-Key`: random, then counted up.
     next_request: u128,
+    /// Numbers the requests for the sample.
+    arrivals: u64,
 }
 
 impl Admission {
@@ -209,6 +222,7 @@ impl Admission {
             background,
             actions,
             next_request: salt,
+            arrivals: (salt >> 64) as u64,
         }
     }
 
@@ -216,14 +230,18 @@ impl Admission {
         clippy::result_large_err,
         reason = "a refusal is moved once, to whoever waits for it"
     )]
-    fn take_permit(&self, operation: Operation) -> Result<RequestPermit, Failure> {
+    fn take_permit(&mut self, request: &SampledRequest) -> Result<RequestPermit, Failure> {
+        self.arrivals = self.arrivals.wrapping_add(1);
+        self.in_flight.sample().arrived(request, self.arrivals);
         let permit = if self.router.view().ring_to_serve().is_none() {
             Err(Failure::NotServing)
         } else {
             self.in_flight.take().ok_or(Failure::Overloaded)
         };
         if let Err(failure) = &permit {
-            self.in_flight.counts().ended(operation, failure.into());
+            self.in_flight
+                .counts()
+                .ended(request.operation, failure.into());
         }
         permit
     }
@@ -242,16 +260,17 @@ impl Handler<Read> for Admission {
 
     fn handle(&mut self, read: Read, _ctx: &mut Self::Context) -> Self::Result {
         let action = self.actions.read(&read);
-        let permit = match self.take_permit(Operation::Get) {
+        let request = SampledRequest::new(Operation::Get, read.key.as_bytes(), &read.options);
+        let permit = match self.take_permit(&request) {
             Ok(permit) => permit,
             Err(failure) => return refuse(action.as_ref(), LoggedOperation::read_ends, failure),
         };
         let (reply, deferred) = Deferred::new();
-        let (began, background) = (Instant::now(), self.background.clone());
+        let (began, background) = (request.began, self.background.clone());
         let deadline = began + self.deadlines.read;
         let ends = AnswerTo::new(move |answer| {
             let took = began.elapsed();
-            permit.release(Operation::Get, &answer, took);
+            permit.release(&request, &answer, took);
             if counts_as_served(&answer) {
                 background.read_answered(took);
             }
@@ -277,12 +296,14 @@ impl Handler<Write> for Admission {
             WriteKind::Change => Operation::Change,
         };
         let action = self.actions.write(&write);
-        let permit = match self.take_permit(operation) {
+        let key = write.operation.key.as_bytes();
+        let request = SampledRequest::new(operation, key, &write.options);
+        let permit = match self.take_permit(&request) {
             Ok(permit) => permit,
             Err(failure) => return refuse(action.as_ref(), LoggedOperation::write_ends, failure),
         };
         let (reply, deferred) = Deferred::new();
-        let (began, background) = (Instant::now(), self.background.clone());
+        let (began, background) = (request.began, self.background.clone());
         let deadline = began + self.deadlines.write;
         self.next_request = self.next_request.wrapping_add(1);
         let anonymous = RequestId {
@@ -291,7 +312,7 @@ impl Handler<Write> for Admission {
         };
         let ends = AnswerTo::new(move |answer| {
             let took = began.elapsed();
-            permit.release(operation, &answer, took);
+            permit.release(&request, &answer, took);
             if counts_as_served(&answer) {
                 background.write_answered(took);
             }
@@ -310,9 +331,9 @@ impl Handler<List> for Admission {
     type Result = ResponseFuture<Result<ListAnswer, Failure>>;
 
     fn handle(&mut self, list: List, _ctx: &mut Self::Context) -> Self::Result {
-        let (actions, options, began) =
-            (self.actions.clone(), list.options.clone(), Instant::now());
-        let permit = self.take_permit(Operation::List);
+        let request = SampledRequest::new(Operation::List, &list.range.prefix, &list.options);
+        let (actions, options, began) = (self.actions.clone(), list.options.clone(), request.began);
+        let permit = self.take_permit(&request);
         let deadline = began + self.deadlines.read;
         let until = began + self.deadlines.read / 2;
         let traffic = self.in_flight.traffic().clone();
@@ -325,7 +346,7 @@ impl Handler<List> for Admission {
                         Ok(_held) => listing.run().await,
                         Err(_elapsed) => Err(Failure::Overloaded),
                     };
-                    permit.release(Operation::List, &answer, began.elapsed());
+                    permit.release(&request, &answer, began.elapsed());
                     answer
                 }
                 Err(failure) => Err(failure),

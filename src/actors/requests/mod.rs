@@ -15,4 +15,5 @@ pub mod read_counts;
 pub mod replica_inspection;
 pub mod replica_router;
 pub mod request;
+pub mod sample;
 pub mod write_coordinator;

@@ -10,10 +10,19 @@ pub use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer, 
 use crate::dynamo::key::Key;
 use crate::dynamo::listing::{KeyRange, Page};
 use crate::dynamo::version::{State, Unfit, ValueType, Wanted};
+use crate::metrics::counter::labels;
 use crate::metrics::operations::Outcome;
 use crate::wire::state::size_hint;
 use crate::wire::trace::TraceId;
 use crate::wire::value::length;
+
+labels! {
+    /// The protocol of a client.
+    Protocol {
+        Http "http",
+        Redis "redis",
+    }
+}
 
 /// The options of one request.
 #[derive(Debug, Clone)]
@@ -24,6 +33,8 @@ pub struct Options {
     pub strict: bool,
     /// While all owners answer, a read never shows less than an earlier one.
     pub monotonic: bool,
+    /// How the request has arrived.
+    pub protocol: Protocol,
     /// Follows the request through every node and log line.
     pub trace: TraceId,
     /// The authenticated user, if any.

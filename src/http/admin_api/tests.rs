@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
+use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::admission::InFlight;
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::view::background::tests::background;
@@ -49,6 +50,7 @@ pub(super) fn api_of(node: &FakeNode, token: Option<&[u8]>) -> AdminApi {
         started: crate::clock::monotonic(),
         reads: ReadCounts::default(),
         in_flight: InFlight::at_most(1024),
+        keys: KeyNames::Hashed,
         background: background(),
         store: node.store.clone(),
         records: node.records.clone(),

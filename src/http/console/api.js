@@ -24,6 +24,9 @@ function headers(more = {}) {
 // Percent-encodes a key. One that is not UTF-8 arrives as an object, encoded already.
 export const escaped = (name) => (typeof name === "string" ? encodeURIComponent(name) : name.encoded);
 
+// Whether a key is longer than the percent-encoded prefix that it begins with.
+export const isLonger = (key, prefix) => escaped(key).replace(/%../g, "_").length > prefix.replace(/%../g, "_").length;
+
 // Sends a request and returns the body. Throws `Refused` for an error status.
 export async function ask(path, request = {}, milliseconds = 10000) {
   const response = await fetch(path, {

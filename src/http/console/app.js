@@ -9,6 +9,7 @@ import { History, OPERATIONS } from "./figures.js";
 import { Keys } from "./keys.js";
 import { Members } from "./members.js";
 import { Ring } from "./ring.js";
+import { Top } from "./top.js";
 
 const EVERY_MS = 1000;
 const COLOURS = 12;
@@ -23,6 +24,10 @@ const colour = (name) => {
 };
 const explorer = new Explorer(colour, () => keys.refresh());
 const keys = new Keys((key) => explorer.open(key), () => explorer.segment() ?? "");
+const top = new Top(async (key) => {
+  await explorer.open(key);
+  explorer.focus();
+});
 const events = new Events();
 const changes = new Changes(colour);
 
@@ -74,6 +79,7 @@ function show(cluster) {
   });
   members.show(cluster, history, colour, shown.shares);
   changes.look(cluster.ring);
+  if (cluster.ring) top.look();
   document.title = away.size > 0 ? `${away.size} away – Quorate` : `Quorate – ${cluster.node}`;
   byId("banner").hidden = cluster.members.length > 0;
   if (cluster.members.length === 0) {
@@ -174,7 +180,7 @@ async function turn() {
     live("good", "live");
     if (opening) {
       opening = false;
-      if (byId("key").value !== "") explorer.look();
+      if (byId("key").value !== "") explorer.search();
     }
     if (!following) {
       following = true;

@@ -49,6 +49,21 @@ export function visible(text) {
     "\\u{" + c.codePointAt(0).toString(16).padStart(4, "0") + "}");
 }
 
+// A key from a node: a string, or an object if the key is not UTF-8.
+export const keyText = (key) => visible(typeof key === "string" ? key : key.encoded);
+
+// Decodes a percent-encoded name. One that is not UTF-8 stays encoded.
+export function decoded(name) {
+  try {
+    return decodeURIComponent(name);
+  } catch {
+    return name;
+  }
+}
+
+// The name of a value's type in a sentence.
+export const typeName = (type) => type?.replace("_", " ");
+
 export function count(n) {
   if (n === null || n === undefined || !Number.isFinite(n)) return "–";
   if (n >= 1e9) return (n / 1e9).toFixed(2) + " G";

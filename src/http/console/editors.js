@@ -1,7 +1,7 @@
 // The forms for a key as a whole: create it, replace its values, set its lifetime, and delete it.
 
 import { button, controls, make, say, textField } from "./dom.js";
-import { addition, fieldChanges } from "./types.js";
+import { addition, fieldChanges, scoreOf } from "./types.js";
 import { editable, fields, textValue } from "./values.js";
 
 const textBox = (id) => make("textarea", { id, rows: "3", spellcheck: "false", dir: "ltr" });
@@ -32,6 +32,12 @@ function firstFields(json) {
   return fieldChanges(all.map(([name, value]) => [name, `{"set":${value}}`]));
 }
 
+function firstScores(json) {
+  const all = checked(json).trimStart().startsWith("{") ? Object.entries(JSON.parse(json)) : [];
+  if (all.length === 0) throw new Error('A sorted set needs a JSON object with at least one member, such as {"ada": 10}.');
+  return JSON.stringify({ scores: Object.fromEntries(all.map(([name, score]) => [name, { set: scoreOf(String(score)) }])) });
+}
+
 // For each kind of new value: what to type, and the method and body that create it.
 const KINDS = {
   text: ["Any text", "POST", (text) => `{"value":${textValue(text)}}`],
@@ -39,6 +45,7 @@ const KINDS = {
   counter: ["The initial value", "PATCH", (text) => addition(text.trim() || "0")],
   set: ["The members, one per line", "PATCH", firstMembers],
   map: ["The fields, as a JSON object", "PATCH", firstFields],
+  "sorted set": ["The members and their scores, as a JSON object", "PATCH", firstScores],
 };
 
 export function creation(record) {

@@ -1,10 +1,11 @@
 // The key explorer: a key's owners, what each replica holds, and its values side by side. It follows their changes.
 
 import { get } from "./api.js";
-import { button, byId, bytes, make, micros, replace, say, visible } from "./dom.js";
+import { button, byId, bytes, decoded, make, micros, replace, say, typeName, visible } from "./dom.js";
 import { creation, edit, lifetime } from "./editors.js";
 import { Live, sleep } from "./live.js";
 import { OpenKey } from "./record.js";
+import { search } from "./redis.js";
 import { swatch } from "./ring.js";
 import { changeable } from "./types.js";
 import { element } from "./values.js";
@@ -22,7 +23,7 @@ export class Explorer {
     this.found = byId("found");
     byId("look").addEventListener("submit", (event) => {
       event.preventDefault();
-      this.look();
+      this.search();
     });
     const named = new URLSearchParams(location.hash.slice(1)).get("key");
     if (named !== null) byId("key").value = named;
@@ -36,6 +37,13 @@ export class Explorer {
     return this.look();
   }
 
+  // Opens the typed key, or the key of a Redis client that has this name.
+  search() {
+    const [typed, name] = [this.segment(), byId("key").value];
+    const show = (key) => this.look(key, key === typed ? name : decoded(key));
+    return search(typed, { isKey: true, show, isMissing: () => this.missing === typed });
+  }
+
   // The typed key as one path segment; null if it is empty or invalid.
   segment() {
     const typed = byId("key").value;
@@ -47,23 +55,27 @@ export class Explorer {
     }
     // Existing escapes are kept, and everything else is escaped.
     return typed.replace(/%[0-9a-fA-F]{2}|[^%]|%/gsu, (c) =>
-      c.length === 3 && c[0] === "%" ? c : encodeURIComponent(c));
+      c.length === 3 && c[0] === "%" ? c.toUpperCase() : encodeURIComponent(c));
   }
 
   async look(key = this.segment(), name = byId("key").value) {
     this.live?.stop();
-    this.wanted = key;
+    [this.wanted, this.missing] = [key, undefined];
     this.found.setAttribute("aria-live", "polite");
     if (key === null) return this.tell("Type a key first.");
     try {
       const found = await get("/explore?key=" + key);
       // The user may have opened another key in the meantime.
       if (key !== this.wanted) return;
+      if (found.read.outcome === "not_found") this.missing = key;
       this.show(key, name, found);
       this.live?.stop();
       this.live = new Live(key, () => this.update(key, name), true);
     } catch (error) {
-      if (key === this.wanted) this.tell(error.message);
+      if (key !== this.wanted) return;
+      // A token may cover only the keys of a Redis database.
+      if (error.status === 403) this.missing = key;
+      this.tell(error.message);
     }
   }
 
@@ -134,8 +146,8 @@ export class Explorer {
     const siblings = found.read.siblings.length;
     if (found.read.outcome === "not_found") return "no value";
     if (found.read.outcome !== "done") return "could not be read: " + found.read.outcome.replaceAll("_", " ");
-    if (siblings === 1) return found.read.siblings[0].type ?? "one value";
-    const types = new Set(found.read.siblings.map((one) => one.type ?? "plain value"));
+    if (siblings === 1) return typeName(found.read.siblings[0].type) ?? "one value";
+    const types = new Set(found.read.siblings.map((one) => typeName(one.type) ?? "plain value"));
     return `${siblings} values in conflict` + (types.size > 1 ? ": " + [...types].join(", ") : "");
   }
 
@@ -147,7 +159,7 @@ export class Explorer {
     return make("article", { class: "sibling", "aria-label": `Value ${number + 1}` },
       isAlone && one.type && !one.cut ? changeable(record, one) : element(one),
       make("footer", {},
-        one.type ? make("span", { class: "tag" }, one.type) : null,
+        one.type ? make("span", { class: "tag" }, typeName(one.type)) : null,
         make("span", { class: "quiet", title: "ID of the write: incarnation, epoch, sequence number" }, `${bytes(one.bytes)} · ${one.dot}`),
         one.expires ? make("span", { class: "quiet" }, "until " + one.expires) : null,
         one.cut ? make("span", { class: "busy-text" }, "truncated") : null,
@@ -177,6 +189,6 @@ export class Explorer {
     if (replica.siblings.length === 0) return make("span", { class: "quiet" }, "nothing");
     return replica.siblings.map((one) =>
       make("code", { class: "value", title: one.dot },
-        one.type ? one.type + " " : null, one.tombstone ? "deleted" : visible(one.text) + (one.cut ? " …" : "")));
+        one.type ? typeName(one.type) + " " : null, one.tombstone ? "deleted" : visible(one.text) + (one.cut ? " …" : "")));
   }
 }

@@ -1,13 +1,21 @@
-// The key browser. It groups keys at slashes, like folders, and follows their changes.
+// The key browser. It groups keys like folders, at slashes or in a Redis database at colons, and follows their changes.
 
 import { escaped, get } from "./api.js";
 import { copies } from "./copies.js";
-import { button, byId, bytes, make, replace, say, visible } from "./dom.js";
+import { button, byId, bytes, decoded, keyText, make, replace, say, typeName, visible } from "./dom.js";
 import { Live } from "./live.js";
+import { DATABASE, search } from "./redis.js";
 
 const AT_ONCE = 100;
 
-const shown = (name) => visible(typeof name === "string" ? name : name.encoded);
+const delimiter = (prefix) => (DATABASE.test(prefix) ? "%3A" : "%2F");
+
+// The folders that a percent-encoded prefix names, each with its delimiter.
+function folders(prefix) {
+  const split = (text, at) => text.match(new RegExp(".*?" + at, "g")) ?? [];
+  const database = prefix.match(DATABASE)?.[0] ?? "";
+  return [...split(database, "%2F"), ...split(prefix.slice(database.length), delimiter(prefix))];
+}
 
 export class Keys {
   // `typed` returns the percent-encoded text of the key field.
@@ -15,9 +23,10 @@ export class Keys {
     this.open = open;
     this.place = byId("keys");
     byId("browse").addEventListener("click", () => {
-      const prefix = typed().replace(/%2f/g, "%2F");
-      if (prefix === this.listing?.prefix) this.close();
-      else this.enter(prefix);
+      const prefix = typed();
+      if (prefix === this.listing?.prefix) return this.close();
+      const isMissing = () => this.listing?.prefix === prefix && this.listing.rows.size === 0;
+      return search(prefix, { isKey: false, show: (one) => this.enter(one), isMissing });
     });
   }
 
@@ -52,14 +61,11 @@ export class Keys {
 
   // The breadcrumbs of a prefix.
   way(prefix) {
-    const parts = prefix.split("%2F");
-    const begun = parts.pop();
-    const steps = parts.map((part, at) => {
-      const to = parts.slice(0, at + 1).join("%2F") + "%2F";
-      return this.step(visible(name(part)) + "/", () => this.enter(to));
-    });
+    const parts = folders(prefix);
+    const begun = prefix.slice(parts.join("").length);
+    const steps = parts.map((part, at) => this.step(visible(decoded(part)), () => this.enter(parts.slice(0, at + 1).join(""))));
     return make("nav", { "aria-label": "Prefix" }, this.step("All keys", () => this.enter("")), steps,
-      begun === "" ? null : this.step(visible(name(begun)) + "…", () => this.enter(prefix)));
+      begun === "" ? null : this.step(visible(decoded(begun)) + "…", () => this.enter(prefix)));
   }
 
   step(text, onclick) {
@@ -70,7 +76,7 @@ export class Keys {
     const pages = [];
     try {
       for (let behind = ""; behind !== null && pages.length < listing.pages;) {
-        pages.push(await get(`/v1/?delimiter=%2F&limit=${AT_ONCE}&prefix=${listing.prefix}${behind}`));
+        pages.push(await get(`/v1/?delimiter=${delimiter(listing.prefix)}&limit=${AT_ONCE}&prefix=${listing.prefix}${behind}`));
         behind = pages.at(-1).next === undefined ? null : "&after=" + escaped(pages.at(-1).next);
       }
     } catch (error) {
@@ -102,23 +108,14 @@ export class Keys {
   }
 
   row(prefix, { key, isFolder }) {
-    const folder = visible(name(prefix.match(/^(.*%2F)?/)[0]));
-    const rest = shown(key).startsWith(folder) ? shown(key).slice(folder.length) : shown(key);
+    const folder = visible(decoded(folders(prefix).join("")));
+    const rest = keyText(key).startsWith(folder) ? keyText(key).slice(folder.length) : keyText(key);
     if (isFolder) return make("li", {}, this.step(rest, () => this.enter(escaped(key))));
-    return make("li", {}, this.step(rest || shown(key), () => this.open(key)), make("span"));
+    return make("li", {}, this.step(rest || keyText(key), () => this.open(key)), make("span"));
   }
 }
 
 function describe(label, one) {
   label.className = one.siblings > 1 ? "busy-text" : "quiet";
-  say(label, one.siblings > 1 ? `${one.siblings} values in conflict` : (one.type ? one.type + " · " : "") + bytes(one.bytes));
-}
-
-// Decodes a percent-encoded name. One that is not UTF-8 stays encoded.
-function name(part) {
-  try {
-    return decodeURIComponent(part);
-  } catch {
-    return part;
-  }
+  say(label, one.siblings > 1 ? `${one.siblings} values in conflict` : (one.type ? typeName(one.type) + " · " : "") + bytes(one.bytes));
 }

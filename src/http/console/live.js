@@ -1,6 +1,6 @@
 // Tells the key browser and the explorer when their keys may have changed.
 
-import { escaped, stream } from "./api.js";
+import { isLonger, stream } from "./api.js";
 
 // A watch begins by sending every key. For a larger prefix, listing one page from time to time costs the nodes less.
 const MOST_KEYS = 10000;
@@ -9,8 +9,6 @@ const POLL_MS = 3000;
 const PAUSE_MS = 300;
 
 export const sleep = (milliseconds) => new Promise((go) => setTimeout(go, milliseconds));
-
-const byteLength = (encoded) => encoded.replace(/%../g, "_").length;
 
 export class Live {
   // `prefix` is percent-encoded. `list` reads it again. With `isKey`, changes of longer keys are ignored.
@@ -40,7 +38,7 @@ export class Live {
     let [keys, isReady] = [0, false];
     return stream(`/v1/?watch=true&values=false&prefix=${this.prefix}`, ({ key }, event) => {
       if (event === "ready" || event === "reset") [keys, isReady] = [0, event === "ready"];
-      const isOther = this.isKey && key !== undefined && byteLength(escaped(key)) > byteLength(this.prefix);
+      const isOther = this.isKey && key !== undefined && isLonger(key, this.prefix);
       if (isReady && !isOther) this.changed();
       if (!isReady && event === "put") keys += 1;
       this.isLarge = keys > MOST_KEYS;

@@ -87,7 +87,7 @@ function map(record, one) {
   ];
 }
 
-function scoreOf(text) {
+export function scoreOf(text) {
   const word = text.trim().toLowerCase().replace(/^\+/, "");
   if (/^-?inf$/.test(word)) return word;
   if (word === "" || !Number.isFinite(Number(word))) throw new Error(`A number is required, such as 5 or -1.5, got "${visible(text)}".`);
@@ -96,8 +96,8 @@ function scoreOf(text) {
 
 // The highest score comes first.
 function sortedSet(record, one) {
-  const scores = new Map(fields(one.text));
-  const number = (name) => Number(scores.get(name).replace(/"(-?)inf"/, "$1Infinity"));
+  const scores = new Map(fields(one.text).map(([name, score]) => [name, score.replaceAll('"', "")]));
+  const number = (name) => Number(scores.get(name).replace("inf", "Infinity"));
   const member = textField("member", { "aria-label": "Member", placeholder: "a member", required: true });
   const score = textField("score", { "aria-label": "Score", placeholder: "a score, or a number to add", required: true });
   const change = (name, step) => record.handler(() => record.change(JSON.stringify({ scores: { [name()]: step() } })));

@@ -12,7 +12,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const PAGE: (&str, &str) = ("/", include_str!("../console/index.html"));
 
 /// The files of the page, by their paths.
-const ASSETS: [(&str, &str); 20] = [
+const ASSETS: [(&str, &str); 22] = [
     ("/console/style.css", include_str!("../console/style.css")),
     ("/console/icon.svg", include_str!("../console/icon.svg")),
     ("/console/app.js", include_str!("../console/app.js")),
@@ -32,7 +32,9 @@ const ASSETS: [(&str, &str); 20] = [
     ("/console/live.js", include_str!("../console/live.js")),
     ("/console/members.js", include_str!("../console/members.js")),
     ("/console/record.js", include_str!("../console/record.js")),
+    ("/console/redis.js", include_str!("../console/redis.js")),
     ("/console/ring.js", include_str!("../console/ring.js")),
+    ("/console/top.js", include_str!("../console/top.js")),
     ("/console/types.js", include_str!("../console/types.js")),
     ("/console/values.js", include_str!("../console/values.js")),
     ("/console/zones.js", include_str!("../console/zones.js")),

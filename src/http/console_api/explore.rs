@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::actors::requests::replica_inspection::{Holding, Role};
 use crate::actors::requests::replica_router::ReplicaRouter;
-use crate::actors::requests::request::{Options, Read};
+use crate::actors::requests::request::{Options, Protocol, Read};
 use crate::clock::Stamp;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
@@ -62,6 +62,7 @@ async fn read(records: &ClientApi, key: &Key, trace: TraceId) -> Result<Value, A
             quorum: None,
             strict: false,
             monotonic: false,
+            protocol: Protocol::Http,
             trace,
             user: None,
         },

@@ -129,7 +129,7 @@ fn a_script_reaches_nothing_outside_and_leaves_nothing_behind() {
         [":1\r\n"; 2]
     );
     assert_eq!(run(&call("return false", &[])).unwrap(), "$-1\r\n");
-    assert!(check(b"\x1bLuaQ\0\x01\x04\x08\x04\x08\0").is_err());
+    assert!(crate::resp::lua::check(b"\x1bLuaQ\0\x01\x04\x08\x04\x08\0").is_err());
 }
 
 #[test]

@@ -17,6 +17,7 @@ pub mod request_id;
 pub mod ring;
 pub mod split;
 pub mod state;
+pub mod top;
 pub mod trace;
 pub mod transfer;
 pub mod transfers;

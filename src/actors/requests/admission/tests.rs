@@ -1,6 +1,6 @@
 //! Tests of the admission, with fake replicas and a paused clock.
 
-use tokio::time::pause;
+use tokio::time::{Instant, pause};
 
 use super::*;
 use crate::actors::requests::handle::{NodeHandle, Readiness};

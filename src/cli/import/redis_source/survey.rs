@@ -84,7 +84,8 @@ impl RedisSource {
         for (key, size) in keys.iter().zip(sizes) {
             if matches!(size, RedisValue::Integer(..SMALL_BYTES)) {
                 continue;
-            } else if Instant::now() >= until {
+            }
+            if Instant::now() >= until {
                 self.tally.send_modify(|tally| tally.seen -= 1);
                 continue;
             }

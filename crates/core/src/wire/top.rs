@@ -1,0 +1,50 @@
+//! A node's hottest keys and slowest requests. All fields are optional, since other versions omit or
+//! add some.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The recent requests that one node has coordinated.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TopReport {
+    /// The hottest key comes first.
+    pub keys: Vec<HotKey>,
+    /// The slowest request comes first.
+    pub slowest: Vec<SlowRequest>,
+}
+
+/// A key, or the prefix of a list.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SampledKey {
+    pub hash: u64,
+    /// `None` if the node shows only hashes.
+    pub name: Option<Bytes>,
+}
+
+/// A key with the estimated numbers of its requests.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HotKey {
+    pub key: SampledKey,
+    pub reads: u64,
+    pub writes: u64,
+}
+
+/// A request that has been answered.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SlowRequest {
+    pub key: SampledKey,
+    pub protocol: String,
+    /// The operation and its outcome have the names that the metrics use.
+    pub operation: String,
+    pub outcome: String,
+    /// The id that its log lines have.
+    pub trace: String,
+    /// The time from its admission to its answer.
+    pub took_us: u64,
+    /// The time since its answer.
+    pub age_ms: u64,
+}

@@ -1,0 +1,61 @@
+// The panel of the hottest keys and the slowest requests of all members.
+
+import { escaped, get } from "./api.js";
+import { ago, button, byId, count, keyText, make, micros, replace, say } from "./dom.js";
+
+const EVERY_MS = 2000;
+
+const HIDDEN = "A key is shown as its hash unless the nodes run with --log-keys yes and the token may read it.";
+
+const figure = (text) => make("td", { class: "num" }, text);
+
+export class Top {
+  // `open` shows a key in the explorer.
+  constructor(open) {
+    this.open = open;
+    this.panel = byId("top");
+    this.next = 0;
+  }
+
+  // Runs apart from the main poll, and less often.
+  async look() {
+    if (performance.now() < this.next) return;
+    this.next = Infinity;
+    try {
+      const top = await get("/top");
+      // A row that is replaced during a click would lose it.
+      if (!this.panel.matches(":active")) this.show(top);
+    } catch (error) {
+      say(byId("top-note"), "These lists may be out of date: " + error.message);
+    }
+    this.next = performance.now() + EVERY_MS;
+  }
+
+  show({ keys, slowest, silent }) {
+    const focused = this.panel.contains(document.activeElement) ? document.activeElement.dataset.place : null;
+    this.fill("hottest", keys, (one) => [figure(count(one.reads)), figure(count(one.writes))]);
+    this.fill("slowest", slowest, (one) => [
+      make("td", { title: "Request ID " + one.trace }, `${one.protocol} ${one.operation}`,
+        one.outcome === "done" ? null : make("span", { class: "busy-text" }, " " + one.outcome.replaceAll("_", " "))),
+      make("td", {}, one.node), figure(ago(one.age_ms / 1000)), figure(micros(one.took_us)),
+    ]);
+    if (focused) [...this.panel.querySelectorAll("button")].find((one) => one.dataset.place === focused)?.focus({ preventScroll: true });
+    const notes = [
+      silent.length > 0 ? `No answer from ${silent.join(", ")}.` : "",
+      [...keys, ...slowest].some((one) => one.key === null) ? HIDDEN : "",
+    ];
+    say(byId("top-note"), notes.join(" ").trim());
+  }
+
+  fill(id, entries, cells) {
+    const rows = entries.map((one) => make("tr", {}, make("th", { scope: "row" }, this.key(id, one)), cells(one)));
+    replace(byId(id), rows.length > 0 ? rows : make("tr", {}, make("td", { class: "quiet" }, "none")));
+  }
+
+  key(id, { key, hash, operation }) {
+    if (key === null) return make("code", { class: "quiet", title: "The hash of the key" }, hash);
+    // A list has a prefix in place of a key.
+    if (operation === "list") return make("code", {}, make("bdi", {}, keyText(key)), "…");
+    return button(make("bdi", {}, keyText(key)), () => this.open(key), { class: "plain-button", "data-place": id + escaped(key) });
+  }
+}
