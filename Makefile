@@ -25,9 +25,9 @@ PYTHON = logstash-pipeline-parser==0.0.3 PyYAML==6.0.2 kubernetes-validate==1.37
 # of the first group wait, and those of the second keep the processor busy.
 WAITING = balancer machine programs
 BUSY = console docker elk load
-# This test needs both cores. Beside another load its writes miss their deadlines, and its clients'
+# These tests need both cores. Beside another load their requests miss their deadlines, and their clients'
 # retries then keep the cluster overloaded.
-ALONE = a_small_replica_stays_within_its_memory
+ALONE = a_small_replica_stays_within_its_memory the_largest_hash
 
 # Downloads wait for the network, and lints for the processor.
 test:
@@ -38,8 +38,8 @@ test:
 
 test-components: tools
 	cargo test $(WAITING:%=--test %)
-	RUST_TEST_THREADS=2 cargo test $(BUSY:%=--test %) -- --skip $(ALONE)
-	cargo test --test load $(ALONE)
+	RUST_TEST_THREADS=2 cargo test $(BUSY:%=--test %) -- $(ALONE:%=--skip %)
+	RUST_TEST_THREADS=1 cargo test --test load -- $(ALONE)
 
 # These two take the program that the tests before them have built.
 test-clients: tools

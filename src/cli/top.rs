@@ -47,7 +47,8 @@ pub(super) fn show(top: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
         streams.data.flush()?;
         writeln!(
             streams.stderr,
-            "A key is shown only if the nodes run with --log-keys yes and the token may read it. \
+            "A key is shown only if the nodes run with --log-keys yes (quorate dev -- --log-keys yes) \
+             and the token may read it. \
              `quorate ring KEY` prints the hash of a key."
         )?;
     }

@@ -98,7 +98,7 @@ codes! {
         "The key's siblings exceed the limit in number or size: merge them, and PUT the result \
          with this clock"
     WrongType CONFLICT "wrong_type" "The change does not match the key's type"
-    Overflow CONFLICT "overflow" "The sum would not fit into a signed 64-bit number"
+    Overflow CONFLICT "overflow" "The sum would not fit into a signed 64-bit number, or a score would be NaN"
     TooManyEntries CONFLICT "too_many_entries"
         "The set or map would exceed 100000 entries, or about 8 MiB of names and values"
     QuorumNotMet SERVICE_UNAVAILABLE "quorum_not_met" "Too few replicas responded"

@@ -68,7 +68,10 @@ pub(super) fn parameters(
     let parts = query.split('&').filter(|_| !query.is_empty());
     parts.map(|part| {
         let (name, value) = part.split_once('=').unwrap_or((part, ""));
-        let decoded = percent_decoded(name).zip(percent_decoded(value));
+        // HTTP libraries write a space as a plus. The older parameters must keep their pluses.
+        let spaced = (name == "entry").then(|| value.replace('+', " "));
+        let decoded =
+            percent_decoded(name).zip(percent_decoded(spaced.as_deref().unwrap_or(value)));
         decoded.ok_or_else(|| {
             Code::ParameterInvalid.about("a percent sign is not followed by two hex digits")
         })

@@ -39,11 +39,20 @@ pub(super) struct ClientState {
     pub(super) version: RespVersion,
     /// Its latest command, and when that came.
     pub(super) latest: Option<(&'static str, Instant)>,
-    /// A WATCH that has failed fails the next EXEC too.
-    pub(super) watched: Option<Parsed<WatchedKey>>,
+    pub(super) watched: Option<WatchedKey>,
+    /// Fails the transaction that was sent before the client could read this refusal.
+    pub(super) refused_watch: Option<RespReply>,
 }
 
-#[derive(Debug)]
+impl ClientState {
+    /// Ends the watch, and returns what it means for an EXEC.
+    pub(super) fn unwatch(&mut self) -> Option<Parsed<WatchedKey>> {
+        let watched = self.watched.take().map(Ok);
+        self.refused_watch.take().map(Err).or(watched)
+    }
+}
+
+#[derive(Debug, Clone)]
 pub(super) struct WatchedKey {
     pub(super) database: u8,
     pub(super) key: Bytes,

@@ -152,6 +152,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
                 return Poll::Ready(reason);
             }
             if is_idle && std::mem::take(&mut self.is_busy) {
+                self.session.rests();
                 self.activity.answering();
                 self.activity.answered();
             }

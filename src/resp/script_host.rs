@@ -12,6 +12,7 @@ use super::lua::{CommandSender, LuaMachine, Ran, with_kept};
 use super::reply::RespReply;
 use super::session::time;
 use super::table::{COMMANDS, CommandRun, RespCommand, find};
+use super::unsupported::missing_in_script;
 use crate::dynamo::version::{CommandError, LuaCall, Returned};
 use crate::limits::{BRIEF_SCRIPT_ALLOWANCE, SCRIPT_ALLOWANCE};
 use crate::script::CommandHost;
@@ -64,7 +65,7 @@ fn admit(call: &LuaCall, now: u64, args: &[Bytes]) -> Result<&'static RespComman
         return Err(if is_known {
             fixed("ERR Wrong number of args calling Redis command from script")
         } else {
-            fixed("ERR Unknown Redis command called from script")
+            missing_in_script(args).unwrap_or(fixed("ERR Unknown Redis command called from script"))
         });
     };
     let is_for_clients = matches!(command.run, CommandRun::Connection | CommandRun::Script)

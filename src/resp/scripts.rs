@@ -97,6 +97,11 @@ impl Database {
         commands: &[KeyCommand],
     ) -> Parsed<Vec<Returned>> {
         let results = self.run_atomically(key, commands).await?;
+        for result in &results {
+            if let Returned::Encoded(reply) = result {
+                self.server.note_script_reply(reply);
+            }
+        }
         match (declined(&results), commands) {
             (Some(CommandError::OtherKeys), [KeyCommand::Lua(call)]) => {
                 Ok(vec![Returned::Encoded(
@@ -189,7 +194,9 @@ impl Database {
             drop(reply.send(replies.pop().unwrap_or(UNKNOWN)));
         }
         drop(commands);
-        Ok(running.await.or(Err(UNKNOWN))??)
+        let reply = running.await.or(Err(UNKNOWN))??;
+        self.server.note_script_reply(&reply);
+        Ok(reply)
     }
 }
 

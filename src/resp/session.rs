@@ -107,6 +107,14 @@ impl RespSession {
         self.has_quit
     }
 
+    /// The client has all its answers, so it knows of a refused WATCH. A pool may now lend the
+    /// connection to another part of the program.
+    pub(super) fn rests(&self) {
+        if self.transaction.is_none() {
+            self.client.state().refused_watch = None;
+        }
+    }
+
     /// Decides what becomes of the next command.
     pub(super) fn accept(&mut self, args: Vec<Bytes>) -> (CommandWork, PlannedReply) {
         let known = |reply| (CommandWork::Nothing, PlannedReply::Known(reply));
@@ -181,7 +189,8 @@ impl RespSession {
             let why = why.strip_prefix("ERR ").unwrap_or(why);
             refusal =
                 RespReply::error(format!("EXECABORT Transaction discarded because of: {why}"));
-            (self.transaction, self.client.state().watched) = (None, None);
+            self.transaction = None;
+            self.client.state().unwatch();
         }
         if let Some(transaction) = &mut self.transaction {
             *transaction = Transaction::Failed(ABORTED);

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use slog::warn;
 
 use super::arguments::is;
+use super::reply::RespReply;
 use super::server::RespServer;
 
 /// The commands of Redis and of its common modules that Quorate lacks.
@@ -21,6 +22,14 @@ const MISSING: &str = "acl bgrewriteaof bgsave blmove blmpop blpop brpop brpoplp
     zdiffstore zintercard zinterstore zmpop zpopmax zpopmin zrangestore zunionstore bf.add bf.exists ft.create \
     ft.search json.del json.get json.set ts.add ts.range";
 
+/// Begins the error of a script that has called a missing command. Its name follows.
+const IN_SCRIPT: &str = "ERR Unknown Redis command called from script: Quorate lacks ";
+
+/// The error for a script's command, if Redis has it.
+pub(super) fn missing_in_script(args: &[Bytes]) -> Option<RespReply> {
+    missing(args).map(|name| RespReply::error(format!("{IN_SCRIPT}{name}")))
+}
+
 fn missing(args: &[Bytes]) -> Option<&'static str> {
     MISSING.split(' ').find(|name| {
         let mut words = args.iter();
@@ -30,6 +39,15 @@ fn missing(args: &[Bytes]) -> Option<&'static str> {
 }
 
 impl RespServer {
+    /// Counts the missing command that has failed a script, which may have run on another node.
+    pub(super) fn note_script_reply(&self, reply: &[u8]) {
+        let error = reply.strip_prefix(b"-");
+        if let Some(rest) = error.and_then(|it| it.strip_prefix(IN_SCRIPT.as_bytes())) {
+            let words = rest.split(|byte| b"| \r".contains(byte)).take(2);
+            self.note_unsupported(&words.map(Bytes::copy_from_slice).collect::<Vec<_>>());
+        }
+    }
+
     /// Counts a refused command if Redis has it, and logs the first of each name.
     pub(super) fn note_unsupported(&self, args: &[Bytes]) {
         if let Some(name) = missing(args)

@@ -11,22 +11,27 @@ use crate::dynamo::version::KeyCommand;
 
 /// Notes the version of a key. EXEC makes it the condition of its write.
 pub(super) async fn watch(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let mut watched = db.client.state().watched.take();
-    for key in after_name(&args) {
-        watched = Some(match watched {
-            Some(Ok(one)) if (one.database, &one.key) != (db.number, key) => Err(ONE_KEY),
-            Some(earlier) => earlier,
-            None => match db.one(key, KeyCommand::Version).await.and_then(plain) {
-                Ok(RespReply::Integer(version)) => Ok(WatchedKey {
-                    database: db.number,
-                    key: Bytes::copy_from_slice(key),
-                    version,
-                }),
-                other => other.and(Err(UNKNOWN)),
-            },
+    let noted = note(&db, after_name(&args)).await;
+    let refuse = |why: &RespReply| db.client.state().refused_watch = Some(why.clone());
+    noted.inspect_err(refuse).map(|()| RespReply::OK)
+}
+
+async fn note(db: &Database, keys: &[Bytes]) -> Parsed<()> {
+    let earlier = db.client.state().watched.clone();
+    let key = keys.first().ok_or(ONE_KEY)?;
+    let is_other = |it: &WatchedKey| (it.database, &it.key) != (db.number, key);
+    if keys.iter().any(|other| other != key) || earlier.iter().any(is_other) {
+        return Err(ONE_KEY);
+    }
+    if earlier.is_none() {
+        let RespReply::Integer(version) = plain(db.one(key, KeyCommand::Version).await?)? else {
+            return Err(UNKNOWN);
+        };
+        db.client.state().watched = Some(WatchedKey {
+            database: db.number,
+            key: Bytes::copy_from_slice(key),
+            version,
         });
     }
-    let refusal = watched.as_ref().and_then(|it| it.as_ref().err().cloned());
-    db.client.state().watched = watched;
-    refusal.map_or(Ok(RespReply::OK), Err)
+    Ok(())
 }

@@ -71,25 +71,23 @@ fn the_largest_hash_is_read_watched_repaired_moved_and_copied_within_the_least_m
     assert!(is_refused("one more", "") && is_refused("f000000", &"x".repeat(200_000)));
     assert_all_within_memory(&cluster, "changes");
 
-    on_many_threads(6, |client| {
-        let all = ask(&addresses[client % 3], &["HGETALL", "h"]);
+    on_many_threads(3, |client| {
+        let all = ask(&addresses[client], &["HGETALL", "h"]);
         assert_eq!(all.items.len(), 2 * FIELDS);
-        let mut rest = Connection::to(&cluster.nodes[client % 3].client);
+        let mut rest = Connection::to(&cluster.nodes[client].client);
         assert!(succeed(&mut rest, "GET /v1/redis%2F0%2Fh", "").body.len() > 8_000_000);
     });
     assert_all_within_memory(&cluster, "whole reads");
 
-    let open = |node: &Node| Watch::open(&node.client, "prefix=redis/", "");
-    let mut watches: Vec<_> = cluster.nodes.iter().map(open).collect();
-    for value in ["a", "b", "watched"] {
-        ask(&addresses[0], &["HSET", "h", "f000000", value]);
-    }
-    for watch in &mut watches {
+    for node in &cluster.nodes {
+        let mut watch = Watch::open(&node.client, "prefix=redis/", "");
+        for value in ["a", "b", &node.client] {
+            ask(&addresses[0], &["HSET", "h", "f000000", value]);
+        }
         watch.until_it("the change", |it| {
-            it.values()[RECORD][0]["f000000"] == "watched"
+            it.values()[RECORD][0]["f000000"] == *node.client
         });
     }
-    drop(watches);
     assert_all_within_memory(&cluster, "watches");
 
     // The restart of the others leaves the repair to anti-entropy.

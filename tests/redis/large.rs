@@ -122,6 +122,9 @@ fn rest_reads_and_changes_single_entries_of_a_small_and_of_a_large_hash() {
         );
         let (_, whole) = call("PATCH /v1/redis%2F0%2Fh", "", add);
         assert_eq!(whole["value"][0].as_object().unwrap().len(), fields);
+        assert_eq!(talk(&addresses[0], "hset h 'a b+' 1"), ":1|");
+        let spaced = call("GET /v1/redis%2F0%2Fh?entry=a+b%2B", "", "");
+        assert_eq!(spaced.1["value"], json!([{"a b+": 1}]));
         assert_eq!(call("GET /kv/redis%2F0%2Fh?entry=f1", "", "").0, 400);
         assert_eq!(talk(&addresses[2], "del h\r\n"), ":1|");
         assert_eq!(call("GET /v1/redis%2F0%2Fh?entry=f1", "", "").0, 404);

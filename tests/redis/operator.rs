@@ -37,10 +37,14 @@ fn info_counts_the_keys_of_the_whole_cluster() {
 fn the_status_and_the_log_name_what_clients_have_missed() {
     let node = RedisNode::start(&[]);
     talk(&node.address, "lpush q 1|LPUSH q 2|config set a b|s3cret");
+    for keys in ["0", "1 q"] {
+        let script = format!("eval \"return redis.call('lindex', 'q', 0)\" {keys}");
+        assert!(talk(&node.address, &script).contains("Quorate lacks lindex"));
+    }
     let process = &node.cluster.nodes[0];
     assert_eq!(
         process.status()["redis"]["unsupported"],
-        serde_json::json!({"lpush": 2, "config|set": 1})
+        serde_json::json!({"lpush": 2, "config|set": 1, "lindex": 2})
     );
     eventually(SOON, "the log line", || {
         process.log_text().contains("config|set")

@@ -74,6 +74,13 @@ fn a_watched_transaction_loses_no_update() {
             "{answers}"
         );
     }
+    // A pool lends the connection again after the refusal.
+    let mut connection = RedisConnection::to(&addresses[0]);
+    assert!(connection.ask(&["WATCH", "a", "b"]).is_error());
+    for command in [&["WATCH", "c"][..], &["MULTI"], &["SET", "c", "1"]] {
+        assert!(!connection.ask(command).is_error(), "{command:?}");
+    }
+    assert_eq!(connection.ask(&["EXEC"]).text(), "*1\r\n+OK\r\n");
 }
 
 #[test]
@@ -101,7 +108,7 @@ fn a_script_beyond_a_limit_applies_nothing_and_stops_no_other_command() {
     let rows = [
         ("while true do end", "1 s"),
         (
-            "local t = {} while true do t[#t + 1] = string.rep('a', 999) .. #t end",
+            "local t = {} while true do t[#t + 1] = string.rep('a', 99999 + #t) end",
             "16 MiB",
         ),
         ("local t = {} t[1] = t return t", "contains itself"),

@@ -18,6 +18,22 @@ fn fill(address: &str) {
 }
 
 #[test]
+fn an_increment_counts_after_large_ones_have_cancelled_each_other() {
+    let node = RedisNode::start(&[]);
+    let rows = [
+        ("1e17", "-1e17 1 1", "2"),
+        ("-1e308", "1e308 1e308 -1e308", "0"),
+        ("1798499128.123", "-1798499128.123 0.001", "0.001"),
+    ];
+    for (first, amounts, last) in rows {
+        let adds = amounts.split(' ').map(|it| format!("|zincrby z {it} m"));
+        let adds: String = adds.collect();
+        let answers = talk(&node.address, &format!("zadd z {first} m{adds}|zscore z m"));
+        assert!(answers.ends_with(&format!("|{last}|")), "{answers}");
+    }
+}
+
+#[test]
 fn the_order_of_a_large_set_follows_changes_from_all_nodes() {
     let (mut cluster, addresses) = start_cluster(3, &[]);
     fill(&addresses[0]);
@@ -112,6 +128,12 @@ fn rest_changes_exports_and_imports_a_sorted_set() {
     for (body, code) in refusals {
         assert_eq!(call(patch, body).1["code"], code, "{body}");
     }
+    talk(&node.address, "zadd y 1e308 a");
+    let mut add = |amount: &str| {
+        let body = format!(r#"{{"scores":{{"a":{{"add":{amount}}}}}}}"#);
+        call("PATCH /v1/redis%2F0%2Fy", &body).0
+    };
+    assert_eq!([add("1e308"), add(r#""-inf""#)], [200, 409]);
     let line = json!({"key": "redis/0/copy", "value": value, "type": "sorted_set"}).to_string();
     assert_eq!(call("POST /v1/?import=keep", &line).1["created"], 1);
     assert_eq!(call("POST /v1/?import=keep", &line).1["unchanged"], 1);

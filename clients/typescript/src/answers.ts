@@ -107,7 +107,8 @@ export function changedIn(answer: Answer, wanted: ValueType): any {
   const { value, type, types = [type] } = jsonIn(answer);
   if (!value) return undefined;
   const changed = (value as unknown[]).filter((_, i) => types[i] === wanted).map((one) => ofType(wanted, one));
-  return changed.length ? changed.reduce((a, b) => (b > a ? b : a)) : { counter: 0, set: [], map: {} }[wanted];
+  const empty = { counter: 0, set: [], map: {}, sorted_set: {} };
+  return changed.length ? changed.reduce((a, b) => (b > a ? b : a)) : empty[wanted];
 }
 
 function ofType(type: string, value: any): any {

@@ -63,7 +63,12 @@ const JSON_BODY = { "content-type": "application/json" };
 const LONGEST_WAIT_MS = 20_000;
 
 /** The calls that change each type. */
-const CALLS = { counter: "`add`", set: "`insert` and `remove`", map: "`changeFields`" };
+const CALLS = {
+  counter: "`add`",
+  set: "`insert` and `remove`",
+  map: "`changeFields`",
+  sorted_set: "a Redis client, or PATCH with `scores`",
+};
 
 export class Client {
   readonly #nodes: Nodes;

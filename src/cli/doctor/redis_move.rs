@@ -14,7 +14,7 @@ const OF_OPERATORS: &str = "acl bgrewriteaof bgsave cluster command config debug
 const DIFFERENCES: [(&str, &str); 9] = [
     (
         "eval evalsha eval_ro evalsha_ro",
-        "a script is atomic if it declares one key and touches no other, and is refused if it declares several",
+        "a script is atomic if it declares one key and touches no other, and is refused if it declares several; MONITOR shows their number after the script",
     ),
     (
         "exec",

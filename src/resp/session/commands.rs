@@ -69,9 +69,9 @@ impl RespSession {
                 self.transaction = Some(Transaction::Queuing(QueuedCommands::default()));
             }
             ("discard", _) if self.transaction.take().is_some() => {
-                self.client.state().watched = None;
+                self.client.state().unwatch();
             }
-            ("unwatch", _) => self.client.state().watched = None,
+            ("unwatch", _) => drop(self.client.state().unwatch()),
             ("discard", _) => return Err(fixed("ERR DISCARD without MULTI")),
             ("exec", _) => return Err(fixed("ERR EXEC without MULTI")),
             _ => return Err(wrong_arity(name)),

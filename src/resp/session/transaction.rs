@@ -138,7 +138,7 @@ impl RespSession {
     /// Answers the queued commands that need no key, and returns the others as work. A transaction on
     /// one key does not wait for commands on other keys.
     pub(super) fn exec(&mut self, args: &[Bytes]) -> (CommandWork, PlannedReply) {
-        let watched = self.client.state().watched.take();
+        let watched = self.client.state().unwatch();
         let queued = match self.transaction.take() {
             Some(Transaction::Queuing(queued)) => queued,
             Some(Transaction::Failed(error)) => {

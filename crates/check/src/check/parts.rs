@@ -143,6 +143,12 @@ impl<'a> ValuePart<'a> {
         self.lasts_until <= time || self.removers.iter().any(|write| write.invoked < time)
     }
 
+    /// Whether it may have come before a change whose answer does not show it.
+    fn may_precede(&self, change: &Operation) -> bool {
+        let is_untold = change.values.is_none() && self.writer.invoked < change.completed;
+        is_untold || self.may_be_gone(change.completed)
+    }
+
     /// A removal of it that the answer must reflect.
     fn removal_before(&self, answer: &Operation) -> Option<&'a Operation> {
         let is_due = |write: &&Operation| {
@@ -272,9 +278,7 @@ impl<'a> ChangedKey<'a> {
             let (first, second) = (a.writer, b.writer);
             let text = match (is_shown(b.name, first), is_shown(a.name, second)) {
                 (true, true) => "each of two changes shows the other",
-                (false, false)
-                    if !a.may_be_gone(second.completed) && !b.may_be_gone(first.completed) =>
-                {
+                (false, false) if !a.may_precede(second) && !b.may_precede(first) => {
                     "neither of two changes shows the other"
                 }
                 _ => continue,

@@ -166,7 +166,7 @@ impl Sequence<'_> {
             }
             "scan" | "hscan" | "sscan" | "zscan" => return self.compare_scans(args, redis, node),
             // Redis counts a key that was set with a past date until it looks at the key.
-            "dbsize" if redis.integer() > node.integer() && self.has_set_past_date() => {
+            "dbsize" if redis.integer() > node.integer() && has_past_date(&self.sent) => {
                 return Ok(());
             }
             "zrandmember" => {
@@ -188,11 +188,6 @@ impl Sequence<'_> {
             _ => {}
         }
         check(is_alike(args, redis, node, self.began.elapsed()))
-    }
-
-    fn has_set_past_date(&self) -> bool {
-        let mut sent = self.sent.iter().map(|line| line.to_lowercase());
-        sent.any(|line| line.contains(r#"xat" "1""#))
     }
 
     /// Each server has cursors of its own, so only whole iterations are compared.
@@ -238,6 +233,10 @@ impl Sequence<'_> {
         }
         Ok(())
     }
+}
+
+fn has_past_date(sent: &[String]) -> bool {
+    (sent.iter()).any(|line| line.to_lowercase().contains(r#"xat" "1""#))
 }
 
 fn variable(name: &str) -> Option<u64> {

@@ -38,7 +38,7 @@ fn calm(script: &mut Script) {
     script.history.all_up.push(AllUp { from, until });
 }
 
-const ROWS: [(&str, Write, &[Breach]); 32] = [
+const ROWS: [(&str, Write, &[Breach]); 34] = [
     (
         "an unknown addition may count or not",
         |s| {
@@ -349,6 +349,24 @@ const ROWS: [(&str, Write, &[Breach]); 32] = [
         |s| {
             calm(s);
             change(s, "+1", "", "+1").completed += 10;
+            change(s, "-3", "", "-3");
+        },
+        &[Breach::Unordered],
+    ),
+    (
+        "a later change does not ask for the value",
+        |s| {
+            calm(s);
+            change(s, "+1", "", "+1");
+            change(s, "-3", "", "").values = None;
+        },
+        &[],
+    ),
+    (
+        "a change misses an earlier one that did not ask for the value",
+        |s| {
+            calm(s);
+            change(s, "+1", "", "").values = None;
             change(s, "-3", "", "-3");
         },
         &[Breach::Unordered],

@@ -162,6 +162,8 @@ impl Edit {
                     Some(Content::Share(next_share(there, dot, *amount)))
                 }
                 SlotEdit::AddScore(amount) => {
+                    let sum = entries.score_in(there).get() + amount.get();
+                    Score::new(sum).ok_or(Unfit::Overflow)?;
                     Some(Content::Share(next_share(there, dot, 0).plus(*amount)))
                 }
                 SlotEdit::Put(json) => Some(Content::Value(json.clone())),
