@@ -9,7 +9,8 @@ use slog::{Drain, KV, Key, Level, OwnedKVList, Record, Serializer, o};
 use slog_json::Json;
 
 use super::FREQUENT;
-use crate::clock::{self, Stamp};
+use crate::clock;
+use crate::text::append_string;
 
 /// The version of the field names.
 const ECS_VERSION: &str = "8.11.0";
@@ -20,7 +21,8 @@ const LINE_BYTES: usize = 512;
 thread_local! {
     static LINE: RefCell<Vec<u8>> = RefCell::new(Vec::with_capacity(LINE_BYTES));
     static FORMAT: Json<LineBuffer> = format();
-    static STAMP: RefCell<(Option<Stamp>, String)> = RefCell::default();
+    /// The second of the latest line, and its time as text.
+    static STAMP: RefCell<(Option<u64>, String)> = RefCell::default();
     static IS_BUSY: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -80,16 +82,7 @@ impl Serializer for PlainFields<'_> {
     }
 
     fn emit_str(&mut self, name: Key, text: &str) -> slog::Result {
-        let out = self.field(name);
-        if text
-            .bytes()
-            .any(|byte| matches!(byte, ..b' ' | b'"' | b'\\'))
-        {
-            return Ok(serde_json::to_writer(out, text).map_err(io::Error::from)?);
-        }
-        out.push(b'"');
-        out.extend_from_slice(text.as_bytes());
-        out.push(b'"');
+        append_string(self.field(name), text);
         Ok(())
     }
 
@@ -145,9 +138,13 @@ struct Head;
 
 impl KV for Head {
     fn serialize(&self, record: &Record<'_>, out: &mut dyn Serializer) -> slog::Result {
-        STAMP.with_borrow_mut(|(stamp, text)| {
+        STAMP.with_borrow_mut(|(second, text)| {
             let now = clock::stamp();
-            if stamp.replace(now) != Some(now) {
+            if second.replace(now.0 / 1000) == Some(now.0 / 1000) {
+                text.truncate(text.len() - "000Z".len());
+                text.extend([100, 10, 1].map(|unit| char::from(b'0' + (now.0 / unit % 10) as u8)));
+                text.push('Z');
+            } else {
                 *text = now.to_string();
             }
             out.emit_str("@timestamp", text)

@@ -58,6 +58,7 @@ const ROOMS: &[Room] = &[
             "security",
             "script",
             "crash_point",
+            "text",
         ],
         never: &["actix_web"],
     },
@@ -99,7 +100,7 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "logging",
-        may: &["config", "clock", "limits"],
+        may: &["config", "clock", "limits", "text"],
         never: &ASYNC,
     },
     Room {

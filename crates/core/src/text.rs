@@ -55,6 +55,20 @@ pub fn percent_decoded(text: &str) -> Option<Vec<u8>> {
     Some(out)
 }
 
+/// Appends a text as a JSON string. Most need no escapes, and are copied at once.
+#[inline]
+pub fn append_string(out: &mut Vec<u8>, text: &str) {
+    // A search without an early exit takes many bytes in each step.
+    let is_special = |byte| matches!(byte, ..b' ' | b'"' | b'\\');
+    if (text.bytes()).fold(false, |found, byte| found | is_special(byte)) {
+        let _never_fails = serde_json::to_writer(out, text);
+        return;
+    }
+    out.push(b'"');
+    out.extend_from_slice(text.as_bytes());
+    out.push(b'"');
+}
+
 /// Formats each byte as two hex digits.
 pub fn hex(bytes: &[u8]) -> String {
     let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);

@@ -13,6 +13,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Acks;
 use crate::dynamo::version::WriteKind;
 use crate::logging::FREQUENT;
+use crate::text::hex_digits;
 use crate::wire::trace::TraceId;
 
 /// The names of operations in log lines.
@@ -48,13 +49,6 @@ impl KeyNames {
             Self::Hashed => format!("{:016x}", key.hash().as_u64()),
         }
     }
-}
-
-fn hex_digits(number: u64) -> [u8; 16] {
-    std::array::from_fn(|place| match ((number >> (60 - 4 * place)) & 15) as u8 {
-        digit @ ..10 => b'0' + digit,
-        digit => b'a' + digit - 10,
-    })
 }
 
 /// A key as text, with escapes if it is not UTF-8.

@@ -41,7 +41,7 @@ use crate::wire::value::for_earlier_releases;
 
 /// Owns one client's write.
 pub struct WriteCoordinator {
-    machine: WriteMachine,
+    machine: Box<WriteMachine>,
     node: RequestKnowledge,
     /// The key and the options.
     read: Read,
@@ -88,7 +88,12 @@ impl WriteCoordinator {
         };
         let key = operation.key.clone();
         Self {
-            machine: WriteMachine::start(operation, settings, &node, &mut commands),
+            machine: Box::new(WriteMachine::start(
+                operation,
+                settings,
+                &node,
+                &mut commands,
+            )),
             log: node.router.request_log(&options),
             node,
             read: Read::whole(key, options),

@@ -2,13 +2,14 @@
 //! calls to other nodes and the syncs.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::clients::{address, oversees};
-use crate::clock::stamp;
+use crate::clock::{Stamp, stamp};
 use crate::resp::arguments::{Parsed, count, fixed, is};
 use crate::resp::client::RespClient;
 use crate::resp::reply::RespReply;
@@ -27,8 +28,26 @@ pub struct SlowLog(Mutex<(VecDeque<SlowEntry>, i64)>);
 
 #[derive(Debug)]
 struct SlowEntry {
+    id: i64,
+    at: Stamp,
+    took: Duration,
+    args: RespReply,
+    address: Option<SocketAddr>,
+    name: Option<Bytes>,
     user: Option<Arc<str>>,
-    shown: RespReply,
+}
+
+impl SlowEntry {
+    fn shown(&self) -> RespReply {
+        RespReply::Array(vec![
+            RespReply::Integer(self.id),
+            RespReply::Integer((self.at.0 / 1000).cast_signed()),
+            RespReply::Integer(self.took.as_micros().try_into().unwrap_or(i64::MAX)),
+            self.args.clone(),
+            RespReply::Bulk(address(self.address).into()),
+            RespReply::Bulk(self.name.clone().unwrap_or_default()),
+        ])
+    }
 }
 
 fn shortened(args: &[Bytes]) -> RespReply {
@@ -51,25 +70,26 @@ impl SlowLog {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps a command if it was slow.
+    /// Keeps a command if it was slow. Under overload all are, so this formats as little as it can.
     pub(in crate::resp) fn note(&self, args: &[Bytes], took: Duration, client: &RespClient) {
         if took < SLOWER_THAN {
             return;
         }
-        let name = client.state().name.clone().unwrap_or_default();
+        let name = client.state().name.clone();
         let user = client.state().user.clone();
+        let (at, args) = (stamp(), shortened(args));
         let (entries, id) = &mut *self.lock();
-        let shown = RespReply::Array(vec![
-            RespReply::Integer(*id),
-            RespReply::Integer((stamp().0 / 1000).cast_signed()),
-            RespReply::Integer(took.as_micros().try_into().unwrap_or(i64::MAX)),
-            shortened(args),
-            RespReply::Bulk(address(client.address).into()),
-            RespReply::Bulk(name),
-        ]);
-        *id += 1;
         entries.truncate(ENTRIES - 1);
-        entries.push_front(SlowEntry { user, shown });
+        entries.push_front(SlowEntry {
+            id: *id,
+            at,
+            took,
+            args,
+            address: client.address,
+            name,
+            user,
+        });
+        *id += 1;
     }
 
     /// SLOWLOG, whose subcommand has been checked.
@@ -96,7 +116,7 @@ impl SlowLog {
         let most = most.ok_or(fixed("ERR count should be greater than or equal to -1"))?;
         let shown = visible
             .take(most.try_into().unwrap_or(ENTRIES))
-            .map(|entry| entry.shown.clone());
+            .map(SlowEntry::shown);
         Ok(RespReply::Array(shown.collect()))
     }
 }

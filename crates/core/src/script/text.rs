@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::dynamo::version::{Body, Shape};
 use crate::limits::VALUE_BYTES;
+use crate::text::append_string;
 use crate::wire::value::{json, unwrapped};
 
 const BYTES: &[u8] = b"application/octet-stream";
@@ -19,9 +20,11 @@ pub fn stored_string(text: Bytes) -> Body {
     if whole_number(&text).is_some() {
         return Body::Value(text);
     }
-    let json = str::from_utf8(&text)
-        .ok()
-        .and_then(|text| serde_json::to_vec(text).ok());
+    let json = str::from_utf8(&text).ok().map(|text| {
+        let mut json = Vec::with_capacity(text.len() + 2);
+        append_string(&mut json, text);
+        json
+    });
     match json.filter(|json| json.len() <= VALUE_BYTES) {
         Some(json) => Body::Value(json.into()),
         None => Body::Value(text).with_media(Some(Bytes::from_static(BYTES))),

@@ -65,6 +65,9 @@ unsafe impl GlobalAlloc for SizedAllocator {
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         match (is_medium(layout.size()), is_medium(size)) {
             (true, true) => unsafe { System.realloc(block, layout, size) },
+            (false, false) if layout.align() <= MALLOC_ALIGN.min(size) => unsafe {
+                libmimalloc_sys::mi_realloc(block.cast(), size).cast()
+            },
             (false, false) => unsafe { MiMalloc.realloc(block, layout, size) },
             // SAFETY: the caller guarantees that the new layout is valid. Both blocks hold the bytes
             // that are copied, and the old one stays if there is no new one.
