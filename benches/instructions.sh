@@ -25,7 +25,10 @@ profile() {
 	sleep 5
 	control -i on
 	for command in set incr get; do
-		load "$command" && control -z && load "$command" && control -d "$command"
+		# Under valgrind, a busy machine can make the node miss a deadline.
+		for _ in 1 2 3; do
+			load "$command" && control -z && load "$command" && control -d "$command" && break
+		done
 		awk -v what="$1, ${command^^}" -v n="$records" '/^totals:/ { printf "%s: %.0f instructions\n", what, $2 / n }' \
 			"$profiles/$1.$((++dump))"
 	done
