@@ -367,7 +367,7 @@ const ROWS: [(&str, Write, &[Breach]); 34] = [
         |s| {
             calm(s);
             change(s, "+1", "", "").values = None;
-            change(s, "-3", "", "-3");
+            change(s, "-3", "", "-3").strict = false;
         },
         &[Breach::Unordered],
     ),
