@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::memory::{
     MEMORY, PATIENCE, assert_within_memory, await_nothing_in_flight, noise, on_many_threads,
@@ -216,10 +216,15 @@ fn watchers_of_many_long_expiring_keys_stay_within_the_memory_and_a_reader_gets_
         let key = |n| format!("{long}{round}-{n}");
         let write =
             |n| json!({"method": "PUT", "key": key(n), "value": 1, "ttl": 999, "clock": "latest"});
-        let writes = json!({"writes": (0..KEYS).map(write).collect::<Vec<_>>()}).to_string();
+        let mut left: Vec<_> = (0..KEYS).map(write).collect();
+        // Each write is read by every watcher, so repeating them all could overload a slow machine for ever.
         eventually(PATIENCE, "all writes are applied", || {
+            let writes = json!({"writes": left}).to_string();
             let answer = succeed(&mut client, "PATCH /v1/?many=write", &writes);
-            answer.body.matches(r#""status":2"#).count() == KEYS
+            let answer: Value = serde_json::from_str(&answer.body).unwrap();
+            let mut results = answer["results"].as_array().unwrap().iter();
+            left.retain(|_| !matches!(results.next().unwrap()["status"].as_u64(), Some(200..300)));
+            left.is_empty()
         });
     }
     eventually(PATIENCE, "a new watcher gets all keys", || {
