@@ -1,6 +1,6 @@
 # The project's commands. `make test` changes nothing in the project; `make fix` does.
 
-.PHONY: test test-quick test-components test-clients test-redis-more test-packages lint fix bench faults soak mutants \
+.PHONY: test test-quick test-components test-clients test-redis-more test-largest test-packages lint fix bench faults soak mutants \
 	image pictures bench-large deny first-steps check-macos packages tools programs rust
 
 # What the tests drive beside Quorate itself: the program, and the Debian package it comes in.
@@ -25,9 +25,9 @@ PYTHON = logstash-pipeline-parser==0.0.3 PyYAML==6.0.2 kubernetes-validate==1.37
 # of the first group wait, and those of the second keep the processor busy.
 WAITING = balancer machine programs
 BUSY = console docker elk load
-# These tests need both cores. Beside another load their requests miss their deadlines, and their clients'
+# This test needs both cores. Beside another load its writes miss their deadlines, and its clients'
 # retries then keep the cluster overloaded.
-ALONE = a_small_replica_stays_within_its_memory the_largest_hash
+ALONE = a_small_replica_stays_within_its_memory
 
 # Downloads wait for the network, and lints for the processor.
 test:
@@ -38,8 +38,8 @@ test:
 
 test-components: tools
 	cargo test $(WAITING:%=--test %)
-	RUST_TEST_THREADS=2 cargo test $(BUSY:%=--test %) -- $(ALONE:%=--skip %)
-	RUST_TEST_THREADS=1 cargo test --test load -- $(ALONE)
+	RUST_TEST_THREADS=2 cargo test $(BUSY:%=--test %) -- --skip $(ALONE)
+	cargo test --test load $(ALONE)
 
 # These two take the program that the tests before them have built.
 test-clients: tools
@@ -55,6 +55,10 @@ test-redis-more: tools
 	command -v javac >/dev/null || tests/packages.sh openjdk-17-jdk-headless
 	cargo build
 	clients/redis/test.sh target/debug/quorate $(TOOLS)/clients more.py
+
+# A hash at its limits, on nodes with the least memory. Its reads need an optimised build to meet their deadline.
+test-largest: rust
+	cargo test --release --features extra --test load largest
 
 # The loop of a developer: needs neither root nor any other program, and answers within three
 # minutes after a small change.

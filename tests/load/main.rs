@@ -9,6 +9,8 @@
 )]
 
 mod contention;
+// Only an optimised build reads 8 MiB well within the deadline.
+#[cfg(feature = "extra")]
 mod largest;
 mod memory;
 mod pressure;
