@@ -38,7 +38,7 @@ fn run(node: &Node, args: &[&str]) -> String {
 /// Waits until the node's own replica has this value in the field `f000000`.
 fn await_replica(node: &Node, value: &str) {
     eventually(PATIENCE, "the replica has the hash", || {
-        let head = "GET /v1/redis%2F0%2Fh?r=1&entry=f000000";
+        let head = "GET /v1/redis%2F0%2Fh?quorum=1&entry=f000000";
         let answer = Connection::to(&node.client).call(head, "", "");
         let answer = answer.map(|answer| serde_json::from_str::<Value>(&answer.body).unwrap());
         answer.is_ok_and(|it| it["value"][0]["f000000"] == value && it["entries"] == FIELDS)
