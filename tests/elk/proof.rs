@@ -201,12 +201,13 @@ fn has_the_times(shown: &Shown<'_>, ledger: &Ledger, lines: &[Line]) {
             .iter()
             .filter(|line| line.is("event.action", &text(&row["action"])));
         let times = of_action.filter_map(|line| line.number("event.duration"));
+        // Whole nanoseconds: the conversion and Elasticsearch's interpolation both round.
         let times: Vec<f64> = times
-            .map(|n| Duration::from_nanos(n).as_secs_f64() * 1e9)
+            .map(|n| (Duration::from_nanos(n).as_secs_f64() * 1e9).round())
             .collect();
         let least = times.iter().copied().fold(f64::INFINITY, f64::min);
         let most = times.iter().copied().fold(0.0, f64::max);
-        let at = |column: &str| row[column].as_f64().expect("a time");
+        let at = |column: &str| row[column].as_f64().expect("a time").round();
         let in_order = [least, at("p50"), at("p95"), at("p99"), most];
         assert!(in_order.is_sorted(), "{row:?} in {in_order:?}");
         assert!(
