@@ -8,6 +8,7 @@ mod redis;
 mod serving;
 mod shared;
 mod signals;
+mod sites;
 
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -28,6 +29,7 @@ use self::shared::{Shared, named, random_u64};
 use self::signals::Signals;
 use crate::actors::channels::hub::ChannelHub;
 use crate::actors::handles::cluster_query::ClusterQuery;
+use crate::actors::handles::site_admin::SiteAdmin;
 use crate::actors::handles::watcher;
 use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::handoff::Handoff;
@@ -173,6 +175,7 @@ struct Sockets {
     admin: TcpListener,
     peer: TcpListener,
     redis: Option<TcpListener>,
+    site: Option<TcpListener>,
 }
 
 impl Sockets {
@@ -186,6 +189,7 @@ impl Sockets {
             admin: bind(listen.admin)?,
             peer: bind(listen.peer)?,
             redis: listen.redis.map(bind).transpose()?,
+            site: listen.site.map(bind).transpose()?,
         })
     }
 }
@@ -212,6 +216,7 @@ struct Node {
     retired_partitions: Addr<RetiredPartitions>,
     cluster_query: Addr<ClusterQuery>,
     readiness: Addr<ReadinessKeeper>,
+    sites: SiteAdmin,
     presence: DiscoveryHandle,
     refused: mpsc::Receiver<Refusal>,
 }
@@ -233,9 +238,8 @@ impl Node {
         let past = StoredLifecycle::restore(&*engine, start, named(log, "lifecycle"))?;
         let kept = retired_partitions::QuarantineHistory::restore(&*engine)?;
         let publisher = RingPublisher::new(first_view(config, &past));
-        let view = publisher.view();
-        let records = local_records(&engine, config, log);
-        let health = HealthBoard::new(ClusterTime::unknown());
+        let (view, health) = (publisher.view(), HealthBoard::new(ClusterTime::unknown()));
+        let records = local_records(&engine, config, start, log)?;
         let store = start_store(&engine, &records, &view, &health, identity, config, log)?;
         let (control, background) = (Arbiter::new(), low_priority_thread());
         let stored = (&*engine, directory.as_ref());
@@ -284,6 +288,7 @@ impl Node {
         let presence = discovery::start(&control, config, &shared, &lifecycle);
         shared.send_rings_to([readiness.clone().recipient(), lifecycle.clone().recipient()]);
         Ok(Self {
+            sites: sites::start(&shared, &control, &lifecycle, &reaper),
             directory,
             shared,
             lifecycle,
@@ -299,9 +304,15 @@ impl Node {
     }
 }
 
-fn local_records(engine: &Arc<dyn Engine>, config: &Config, log: &Logger) -> LocalRecords {
+fn local_records(
+    engine: &Arc<dyn Engine>,
+    config: &Config,
+    start: Boot,
+    log: &Logger,
+) -> Result<LocalRecords, EngineError> {
     let records = LocalRecords::new(engine.clone(), named(log, "local_reader"));
-    records.with_ranking_bytes(config.memory.rankings())
+    sites::restore(&records, &**engine, config, start.life)?;
+    Ok(records.with_ranking_bytes(config.memory.rankings()))
 }
 
 /// A low-priority thread, for work that no client waits for.

@@ -12,6 +12,8 @@ pub mod requests;
 
 pub mod ring;
 
+pub mod sites;
+
 pub mod replication;
 
 pub mod watch;

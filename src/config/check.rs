@@ -32,6 +32,7 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
     let listeners = listeners(&settings)?;
     let [client, admin, peer] = &listeners;
     let redis = redis(&settings, &listeners)?;
+    let site = site(&settings, &listeners, redis.as_ref())?;
     let consul = consul::check(&settings, &mut notices)?;
     let (seeds, founding) = seeds(&settings, peer)?;
     let (replicas, read_quorum, write_quorum) = quorums(&settings)?;
@@ -53,6 +54,7 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
             admin: admin.listen,
             peer: peer.listen,
             redis: redis.as_ref().map(|redis| redis.listen),
+            site: site.as_ref().map(|site| site.listen),
         },
         advertise: Addresses {
             client: client.advertise.to_string(),
@@ -60,6 +62,7 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
             peer: peer.advertise.to_string(),
         },
         advertise_redis: redis.map(|redis| redis.advertise.to_string()),
+        advertise_site: site.map(|site| site.advertise.to_string()),
         data_dir: settings.data_dir.unwrap_or_else(|| DATA_DIR.into()),
         seeds,
         consul,
@@ -238,6 +241,44 @@ fn redis(settings: &Settings, others: &[Listener; 3]) -> Result<Option<Listener>
     };
     others.iter().try_for_each(|other| differ(other, &redis))?;
     Ok(Some(redis))
+}
+
+/// The listener for other sites. If it listens on all addresses, it is advertised on the host of the peer
+/// listener by default.
+fn site(
+    settings: &Settings,
+    others: &[Listener; 3],
+    redis: Option<&Listener>,
+) -> Result<Option<Listener>, ConfigError> {
+    let ([.., peer], flags) = (others, ["--site-listen", "--advertise-site"]);
+    let given = settings
+        .site_listen
+        .as_deref()
+        .filter(|given| !given.is_empty());
+    let given = match (given, &settings.site_secret_file) {
+        (None, None) => return Ok(None),
+        (Some(given), Some(_)) => given,
+        (Some(_), None) | (None, Some(_)) => {
+            return Err(ConfigError(
+                "--site-listen and --site-secret-file must be set together".to_owned(),
+            ));
+        }
+    };
+    let listen = socket(flags[0], given, "0.0.0.0:8084")?;
+    let on_peer = listen
+        .ip()
+        .is_unspecified()
+        .then(|| peer.advertise.with_port(listen.port()).to_string());
+    let site = listener(
+        flags,
+        given,
+        settings.advertise_site.as_deref().or(on_peer.as_deref()),
+    )?;
+    others
+        .iter()
+        .chain(redis)
+        .try_for_each(|other| differ(other, &site))?;
+    Ok(Some(site))
 }
 
 fn differ(one: &Listener, other: &Listener) -> Result<(), ConfigError> {

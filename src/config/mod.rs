@@ -51,6 +51,8 @@ pub struct Config {
     pub advertise: Addresses,
     /// Where Redis clients reach it, if it serves them.
     pub advertise_redis: Option<String>,
+    /// Where other sites reach it, if it listens for them.
+    pub advertise_site: Option<String>,
     /// Its own directory.
     pub data_dir: PathBuf,
     /// Peer addresses of other nodes, each once, without this node's own.
@@ -115,6 +117,8 @@ pub struct Listen {
     pub peer: SocketAddr,
     /// Redis clients, if they are served.
     pub redis: Option<SocketAddr>,
+    /// Other sites, if there is a listener for them.
+    pub site: Option<SocketAddr>,
 }
 
 /// Whether a node that belongs to no cluster, and finds none, may found one.

@@ -37,6 +37,9 @@ pub struct Settings {
     /// port can then read and write the Redis keys
     #[arg(long, env = "QUORATE_REDIS_WITHOUT_TOKENS", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub redis_without_tokens: Option<bool>,
+    /// Listen address for other sites, usually on port 8084 [default: disabled]
+    #[arg(long, env = "QUORATE_SITE_LISTEN", value_name = "IP:PORT")]
+    pub site_listen: Option<String>,
     /// Data directory; created if missing [default: quorate-data]
     #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
@@ -85,6 +88,9 @@ pub struct Settings {
     /// Address that operators connect to [default: --admin]
     #[arg(long, env = "QUORATE_ADVERTISE_ADMIN", value_name = "HOST:PORT")]
     pub advertise_admin: Option<String>,
+    /// Address that other sites connect to [default: --site-listen]
+    #[arg(long, env = "QUORATE_ADVERTISE_SITE", value_name = "HOST:PORT")]
+    pub advertise_site: Option<String>,
     /// Failure domain of this node; replicas are placed in distinct zones where possible [default:
     /// default]
     #[arg(long, env = "QUORATE_ZONE", value_name = "ZONE")]
@@ -117,6 +123,10 @@ pub struct Settings {
     )]
     #[serde(alias = "secret-file")]
     pub cluster_secret_file: Option<PathBuf>,
+    /// File with the secret that all sites share, and optionally other accepted secrets, one per line;
+    /// required with --site-listen
+    #[arg(long, env = "QUORATE_SITE_SECRET_FILE", value_name = "FILE")]
+    pub site_secret_file: Option<PathBuf>,
     /// File with one operator token, or with tokens from `quorate token new`; required unless
     /// --admin is a loopback address
     #[arg(long, env = "QUORATE_ADMIN_TOKEN_FILE", value_name = "FILE")]
@@ -222,6 +232,9 @@ impl Settings {
             peer: self.peer.or(below.peer),
             redis: self.redis.or(below.redis),
             redis_without_tokens: self.redis_without_tokens.or(below.redis_without_tokens),
+            site_listen: self.site_listen.or(below.site_listen),
+            advertise_site: self.advertise_site.or(below.advertise_site),
+            site_secret_file: self.site_secret_file.or(below.site_secret_file),
             data_dir: self.data_dir.or(below.data_dir),
             seeds: self.seeds.or(below.seeds),
             bootstrap_expect: self.bootstrap_expect.or(below.bootstrap_expect),

@@ -23,6 +23,8 @@ const SECRET_FLAG: &str = "--cluster-secret-file";
 pub struct Trust {
     /// The cluster's keys. Without a secret file they come from the development secret.
     pub cluster: Arc<Watched<ClusterKeys>>,
+    /// The keys of the link to other sites, if there is a listener for them.
+    pub sites: Option<Arc<Watched<ClusterKeys>>>,
     /// Operator tokens; `None` only if the admin listener is on loopback.
     pub operators: Option<Arc<Watched<Tokens>>>,
     /// Client tokens; `None` allows everything.
@@ -39,6 +41,7 @@ impl Trust {
     /// The files to poll for changes.
     pub fn files(&self) -> Vec<Arc<dyn Look>> {
         let mut files: Vec<Arc<dyn Look>> = vec![self.cluster.clone()];
+        files.extend(self.sites.clone().map(|keys| keys as Arc<dyn Look>));
         for tokens in [&self.operators, &self.clients].into_iter().flatten() {
             files.push(tokens.clone());
         }
@@ -88,8 +91,10 @@ pub(super) fn check(
     let for_operators = ["--admin-tls-cert", "--admin-tls-key"];
     let hosts = settings.allowed_hosts.iter().flatten();
     let hosts = hosts.map(|host| host.trim().to_ascii_lowercase());
+    let cluster = cluster(settings, listeners.iter().chain(redis), notices)?;
     let trust = Trust {
-        cluster: cluster(settings, listeners.iter().chain(redis), notices)?,
+        sites: sites(settings, &cluster, notices)?,
+        cluster,
         operators: operators.transpose()?,
         clients: clients.transpose()?,
         client_tls: tls(
@@ -165,6 +170,35 @@ fn cluster<'a>(
     Ok(Watched::fixed(ClusterKeys::plain(vec![
         Secret::development(),
     ])))
+}
+
+/// Loads the secrets of the link. With the cluster's own, another site could pass for a member.
+fn sites(
+    settings: &Settings,
+    cluster: &Arc<Watched<ClusterKeys>>,
+    notices: &mut Vec<String>,
+) -> Result<Option<Arc<Watched<ClusterKeys>>>, ConfigError> {
+    const FLAG: &str = "--site-secret-file";
+    let (Some(file), cluster) = (settings.site_secret_file.clone(), cluster.clone()) else {
+        return Ok(None);
+    };
+    notices.extend(secret::is_open(FLAG, &file));
+    let read = move |[file]: &[PathBuf; 1]| {
+        let secrets = secret::read_lines(FLAG, file)?;
+        if secrets
+            .iter()
+            .any(|secret| cluster.now().secrets().contains(secret))
+        {
+            return Err(format!(
+                "{FLAG} {}: holds a secret of {SECRET_FLAG}; generate another one with openssl rand -hex 32",
+                file.display()
+            ));
+        }
+        ClusterKeys::new(secrets).map_err(|why| why.to_string())
+    };
+    let keys = watched(FLAG, [file.clone()], read)?;
+    notices.extend(secret::is_short(FLAG, &file, keys.now().secrets()));
+    Ok(Some(keys))
 }
 
 /// The certificate of a listener, if it has one.

@@ -68,6 +68,8 @@ pub(super) const ADMIN_PATHS: &Table = &[
     ("/log-level", Need::ToOperate),
     ("/background", Need::ToOperate),
     ("/cluster/", Need::ToOperate),
+    ("/sites", Need::ToOperate),
+    ("/sites/", Need::ToOperate),
 ];
 
 /// The access rules of a listener.

@@ -6,6 +6,7 @@ mod cluster;
 mod metrics;
 pub(super) mod records;
 mod settings;
+mod sites;
 pub(super) mod status;
 #[cfg(test)]
 mod tests;
@@ -60,6 +61,7 @@ pub fn app(
         .service(backup.get(backup::roster).post(backup::hold))
         .service(resource("/backup/{hold}", "GET").get(backup::snapshot))
         .service(web::scope("/cluster").configure(cluster::configure))
+        .configure(sites::configure)
         .default_service(web::to(nothing_here))
 }
 

@@ -29,6 +29,7 @@ use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::actors::requests::request::{Failure, List, Read, ReadAnswer, Write};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::{Acks, Shortfall};
+use crate::dynamo::sites::SiteRefusal;
 use crate::dynamo::version::{Clock, Condition, State, Wanted, WriteKind};
 use crate::limits::Limits;
 use crate::metrics::requests::RequestCounts;
@@ -300,6 +301,8 @@ impl ClientApi {
             Failure::TimeUnknown => Code::NotReady
                 .saying(TIME_UNKNOWN.to_owned())
                 .with("reason", "time_unknown"),
+            Failure::Site(why @ SiteRefusal::TooFewSites(_)) => Code::ParameterInvalid.about(why),
+            Failure::Site(why) => Code::NotReady.about(why).with("reason", "site"),
             Failure::StorageFull(applied) => Code::StorageFull.after(applied),
             Failure::MemberTooOld(member) => Code::MemberTooOld
                 .about(&member)

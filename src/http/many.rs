@@ -100,6 +100,7 @@ fn options(request: &HttpRequest, is_read: bool) -> Result<Options, ApiError> {
             (b"many", b"write") if !is_read => {}
             (b"many", _) => return Err(Code::ParameterInvalid.about(super::listing::MANY_USAGE)),
             (b"quorum", _) => options.quorum = Some(positive("quorum", &value)?),
+            (b"sites", _) if !is_read => options.sites = positive("sites", &value)?,
             (b"mode", b"strict") => options.strict = true,
             (b"mode", _) => return Err(Code::ParameterInvalid.about("mode must be strict")),
             (other, _) => return Err(Code::ParameterUnknown.about(excerpt(other))),

@@ -2,6 +2,7 @@
 //! is off. Once the cluster exists, every call carries its id.
 
 mod intake;
+pub mod sites;
 pub(super) mod stream;
 #[cfg(test)]
 mod tests;
@@ -46,6 +47,7 @@ use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::security::peers::{PeerKey, format_process_id};
 use crate::wire::peer::{BATCH_PATH, Batch, FROM_HEADER, KEYS_PATH};
 use crate::wire::ring::decode_ring;
+use crate::wire::site::{MEMBER_PATH, OWNER_PATH};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -132,6 +134,8 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
             let limit = RunQuery(move |query: ClusterQuery| query.limit_own(limits));
             reply(queries.send(limit).await?)
         }
+        MEMBER_PATH => or_fault(admin()?.sites.answer_member(decoded(&body)?).await?),
+        OWNER_PATH => or_fault(admin()?.sites.answer_as_owner(decoded(&body)?).await?),
         // For the console of another node.
         node_statistics::PATH => reply(admin()?.figures().await?),
         node_statistics::TOP_PATH => reply(admin()?.top()),

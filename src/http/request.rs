@@ -81,6 +81,7 @@ pub(super) async fn receive(
     let options = Options {
         quorum: query.quorum,
         strict: query.strict,
+        sites: query.sites.unwrap_or(1),
         ..default_options(request)
     };
     let Some(kind) = kind else {
@@ -228,6 +229,8 @@ fn check_whole(request: &HttpRequest) -> Result<(), ApiError> {
 pub(super) struct Query {
     /// `quorum`: replicas that must agree.
     quorum: Option<usize>,
+    /// `sites`: sites that must hold a write.
+    sites: Option<usize>,
     /// `mode=strict`.
     strict: bool,
     /// `clock`: only for a put or a delete.
@@ -252,6 +255,9 @@ impl Query {
             let (name, value) = parameter?;
             let is_repeated = match &name[..] {
                 b"quorum" => (query.quorum.replace(positive("quorum", &value)?)).is_some(),
+                b"sites" if kind.is_some() => {
+                    query.sites.replace(positive("sites", &value)?).is_some()
+                }
                 b"mode" if value == b"strict" => std::mem::replace(&mut query.strict, true),
                 b"mode" => return Err(Code::ParameterInvalid.about("mode must be strict")),
                 b"clock" if may_have_clock => {

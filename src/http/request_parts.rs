@@ -22,6 +22,7 @@ pub(super) fn default_options(request: &HttpRequest) -> Options {
         quorum: None,
         strict: false,
         monotonic: false,
+        sites: 1,
         protocol: Protocol::Http,
         trace: trace_of(request),
         user: caller_of(request).map(|caller| caller.name.clone()),

@@ -152,6 +152,14 @@ catalogue! {
         "1 if the member's response time is normal; 0 if it is slow and asked last";
     PEER_QUEUE Gauge "quorate_peer_queue_operations" ["peer"]
         "Operations queued for another node or awaiting its response";
+    SITE_UP Gauge "quorate_site_up" ["site"]
+        "1 if the site answers and has all shared keys; otherwise shared tombstones and expired values stay";
+    SITE_LAG Gauge "quorate_site_lag_seconds" ["site"]
+        "The site has all writes that this one acknowledged more than this long ago";
+    SITE_BACKLOG Gauge "quorate_site_backlog_keys" ["site"]
+        "Changed keys that this node has queued for the site";
+    SITE_SENT Counter "quorate_site_sent_bytes" ["site"]
+        "Bytes of the calls that this node has made to the site";
     BACKGROUND_DONE Counter "quorate_background_bytes" ["kind"]
         "Bytes processed by background work, by kind";
     BACKGROUND_WAITING Gauge "quorate_background_waiting" ["kind"]

@@ -3,9 +3,11 @@
 use actix::Actor;
 
 use super::shared::{Shared, named, random_u64};
+use crate::actors::handles::site_admin::SiteAdmin;
 use crate::actors::requests::action_log::ActionLog;
 use crate::actors::requests::admission::{Admission, Deadlines, InFlight};
 use crate::actors::requests::handle::NodeHandle;
+use crate::actors::requests::other_sites::OtherSites;
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::watch::reader::WatchReader;
 use crate::actors::watch::watch_handle::{WatchHandle, WatchPlaces};
@@ -14,6 +16,7 @@ use crate::actors::watch::watch_handle::{WatchHandle, WatchPlaces};
 #[derive(Clone)]
 pub(super) struct ClientWorker {
     pub(super) shared: Shared,
+    pub(super) sites: SiteAdmin,
     pub(super) in_flight: InFlight,
     pub(super) logs_actions: bool,
     pub(super) deadlines: Deadlines,
@@ -43,11 +46,17 @@ impl ClientWorker {
             ActionLog::off()
         };
         let (in_flight, means) = (self.in_flight.clone(), (shared.background.clone(), actions));
-        let admission = Admission::new(router, in_flight, self.deadlines, means, salt).start();
+        let admission = Admission::new(router, in_flight, self.deadlines, means, salt);
+        let (home, wait) = (
+            self.sites.keeper.clone().recipient(),
+            self.sites.keeper.clone().recipient(),
+        );
+        let admission = admission.with_sites(OtherSites { home, wait }).start();
         let (read, write) = (admission.clone().recipient(), admission.clone().recipient());
         let (clocks, is_ready) = (shared.clocks.clone(), shared.is_ready.clone());
         NodeHandle::new(read, write, admission.recipient(), clocks, is_ready)
             .with_traffic(self.in_flight.traffic().clone())
+            .with_sites(self.sites.keeper.clone().recipient())
             .with_life(shared.life.clone())
             .with_time(shared.health.time().clone())
     }

@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use super::client_worker::ClientWorker;
 use super::memory_monitor::MemoryMonitor;
 use super::shared::named;
-use super::{Node, NodeError, Sockets, redis};
+use super::{Node, NodeError, Sockets, redis, sites};
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::handles::watcher::Watcher;
@@ -79,6 +79,7 @@ impl Node {
             credentials: config.trust.files(),
         };
         let server = redis::listen(server, sockets.redis, config, &admin, worker.clone())?;
+        let server = sites::listen(server, sockets.site, &limits, worker.clone())?;
         let client = {
             let (worker, records) = (worker.clone(), records.clone());
             let places = WatchPlaces::at_most(watchers(limits.client_connections));
@@ -164,6 +165,7 @@ impl Node {
     ) -> ClientWorker {
         ClientWorker {
             shared: self.shared.clone(),
+            sites: self.sites.clone(),
             in_flight: in_flight.clone(),
             logs_actions: config.log_actions,
             deadlines: Deadlines {
@@ -211,6 +213,7 @@ impl Node {
             retired_partitions: self.retired_partitions.clone(),
             cluster_query: self.cluster_query.clone(),
             lifecycle: self.lifecycle.clone(),
+            sites: self.sites.clone(),
             logs: shared.logs.clone(),
             log: named(&shared.log, "admin"),
         }
@@ -290,7 +293,8 @@ fn server(config: &Config, limits: &Limits, log: &Logger) -> ServerBuilder {
              to accept a new one; raise the limit (ulimit -n, LimitNOFILE) to allow more",
             limits.client_connections));
     }
-    let all = limits.client_connections + limits.admin_connections + limits.peer_connections;
+    let of_nodes = limits.peer_connections * (1 + usize::from(config.listen.site.is_some()));
+    let all = limits.client_connections + limits.admin_connections + of_nodes;
     let workers = config.workers.get();
     ServerBuilder::new()
         .workers(workers)

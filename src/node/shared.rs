@@ -92,7 +92,7 @@ impl Shared {
     }
 
     /// The context of a background actor on the calling thread.
-    fn context(self, logger: &'static str) -> NodeContext {
+    pub(super) fn context(self, logger: &'static str) -> NodeContext {
         NodeContext {
             peers: self.peers(),
             view: self.view,

@@ -17,6 +17,7 @@ use super::server::RespServer;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Applied, Failure, Options, Protocol, Read, Write};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
+use crate::dynamo::sites::SiteRefusal;
 use crate::dynamo::version::{KeyCommand, Returned};
 use crate::limits::{MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES};
 use crate::script::{read, wanted, write_of};
@@ -197,6 +198,7 @@ impl Database {
             quorum: None,
             strict: false,
             monotonic: true,
+            sites: 1,
             protocol: Protocol::Redis,
             trace: self.trace,
             user: self.caller.as_ref().map(|caller| caller.name.clone()),
@@ -231,6 +233,8 @@ pub(super) fn failure_reply(failure: &Failure) -> RespReply {
             format!("ERR the outcome is unknown: the command may have been applied ({code})")
         }
         Failure::TimeUnknown => return TIME_UNKNOWN,
+        Failure::Site(why @ SiteRefusal::Copying) => format!("LOADING {why}"),
+        Failure::Site(why) => format!("TRYAGAIN {why}"),
         Failure::NotServing => "LOADING this node is not ready to serve".to_owned(),
         Failure::Overloaded => {
             "TRYAGAIN this node has reached its limit of concurrent requests, or of memory for large ones".to_owned()

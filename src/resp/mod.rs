@@ -38,4 +38,5 @@ pub mod subcommands;
 pub mod table;
 mod transaction_meter;
 mod unsupported;
+mod wait;
 mod watch;

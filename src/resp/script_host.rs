@@ -69,7 +69,7 @@ fn admit(call: &LuaCall, now: u64, args: &[Bytes]) -> Result<&'static RespComman
         });
     };
     let is_for_clients = matches!(command.run, CommandRun::Connection | CommandRun::Script)
-        || matches!(command.name, "script" | "watch" | "pubsub")
+        || matches!(command.name, "script" | "wait" | "watch" | "pubsub")
         || command.name.ends_with("subscribe");
     Err(match (command.name, args) {
         ("time", _) => time(now),

@@ -170,7 +170,7 @@ impl RespSession {
                 "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
                 command.name
             )));
-        } else if subscribes && self.transaction.is_some() {
+        } else if (subscribes || command.name == "wait") && self.transaction.is_some() {
             return Err(fixed("ERR Command not allowed inside a transaction"));
         }
         if let Some(transaction) = &self.transaction

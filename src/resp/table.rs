@@ -10,7 +10,7 @@ use super::database::Database;
 use super::reply::RespReply;
 use super::{
     bits, channels, hashes, info, keys, keyspace, moves, ranges, script_store, sets, several,
-    sorted_sets, strings, watch,
+    sorted_sets, strings, wait, watch,
 };
 use crate::security::tokens::Grant::{self, Read, Write};
 
@@ -217,6 +217,7 @@ pub const COMMANDS: &[RespCommand] = &[
         keys: (2, 2, 1),
         ..on_key("memory", -2, Read, keys::memory_usage)
     },
+    on_keys!("wait", 3, wait::wait),
     on_keys!("watch", -2, Read, (1, -1, 1), watch::watch),
     on_keys!("publish", 3, Write, NONE, channels::publish),
     on_keys!("pubsub", -2, Read, NONE, channels::pubsub),

@@ -17,7 +17,7 @@ const MISSING: &str = "acl bgrewriteaof bgsave blmove blmpop blpop brpop brpoplp
     lcs lindex linsert llen lmove lmpop lolwut lpop lpos lpush lpushx lrange lrem lset ltrim memory|doctor \
     memory|stats migrate module monitor move object pfadd pfcount pfmerge psync pubsub|shardchannels \
     pubsub|shardnumsub readonly readwrite replconf replicaof restore role rpop rpoplpush rpush rpushx save \
-    script|debug sentinel shutdown slaveof sort sort_ro spublish ssubscribe sunsubscribe swapdb sync wait waitaof \
+    script|debug sentinel shutdown slaveof sort sort_ro spublish ssubscribe sunsubscribe swapdb sync waitaof \
     xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim \
     zdiffstore zintercard zinterstore zmpop zpopmax zpopmin zrangestore zunionstore bf.add bf.exists ft.create \
     ft.search json.del json.get json.set ts.add ts.range";

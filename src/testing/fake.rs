@@ -307,6 +307,7 @@ pub(crate) fn options() -> Options {
         quorum: None,
         strict: false,
         monotonic: false,
+        sites: 1,
         protocol: Protocol::Http,
         trace: TraceId::new("test").unwrap(),
         user: None,

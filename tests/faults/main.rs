@@ -7,5 +7,6 @@ mod durability;
 mod hints;
 mod liveness;
 mod recovery;
+mod sites;
 #[path = "../support/mod.rs"]
 mod support;

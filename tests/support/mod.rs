@@ -38,6 +38,7 @@ pub mod netns;
 pub mod ports;
 pub mod process;
 pub mod redis;
+pub mod sites;
 pub mod terminal;
 pub mod tools;
 pub mod verify;

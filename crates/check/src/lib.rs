@@ -7,4 +7,6 @@ pub mod history;
 pub mod random;
 #[cfg(test)]
 mod simulation;
+#[cfg(test)]
+mod site_simulation;
 pub mod workload;

@@ -5,6 +5,7 @@ use quorate_core::dynamo::membership::rollback_detection::Boot;
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::wire::backup::{BackupHead, StoredItem};
 use quorate_core::wire::ring::decode_ring;
+use quorate_core::wire::site::{META_LINKS, StoredLinks};
 
 use super::engine::{Cause, not_a_key};
 use super::identity::Identity;
@@ -73,6 +74,7 @@ pub fn load(engine: &dyn Engine, items: Vec<StoredItem>) -> Result<(), Cause> {
 ///   detects the rollback, however soon after the backup the original was lost.
 /// - It accepts those boot numbers from the other nodes of the backup. Otherwise a node of a
 ///   restored cluster could discard records and hints that no other node has.
+/// - If the whole site was restored, its link to other sites is suspended.
 pub(super) fn mark_restored(engine: &dyn Engine, heads: &[BackupHead]) -> Result<(), Cause> {
     // A start adds one.
     let restored_boot = |data_id| {
@@ -87,7 +89,22 @@ pub(super) fn mark_restored(engine: &dyn Engine, heads: &[BackupHead]) -> Result
         boot.number = restored_boot(*data_id).map_or(boot.number, |n| n.min(boot.number));
     }
     let known = Mutation::Meta(META_BOOTS, rmp_serde::to_vec_named(&known)?.into());
-    let changes = vec![identity.change(), known, Place::default().change()];
+    let mut changes = vec![identity.change(), known, Place::default().change()];
+    if decode_ring(&engine.meta(META_RING)?.unwrap_or_default())?
+        .membership
+        .linking
+        .is_some()
+    {
+        let stored = engine.note(META_LINKS)?.unwrap_or_default();
+        let links = StoredLinks {
+            is_restored: true,
+            ..stored
+        };
+        changes.push(Mutation::Meta(
+            META_LINKS,
+            rmp_serde::to_vec_named(&links)?.into(),
+        ));
+    }
     Ok(engine.commit(changes, Sync::Disk)?)
 }
 

@@ -5,6 +5,7 @@ use std::time::Instant;
 use actix::Addr;
 use slog::{Logger, info};
 
+use super::site_admin::SiteAdmin;
 use crate::actors::handles::cluster_query::{ClusterQuery, RunQuery};
 use crate::actors::replication::anti_entropy::{AntiEntropy, EntropyStatus, GetEntropyStatus};
 use crate::actors::replication::reaper::{GetReapingStatus, Reaper, ReapingStatus};
@@ -67,6 +68,8 @@ pub struct AdminHandle {
     pub cluster_query: Addr<ClusterQuery>,
     /// Proposes ring changes.
     pub lifecycle: Addr<Lifecycle>,
+    /// The links to other sites.
+    pub sites: SiteAdmin,
     /// Controls the log level.
     pub logs: LogControl,
     /// Logs the changes that operators make.

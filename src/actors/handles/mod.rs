@@ -8,4 +8,7 @@ pub mod cluster_query;
 pub mod heartbeat;
 pub mod node_statistics;
 pub mod peer_handle;
+pub mod site_admin;
+pub mod site_handle;
+pub mod site_owner;
 pub mod watcher;

@@ -239,7 +239,7 @@ impl PeerClient {
     }
 
     /// Posts a message once, for a caller that must know whether it may have been delivered.
-    pub(super) async fn post_once(
+    pub(crate) async fn post_once(
         &self,
         address: &str,
         path: &str,

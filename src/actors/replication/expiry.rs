@@ -4,7 +4,9 @@
 //! A partition is scanned once its first value has expired. The first reachable owner in ring order
 //! removes the values, and sends the result to the others. Each later owner waits longer, and
 //! removes what is left. Each reads the keys from the other owners first, since it may have missed a
-//! renewal.
+//! renewal. A shared value is removed only by the first listed site, once all sites have confirmed it.
+
+mod shared;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,6 +19,7 @@ use tokio::time::sleep;
 
 use crate::actors::replication::exchange::{exchange_states, send_states};
 use crate::actors::ring::node_context::{NodeContext, as_owner};
+use crate::actors::sites::link::SiteLink;
 use crate::actors::store::store_keeper::RemoveExpired;
 use crate::actors::view::background::WorkKind;
 use crate::clock::stamp;
@@ -50,9 +53,14 @@ const CALL_TIME: Duration = Duration::from_secs(5);
 pub struct Expiry(pub NodeContext);
 
 impl Expiry {
+    #[cfg(test)]
+    pub(crate) async fn sweep(&self) -> usize {
+        self.sweep_with(&SiteLink::new(self.0.clone())).await
+    }
+
     /// Removes the expired values that this node is responsible for. Returns the number of changed
     /// records.
-    pub(crate) async fn sweep(&self) -> usize {
+    async fn sweep_with(&self, link: &SiteLink) -> usize {
         let (next, mut removed) = (self.0.records.next_expiry(), 0);
         for partition in Partition::all() {
             let Some(ring) = self.0.view.load().ring.clone() else {
@@ -63,7 +71,8 @@ impl Expiry {
             };
             if !self.is_due(&ring, partition, first) {
                 next.note(partition, [first]);
-            } else if let Err(fault) = self.sweep_one(&ring, partition, &mut removed).await {
+            } else if let Err(fault) = self.sweep_one((&ring, partition), link, &mut removed).await
+            {
                 next.note(partition, [first]);
                 debug!(self.0.log, "removal of expired values postponed";
                     "quorate.partition" => partition.number(), "quorate.fault" => ?fault);
@@ -75,8 +84,8 @@ impl Expiry {
     /// Scans a partition, and records when its remaining values expire.
     async fn sweep_one(
         &self,
-        ring: &Ring,
-        partition: Partition,
+        (ring, partition): (&Ring, Partition),
+        link: &SiteLink,
         removed: &mut usize,
     ) -> Result<(), Fault> {
         let (node, next, mut after) = (&self.0, self.0.records.next_expiry(), None);
@@ -94,20 +103,16 @@ impl Expiry {
                     partition,
                     state.expiry_times().filter(|end| Some(*end) > over),
                 );
-                match over {
+                match over.filter(|_| self.may_remove(partition, &key)) {
                     Some(end) => due.push((end, key)),
                     None => rest += REST,
                 }
             }
             after = page.next_after;
             if due.len() >= BATCH || after.is_none() {
-                let (asked, first) = (due.len(), due.iter().map(|(end, _)| *end).min());
-                let done = self
-                    .remove(ring, partition, std::mem::take(&mut due))
+                *removed += self
+                    .remove((ring, partition), link, std::mem::take(&mut due))
                     .await?;
-                // The store may have refused some.
-                next.note(partition, first.filter(|_| done < asked));
-                *removed += done;
             }
             sleep(rest).await;
             if after.is_none() {
@@ -119,9 +124,9 @@ impl Expiry {
     /// Returns the number of changed records.
     async fn remove(
         &self,
-        ring: &Ring,
-        partition: Partition,
-        due: Vec<(u64, Key)>,
+        (ring, partition): (&Ring, Partition),
+        link: &SiteLink,
+        mut due: Vec<(u64, Key)>,
     ) -> Result<usize, Fault> {
         if due.is_empty() {
             return Ok(0);
@@ -129,9 +134,24 @@ impl Expiry {
         let cost = COST * due.len() as u64;
         self.0.background.turn(WorkKind::Reaping, cost).await;
         self.learn_renewals(ring, partition, &due).await?;
+        let confirmed = self.ask_sites(link, partition, &mut due).await;
+        let (asked, first) = (due.len(), due.iter().map(|(end, _)| *end).min());
         let context = as_owner(ring.epoch, CALL_TIME);
-        let done = self.0.store.send(RemoveExpired { due, context }).await;
+        let done = self
+            .0
+            .store
+            .send(RemoveExpired {
+                due,
+                confirmed,
+                context,
+            })
+            .await;
         let done = done.or(Err(Fault::Broken))??;
+        // The store may have refused some.
+        self.0
+            .records
+            .next_expiry()
+            .note(partition, first.filter(|_| done.len() < asked));
         self.send_to_owners(ring, &done).await;
         Ok(done.len())
     }
@@ -165,9 +185,19 @@ impl Expiry {
         merged.map(drop).or(Err(Fault::Broken))
     }
 
-    /// Whether the value has expired by the cluster's time, and it is this node's turn. A removal
-    /// is final, so the clocks of most owners must confirm it.
+    /// Whether the value has expired, and it is this node's turn.
     fn is_due(&self, ring: &Ring, partition: Partition, expires: u64) -> bool {
+        self.has_expired(ring, partition, (expires, TURN_MS))
+    }
+
+    /// Whether the value has expired by the cluster's time, with this delay for each earlier owner. A
+    /// removal is final, so the clocks of most owners must confirm it.
+    fn has_expired(
+        &self,
+        ring: &Ring,
+        partition: Partition,
+        (expires, turn_ms): (u64, u64),
+    ) -> bool {
         let Some(now) = self.0.health.time().now().filter(|now| *now >= expires) else {
             return false;
         };
@@ -184,7 +214,7 @@ impl Expiry {
         });
         let leads: Vec<Option<i64>> = leads.collect();
         let before = leads.iter().take(place).flatten().count() as u64;
-        now - expires >= SETTLE_MS + TURN_MS * before
+        now - expires >= SETTLE_MS + turn_ms * before
             && majority_expired(expires, stamp().0, &leads)
     }
 
@@ -211,11 +241,11 @@ impl Actor for Expiry {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        let this = self.clone();
+        let (this, link) = (self.clone(), SiteLink::new(self.0.clone()));
         let sweeping = async move {
             loop {
                 sleep(PAUSE).await;
-                let records = this.sweep().await;
+                let records = this.sweep_with(&link).await;
                 if records > 0 {
                     info!(this.0.log, "expired values removed";
                         "event.action" => "expired", "quorate.keys.count" => records);

@@ -2,7 +2,9 @@
 //! tombstones. The first owner in ring order removes them after one grace period, the second after
 //! two, and so on. A later owner therefore removes only what the earlier ones could not.
 
+mod agreement;
 mod answers;
+mod shared;
 mod sweep;
 #[cfg(test)]
 mod tests;
@@ -16,6 +18,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 pub use answers::{AnswerReap, AnswerSteady};
+pub use shared::AnswerSite;
 
 use crate::actors::ring::node_context::NodeContext;
 use crate::dynamo::reaping::{Steadiness, SteadinessCheck};

@@ -9,6 +9,7 @@ use tokio::time::timeout_at;
 
 use crate::actors::requests::action_log::{ActionLog, LoggedOperation};
 use crate::actors::requests::list_coordinator::ListCoordinator;
+use crate::actors::requests::other_sites::{OtherSites, home_of};
 use crate::actors::requests::read_coordinator::ReadCoordinator;
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::requests::request::{
@@ -19,9 +20,11 @@ use crate::actors::requests::write_coordinator::WriteCoordinator;
 use crate::actors::view::background::Background;
 use crate::actors::view::deferred::Deferred;
 use crate::actors::view::replica::UNBOUNDED;
+use crate::dynamo::sites::{KeyUse, SiteRefusal};
 use crate::dynamo::version::{RequestId, WriteKind};
 use crate::limits::Traffic;
 use crate::metrics::operations::{Operation, OperationCounts, Outcome};
+use crate::wire::home::{HomeAnswer, HomeRequest};
 use crate::wire::state::size_hint;
 
 /// Counts the requests in flight on a node, over all its workers, and how they ended.
@@ -198,6 +201,7 @@ pub struct Admission {
     deadlines: Deadlines,
     background: Background,
     actions: ActionLog,
+    sites: Option<OtherSites>,
     /// Distinguishes the requests that brought no `Idempotency-Key`: random, then counted up.
     next_request: u128,
     /// Numbers the requests for the sample.
@@ -221,9 +225,17 @@ impl Admission {
             deadlines,
             background,
             actions,
+            sites: None,
             next_request: salt,
             arrivals: (salt >> 64) as u64,
         }
+    }
+
+    /// Adds the way to other sites.
+    #[must_use]
+    pub fn with_sites(self, sites: OtherSites) -> Self {
+        let sites = Some(sites);
+        Self { sites, ..self }
     }
 
     #[expect(
@@ -266,12 +278,19 @@ impl Handler<Read> for Admission {
             Err(failure) => return refuse(action.as_ref(), LoggedOperation::read_ends, failure),
         };
         let (reply, deferred) = Deferred::new();
+        let is_fresh = read.options.strict || read.options.monotonic;
+        let usage = if is_fresh {
+            KeyUse::FreshRead
+        } else {
+            KeyUse::Read
+        };
+        let home = home_of(&self.router.view(), &read.key, usage, &read.options);
         let (began, background) = (request.began, self.background.clone());
-        let deadline = began + self.deadlines.read;
+        let (deadline, is_local) = (began + self.deadlines.read, home == Ok(None));
         let ends = AnswerTo::new(move |answer| {
             let took = began.elapsed();
             permit.release(&request, &answer, took);
-            if counts_as_served(&answer) {
+            if is_local && counts_as_served(&answer) {
                 background.read_answered(took);
             }
             if let Some(action) = action {
@@ -279,8 +298,20 @@ impl Handler<Read> for Admission {
             }
             reply.send(answer);
         });
-        let router = self.router.clone();
-        ReadCoordinator::new(router, read, deadline, ends).start();
+        match (home, &self.sites) {
+            (Ok(Some(home)), Some(sites)) => {
+                let request = (
+                    home,
+                    HomeRequest::Read(read.key, read.wanted),
+                    &read.options,
+                );
+                sites.forward(request, deadline, HomeAnswer::of_read, ends);
+            }
+            (Ok(_), _) => {
+                ReadCoordinator::new(self.router.clone(), read, deadline, ends).start();
+            }
+            (Err(why), _) => ends.send(Err(Failure::Site(why))),
+        }
         deferred
     }
 }
@@ -288,7 +319,7 @@ impl Handler<Read> for Admission {
 impl Handler<Write> for Admission {
     type Result = Deferred<Result<WriteAnswer, Failure>>;
 
-    fn handle(&mut self, write: Write, _ctx: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, mut write: Write, _ctx: &mut Self::Context) -> Self::Result {
         let operation = match write.operation.op.kind() {
             WriteKind::Create => Operation::Create,
             WriteKind::Put => Operation::Put,
@@ -304,16 +335,18 @@ impl Handler<Write> for Admission {
         };
         let (reply, deferred) = Deferred::new();
         let (began, background) = (request.began, self.background.clone());
-        let deadline = began + self.deadlines.write;
+        let (key, sites) = (&write.operation.key, write.options.sites);
+        let home = home_of(&self.router.view(), key, KeyUse::Write, &write.options);
+        let (deadline, is_local) = (began + self.deadlines.write, home == Ok(None) && sites <= 1);
         self.next_request = self.next_request.wrapping_add(1);
         let anonymous = RequestId {
             id: self.next_request,
             fingerprint: 0,
         };
-        let ends = AnswerTo::new(move |answer| {
+        let mut ends = AnswerTo::new(move |answer| {
             let took = began.elapsed();
             permit.release(&request, &answer, took);
-            if counts_as_served(&answer) {
+            if is_local && counts_as_served(&answer) {
                 background.write_answered(took);
             }
             if let Some(action) = action {
@@ -321,8 +354,29 @@ impl Handler<Write> for Admission {
             }
             reply.send(answer);
         });
-        let router = self.router.clone();
-        WriteCoordinator::new(router, write, anonymous, deadline, ends).start();
+        match (home, &self.sites) {
+            (Ok(Some(home)), Some(others)) => {
+                let request = (
+                    home,
+                    HomeRequest::Write(write.operation.into()),
+                    &write.options,
+                );
+                others.forward(request, deadline, HomeAnswer::of_write, ends);
+            }
+            (Ok(_), others) => {
+                if let Some(others) = others.as_ref().filter(|_| sites > 1) {
+                    // The wait relies on W replicas, should the deciding one fail.
+                    write.options.quorum = write
+                        .options
+                        .quorum
+                        .max(Some(self.router.write_quorum(None)));
+                    ends = others.after(sites, deadline, ends);
+                }
+                WriteCoordinator::new(self.router.clone(), write, anonymous, deadline, ends)
+                    .start();
+            }
+            (Err(why), _) => ends.send(Err(Failure::Site(why))),
+        }
         deferred
     }
 }
@@ -333,7 +387,13 @@ impl Handler<List> for Admission {
     fn handle(&mut self, list: List, _ctx: &mut Self::Context) -> Self::Result {
         let request = SampledRequest::new(Operation::List, &list.range.prefix, &list.options);
         let (actions, options, began) = (self.actions.clone(), list.options.clone(), request.began);
-        let permit = self.take_permit(&request);
+        let view = self.router.view();
+        let lacking = view.linking().filter(|it| it.stage.is_incomplete());
+        let permit = if lacking.is_some_and(|it| it.list.shared.overlaps(&list.range.prefix)) {
+            Err(Failure::Site(SiteRefusal::Copying))
+        } else {
+            self.take_permit(&request)
+        };
         let deadline = began + self.deadlines.read;
         let until = began + self.deadlines.read / 2;
         let traffic = self.in_flight.traffic().clone();

@@ -10,7 +10,8 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::actors::requests::request::{
-    Applied, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer, refused_bytes,
+    Applied, AwaitSites, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer,
+    refused_bytes,
 };
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::life_view::{LifePublisher, LifeView};
@@ -45,6 +46,7 @@ pub struct NodeHandle {
     started: Instant,
     turns: Option<Arc<Semaphore>>,
     traffic: Arc<Traffic>,
+    sites: Option<Recipient<AwaitSites>>,
 }
 
 /// Whether the node should be sent requests, and if not, why not.
@@ -113,6 +115,7 @@ impl NodeHandle {
             started: Instant::now(),
             turns: None,
             traffic: Arc::default(),
+            sites: None,
         }
     }
 
@@ -140,6 +143,19 @@ impl NodeHandle {
     #[must_use]
     pub fn with_traffic(self, traffic: Arc<Traffic>) -> Self {
         Self { traffic, ..self }
+    }
+
+    /// Adds the source of [`Self::await_sites`].
+    #[must_use]
+    pub fn with_sites(self, sites: Recipient<AwaitSites>) -> Self {
+        let sites = Some(sites);
+        Self { sites, ..self }
+    }
+
+    /// See [`AwaitSites`].
+    pub async fn await_sites(&self, wanted: AwaitSites) -> usize {
+        let Some(sites) = &self.sites else { return 0 };
+        sites.send(wanted).await.unwrap_or(0)
     }
 
     /// The node's bytes in flight.

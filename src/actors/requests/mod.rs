@@ -10,6 +10,7 @@ pub mod handle;
 mod knowledge;
 pub mod list_coordinator;
 mod memory;
+pub mod other_sites;
 pub mod read_coordinator;
 pub mod read_counts;
 pub mod replica_inspection;

@@ -5,13 +5,16 @@ use std::sync::Arc;
 use actix::Message;
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 pub use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer, WriteOperation};
 use crate::dynamo::key::Key;
 use crate::dynamo::listing::{KeyRange, Page};
+use crate::dynamo::sites::SiteName;
 use crate::dynamo::version::{State, Unfit, ValueType, Wanted};
 use crate::metrics::counter::labels;
 use crate::metrics::operations::Outcome;
+use crate::wire::home::{HomeAnswer, HomeCall};
 use crate::wire::state::size_hint;
 use crate::wire::trace::TraceId;
 use crate::wire::value::length;
@@ -33,6 +36,8 @@ pub struct Options {
     pub strict: bool,
     /// While all owners answer, a read never shows less than an earlier one.
     pub monotonic: bool,
+    /// How many sites must hold a write before its answer.
+    pub sites: usize,
     /// How the request has arrived.
     pub protocol: Protocol,
     /// Follows the request through every node and log line.
@@ -73,6 +78,24 @@ pub struct Write {
     pub operation: WriteOperation,
     /// The request's options.
     pub options: Options,
+}
+
+/// Waits until so many other sites have all earlier writes of this one, or all if there are fewer. Returns
+/// how many have them.
+#[derive(Debug, Clone, Copy, Message)]
+#[rtype(result = "usize")]
+pub struct AwaitSites {
+    pub sites: usize,
+    pub deadline: Instant,
+}
+
+/// Runs a request in the key's home.
+#[derive(Debug, Clone, Message)]
+#[rtype(result = "HomeAnswer")]
+pub struct AskHome {
+    pub home: SiteName,
+    pub call: HomeCall,
+    pub deadline: Instant,
 }
 
 /// A client's request for a page of keys.
@@ -186,7 +209,7 @@ impl From<&Failure> for Outcome {
             Failure::QuorumNotMet(..) => Self::QuorumNotMet,
             Failure::DeadlineExceeded(_) => Self::DeadlineExceeded,
             Failure::Overloaded => Self::Overloaded,
-            Failure::NotServing | Failure::TimeUnknown => Self::NotServing,
+            Failure::NotServing | Failure::TimeUnknown | Failure::Site(_) => Self::NotServing,
             Failure::StorageFull(_) => Self::StorageFull,
             Failure::MemberTooOld(_) => Self::MemberTooOld,
         }

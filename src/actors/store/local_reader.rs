@@ -4,6 +4,7 @@
 
 mod backup;
 mod large;
+mod shared;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +27,7 @@ use crate::actors::view::damage::DamageBoard;
 use crate::actors::view::next_expiry::NextExpiry;
 use crate::actors::view::replica::{ReadReply, ReplicaRead, UNBOUNDED};
 use crate::actors::view::ring_view::{RingView, View};
+use crate::actors::view::site_board::SiteBoard;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
@@ -47,6 +49,7 @@ pub struct LocalRecords {
     damage: DamageBoard,
     next_expiry: NextExpiry,
     commits: CommitFeed,
+    sites: SiteBoard,
     recent: Arc<Mutex<RecentChanges>>,
     rankings: Arc<Mutex<RankingCache>>,
     ranking_bytes: usize,
@@ -105,6 +108,7 @@ impl LocalRecords {
             damage: DamageBoard::default(),
             next_expiry: NextExpiry::default(),
             commits: CommitFeed::default(),
+            sites: SiteBoard::default(),
             recent: Arc::default(),
             rankings: Arc::default(),
             ranking_bytes: 0,

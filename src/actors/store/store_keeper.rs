@@ -13,6 +13,7 @@ mod prefetch;
 mod reap;
 mod received;
 mod scripts;
+mod shared;
 mod shrinkage;
 mod staged;
 mod status;
@@ -23,11 +24,12 @@ mod work;
 
 pub(crate) use digests::record_mark;
 pub use digests::{GetCounts, GetDigest, GetLeaves, GetRoots, RebuildDigests};
-pub use discard::{Clear, Discard, DiscardHints, Removed};
+pub use discard::{Clear, Discard, DiscardHints, DiscardShared, Removed};
 pub use expiry::RemoveExpired;
 pub use reap::Reap;
 pub use received::ReceivedWrite;
 pub use scripts::RunScript;
+pub use shared::GetShared;
 pub use status::{GetStoreStatus, StoreStatus};
 
 use std::collections::{BTreeMap, VecDeque};
@@ -146,7 +148,10 @@ impl StoreKeeper {
     }
 
     fn new(parts: StoreParts, lease: EpochLease, counts: Counts, hints: HintTally) -> Self {
-        let tree = stored_digests(&*parts.engine, &parts.identity).unwrap_or_default();
+        let mut tree = stored_digests(&*parts.engine, &parts.identity).unwrap_or_default();
+        if let Some(linking) = parts.view.load().linking() {
+            tree.share(&linking.list.shared);
+        }
         let mut keeper = Self {
             store: Store {
                 engine: parts.engine,

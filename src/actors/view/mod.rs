@@ -13,4 +13,5 @@ pub mod life_view;
 pub mod next_expiry;
 pub mod replica;
 pub mod ring_view;
+pub mod site_board;
 pub mod timely;

@@ -361,7 +361,7 @@ fn change_answer(ring: &Ring, changed: bool, moving: usize, dry_run: bool) -> Ht
 
 /// Proposes a change, unless it is already in effect. Returns the ring in force afterwards, and
 /// whether it has changed.
-async fn propose(
+pub(super) async fn propose(
     api: &Api,
     ring: Arc<Ring>,
     change: Change,

@@ -1,11 +1,14 @@
 //! `/metrics`: collects the node's metrics from the components that count them.
 
+use std::time::Duration;
+
 use actix_web::HttpResponse;
 
 use super::api::Api;
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::replication::anti_entropy::EntropyStatus;
 use crate::actors::replication::reaper::ReapingStatus;
+use crate::actors::sites::status::SitesStatus;
 use crate::actors::store::store_keeper::StoreStatus;
 use crate::actors::view::health::Health;
 use crate::actors::watch::hub::WatchHub;
@@ -38,6 +41,7 @@ pub(super) async fn metrics(api: Api) -> Result<HttpResponse, ApiError> {
     ring(&mut page, &api);
     members(&mut page, node);
     credentials(&mut page, &api);
+    sites(&mut page, node, &node.sites.status(false).await?);
     // Background work.
     for (kind, shown) in node.background.status().await? {
         page.count(is::BACKGROUND_DONE, &[kind], shown.done_bytes);
@@ -49,6 +53,29 @@ pub(super) async fn metrics(api: Api) -> Result<HttpResponse, ApiError> {
         Ok(text) => HttpResponse::Ok().content_type(CONTENT_TYPE).body(text),
         Err(error) => HttpResponse::InternalServerError().body(error.to_string()),
     })
+}
+
+fn sites(page: &mut MetricsPage, node: &AdminHandle, status: &SitesStatus) {
+    for site in &status.sites {
+        let name = [site.name.as_str()];
+        // Nothing is known to have arrived since this node started.
+        let lag = site
+            .lag_ms
+            .and_then(|ms| ms.try_into().ok())
+            .map_or_else(|| node.started.elapsed(), Duration::from_millis);
+        let (backlog, sent) = node
+            .records
+            .sites()
+            .link(&site.name, |it| (it.outbox.backlog(), it.sent_bytes));
+        page.real(is::SITE_LAG, &name, lag.as_secs_f64());
+        page.count(is::SITE_BACKLOG, &name, backlog as u64);
+        page.count(is::SITE_SENT, &name, sent);
+        page.flag(
+            is::SITE_UP,
+            &name,
+            !status.cleanup.blocked_by.contains(&site.name),
+        );
+    }
 }
 
 fn redis(page: &mut MetricsPage, counts: &RedisCounts) {

@@ -11,10 +11,13 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::actors::handles::admin_handle::AdminHandle;
+use crate::actors::handles::site_admin::SiteAdmin;
+use crate::actors::handles::site_owner::SiteOwner;
 use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::admission::InFlight;
 use crate::actors::requests::read_counts::ReadCounts;
+use crate::actors::sites::keeper::SiteKeeper;
 use crate::actors::view::background::tests::background;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::life_view::LifePublisher;
@@ -64,6 +67,10 @@ pub(super) fn api_of(node: &FakeNode, token: Option<&[u8]>) -> AdminApi {
         .start(),
         cluster_query: node.cluster_query(),
         lifecycle: node.lifecycle(),
+        sites: SiteAdmin {
+            keeper: SiteKeeper::new(node.context(), node.lifecycle().recipient()).start(),
+            owner: SiteOwner(node.reaper(PATIENCE).start()),
+        },
         logs: LogControl::nowhere(),
         log: quiet(),
     };

@@ -62,6 +62,7 @@ async fn read(records: &ClientApi, key: &Key, trace: TraceId) -> Result<Value, A
             quorum: None,
             strict: false,
             monotonic: false,
+            sites: 1,
             protocol: Protocol::Http,
             trace,
             user: None,

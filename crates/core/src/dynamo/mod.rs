@@ -19,6 +19,7 @@ pub mod quorum;
 pub mod reaping;
 pub mod replica_state;
 pub mod ring;
+pub mod sites;
 pub mod time;
 pub mod version;
 pub mod watch;

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use super::key::Partition;
 use super::node_id::NodeId;
+use super::sites::SiteName;
 
 /// A longer gap between two observations is a stall. Messages from that time may be handled late.
 pub const STALL: Duration = Duration::from_secs(5);
@@ -85,6 +86,8 @@ pub enum Blocked {
     Unsteady(NodeId),
     /// A member has records of the partition without owning it.
     Leftovers(NodeId),
+    /// Another site does not confirm.
+    Site(SiteName),
     /// The grace period has not ended.
     Grace,
 }
@@ -120,6 +123,8 @@ pub type Tracked = HashMap<u64, TombstoneWait>;
 pub enum TombstoneWait {
     /// For this node's turn. An earlier owner usually removes it first, so the others are not asked yet.
     Turn(Duration),
+    /// For the next sweep, which has all sites store their floors. All have confirmed it.
+    Floors,
     /// For the grace period. All owners have agreed on it.
     Grace(Duration),
 }

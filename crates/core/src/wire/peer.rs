@@ -4,6 +4,7 @@
 mod codec;
 mod size;
 
+pub(super) use codec::{decode_clock, encode_clock};
 pub use size::request_size;
 
 use std::sync::Arc;

@@ -6,49 +6,48 @@ use std::mem::take;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use slog::{debug, info};
 use tokio::time::Instant;
 
-use super::answers::{consent, leftovers};
+use super::agreement::{Agreement, Records, blocked_by_view};
+use super::shared::{SharedRemoval, SiteRound};
 use super::{ReapingStatus, snapshot};
-use crate::actors::replication::exchange::{ExchangeError, exchange_states};
+use crate::actors::replication::exchange::ExchangeError;
 use crate::actors::ring::node_context::NodeContext;
-use crate::actors::store::store_keeper::{GetCounts, Reap};
+use crate::actors::sites::link::SiteLink;
+use crate::actors::store::store_keeper::GetCounts;
 use crate::actors::view::background::WorkKind;
 use crate::actors::view::ring_view::View;
-use crate::dynamo::key::{Key, Partition};
+use crate::dynamo::key::Partition;
 use crate::dynamo::merkle::record_digest;
-use crate::dynamo::node_id::NodeId;
-use crate::dynamo::quorum::Fault;
-use crate::dynamo::reaping::{
-    Blocked, Candidates, MOST_TRACKED, MemberStatus, TombstoneWait, Tracked, allowed,
-};
+use crate::dynamo::reaping::{Blocked, Candidates, MOST_TRACKED, TombstoneWait, Tracked};
 use crate::dynamo::ring::Ring;
-use crate::wire::reaping::{ReapCall, ReapReply, SteadyCall, SteadyReply};
 use crate::wire::state::decode_state;
 
 /// Records read at once.
 const PAGE: usize = 256;
 /// Tombstones are collected over pages up to this number, since each removal syncs on every owner.
 const BATCH: usize = 64;
-/// How long one call may take.
-const CALL_TIME: Duration = Duration::from_secs(5);
 
 /// The sweeps of one node.
 pub(super) struct Sweeps {
     node: NodeContext,
     grace: Duration,
     candidates: Candidates,
+    link: SiteLink,
+    /// The fingerprint of the list of sites under which the candidates wait.
+    list: Option<u64>,
+    rounds: BTreeMap<Partition, SiteRound>,
     started: Instant,
     reaped: u64,
 }
 
-type Records = Vec<(Key, Bytes)>;
-
 impl Sweeps {
     pub(super) fn new(node: NodeContext, grace: Duration) -> Self {
         Self {
+            link: SiteLink::new(node.clone()),
+            list: None,
+            rounds: BTreeMap::new(),
             node,
             grace,
             candidates: Candidates::default(),
@@ -60,6 +59,10 @@ impl Sweeps {
     /// Sweeps all partitions of this node. `steady` is the time since its last disturbance.
     pub(super) async fn sweep(&mut self, steady: Duration) -> ReapingStatus {
         let view = self.node.view.load();
+        let list = view.linking().map(|it| it.list.fingerprint());
+        if std::mem::replace(&mut self.list, list) != list {
+            (self.candidates, self.rounds) = Default::default();
+        }
         let mut blocked = BTreeMap::new();
         // A scan reads every record of a partition, so only those with deleted keys are scanned.
         // A partition that is not counted yet is left to the next sweep.
@@ -102,20 +105,27 @@ impl Sweeps {
         if let Some(why) = unsteady_reason(&self.node, ring) {
             return Err(ExchangeError::Blocked(why));
         }
-        let before = self.candidates.forget(partition);
+        let mut before = self.candidates.forget(partition);
+        let mut round = self.rounds.remove(&partition).unwrap_or_default();
+        let mut shared = SharedRemoval::new(&self.link, view, partition, &mut round);
+        if before.values().any(|wait| *wait == TombstoneWait::Floors) && shared.store_floors().await
+        {
+            let fenced = before
+                .values_mut()
+                .filter(|wait| **wait == TombstoneWait::Floors);
+            fenced.for_each(|wait| *wait = TombstoneWait::Grace(self.started.elapsed()));
+        }
         let mut pass = TombstonePass {
-            node: &self.node,
+            local: Agreement::new(&self.node, (view, ring), partition, (steady, self.grace)),
             sweeps: self,
-            view,
-            ring,
-            partition,
-            steady,
+            shared,
             tracked: Tracked::default(),
-            is_allowed: false,
             reaped: 0,
         };
         let swept = pass.run(&before).await;
         let (mut tracked, reaped) = (pass.tracked, pass.reaped);
+        let why = pass.shared.blocked.map_or(Blocked::Grace, Blocked::Site);
+        self.rounds.insert(partition, round);
         if swept.is_err() {
             // Tombstones that the failed pass did not reach keep their state.
             for (digest, wait) in before {
@@ -129,7 +139,7 @@ impl Sweeps {
                 "quorate.partition" => partition.number(), "quorate.keys.count" => reaped);
             return swept;
         }
-        swept.and(Err(ExchangeError::Blocked(Blocked::Grace)))
+        swept.and(Err(ExchangeError::Blocked(why)))
     }
 }
 
@@ -145,30 +155,29 @@ fn unsteady_reason(node: &NodeContext, ring: &Ring) -> Option<Blocked> {
 
 /// The tombstones of one partition, page by page.
 struct TombstonePass<'a> {
-    node: &'a NodeContext,
+    local: Agreement<'a>,
     sweeps: &'a Sweeps,
-    view: &'a View,
-    ring: &'a Ring,
-    partition: Partition,
-    /// The time since this node's last disturbance.
-    steady: Duration,
+    shared: SharedRemoval<'a>,
     /// The tombstones that are still waiting.
     tracked: Tracked,
-    /// Whether the members have been asked, and allow removals.
-    is_allowed: bool,
     reaped: u64,
 }
 
 impl TombstonePass<'_> {
     /// Scans the partition, and advances each tombstone whose wait is over.
     async fn run(&mut self, before: &Tracked) -> Result<(), ExchangeError> {
-        let (node, sweeps, partition) = (self.node, self.sweeps, self.partition);
-        let (me, now) = (&self.view.me, sweeps.started.elapsed());
-        let place = self.owners().iter().position(|id| id == me).unwrap_or(0);
+        let (node, sweeps, partition) = (self.local.node, self.sweeps, self.local.partition);
+        let (me, now) = (&self.local.view.me, sweeps.started.elapsed());
+        let place = self
+            .local
+            .owners()
+            .iter()
+            .position(|id| id == me)
+            .unwrap_or(0);
         let turn = sweeps.grace * u32::try_from(place).unwrap_or(u32::MAX);
         let is_early = |wait: &TombstoneWait| match *wait {
             TombstoneWait::Turn(since) => now < since + turn,
-            TombstoneWait::Grace(_) => false,
+            TombstoneWait::Floors | TombstoneWait::Grace(_) => false,
         };
         if !before.is_empty() && before.values().all(is_early) {
             // An earlier owner is still in charge, so the scan is skipped.
@@ -180,7 +189,10 @@ impl TombstonePass<'_> {
             let page = node.records.scan(partition, after.as_ref(), PAGE)?;
             let bytes: usize = page.entries.iter().map(|(_, state)| state.len()).sum();
             for (key, state) in page.entries {
-                let Some(grace) = grace_of(&state, sweeps.grace) else {
+                let grace = grace_of(&state, sweeps.grace);
+                let Some(grace) =
+                    grace.and_then(|own| self.shared.grace_of(&key, own, sweeps.grace))
+                else {
                     continue;
                 };
                 let digest = record_digest(key.as_bytes(), &state);
@@ -191,7 +203,9 @@ impl TombstonePass<'_> {
                         next.push((key, state));
                     }
                     TombstoneWait::Grace(since) if now >= since + grace => due.push((key, state)),
-                    wait @ (TombstoneWait::Turn(_) | TombstoneWait::Grace(_)) => {
+                    wait @ (TombstoneWait::Turn(_)
+                    | TombstoneWait::Floors
+                    | TombstoneWait::Grace(_)) => {
                         self.tracked.insert(digest, wait);
                     }
                 }
@@ -213,107 +227,33 @@ impl TombstonePass<'_> {
         }
     }
 
-    /// Starts the grace period of the tombstones that all owners hold.
+    /// Starts the wait of the tombstones that all owners hold. Other sites confirm the shared ones.
     async fn track(&mut self, new: Records) -> Result<(), ExchangeError> {
-        let agreed = self.agree(new).await?;
-        let wait = TombstoneWait::Grace(self.sweeps.started.elapsed());
-        for (key, state) in agreed {
-            let digest = record_digest(key.as_bytes(), &state);
-            self.tracked.insert(digest, wait);
+        let agreed = self.local.agree(new).await?;
+        let (shared, own) = self.shared.split(agreed);
+        let confirmed = self.shared.confirm(shared).await;
+        let grace = TombstoneWait::Grace(self.sweeps.started.elapsed());
+        for (records, wait) in [(own, grace), (confirmed, TombstoneWait::Floors)] {
+            let digests = records
+                .iter()
+                .map(|(key, state)| record_digest(key.as_bytes(), state));
+            self.tracked.extend(digests.map(|digest| (digest, wait)));
         }
         Ok(())
     }
 
-    /// Removes the tombstones that all owners hold, if every member allows it. The other owners
-    /// remove them first. If that fails, this node still has them, and tries again.
+    /// Removes the tombstones that all owners hold, if every member allows it. Other sites remove the
+    /// shared ones first.
     async fn reap(&mut self, due: Records) -> Result<(), ExchangeError> {
-        let due = self.agree(due).await?;
+        let due = self.local.agree(due).await?;
         if due.is_empty() {
             return Ok(());
         }
-        if !self.is_allowed {
-            let statuses = self.statuses().await;
-            allowed(self.sweeps.grace, self.partition, &statuses)
-                .map_err(ExchangeError::Blocked)?;
-            self.is_allowed = true;
-        }
-        let sent = due
-            .iter()
-            .map(|(key, state)| (key.as_bytes().clone(), state.clone()));
-        let call = ReapCall {
-            epoch: self.ring.epoch,
-            partition: self.partition.number(),
-            records: sent.collect(),
-        };
-        for owner in self.owners().iter().filter(|id| **id != self.view.me) {
-            let to = (self.ring, owner);
-            let reply: ReapReply = self.node.ask(to, "/peer/v1/reap", &call, CALL_TIME).await?;
-            debug!(self.node.log, "an owner removed tombstones"; "quorate.peer" => %owner,
-                "quorate.keys.count" => reply.gone);
-        }
-        let gone = self.node.store.send(Reap(due)).await;
-        self.reaped += gone.or(Err(Fault::Broken))??;
+        self.local.ask_members().await?;
+        let (shared, mut due) = self.shared.split(due);
+        due.extend(self.shared.forget(shared).await);
+        self.reaped += self.local.remove(due).await?;
         Ok(())
-    }
-
-    /// Returns the tombstones that every other owner holds in the same state. Where the states
-    /// differ, both nodes merge them.
-    async fn agree(&self, mut tombstones: Records) -> Result<Records, ExchangeError> {
-        if tombstones.is_empty() {
-            return Ok(tombstones);
-        }
-        let (node, owners) = (self.node, self.owners());
-        for owner in owners.iter().filter(|id| **id != self.view.me) {
-            let bytes = tombstones.iter().map(|(k, s)| k.as_bytes().len() + s.len());
-            let bytes = bytes.sum::<usize>() as u64;
-            node.background.turn(WorkKind::Reaping, bytes).await;
-            let sent = (tombstones.iter())
-                .map(|(key, state)| (key.as_bytes().clone(), Some(state.clone())));
-            let to = (self.ring, owner);
-            let states = exchange_states(node, to, sent.collect(), CALL_TIME).await?;
-            let (mut same, mut other) = (Records::new(), Vec::new());
-            for ((key, state), theirs) in tombstones.into_iter().zip(states) {
-                match theirs {
-                    None => same.push((key, state)),
-                    theirs => other.push((key, theirs)),
-                }
-            }
-            node.merge(self.ring.epoch, other, CALL_TIME).await?;
-            tombstones = same;
-        }
-        Ok(tombstones)
-    }
-
-    /// The answers of all members, this one included.
-    async fn statuses(&self) -> BTreeMap<NodeId, Option<MemberStatus>> {
-        let call = SteadyCall {
-            epoch: self.ring.epoch,
-            partitions: vec![self.partition.number()],
-        };
-        let asked = self.ring.members.iter().map(|member| async {
-            let status = if member.id == self.view.me {
-                self.own_status().await.ok()
-            } else {
-                let to = (self.ring, &member.id);
-                let said = self.node.ask(to, "/peer/v1/steady", &call, CALL_TIME).await;
-                said.ok().map(member_status)
-            };
-            (member.id.clone(), status)
-        });
-        join_all(asked).await.into_iter().collect()
-    }
-
-    async fn own_status(&self) -> Result<MemberStatus, Fault> {
-        let (node, steady) = (self.node, self.steady);
-        let leftovers = leftovers(node, self.view, &[self.partition]).await?;
-        if steady >= self.sweeps.grace {
-            consent(node, self.view.epoch()).await?;
-        }
-        Ok(MemberStatus { steady, leftovers })
-    }
-
-    fn owners(&self) -> &[NodeId] {
-        &self.ring.placement(self.partition).owners
     }
 }
 
@@ -324,22 +264,6 @@ fn grace_of(state: &Bytes, grace: Duration) -> Option<Duration> {
         return Some(Duration::ZERO);
     }
     (!state.is_live() && !state.is_empty()).then_some(grace)
-}
-
-fn member_status(reply: SteadyReply) -> MemberStatus {
-    let leftovers = reply.leftovers.into_iter().filter_map(Partition::new);
-    MemberStatus {
-        steady: Duration::from_millis(reply.steady_ms),
-        leftovers: leftovers.collect(),
-    }
-}
-
-/// The state of this node's replica that blocks reaping.
-fn blocked_by_view(view: &View, partition: Partition) -> Option<Blocked> {
-    if view.is_moving(partition) {
-        return Some(Blocked::Moving);
-    }
-    (!view.holds_at_rest(partition)).then_some(Blocked::Recovering)
 }
 
 /// The reason as the status shows it.
@@ -353,6 +277,7 @@ fn status_text(error: &ExchangeError) -> String {
         Blocked::Silent(id) => format!("{id} does not answer"),
         Blocked::Unsteady(id) => format!("{id} is not steady for the grace"),
         Blocked::Leftovers(id) => format!("{id} has records that it does not own"),
+        Blocked::Site(site) => format!("site {site} does not confirm"),
         Blocked::Grace => "waiting for the grace".into(),
     }
 }

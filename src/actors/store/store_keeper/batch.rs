@@ -22,7 +22,7 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::{Reason, sync};
+use crate::dynamo::version::{Reason, State, sync};
 use crate::storage::{Counts, EngineError, HintTally, Mutation, hint_bytes};
 use crate::wire::state::encode_state;
 
@@ -152,6 +152,9 @@ impl<'a> GroupCommit<'a> {
         };
         self.on_staged(&write.key, admitted, |batch, entry| {
             CrashPoint::Received.pass();
+            if batch.discards(&write.key) {
+                return Ok(());
+            }
             entry.check_undamaged()?;
             let incoming = given.state.as_ref().map_err(|why| {
                 error!(batch.store.log, "unreadable record state from a replica";
@@ -170,7 +173,9 @@ impl<'a> GroupCommit<'a> {
                     .store
                     .requests
                     .note_received(&entry.state, incoming, now);
-                entry.set_state(sync(&entry.state, incoming), entry.own_actor);
+                let merged = sync(&entry.state, incoming);
+                batch.note_merge((&write.key, entry), &merged);
+                entry.set_state(merged, entry.own_actor);
                 if entry.state == *incoming {
                     entry.received = given.mark.map(|mark| (write.state.clone(), mark));
                 }
@@ -185,8 +190,10 @@ impl<'a> GroupCommit<'a> {
     /// [`EngineError`] when the engine failed; then the batch must not be committed.
     pub(super) fn recover(&mut self, recover: Recover) -> Result<PendingReply<()>, EngineError> {
         let admitted = self.admit(&recover.key, &recover.context, View::admit_write);
-        self.on_entry(&recover.key, admitted, |_, entry| {
-            if entry.damaged {
+        self.on_entry(&recover.key, admitted, |batch, entry| {
+            if batch.discards(&recover.key) {
+                entry.recover(State::default());
+            } else if entry.damaged {
                 entry.recover(recover.state);
             } else {
                 // Repaired already, or read from the cache: it is written once more.
@@ -208,10 +215,12 @@ impl<'a> GroupCommit<'a> {
         remote: bool,
     ) -> Result<PendingReply<DecideReply>, EngineError> {
         let admitted = self.admit(&asked.key, &asked.context, View::admit_decision);
+        let admitted = admitted.and_then(|place| self.admit_in_site(&asked.key).map(|()| place));
         let is_record = matches!(admitted, Ok(Destination::Record));
         self.on_staged(&asked.key, admitted, |batch, entry| {
             let caller = (remote, asked.context.room);
             let reply = batch.decide_on((&asked.key, entry), &asked.write, caller)?;
+            batch.note_for_sites(&asked.key, &reply);
             CrashPoint::Decided.pass();
             let may_send_before_sync = is_record && entry.head().may_send_before_sync();
             Ok(

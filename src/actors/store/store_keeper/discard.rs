@@ -1,13 +1,15 @@
 //! Discards the records of a partition, or all hints, after a rollback.
 
 use actix::{Context, Handler, Message};
+use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::StoreKeeper;
 use super::staged::presence;
 use super::store::Store;
-use crate::dynamo::key::Partition;
+use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::sites::Linking;
 use crate::storage::{EngineError, Mutation, Presence, hint_bytes};
 use crate::wire::record::decode_record;
 use crate::wire::state::decode_state;
@@ -26,6 +28,11 @@ pub struct Discard(pub Partition);
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Result<Removed, Fault>")]
 pub struct Clear(pub Partition);
+
+/// Removes the shared records of a partition, durably, while the site is clearing.
+#[derive(Debug, Clone, Copy, Message)]
+#[rtype(result = "Result<(), Fault>")]
+pub struct DiscardShared(pub Partition);
 
 /// The totals of one removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +85,46 @@ impl Store {
     /// Removes one page of a partition, in one commit.
     fn discard_some(&mut self, partition: Partition) -> Result<Removed, EngineError> {
         let page = self.engine.page(partition, None, PAGE)?;
-        let (is_empty, page) = (!page.is_full, page.entries);
+        let is_empty = !page.is_full;
+        let removed = self.discard_page(partition, page.entries, is_empty)?;
+        if is_empty {
+            self.tree.forget(partition);
+        }
+        Ok(removed)
+    }
+
+    fn discard_shared(
+        &mut self,
+        partition: Partition,
+        linking: &Linking,
+    ) -> Result<(), EngineError> {
+        let mut after = None;
+        loop {
+            let page = self.engine.page(partition, after.as_ref(), PAGE)?;
+            after = page.next_after();
+            let mut shared = page.entries;
+            shared.retain(|(key, _)| linking.discards(key.as_bytes()));
+            if !shared.is_empty() {
+                self.tree.forget(partition);
+                let keys = shared
+                    .iter()
+                    .map(|(key, _)| key.detached().as_bytes().clone())
+                    .collect();
+                self.discard_page(partition, shared, false)?;
+                self.records.commits().publish(keys);
+            }
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn discard_page(
+        &mut self,
+        partition: Partition,
+        page: Vec<(Key, Bytes)>,
+        is_empty: bool,
+    ) -> Result<Removed, EngineError> {
         let mut removed = Removed {
             records: page.len() as u64,
             bytes: 0,
@@ -103,9 +149,6 @@ impl Store {
             changes.push(counts.change());
             self.commit_synced(changes)?;
             self.counts = counts;
-        }
-        if removed.is_empty {
-            self.tree.forget(partition);
         }
         Ok(removed)
     }
@@ -133,6 +176,24 @@ impl Handler<Clear> for StoreKeeper {
         let removed = self.store.discard_some(partition);
         self.schedule_digest_scan(ctx);
         self.discarded(removed)
+    }
+}
+
+impl Handler<DiscardShared> for StoreKeeper {
+    type Result = Result<(), Fault>;
+
+    fn handle(
+        &mut self,
+        DiscardShared(partition): DiscardShared,
+        ctx: &mut Context<Self>,
+    ) -> Self::Result {
+        self.finish_pending()?;
+        let view = self.view.load();
+        let discarded = self
+            .store
+            .discard_shared(partition, view.linking().ok_or(Fault::NotReady)?);
+        self.schedule_digest_scan(ctx);
+        self.discarded(discarded)
     }
 }
 

@@ -1,6 +1,8 @@
 //! Removes expired values with a delete that covers exactly their dots, so that concurrent writes
 //! stay.
 
+use std::collections::BTreeMap;
+
 use actix::{Context, Handler, Message};
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -20,6 +22,8 @@ use crate::storage::EngineError;
 pub struct RemoveExpired {
     /// Each key, with the moment up to which its values are removed.
     pub due: Vec<(u64, Key)>,
+    /// The digests that all sites have confirmed. A shared record that has another one stays as it is.
+    pub confirmed: BTreeMap<Key, u64>,
     /// The ring and the deadline.
     pub context: ReplicaContext,
 }
@@ -28,17 +32,25 @@ impl GroupCommit<'_> {
     fn remove_expired(
         &mut self,
         expires: u64,
-        key: &Key,
+        (key, confirmed): (&Key, Option<u64>),
         context: &ReplicaContext,
     ) -> Result<PendingReply<Option<Bytes>>, EngineError> {
         let admitted = self.admit(key, context, View::admit_decision);
         self.on_entry(key, admitted, |batch, entry| {
             entry.check_undamaged()?;
+            let is_shared = batch
+                .view
+                .linking()
+                .is_some_and(|it| it.shares(key.as_bytes()));
+            if is_shared && confirmed != Some(entry.mark.digest) {
+                return Ok(None);
+            }
             let id = (batch.store.random)().into();
             let Some(write) = entry.state.removal_of_expired(expires, id) else {
                 return Ok(None);
             };
             let reply = batch.decide_on((key, entry), &write, (false, None))?;
+            batch.note_for_sites(key, &reply);
             Ok(if let DecideReply::Applied(applied) = reply {
                 Some(applied.state)
             } else {
@@ -51,13 +63,18 @@ impl GroupCommit<'_> {
 impl StoreKeeper {
     fn remove_expired(
         &mut self,
-        RemoveExpired { due, context }: RemoveExpired,
+        RemoveExpired {
+            due,
+            confirmed,
+            context,
+        }: RemoveExpired,
     ) -> Result<Vec<(Key, Bytes)>, EngineError> {
         let view = self.view.load();
         let mut batch = GroupCommit::new(&mut self.store, view, Instant::now(), due.len());
         let mut answers = Vec::with_capacity(due.len());
         for (expires, key) in due {
-            let answer = batch.remove_expired(expires, &key, &context)?;
+            let answer =
+                batch.remove_expired(expires, (&key, confirmed.get(&key).copied()), &context)?;
             answers.push((key, answer));
         }
         let committed = batch.commit()?;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
+use crate::dynamo::sites::SiteRefusal;
 use crate::dynamo::version::{Clock, Returned, State, Unfit};
 
 /// A read that met its quorum. A state without live values is a 404, with its clock.
@@ -60,7 +61,7 @@ pub struct WriteAnswer {
 }
 
 /// Whether a failed write may become visible later.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Applied {
     /// It never will.
     No,
@@ -97,6 +98,8 @@ pub enum Failure {
     StorageFull(Applied),
     /// The request needs a feature level that this member holds back.
     MemberTooOld(NodeId),
+    /// The key is shared with other sites, and this one does not run the request.
+    Site(SiteRefusal),
 }
 
 impl Failure {
@@ -115,7 +118,8 @@ impl Failure {
             Self::QuorumNotMet(..) => "quorum_not_met",
             Self::DeadlineExceeded(_) => "deadline_exceeded",
             Self::Overloaded => "overloaded",
-            Self::NotServing | Self::TimeUnknown => "not_ready",
+            Self::Site(SiteRefusal::TooFewSites(_)) => "parameter_invalid",
+            Self::NotServing | Self::TimeUnknown | Self::Site(_) => "not_ready",
             Self::StorageFull(_) => "storage_full",
             Self::MemberTooOld(_) => "member_too_old",
         }
@@ -137,6 +141,7 @@ impl Failure {
             | Self::Overloaded
             | Self::NotServing
             | Self::TimeUnknown
+            | Self::Site(_)
             | Self::MemberTooOld(_) => Applied::No,
         }
     }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Digest, LeafDigests};
 use crate::dynamo::key::{Key, Partition};
+use crate::dynamo::sites::SharedPrefixes;
 
 /// A record's digest, and whether it is live. Tombstones are in the digests too, so that owners
 /// converge on them. All owners reap a tombstone in one sweep, before anti-entropy could compare it
@@ -38,6 +39,8 @@ pub struct PartitionDigests {
     pub values: u64,
     /// Made with the first record.
     leaves: Option<LeafDigests>,
+    /// The same for the keys that other sites share.
+    shared: Option<LeafDigests>,
 }
 
 /// See the module.
@@ -48,6 +51,7 @@ pub struct Tree {
     /// The partitions whose scan has not finished.
     unscanned: BTreeSet<Partition>,
     scan: Option<PartitionScan>,
+    shared: SharedPrefixes,
 }
 
 /// The scan of one partition.
@@ -75,6 +79,7 @@ impl Tree {
             known: Partition::all().map(|it| stored.remove(&it)).collect(),
             unscanned: Partition::all().collect(),
             scan: None,
+            shared: SharedPrefixes::default(),
         }
     }
 
@@ -82,11 +87,13 @@ impl Tree {
     pub fn replace(&mut self, key: &Key, old: Mark, new: Mark) {
         let partition = key.hash().partition();
         if let Some(Some(known)) = self.known.get_mut(partition.index()) {
-            known.replace(key, old, new);
+            known.replace(key, (old, new), &self.shared);
         }
         match &mut self.scan {
             Some(scan) if scan.partition != partition => {}
-            Some(scan) if Some(key) <= scan.up_to.as_ref() => scan.digests.replace(key, old, new),
+            Some(scan) if Some(key) <= scan.up_to.as_ref() => {
+                scan.digests.replace(key, (old, new), &self.shared);
+            }
             Some(scan) => drop(scan.written.insert(key.detached(), new)),
             None => {}
         }
@@ -125,7 +132,8 @@ impl Tree {
         let written = std::mem::take(&mut scan.written).into_iter();
         page.extend(written.filter(|(key, _)| last || Some(key) <= end.as_ref()));
         for (key, mark) in page {
-            scan.digests.replace(&key, Mark::NOTHING, mark);
+            scan.digests
+                .replace(&key, (Mark::NOTHING, mark), &self.shared);
         }
         if !last {
             scan.up_to = end.or(scan.up_to);
@@ -141,6 +149,23 @@ impl Tree {
         self.known.get_mut(partition.index()).map(Option::take);
         self.unscanned.insert(partition);
         self.scan.take_if(|scan| scan.partition == partition);
+    }
+
+    /// Keeps separate digests for these prefixes. Other ones than before need a new scan.
+    pub fn share(&mut self, prefixes: &SharedPrefixes) {
+        if self.shared != *prefixes {
+            self.shared = prefixes.clone();
+            (self.unscanned, self.scan) = (Partition::all().collect(), None);
+        }
+    }
+
+    /// The digests of the partition's shared keys; `None` until it is scanned.
+    #[must_use]
+    pub fn shared(&self, partition: Partition) -> Option<LeafDigests> {
+        let scanned = self
+            .of(partition)
+            .filter(|_| !self.unscanned.contains(&partition));
+        Some(scanned?.shared.clone().unwrap_or_default())
     }
 
     /// The digests of the partition; `None` until they are known.
@@ -159,6 +184,7 @@ impl PartitionDigests {
             records,
             values,
             leaves: (records > 0).then_some(leaves),
+            shared: None,
         }
     }
 
@@ -174,12 +200,17 @@ impl PartitionDigests {
         self.leaves.clone().unwrap_or_default()
     }
 
-    fn replace(&mut self, key: &Key, old: Mark, new: Mark) {
+    fn replace(&mut self, key: &Key, (old, new): (Mark, Mark), shared: &SharedPrefixes) {
         let change = old.digest ^ new.digest;
         if change != 0 {
             self.root.toggle(change);
             let leaves = self.leaves.get_or_insert_default();
             leaves.toggle(key.hash(), change);
+            if shared.has(key.as_bytes()) {
+                self.shared
+                    .get_or_insert_default()
+                    .toggle(key.hash(), change);
+            }
         }
         self.records = self.records.saturating_sub((old.digest != 0).into());
         self.records += u64::from(new.digest != 0);

@@ -87,7 +87,7 @@ pub enum Decision {
 }
 
 /// How far a quorum got.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Shortfall {
     /// Replicas that had to agree.
     pub needed: usize,
@@ -96,7 +96,7 @@ pub struct Shortfall {
 }
 
 /// The replicas that contributed to an answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub struct Acks {
     /// Owners; during a move, the previous owners.
     pub home: usize,

@@ -9,6 +9,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::quorum::{FLIPPED, SERVES, SERVES_NEXT};
 use crate::dynamo::ring::{Departure, Level, OwnerSet, Ring};
+use crate::dynamo::sites::Linking;
 
 impl View {
     /// This node's state as operators see it. A leaving node is LEAVING although it still serves.
@@ -142,6 +143,12 @@ impl View {
     #[must_use]
     pub fn level(&self) -> Level {
         self.ring.as_ref().map_or(Level::Plain, |ring| ring.level())
+    }
+
+    /// The cluster's part in a list of sites, if it is one.
+    #[must_use]
+    pub fn linking(&self) -> Option<&Linking> {
+        self.ring.as_ref()?.membership.linking.as_deref()
     }
 
     /// The ring's epoch; 0 before there is one.

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterId, ExpiryRule, Level, Member, at_least_one};
 use crate::dynamo::node_id::NodeId;
+use crate::dynamo::sites::Linking;
 
 /// One committed step from a ring to the next.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -44,6 +45,8 @@ pub enum Change {
     Expiry(ExpiryRule),
     /// Raises the feature level. Nothing moves.
     Raise(Level),
+    /// Sets the cluster's part in a list of sites. Nothing moves.
+    Link(Box<Linking>),
 }
 
 /// One change of the members, or of a member's share.

@@ -56,6 +56,9 @@ impl Feed {
             self.number(u64::MAX);
             self.number(state.level.number().into());
         }
+        if let Some(linking) = &state.linking {
+            self.number(linking.token);
+        }
         if !state.expiry.is_empty() {
             self.count(state.expiry.len());
         }

@@ -1,5 +1,5 @@
 //! The ring's state besides the owners: staged changes, the current move, avoided nodes, expiry
-//! rules, former members and the feature level.
+//! rules, former members, the feature level and other sites.
 
 use std::collections::BTreeSet;
 
@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Departure, ExpiryRule, Level, Member, MemberChange, Ring};
 use crate::dynamo::node_id::NodeId;
+use crate::dynamo::sites::Linking;
 
 /// Changes that may be staged at the same time.
 pub const MAX_STAGED: usize = 64;
@@ -40,6 +41,9 @@ pub struct MembershipState {
     /// The feature level. It never falls.
     #[serde(skip_serializing_if = "Level::is_plain")]
     pub level: Level,
+    /// The cluster's part in a list of sites.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub linking: Option<Box<Linking>>,
 }
 
 /// A change whose partitions are moving.

@@ -144,13 +144,14 @@ pub struct Ring {
 
 impl Ring {
     /// A copy of the ring for a separate cluster. Its id is derived from the old one and the name.
-    /// Addresses are cleared.
+    /// Addresses are cleared, and it is no site.
     #[must_use]
     pub fn separated(mut self, name: &NodeId) -> Self {
         self.cluster = ClusterId(fmix64(self.cluster.0 ^ fnv1a64(name.as_str().as_bytes())));
         for member in &mut self.members {
             member.addresses = Addresses::unknown();
         }
+        self.membership.linking = None;
         self
     }
 

@@ -33,6 +33,11 @@ pub fn plan(previous: Option<&Ring>, change: &Change) -> Result<Ring, PlanError>
         Change::Steer { node, down } => steer(ring()?, node, *down),
         Change::Expiry(rule) => expire(ring()?, rule),
         Change::Raise(level) => raise(ring()?, *level),
+        Change::Link(linking) => {
+            let mut next = next(ring()?);
+            next.membership.linking = Some(linking.clone());
+            Ok(next)
+        }
     }
 }
 

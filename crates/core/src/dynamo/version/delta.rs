@@ -30,6 +30,27 @@ pub fn merge(record: &State, incoming: &State) -> Option<State> {
     Some(merged)
 }
 
+/// The names whose items differ between two whole states.
+#[must_use]
+pub fn changed_names(before: &State, after: &State) -> Vec<Bytes> {
+    let (mut old, mut new) = (&before.entries.items[..], &after.entries.items[..]);
+    let mut names = Vec::new();
+    while let ([a, olds @ ..], [b, news @ ..]) = (old, new) {
+        if a == b {
+            (old, new) = (olds, news);
+        } else if a.order(b).is_le() {
+            names.push(a.slot.name.clone());
+            old = olds;
+        } else {
+            names.push(b.slot.name.clone());
+            new = news;
+        }
+    }
+    names.extend(old.iter().chain(new).map(|item| item.slot.name.clone()));
+    names.dedup();
+    names
+}
+
 /// The names that the latest changes of large records have touched on one replica.
 #[derive(Debug, Default)]
 pub struct RecentChanges {

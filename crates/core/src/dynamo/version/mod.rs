@@ -47,7 +47,7 @@ pub use command::{
 };
 pub use condition::Condition;
 pub use context::Context;
-pub use delta::{RecentChanges, merge};
+pub use delta::{RecentChanges, changed_names, merge};
 pub use entries::{Content, CounterShare, Entries, Item, ItemSlot, MAX_OFFSETS, Offset, ValueType};
 pub use excerpt::{EntryTotals, Excerpt, Wanted};
 pub use expiry::{ONLY_EXPIRED, majority_expired};

@@ -348,7 +348,7 @@ fn part_of(message: &Bytes, part: &[u8]) -> Bytes {
 }
 
 /// Encodes a clock as a state without siblings.
-fn encode_clock(clock: &Clock) -> Bytes {
+pub(in crate::wire) fn encode_clock(clock: &Clock) -> Bytes {
     encode_state(&State {
         context: clock.seen.clone(),
         remembered: clock.remembered.clone(),
@@ -356,7 +356,7 @@ fn encode_clock(clock: &Clock) -> Bytes {
     })
 }
 
-fn decode_clock(bytes: &Bytes) -> Decoded<Clock> {
+pub(in crate::wire) fn decode_clock(bytes: &Bytes) -> Decoded<Clock> {
     let state = decode_state(bytes)?;
     Ok(Clock {
         seen: state.context,

@@ -1,0 +1,204 @@
+//! The step from one [`Linking`] to the next. The same commands give the same list in every site, in
+//! any order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Fence, Linking, SharedPrefixes, SiteList, SiteName, SiteStage};
+
+/// The most sites in a list. Each sends its changes to all others.
+pub const MAX_SITES: usize = 3;
+/// The most shared prefixes, and the most homes.
+pub const MAX_PREFIXES: usize = 64;
+
+/// What a cluster learns from a listed site, in order to join.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Invitation {
+    /// The site that answers.
+    pub from: SiteName,
+    pub list: SiteList,
+    pub addresses: BTreeMap<SiteName, Vec<String>>,
+    /// See [`Fence::floors`].
+    pub floors: BTreeMap<SiteName, u64>,
+}
+
+/// A change that an operator asks for, or that follows from one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SiteChange {
+    /// Makes the cluster the only site of a new list.
+    Create(SiteName, SharedPrefixes),
+    /// Lists another site, or changes its addresses.
+    Add(SiteName, Vec<String>),
+    /// Enters the list of other sites under this name.
+    Join(SiteName, Invitation),
+    /// The same for a cluster that is a site already, and discards its shared keys first.
+    Rejoin(Invitation),
+    Forget(SiteName),
+    /// Sets or removes the home of a prefix.
+    Home(String, Option<SiteName>),
+    /// Ends the writes of shared keys, before a rejoin.
+    Close,
+    /// Opens the homes that have waited.
+    Open,
+    Enter(SiteStage),
+}
+
+/// Why a change cannot follow.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SiteChangeError {
+    #[error("this cluster is not a site; run `quorate site create` or `quorate site join` first")]
+    NoSite,
+    #[error("this cluster is site {0} already, and is linked to others")]
+    IsSite(SiteName),
+    #[error("{0} is this site; run the command in the other sites")]
+    Itself(SiteName),
+    #[error(
+        "{0} is not in the list of sites; run `quorate site add {0} ADDRESS` in each listed site"
+    )]
+    Unlisted(SiteName),
+    #[error("a list holds at most {MAX_SITES} sites")]
+    TooManySites,
+    #[error("there must be 1 to {MAX_PREFIXES} shared prefixes, and at most {MAX_PREFIXES} homes")]
+    TooManyPrefixes,
+    #[error("the prefix {0:?} is not shared, so it cannot have a home")]
+    NotShared(String),
+    #[error("the other sites share other prefixes than this one")]
+    OtherPrefixes,
+    #[error(
+        "this site has not finished copying the shared keys; wait for that, or run `quorate site rejoin`"
+    )]
+    Incomplete,
+}
+
+impl SiteChange {
+    /// The linking after this change. It keeps its token, which the caller renews if anything differs.
+    pub fn after(self, before: Option<&Linking>) -> Result<Linking, SiteChangeError> {
+        let linked = before.filter(|it| it.list.sites.len() > 1);
+        match (self, linked) {
+            (Self::Create(name, shared), Some(it))
+                if it.name == name && it.list.shared == shared =>
+            {
+                Ok(it.clone())
+            }
+            (Self::Join(name, to), Some(it)) if it.name == name && it.list == to.list => {
+                Ok(it.clone())
+            }
+            (Self::Create(..) | Self::Join(..), Some(it)) => {
+                Err(SiteChangeError::IsSite(it.name.clone()))
+            }
+            (Self::Create(name, shared), None) => create(before, name, shared),
+            (Self::Join(name, to), None) => enter(name, SiteStage::Copying, to),
+            (change, _) => change.on(before.ok_or(SiteChangeError::NoSite)?.clone()),
+        }
+    }
+
+    fn on(self, mut next: Linking) -> Result<Linking, SiteChangeError> {
+        match self {
+            Self::Add(site, _) | Self::Forget(site) if site == next.name => {
+                return Err(SiteChangeError::Itself(site));
+            }
+            Self::Add(site, seeds) => {
+                next.list.sites.insert(site.clone());
+                next.seeds.insert(site, seeds);
+            }
+            Self::Forget(site) => forget(&mut next, site)?,
+            Self::Rejoin(to) if to.list.shared != next.list.shared => {
+                return Err(SiteChangeError::OtherPrefixes);
+            }
+            Self::Rejoin(to) if next.stage.is_incomplete() && to.list == next.list => {}
+            Self::Rejoin(to) => return enter(next.name, SiteStage::Clearing, to),
+            Self::Home(prefix, site) => set_home(&mut next, prefix, site)?,
+            Self::Open => next.opening.clear(),
+            Self::Close if next.stage.is_incomplete() => return Err(SiteChangeError::Incomplete),
+            Self::Close => next.stage = SiteStage::Closed,
+            Self::Enter(stage) => next.stage = stage,
+            Self::Create(..) | Self::Join(..) => {}
+        }
+        if next.list.sites.len() > MAX_SITES {
+            return Err(SiteChangeError::TooManySites);
+        }
+        Ok(next)
+    }
+}
+
+/// A site that is alone may choose again. It remembers the names that it has forgotten.
+fn create(
+    before: Option<&Linking>,
+    name: SiteName,
+    shared: SharedPrefixes,
+) -> Result<Linking, SiteChangeError> {
+    if !(1..=MAX_PREFIXES).contains(&shared.all().len()) {
+        return Err(SiteChangeError::TooManyPrefixes);
+    }
+    let mut list = before.map(|it| it.list.clone()).unwrap_or_default();
+    list.homes.retain(|prefix, _| shared.has(prefix.as_bytes()));
+    (list.sites, list.shared) = (BTreeSet::from([name.clone()]), shared);
+    Ok(Linking {
+        name,
+        stage: SiteStage::Linked,
+        list,
+        seeds: BTreeMap::new(),
+        opening: BTreeSet::new(),
+        start: before.map(|it| it.start.clone()).unwrap_or_default(),
+        token: before.map_or(0, |it| it.token),
+    })
+}
+
+fn enter(name: SiteName, stage: SiteStage, to: Invitation) -> Result<Linking, SiteChangeError> {
+    let (list, mut seeds) = (to.list, to.addresses);
+    if !list.sites.contains(&name) {
+        return Err(SiteChangeError::Unlisted(name));
+    }
+    seeds.retain(|site, _| *site != name && list.sites.contains(site));
+    let own = list.homes.iter().filter(|(_, home)| **home == name);
+    Ok(Linking {
+        opening: own.map(|(prefix, _)| prefix.clone()).collect(),
+        start: Fence::anew(&name, to.floors),
+        name,
+        stage,
+        list,
+        seeds,
+        token: 0,
+    })
+}
+
+/// A site that is left alone serves what it has. The others can then rejoin it.
+fn forget(next: &mut Linking, site: SiteName) -> Result<(), SiteChangeError> {
+    if !next.list.sites.remove(&site) {
+        let is_repeated = next.list.forgotten.contains_key(&site);
+        return is_repeated
+            .then_some(())
+            .ok_or(SiteChangeError::Unlisted(site));
+    }
+    next.seeds.remove(&site);
+    *next.list.forgotten.entry(site).or_default() += 1;
+    if next.list.sites.len() == 1 {
+        next.stage = SiteStage::Linked;
+    }
+    Ok(())
+}
+
+fn set_home(
+    next: &mut Linking,
+    prefix: String,
+    site: Option<SiteName>,
+) -> Result<(), SiteChangeError> {
+    let list = &mut next.list;
+    match site {
+        _ if list.homes.get(&prefix) == site.as_ref() => return Ok(()),
+        _ if !list.shared.has(prefix.as_bytes()) => return Err(SiteChangeError::NotShared(prefix)),
+        Some(site) if !list.sites.contains(&site) => return Err(SiteChangeError::Unlisted(site)),
+        Some(site) => list.homes.insert(prefix.clone(), site),
+        None => list.homes.remove(&prefix),
+    };
+    // Without a home of their own, the keys fall to that of a shorter prefix.
+    let mut homes = list.homes.iter().rev();
+    let gaining = homes.find(|(home, _)| prefix.starts_with(home.as_str()));
+    let gaining = gaining.filter(|(_, site)| **site == next.name);
+    next.opening.extend(gaining.map(|(home, _)| home.clone()));
+    next.opening
+        .retain(|it| list.homes.get(it) == Some(&next.name));
+    if list.homes.len() > MAX_PREFIXES {
+        return Err(SiteChangeError::TooManyPrefixes);
+    }
+    Ok(())
+}

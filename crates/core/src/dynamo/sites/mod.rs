@@ -1,0 +1,214 @@
+//! Sites: whole clusters that share some key prefixes, and send each other their changes.
+//!
+//! Each cluster keeps its [`Linking`] in its ring. Two sites talk only while their [`SiteList`]s are
+//! equal, and only an operator changes a list. So no site can make another one share more.
+
+mod change;
+mod fence;
+mod lag;
+mod outbox;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hasher;
+
+use fnv::FnvHasher;
+use serde::{Deserialize, Serialize};
+
+use super::key::fmix64;
+use super::node_id::NodeId;
+
+pub use change::{Invitation, MAX_PREFIXES, MAX_SITES, SiteChange, SiteChangeError};
+pub use fence::{Envelope, Fence, LinkRefusal};
+pub use lag::{Compared, LinkReport, MemberReport, SiteSurvey};
+pub use outbox::{Noted, Outbox};
+
+/// A site's name follows the rules for that of a node.
+pub type SiteName = NodeId;
+
+/// What all sites must agree on.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SiteList {
+    /// The current sites.
+    pub sites: BTreeSet<SiteName>,
+    /// How often each name was forgotten. A site that is added again is then in another list than the
+    /// one that it remembers.
+    pub forgotten: BTreeMap<SiteName, u64>,
+    pub shared: SharedPrefixes,
+    /// The site that decides all writes under a prefix. The longest prefix applies.
+    pub homes: BTreeMap<String, SiteName>,
+}
+
+/// The prefixes of the keys that leave a site.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SharedPrefixes(Vec<String>);
+
+/// One cluster's part in a list of sites.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Linking {
+    /// This site.
+    pub name: SiteName,
+    pub stage: SiteStage,
+    pub list: SiteList,
+    /// Where the other sites were first reached. Nodes learn further addresses from them.
+    pub seeds: BTreeMap<SiteName, Vec<String>>,
+    /// The homes in this site that wait for the earlier writes of the others.
+    pub opening: BTreeSet<String>,
+    /// The fence with which this site has joined.
+    pub start: Fence,
+    /// Random, and new with every change. Another site that names it has seen that change.
+    pub token: u64,
+}
+
+/// What a site does with shared keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SiteStage {
+    /// It serves, sends and receives them.
+    Linked,
+    /// It receives them, and does not serve them yet.
+    Copying,
+    /// It discards them before a new copy.
+    Clearing,
+    /// It takes no writes of them from anywhere, so that an export is complete.
+    Closed,
+    /// It serves them alone, since it may hold values that the others have deleted and forgotten.
+    Suspended,
+}
+
+/// Why a site does not run a client's request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+pub enum SiteRefusal {
+    #[error("this site has not finished copying the shared keys")]
+    Copying,
+    #[error("this site takes no writes of shared keys until `quorate site rejoin` has finished")]
+    Closed,
+    #[error("the key's home, site {0}, cannot be reached")]
+    HomeAway(SiteName),
+    #[error("the key's home, site {0}, waits for the earlier writes of the other sites")]
+    HomeWaits(SiteName),
+    /// The request asks for more sites than the key has.
+    #[error("`sites` must be at most {0}, the number of sites that hold this key")]
+    TooFewSites(usize),
+}
+
+/// What a request does with its key, as far as sites differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyUse {
+    Read,
+    /// A read that must see the writes before it.
+    FreshRead,
+    Write,
+}
+
+impl SharedPrefixes {
+    /// Sorts the prefixes, and drops those that a shorter one includes.
+    pub fn new(mut prefixes: Vec<String>) -> Self {
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
+        Self(prefixes)
+    }
+
+    /// The prefixes, sorted.
+    pub fn all(&self) -> &[String] {
+        &self.0
+    }
+
+    /// Whether the key is shared.
+    pub fn has(&self, key: &[u8]) -> bool {
+        self.0.iter().any(|it| key.starts_with(it.as_bytes()))
+    }
+
+    /// Whether a key with this beginning may be shared.
+    pub fn overlaps(&self, prefix: &[u8]) -> bool {
+        self.has(prefix) || self.0.iter().any(|it| it.as_bytes().starts_with(prefix))
+    }
+}
+
+impl SiteList {
+    /// Equal lists have equal hashes in every site.
+    pub fn fingerprint(&self) -> u64 {
+        let mut words: Vec<String> = self.sites.iter().map(|it| format!("s{it}")).collect();
+        words.extend(self.forgotten.iter().map(|(it, n)| format!("f{it} {n}")));
+        words.extend(self.shared.all().iter().map(|it| format!("p{it}")));
+        words.extend(self.homes.iter().map(|(it, at)| format!("h{at} {it}")));
+        let mut hasher = FnvHasher::default();
+        for word in words {
+            // No text has this byte.
+            hasher.write(word.as_bytes());
+            hasher.write(&[0xff]);
+        }
+        fmix64(hasher.finish())
+    }
+}
+
+impl SiteStage {
+    /// Whether the site exchanges keys with the others.
+    pub fn exchanges(self) -> bool {
+        matches!(self, Self::Linked | Self::Copying)
+    }
+
+    /// Whether it may lack shared keys that it has never had.
+    pub fn is_incomplete(self) -> bool {
+        matches!(self, Self::Copying | Self::Clearing)
+    }
+
+    /// The name that the status shows.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Linked => "linked",
+            Self::Copying => "copying",
+            Self::Clearing => "clearing",
+            Self::Closed => "closed",
+            Self::Suspended => "suspended",
+        }
+    }
+}
+
+impl Linking {
+    /// The other sites, by name.
+    pub fn others(&self) -> impl Iterator<Item = &SiteName> {
+        self.list.sites.iter().filter(|site| **site != self.name)
+    }
+
+    /// Whether another site holds the key too.
+    pub fn shares(&self, key: &[u8]) -> bool {
+        self.list.sites.len() > 1 && self.list.shared.has(key)
+    }
+
+    /// Whether this site leads the removal of shared tombstones and expired values. Each removal needs
+    /// all sites, so a second leader would add nothing.
+    pub fn leads(&self) -> bool {
+        self.list.sites.first() == Some(&self.name) && self.stage == SiteStage::Linked
+    }
+
+    /// Whether the stores drop every state of the key, so that no replica refills another.
+    pub fn discards(&self, key: &[u8]) -> bool {
+        self.stage == SiteStage::Clearing && self.list.shared.has(key)
+    }
+
+    /// The other site that runs a request; `None` if this one does.
+    pub fn route(&self, key: &[u8], usage: KeyUse) -> Result<Option<&SiteName>, SiteRefusal> {
+        if !self.list.shared.has(key) {
+            return Ok(None);
+        } else if self.stage.is_incomplete() {
+            return Err(SiteRefusal::Copying);
+        } else if self.stage == SiteStage::Closed && usage == KeyUse::Write {
+            return Err(SiteRefusal::Closed);
+        }
+        let mut homes = self.list.homes.iter().rev();
+        let home = homes.find(|(prefix, _)| key.starts_with(prefix.as_bytes()));
+        let Some((prefix, home)) = home.filter(|_| usage != KeyUse::Read) else {
+            return Ok(None);
+        };
+        if self.stage == SiteStage::Suspended || !self.list.sites.contains(home) {
+            Err(SiteRefusal::HomeAway(home.clone()))
+        } else if *home == self.name && self.opening.contains(prefix) {
+            Err(SiteRefusal::HomeWaits(home.clone()))
+        } else {
+            Ok(Some(home).filter(|home| **home != self.name))
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! A client's request on its way to the key's home in another site, and the answer on its way back.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::peer::{Action, Batch, Op, decode_clock, encode_clock};
+use super::state::{decode_state_or_excerpt, encode_state};
+use super::trace::TraceId;
+use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer, WriteOperation};
+use crate::dynamo::key::Key;
+use crate::dynamo::node_id::NodeId;
+use crate::dynamo::quorum::{Acks, Shortfall};
+use crate::dynamo::ring::OwnerSet;
+use crate::dynamo::sites::SiteRefusal;
+use crate::dynamo::version::{Clock, DecideRequest, Reason, Returned, Unfit, Wanted};
+
+/// The answer of the home could not be read.
+const GARBLED: Failure = Failure::DeadlineExceeded(Applied::Unknown);
+
+/// A read or a write.
+#[derive(Debug, Clone)]
+pub enum HomeRequest {
+    Read(Key, Wanted),
+    Write(Box<WriteOperation>),
+}
+
+/// A [`HomeRequest`] with its options.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct HomeCall {
+    /// A batch of one operation, as between nodes. The next fields hold what that lacks.
+    operation: Bytes,
+    has_clock: bool,
+    tag: Option<u64>,
+    has_id: bool,
+    ttl_ms: Option<u64>,
+    pub quorum: Option<usize>,
+    pub is_strict: bool,
+    /// How many sites must hold a write.
+    pub sites: usize,
+}
+
+/// The outcome of a [`HomeCall`]. States and clocks are encoded.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HomeAnswer {
+    Read(Bytes, Acks),
+    Written {
+        clock: (Bytes, Option<u64>),
+        siblings: usize,
+        wraps: bool,
+        tag: Option<u64>,
+        state: Bytes,
+        returned: Vec<Returned>,
+        acks: Acks,
+    },
+    AlreadyExists(Bytes, Acks),
+    ConditionFailed(Bytes, Acks),
+    NotFound((Bytes, Option<u64>), Acks),
+    TooManySiblings(Bytes, Acks),
+    Unfit(Unfit, Acks),
+    RequestReused,
+    QuorumNotMet(Shortfall, Applied),
+    DeadlineExceeded(Applied),
+    Overloaded,
+    NotServing,
+    StorageFull(Applied),
+    MemberTooOld(NodeId),
+    Site(SiteRefusal),
+}
+
+impl HomeCall {
+    /// The call for a request, with default options.
+    pub fn new(request: HomeRequest, trace: TraceId) -> Self {
+        let mut call = Self::default();
+        let (key, action) = match request {
+            HomeRequest::Read(key, wanted) => (key, Action::Read(wanted)),
+            HomeRequest::Write(it) => {
+                (call.has_clock, call.has_id) = (it.clock.is_some(), it.request.is_some());
+                let clock = it.clock.unwrap_or_default();
+                (call.tag, call.ttl_ms) = (clock.tag, it.ttl_ms);
+                let mut write = DecideRequest::new(it.op, clock, it.request.unwrap_or_default());
+                (write.terms.condition, write.takes_excerpt) = (it.condition, it.is_brief);
+                write.remember = it.remember.then_some(Reason::Keyed);
+                (it.key, Action::Decide(write.into()))
+            }
+        };
+        let op = Op {
+            key,
+            set: OwnerSet::Current,
+            left: Duration::ZERO,
+            trace: Some(trace),
+            room: None,
+            action,
+        };
+        let batch = Batch {
+            epoch: 0,
+            ops: vec![op],
+            confirmed: Vec::new(),
+            ahead: false,
+        };
+        call.operation = batch.encode().into();
+        call
+    }
+
+    /// The request; `None` if the call is malformed.
+    pub fn request(&self) -> Option<(HomeRequest, TraceId)> {
+        let Op {
+            key, action, trace, ..
+        } = Batch::decode(&self.operation).ok()?.ops.pop()?;
+        let write = match action {
+            Action::Read(wanted) => return Some((HomeRequest::Read(key, wanted), trace?)),
+            Action::Write(_) => return None,
+            Action::Decide(write) => Arc::unwrap_or_clone(write),
+        };
+        let clock = Clock {
+            tag: self.tag,
+            ..write.seen
+        };
+        let operation = WriteOperation {
+            key,
+            op: write.op,
+            clock: self.has_clock.then_some(clock),
+            condition: write.terms.condition,
+            ttl_ms: self.ttl_ms,
+            request: self.has_id.then_some(write.request),
+            remember: write.remember.is_some(),
+            is_brief: write.takes_excerpt,
+        };
+        Some((HomeRequest::Write(operation.into()), trace?))
+    }
+}
+
+impl From<ReadAnswer> for HomeAnswer {
+    fn from(found: ReadAnswer) -> Self {
+        Self::Read(encode_state(&found.state), found.acks)
+    }
+}
+
+impl From<WriteAnswer> for HomeAnswer {
+    fn from(it: WriteAnswer) -> Self {
+        Self::Written {
+            clock: (encode_clock(&it.clock), it.clock.tag),
+            siblings: it.siblings,
+            wraps: it.wraps,
+            tag: it.tag,
+            state: it.state,
+            returned: it.returned,
+            acks: it.acks,
+        }
+    }
+}
+
+impl From<Failure> for HomeAnswer {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::AlreadyExists(state, acks) => Self::AlreadyExists(encode_state(&state), acks),
+            Failure::ConditionFailed(state, acks) => {
+                Self::ConditionFailed(encode_state(&state), acks)
+            }
+            Failure::NotFound(clock, acks) => {
+                Self::NotFound((encode_clock(&clock), clock.tag), acks)
+            }
+            Failure::TooManySiblings(state, acks) => {
+                Self::TooManySiblings(encode_state(&state), acks)
+            }
+            Failure::Unfit(why, acks) => Self::Unfit(why, acks),
+            Failure::RequestReused => Self::RequestReused,
+            Failure::QuorumNotMet(shortfall, applied) => Self::QuorumNotMet(shortfall, applied),
+            Failure::DeadlineExceeded(applied) => Self::DeadlineExceeded(applied),
+            Failure::Overloaded => Self::Overloaded,
+            Failure::NotServing | Failure::TimeUnknown => Self::NotServing,
+            Failure::StorageFull(applied) => Self::StorageFull(applied),
+            Failure::MemberTooOld(member) => Self::MemberTooOld(member),
+            Failure::Site(why) => Self::Site(why),
+        }
+    }
+}
+
+#[expect(
+    clippy::result_large_err,
+    reason = "a refusal is moved once, like a result"
+)]
+impl HomeAnswer {
+    /// The outcome of a read.
+    pub fn of_read(self) -> Result<ReadAnswer, Failure> {
+        let Self::Read(state, acks) = self else {
+            return Err(self.failure().unwrap_or(GARBLED));
+        };
+        Ok(ReadAnswer::of(
+            decode_state_or_excerpt(&state).or(Err(GARBLED))?,
+            acks,
+        ))
+    }
+
+    /// The outcome of a write.
+    pub fn of_write(self) -> Result<WriteAnswer, Failure> {
+        let Self::Written {
+            clock,
+            siblings,
+            wraps,
+            tag,
+            state,
+            returned,
+            acks,
+        } = self
+        else {
+            return Err(self.failure().unwrap_or(GARBLED));
+        };
+        let clock = tagged_clock(&clock).ok_or(GARBLED)?;
+        Ok(WriteAnswer {
+            clock,
+            siblings,
+            wraps,
+            tag,
+            state,
+            returned,
+            acks,
+        })
+    }
+
+    fn failure(self) -> Option<Failure> {
+        let state = |bytes| decode_state_or_excerpt(&bytes).ok();
+        Some(match self {
+            Self::Read(..) | Self::Written { .. } => return None,
+            Self::AlreadyExists(it, acks) => Failure::AlreadyExists(state(it)?, acks),
+            Self::ConditionFailed(it, acks) => Failure::ConditionFailed(state(it)?, acks),
+            Self::NotFound(clock, acks) => Failure::NotFound(tagged_clock(&clock)?, acks),
+            Self::TooManySiblings(it, acks) => Failure::TooManySiblings(state(it)?, acks),
+            Self::Unfit(why, acks) => Failure::Unfit(why, acks),
+            Self::RequestReused => Failure::RequestReused,
+            Self::QuorumNotMet(shortfall, applied) => Failure::QuorumNotMet(shortfall, applied),
+            Self::DeadlineExceeded(applied) => Failure::DeadlineExceeded(applied),
+            Self::Overloaded => Failure::Overloaded,
+            Self::NotServing => Failure::NotServing,
+            Self::StorageFull(applied) => Failure::StorageFull(applied),
+            Self::MemberTooOld(member) => Failure::MemberTooOld(member),
+            Self::Site(why) => Failure::Site(why),
+        })
+    }
+}
+
+fn tagged_clock((bytes, tag): &(Bytes, Option<u64>)) -> Option<Clock> {
+    Some(Clock {
+        tag: *tag,
+        ..decode_clock(bytes).ok()?
+    })
+}

@@ -1,0 +1,274 @@
+//! What other sites may ask of this one. It reaches shared keys and nothing else.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+
+use super::site_owner::SiteOwner;
+use crate::actors::requests::handle::NodeHandle;
+use crate::actors::requests::replica_router::ReplicaRouter;
+use crate::actors::requests::request::{Options, Protocol, Read, Write};
+use crate::actors::ring::node_context::as_owner;
+use crate::actors::sites::link::SiteLink;
+use crate::actors::sites::members::{store_everywhere, survey};
+use crate::actors::view::replica::ReplicaWrite;
+use crate::dynamo::key::{Key, Partition};
+use crate::dynamo::node_id::NodeId;
+use crate::dynamo::quorum::{Decision, Fault, WriteQuorum};
+use crate::dynamo::ring::Ring;
+use crate::dynamo::sites::{Envelope, Fence, Invitation, LinkRefusal, Linking};
+use crate::wire::home::{HomeCall, HomeRequest};
+use crate::wire::site::{
+    KeyStates, OwnerCall, OwnerQuestion, SiteAnswer, SiteCall, SiteQuestion, SiteReply,
+};
+
+/// How long the replicas may take to merge a state.
+const MERGE_TIME: Duration = Duration::from_secs(4);
+/// The keys that are merged at once. More would delay this site's own writes.
+const AT_ONCE: usize = 128;
+
+/// One worker's answers to other sites.
+#[derive(Clone)]
+pub struct SiteHandle {
+    pub owner: SiteOwner,
+    pub link: SiteLink,
+    pub router: ReplicaRouter,
+    /// Runs the requests for the homes in this site.
+    pub clients: NodeHandle,
+}
+
+type Answered = Result<SiteAnswer, LinkRefusal>;
+
+impl SiteHandle {
+    /// The list, for a cluster that joins. A site that may be outdated invites nobody.
+    pub fn invitation(&self) -> Option<Invitation> {
+        let view = self.link.node.view.load();
+        let linking = view.linking().filter(|it| it.stage.exchanges())?;
+        let others = linking
+            .others()
+            .map(|site| (site.clone(), self.link.addresses(site)));
+        let mut addresses: BTreeMap<_, _> = others.collect();
+        let knowledge = self.link.board().lock();
+        addresses.insert(linking.name.clone(), knowledge.addresses.clone());
+        let floors = knowledge
+            .basis
+            .map(|_| knowledge.stored.fence.floors.clone())?;
+        Some(Invitation {
+            from: linking.name.clone(),
+            list: linking.list.clone(),
+            addresses,
+            floors,
+        })
+    }
+
+    /// Judges a call, and answers it.
+    pub async fn answer(&self, SiteCall(envelope, question): SiteCall) -> SiteReply {
+        let view = self.link.node.view.load();
+        let (Some(ring), Some(linking)) = (view.ring.as_deref(), view.linking()) else {
+            return SiteReply(None, Err(LinkRefusal::NoSite));
+        };
+        let Ok(own) = self.link.envelope(&envelope.from) else {
+            return SiteReply(None, Err(LinkRefusal::Unavailable));
+        };
+        self.link.board().heard(linking, &envelope);
+        let admitted = self
+            .link
+            .board()
+            .lock()
+            .stored
+            .fence
+            .admit(linking, &envelope);
+        let answer = match admitted {
+            Ok(()) if !question.keys().iter().all(|key| linking.shares(key)) => {
+                Err(LinkRefusal::NotShared)
+            }
+            Ok(()) => self.dispatch((ring, linking), &envelope, question).await,
+            Err(refusal) => Err(refusal),
+        };
+        SiteReply(Some(own), answer)
+    }
+
+    async fn dispatch(
+        &self,
+        (ring, linking): (&Ring, &Linking),
+        caller: &Envelope,
+        question: SiteQuestion,
+    ) -> Answered {
+        let node = &self.link.node;
+        Ok(match question {
+            SiteQuestion::Hello => SiteAnswer::Addresses(
+                self.link.board().lock().addresses.clone(),
+                node.health.time().now(),
+            ),
+            SiteQuestion::Progress => {
+                let survey = survey(node, None).await;
+                let is_complete = survey.lag(&caller.from, caller.token).is_some()
+                    && !linking.stage.is_incomplete();
+                let parts = survey.links(&caller.from).map(|(_, link)| link.progress);
+                SiteAnswer::Progress(
+                    is_complete,
+                    parts.fold((0, 0), |all, one| (all.0 + one.0, all.1 + one.1)),
+                )
+            }
+            SiteQuestion::Merge(states) => {
+                SiteAnswer::Differing(self.merge_all(ring, states).await)
+            }
+            SiteQuestion::Roots(roots) => self.compare_roots(ring, roots).await,
+            SiteQuestion::Floors(mut floors) => {
+                floors.retain(|site, _| linking.list.sites.contains(site));
+                store_everywhere(node, Fence { mark: 0, floors }).await?;
+                SiteAnswer::Differing(Vec::new())
+            }
+            SiteQuestion::Owner(
+                _,
+                OwnerQuestion::Confirm(_) | OwnerQuestion::Expired(_) | OwnerQuestion::Forget(_),
+            ) if linking.stage.is_incomplete() => {
+                return Err(LinkRefusal::Unavailable);
+            }
+            SiteQuestion::Owner(number, question) => {
+                let owner = self
+                    .owner_of(ring, number)
+                    .ok_or(LinkRefusal::Unavailable)?;
+                self.owner
+                    .ask(node, (ring, &owner), OwnerCall::Partition(number, question))
+                    .await?
+            }
+            SiteQuestion::Home(call) => self.run_at_home(linking, &call).await?,
+        })
+    }
+
+    fn owner_of(&self, ring: &Ring, partition: u16) -> Option<NodeId> {
+        let owners = self
+            .router
+            .by_preference(&ring.placement(Partition::new(partition)?).owners);
+        owners
+            .into_iter()
+            .find(|it| self.router.reaches(it) && !self.router.has_losses(it))
+    }
+
+    async fn compare_roots(&self, ring: &Ring, roots: Vec<(u16, u64)>) -> SiteAnswer {
+        let (mut by_owner, mut differing, mut unknown) =
+            (BTreeMap::<_, Vec<_>>::new(), Vec::new(), Vec::new());
+        for (partition, root) in roots {
+            match self.owner_of(ring, partition) {
+                Some(owner) => by_owner.entry(owner).or_default().push((partition, root)),
+                None => unknown.push(partition),
+            }
+        }
+        let asked = by_owner.iter().map(|(owner, roots)| {
+            self.owner.ask(
+                &self.link.node,
+                (ring, owner),
+                OwnerCall::Roots(roots.clone()),
+            )
+        });
+        for (answer, roots) in join_all(asked).await.into_iter().zip(by_owner.values()) {
+            if let Ok(SiteAnswer::Roots(some, others)) = answer {
+                differing.extend(some);
+                unknown.extend(others);
+            } else {
+                unknown.extend(roots.iter().map(|(partition, _)| partition));
+            }
+        }
+        SiteAnswer::Roots(differing, unknown)
+    }
+
+    /// Returns the places of the states that too few replicas have merged.
+    async fn merge_all(&self, ring: &Ring, states: KeyStates) -> Vec<usize> {
+        let merges = states
+            .into_iter()
+            .enumerate()
+            .map(async |(place, (key, state))| {
+                let key = Key::new(key).ok();
+                let is_merged = match key {
+                    Some(key) => self.merge(ring, key, state).await,
+                    None => false,
+                };
+                (!is_merged).then_some(place)
+            });
+        let outcomes = futures_util::stream::iter(merges).buffer_unordered(AT_ONCE);
+        let mut failed: Vec<usize> = outcomes.filter_map(async |it| it).collect().await;
+        failed.sort_unstable();
+        failed
+    }
+
+    /// Whether W owners have merged the state. One that misses it gets it through anti-entropy.
+    async fn merge(&self, ring: &Ring, key: Key, state: Bytes) -> bool {
+        let (router, row) = (&self.router, ring.placement(key.hash().partition()));
+        let mut quorum = WriteQuorum::new(row, router.write_quorum(None));
+        quorum.discount(|owner| router.has_losses(owner));
+        let mut outcomes: FuturesUnordered<_> = (row.writers().cloned())
+            .map(|owner| {
+                let write = ReplicaWrite {
+                    key: key.clone(),
+                    state: state.clone(),
+                    context: as_owner(ring.epoch, MERGE_TIME),
+                };
+                let sent = router
+                    .reaches(&owner)
+                    .then(|| router.replica(&owner).write.send(write));
+                async move {
+                    let Some(sent) = sent else {
+                        return (owner, Err(Fault::Unreachable));
+                    };
+                    let outcome = tokio::time::timeout(MERGE_TIME, sent).await;
+                    (
+                        owner,
+                        outcome
+                            .ok()
+                            .and_then(Result::ok)
+                            .unwrap_or(Err(Fault::Broken)),
+                    )
+                }
+            })
+            .collect();
+        while let Some((owner, outcome)) = outcomes.next().await {
+            if quorum.record(&owner, outcome) == Decision::Done {
+                actix::spawn(outcomes.count());
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn run_at_home(&self, linking: &Linking, call: &HomeCall) -> Answered {
+        let (request, trace) = call.request().ok_or(LinkRefusal::Unavailable)?;
+        let options = Options {
+            quorum: call.quorum,
+            strict: call.is_strict,
+            monotonic: !call.is_strict && matches!(request, HomeRequest::Read(..)),
+            sites: call.sites,
+            protocol: Protocol::Http,
+            trace,
+            user: None,
+        };
+        Ok(SiteAnswer::Home(match request {
+            HomeRequest::Read(key, wanted) if linking.shares(key.as_bytes()) => {
+                let found = self
+                    .clients
+                    .read(Read {
+                        key,
+                        wanted,
+                        options,
+                    })
+                    .await;
+                found.map_or_else(Into::into, Into::into)
+            }
+            HomeRequest::Write(operation) if linking.shares(operation.key.as_bytes()) => {
+                let written = self
+                    .clients
+                    .write(Write {
+                        operation: *operation,
+                        options,
+                    })
+                    .await;
+                written.map_or_else(Into::into, Into::into)
+            }
+            HomeRequest::Read(..) | HomeRequest::Write(_) => return Err(LinkRefusal::NotShared),
+        }))
+    }
+}

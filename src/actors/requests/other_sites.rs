@@ -1,0 +1,84 @@
+//! The part of a request that concerns other sites: the way to its key's home, and the wait until they
+//! hold a write.
+
+use actix::Recipient;
+use tokio::time::Instant;
+
+use super::request::{AnswerTo, Applied, AskHome, AwaitSites, Failure, Options, WriteAnswer};
+use crate::actors::view::ring_view::View;
+use crate::dynamo::key::Key;
+use crate::dynamo::sites::{KeyUse, SiteName, SiteRefusal};
+use crate::wire::home::{HomeAnswer, HomeCall, HomeRequest};
+
+/// The actor of the links, as requests see it.
+#[derive(Debug, Clone)]
+pub struct OtherSites {
+    pub home: Recipient<AskHome>,
+    pub wait: Recipient<AwaitSites>,
+}
+
+/// The other site that runs a request; `None` if this one does.
+pub(super) fn home_of(
+    view: &View,
+    key: &Key,
+    usage: KeyUse,
+    options: &Options,
+) -> Result<Option<SiteName>, SiteRefusal> {
+    let linking = view.linking();
+    if options.sites > 1 {
+        let sharing = linking.filter(|it| it.shares(key.as_bytes()));
+        let sites = sharing.map_or(1, |it| it.list.sites.len());
+        (options.sites <= sites)
+            .then_some(())
+            .ok_or(SiteRefusal::TooFewSites(sites))?;
+    }
+    linking.map_or(Ok(None), |it| Ok(it.route(key.as_bytes(), usage)?.cloned()))
+}
+
+impl OtherSites {
+    /// Has the home run a request, and passes on what `outcome` makes of its answer.
+    pub(super) fn forward<T: 'static>(
+        &self,
+        (home, request, options): (SiteName, HomeRequest, &Options),
+        deadline: Instant,
+        outcome: fn(HomeAnswer) -> Result<T, Failure>,
+        reply: AnswerTo<T>,
+    ) {
+        let mut call = HomeCall::new(request, options.trace);
+        (call.quorum, call.is_strict, call.sites) = (options.quorum, options.strict, options.sites);
+        let asked = self.home.send(AskHome {
+            home,
+            call,
+            deadline,
+        });
+        actix::spawn(async move {
+            let answer = asked
+                .await
+                .unwrap_or(HomeAnswer::DeadlineExceeded(Applied::Unknown));
+            reply.send(outcome(answer));
+        });
+    }
+
+    /// Delays a successful answer until so many sites hold the write.
+    pub(super) fn after(
+        &self,
+        sites: usize,
+        deadline: Instant,
+        reply: AnswerTo<WriteAnswer>,
+    ) -> AnswerTo<WriteAnswer> {
+        let (wait, sites) = (self.wait.clone(), sites - 1);
+        AnswerTo::new(move |answer| {
+            if answer.is_err() {
+                return reply.send(answer);
+            }
+            actix::spawn(async move {
+                let reached = wait.send(AwaitSites { sites, deadline }).await.unwrap_or(0);
+                reply.send(if reached >= sites {
+                    answer
+                } else {
+                    Err(Failure::DeadlineExceeded(Applied::Unknown))
+                });
+            });
+        })
+    }
+}

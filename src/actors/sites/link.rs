@@ -1,0 +1,223 @@
+//! One call to another site. Any of its nodes answers, so a call goes to the address that last worked.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use slog::{info, warn};
+use tokio::time::Instant;
+
+use crate::actors::peers::client::{PeerClient, PeerClientError, To};
+use crate::actors::ring::node_context::NodeContext;
+use crate::actors::view::site_board::{LinkTrouble, SiteBoard};
+use crate::dynamo::sites::{Envelope, Invitation, LinkRefusal, Linking, SiteName};
+use crate::wire::site::{
+    INVITATION_PATH, SITE_PATH, SiteAnswer, SiteCall, SiteQuestion, SiteReply,
+};
+
+/// How long a small call may take.
+const CALL_TIME: Duration = Duration::from_secs(6);
+/// A large one gets more time, by this least rate in bytes per second.
+const LEAST_RATE: u64 = 128 << 10;
+
+/// Calls other sites. Its connections belong to the thread on which it was made.
+#[derive(Debug, Clone)]
+pub struct SiteLink {
+    pub node: NodeContext,
+    /// `None` without a site listener.
+    client: Option<PeerClient>,
+}
+
+/// The reply does not fit the question.
+pub fn garbled() -> LinkTrouble {
+    LinkTrouble::Broken("its answer cannot be read; check that it runs this release".to_owned())
+}
+
+impl SiteLink {
+    /// A link with the credentials that the node's board has.
+    pub fn new(node: NodeContext) -> Self {
+        let entrance = node.records.sites().lock().entrance.clone();
+        let client = entrance.map(|it| PeerClient::new(it.identity));
+        Self { node, client }
+    }
+
+    pub fn board(&self) -> &SiteBoard {
+        self.node.records.sites()
+    }
+
+    /// The envelope for a call. Take it before reading the states of that call.
+    pub fn envelope(&self, site: &SiteName) -> Result<Envelope, LinkTrouble> {
+        let (view, knowledge) = (self.node.view.load(), self.board().lock());
+        let linking = view
+            .linking()
+            .filter(|it| knowledge.basis.is_some() && knowledge.stored.fence.mark >= it.start.mark);
+        let starting = || {
+            LinkTrouble::Unreachable("this node waits for most members of its own site".to_owned())
+        };
+        Ok(knowledge
+            .stored
+            .fence
+            .envelope(linking.ok_or_else(starting)?, site))
+    }
+
+    /// Asks a question that carries no values.
+    pub async fn ask(
+        &self,
+        site: &SiteName,
+        question: SiteQuestion,
+    ) -> Result<SiteAnswer, LinkTrouble> {
+        self.call(SiteCall(self.envelope(site)?, question), None)
+            .await
+    }
+
+    /// Asks every other site. Fails with the first one that does not answer.
+    pub async fn ask_all(
+        &self,
+        linking: &Linking,
+        question: &SiteQuestion,
+    ) -> Result<Vec<(SiteName, SiteAnswer)>, SiteName> {
+        try_join_all(linking.others().map(async |site| {
+            let envelope = self
+                .envelope(site)
+                .ok()
+                .filter(|it| it.list == linking.list.fingerprint());
+            let call = SiteCall(envelope.ok_or_else(|| site.clone())?, question.clone());
+            let answer = self.call(call, None).await.map_err(|_noted| site.clone())?;
+            Ok((site.clone(), answer))
+        }))
+        .await
+    }
+
+    /// Makes a call, and notes its outcome for the status. With a deadline it is sent only once.
+    pub async fn call(
+        &self,
+        call: SiteCall,
+        deadline: Option<Instant>,
+    ) -> Result<SiteAnswer, LinkTrouble> {
+        let site = &call.0.to;
+        let body = rmp_serde::to_vec_named(&call).map_err(|_unreadable| garbled())?;
+        let (turn, bytes) = (self.board().link(site, |link| link.turn), body.len() as u64);
+        let reply = self
+            .post((&self.address(site, turn), SITE_PATH), body, deadline)
+            .await;
+        let reply =
+            reply.and_then(|reply| rmp_serde::from_slice(&reply).map_err(|_unreadable| garbled()));
+        let (answer, tries_next) = match reply {
+            Ok(SiteReply(envelope, answer)) => {
+                if let Some((linking, envelope)) = self.node.view.load().linking().zip(envelope) {
+                    self.board().heard(linking, &envelope);
+                }
+                self.board().link(site, |link| link.sent_bytes += bytes);
+                // The node may be starting, or be cut off from its own site.
+                let tries_next = matches!(
+                    answer,
+                    Err(LinkRefusal::Unavailable | LinkRefusal::NoSite | LinkRefusal::OtherSite(_))
+                );
+                (
+                    answer.map_err(|why| LinkTrouble::Refused(why.to_string())),
+                    tries_next,
+                )
+            }
+            Err(trouble) => (Err(trouble), true),
+        };
+        let outcome = answer.as_ref().map(drop).map_err(Clone::clone);
+        let before = self.board().link(site, |link| {
+            link.turn = link.turn.max(turn + usize::from(tries_next));
+            link.last_call.replace((Instant::now(), outcome))
+        });
+        match (&answer, before.map(|(_, outcome)| outcome.is_ok())) {
+            (Ok(_), Some(false) | None) => {
+                info!(self.node.log, "site reachable"; "quorate.site" => %site);
+            }
+            (Err(why), Some(true) | None) => {
+                warn!(self.node.log, "site unavailable"; "quorate.site" => %site, "error.message" => %why);
+            }
+            (Ok(_), Some(true)) | (Err(_), Some(false)) => {}
+        }
+        answer
+    }
+
+    /// Asks the first of these addresses that answers for its list of sites.
+    pub async fn invitation(&self, addresses: &[String]) -> Result<Invitation, String> {
+        let mut why = "no address of another site is known; name one".to_owned();
+        for address in addresses {
+            let reply = self
+                .post((address, INVITATION_PATH), Vec::new(), None)
+                .await;
+            why = match reply.map(|reply| rmp_serde::from_slice::<Option<Invitation>>(&reply)) {
+                Ok(Ok(Some(mut invitation))) => {
+                    let known = invitation
+                        .addresses
+                        .entry(invitation.from.clone())
+                        .or_default();
+                    known.retain(|other| other != address);
+                    known.insert(0, address.clone());
+                    return Ok(invitation);
+                }
+                Ok(Ok(None)) => format!(
+                    "the cluster at {address} is starting, or is not a linked site; check `quorate site status` there"
+                ),
+                Ok(Err(_)) => format!("{address}: {}", garbled()),
+                Err(trouble) => trouble.to_string(),
+            };
+        }
+        Err(why)
+    }
+
+    /// The known addresses of a site: those that it has told, and those that the operator gave.
+    pub fn addresses(&self, site: &SiteName) -> Vec<String> {
+        let told = self.board().lock().stored.addresses.get(site).cloned();
+        let (mut all, view) = (told.unwrap_or_default(), self.node.view.load());
+        for seed in view
+            .linking()
+            .and_then(|it| it.seeds.get(site))
+            .into_iter()
+            .flatten()
+        {
+            if !all.contains(seed) {
+                all.push(seed.clone());
+            }
+        }
+        all
+    }
+
+    /// Nodes begin at different addresses, so that all nodes of the other site share the work.
+    fn address(&self, site: &SiteName, turn: usize) -> String {
+        let (all, view) = (self.addresses(site), self.node.view.load());
+        let number = view.ring.as_ref().and_then(|ring| ring.number_of(&view.me));
+        let first = number.map_or(0, |it| usize::from(it.0));
+        all.get((first + turn) % all.len().max(1))
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    async fn post(
+        &self,
+        (address, path): (&str, &str),
+        body: Vec<u8>,
+        deadline: Option<Instant>,
+    ) -> Result<Bytes, LinkTrouble> {
+        let no_secret = || LinkTrouble::Unreachable("this node has no --site-listen".to_owned());
+        let (client, to) = (self.client.as_ref().ok_or_else(no_secret)?, To::default());
+        let time = CALL_TIME + Duration::from_secs(body.len() as u64 / LEAST_RATE);
+        let reply = match deadline {
+            Some(deadline) => {
+                client
+                    .post_once(address, path, body.into(), to, deadline)
+                    .await
+            }
+            None => client.post(address, path, body, to, time).await,
+        };
+        reply.map_err(|error| match error {
+            PeerClientError::Unreachable => LinkTrouble::Unreachable(format!("cannot connect to {address}")),
+            PeerClientError::Broken | PeerClientError::TimedOut => LinkTrouble::Broken(format!("{address}: {error}")),
+            PeerClientError::Refused { status: 401, .. } => LinkTrouble::Refused(format!(
+                "{address} has another secret, or is no site listener; compare --site-secret-file and --site-listen"
+            )),
+            PeerClientError::Refused { status: 426 | 404, .. } => {
+                LinkTrouble::Refused(format!("{address} is no site listener; name the port of --site-listen"))
+            }
+            PeerClientError::Refused { .. } => LinkTrouble::Refused(format!("{address}: {error}")),
+        })
+    }
+}

@@ -1,0 +1,105 @@
+//! What the members of one site ask each other about the links: their reports, and to store a fence.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::actors::ring::node_context::NodeContext;
+use crate::actors::store::store_keeper::SaveMeta;
+use crate::dynamo::quorum::Fault;
+use crate::dynamo::sites::{Fence, MemberReport, SiteSurvey};
+use crate::wire::site::{MEMBER_PATH, META_LINKS, MemberCall, StoredLinks};
+
+/// How long a member may take to answer.
+const ASK_TIME: Duration = Duration::from_secs(2);
+
+/// Changes what the node stores about sites, durably.
+pub async fn store_links(
+    node: &NodeContext,
+    change: impl FnOnce(&mut StoredLinks),
+) -> Result<(), Fault> {
+    // The message is queued under the lock, so that the latest change is saved last.
+    let saved = {
+        let stored = &mut node.records.sites().lock().stored;
+        change(stored);
+        let encoded = rmp_serde::to_vec_named(stored).or(Err(Fault::Broken))?;
+        node.store
+            .send(SaveMeta(vec![(META_LINKS, encoded.into())]))
+    };
+    saved.await.or(Err(Fault::Broken))?
+}
+
+/// Answers another member, or this one.
+pub async fn answer_member(node: &NodeContext, call: MemberCall) -> Result<MemberReport, Fault> {
+    node.view.load().check_epoch(call.epoch)?;
+    if let Some(fence) = call.fence {
+        store_links(node, |stored| stored.fence.join(&fence)).await?;
+    }
+    let board = node.records.sites();
+    let (knowledge, now) = (board.lock(), board.now());
+    let links = knowledge.links.iter();
+    Ok(MemberReport {
+        life: knowledge.life,
+        address: knowledge.entrance.as_ref().map(|it| it.address.clone()),
+        fence: knowledge.stored.fence.clone(),
+        is_restored: knowledge.stored.is_restored,
+        cleared: knowledge.cleared,
+        tombstones: knowledge.tombstones,
+        links: links
+            .map(|(site, link)| (site.clone(), link.report(now)))
+            .collect(),
+    })
+}
+
+/// Asks all members for their reports. With a fence, each stores that first.
+pub async fn survey(node: &NodeContext, fence: Option<Fence>) -> SiteSurvey {
+    let view = node.view.load();
+    let mut survey = SiteSurvey {
+        epoch: view.epoch(),
+        write_quorum: node.quorums.write,
+        ..SiteSurvey::default()
+    };
+    let Some(ring) = view.ring.as_deref() else {
+        return survey;
+    };
+    let call = MemberCall {
+        epoch: ring.epoch,
+        fence,
+    };
+    let asked = ring.members.iter().map(async |member| {
+        let report = if member.id == view.me {
+            answer_member(node, call.clone()).await.ok()
+        } else if node.reaches(&member.id) {
+            node.ask((ring, &member.id), MEMBER_PATH, &call, ASK_TIME)
+                .await
+                .ok()
+        } else {
+            None
+        };
+        (member.id.clone(), report)
+    });
+    for (member, report) in join_all(asked).await {
+        match report {
+            Some(report) => drop(survey.reports.insert(member, report)),
+            None => survey.silent.push(member),
+        }
+    }
+    survey
+}
+
+/// Has every member store a fence.
+pub async fn store_everywhere(node: &NodeContext, fence: Fence) -> Result<(), Fault> {
+    let is_stored = survey(node, Some(fence)).await.silent.is_empty();
+    is_stored.then_some(()).ok_or(Fault::Unreachable)
+}
+
+/// Raises the site's mark above that of every call so far, and returns it.
+pub async fn raise_mark(node: &NodeContext) -> Result<u64, Fault> {
+    let before = survey(node, None).await;
+    if !before.silent.is_empty() {
+        return Err(Fault::Unreachable);
+    }
+    let fence = Fence::above(before.reports.values().map(|report| &report.fence));
+    let mark = fence.mark;
+    store_everywhere(node, fence).await.map(|()| mark)
+}

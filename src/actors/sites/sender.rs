@@ -1,0 +1,296 @@
+//! Sends one other site the keys that this node has changed, with several batches in flight.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::link::{SiteLink, garbled};
+use super::members::store_links;
+use crate::actors::ring::node_context::as_owner;
+use crate::actors::store::store_keeper::Settle;
+use crate::actors::view::replica::ReplicaRead;
+use crate::actors::view::site_board::LinkTrouble;
+use crate::dynamo::key::Key;
+use crate::dynamo::sites::{Noted, SiteName};
+use crate::dynamo::version::{Context, State, Wanted, sync};
+use crate::wire::entropy::{SyncCall, SyncReply};
+use crate::wire::site::{SiteAnswer, SiteCall, SiteQuestion};
+use crate::wire::state::{
+    decode_context, decode_state, decode_state_or_excerpt, encode_state, is_excerpt,
+};
+
+/// The limits of one batch. A larger record travels alone.
+pub(super) const BATCH_KEYS: usize = 512;
+const BATCH_BYTES: usize = 256 << 10;
+/// The batches in flight. They leave evenly over a round trip, unless they are full.
+const IN_FLIGHT: u32 = 8;
+/// The least time between two batches that are not full.
+const LEAST_GAP: Duration = Duration::from_millis(2);
+/// The pause before failed keys are sent again, and between two calls to a site that is away.
+const RETRY_TIME: Duration = Duration::from_millis(300);
+/// An idle link is checked this often.
+const HELLO_TIME: Duration = Duration::from_secs(5);
+/// How long a read within this site may take.
+const READ_TIME: Duration = Duration::from_secs(2);
+/// Records from this size may be stored in rows, so that only their changes travel.
+const LARGE_BYTES: usize = 4096;
+/// The most large records whose acknowledged context is kept.
+const MOST_BASES: usize = 1024;
+
+/// The way of states to one site. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(super) struct SiteSender {
+    pub(super) link: SiteLink,
+    pub(super) site: SiteName,
+    /// What the site has acknowledged of large records.
+    bases: Rc<RefCell<HashMap<Key, Context>>>,
+}
+
+impl SiteSender {
+    pub(super) fn new(link: SiteLink, site: SiteName) -> Self {
+        Self {
+            link,
+            site,
+            bases: Rc::default(),
+        }
+    }
+
+    /// Whether the site answers, and this one may send.
+    pub(super) fn is_open(&self) -> bool {
+        let exchanges = self
+            .link
+            .node
+            .view
+            .load()
+            .linking()
+            .is_some_and(|it| it.stage.exchanges());
+        exchanges && self.link.board().link(&self.site, |link| link.is_up())
+    }
+
+    /// Empties the outbox, for ever.
+    pub(super) async fn run(self) {
+        let (board, site) = (self.link.board(), &self.site);
+        let wake = board.link(site, |link| link.wake.clone());
+        let (mut flying, mut next_batch, mut next_retry) =
+            (FuturesUnordered::new(), Instant::now(), Instant::now());
+        loop {
+            let (now, is_open) = (Instant::now(), self.is_open());
+            let has_room = is_open && flying.len() < IN_FLIGHT as usize;
+            let (batch, is_waiting) = board.link(site, |link| {
+                if now >= next_retry {
+                    link.outbox.retry();
+                    next_retry = now + RETRY_TIME;
+                }
+                let is_due = now >= next_batch || link.outbox.ready() >= BATCH_KEYS;
+                let batch = (has_room && is_due)
+                    .then(|| link.outbox.take(BATCH_KEYS))
+                    .flatten();
+                if batch.is_some() {
+                    next_batch =
+                        now + LEAST_GAP.max(link.round_trip.unwrap_or_default() / IN_FLIGHT);
+                }
+                (batch, has_room && link.outbox.ready() > 0)
+            });
+            if let Some(batch) = batch {
+                flying.push(self.send_batch(batch));
+                continue;
+            }
+            tokio::select! {
+                Some(()) = flying.next() => {}
+                () = wake.notified(), if has_room && !is_waiting => {}
+                () = sleep_until(if is_waiting { next_batch } else { next_retry }) => {}
+            }
+        }
+    }
+
+    async fn send_batch(&self, (number, noted): (u64, Vec<Noted>)) {
+        // A key is noted before its commit.
+        let _settled = self.link.node.store.send(Settle).await;
+        let keys: Vec<Key> = noted.iter().map(|(key, _)| key.clone()).collect();
+        let (failed, _bytes) = self.send(&keys).await;
+        let failed = failed
+            .into_iter()
+            .filter_map(|place| noted.get(place).cloned());
+        self.link.board().link(&self.site, |link| {
+            link.outbox.finish(number, failed.collect());
+        });
+    }
+
+    /// Sends the current states of keys. Returns the places of those that have not arrived, and the
+    /// bytes that were sent.
+    pub(super) async fn send(&self, keys: &[Key]) -> (Vec<usize>, u64) {
+        let (mut failed, mut next, mut sent) = (Vec::new(), 0, 0);
+        while next < keys.len() {
+            let Ok(envelope) = self.link.envelope(&self.site) else {
+                break;
+            };
+            let (mut read, mut bytes, first) = (Vec::new(), 0, next);
+            while let Some(key) = keys.get(next).filter(|_| bytes < BATCH_BYTES) {
+                match self.read(key).await {
+                    Some(Some(state)) => {
+                        bytes += key.as_bytes().len() + state.len();
+                        read.push((next, key, state));
+                    }
+                    Some(None) => {}
+                    None => failed.push(next),
+                }
+                next += 1;
+            }
+            let states = read
+                .iter()
+                .map(|(_, key, state)| (key.as_bytes().clone(), state.clone()));
+            let call = SiteCall(envelope, SiteQuestion::Merge(states.collect()));
+            let refused = match read.first() {
+                None => Vec::new(),
+                Some(_) => match self.link.call(call, None).await {
+                    Ok(SiteAnswer::Differing(refused)) => refused,
+                    Ok(_) | Err(_) => {
+                        return (
+                            failed
+                                .into_iter()
+                                .filter(|it| *it < first)
+                                .chain(first..keys.len())
+                                .collect(),
+                            sent,
+                        );
+                    }
+                },
+            };
+            sent += bytes as u64;
+            for (place, (at, key, state)) in read.into_iter().enumerate() {
+                let has_arrived = refused.binary_search(&place).is_err();
+                self.note_base(key, has_arrived.then_some(&state));
+                failed.extend((!has_arrived).then_some(at));
+            }
+        }
+        failed.extend(next..keys.len());
+        (failed, sent)
+    }
+
+    fn note_base(&self, key: &Key, arrived: Option<&Bytes>) {
+        let mut bases = self.bases.borrow_mut();
+        let context = match arrived {
+            Some(state) if is_excerpt(state) => {
+                decode_state_or_excerpt(state).ok().map(|it| it.context)
+            }
+            Some(state) if state.len() >= LARGE_BYTES => decode_context(state).ok(),
+            Some(_) | None => None,
+        };
+        let Some(context) = context else {
+            bases.remove(key);
+            return;
+        };
+        if bases.len() >= MOST_BASES && !bases.contains_key(key) {
+            bases.clear();
+        }
+        bases.entry(key.clone()).or_default().join(&context);
+    }
+
+    /// The state to send, if there is one; `None` if it cannot be read now. Only an owner's record may
+    /// leave the site: other copies can hold values whose tombstones the site has confirmed.
+    async fn read(&self, key: &Key) -> Option<Option<Bytes>> {
+        let (node, view) = (&self.link.node, self.link.node.view.load());
+        if !view
+            .linking()
+            .is_some_and(|it| it.stage.exchanges() && it.shares(key.as_bytes()))
+        {
+            return Some(None);
+        } else if !view.shares(key.hash().partition(), &view.me) {
+            return self.read_from_owners(key).await;
+        }
+        let base = self.bases.borrow().get(key).cloned();
+        let read = ReplicaRead {
+            key: key.clone(),
+            wanted: Wanted::Since(base.unwrap_or_default()),
+            context: as_owner(view.epoch(), READ_TIME),
+        };
+        node.records.read(&view, &read).ok()
+    }
+
+    /// For a key that this node has decided as a fallback or during a move. It waits until an owner has
+    /// that write.
+    async fn read_from_owners(&self, key: &Key) -> Option<Option<Bytes>> {
+        let (node, view) = (&self.link.node, self.link.node.view.load());
+        let (ring, hint) = (view.ring.as_deref()?, node.records.hinted(key).ok()?);
+        let call = SyncCall::new(ring.epoch, vec![(key.as_bytes().clone(), None)]);
+        let owners = &ring.placement(key.hash().partition()).owners;
+        let asked = owners
+            .iter()
+            .filter(|it| **it != view.me && node.reaches(it));
+        let asked = asked.map(|owner| {
+            node.ask::<_, SyncReply>((ring, owner), "/peer/v1/merkle/sync", &call, READ_TIME)
+        });
+        let replies: Vec<SyncReply> = join_all(asked)
+            .await
+            .into_iter()
+            .flatten()
+            .filter(SyncReply::is_intact)
+            .collect();
+        let states = replies
+            .iter()
+            .flat_map(|reply| reply.states.iter().flatten());
+        let states = states.filter_map(|state| decode_state(state).ok());
+        let state = states.fold(State::default(), |all, one| sync(&all, &one));
+        let is_complete = match hint {
+            Some(hint) => state.context.covers_all(&decode_context(&hint).ok()?),
+            None => replies.len() + node.quorums.write > owners.len(),
+        };
+        is_complete.then(|| (!state.is_empty()).then(|| encode_state(&state)))
+    }
+
+    /// Checks the link while nothing else does, for ever. It learns the site's addresses and its distance.
+    pub(super) async fn greet(self) {
+        let mut greeted: Option<Instant> = None;
+        loop {
+            let is_up = self.link.board().link(&self.site, |link| link.is_up());
+            if !is_up || greeted.is_none_or(|at| at.elapsed() >= HELLO_TIME) {
+                // The first call may have to connect, which takes several round trips.
+                greeted = self
+                    .hello()
+                    .await
+                    .ok()
+                    .filter(|()| is_up)
+                    .map(|()| Instant::now());
+            }
+            sleep(RETRY_TIME).await;
+        }
+    }
+
+    async fn hello(&self) -> Result<(), LinkTrouble> {
+        let (began, node) = (Instant::now(), &self.link.node);
+        let SiteAnswer::Addresses(addresses, time) =
+            self.link.ask(&self.site, SiteQuestion::Hello).await?
+        else {
+            return Err(garbled());
+        };
+        let (took, board) = (began.elapsed(), self.link.board());
+        let half = u64::try_from(took.as_millis() / 2).unwrap_or(0);
+        let lead = time
+            .zip(node.health.time().now())
+            .and_then(|(theirs, own)| (theirs + half).checked_signed_diff(own));
+        board.link(&self.site, |link| {
+            link.round_trip = Some(
+                link.round_trip
+                    .map_or(took, |known| took.min(known + known / 4)),
+            );
+            link.lead_ms = lead.filter(|lead| lead.unsigned_abs() > half).unwrap_or(0);
+        });
+        if !addresses.is_empty()
+            && board.lock().stored.addresses.get(&self.site) != Some(&addresses)
+        {
+            // They are told again, should this fail.
+            let _saved = store_links(node, |stored| {
+                stored.addresses.insert(self.site.clone(), addresses);
+            })
+            .await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,205 @@
+//! The steps that a site takes by itself: it adopts its members' fence, suspends itself if it is
+//! outdated, clears, finishes its copy, and opens its homes.
+
+use std::time::Duration;
+
+use actix::Recipient;
+use slog::{info, warn};
+use tokio::time::Instant;
+
+use super::link::SiteLink;
+use super::members::store_links;
+use crate::actors::ring::lifecycle::ProposeChange;
+use crate::actors::ring::ring_keeper::Forgetting;
+use crate::actors::store::store_keeper::{DiscardShared, GetStoreStatus};
+use crate::dynamo::key::{Partition, fmix64};
+use crate::dynamo::ring::Change;
+use crate::dynamo::sites::{Linking, SiteChange, SiteStage, SiteSurvey};
+use crate::wire::site::{SiteAnswer, SiteQuestion};
+
+/// After this time, no request from before a clearing still carries a shared value.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct SiteStages {
+    link: SiteLink,
+    proposer: Recipient<ProposeChange>,
+    /// The token of the clearing for which this node has discarded its records, and since when.
+    discarded: Option<(u64, Instant)>,
+}
+
+impl SiteStages {
+    pub(super) fn new(link: SiteLink, proposer: Recipient<ProposeChange>) -> Self {
+        Self {
+            link,
+            proposer,
+            discarded: None,
+        }
+    }
+
+    /// Takes the next step. `floor` is what other sites required before the survey began. Returns the
+    /// progress of a copy.
+    pub(super) async fn step(&mut self, survey: &SiteSurvey, floor: u64) -> Option<(usize, usize)> {
+        let (node, view) = (self.link.node.clone(), self.link.node.view.load());
+        let linking = view
+            .linking()
+            .filter(|_| view.epoch() == survey.epoch && !view.doubtful)?;
+        let tombstones = node.store.send(GetStoreStatus).await.ok()?.tombstones;
+        self.link.board().lock().tombstones = tombstones;
+        // A node that was running has every fence, since each is stored on all members.
+        if !survey.is_majority() && self.link.board().lock().basis.is_none() {
+            return None;
+        }
+        let is_exposed = linking.stage.exchanges() && linking.others().count() > 0;
+        let mark = self.adopt(survey, linking).await?;
+        if is_exposed && (survey.is_restored() || mark < floor) {
+            warn!(
+                node.log,
+                "this site was restored or is outdated; its link is suspended until `quorate site rejoin`"
+            );
+            self.propose(survey, linking, SiteChange::Enter(SiteStage::Suspended))
+                .await;
+            return None;
+        }
+        if self.link.board().lock().stored.is_restored {
+            store_links(&node, |stored| stored.is_restored = false)
+                .await
+                .ok()?;
+        }
+        {
+            let mut knowledge = self.link.board().lock();
+            knowledge.basis = Some(survey.basis());
+            if survey.silent.is_empty() || knowledge.addresses.is_empty() {
+                knowledge.addresses = survey
+                    .reports
+                    .values()
+                    .filter_map(|it| it.address.clone())
+                    .collect();
+            }
+        }
+        match linking.stage {
+            SiteStage::Clearing => self.clear(survey, linking).await.and(None),
+            SiteStage::Copying => self.copy(survey, linking).await,
+            SiteStage::Linked if !linking.opening.is_empty() => {
+                self.open(survey, linking).await.and(None)
+            }
+            SiteStage::Linked | SiteStage::Closed | SiteStage::Suspended => None,
+        }
+    }
+
+    /// Stores the highest numbers of all members, and returns the mark.
+    async fn adopt(&self, survey: &SiteSurvey, linking: &Linking) -> Option<u64> {
+        let own = self.link.board().lock().stored.fence.clone();
+        let mut fence = own.clone();
+        survey
+            .reports
+            .values()
+            .for_each(|report| fence.join(&report.fence));
+        fence.join(&linking.start);
+        if !survey.is_restored() {
+            // A mark tells a restored member that the site around it was not restored.
+            fence.mark = fence.mark.max(1);
+        }
+        if fence != own {
+            store_links(&self.link.node, |stored| stored.fence.join(&fence))
+                .await
+                .ok()?;
+        }
+        Some(fence.mark)
+    }
+
+    async fn clear(&mut self, survey: &SiteSurvey, linking: &Linking) -> Option<()> {
+        let node = &self.link.node;
+        if self
+            .discarded
+            .is_none_or(|(token, _)| token != linking.token)
+        {
+            // An older copy of this node's directory is then outdated, as after a removal of tombstones.
+            node.ring_keeper
+                .send(Forgetting {
+                    epoch: survey.epoch,
+                })
+                .await
+                .ok()?
+                .ok()?;
+            for partition in Partition::all() {
+                node.store.send(DiscardShared(partition)).await.ok()?.ok()?;
+            }
+            self.discarded = Some((linking.token, Instant::now()));
+        }
+        let has_settled = self
+            .discarded
+            .is_some_and(|(_, since)| since.elapsed() >= SETTLE_TIME);
+        self.link.board().lock().cleared =
+            (has_settled && !node.records.holds_hints()).then_some(linking.token);
+        if survey.is_cleared(linking.token) && self.is_first(survey) {
+            self.propose(survey, linking, SiteChange::Enter(SiteStage::Copying))
+                .await;
+        }
+        Some(())
+    }
+
+    /// The copy is complete once any site that has all keys has sent them.
+    async fn copy(&self, survey: &SiteSurvey, linking: &Linking) -> Option<(usize, usize)> {
+        let answers = self.progress(linking).await.into_iter().flatten();
+        let (is_complete, progress) = answers.max()?;
+        if is_complete && self.is_first(survey) {
+            self.propose(survey, linking, SiteChange::Enter(SiteStage::Linked))
+                .await;
+        }
+        Some(progress)
+    }
+
+    async fn open(&self, survey: &SiteSurvey, linking: &Linking) -> Option<()> {
+        self.is_first(survey).then_some(())?;
+        let answers = self.progress(linking).await;
+        answers
+            .iter()
+            .all(|it| matches!(it, Some((true, _))))
+            .then_some(())?;
+        self.propose(survey, linking, SiteChange::Open).await;
+        Some(())
+    }
+
+    /// For each other site, whether it has sent all that it had, and how far it has got.
+    async fn progress(&self, linking: &Linking) -> Vec<Option<(bool, (usize, usize))>> {
+        let asked = linking.others().map(async |site| {
+            self.link
+                .board()
+                .link(site, |link| link.confirms())
+                .then_some(())?;
+            let SiteAnswer::Progress(is_complete, progress) =
+                self.link.ask(site, SiteQuestion::Progress).await.ok()?
+            else {
+                return None;
+            };
+            Some((is_complete, progress))
+        });
+        futures_util::future::join_all(asked).await
+    }
+
+    /// One member proposes, so that they do not outbid each other.
+    fn is_first(&self, survey: &SiteSurvey) -> bool {
+        survey.reports.keys().next() == Some(&self.link.node.me())
+    }
+
+    /// A proposal that fails is made again in the next step.
+    async fn propose(&self, survey: &SiteSurvey, linking: &Linking, change: SiteChange) {
+        let Ok(mut next) = change.after(Some(linking)) else {
+            return;
+        };
+        next.token = fmix64(linking.token.wrapping_add(1));
+        let (stage, change) = (next.stage.as_str(), Change::Link(next.into()));
+        if let Ok(Ok(_)) = self
+            .proposer
+            .send(ProposeChange {
+                epoch: survey.epoch,
+                change,
+            })
+            .await
+        {
+            info!(self.link.node.log, "this site is {stage}"; "quorate.site" => %linking.name);
+        }
+    }
+}

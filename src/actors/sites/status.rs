@@ -1,0 +1,178 @@
+//! The links of a site, as operators see them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::link::SiteLink;
+use crate::actors::view::site_board::LinkTrouble;
+use crate::dynamo::sites::{Linking, SiteName, SiteStage, SiteSurvey};
+
+/// Sites whose times differ by more show a problem: their values expire at different moments.
+const MOST_LEAD_MS: u64 = 1000;
+
+/// The answer of `GET /sites`.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct SitesStatus {
+    pub site: Option<SiteName>,
+    pub stage: Option<SiteStage>,
+    /// The fingerprint of the list.
+    pub list: Option<String>,
+    pub shared: Vec<String>,
+    pub homes: Vec<HomeStatus>,
+    pub copy: Option<CopyStatus>,
+    /// The members of this site that did not answer.
+    pub silent: Vec<SiteName>,
+    pub problems: Vec<String>,
+    pub cleanup: CleanupStatus,
+    /// The other sites.
+    pub sites: Vec<LinkStatus>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+pub struct HomeStatus {
+    pub prefix: String,
+    pub site: SiteName,
+    pub open: bool,
+}
+
+/// The comparisons of partitions that make a copy.
+#[derive(Debug, Clone, Serialize)]
+pub struct CopyStatus {
+    pub done: usize,
+    pub total: usize,
+}
+
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct CleanupStatus {
+    /// On all replicas, shared or not.
+    pub tombstones: u64,
+    pub blocked_by: Vec<SiteName>,
+}
+
+/// The link to one site. The figures are those of all members.
+#[derive(Debug, Clone, Serialize)]
+pub struct LinkStatus {
+    pub name: SiteName,
+    pub addresses: Vec<String>,
+    pub state: &'static str,
+    pub problem: Option<String>,
+    /// It has all writes that were acknowledged this long before the request.
+    pub lag_ms: Option<u128>,
+    pub backlog: usize,
+    pub sent_bytes: u64,
+    pub round_trip_ms: Option<u128>,
+}
+
+impl SitesStatus {
+    pub(super) fn new(
+        link: &SiteLink,
+        survey: &SiteSurvey,
+        lags: &BTreeMap<SiteName, Duration>,
+        copy: Option<(usize, usize)>,
+    ) -> Self {
+        let view = link.node.view.load();
+        let Some(linking) = view.linking() else {
+            return Self::default();
+        };
+        let homes = linking.list.homes.iter().map(|(prefix, site)| HomeStatus {
+            prefix: prefix.clone(),
+            site: site.clone(),
+            open: !linking.opening.contains(prefix),
+        });
+        let away = linking
+            .others()
+            .filter(|site| !link.board().link(site, |it| it.confirms()));
+        let copy = copy.filter(|_| linking.stage == SiteStage::Copying);
+        Self {
+            site: Some(linking.name.clone()),
+            stage: Some(linking.stage),
+            list: Some(format!("{:016x}", linking.list.fingerprint())),
+            shared: linking.list.shared.all().to_vec(),
+            homes: homes.collect(),
+            copy: copy.map(|(done, total)| CopyStatus { done, total }),
+            silent: survey.silent.clone(),
+            problems: problems(link, survey, linking),
+            cleanup: CleanupStatus {
+                tombstones: survey.reports.values().map(|it| it.tombstones).sum(),
+                blocked_by: away.cloned().collect(),
+            },
+            sites: linking
+                .others()
+                .map(|site| LinkStatus::new(link, survey, site, lags.get(site)))
+                .collect(),
+        }
+    }
+}
+
+impl LinkStatus {
+    fn new(link: &SiteLink, survey: &SiteSurvey, site: &SiteName, lag: Option<&Duration>) -> Self {
+        let addresses = link.addresses(site);
+        link.board().link(site, |it| Self {
+            name: site.clone(),
+            addresses,
+            state: match (it.trouble(), it.remote) {
+                (Some(LinkTrouble::Refused(_)), Some((stage, _))) if !stage.exchanges() => {
+                    stage.as_str()
+                }
+                (Some(LinkTrouble::Refused(_)), _) => "refused",
+                (None, Some((stage, _))) if it.is_up() => stage.as_str(),
+                (Some(_) | None, _) => "unreachable",
+            },
+            problem: match it.trouble() {
+                None if !it.is_up() => Some("it has not answered yet".to_owned()),
+                trouble => trouble.map(ToString::to_string),
+            },
+            lag_ms: lag.map(|lag| lag.as_micros().div_ceil(1000)),
+            backlog: survey.links(site).map(|(_, it)| it.backlog).sum(),
+            sent_bytes: survey.links(site).map(|(_, it)| it.sent_bytes).sum(),
+            round_trip_ms: it.round_trip.map(|time| time.as_millis()),
+        })
+    }
+}
+
+fn problems(link: &SiteLink, survey: &SiteSurvey, linking: &Linking) -> Vec<String> {
+    let mut problems = Vec::new();
+    match linking.stage {
+        SiteStage::Suspended => problems.push(
+            "this site was restored or is outdated, and serves alone; run `quorate site rejoin`, or forget the other sites".to_owned(),
+        ),
+        SiteStage::Closed => problems.push("this site takes no writes of shared keys; run `quorate site rejoin`".to_owned()),
+        SiteStage::Clearing if !survey.silent.is_empty() => {
+            problems.push("the shared keys are discarded only when all members answer".to_owned());
+        }
+        SiteStage::Linked | SiteStage::Copying | SiteStage::Clearing => {}
+    }
+    let deaf = survey
+        .reports
+        .iter()
+        .filter(|(_, report)| report.address.is_none());
+    problems.extend(deaf.map(|(node, _)| {
+        format!(
+            "{node} cannot send its writes; restart it with --site-listen and --site-secret-file"
+        )
+    }));
+    for site in linking.others() {
+        let (is_up, lead) = link.board().link(site, |it| (it.is_up(), it.lead_ms));
+        let failing = survey.links(site).filter(|_| is_up);
+        problems.extend(failing.filter_map(|(node, it)| {
+            Some(format!(
+                "{node} cannot call site {site}: {}",
+                it.problem.as_ref()?
+            ))
+        }));
+        if lead.unsigned_abs() > MOST_LEAD_MS {
+            problems.push(format!("the time of site {site} differs by {lead} ms, so values expire at other moments there; check NTP"));
+        }
+    }
+    let lost = linking
+        .list
+        .homes
+        .iter()
+        .filter(|(_, home)| !linking.list.sites.contains(home));
+    problems.extend(lost.map(|(prefix, home)| {
+        format!("the home of {prefix:?} was site {home}; choose another with `quorate site home`")
+    }));
+    problems
+}

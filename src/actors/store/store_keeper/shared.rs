@@ -1,0 +1,76 @@
+//! What the store does for the keys that other sites share.
+
+use actix::{Context, Handler, Message, MessageResult};
+
+use super::StoreKeeper;
+use super::batch::GroupCommit;
+use super::staged::StagedRecord;
+use crate::actors::view::replica::DecideReply;
+use crate::dynamo::key::{Key, Partition};
+use crate::dynamo::merkle::LeafDigests;
+use crate::dynamo::quorum::Fault;
+use crate::dynamo::sites::KeyUse;
+use crate::dynamo::version::{State, changed_names};
+
+/// Asks for the digests of a partition's shared keys; `None` if they are not built yet.
+#[derive(Debug, Clone, Copy, Message)]
+#[rtype(result = "Option<LeafDigests>")]
+pub struct GetShared(pub Partition);
+
+impl GroupCommit<'_> {
+    /// Whether the site discards the key before a new copy.
+    pub(super) fn discards(&self, key: &Key) -> bool {
+        self.view
+            .linking()
+            .is_some_and(|it| it.discards(key.as_bytes()))
+    }
+
+    /// Refuses a write that began before the key's home or the site's stage changed.
+    pub(super) fn admit_in_site(&self, key: &Key) -> Result<(), Fault> {
+        match self
+            .view
+            .linking()
+            .map(|it| it.route(key.as_bytes(), KeyUse::Write))
+        {
+            None | Some(Ok(None)) => Ok(()),
+            Some(Ok(Some(_)) | Err(_)) => Err(Fault::NotReady),
+        }
+    }
+
+    /// Notes a decision before its commit, since other replicas may acknowledge it during the sync.
+    pub(super) fn note_for_sites(&self, key: &Key, reply: &DecideReply) {
+        if let (Some(linking), DecideReply::Applied(_)) = (self.view.linking(), reply) {
+            self.store.records.sites().note(linking, key);
+        }
+    }
+
+    /// Notes what a whole state has changed in a large record. Otherwise two sites that both write it
+    /// would answer each whole state with another.
+    pub(super) fn note_merge(&self, (key, entry): (&Key, &StagedRecord), merged: &State) {
+        let is_shared = self
+            .view
+            .linking()
+            .is_some_and(|it| it.shares(key.as_bytes()));
+        if is_shared && entry.rows.is_some() && entry.state.context != merged.context {
+            let names = changed_names(&entry.state, merged);
+            let contexts = (&entry.state.context, &merged.context);
+            self.store
+                .records
+                .recent_changes()
+                .note(key, contexts, &names);
+        }
+    }
+}
+
+impl Handler<GetShared> for StoreKeeper {
+    type Result = MessageResult<GetShared>;
+
+    fn handle(&mut self, GetShared(partition): GetShared, ctx: &mut Context<Self>) -> Self::Result {
+        let view = self.view.load();
+        MessageResult(view.linking().and_then(|linking| {
+            self.store.tree.share(&linking.list.shared);
+            self.schedule_digest_scan(ctx);
+            self.store.tree.shared(partition)
+        }))
+    }
+}

@@ -1,0 +1,175 @@
+//! What a node knows of its links to other sites. The store notes changed keys here, and the actors of
+//! `sites` keep the rest.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::dynamo::key::Key;
+use crate::dynamo::sites::{Compared, Envelope, LinkReport, Linking, Outbox, SiteName, SiteStage};
+use crate::security::peers::PeerIdentity;
+use crate::wire::site::StoredLinks;
+
+/// Cheap to clone; the clones share their knowledge.
+#[derive(Debug, Clone)]
+pub struct SiteBoard {
+    knowledge: Arc<Mutex<SiteKnowledge>>,
+    started: Instant,
+}
+
+/// This node's site listener.
+#[derive(Debug, Clone)]
+pub struct SiteEntrance {
+    /// Has the secrets of the link.
+    pub identity: PeerIdentity,
+    /// Where other sites reach it.
+    pub address: String,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct SiteKnowledge {
+    pub entrance: Option<SiteEntrance>,
+    /// Identifies this process.
+    pub life: u64,
+    pub stored: StoredLinks,
+    /// The basis of the last survey. Until most members have answered one, this node may have an old
+    /// fence, and neither makes nor takes calls.
+    pub basis: Option<u64>,
+    /// The site listeners of this site.
+    pub addresses: Vec<String>,
+    /// The highest floor that another site has for this one.
+    pub floor: u64,
+    /// The token of the clearing that this node has finished.
+    pub cleared: Option<u64>,
+    /// The number of its tombstones.
+    pub tombstones: u64,
+    pub links: BTreeMap<SiteName, LinkState>,
+}
+
+/// The link to one site.
+#[derive(Debug, Default)]
+pub struct LinkState {
+    pub outbox: Outbox,
+    /// Wakes the sender.
+    pub wake: Arc<Notify>,
+    /// The site's stage and token, as it has last told them.
+    pub remote: Option<(SiteStage, u64)>,
+    /// The end and the outcome of the last call.
+    pub last_call: Option<(Instant, Result<(), LinkTrouble>)>,
+    /// Chooses the address for the next call.
+    pub turn: usize,
+    pub round_trip: Option<Duration>,
+    /// How far the site's time is ahead, in milliseconds.
+    pub lead_ms: i64,
+    pub sent_bytes: u64,
+    pub compared: Option<Compared>,
+    /// See [`LinkReport::progress`].
+    pub progress: (usize, usize),
+}
+
+/// Why a call to another site has no answer.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LinkTrouble {
+    /// Nothing was delivered.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The call may have been delivered.
+    #[error("{0}")]
+    Broken(String),
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl Default for SiteBoard {
+    fn default() -> Self {
+        Self {
+            knowledge: Arc::default(),
+            started: Instant::now(),
+        }
+    }
+}
+
+impl SiteBoard {
+    /// The knowledge. The store waits for this lock, so hold it briefly.
+    pub fn lock(&self) -> MutexGuard<'_, SiteKnowledge> {
+        self.knowledge
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Works on the link to a site.
+    pub fn link<T>(&self, site: &SiteName, work: impl FnOnce(&mut LinkState) -> T) -> T {
+        work(self.lock().links.entry(site.clone()).or_default())
+    }
+
+    /// The time of the outboxes.
+    pub fn now(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// Notes a key that this node is about to change, if it is shared.
+    pub fn note(&self, linking: &Linking, key: &Key) {
+        if linking.shares(key.as_bytes()) {
+            for site in linking.others() {
+                self.link(site, |link| {
+                    link.outbox.note(key, self.now());
+                    link.wake.notify_one();
+                });
+            }
+        }
+    }
+
+    /// Learns from a call or a reply of a site with the same list.
+    pub fn heard(&self, linking: &Linking, envelope: &Envelope) {
+        if envelope.to != linking.name || !linking.others().any(|site| *site == envelope.from) {
+            return;
+        }
+        let is_same_list = envelope.list == linking.list.fingerprint();
+        let mut knowledge = self.lock();
+        knowledge.floor = knowledge
+            .floor
+            .max(if is_same_list { envelope.floor } else { 0 });
+        let link = knowledge.links.entry(envelope.from.clone()).or_default();
+        link.remote = is_same_list.then_some((envelope.stage, envelope.token));
+    }
+
+    /// The first other site that cannot confirm a removal now.
+    pub fn away<'a>(&self, linking: &'a Linking) -> Option<&'a SiteName> {
+        linking
+            .others()
+            .find(|site| !self.link(site, |link| link.confirms()))
+    }
+}
+
+impl LinkState {
+    /// Whether the last call was answered.
+    pub fn is_up(&self) -> bool {
+        matches!(self.last_call, Some((_, Ok(()))))
+    }
+
+    /// Whether the site answers, and has all shared keys.
+    pub fn confirms(&self) -> bool {
+        self.is_up() && self.remote.is_some_and(|(stage, _)| !stage.is_incomplete())
+    }
+
+    /// Why the last call failed.
+    pub fn trouble(&self) -> Option<&LinkTrouble> {
+        self.last_call.as_ref()?.1.as_ref().err()
+    }
+
+    /// The link as the other members see it.
+    pub fn report(&self, now: Duration) -> LinkReport {
+        LinkReport {
+            compared: self.compared,
+            progress: self.progress,
+            lag: self.outbox.lag(now),
+            backlog: self.outbox.backlog(),
+            sent_bytes: self.sent_bytes,
+            problem: self.trouble().map(ToString::to_string),
+        }
+    }
+}

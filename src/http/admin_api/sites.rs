@@ -1,0 +1,208 @@
+//! `/sites`: the links to other sites, and the changes of their list. Each change answers with the status.
+
+use actix_web::web;
+use serde::Deserialize;
+
+use super::api::{Answer, Api, Json, resource};
+use super::cluster::propose;
+use crate::config::is_host_port;
+use crate::dynamo::key::{MAX_KEY_BYTES, fmix64};
+use crate::dynamo::ring::{Change, Level};
+use crate::dynamo::sites::{SharedPrefixes, SiteChange, SiteName};
+use crate::http::answer::line;
+use crate::http::api_error::{ApiError, Code};
+
+/// Mounts the routes.
+pub(super) fn configure(config: &mut web::ServiceConfig) {
+    config
+        .service(resource("/sites", "GET").get(status))
+        .service(resource("/sites/create", "POST").post(create))
+        .service(resource("/sites/add", "POST").post(add))
+        .service(resource("/sites/join", "POST").post(join))
+        .service(resource("/sites/forget", "POST").post(forget))
+        .service(resource("/sites/close", "POST").post(close))
+        .service(resource("/sites/rejoin", "POST").post(rejoin))
+        .service(resource("/sites/home", "POST").post(home));
+}
+
+async fn status(api: Api) -> Answer {
+    Ok(line(&serde_json::json!(api.node.sites.status(true).await?)))
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CreateSiteRequest {
+    name: SiteName,
+    share: Vec<String>,
+}
+
+async fn create(api: Api, Json(wanted): Json<CreateSiteRequest>) -> Answer {
+    wanted
+        .share
+        .iter()
+        .try_for_each(|prefix| check_prefix(prefix))?;
+    check_members(&api).await?;
+    apply(
+        api,
+        SiteChange::Create(wanted.name, SharedPrefixes::new(wanted.share)),
+        false,
+    )
+    .await
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SiteAtRequest {
+    name: SiteName,
+    addresses: Vec<String>,
+}
+
+async fn add(api: Api, Json(wanted): Json<SiteAtRequest>) -> Answer {
+    check_addresses(&wanted.addresses, 1)?;
+    apply(api, SiteChange::Add(wanted.name, wanted.addresses), false).await
+}
+
+async fn join(api: Api, Json(wanted): Json<SiteAtRequest>) -> Answer {
+    check_addresses(&wanted.addresses, 1)?;
+    check_members(&api).await?;
+    let invitation = api
+        .node
+        .sites
+        .invitation(wanted.addresses)
+        .await?
+        .map_err(refused)?;
+    if invitation.from == wanted.name {
+        return Err(refused(format!(
+            "that address belongs to site {}; name this site, and an address of another one",
+            wanted.name
+        )));
+    }
+    let is_linked = api
+        .node
+        .view()
+        .linking()
+        .is_some_and(|it| it.others().count() > 0);
+    if !is_linked && api.node.sites.holds_any(&invitation.list.shared).await? {
+        return Err(refused(format!(
+            "this cluster has keys under the shared prefixes {:?}; export and delete them, and import them after the join. A former site runs `quorate site rejoin` instead",
+            invitation.list.shared.all()
+        )));
+    }
+    apply(api, SiteChange::Join(wanted.name, invitation), false).await
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ForgetSiteRequest {
+    name: SiteName,
+}
+
+async fn forget(api: Api, Json(wanted): Json<ForgetSiteRequest>) -> Answer {
+    apply(api, SiteChange::Forget(wanted.name), false).await
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RejoinRequest {
+    #[serde(default)]
+    addresses: Vec<String>,
+    #[serde(default)]
+    dry_run: bool,
+}
+
+async fn rejoin(api: Api, Json(wanted): Json<RejoinRequest>) -> Answer {
+    check_addresses(&wanted.addresses, 0)?;
+    check_members(&api).await?;
+    let invitation = api
+        .node
+        .sites
+        .invitation(wanted.addresses)
+        .await?
+        .map_err(refused)?;
+    if api
+        .node
+        .view()
+        .linking()
+        .is_some_and(|it| it.name == invitation.from)
+    {
+        return Err(refused(
+            "that address belongs to this site; name one of another site",
+        ));
+    }
+    apply(api, SiteChange::Rejoin(invitation), wanted.dry_run).await
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CloseSiteRequest {}
+
+async fn close(api: Api, Json(CloseSiteRequest {}): Json<CloseSiteRequest>) -> Answer {
+    apply(api, SiteChange::Close, false).await
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SetHomeRequest {
+    prefix: String,
+    site: Option<SiteName>,
+}
+
+async fn home(api: Api, Json(wanted): Json<SetHomeRequest>) -> Answer {
+    check_prefix(&wanted.prefix)?;
+    apply(api, SiteChange::Home(wanted.prefix, wanted.site), false).await
+}
+
+async fn apply(api: Api, change: SiteChange, dry_run: bool) -> Answer {
+    let ring = api.ring()?;
+    let before = ring.membership.linking.as_deref();
+    let mut next = change.after(before).map_err(refused)?;
+    if before != Some(&next) && !dry_run {
+        next.token = fmix64(ring.hash().0 ^ getrandom::u64().unwrap_or_default());
+        propose(&api, ring, Change::Link(next.into())).await?;
+    }
+    status(api).await
+}
+
+fn refused(why: impl std::fmt::Display) -> ApiError {
+    Code::ChangeRefused.about(why)
+}
+
+/// Every member sends its own writes, so each needs the listener and this release.
+async fn check_members(api: &Api) -> Result<(), ApiError> {
+    if api.ring()?.level() < Level::Lifetimes {
+        return Err(refused(
+            "all members must run this release; `quorate status` names the older ones",
+        ));
+    }
+    let survey = api.node.sites.survey().await?;
+    if let Some(silent) = survey.silent.first() {
+        return Err(refused(format!(
+            "{silent} does not answer; start it, or remove it from the cluster"
+        )));
+    }
+    match survey
+        .reports
+        .iter()
+        .find(|(_, report)| report.address.is_none())
+    {
+        Some((node, _)) => Err(refused(format!(
+            "{node} has no site listener; restart every member with --site-listen and --site-secret-file"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn check_prefix(prefix: &str) -> Result<(), ApiError> {
+    let why = "a prefix must be at most 1024 bytes";
+    (prefix.len() <= MAX_KEY_BYTES)
+        .then_some(())
+        .ok_or_else(|| Code::FieldInvalid.about(why))
+}
+
+fn check_addresses(addresses: &[String], least: usize) -> Result<(), ApiError> {
+    let is_valid = addresses.len() >= least && addresses.iter().all(|it| is_host_port(it));
+    let why = "`addresses` must name site listeners by host and port, such as node1:8084";
+    is_valid
+        .then_some(())
+        .ok_or_else(|| Code::FieldInvalid.about(why))
+}

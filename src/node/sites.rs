@@ -1,0 +1,111 @@
+//! Adds the links to other sites, and their listener, to a node.
+
+use std::io;
+use std::net::TcpListener;
+
+use actix::{Addr, Arbiter};
+use actix_server::ServerBuilder;
+use actix_web::{App, web};
+
+use super::client_worker::ClientWorker;
+use super::shared::{Shared, named};
+use crate::actors::handles::site_admin::SiteAdmin;
+use crate::actors::handles::site_handle::SiteHandle;
+use crate::actors::handles::site_owner::SiteOwner;
+use crate::actors::replication::reaper::Reaper;
+use crate::actors::ring::lifecycle::Lifecycle;
+use crate::actors::sites::keeper::SiteKeeper;
+use crate::actors::sites::link::SiteLink;
+use crate::actors::store::local_reader::LocalRecords;
+use crate::actors::view::site_board::SiteEntrance;
+use crate::config::Config;
+use crate::connections::Connections;
+use crate::http::listener::{self, HttpListener};
+use crate::http::peer_api::sites::serve;
+use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES};
+use crate::security::entrance::{Entrance, RefusalLog};
+use crate::security::peers::PeerIdentity;
+use crate::storage::{Engine, EngineError};
+use crate::wire::site::META_LINKS;
+
+/// Fills the node's board. It must precede the start of the actors.
+pub(super) fn restore(
+    records: &LocalRecords,
+    engine: &dyn Engine,
+    config: &Config,
+    life: u64,
+) -> Result<(), EngineError> {
+    let mut knowledge = records.sites().lock();
+    let listener = config
+        .trust
+        .sites
+        .clone()
+        .zip(config.advertise_site.clone());
+    knowledge.entrance = listener.map(|(keys, address)| SiteEntrance {
+        identity: PeerIdentity::new(keys),
+        address,
+    });
+    (knowledge.life, knowledge.stored) = (life, engine.note(META_LINKS)?.unwrap_or_default());
+    Ok(())
+}
+
+/// Starts the actor of the links. A node that may be linked gives it a thread of its own.
+pub(super) fn start(
+    shared: &Shared,
+    control: &Arbiter,
+    lifecycle: &Addr<Lifecycle>,
+    reaper: &Addr<Reaper>,
+) -> SiteAdmin {
+    let own = shared
+        .records
+        .sites()
+        .lock()
+        .entrance
+        .is_some()
+        .then(Arbiter::new);
+    let (thread, proposer) = (
+        own.as_ref().unwrap_or(control),
+        lifecycle.clone().recipient(),
+    );
+    SiteAdmin {
+        keeper: shared.start(thread, "sites", |node| SiteKeeper::new(node, proposer)),
+        owner: SiteOwner(reaper.clone()),
+    }
+}
+
+/// Adds the listener, if there is a socket.
+pub(super) fn listen(
+    server: ServerBuilder,
+    socket: Option<TcpListener>,
+    limits: &Limits,
+    worker: ClientWorker,
+) -> io::Result<ServerBuilder> {
+    let shared = &worker.shared;
+    let Some((socket, entrance)) = socket.zip(shared.records.sites().lock().entrance.clone())
+    else {
+        return Ok(server);
+    };
+    let listener = HttpListener {
+        name: "site",
+        socket,
+        entrance: Entrance::Peers(
+            entrance.identity,
+            RefusalLog::new(named(&shared.log, "sites")),
+        ),
+        connections: Connections::sharing(limits.peer_connections, shared.traffic.clone()),
+        body_bytes: MAX_PEER_MESSAGE_BYTES,
+        streams: None,
+    };
+    listener::listen(server, listener, limits, move || {
+        let router = worker.shared.router("sites");
+        let handle = SiteHandle {
+            owner: worker.sites.owner.clone(),
+            link: SiteLink::new(worker.shared.clone().context("sites")),
+            clients: worker.open(router.clone()),
+            router,
+        };
+        App::new()
+            .app_data(web::Data::new(handle))
+            .default_service(web::to(serve))
+    })
+}

@@ -1,0 +1,156 @@
+//! Tombstones and expired values between sites, and sites that return from the past.
+
+use std::process::Command;
+
+use serde_json::json;
+
+use super::{cut, heal, put, redis, values};
+use crate::support::sites::{LINK_TIME, TestSite, two_sites};
+use crate::support::{Client, copy_tree, eventually};
+
+const SHORT_GRACE: [&str; 2] = ["--tombstone-grace", "1"];
+
+/// The keys or the tombstones on all nodes of a site.
+fn stored(site: &TestSite, what: &str) -> u64 {
+    let nodes = site.cluster.running();
+    nodes
+        .map(|node| node.status()[what].as_u64().unwrap())
+        .sum()
+}
+
+fn delete(site: &TestSite, key: &str) {
+    assert_eq!(Client::new().delete(&site.node().url(key)).status, 200);
+}
+
+fn wait_until_forgotten(sites: [&TestSite; 2]) {
+    eventually(LINK_TIME, "the tombstones are forgotten", || {
+        sites.iter().all(|site| stored(site, "tombstones") == 0)
+    });
+}
+
+#[test]
+fn p17_nothing_is_cleaned_up_while_a_site_is_away_and_a_renewed_session_stays() {
+    let [eu, us] = two_sites(2, &SHORT_GRACE, &["key", "redis/0/"]);
+    put(&eu, "key1", "deleted");
+    put(&eu, "private", "deleted");
+    assert_eq!(
+        [
+            redis(&eu, "SET renewed 1 EX 10"),
+            redis(&eu, "SET ended 1 EX 10"),
+            redis(&eu, "SET own 1 EX 10")
+        ],
+        ["+OK"; 3]
+    );
+    assert_eq!(redis(&eu, "WAIT 1 0"), ":1");
+    // The calls of eu still arrive, so it asks us, which must not confirm what it has renewed.
+    eu.cut();
+    assert_eq!(redis(&us, "EXPIRE renewed 900"), ":1");
+    eventually(
+        LINK_TIME,
+        "the sessions that have ended are removed",
+        || [stored(&eu, "keys"), stored(&us, "keys")] == [2 * 3, 2 * 2],
+    );
+    assert_eq!(
+        [redis(&eu, "GET renewed"), redis(&us, "GET renewed")],
+        ["$-1", "$1 1"]
+    );
+    heal(&eu, &us);
+    wait_until_forgotten([&eu, &us]);
+    assert_eq!(
+        [redis(&eu, "GET renewed"), redis(&us, "GET renewed")],
+        ["$1 1"; 2]
+    );
+
+    cut(&eu, &us);
+    delete(&eu, "key1");
+    delete(&eu, "private");
+    eventually(LINK_TIME, "only the shared tombstone stays", || {
+        let blocked = eu
+            .cluster
+            .running()
+            .any(|node| node.status()["reaping"]["blocked"]["site us does not confirm"] == 1);
+        blocked && stored(&eu, "tombstones") == 2
+    });
+    assert_eq!(eu.status()["cleanup"]["blocked_by"], json!(["us"]));
+    assert_eq!(values(&us, "key1"), ["deleted"]);
+    heal(&eu, &us);
+    wait_until_forgotten([&eu, &us]);
+    assert!(values(&eu, "key1").is_empty() && values(&us, "key1").is_empty());
+}
+
+/// Has `us` rejoin, and checks that it has only what `eu` has.
+fn rejoin(eu: &TestSite, us: &TestSite, gone: &str) {
+    assert_eq!(values(us, gone), ["deleted"]);
+    us.change("rejoin", &json!({}));
+    eventually(LINK_TIME, "the site has copied again", || {
+        us.status()["stage"] == "linked" && us.link_to(eu)["state"] == "linked"
+    });
+    us.wait_for(eu);
+    for site in [eu, us] {
+        assert!(values(site, gone).is_empty(), "{gone} in {}", site.name);
+        assert_eq!(values(site, "key0"), ["kept"]);
+    }
+    assert_eq!(values(us, "private"), ["kept"]);
+}
+
+#[test]
+fn p17_a_site_that_was_copied_restored_or_forgotten_brings_no_deleted_value_back() {
+    let [eu, mut us] = two_sites(1, &SHORT_GRACE, &["key"]);
+    put(&us, "private", "kept");
+    put(&us, "key0", "kept");
+    (1..=3).for_each(|n| put(&us, &format!("key{n}"), "deleted"));
+    us.wait_for(&eu);
+    let (dir, data) = (us.cluster.dir.path().to_owned(), us.node().data.clone());
+
+    us.cluster.nodes[0].stop();
+    copy_tree(&data, &dir.join("copy"));
+    us.cluster.spawn_all();
+    us.cluster.wait_ready();
+    delete(&eu, "key1");
+    wait_until_forgotten([&eu, &us]);
+    us.cluster.kill_all();
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(dir.join("copy"), &data).unwrap();
+    us.cluster.spawn_all();
+    us.cluster.wait_ready();
+    us.wait_stage("suspended");
+    eventually(LINK_TIME, "eu names it", || {
+        eu.link_to(&us)["state"] == "suspended"
+    });
+    rejoin(&eu, &us, "key1");
+
+    // A restore suspends the link even if nothing was forgotten since the backup.
+    let backup = dir.join("backup");
+    let (code, out, err) = us
+        .node()
+        .command_line(&["backup", backup.to_str().unwrap()]);
+    assert_eq!(code, 0, "{out}{err}");
+    us.cluster.kill_all();
+    delete(&eu, "key2");
+    std::fs::remove_dir_all(&data).unwrap();
+    let mut restore = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let restored = restore
+        .arg("restore")
+        .arg(backup)
+        .args(["--node", "n1", "--data-dir"])
+        .arg(&data)
+        .output()
+        .unwrap();
+    assert!(restored.status.success(), "{restored:?}");
+    us.cluster.spawn_all();
+    us.cluster.wait_ready();
+    us.wait_stage("suspended");
+    rejoin(&eu, &us, "key2");
+
+    eu.change("forget", &json!({"name": "us"}));
+    delete(&eu, "key3");
+    wait_until_forgotten([&eu, &eu]);
+    assert_eq!(us.try_change("rejoin", &json!({})).status, 409);
+    eu.add(&us);
+    eventually(LINK_TIME, "the list that us remembers is refused", || {
+        us.link_to(&eu)["problem"]
+            .as_str()
+            .is_some_and(|why| why.contains("another list"))
+    });
+    rejoin(&eu, &us, "key3");
+}

@@ -1,0 +1,120 @@
+//! What a site refuses, and how the status names it.
+
+use quorate::actors::peers::client::{PeerClient, To};
+use quorate::dynamo::key::Key;
+use quorate::dynamo::node_id::NodeId;
+use quorate::dynamo::sites::{Envelope, LinkRefusal, SiteStage};
+use quorate::dynamo::version::Wanted;
+use quorate::security::peers::{ClusterKeys, PeerIdentity};
+use quorate::security::watched::Watched;
+use quorate::wire::home::{HomeCall, HomeRequest};
+use quorate::wire::site::{OwnerQuestion, SITE_PATH, SiteCall, SiteQuestion, SiteReply};
+use quorate::wire::trace::TraceId;
+use serde_json::json;
+
+use super::{put, redis};
+use crate::support::sites::{LINK_TIME, SITE_SECRET, TestSite, two_sites};
+use crate::support::{Client, eventually};
+
+fn names_problem(site: &TestSite, other: &TestSite, words: &str) {
+    eventually(LINK_TIME, &format!("{} says: {words}", site.name), || {
+        let link = site.link_to(other);
+        link["state"] == "refused"
+            && link["problem"]
+                .as_str()
+                .is_some_and(|why| why.contains(words))
+    });
+}
+
+#[test]
+fn a_wrong_secret_another_list_and_a_filled_site_are_refused_and_named() {
+    let [eu, us] = ["eu", "us"].map(|name| TestSite::start(name, 1, &[]));
+    let ap = TestSite::start_with_secret("ap", 1, &[], "another-secret-than-that-of-the-sites");
+    assert_eq!(redis(&eu, "WAIT 1 0"), ":0");
+    eu.create(&["key"]);
+    let join = |site: &TestSite| {
+        site.try_change(
+            "join",
+            &json!({"name": site.name, "addresses": eu.addresses}),
+        )
+        .body
+    };
+    eventually(LINK_TIME, "us is not listed", || {
+        join(&us).contains("quorate site add us")
+    });
+    eu.add(&us);
+    names_problem(&eu, &us, "has not joined");
+    put(&us, "key1", "its own");
+    assert!(join(&us).contains("has keys under the shared prefixes"));
+    assert_eq!(Client::new().delete(&us.node().url("key1")).status, 200);
+
+    // A site serves no shared key before its copy is complete.
+    us.cut();
+    us.change("join", &json!({"name": "us", "addresses": eu.addresses}));
+    for path in ["key1", "?prefix=k"] {
+        let answer = Client::new().get(&us.node().url(path));
+        assert!(
+            answer.status == 503 && answer.body.contains("copying"),
+            "{answer:?}"
+        );
+    }
+    put(&us, "private", "served");
+    us.heal();
+    us.wait_stage("linked");
+
+    eu.add(&ap);
+    names_problem(&eu, &ap, "another secret");
+    assert!(join(&ap).contains("another secret"));
+    names_problem(&eu, &us, "another list");
+    names_problem(&us, &eu, "another list");
+}
+
+#[test]
+fn the_link_reaches_only_shared_keys() {
+    let [eu, us] = two_sites(1, &[], &["key"]);
+    put(&eu, "private", "stays");
+    let name = |site: &TestSite| NodeId::new(&site.name).unwrap();
+    let envelope = Envelope {
+        from: name(&us),
+        to: name(&eu),
+        list: u64::from_str_radix(eu.status()["list"].as_str().unwrap(), 16).unwrap(),
+        stage: SiteStage::Linked,
+        token: 0,
+        mark: u64::MAX,
+        floor: 0,
+    };
+    let post = |path: &str, body: Vec<u8>| {
+        actix::System::new().block_on(async {
+            let keys = ClusterKeys::new(vec![SITE_SECRET.as_bytes().into()]).unwrap();
+            let client = PeerClient::new(PeerIdentity::new(Watched::fixed(keys)));
+            client
+                .post(&eu.addresses[0], path, body, To::default(), LINK_TIME)
+                .await
+        })
+    };
+    let private = || vec![("private".into(), "state".into())];
+    let about = |question| SiteQuestion::Owner(0, question);
+    for question in [
+        SiteQuestion::Merge(private()),
+        about(OwnerQuestion::Keys(vec![("private".into(), 1)])),
+        about(OwnerQuestion::Expired(vec![("private".into(), 1, 1)])),
+        about(OwnerQuestion::Confirm(private())),
+        about(OwnerQuestion::Forget(private())),
+        SiteQuestion::Home(home_read("private")),
+    ] {
+        let call = rmp_serde::to_vec_named(&SiteCall(envelope.clone(), question)).unwrap();
+        let SiteReply(_, answer) = rmp_serde::from_slice(&post(SITE_PATH, call).unwrap()).unwrap();
+        assert_eq!(answer.unwrap_err(), LinkRefusal::NotShared);
+    }
+    assert!(
+        post("/peer/v1/ring/get", Vec::new())
+            .unwrap_err()
+            .to_string()
+            .contains("404")
+    );
+}
+
+fn home_read(key: &'static str) -> HomeCall {
+    let read = HomeRequest::Read(Key::new(key.into()).unwrap(), Wanted::Whole);
+    HomeCall::new(read, TraceId::new(b"trace").unwrap())
+}
