@@ -111,12 +111,13 @@ const ROOMS: &[Room] = &[
 ];
 
 /// The rooms of `actors`, each of which imports only those before it.
-const ACTOR_ROOMS: [&str; 9] = [
+const ACTOR_ROOMS: [&str; 10] = [
     "view",
     "store",
     "peers",
     "requests",
     "ring",
+    "sites",
     "replication",
     "watch",
     "channels",
@@ -124,7 +125,7 @@ const ACTOR_ROOMS: [&str; 9] = [
 ];
 
 /// The only crates that the pure core may use.
-const DYNAMO_CRATES: [&str; 3] = ["bytes", "fnv", "serde"];
+const DYNAMO_CRATES: [&str; 4] = ["bytes", "fnv", "serde", "thiserror"];
 
 /// Names that would give the pure core access to a clock, files, threads or randomness.
 const IMPURE: [&str; 8] = [

@@ -6,17 +6,21 @@
 //! record, a site has the set of operations that it has heard of, which forgets nothing. After every
 //! step the record must show what that set specifies.
 
+mod removal;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::dynamo::fixture::{Dice, id};
+use quorate_core::dynamo::fixture::{Dice, id, seeds};
 use quorate_core::dynamo::node_id::Incarnation;
 use quorate_core::dynamo::sites::{
-    Envelope, Fence, Invitation, Linking, SharedPrefixes, SiteChange, SiteName, SiteStage,
+    Envelope, Fence, Invitation, Linking, SharedPrefixes, SiteChange, SiteStage,
 };
 use quorate_core::dynamo::version::{
     Actor, Body, Bounds, Clock, DecideRequest, Edit, PriorRead, RequestId, Shape, SlotEdit, State,
     ValueChange, ValueType, WriteOp, decide, sync,
 };
+
+use removal::RemovalRound;
 
 const NAMES: [&str; 3] = ["ap", "eu", "us"];
 /// The length of a step, in milliseconds. It is far more than a clock may lead unnoticed.
@@ -45,18 +49,6 @@ struct SimulatedSite {
     heard: Heard,
     actor: Option<Actor>,
     lead: u64,
-}
-
-/// The removal of a tombstone or of expired values.
-#[derive(Debug, Clone)]
-struct RemovalRound {
-    leader: usize,
-    list: u64,
-    heard: Heard,
-    /// The sites that have confirmed, with their marks.
-    marks: BTreeMap<SiteName, u64>,
-    /// The sites that have stored these marks.
-    fenced: BTreeSet<usize>,
 }
 
 struct SiteWorld {
@@ -265,108 +257,6 @@ impl SiteWorld {
         own.operations.extend(&given.operations);
     }
 
-    fn has_expired(&self, state: &State, lead: u64) -> bool {
-        state.is_live() && !state.at(self.now + lead).is_live()
-    }
-
-    fn begin_round(&mut self, leader: usize) {
-        let SimulatedSite {
-            linking,
-            heard,
-            lead,
-            ..
-        } = self.sites[leader].clone();
-        let is_tombstone = !heard.state.is_live() && !heard.state.is_empty();
-        if self.round.is_none()
-            && linking.leads()
-            && (is_tombstone || self.has_expired(&heard.state, lead))
-        {
-            let (list, marks, fenced) =
-                (linking.list.fingerprint(), BTreeMap::new(), BTreeSet::new());
-            self.round = Some(RemovalRound {
-                leader,
-                list,
-                heard,
-                marks,
-                fenced,
-            });
-        }
-    }
-
-    /// Takes one step of a round. Returns whether the round goes on.
-    fn advance(&mut self, round: &mut RemovalRound) -> bool {
-        let (leader, linking) = (round.leader, self.sites[round.leader].linking.clone());
-        let mut listed: Vec<usize> = (0..3)
-            .filter(|it| *it != leader && linking.list.sites.contains(&id(NAMES[*it])))
-            .collect();
-        listed.push(leader);
-        let unconfirmed = listed
-            .iter()
-            .find(|it| !round.marks.contains_key(&id(NAMES[**it])));
-        let unfenced = listed.iter().find(|it| !round.fenced.contains(it));
-        let at = *unconfirmed
-            .or(unfenced)
-            .unwrap_or(&listed[self.dice.below(listed.len())]);
-        if linking.list.fingerprint() != round.list
-            || at != leader && !self.admits(at, &self.envelope(leader, at))
-        {
-            return false;
-        }
-        if round.heard.state.is_live() {
-            return self.advance_expiry(round, unconfirmed.copied(), &listed);
-        } else if unconfirmed.is_some() {
-            if at != leader {
-                self.merge(at, &round.heard);
-            }
-            let site = &mut self.sites[at];
-            site.fence.join(&Fence::above([&site.fence]));
-            round.marks.insert(id(NAMES[at]), site.fence.mark);
-        } else if unfenced.is_some() {
-            self.sites[at].fence.join(&Fence {
-                mark: 0,
-                floors: round.marks.clone(),
-            });
-            round.fenced.insert(at);
-        } else if self.sites[at].heard.state == round.heard.state {
-            (self.sites[at].heard.state, self.sites[at].actor) = Default::default();
-            self.cleaned[0] += 1;
-            // The leader may fail half-way.
-            return self.dice.hits(75);
-        }
-        self.sites[at].heard.state == round.heard.state
-    }
-
-    fn advance_expiry(
-        &mut self,
-        round: &mut RemovalRound,
-        unconfirmed: Option<usize>,
-        listed: &[usize],
-    ) -> bool {
-        if let Some(at) = unconfirmed {
-            round.marks.insert(id(NAMES[at]), 0);
-            return self.sites[at].heard.state == round.heard.state
-                && self.has_expired(&round.heard.state, self.sites[at].lead);
-        }
-        let (leader, number) = (self.sites[round.leader].clone(), self.number());
-        if leader.heard.state == round.heard.state {
-            let all = listed.iter().fold(State::default(), |all, it| {
-                sync(&all, &self.sites[*it].heard.state)
-            });
-            let earliest = listed.iter().map(|it| self.sites[*it].lead).min().unwrap();
-            let mut visible = all.at(self.now + earliest).into_owned().siblings;
-            visible.retain(|it| it.body.value().is_some() && round.heard.state.holds(it.dot));
-            assert_eq!(visible, [], "a value was removed before its end");
-            let removal = leader
-                .heard
-                .state
-                .removal_of_expired(self.now + leader.lead, number.into());
-            assert!(self.decide(round.leader, &removal.unwrap()));
-            self.note_removal(round.leader, leader.heard.operations);
-            self.cleaned[1] += 1;
-        }
-        false
-    }
-
     /// One site runs a command. The others may run it much later, or never.
     fn change_list(&mut self, at: usize, other: usize) {
         let (site, name) = (&mut self.sites[at], id(NAMES[other]));
@@ -376,17 +266,24 @@ impl SiteWorld {
             SiteChange::Add(name, Vec::new())
         };
         site.linking = change.after(Some(&site.linking)).unwrap();
+        site.fence.join(&site.linking.start);
     }
 
-    /// The site discards its key, and copies that of another one.
+    /// The site discards its key, and takes the list of another one.
     fn rejoin(&mut self, at: usize, from: usize) {
-        let source = self.sites[from].clone();
-        let (list, floors) = (source.linking.list.clone(), source.fence.floors);
+        let Linking {
+            name, stage, list, ..
+        } = self.sites[from].linking.clone();
+        let mut fence = Fence::default();
+        for other in (0..3).filter(|it| *it != at && list.sites.contains(&id(NAMES[*it]))) {
+            fence.join(&self.sites[other].fence);
+        }
         let invitation = Invitation {
-            from: source.linking.name,
+            from: name,
+            stage,
             list,
             addresses: BTreeMap::new(),
-            floors,
+            floors: fence.floors,
         };
         let site = &mut self.sites[at];
         if let Ok(linking) = SiteChange::Rejoin(invitation).after(Some(&site.linking)) {
@@ -395,7 +292,7 @@ impl SiteWorld {
                 stage: SiteStage::Linked,
                 ..linking
             };
-            (site.heard, site.actor) = (source.heard, None);
+            (site.heard, site.actor) = Default::default();
         }
     }
 
@@ -427,7 +324,7 @@ impl SiteWorld {
                 self.round = self
                     .round
                     .take()
-                    .and_then(|mut it| self.advance(&mut it).then_some(it))
+                    .and_then(|mut it| self.advance(&mut it).then_some(it));
             }
             970..985 => self.backups.push((at, self.sites[at].clone())),
             985..988 if !self.backups.is_empty() => {
@@ -473,8 +370,7 @@ impl SiteWorld {
 
 /// Returns how many tombstones were forgotten, and how many expired records removed.
 fn check_sites(workload: SiteWorkload) -> [usize; 2] {
-    let seeds = 1500 * std::env::var_os("SOAK").map_or(1, |_| 50);
-    (0..seeds).fold([0; 2], |sum, seed| {
+    seeds(4000).fold([0; 2], |sum, seed| {
         let run = std::panic::catch_unwind(|| {
             let mut world = SiteWorld::new(workload, seed);
             for _ in 0..300 {
@@ -491,12 +387,12 @@ fn check_sites(workload: SiteWorkload) -> [usize; 2] {
 
 #[test]
 fn p17_every_addition_counts_once() {
-    assert!(check_sites(SiteWorkload::Counter)[0] > 100);
+    assert!(check_sites(SiteWorkload::Counter)[0] > 30);
 }
 
 #[test]
 fn p17_a_deleted_member_stays_deleted_and_no_other_is_lost() {
-    assert!(check_sites(SiteWorkload::Set)[0] > 100);
+    assert!(check_sites(SiteWorkload::Set)[0] > 30);
 }
 
 #[test]
@@ -504,6 +400,6 @@ fn p17_a_session_that_one_site_renews_is_not_removed_by_another() {
     assert!(
         check_sites(SiteWorkload::Session)
             .iter()
-            .all(|cleaned| *cleaned > 100)
+            .all(|cleaned| *cleaned > 30)
     );
 }

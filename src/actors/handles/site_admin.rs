@@ -10,7 +10,7 @@ use crate::actors::sites::members::{answer_member, survey};
 use crate::actors::sites::status::SitesStatus;
 use crate::actors::view::life_view::GoingDown;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::sites::{Invitation, MemberReport, SharedPrefixes, SiteSurvey};
+use crate::dynamo::sites::{Invitation, MemberReport, SharedPrefixes, SiteName, SiteSurvey};
 use crate::wire::site::{MemberCall, OwnerCall, SiteAnswer};
 
 /// Cheap to clone, and `Send`.
@@ -45,6 +45,7 @@ impl SiteAdmin {
     /// The list of the site at these addresses, or of any known site if there are none.
     pub async fn invitation(
         &self,
+        own: SiteName,
         mut addresses: Vec<String>,
     ) -> Result<Result<Invitation, String>, GoingDown> {
         self.with_link(async move |link| {
@@ -52,7 +53,7 @@ impl SiteAdmin {
             if let Some(linking) = view.linking().filter(|_| addresses.is_empty()) {
                 addresses.extend(linking.others().flat_map(|site| link.addresses(site)));
             }
-            link.invitation(&addresses).await
+            link.invitation(&own, &addresses).await
         })
         .await
     }

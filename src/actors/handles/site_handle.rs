@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 
 use super::site_owner::SiteOwner;
-use crate::actors::requests::handle::NodeHandle;
+use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::requests::request::{Options, Protocol, Read, Write};
 use crate::actors::ring::node_context::as_owner;
@@ -44,25 +44,30 @@ pub struct SiteHandle {
 type Answered = Result<SiteAnswer, LinkRefusal>;
 
 impl SiteHandle {
-    /// The list, for a cluster that joins. A site that may be outdated invites nobody.
-    pub fn invitation(&self) -> Option<Invitation> {
+    /// The list, for a cluster that joins; `None` if this one is no site.
+    pub fn invitation(&self) -> Result<Option<Invitation>, LinkRefusal> {
         let view = self.link.node.view.load();
-        let linking = view.linking().filter(|it| it.stage.exchanges())?;
+        let Some(linking) = view.linking() else {
+            return view
+                .ring
+                .as_ref()
+                .map(|_| None)
+                .ok_or(LinkRefusal::Unavailable);
+        };
         let others = linking
             .others()
             .map(|site| (site.clone(), self.link.addresses(site)));
         let mut addresses: BTreeMap<_, _> = others.collect();
         let knowledge = self.link.board().lock();
+        knowledge.basis.ok_or(LinkRefusal::Unavailable)?;
         addresses.insert(linking.name.clone(), knowledge.addresses.clone());
-        let floors = knowledge
-            .basis
-            .map(|_| knowledge.stored.fence.floors.clone())?;
-        Some(Invitation {
+        Ok(Some(Invitation {
             from: linking.name.clone(),
+            stage: linking.stage,
             list: linking.list.clone(),
             addresses,
-            floors,
-        })
+            floors: knowledge.stored.fence.floors.clone(),
+        }))
     }
 
     /// Judges a call, and answers it.
@@ -71,7 +76,11 @@ impl SiteHandle {
         let (Some(ring), Some(linking)) = (view.ring.as_deref(), view.linking()) else {
             return SiteReply(None, Err(LinkRefusal::NoSite));
         };
-        let Ok(own) = self.link.envelope(&envelope.from) else {
+        let is_serving = !matches!(
+            self.clients.readiness(),
+            Readiness::NoQuorum | Readiness::Draining
+        );
+        let (Ok(own), true) = (self.link.envelope(&envelope.from), is_serving) else {
             return SiteReply(None, Err(LinkRefusal::Unavailable));
         };
         self.link.board().heard(linking, &envelope);
@@ -86,7 +95,11 @@ impl SiteHandle {
             Ok(()) if !question.keys().iter().all(|key| linking.shares(key)) => {
                 Err(LinkRefusal::NotShared)
             }
-            Ok(()) => self.dispatch((ring, linking), &envelope, question).await,
+            // One question that fails does not take the link down.
+            Ok(()) => match self.dispatch((ring, linking), &envelope, question).await {
+                Err(LinkRefusal::Unavailable) => Ok(SiteAnswer::Later),
+                answer => answer,
+            },
             Err(refusal) => Err(refusal),
         };
         SiteReply(Some(own), answer)
@@ -100,10 +113,11 @@ impl SiteHandle {
     ) -> Answered {
         let node = &self.link.node;
         Ok(match question {
-            SiteQuestion::Hello => SiteAnswer::Addresses(
-                self.link.board().lock().addresses.clone(),
-                node.health.time().now(),
-            ),
+            SiteQuestion::Hello => SiteAnswer::Hello {
+                addresses: self.link.board().lock().addresses.clone(),
+                time: node.health.time().now(),
+                rules: ring.shared_expiry_rules(),
+            },
             SiteQuestion::Progress => {
                 let survey = survey(node, None).await;
                 let is_complete = survey.lag(&caller.from, caller.token).is_some()
@@ -115,7 +129,13 @@ impl SiteHandle {
                 )
             }
             SiteQuestion::Merge(states) => {
-                SiteAnswer::Differing(self.merge_all(ring, states).await)
+                let (all, failed) = (states.len(), self.merge_all(ring, states).await);
+                // Another node of this site may reach more of its owners.
+                if failed.len() == all {
+                    SiteAnswer::Later
+                } else {
+                    SiteAnswer::Differing(failed)
+                }
             }
             SiteQuestion::Roots(roots) => self.compare_roots(ring, roots).await,
             SiteQuestion::Floors(mut floors) => {

@@ -10,7 +10,9 @@ use tokio::time::Instant;
 use crate::actors::peers::client::{PeerClient, PeerClientError, To};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::view::site_board::{LinkTrouble, SiteBoard};
-use crate::dynamo::sites::{Envelope, Invitation, LinkRefusal, Linking, SiteName};
+use crate::dynamo::sites::{
+    Envelope, Fence, Invitation, LinkRefusal, Linking, SiteName, SiteStage,
+};
 use crate::wire::site::{
     INVITATION_PATH, SITE_PATH, SiteAnswer, SiteCall, SiteQuestion, SiteReply,
 };
@@ -111,7 +113,10 @@ impl SiteLink {
                 // The node may be starting, or be cut off from its own site.
                 let tries_next = matches!(
                     answer,
-                    Err(LinkRefusal::Unavailable | LinkRefusal::NoSite | LinkRefusal::OtherSite(_))
+                    Ok(SiteAnswer::Later)
+                        | Err(LinkRefusal::Unavailable
+                            | LinkRefusal::NoSite
+                            | LinkRefusal::OtherSite(_))
                 );
                 (
                     answer.map_err(|why| LinkTrouble::Refused(why.to_string())),
@@ -134,34 +139,81 @@ impl SiteLink {
             }
             (Ok(_), Some(true)) | (Err(_), Some(false)) => {}
         }
-        answer
+        match answer {
+            Ok(SiteAnswer::Later) => {
+                Err(LinkTrouble::Refused(LinkRefusal::Unavailable.to_string()))
+            }
+            answer => answer,
+        }
     }
 
-    /// Asks the first of these addresses that answers for its list of sites.
-    pub async fn invitation(&self, addresses: &[String]) -> Result<Invitation, String> {
-        let mut why = "no address of another site is known; name one".to_owned();
+    /// The invitation of the first of these addresses that answers, with the floors of all listed sites
+    /// but `own`. The site at these addresses may be outdated, and only the others would know.
+    pub async fn invitation(
+        &self,
+        own: &SiteName,
+        addresses: &[String],
+    ) -> Result<Invitation, String> {
+        let no_site =
+            "the cluster at that address is not a linked site; check `quorate site status` there";
+        let invitation = self.first_invitation(addresses, true).await?;
+        let mut invitation = invitation.ok_or(no_site)?;
+        let mut fence = Fence {
+            mark: 0,
+            floors: invitation.floors,
+        };
+        for site in invitation
+            .list
+            .sites
+            .iter()
+            .filter(|it| ![own, &invitation.from].contains(it))
+        {
+            let addresses = invitation
+                .addresses
+                .get(site)
+                .map_or(&[][..], Vec::as_slice);
+            let answer = self.first_invitation(addresses, false).await;
+            let answer = answer.map_err(|why| format!("all listed sites must answer; bring site {site} back, or forget it first: {why}"))?;
+            fence.join(&Fence {
+                mark: 0,
+                floors: answer.map(|it| it.floors).unwrap_or_default(),
+            });
+        }
+        invitation.floors = fence.floors;
+        Ok(invitation)
+    }
+
+    /// `None` if the cluster there is no site, or cannot be the source of a copy that is needed.
+    async fn first_invitation(
+        &self,
+        addresses: &[String],
+        needs_source: bool,
+    ) -> Result<Option<Invitation>, String> {
+        let mut outcome = Err("no address of another site is known; name one".to_owned());
         for address in addresses {
             let reply = self
                 .post((address, INVITATION_PATH), Vec::new(), None)
                 .await;
-            why = match reply.map(|reply| rmp_serde::from_slice::<Option<Invitation>>(&reply)) {
-                Ok(Ok(Some(mut invitation))) => {
+            let reply = reply.and_then(|it| {
+                rmp_serde::from_slice::<Option<Invitation>>(&it).map_err(|_unreadable| garbled())
+            });
+            match reply {
+                Ok(Some(mut invitation))
+                    if !needs_source || invitation.stage == SiteStage::Linked =>
+                {
                     let known = invitation
                         .addresses
                         .entry(invitation.from.clone())
                         .or_default();
                     known.retain(|other| other != address);
                     known.insert(0, address.clone());
-                    return Ok(invitation);
+                    return Ok(Some(invitation));
                 }
-                Ok(Ok(None)) => format!(
-                    "the cluster at {address} is starting, or is not a linked site; check `quorate site status` there"
-                ),
-                Ok(Err(_)) => format!("{address}: {}", garbled()),
-                Err(trouble) => trouble.to_string(),
-            };
+                Ok(_) => outcome = Ok(None),
+                Err(trouble) => outcome = outcome.map_err(|_earlier| trouble.to_string()),
+            }
         }
-        Err(why)
+        outcome
     }
 
     /// The known addresses of a site: those that it has told, and those that the operator gave.

@@ -2,22 +2,25 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
+use std::mem::take;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{StreamExt, stream};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::link::{SiteLink, garbled};
 use super::members::store_links;
 use crate::actors::ring::node_context::as_owner;
 use crate::actors::store::store_keeper::Settle;
-use crate::actors::view::replica::ReplicaRead;
+use crate::actors::view::replica::{ReplicaContext, ReplicaRead};
 use crate::actors::view::site_board::LinkTrouble;
 use crate::dynamo::key::Key;
+use crate::dynamo::quorum::Fault;
 use crate::dynamo::sites::{Noted, SiteName};
 use crate::dynamo::version::{Context, State, Wanted, sync};
 use crate::wire::entropy::{SyncCall, SyncReply};
@@ -29,6 +32,8 @@ use crate::wire::state::{
 /// The limits of one batch. A larger record travels alone.
 pub(super) const BATCH_KEYS: usize = 512;
 const BATCH_BYTES: usize = 256 << 10;
+/// The memory for such records. One that exceeds it has it all.
+const LARGE_MEMORY: u32 = 8 << 20;
 /// The batches in flight. They leave evenly over a round trip, unless they are full.
 const IN_FLIGHT: u32 = 8;
 /// The least time between two batches that are not full.
@@ -51,6 +56,24 @@ pub(super) struct SiteSender {
     pub(super) site: SiteName,
     /// What the site has acknowledged of large records.
     bases: Rc<RefCell<HashMap<Key, Context>>>,
+    memory: Rc<Semaphore>,
+}
+
+/// What has become of some keys, by their places.
+#[derive(Debug, Default)]
+struct SendOutcome {
+    failed: Vec<usize>,
+    /// Those that need a call of their own, with their sizes.
+    large: Vec<(usize, u32)>,
+    bytes: usize,
+}
+
+impl SendOutcome {
+    fn join(&mut self, other: Self) {
+        self.failed.extend(other.failed);
+        self.large.extend(other.large);
+        self.bytes += other.bytes;
+    }
 }
 
 impl SiteSender {
@@ -59,6 +82,7 @@ impl SiteSender {
             link,
             site,
             bases: Rc::default(),
+            memory: Rc::new(Semaphore::new(LARGE_MEMORY as usize)),
         }
     }
 
@@ -126,52 +150,68 @@ impl SiteSender {
     /// Sends the current states of keys. Returns the places of those that have not arrived, and the
     /// bytes that were sent.
     pub(super) async fn send(&self, keys: &[Key]) -> (Vec<usize>, u64) {
-        let (mut failed, mut next, mut sent) = (Vec::new(), 0, 0);
-        while next < keys.len() {
-            let Ok(envelope) = self.link.envelope(&self.site) else {
-                break;
-            };
-            let (mut read, mut bytes, first) = (Vec::new(), 0, next);
-            while let Some(key) = keys.get(next).filter(|_| bytes < BATCH_BYTES) {
-                match self.read(key).await {
-                    Some(Some(state)) => {
-                        bytes += key.as_bytes().len() + state.len();
-                        read.push((next, key, state));
-                    }
-                    Some(None) => {}
-                    None => failed.push(next),
+        let (mut outcome, mut rest) = (SendOutcome::default(), keys.iter().enumerate().peekable());
+        while rest.peek().is_some() && self.is_open() {
+            outcome.join(self.send_some(&mut rest, BATCH_BYTES).await);
+        }
+        outcome.failed.extend(rest.map(|(place, _)| place));
+        let alone =
+            stream::iter(take(&mut outcome.large)).map(async |(place, bytes): (usize, u32)| {
+                let _memory = self.memory.acquire_many(bytes.min(LARGE_MEMORY)).await;
+                self.send_some(&mut keys.iter().enumerate().skip(place).take(1), usize::MAX)
+                    .await
+            });
+        let mut alone = alone.buffer_unordered(IN_FLIGHT as usize);
+        while let Some(one) = alone.next().await {
+            outcome.join(one);
+        }
+        (outcome.failed, outcome.bytes as u64)
+    }
+
+    /// Sends the next keys in one call, until they fill `room`. It leaves out any that is larger.
+    async fn send_some(
+        &self,
+        keys: &mut impl Iterator<Item = (usize, &Key)>,
+        room: usize,
+    ) -> SendOutcome {
+        let (envelope, mut outcome, mut read) = (
+            self.link.envelope(&self.site),
+            SendOutcome::default(),
+            Vec::new(),
+        );
+        while outcome.bytes < room
+            && let Some((place, key)) = keys.next()
+        {
+            match self.read(key, room).await {
+                Ok(Some(state)) => {
+                    outcome.bytes += key.as_bytes().len() + state.len();
+                    read.push((place, key, state));
                 }
-                next += 1;
-            }
-            let states = read
-                .iter()
-                .map(|(_, key, state)| (key.as_bytes().clone(), state.clone()));
-            let call = SiteCall(envelope, SiteQuestion::Merge(states.collect()));
-            let refused = match read.first() {
-                None => Vec::new(),
-                Some(_) => match self.link.call(call, None).await {
-                    Ok(SiteAnswer::Differing(refused)) => refused,
-                    Ok(_) | Err(_) => {
-                        return (
-                            failed
-                                .into_iter()
-                                .filter(|it| *it < first)
-                                .chain(first..keys.len())
-                                .collect(),
-                            sent,
-                        );
-                    }
-                },
-            };
-            sent += bytes as u64;
-            for (place, (at, key, state)) in read.into_iter().enumerate() {
-                let has_arrived = refused.binary_search(&place).is_err();
-                self.note_base(key, has_arrived.then_some(&state));
-                failed.extend((!has_arrived).then_some(at));
+                Ok(None) => {}
+                Err(Fault::NoRoom(bytes)) => outcome.large.push((place, bytes)),
+                Err(_) => outcome.failed.push(place),
             }
         }
-        failed.extend(next..keys.len());
-        (failed, sent)
+        let states = read
+            .iter()
+            .map(|(_, key, state)| (key.as_bytes().clone(), state.clone()));
+        let answer = match envelope {
+            Ok(envelope) if !read.is_empty() => self
+                .link
+                .call(
+                    SiteCall(envelope, SiteQuestion::Merge(states.collect())),
+                    None,
+                )
+                .await
+                .ok(),
+            Ok(_) | Err(_) => None,
+        };
+        for (number, (place, key, state)) in read.into_iter().enumerate() {
+            let has_arrived = matches!(&answer, Some(SiteAnswer::Differing(refused)) if refused.binary_search(&number).is_err());
+            self.note_base(key, has_arrived.then_some(&state));
+            outcome.failed.extend((!has_arrived).then_some(place));
+        }
+        outcome
     }
 
     fn note_base(&self, key: &Key, arrived: Option<&Bytes>) {
@@ -193,25 +233,29 @@ impl SiteSender {
         bases.entry(key.clone()).or_default().join(&context);
     }
 
-    /// The state to send, if there is one; `None` if it cannot be read now. Only an owner's record may
-    /// leave the site: other copies can hold values whose tombstones the site has confirmed.
-    async fn read(&self, key: &Key) -> Option<Option<Bytes>> {
+    /// The state to send, if there is one. Only an owner's record may leave the site: other copies
+    /// can hold values whose tombstones the site has confirmed.
+    async fn read(&self, key: &Key, room: usize) -> Result<Option<Bytes>, Fault> {
         let (node, view) = (&self.link.node, self.link.node.view.load());
-        if !view
+        let linking = view
             .linking()
-            .is_some_and(|it| it.stage.exchanges() && it.shares(key.as_bytes()))
-        {
-            return Some(None);
+            .filter(|it| it.stage.exchanges())
+            .ok_or(Fault::NotReady)?;
+        if !linking.shares(key.as_bytes()) {
+            return Ok(None);
         } else if !view.shares(key.hash().partition(), &view.me) {
-            return self.read_from_owners(key).await;
+            return self.read_from_owners(key).await.ok_or(Fault::NotReady);
         }
         let base = self.bases.borrow().get(key).cloned();
         let read = ReplicaRead {
             key: key.clone(),
             wanted: Wanted::Since(base.unwrap_or_default()),
-            context: as_owner(view.epoch(), READ_TIME),
+            context: ReplicaContext {
+                room: Some(room),
+                ..as_owner(view.epoch(), READ_TIME)
+            },
         };
-        node.records.read(&view, &read).ok()
+        node.records.read(&view, &read)
     }
 
     /// For a key that this node has decided as a fallback or during a move. It waits until an owner has
@@ -265,8 +309,11 @@ impl SiteSender {
 
     async fn hello(&self) -> Result<(), LinkTrouble> {
         let (began, node) = (Instant::now(), &self.link.node);
-        let SiteAnswer::Addresses(addresses, time) =
-            self.link.ask(&self.site, SiteQuestion::Hello).await?
+        let SiteAnswer::Hello {
+            addresses,
+            time,
+            rules,
+        } = self.link.ask(&self.site, SiteQuestion::Hello).await?
         else {
             return Err(garbled());
         };
@@ -280,6 +327,12 @@ impl SiteSender {
                 link.round_trip
                     .map_or(took, |known| took.min(known + known / 4)),
             );
+            link.has_other_rules = node
+                .view
+                .load()
+                .ring
+                .as_ref()
+                .is_some_and(|it| it.shared_expiry_rules() != rules);
             link.lead_ms = lead.filter(|lead| lead.unsigned_abs() > half).unwrap_or(0);
         });
         if !addresses.is_empty()

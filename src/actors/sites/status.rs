@@ -162,6 +162,9 @@ fn problems(link: &SiteLink, survey: &SiteSurvey, linking: &Linking) -> Vec<Stri
                 it.problem.as_ref()?
             ))
         }));
+        if link.board().link(site, |it| it.has_other_rules) {
+            problems.push(format!("site {site} has other expiry rules for shared keys, and each applies its own; compare `quorate expiry` in both"));
+        }
         if lead.unsigned_abs() > MOST_LEAD_MS {
             problems.push(format!("the time of site {site} differs by {lead} ms, so values expire at other moments there; check NTP"));
         }

@@ -65,6 +65,8 @@ pub struct LinkState {
     pub round_trip: Option<Duration>,
     /// How far the site's time is ahead, in milliseconds.
     pub lead_ms: i64,
+    /// Whether its expiry rules for shared keys differed, when it last told them.
+    pub has_other_rules: bool,
     pub sent_bytes: u64,
     pub compared: Option<Compared>,
     /// See [`LinkReport::progress`].

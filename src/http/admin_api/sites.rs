@@ -1,14 +1,14 @@
 //! `/sites`: the links to other sites, and the changes of their list. Each change answers with the status.
 
+use actix_web::http::uri::Authority;
 use actix_web::web;
 use serde::Deserialize;
 
 use super::api::{Answer, Api, Json, resource};
 use super::cluster::propose;
-use crate::config::is_host_port;
 use crate::dynamo::key::{MAX_KEY_BYTES, fmix64};
 use crate::dynamo::ring::{Change, Level};
-use crate::dynamo::sites::{SharedPrefixes, SiteChange, SiteName};
+use crate::dynamo::sites::{SharedPrefixes, SiteChange, SiteChangeError, SiteName};
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 
@@ -68,7 +68,7 @@ async fn join(api: Api, Json(wanted): Json<SiteAtRequest>) -> Answer {
     let invitation = api
         .node
         .sites
-        .invitation(wanted.addresses)
+        .invitation(wanted.name.clone(), wanted.addresses)
         .await?
         .map_err(refused)?;
     if invitation.from == wanted.name {
@@ -112,19 +112,16 @@ struct RejoinRequest {
 
 async fn rejoin(api: Api, Json(wanted): Json<RejoinRequest>) -> Answer {
     check_addresses(&wanted.addresses, 0)?;
+    let own = api.node.view().linking().map(|it| it.name.clone());
+    let own = own.ok_or_else(|| refused(SiteChangeError::NoSite))?;
     check_members(&api).await?;
     let invitation = api
         .node
         .sites
-        .invitation(wanted.addresses)
+        .invitation(own.clone(), wanted.addresses)
         .await?
         .map_err(refused)?;
-    if api
-        .node
-        .view()
-        .linking()
-        .is_some_and(|it| it.name == invitation.from)
-    {
+    if invitation.from == own {
         return Err(refused(
             "that address belongs to this site; name one of another site",
         ));
@@ -200,7 +197,12 @@ fn check_prefix(prefix: &str) -> Result<(), ApiError> {
 }
 
 fn check_addresses(addresses: &[String], least: usize) -> Result<(), ApiError> {
-    let is_valid = addresses.len() >= least && addresses.iter().all(|it| is_host_port(it));
+    let has_port = |address: &String| {
+        address
+            .parse::<Authority>()
+            .is_ok_and(|it| it.port_u16() > Some(0) && !address.contains('@'))
+    };
+    let is_valid = addresses.len() >= least && addresses.iter().all(has_port);
     let why = "`addresses` must name site listeners by host and port, such as node1:8084";
     is_valid
         .then_some(())

@@ -37,7 +37,10 @@ pub async fn serve(
     .await?;
     Ok(match request.path() {
         SITE_PATH => reply(site.answer(decoded(&body)?).await),
-        INVITATION_PATH => reply(site.invitation()),
+        INVITATION_PATH => site
+            .invitation()
+            .map_err(|why| CallRefusal(StatusCode::SERVICE_UNAVAILABLE, why.to_string()))
+            .and_then(reply),
         _ => Err(CallRefusal(
             StatusCode::NOT_FOUND,
             "no such call".to_owned(),

@@ -1,5 +1,6 @@
 //! Tombstones and expired values between sites, and sites that return from the past.
 
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::json;
@@ -93,6 +94,25 @@ fn rejoin(eu: &TestSite, us: &TestSite, gone: &str) {
     assert_eq!(values(us, "private"), ["kept"]);
 }
 
+/// Replaces the only node of a site by its backup, and waits until the site has noticed.
+fn restore(site: &mut TestSite, backup: &Path) {
+    let data = site.node().data.clone();
+    site.cluster.kill_all();
+    std::fs::remove_dir_all(&data).unwrap();
+    let mut restore = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let restored = restore
+        .arg("restore")
+        .arg(backup)
+        .args(["--node", "n1", "--data-dir"])
+        .arg(&data)
+        .output()
+        .unwrap();
+    assert!(restored.status.success(), "{restored:?}");
+    site.cluster.spawn_all();
+    site.cluster.wait_ready();
+    site.wait_stage("suspended");
+}
+
 #[test]
 fn p17_a_site_that_was_copied_restored_or_forgotten_brings_no_deleted_value_back() {
     let [eu, mut us] = two_sites(1, &SHORT_GRACE, &["key"]);
@@ -125,21 +145,10 @@ fn p17_a_site_that_was_copied_restored_or_forgotten_brings_no_deleted_value_back
         .node()
         .command_line(&["backup", backup.to_str().unwrap()]);
     assert_eq!(code, 0, "{out}{err}");
-    us.cluster.kill_all();
+    us.cut();
     delete(&eu, "key2");
-    std::fs::remove_dir_all(&data).unwrap();
-    let mut restore = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    let restored = restore
-        .arg("restore")
-        .arg(backup)
-        .args(["--node", "n1", "--data-dir"])
-        .arg(&data)
-        .output()
-        .unwrap();
-    assert!(restored.status.success(), "{restored:?}");
-    us.cluster.spawn_all();
-    us.cluster.wait_ready();
-    us.wait_stage("suspended");
+    restore(&mut us, &backup);
+    us.heal();
     rejoin(&eu, &us, "key2");
 
     eu.change("forget", &json!({"name": "us"}));
@@ -153,4 +162,12 @@ fn p17_a_site_that_was_copied_restored_or_forgotten_brings_no_deleted_value_back
             .is_some_and(|why| why.contains("another list"))
     });
     rejoin(&eu, &us, "key3");
+
+    // To go back to the backup everywhere, the restored site forgets the other one, which rejoins.
+    restore(&mut us, &backup);
+    us.change("forget", &json!({"name": "eu"}));
+    us.add(&eu);
+    eu.change("rejoin", &json!({}));
+    us.wait_for(&eu);
+    assert_eq!(values(&eu, "key3"), ["deleted"]);
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::home::{HomeAnswer, HomeCall};
+use crate::dynamo::ring::ExpiryRule;
 use crate::dynamo::sites::{Envelope, Fence, LinkRefusal, SiteName};
 
 /// Where a site listener takes a [`SiteCall`].
@@ -47,7 +48,7 @@ pub struct SiteReply(pub Option<Envelope>, pub Result<SiteAnswer, LinkRefusal>);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SiteQuestion {
-    /// Asks for [`SiteAnswer::Addresses`].
+    /// Asks for [`SiteAnswer::Hello`].
     Hello,
     /// Asks for [`SiteAnswer::Progress`].
     Progress,
@@ -83,8 +84,16 @@ pub enum OwnerQuestion {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SiteAnswer {
-    /// The site listeners of the members, and the site's time in milliseconds since 1970.
-    Addresses(Vec<String>, Option<u64>),
+    Hello {
+        /// The site listeners of the members.
+        addresses: Vec<String>,
+        /// The site's time, in milliseconds since 1970.
+        time: Option<u64>,
+        /// Its rules for shared keys.
+        rules: Vec<ExpiryRule>,
+    },
+    /// The site cannot answer this question at the moment.
+    Later,
     /// Whether the caller has all that the site had when it learned of the caller's token, and the
     /// finished and all comparisons of partitions.
     Progress(bool, (usize, usize)),

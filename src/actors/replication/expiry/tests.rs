@@ -6,6 +6,7 @@ use super::*;
 use crate::actors::store::store_keeper::GetRoots;
 use crate::actors::view::ring_view::View;
 use crate::dynamo::fixture::id;
+use crate::dynamo::sites::{SharedPrefixes, SiteChange};
 use crate::dynamo::version::{Body, Lifetime, State};
 use crate::testing::fake::{key, state};
 use crate::testing::fake_node::{FakeNode, ring_of, socket};
@@ -203,4 +204,53 @@ async fn a_scan_for_a_renewed_value_rests_and_is_not_repeated_before_the_next_en
         assert_eq!(began.elapsed() >= REST, is_scanned);
     }
     assert_eq!(node.records.next_expiry().take(partition), Some(tomorrow));
+}
+
+#[actix::test]
+async fn p17_a_site_confirms_an_expiry_only_by_its_own_time_and_for_the_same_record() {
+    let [a, _b] = two().await;
+    let (key, old) = (key("k"), expired(&[1], 1));
+    a.write(&key, &old).await;
+    let (due, digest) = (
+        [(old.expiry_times().next().unwrap(), key.clone())],
+        a.records.digest(&key),
+    );
+    for (lead, digest, confirms) in [
+        (0, digest, true),
+        (-DAY, digest, false),
+        (0, digest + 1, false),
+    ] {
+        let confirmed = expiry(&a, "b", lead)
+            .confirm(key.hash().partition(), &due, &[digest])
+            .await;
+        assert_eq!(confirmed, Ok(vec![confirms]));
+    }
+}
+
+#[actix::test]
+async fn p17_a_removal_takes_only_the_record_that_the_sites_have_confirmed() {
+    let create = SiteChange::Create(id("eu"), SharedPrefixes::new(vec!["k".to_owned()]));
+    let linking = SiteChange::Add(id("us"), Vec::new()).after(Some(&create.after(None).unwrap()));
+    let (node, mut ring) = (
+        FakeNode::new("a"),
+        ring_of(&[("a", "127.0.0.1:1")], &["a"], None),
+    );
+    ring.membership.linking = Some(linking.unwrap().into());
+    let context = as_owner(ring.epoch, CALL_TIME);
+    node.install(ring).await;
+    node.write(&key("k"), &expired(&[1], 1)).await;
+    let earlier = node.records.digest(&key("k"));
+    node.write(&key("k"), &expired(&[2], 1)).await;
+    for (digest, removed) in [(earlier, 0), (node.records.digest(&key("k")), 1)] {
+        let (due, confirmed) = (vec![(stamp().0, key("k"))], [(key("k"), digest)].into());
+        let done = node
+            .store
+            .send(RemoveExpired {
+                due,
+                confirmed,
+                context,
+            })
+            .await;
+        assert_eq!(done.unwrap().unwrap().len(), removed);
+    }
 }

@@ -30,6 +30,21 @@ impl ExpiryRule {
 }
 
 impl Ring {
+    /// The rules that may apply to a key that other sites share.
+    #[must_use]
+    pub fn shared_expiry_rules(&self) -> Vec<ExpiryRule> {
+        let linking = self.membership.linking.as_ref();
+        let applies = |rule: &&ExpiryRule| {
+            linking.is_some_and(|it| it.list.shared.overlaps(rule.prefix.as_bytes()))
+        };
+        self.membership
+            .expiry
+            .iter()
+            .filter(applies)
+            .cloned()
+            .collect()
+    }
+
     /// The expiry time of a value that is written now, in milliseconds since 1970. The rule with
     /// the longest matching prefix applies.
     #[must_use]

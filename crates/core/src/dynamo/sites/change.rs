@@ -15,9 +15,10 @@ pub const MAX_PREFIXES: usize = 64;
 pub struct Invitation {
     /// The site that answers.
     pub from: SiteName,
+    pub stage: SiteStage,
     pub list: SiteList,
     pub addresses: BTreeMap<SiteName, Vec<String>>,
-    /// See [`Fence::floors`].
+    /// The [floors](Fence::floors) of all listed sites together, since any one may be outdated.
     pub floors: BTreeMap<SiteName, u64>,
 }
 
@@ -55,6 +56,8 @@ pub enum SiteChangeError {
         "{0} is not in the list of sites; run `quorate site add {0} ADDRESS` in each listed site"
     )]
     Unlisted(SiteName),
+    #[error("no site is named {0}; `quorate site status` shows the names")]
+    Unknown(SiteName),
     #[error("a list holds at most {MAX_SITES} sites")]
     TooManySites,
     #[error("there must be 1 to {MAX_PREFIXES} shared prefixes, and at most {MAX_PREFIXES} homes")]
@@ -167,12 +170,13 @@ fn forget(next: &mut Linking, site: SiteName) -> Result<(), SiteChangeError> {
         let is_repeated = next.list.forgotten.contains_key(&site);
         return is_repeated
             .then_some(())
-            .ok_or(SiteChangeError::Unlisted(site));
+            .ok_or(SiteChangeError::Unknown(site));
     }
     next.seeds.remove(&site);
     *next.list.forgotten.entry(site).or_default() += 1;
     if next.list.sites.len() == 1 {
         next.stage = SiteStage::Linked;
+        next.start.begin_alone();
     }
     Ok(())
 }
@@ -186,7 +190,7 @@ fn set_home(
     match site {
         _ if list.homes.get(&prefix) == site.as_ref() => return Ok(()),
         _ if !list.shared.has(prefix.as_bytes()) => return Err(SiteChangeError::NotShared(prefix)),
-        Some(site) if !list.sites.contains(&site) => return Err(SiteChangeError::Unlisted(site)),
+        Some(site) if !list.sites.contains(&site) => return Err(SiteChangeError::Unknown(site)),
         Some(site) => list.homes.insert(prefix.clone(), site),
         None => list.homes.remove(&prefix),
     };

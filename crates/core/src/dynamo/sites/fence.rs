@@ -102,6 +102,12 @@ impl Fence {
         Self { mark, floors }
     }
 
+    /// Raises the mark of a site that has forgotten all others, since its data counts from now on. It
+    /// may be a restored one, whose later self has started anew several times.
+    pub fn begin_alone(&mut self) {
+        self.mark = self.mark.saturating_add(256 * NEW_START);
+    }
+
     /// The envelope of a message to another site. Make it before reading any state for that message.
     pub fn envelope(&self, linking: &Linking, to: &SiteName) -> Envelope {
         Envelope {

@@ -24,6 +24,7 @@ fn home(prefix: &str, site: &str) -> SiteChange {
 fn invitation(from: &Linking) -> Invitation {
     Invitation {
         from: from.name.clone(),
+        stage: from.stage,
         list: from.list.clone(),
         addresses: BTreeMap::new(),
         floors: BTreeMap::new(),
@@ -127,7 +128,7 @@ fn changes_that_cannot_follow_are_refused() {
         (
             Some(&eu),
             SiteChange::Forget(id("ap")),
-            Why::Unlisted(id("ap")),
+            Why::Unknown(id("ap")),
         ),
         (Some(&eu), home("b", "eu"), Why::NotShared("b".to_owned())),
         (Some(&three), add("sa"), Why::TooManySites),
@@ -271,7 +272,7 @@ fn p17_the_lag_is_unknown_until_all_have_compared_since_the_last_change_of_the_m
     let fail = |survey: &mut SiteSurvey| {
         survey
             .silent
-            .extend(survey.reports.pop_last().map(|(node, _)| node))
+            .extend(survey.reports.pop_last().map(|(node, _)| node));
     };
     assert_eq!(
         (compare(&mut survey), survey.lag(&id("us"), 8)),
