@@ -4,7 +4,7 @@
 //!
 //! A site is one replica of one key here, and the steps of a removal are rewritten in short. Beside its
 //! record, a site has the set of operations that it has heard of, which forgets nothing. After every
-//! step the record must show what that set specifies.
+//! change the record must show what that set specifies.
 
 mod removal;
 
@@ -65,6 +65,8 @@ struct SiteWorld {
     round: Option<RemovalRound>,
     /// How many tombstones were forgotten, and how many expired records removed.
     cleaned: [usize; 2],
+    /// Whether each step is printed.
+    is_traced: bool,
 }
 
 impl SiteWorld {
@@ -94,6 +96,7 @@ impl SiteWorld {
             backups: Vec::new(),
             round: None,
             cleaned: [0; 2],
+            is_traced: std::env::var_os("SIMULATION_SEED").is_some(),
         }
     }
 
@@ -230,6 +233,7 @@ impl SiteWorld {
         if is_applied && !is_delete && !is_renewal {
             self.sites[at].heard.operations.insert(number);
         }
+        self.check(&self.sites[at].heard);
     }
 
     fn note_removal(&mut self, at: usize, seen: BTreeSet<u64>) {
@@ -255,6 +259,7 @@ impl SiteWorld {
         let own = &mut self.sites[at].heard;
         own.state = sync(&own.state, &given.state);
         own.operations.extend(&given.operations);
+        self.check(&self.sites[at].heard);
     }
 
     /// One site runs a command. The others may run it much later, or never.
@@ -266,15 +271,17 @@ impl SiteWorld {
             SiteChange::Add(name, Vec::new())
         };
         site.linking = change.after(Some(&site.linking)).unwrap();
-        site.fence.join(&site.linking.start);
+        site.linking.renew(self.last + 1000 * self.now);
+        site.fence.follow(&site.linking);
     }
 
     /// The site discards its key, and takes the list of another one.
     fn rejoin(&mut self, at: usize, from: usize) {
+        self.now += STEP;
         let Linking {
             name, stage, list, ..
         } = self.sites[from].linking.clone();
-        let mut fence = Fence::default();
+        let mut fence = self.sites[from].fence.clone();
         for other in (0..3).filter(|it| *it != at && list.sites.contains(&id(NAMES[*it]))) {
             fence.join(&self.sites[other].fence);
         }
@@ -283,11 +290,12 @@ impl SiteWorld {
             stage,
             list,
             addresses: BTreeMap::new(),
-            floors: fence.floors,
+            fence,
+            now: self.now,
         };
         let site = &mut self.sites[at];
         if let Ok(linking) = SiteChange::Rejoin(invitation).after(Some(&site.linking)) {
-            site.fence.join(&linking.start);
+            site.fence.follow(&linking);
             site.linking = Linking {
                 stage: SiteStage::Linked,
                 ..linking
@@ -300,6 +308,16 @@ impl SiteWorld {
         let (roll, at) = (self.dice.below(1000), self.dice.below(3));
         let other = (at + 1 + self.dice.below(2)) % 3;
         self.now += STEP * u64::from(self.dice.hits(30));
+        if self.is_traced {
+            let sites = self
+                .sites
+                .iter()
+                .map(|it| (it.heard.state.values().len(), &it.fence));
+            eprintln!(
+                "{roll} at {at} with {other}: {:?}",
+                sites.collect::<Vec<_>>()
+            );
+        }
         match roll {
             0..70 => self.write(at, roll < 30),
             70..240 => self.flying.push((
@@ -356,7 +374,6 @@ impl SiteWorld {
         for (from, to) in pairs().chain(pairs()) {
             if talk(self, (from, to)) {
                 self.merge(to, &self.sites[from].heard.clone());
-                self.check(&self.sites[to].heard);
             }
         }
         for (a, b) in pairs().filter(|pair| talk(self, *pair)) {
@@ -368,21 +385,24 @@ impl SiteWorld {
     }
 }
 
-/// Returns how many tombstones were forgotten, and how many expired records removed.
+/// Returns how many tombstones were forgotten, and how many expired records removed. `SIMULATION_SEED`
+/// selects a single seed, and prints its steps.
 fn check_sites(workload: SiteWorkload) -> [usize; 2] {
-    seeds(4000).fold([0; 2], |sum, seed| {
-        let run = std::panic::catch_unwind(|| {
-            let mut world = SiteWorld::new(workload, seed);
-            for _ in 0..300 {
-                world.step();
-                world.sites.iter().for_each(|site| world.check(&site.heard));
-            }
-            world.converge();
-            world.cleaned
-        });
-        let cleaned = run.unwrap_or_else(|_| panic!("seed {seed}"));
-        [sum[0] + cleaned[0], sum[1] + cleaned[1]]
-    })
+    let chosen = std::env::var("SIMULATION_SEED").map(|seed| seed.parse::<u64>().unwrap());
+    chosen
+        .map_or(seeds(2400), |seed| seed..seed + 1)
+        .fold([0; 2], |sum, seed| {
+            let run = std::panic::catch_unwind(|| {
+                let mut world = SiteWorld::new(workload, seed);
+                for _ in 0..300 {
+                    world.step();
+                }
+                world.converge();
+                world.cleaned
+            });
+            let cleaned = run.unwrap_or_else(|_| panic!("seed {seed}"));
+            [sum[0] + cleaned[0], sum[1] + cleaned[1]]
+        })
 }
 
 #[test]

@@ -14,13 +14,13 @@ use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::requests::request::{Options, Protocol, Read, Write};
 use crate::actors::ring::node_context::as_owner;
 use crate::actors::sites::link::SiteLink;
-use crate::actors::sites::members::{store_everywhere, survey};
+use crate::actors::sites::members::{store_floors, survey};
 use crate::actors::view::replica::ReplicaWrite;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault, WriteQuorum};
 use crate::dynamo::ring::Ring;
-use crate::dynamo::sites::{Envelope, Fence, Invitation, LinkRefusal, Linking};
+use crate::dynamo::sites::{Envelope, Invitation, LinkRefusal, Linking};
 use crate::wire::home::{HomeCall, HomeRequest};
 use crate::wire::site::{
     KeyStates, OwnerCall, OwnerQuestion, SiteAnswer, SiteCall, SiteQuestion, SiteReply,
@@ -58,7 +58,8 @@ impl SiteHandle {
             .others()
             .map(|site| (site.clone(), self.link.addresses(site)));
         let mut addresses: BTreeMap<_, _> = others.collect();
-        let knowledge = self.link.board().lock();
+        let mut knowledge = self.link.board().lock();
+        knowledge.stored.fence.follow(linking);
         knowledge.basis.ok_or(LinkRefusal::Unavailable)?;
         addresses.insert(linking.name.clone(), knowledge.addresses.clone());
         Ok(Some(Invitation {
@@ -66,7 +67,8 @@ impl SiteHandle {
             stage: linking.stage,
             list: linking.list.clone(),
             addresses,
-            floors: knowledge.stored.fence.floors.clone(),
+            fence: knowledge.stored.fence.clone(),
+            now: self.link.node.health.time().estimate(),
         }))
     }
 
@@ -140,7 +142,9 @@ impl SiteHandle {
             SiteQuestion::Roots(roots) => self.compare_roots(ring, roots).await,
             SiteQuestion::Floors(mut floors) => {
                 floors.retain(|site, _| linking.list.sites.contains(site));
-                store_everywhere(node, Fence { mark: 0, floors }).await?;
+                store_floors(node, linking, &floors)
+                    .await
+                    .or(Err(LinkRefusal::Unavailable))?;
                 SiteAnswer::Differing(Vec::new())
             }
             SiteQuestion::Owner(
@@ -155,7 +159,8 @@ impl SiteHandle {
                     .ok_or(LinkRefusal::Unavailable)?;
                 self.owner
                     .ask(node, (ring, &owner), OwnerCall::Partition(number, question))
-                    .await?
+                    .await
+                    .or(Err(LinkRefusal::Unavailable))?
             }
             SiteQuestion::Home(call) => self.run_at_home(linking, &call).await?,
         })

@@ -101,6 +101,7 @@ impl SiteKeeper {
             .lock()
             .links
             .retain(|site, _| others.contains(&site));
+        self.link.board().lock().floor = 0;
         self.arrived.retain(|site, _| others.contains(&site));
         for site in others {
             self.running.entry(site.clone()).or_insert_with(|| {

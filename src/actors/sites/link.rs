@@ -10,9 +10,7 @@ use tokio::time::Instant;
 use crate::actors::peers::client::{PeerClient, PeerClientError, To};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::view::site_board::{LinkTrouble, SiteBoard};
-use crate::dynamo::sites::{
-    Envelope, Fence, Invitation, LinkRefusal, Linking, SiteName, SiteStage,
-};
+use crate::dynamo::sites::{Envelope, Invitation, LinkRefusal, Linking, SiteName, SiteStage};
 use crate::wire::site::{
     INVITATION_PATH, SITE_PATH, SiteAnswer, SiteCall, SiteQuestion, SiteReply,
 };
@@ -49,17 +47,14 @@ impl SiteLink {
 
     /// The envelope for a call. Take it before reading the states of that call.
     pub fn envelope(&self, site: &SiteName) -> Result<Envelope, LinkTrouble> {
-        let (view, knowledge) = (self.node.view.load(), self.board().lock());
-        let linking = view
-            .linking()
-            .filter(|it| knowledge.basis.is_some() && knowledge.stored.fence.mark >= it.start.mark);
+        let (view, mut knowledge) = (self.node.view.load(), self.board().lock());
+        let linking = view.linking().filter(|_| knowledge.basis.is_some());
         let starting = || {
             LinkTrouble::Unreachable("this node waits for most members of its own site".to_owned())
         };
-        Ok(knowledge
-            .stored
-            .fence
-            .envelope(linking.ok_or_else(starting)?, site))
+        let linking = linking.ok_or_else(starting)?;
+        knowledge.stored.fence.follow(linking);
+        Ok(knowledge.stored.fence.envelope(linking, site))
     }
 
     /// Asks a question that carries no values.
@@ -158,10 +153,6 @@ impl SiteLink {
             "the cluster at that address is not a linked site; check `quorate site status` there";
         let invitation = self.first_invitation(addresses, true).await?;
         let mut invitation = invitation.ok_or(no_site)?;
-        let mut fence = Fence {
-            mark: 0,
-            floors: invitation.floors,
-        };
         for site in invitation
             .list
             .sites
@@ -174,12 +165,10 @@ impl SiteLink {
                 .map_or(&[][..], Vec::as_slice);
             let answer = self.first_invitation(addresses, false).await;
             let answer = answer.map_err(|why| format!("all listed sites must answer; bring site {site} back, or forget it first: {why}"))?;
-            fence.join(&Fence {
-                mark: 0,
-                floors: answer.map(|it| it.floors).unwrap_or_default(),
-            });
+            if let Some(other) = answer {
+                invitation.fence.join(&other.fence);
+            }
         }
-        invitation.floors = fence.floors;
         Ok(invitation)
     }
 

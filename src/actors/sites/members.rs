@@ -1,5 +1,6 @@
 //! What the members of one site ask each other about the links: their reports, and to store a fence.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -7,7 +8,7 @@ use futures_util::future::join_all;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::SaveMeta;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::sites::{Fence, MemberReport, SiteSurvey};
+use crate::dynamo::sites::{Fence, Linking, MemberReport, SiteName, SiteSurvey};
 use crate::wire::site::{MEMBER_PATH, META_LINKS, MemberCall, StoredLinks};
 
 /// How long a member may take to answer.
@@ -31,7 +32,11 @@ pub async fn store_links(
 
 /// Answers another member, or this one.
 pub async fn answer_member(node: &NodeContext, call: MemberCall) -> Result<MemberReport, Fault> {
-    node.view.load().check_epoch(call.epoch)?;
+    let view = node.view.load();
+    view.check_epoch(call.epoch)?;
+    if let Some(linking) = view.linking() {
+        node.records.sites().lock().stored.fence.follow(linking);
+    }
     if let Some(fence) = call.fence {
         store_links(node, |stored| stored.fence.join(&fence)).await?;
     }
@@ -87,8 +92,18 @@ pub async fn survey(node: &NodeContext, fence: Option<Fence>) -> SiteSurvey {
     survey
 }
 
-/// Has every member store a fence.
-pub async fn store_everywhere(node: &NodeContext, fence: Fence) -> Result<(), Fault> {
+/// Has every member store these floors.
+pub async fn store_floors(
+    node: &NodeContext,
+    linking: &Linking,
+    floors: &BTreeMap<SiteName, u64>,
+) -> Result<(), Fault> {
+    let mut fence = linking.start.clone();
+    fence.raise_floors(floors);
+    store_everywhere(node, fence).await
+}
+
+async fn store_everywhere(node: &NodeContext, fence: Fence) -> Result<(), Fault> {
     let is_stored = survey(node, Some(fence)).await.silent.is_empty();
     is_stored.then_some(()).ok_or(Fault::Unreachable)
 }
@@ -99,7 +114,12 @@ pub async fn raise_mark(node: &NodeContext) -> Result<u64, Fault> {
     if !before.silent.is_empty() {
         return Err(Fault::Unreachable);
     }
-    let fence = Fence::above(before.reports.values().map(|report| &report.fence));
+    let highest = before
+        .reports
+        .into_values()
+        .map(|it| it.fence)
+        .max_by_key(|it| it.mark);
+    let fence = highest.ok_or(Fault::NotReady)?.raised();
     let mark = fence.mark;
     store_everywhere(node, fence).await.map(|()| mark)
 }

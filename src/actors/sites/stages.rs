@@ -60,7 +60,15 @@ impl SiteStages {
             );
             self.propose(survey, linking, SiteChange::Enter(SiteStage::Suspended))
                 .await;
-            return None;
+            // An operator may act at once, and must not be overruled in the next step.
+            node.view
+                .load()
+                .linking()
+                .filter(|it| it.stage == SiteStage::Suspended)?;
+            return store_links(&node, |stored| stored.is_restored = false)
+                .await
+                .ok()
+                .and(None);
         }
         if self.link.board().lock().stored.is_restored {
             store_links(&node, |stored| stored.is_restored = false)
@@ -92,19 +100,22 @@ impl SiteStages {
     async fn adopt(&self, survey: &SiteSurvey, linking: &Linking) -> Option<u64> {
         let own = self.link.board().lock().stored.fence.clone();
         let mut fence = own.clone();
+        fence.follow(linking);
         survey
             .reports
             .values()
             .for_each(|report| fence.join(&report.fence));
-        fence.join(&linking.start);
         if !survey.is_restored() {
             // A mark tells a restored member that the site around it was not restored.
             fence.mark = fence.mark.max(1);
         }
         if fence != own {
-            store_links(&self.link.node, |stored| stored.fence.join(&fence))
-                .await
-                .ok()?;
+            store_links(&self.link.node, |stored| {
+                stored.fence.follow(linking);
+                stored.fence.join(&fence);
+            })
+            .await
+            .ok()?;
         }
         Some(fence.mark)
     }
@@ -189,7 +200,7 @@ impl SiteStages {
         let Ok(mut next) = change.after(Some(linking)) else {
             return;
         };
-        next.token = fmix64(linking.token.wrapping_add(1));
+        next.renew(fmix64(linking.token.wrapping_add(1)));
         let (stage, change) = (next.stage.as_str(), Change::Link(next.into()));
         if let Ok(Ok(_)) = self
             .proposer

@@ -47,12 +47,12 @@ pub struct SiteKnowledge {
     pub cleared: Option<u64>,
     /// The number of its tombstones.
     pub tombstones: u64,
-    pub links: BTreeMap<SiteName, LinkState>,
+    pub links: BTreeMap<SiteName, SiteLinkState>,
 }
 
 /// The link to one site.
 #[derive(Debug, Default)]
-pub struct LinkState {
+pub struct SiteLinkState {
     pub outbox: Outbox,
     /// Wakes the sender.
     pub wake: Arc<Notify>,
@@ -104,7 +104,7 @@ impl SiteBoard {
     }
 
     /// Works on the link to a site.
-    pub fn link<T>(&self, site: &SiteName, work: impl FnOnce(&mut LinkState) -> T) -> T {
+    pub fn link<T>(&self, site: &SiteName, work: impl FnOnce(&mut SiteLinkState) -> T) -> T {
         work(self.lock().links.entry(site.clone()).or_default())
     }
 
@@ -147,7 +147,7 @@ impl SiteBoard {
     }
 }
 
-impl LinkState {
+impl SiteLinkState {
     /// Whether the last call was answered.
     pub fn is_up(&self) -> bool {
         matches!(self.last_call, Some((_, Ok(()))))

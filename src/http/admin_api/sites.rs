@@ -154,7 +154,7 @@ async fn apply(api: Api, change: SiteChange, dry_run: bool) -> Answer {
     let before = ring.membership.linking.as_deref();
     let mut next = change.after(before).map_err(refused)?;
     if before != Some(&next) && !dry_run {
-        next.token = fmix64(ring.hash().0 ^ getrandom::u64().unwrap_or_default());
+        next.renew(fmix64(ring.hash().0 ^ getrandom::u64().unwrap_or_default()));
         propose(&api, ring, Change::Link(next.into())).await?;
     }
     status(api).await

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::dynamo::fixture::id;
-use quorate_core::dynamo::sites::{Fence, SiteName};
+use quorate_core::dynamo::sites::SiteName;
 use quorate_core::dynamo::version::{State, sync};
 
 use super::{Heard, NAMES, SimulatedSite, SiteWorld};
@@ -75,13 +75,10 @@ impl SiteWorld {
                 self.merge(at, &round.heard);
             }
             let site = &mut self.sites[at];
-            site.fence.join(&Fence::above([&site.fence]));
+            site.fence = site.fence.clone().raised();
             round.marks.insert(id(NAMES[at]), site.fence.mark);
         } else if unfenced.is_some() {
-            self.sites[at].fence.join(&Fence {
-                mark: 0,
-                floors: round.marks.clone(),
-            });
+            self.sites[at].fence.raise_floors(&round.marks);
             round.fenced.insert(at);
         } else if self.sites[at].heard.state == round.heard.state {
             (self.sites[at].heard.state, self.sites[at].actor) = Default::default();
@@ -118,6 +115,7 @@ impl SiteWorld {
                 .removal_of_expired(self.now + leader.lead, number.into());
             assert!(self.decide(round.leader, &removal.unwrap()));
             self.note_removal(round.leader, leader.heard.operations);
+            self.check(&self.sites[round.leader].heard);
             self.cleaned[1] += 1;
         }
         false

@@ -15,11 +15,11 @@ use super::agreement::{Agreement, CALL_TIME, Records, blocked_by_view};
 use crate::actors::replication::exchange::ExchangeError;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::sites::link::SiteLink;
-use crate::actors::sites::members::{raise_mark, store_everywhere};
+use crate::actors::sites::members::{raise_mark, store_floors};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::sites::{Fence, Linking, SiteName};
+use crate::dynamo::sites::{Linking, SiteName};
 use crate::wire::site::{Confirmation, KeyStates, OwnerQuestion, SiteAnswer, SiteQuestion};
 
 /// What the sites have answered to the latest confirmation in a partition.
@@ -142,12 +142,13 @@ impl<'a> SharedRemoval<'a> {
     /// Whether all members of all sites have stored the marks of the last sweep as floors.
     pub(super) async fn store_floors(&mut self) -> bool {
         let floors = self.round.marks.clone();
-        self.ask(SiteQuestion::Floors(floors.clone()))
+        let answers = self.ask(SiteQuestion::Floors(floors.clone())).await;
+        let Some((linking, _)) = self.linking.zip(answers) else {
+            return false;
+        };
+        store_floors(&self.link.node, linking, &floors)
             .await
-            .is_some()
-            && store_everywhere(&self.link.node, Fence { mark: 0, floors })
-                .await
-                .is_ok()
+            .is_ok()
     }
 
     /// Returns the tombstones if the other sites have forgotten them. If only some do, the tombstones

@@ -18,8 +18,10 @@ pub struct Invitation {
     pub stage: SiteStage,
     pub list: SiteList,
     pub addresses: BTreeMap<SiteName, Vec<String>>,
-    /// The [floors](Fence::floors) of all listed sites together, since any one may be outdated.
-    pub floors: BTreeMap<SiteName, u64>,
+    /// The fences of all listed sites together, since any one may be outdated.
+    pub fence: Fence,
+    /// The time of the site that answers, in milliseconds since 1970.
+    pub now: u64,
 }
 
 /// A change that an operator asks for, or that follows from one.
@@ -73,7 +75,7 @@ pub enum SiteChangeError {
 }
 
 impl SiteChange {
-    /// The linking after this change. It keeps its token, which the caller renews if anything differs.
+    /// The linking after this change. The caller [renews](Linking::renew) it if anything differs.
     pub fn after(self, before: Option<&Linking>) -> Result<Linking, SiteChangeError> {
         let linked = before.filter(|it| it.list.sites.len() > 1);
         match (self, linked) {
@@ -155,7 +157,7 @@ fn enter(name: SiteName, stage: SiteStage, to: Invitation) -> Result<Linking, Si
     let own = list.homes.iter().filter(|(_, home)| **home == name);
     Ok(Linking {
         opening: own.map(|(prefix, _)| prefix.clone()).collect(),
-        start: Fence::anew(&name, to.floors),
+        start: to.fence.anew(&name, to.now),
         name,
         stage,
         list,
@@ -176,7 +178,6 @@ fn forget(next: &mut Linking, site: SiteName) -> Result<(), SiteChangeError> {
     *next.list.forgotten.entry(site).or_default() += 1;
     if next.list.sites.len() == 1 {
         next.stage = SiteStage::Linked;
-        next.start.begin_alone();
     }
     Ok(())
 }

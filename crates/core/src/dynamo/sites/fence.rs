@@ -10,14 +10,15 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Linking, SiteName, SiteStage};
-use crate::dynamo::quorum::Fault;
 
-/// A site that starts anew raises its mark by this much, beyond the reach of its former self.
-const NEW_START: u64 = 1 << 32;
+/// More marks than a site uses in a millisecond.
+const MARKS_A_MS: u64 = 64;
 
 /// The numbers that a node stores. They only rise.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Fence {
+    /// The [origin](super::SiteList::origin) in which the numbers count.
+    pub origin: u64,
     /// This site's mark.
     pub mark: u64,
     /// The lowest acceptable mark of each site.
@@ -67,45 +68,46 @@ pub enum LinkRefusal {
     Unavailable,
 }
 
-impl From<Fault> for LinkRefusal {
-    fn from(_: Fault) -> Self {
-        Self::Unavailable
-    }
-}
-
 impl Fence {
-    /// Takes the higher of each number.
+    /// Takes the higher of each number, if both count in the same origin.
     pub fn join(&mut self, other: &Self) {
-        self.mark = self.mark.max(other.mark);
-        for (site, floor) in &other.floors {
+        if self.origin == other.origin {
+            self.mark = self.mark.max(other.mark);
+            self.raise_floors(&other.floors);
+        }
+    }
+
+    /// Takes the higher of each floor.
+    pub fn raise_floors(&mut self, floors: &BTreeMap<SiteName, u64>) {
+        for (site, floor) in floors {
             let own = self.floors.entry(site.clone()).or_default();
             *own = (*own).max(*floor);
         }
     }
 
-    /// A fence with only a mark above those of all members.
-    pub fn above<'a>(members: impl IntoIterator<Item = &'a Self>) -> Self {
-        let highest = members.into_iter().map(|it| it.mark).max().unwrap_or(0);
-        Self {
-            mark: highest.saturating_add(1),
-            ..Self::default()
+    /// Takes the numbers with which the site has joined, and drops those of another origin.
+    pub fn follow(&mut self, linking: &Linking) {
+        if self.origin != linking.start.origin {
+            self.clone_from(&linking.start);
         }
+        self.join(&linking.start);
     }
 
-    /// The fence of a site that holds nothing old, among sites with these floors.
-    pub fn anew(name: &SiteName, floors: BTreeMap<SiteName, u64>) -> Self {
-        let mark = floors
-            .get(name)
-            .copied()
-            .unwrap_or(0)
-            .saturating_add(NEW_START);
-        Self { mark, floors }
+    /// The same with a mark above that of every call so far.
+    #[must_use]
+    pub fn raised(mut self) -> Self {
+        self.mark = self.mark.saturating_add(1);
+        self
     }
 
-    /// Raises the mark of a site that has forgotten all others, since its data counts from now on. It
-    /// may be a restored one, whose later self has started anew several times.
-    pub fn begin_alone(&mut self) {
-        self.mark = self.mark.saturating_add(256 * NEW_START);
+    /// The fence of a site that holds nothing old, from the joined fences of the others. Its mark is far
+    /// above its floor. The time, in milliseconds since 1970, also puts it above that of an earlier start
+    /// from the same floor, whose calls may still arrive.
+    #[must_use]
+    pub fn anew(mut self, name: &SiteName, now: u64) -> Self {
+        let floor = self.floors.get(name).copied().unwrap_or(0);
+        self.mark = floor.saturating_add(now.saturating_mul(MARKS_A_MS));
+        self
     }
 
     /// The envelope of a message to another site. Make it before reading any state for that message.

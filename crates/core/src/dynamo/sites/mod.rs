@@ -30,6 +30,9 @@ pub type SiteName = NodeId;
 /// What all sites must agree on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SiteList {
+    /// Random, and new whenever a site is alone. It may be a restored one, and its data counts from then
+    /// on, so no earlier list must match again.
+    pub origin: u64,
     /// The current sites.
     pub sites: BTreeSet<SiteName>,
     /// How often each name was forgotten. A site that is added again is then in another list than the
@@ -134,7 +137,7 @@ impl SiteList {
         words.extend(self.forgotten.iter().map(|(it, n)| format!("f{it} {n}")));
         words.extend(self.shared.all().iter().map(|it| format!("p{it}")));
         words.extend(self.homes.iter().map(|(it, at)| format!("h{at} {it}")));
-        let mut hasher = FnvHasher::default();
+        let mut hasher = FnvHasher::with_key(self.origin);
         for word in words {
             // No text has this byte.
             hasher.write(word.as_bytes());
@@ -168,6 +171,18 @@ impl SiteStage {
 }
 
 impl Linking {
+    /// Ends a change with a new random number.
+    pub fn renew(&mut self, random: u64) {
+        self.token = random;
+        if self.list.sites.len() == 1 {
+            self.list.origin = random;
+            self.start = Fence {
+                origin: random,
+                ..Fence::default()
+            };
+        }
+    }
+
     /// The other sites, by name.
     pub fn others(&self) -> impl Iterator<Item = &SiteName> {
         self.list.sites.iter().filter(|site| **site != self.name)

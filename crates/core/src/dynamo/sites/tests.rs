@@ -1,3 +1,5 @@
+//! Tables for the lists, routes, outboxes and lags. The simulation of sites checks the fence.
+
 use std::time::Duration;
 
 use super::*;
@@ -27,7 +29,8 @@ fn invitation(from: &Linking) -> Invitation {
         stage: from.stage,
         list: from.list.clone(),
         addresses: BTreeMap::new(),
-        floors: BTreeMap::new(),
+        fence: Fence::default(),
+        now: 1,
     }
 }
 
