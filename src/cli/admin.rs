@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::endpoints::{AuthorityArgs, TimeoutArgs, ask, host_port};
+use super::endpoints::{AuthorityArgs, EndpointArgs, TimeoutArgs, ask, host_port};
 use super::failure::{AnswerExt, CliError};
 use crate::client::{Credentials, Request};
 use crate::terminal::{OutputArgs, Streams};
@@ -43,6 +43,16 @@ impl AdminArgs {
         let token = self.token_file.as_deref();
         let credentials = self.authority.credentials(&self.admin, token)?;
         Ok((&self.admin, credentials, self.timeout.timeout))
+    }
+
+    /// The same nodes and token for commands on records, which the admin listener serves too.
+    pub(super) fn for_records(&self) -> EndpointArgs {
+        EndpointArgs {
+            endpoints: self.admin.clone(),
+            token_file: self.token_file.clone(),
+            authority: self.authority.clone(),
+            timeout: self.timeout,
+        }
     }
 
     /// Sends a GET, and returns the JSON of its answer.

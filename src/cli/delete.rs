@@ -1,11 +1,11 @@
 //! `quorate delete`: one key, several keys, or all keys with a prefix.
 
 use std::collections::HashSet;
-use std::io::{self, IsTerminal};
 
 use clap::builder::NonEmptyStringValueParser;
 use serde::Deserialize;
 
+use super::confirm::confirm;
 use super::endpoints::EndpointArgs;
 use super::failure::{AnswerExt, CliError};
 use super::many::{FailedKeys, KEYS_IN_A_REQUEST, KeyAction, ManyClient};
@@ -124,20 +124,8 @@ impl Args {
         if self.yes || keys.is_empty() {
             return Ok(keys);
         }
-        if !io::stdin().is_terminal() {
-            let why = "nothing was deleted: there is no terminal to confirm on, so add --yes";
-            return Err(CliError::Usage(why));
-        }
-        write!(
-            streams.stderr,
-            "Delete {}? This cannot be undone. [y/N] ",
-            counted(keys.len(), "key")
-        )?;
-        streams.stderr.flush()?;
-        let mut reply = String::new();
-        io::stdin().read_line(&mut reply)?;
-        let is_confirmed = matches!(&*reply.trim().to_ascii_lowercase(), "y" | "yes");
-        is_confirmed.then_some(keys).ok_or(CliError::Declined)
+        let question = format!("Delete {}?", counted(keys.len(), "key"));
+        confirm(&question, "nothing was deleted", streams).map(|()| keys)
     }
 
     async fn delete(&self, keys: &[KeyName], streams: &mut Streams<'_>) -> Result<(), CliError> {

@@ -33,7 +33,7 @@ pub(super) struct EndpointArgs {
     pub(super) endpoints: Vec<String>,
     /// File that contains the client token
     #[arg(long, env = "QUORATE_CLIENT_TOKEN_FILE", value_name = "FILE")]
-    token_file: Option<PathBuf>,
+    pub(super) token_file: Option<PathBuf>,
     #[command(flatten)]
     pub(super) authority: AuthorityArgs,
     #[command(flatten)]

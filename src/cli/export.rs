@@ -8,12 +8,15 @@ use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use super::backup::manifest::BackupDirectory;
+use super::endpoints::EndpointArgs;
 use super::failure::CliError;
 use super::pages::{RangeArgs, shown};
-use super::records::one_line;
+use super::records::{QuorumArgs, one_line};
 use crate::terminal::{Progress, Streams, line, printable};
 use crate::text::counted;
 use crate::wire::export::{ExportLine, KeyName};
+
+pub(super) use sorted_runs::nameless_file;
 
 /// The most keys in a page. A node sends fewer if the values are large.
 const PAGE_KEYS: usize = 5_000;
@@ -54,16 +57,11 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     if let Some(path) = &args.file {
         let (last_key, opened) =
             open(path, args.resume, &args.range.prefix).map_err(CliError::file(path))?;
-        (after, file) = (last_key, Some(BufWriter::new(opened)));
+        (after, file) = (last_key, Some(opened));
     }
-    let mut out = ExportOutput {
-        file,
-        streams,
-        progress: Progress::begin(),
-        records: 0,
-    };
+    let mut out = ExportOutput::new(file, streams);
     let Some(backup) = backup else {
-        from_cluster(&args, after, &mut out).await?;
+        from_cluster(&args.range, args.exact, after, &mut out).await?;
         return out.finish();
     };
     let after = after.and_then(|key| key.bytes()).unwrap_or_default();
@@ -72,22 +70,45 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     losses.check()
 }
 
+/// Exports the records under these prefixes to a file, syncs it, and returns their number.
+pub(super) async fn prefixes(
+    prefixes: &[String],
+    quorum: &QuorumArgs,
+    at: &EndpointArgs,
+    file: File,
+    streams: &mut Streams<'_>,
+) -> Result<usize, CliError> {
+    let mut out = ExportOutput::new(Some(file), streams);
+    for prefix in prefixes {
+        let range = RangeArgs {
+            prefix: prefix.clone(),
+            quorum: quorum.clone(),
+            at: at.clone(),
+        };
+        from_cluster(&range, false, None, &mut out).await?;
+    }
+    out.sync()?;
+    out.progress.end(out.streams.stderr)?;
+    Ok(out.records)
+}
+
 async fn from_cluster(
-    args: &Args,
+    range: &RangeArgs,
+    exact: bool,
     after: Option<KeyName>,
     out: &mut ExportOutput<'_, '_>,
 ) -> Result<(), CliError> {
     // A key sorts before all others that begin with it.
-    let keys = if args.exact { 1 } else { PAGE_KEYS };
-    let mut pages = args.range.pages(keys, true, after, &out.progress)?;
+    let keys = if exact { 1 } else { PAGE_KEYS };
+    let mut pages = range.pages(keys, true, after, &out.progress)?;
     while let Some(answer) = pages.next().await? {
         let records = pages.entries::<ExportLine<'_>>(&answer)?;
         for record in &records {
-            if record.key.bytes().is_some_and(|key| args.wants(&key)) {
+            if !exact || record.key.bytes().as_deref() == Some(range.prefix.as_bytes()) {
                 out.write(&ExportLine::new(record.key.clone(), record.values()))?;
             }
         }
-        if args.exact && !records.is_empty() {
+        if exact && !records.is_empty() {
             break;
         }
         out.show_progress(pages.percent())?;
@@ -108,7 +129,16 @@ impl Args {
     }
 }
 
-impl ExportOutput<'_, '_> {
+impl<'a, 'b> ExportOutput<'a, 'b> {
+    fn new(file: Option<File>, streams: &'a mut Streams<'b>) -> Self {
+        Self {
+            file: file.map(BufWriter::new),
+            streams,
+            progress: Progress::begin(),
+            records: 0,
+        }
+    }
+
     fn write(&mut self, record: &ExportLine<'_>) -> Result<(), CliError> {
         let text = one_line(&serde_json::to_string(record)?);
         let out: &mut dyn Write = match &mut self.file {
@@ -129,10 +159,13 @@ impl ExportOutput<'_, '_> {
         writeln!(self.streams.stderr, "{text}")
     }
 
+    fn sync(&mut self) -> io::Result<()> {
+        let file = self.file.take();
+        file.map_or(Ok(()), |file| file.into_inner()?.sync_all())
+    }
+
     fn finish(mut self) -> Result<(), CliError> {
-        if let Some(file) = self.file.take() {
-            file.into_inner().map_err(io::Error::from)?.sync_all()?;
-        }
+        self.sync()?;
         Ok(self.warn(&format!("{} exported", counted(self.records, "record")))?)
     }
 }

@@ -73,8 +73,14 @@ pub(super) enum CliError {
         all: usize,
         exit_code: u8,
     },
-    #[error("nothing was deleted")]
-    Declined,
+    /// The user has answered no. The text says what did not happen.
+    #[error("{0}")]
+    Declined(&'static str),
+    #[error("{0}: there is no terminal to confirm on, so add --yes")]
+    Unconfirmed(&'static str),
+    /// A command on sites cannot go on.
+    #[error("{0}")]
+    Site(String),
     #[error("not ready: {0}")]
     NotServing(String),
     /// The number of problems that `doctor` found.
@@ -154,6 +160,7 @@ impl CliError {
             Self::Config(_)
             | Self::Trust(_)
             | Self::Usage(_)
+            | Self::Unconfirmed(_)
             | Self::NodeTooOld
             | Self::Clock(_)
             | Self::Lab(lab::Error::Usage(_)) => 2,
@@ -171,7 +178,8 @@ impl CliError {
             | Self::Unreachable(_)
             | Self::NotServing(_)
             | Self::Problems(_)
-            | Self::Declined
+            | Self::Declined(_)
+            | Self::Site(_)
             | Self::Answer(_)
             | Self::Interrupted
             | Self::ImportStopped { .. }

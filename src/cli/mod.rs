@@ -9,6 +9,7 @@ mod bench;
 mod changes;
 mod clock;
 mod cluster;
+mod confirm;
 mod delete;
 mod doctor;
 mod endpoints;
@@ -28,6 +29,7 @@ mod records;
 mod restore;
 mod ring;
 mod server;
+mod site;
 mod status;
 mod token;
 mod top;
@@ -82,6 +84,7 @@ const TASKS: [(&str, &[&str]); 6] = [
             "top",
             "ring",
             "cluster",
+            "site",
             "backup",
             "restore",
             "health",
@@ -139,6 +142,9 @@ enum Verb {
     /// Change the membership: plan, commit, leave, replace, forget, and more
     #[command(subcommand)]
     Cluster(cluster::Verb),
+    /// Link clusters in several data centres: create, add, join, status, and more
+    #[command(subcommand)]
+    Site(site::Verb),
     /// Back up every node to a directory, while the cluster serves
     Backup(backup::Args),
     /// Create data directories from a backup, or verify it
@@ -269,6 +275,7 @@ fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
         Verb::Ring(args) => block_on(ring::run(args, streams)),
         Verb::Lb(lb::Verb::Render(args)) => block_on(lb::run(args, streams)),
         Verb::Cluster(verb) => block_on(cluster::run(verb, streams)),
+        Verb::Site(verb) => block_on(site::run(verb, streams)),
         Verb::Backup(args) => block_on(backup::run(args, streams)),
         Verb::Restore(args) => restore::run(&args, streams),
         Verb::Expiry(verb) => block_on(expiry::run(verb, streams)),

@@ -78,7 +78,7 @@ pub(super) struct RecordArgs {
 }
 
 /// Which replicas must answer.
-#[derive(Debug, Clone, clap::Args)]
+#[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct QuorumArgs {
     /// Number of replicas that must respond [default: the cluster's quorum]
     #[arg(long, short, value_name = "N", value_parser = positive::<NonZeroU32>)]
@@ -200,6 +200,14 @@ pub(super) async fn delete(
 }
 
 impl QuorumArgs {
+    /// A quorum above N counts as N.
+    pub(super) fn of_all_replicas() -> Self {
+        Self {
+            quorum: Some(NonZeroU32::MAX),
+            mode: None,
+        }
+    }
+
     /// The query parameters for these options.
     pub(super) fn parameters(&self) -> impl Iterator<Item = String> {
         let quorum = self.quorum.map(|n| format!("quorum={n}"));

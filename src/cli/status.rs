@@ -7,12 +7,13 @@ use serde_json::Value;
 
 use super::admin::AdminArgs;
 use super::failure::CliError;
+use super::site::Findings;
 use crate::terminal::{Format, Streams, cell, line, table};
 
 /// Prints a health summary and the node's status. `quorate members` lists the members.
 pub(super) async fn run(admin: AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let status = admin.get("/status", streams).await?;
-    let summary = verdict::of(&status);
+    let summary = verdict::with_sites(&status, sites(&admin, &status, streams).await);
     match admin.output.for_reports(streams) {
         Format::Json => line(streams.data, &as_json(&summary, &status)?)?,
         Format::Table => {
@@ -21,6 +22,20 @@ pub(super) async fn run(admin: AdminArgs, streams: &mut Streams<'_>) -> Result<(
         }
     }
     Ok(())
+}
+
+/// What the node says about other sites; nothing if its cluster is not a site.
+async fn sites(admin: &AdminArgs, status: &Value, streams: &mut Streams<'_>) -> Findings {
+    if status.get("site").is_none_or(Value::is_null) {
+        return Findings::default();
+    }
+    match admin.get("/sites", streams).await {
+        Ok(sites) => Findings::of(&sites),
+        Err(why) => Findings {
+            wrong: vec![format!("the state of the other sites is unknown: {why}")],
+            overview: None,
+        },
+    }
 }
 
 /// The status as JSON, with the summary as its first field.

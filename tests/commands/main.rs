@@ -10,6 +10,7 @@ mod import;
 mod logs;
 mod manual;
 mod many;
+mod sites;
 #[path = "../support/mod.rs"]
 mod support;
 mod top;

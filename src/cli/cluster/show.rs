@@ -12,7 +12,7 @@ use crate::text::counted;
 const REASONS: usize = 3;
 
 /// Formats a size with a binary unit and one decimal.
-fn bytes(count: u64) -> String {
+pub(in crate::cli) fn bytes(count: u64) -> String {
     let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
     let Some((bits, unit)) = units.into_iter().find(|(bits, _)| count >> bits > 0) else {
         return format!("{count} B");

@@ -33,16 +33,19 @@ struct FileRange<'a> {
     end: u64,
 }
 
+/// A temporary file. It loses its name at once, so it disappears however the process ends.
+pub(in crate::cli) fn nameless_file(dir: &Path) -> io::Result<File> {
+    let path = dir.join(format!("quorate-export-{:x}", fastrand::u64(..)));
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create_new(true).mode(0o600);
+    let file = options.open(&path)?;
+    std::fs::remove_file(&path).map(|()| file)
+}
+
 impl SortedRuns {
-    /// The file loses its name at once, so it disappears however the process ends.
     pub(super) fn new(dir: &Path) -> io::Result<Self> {
-        let path = dir.join(format!("quorate-export-{:x}", fastrand::u64(..)));
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create_new(true).mode(0o600);
-        let file = options.open(&path)?;
-        std::fs::remove_file(&path)?;
         Ok(Self {
-            file: BufWriter::new(file),
+            file: BufWriter::new(nameless_file(dir)?),
             length: 0,
             starts: Vec::new(),
             last_key: None,

@@ -2,10 +2,11 @@
 
 use serde_json::Value;
 
+use crate::cli::site::Findings;
 use crate::terminal::{cell, flag, list, number};
 
 /// The verdict, followed by one line for each problem or change in progress.
-pub(super) fn of(status: &Value) -> Vec<String> {
+pub(super) fn with_sites(status: &Value, sites: Findings) -> Vec<String> {
     let (node, members) = (cell(status.get("node")), list(status, "members"));
     let is_ready = |m: &&Value| is_well(m) && state(m) == "READY";
     let ready = members.iter().filter(is_ready).count();
@@ -21,7 +22,8 @@ pub(super) fn of(status: &Value) -> Vec<String> {
         silent
             .into_iter()
             .chain(kept_tombstones(status, &node))
-            .chain(clocks),
+            .chain(clocks)
+            .chain(sites.wrong),
     );
     let verdict = if wrong.is_empty() {
         "All well"
@@ -36,7 +38,7 @@ pub(super) fn of(status: &Value) -> Vec<String> {
     let changing = others.filter(|m| is_well(m) && !is_ready(m));
     let changing = changing.map(|m| format!("{} is {}", cell(m.get("name")), state(m)));
     let more = wrong.into_iter().chain(changing).chain(in_progress(status));
-    let more = more.map(|text| format!("- {text}"));
+    let more = more.chain(sites.overview).map(|text| format!("- {text}"));
     std::iter::once(verdict).chain(more).collect()
 }
 
@@ -177,6 +179,10 @@ fn at<'a>(status: &'a Value, path: &str) -> &'a Value {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    fn of(status: &Value) -> Vec<String> {
+        with_sites(status, Findings::default())
+    }
 
     fn three() -> Value {
         let members = ["n1", "n2", "n3"]

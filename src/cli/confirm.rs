@@ -1,0 +1,25 @@
+//! The question that a command asks before it destroys something.
+
+use std::io::{self, IsTerminal};
+
+use super::failure::CliError;
+use crate::terminal::Streams;
+
+/// Asks on the terminal. `unchanged` is the message if the answer is no, or nobody can answer.
+pub(super) fn confirm(
+    question: &str,
+    unchanged: &'static str,
+    streams: &mut Streams<'_>,
+) -> Result<(), CliError> {
+    if !io::stdin().is_terminal() {
+        return Err(CliError::Unconfirmed(unchanged));
+    }
+    write!(streams.stderr, "{question} This cannot be undone. [y/N] ")?;
+    streams.stderr.flush()?;
+    let mut reply = String::new();
+    io::stdin().read_line(&mut reply)?;
+    match &*reply.trim().to_ascii_lowercase() {
+        "y" | "yes" => Ok(()),
+        _ => Err(CliError::Declined(unchanged)),
+    }
+}

@@ -1,0 +1,92 @@
+//! `quorate site`, as an operator of two sites types it.
+
+use serde_json::{Value, json};
+
+use crate::support::sites::{LINK_TIME, TestSite};
+use crate::support::{Client, Node, eventually};
+
+/// Runs a command, checks its exit code, and returns all that it has printed.
+fn run(node: &Node, line: &str, code: i32) -> String {
+    let words: Vec<&str> = line.split(' ').chain(["-o", "table"]).collect();
+    let (got, out, err) = node.command_line(&words);
+    assert_eq!(got, code, "{line}\n{out}{err}");
+    out + &err
+}
+
+fn says(node: &Node, line: &str, code: i32, want: &str) {
+    let said = run(node, line, code);
+    assert!(said.contains(want), "{line}\n{said}");
+}
+
+fn put(node: &Node, key: &str, value: u64) -> u16 {
+    let url = node.url(key);
+    Client::new().put(&url, &json!(value), "latest").status
+}
+
+fn values(node: &Node, key: &str) -> Option<Value> {
+    let answer = Client::new().get(&node.url(key)).json();
+    answer.get("value").cloned()
+}
+
+#[test]
+fn an_operator_links_two_sites_loses_one_and_brings_it_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let [eu, mut us] = ["eu", "us"].map(|name| TestSite::start(name, 1, &[]));
+    let (at_eu, at_us) = (&eu.addresses[0], &us.addresses[0]);
+    let (eu, us) = (eu.node(), &mut us.cluster.nodes[0]);
+    for key in ["a1", "a2", "b1", "own"] {
+        assert_eq!(put(eu, key, 1), 200);
+    }
+
+    says(eu, "site status", 0, "not a site");
+    says(eu, "site create eu --share b --share a", 0, "site add");
+    let add = format!("site add us {at_us}");
+    says(eu, &add, 0, "quorate site join us");
+    run(us, &format!("site join us {at_eu} --wait"), 0);
+    assert_eq!(
+        (values(us, "b1"), values(us, "own")),
+        (Some(json!([1])), None)
+    );
+    assert_eq!(put(eu, "a1", 2), 200);
+    says(eu, "site wait us", 0, "have arrived in us");
+    assert_eq!(values(us, "a1"), Some(json!([2])));
+    says(eu, "site wait ap", 1, "no other site ap");
+    says(eu, "status", 0, "site eu: us is linked, lag ");
+
+    us.kill();
+    assert_eq!(Client::new().delete(&eu.url("a2")).status, 200);
+    says(eu, "site wait us --within 0.5", 1, "have not all arrived");
+    eventually(LINK_TIME, "the status names the lost site", || {
+        let said = run(eu, "status", 0);
+        said.starts_with("Not all well") && said.contains("quorate site forget us")
+    });
+    says(eu, "site forget us", 2, "add --yes");
+    says(eu, "site forget us --yes", 0, "quorate site add us");
+    says(eu, "site status", 0, "All well");
+
+    us.spawn();
+    us.wait_ready(LINK_TIME);
+    let file = dir.path().join("unsent");
+    let rejoin = format!("site rejoin --save {}", file.display());
+    says(us, &format!("{rejoin} --yes"), 1, "quorate site add us");
+    run(eu, &add, 0);
+    says(us, &rejoin, 2, "add --yes");
+    // Neither refusal has closed the site.
+    assert_eq!(put(us, "b2", 3), 200);
+    says(us, &format!("{rejoin} --yes"), 0, "keeps 2 records");
+    assert_eq!((values(us, "a2"), values(us, "b2")), (None, None));
+    says(us, &format!("{rejoin} --yes"), 1, "the file exists");
+    let kept = "{\"key\":\"a2\",\"value\":[1]}\n{\"key\":\"b2\",\"value\":[3]}\n";
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), kept);
+
+    // An interrupted run has left a full export and its marker. The repeat only compares.
+    let full = format!("{{\"key\":\"a1\",\"value\":[2]}}\n{kept}");
+    std::fs::write(&file, full).unwrap();
+    std::fs::write(dir.path().join("unsent.part"), "").unwrap();
+    says(us, &rejoin, 0, "continuing");
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), kept);
+
+    says(eu, "site home a eu", 0, "run the same command in us");
+    says(eu, "site status", 0, "the home of \"a\" is eu");
+    says(eu, "site home a --remove", 0, "has no home");
+}
