@@ -24,6 +24,8 @@ mod live;
 mod pictures;
 #[path = "console/redis.rs"]
 mod redis;
+#[path = "console/sites.rs"]
+mod sites;
 mod support;
 
 use support::browser::Browser;
@@ -108,6 +110,7 @@ fn the_page_shows_a_cluster_that_works_grows_and_loses_a_node() {
     }
     browser.wait("document.querySelectorAll('#ring .held').length >= 3");
     browser.wait("document.querySelector('#ring .big').textContent === '3/3'");
+    browser.wait("document.getElementById('sites').hidden");
     let mut bench = Bench::of(
         &cluster,
         &["--keys", "100", "--connections", "3", "--rate", "200"],

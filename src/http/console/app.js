@@ -9,6 +9,7 @@ import { History, OPERATIONS } from "./figures.js";
 import { Keys } from "./keys.js";
 import { Members } from "./members.js";
 import { Ring } from "./ring.js";
+import { Sites } from "./sites.js";
 import { Top } from "./top.js";
 
 const EVERY_MS = 1000;
@@ -30,6 +31,7 @@ const top = new Top(async (key) => {
 });
 const events = new Events();
 const changes = new Changes(colour);
+const sites = new Sites();
 
 let shown = { ring: "", table: null, shares: new Map() };
 let answered = 0;
@@ -79,6 +81,7 @@ function show(cluster) {
   });
   members.show(cluster, history, colour, shown.shares);
   changes.look(cluster.ring);
+  sites.look(cluster.site);
   if (cluster.ring) top.look();
   document.title = away.size > 0 ? `${away.size} away – Quorate` : `Quorate – ${cluster.node}`;
   byId("banner").hidden = cluster.members.length > 0;

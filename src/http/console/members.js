@@ -4,7 +4,7 @@ import { ago, byId, bytes, count, counted, make, micros, rate, replace } from ".
 import { OPERATIONS, stateOf } from "./figures.js";
 import { swatch } from "./ring.js";
 
-const cell = (label, attributes, ...children) =>
+export const cell = (label, attributes, ...children) =>
   make("td", { "data-label": label, ...attributes }, make("span", { class: "cell" }, ...children));
 
 const WRITES = ["put", "change", "create", "delete"];

@@ -1,0 +1,24 @@
+//! The panel of sites.
+
+use crate::editing::shows;
+use crate::open;
+use crate::support::browser::Browser;
+use crate::support::sites::two_sites;
+
+#[test]
+fn the_panel_shows_a_link_and_that_its_loss_blocks_the_clean_up() {
+    let [eu, mut us] = two_sites(1, &[], &["<img src=x>", "cart/"]);
+    let browser = Browser::start();
+    open(&browser, &eu.cluster, "");
+    shows(&browser, "#sites-own", "<img src=x>");
+    browser.wait(r"/LINKED\s+\d+ ms/.test(document.querySelector('[data-site=us]').innerText)");
+    shows(&browser, "[data-site=us]", "runs");
+
+    us.cluster.kill_all();
+    shows(&browser, "[data-site=us]", "UNREACHABLE");
+    shows(&browser, "[data-site=us]", "blocked");
+    shows(&browser, "#sites-problems", "until us is linked again");
+    browser.screen(390, 844, "light");
+    browser.wait("document.documentElement.scrollWidth === 390");
+    assert_eq!(browser.complaints(), Vec::<String>::new());
+}
