@@ -144,6 +144,24 @@ groups:
           summary: "Nodes are at different ring epochs"
           description: "A node may be cut off. It fetches the newer ring as soon as another node reaches it."
 
+      - alert: QuorateSiteLags
+        expr: max by (site) (quorate_site_lag_seconds) > 60
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The site {{ $labels.site }} is {{ $value | humanizeDuration }} behind"
+          description: "Writes that it lacks are lost if this site is lost. quorate site status shows the backlog and the cause."
+
+      - alert: QuorateSiteAway
+        expr: min by (site) (quorate_site_up) == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The site {{ $labels.site }} is not linked, and blocks clean-up"
+          description: "Tombstones and expired values stay on disk until it is linked again. quorate site status gives the reason; if it is lost, run quorate site forget {{ $labels.site }}."
+
       - alert: QuorateReloadFails
         expr: quorate_credentials_reload_failed == 1
         for: 1m

@@ -347,6 +347,43 @@ tests:
               summary: "Nodes are at different ring epochs"
               description: "A node may be cut off. It fetches the newer ring as soon as another node reaches it."
 
+  - name: one site is cut off for a minute, and another for good
+    interval: 1m
+    input_series:
+      - series: 'quorate_site_lag_seconds{instance="a:1",site="ap"}'
+        values: '0x4 70 0x25'
+      - series: 'quorate_site_up{instance="a:1",site="ap"}'
+        values: '1x4 0 1x25'
+      - series: 'quorate_site_lag_seconds{instance="a:1",site="us"}'
+        values: '0+60x30'
+      - series: 'quorate_site_lag_seconds{instance="b:1",site="us"}'
+        values: '0x30'
+      - series: 'quorate_site_up{instance="a:1",site="us"}'
+        values: '0x30'
+      - series: 'quorate_site_up{instance="b:1",site="us"}'
+        values: '0x30'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: QuorateSiteLags
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              site: us
+            exp_annotations:
+              summary: "The site us is 5m 0s behind"
+              description: "Writes that it lacks are lost if this site is lost. quorate site status shows the backlog and the cause."
+      - eval_time: 10m
+        alertname: QuorateSiteAway
+      - eval_time: 25m
+        alertname: QuorateSiteAway
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              site: us
+            exp_annotations:
+              summary: "The site us is not linked, and blocks clean-up"
+              description: "Tombstones and expired values stay on disk until it is linked again. quorate site status gives the reason; if it is lost, run quorate site forget us."
+
   - name: a slow percentile
     interval: 15s
     input_series:
