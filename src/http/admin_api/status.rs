@@ -106,6 +106,7 @@ pub(in crate::http) fn node_and_ring(api: &AdminApi, ring: Option<&Ring>) -> Val
         "state": view.state(life.state).to_string(),
         "waiting_for": life.waiting,
         "cluster": ring.map(|ring| ring.cluster.to_string()),
+        "site": view.linking().map(|linking| linking.name.as_str()),
         "ring": ring.map(of_ring),
     })
 }

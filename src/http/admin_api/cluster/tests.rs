@@ -55,7 +55,7 @@ async fn every_path_of_the_contract_takes_its_methods_and_no_other() {
     }
 }
 
-/// By the literals of the file that mounts them.
+/// By the literals of the files that mount them.
 #[test]
 fn every_path_that_is_mounted_is_in_the_contract() {
     let contract = contract();
@@ -64,7 +64,13 @@ fn every_path_that_is_mounted_is_in_the_contract() {
         let word = text.strip_prefix('/').unwrap_or_default();
         !word.is_empty() && word.bytes().all(|b| b.is_ascii_lowercase())
     });
-    let mounted: BTreeSet<String> = literals.map(|path| format!("/cluster{path}")).collect();
+    let mut mounted: BTreeSet<String> = literals.map(|path| format!("/cluster{path}")).collect();
+    let sites = include_str!("../sites.rs").split('"');
+    mounted.extend(
+        sites
+            .filter(|text| text.starts_with("/sites"))
+            .map(str::to_owned),
+    );
     assert!(mounted.len() >= 8, "{mounted:?}");
     assert_eq!(
         mounted.iter().map(String::as_str).collect::<BTreeSet<_>>(),
