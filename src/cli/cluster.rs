@@ -218,7 +218,7 @@ impl ChangeArgs {
     }
 }
 
-fn refused_with<T>(answer: &Result<T, CliError>, codes: &[&str]) -> bool {
+pub(super) fn refused_with<T>(answer: &Result<T, CliError>, codes: &[&str]) -> bool {
     matches!(answer, Err(CliError::Refused { code, .. }) if codes.contains(&code.as_str()))
 }
 

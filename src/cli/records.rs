@@ -201,12 +201,10 @@ pub(super) async fn delete(
 
 impl QuorumArgs {
     /// A quorum above N counts as N.
-    pub(super) fn of_all_replicas() -> Self {
-        Self {
-            quorum: Some(NonZeroU32::MAX),
-            mode: None,
-        }
-    }
+    pub(super) const ALL_REPLICAS: Self = Self {
+        quorum: Some(NonZeroU32::MAX),
+        mode: None,
+    };
 
     /// The query parameters for these options.
     pub(super) fn parameters(&self) -> impl Iterator<Item = String> {

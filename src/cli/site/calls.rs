@@ -8,13 +8,14 @@ use tokio::time::{Instant, sleep};
 
 use super::show::{self, NO_SITE};
 use crate::cli::admin::AdminArgs;
+use crate::cli::cluster::refused_with;
 use crate::cli::failure::CliError;
 use crate::config::is_host_port;
 use crate::terminal::{Progress, Streams, cell, list};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
-/// How often a change is repeated that has met another change of the ring.
-const RETRIES: usize = 20;
+/// How long a change is repeated that may have met another one.
+const RETRY_TIME: Duration = Duration::from_secs(5);
 
 pub(super) const UNCHANGED: &str = "nothing was changed";
 
@@ -48,12 +49,14 @@ pub(super) async fn change(
     body: &Value,
     streams: &mut Streams<'_>,
 ) -> Result<Value, CliError> {
-    let (path, mut retries) = (format!("/sites/{what}"), 0..RETRIES);
+    let (path, start) = (format!("/sites/{what}"), Instant::now());
+    // Another site refuses for a moment after its `create` or `add`.
+    let asks_others = matches!(what, "join" | "rejoin");
     loop {
         let answer = admin.send("POST", &path, Some(body), streams).await;
-        let has_raced =
-            matches!(&answer, Err(CliError::Refused { code, .. }) if code == "ring_changed");
-        if !has_raced || retries.next().is_none() {
+        let may_pass = refused_with(&answer, &["ring_changed"])
+            || asks_others && refused_with(&answer, &["change_refused"]);
+        if !may_pass || start.elapsed() >= RETRY_TIME {
             return answer;
         }
         sleep(POLL_EVERY).await;

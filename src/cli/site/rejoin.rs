@@ -126,7 +126,7 @@ impl Args {
             let notice = "writes of shared keys get 503 here until the rejoin is complete";
             writeln!(streams.stderr, "{notice}; if it stops, repeat this command")?;
             sleep(CLOSING_TIME).await;
-            let (all, at) = (QuorumArgs::of_all_replicas(), self.admin.for_records());
+            let (all, at) = (QuorumArgs::ALL_REPLICAS, self.admin.for_records());
             let saved = export::prefixes(&prefixes, &all, &at, out, streams).await?;
             let saved = counted(saved, "record");
             // The empty file marks this run as unfinished.
