@@ -17,7 +17,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::terminal::{Streams, cell, list, printable};
 use calls::{UNCHANGED, address, change, finish, own_site, until_arrived, until_copied};
 
-pub(super) use show::Findings;
+pub(super) use show::SiteSummary;
 
 /// The subcommands of `quorate site`.
 #[derive(Debug, clap::Subcommand)]
@@ -169,7 +169,7 @@ async fn forget(
     streams: &mut Streams<'_>,
 ) -> Result<(), CliError> {
     let before = own_site(admin, streams).await?;
-    let listed = calls::other_site(&before, name);
+    let listed = show::other_site(&before, name);
     if let (Some(site), false) = (listed, is_confirmed) {
         writeln!(streams.stderr, "{}", show::link(site))?;
         let question = format!("Forget {name}? It can never deliver the writes that it still has.");

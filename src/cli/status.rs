@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::admin::AdminArgs;
 use super::failure::CliError;
-use super::site::Findings;
+use super::site::SiteSummary;
 use crate::terminal::{Format, Streams, cell, line, table};
 
 /// Prints a health summary and the node's status. `quorate members` lists the members.
@@ -25,13 +25,13 @@ pub(super) async fn run(admin: AdminArgs, streams: &mut Streams<'_>) -> Result<(
 }
 
 /// What the node says about other sites; nothing if its cluster is not a site.
-async fn sites(admin: &AdminArgs, status: &Value, streams: &mut Streams<'_>) -> Findings {
+async fn sites(admin: &AdminArgs, status: &Value, streams: &mut Streams<'_>) -> SiteSummary {
     if status.get("site").is_none_or(Value::is_null) {
-        return Findings::default();
+        return SiteSummary::default();
     }
     match admin.get("/sites", streams).await {
-        Ok(sites) => Findings::of(&sites),
-        Err(why) => Findings {
+        Ok(sites) => SiteSummary::of(&sites),
+        Err(why) => SiteSummary {
             wrong: vec![format!("the state of the other sites is unknown: {why}")],
             overview: None,
         },

@@ -37,11 +37,6 @@ pub(super) async fn own_site(
         .ok_or_else(|| CliError::Site(NO_SITE.to_owned()))
 }
 
-pub(super) fn other_site<'a>(sites: &'a Value, name: &str) -> Option<&'a Value> {
-    let mut others = list(sites, "sites").iter();
-    others.find(|site| show::text(site, "name") == name)
-}
-
 /// Sends a change to `/sites/{what}`. Every change is idempotent.
 pub(super) async fn change(
     admin: &AdminArgs,
@@ -104,7 +99,11 @@ pub(super) async fn until_copied(
             "linked" => return Ok(sites),
             "clearing" => "shared keys discarded",
             "copying" => "shared keys copied",
-            _ => return Err(CliError::Site(show::Findings::of(&sites).wrong.join("; "))),
+            _ => {
+                return Err(CliError::Site(
+                    show::SiteSummary::of(&sites).wrong.join("; "),
+                ));
+            }
         };
         for problem in show::obstacles(&sites) {
             if reported.insert(problem.clone()) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::cli::cluster::bytes;
-use crate::terminal::{Streams, cell, flag, joined, list, number, table, with_head};
+use crate::terminal::{Streams, cell, flag, joined, list, number, printable, table, with_head};
 use crate::text::counted;
 
 pub(super) const NO_SITE: &str = "this cluster is not a site; run quorate site create to \
@@ -17,14 +17,14 @@ const LONG_LAG: Duration = Duration::from_mins(1);
 
 /// What the status of a cluster says about its sites.
 #[derive(Debug, Default)]
-pub(in crate::cli) struct Findings {
+pub(in crate::cli) struct SiteSummary {
     /// One line for each problem.
     pub(in crate::cli) wrong: Vec<String>,
     /// One line with the state and lag of all other sites.
     pub(in crate::cli) overview: Option<String>,
 }
 
-impl Findings {
+impl SiteSummary {
     pub(in crate::cli) fn of(sites: &Value) -> Self {
         let own = cell(sites.get("site"));
         let mut wrong = Vec::from_iter(own_stage(sites));
@@ -40,13 +40,8 @@ impl Findings {
             )
         }));
         let cleanup = sites.get("cleanup").unwrap_or(&Value::Null);
-        for name in list(cleanup, "blocked_by") {
-            let name = cell(Some(name));
-            wrong.push(format!(
-                "clean-up waits for the site {name}, so tombstones and expired values stay on \
-                 disk. If it is permanently lost: quorate site forget {name}"
-            ));
-        }
+        let blockers = list(cleanup, "blocked_by").iter().filter_map(Value::as_str);
+        wrong.extend(blockers.map(|name| blocked_cleanup(sites, name)));
         let links: Vec<String> = list(sites, "sites").iter().map(link).collect();
         let overview = match &links[..] {
             [] => format!("site {own}: no other site is listed"),
@@ -57,6 +52,23 @@ impl Findings {
             overview: Some(overview),
         }
     }
+}
+
+/// Forgetting is advised only for a site that does not answer.
+fn blocked_cleanup(sites: &Value, name: &str) -> String {
+    let is_away = other_site(sites, name).is_some_and(|site| text(site, "state") == "unreachable");
+    let name = printable(name);
+    let advice =
+        is_away.then(|| format!(". If it is permanently lost: quorate site forget {name}"));
+    format!(
+        "tombstones and expired values stay on disk until the site {name} is linked{}",
+        advice.unwrap_or_default()
+    )
+}
+
+pub(super) fn other_site<'a>(sites: &'a Value, name: &str) -> Option<&'a Value> {
+    let mut others = list(sites, "sites").iter();
+    others.find(|site| text(site, "name") == name)
 }
 
 pub(super) fn text<'a>(of: &'a Value, field: &str) -> &'a str {
@@ -98,7 +110,9 @@ pub(super) fn obstacles(sites: &Value) -> Vec<String> {
             cell(Some(problem))
         ))
     });
-    own.chain(links).collect()
+    // A site that clears uses no link, and still has the refusals from before its rejoin.
+    let uses_links = text(sites, "stage") != "clearing";
+    own.chain(links.filter(|_| uses_links)).collect()
 }
 
 /// The problem of another site for which the nodes report none.
@@ -154,7 +168,7 @@ pub(super) fn status(sites: &Value, streams: &mut Streams<'_>) -> io::Result<()>
     if text(sites, "site").is_empty() {
         return writeln!(out, "{NO_SITE}");
     }
-    let mut wrong = Findings::of(sites).wrong;
+    let mut wrong = SiteSummary::of(sites).wrong;
     if let silent @ [_, ..] = list(sites, "silent") {
         let silent = joined(silent, ", ");
         wrong.push(format!(
@@ -235,7 +249,7 @@ mod tests {
 
     #[test]
     fn each_problem_is_one_line_that_says_what_helps() {
-        let well = Findings::of(&linked());
+        let well = SiteSummary::of(&linked());
         assert_eq!(well.wrong, [""; 0]);
         assert_eq!(well.overview.unwrap(), "site eu: us is linked, lag 12 ms");
         let rows = [
@@ -249,7 +263,7 @@ mod tests {
             (
                 "/cleanup/blocked_by",
                 json!(["us"]),
-                "quorate site forget us",
+                "until the site us is linked",
             ),
             ("/sites/0/problem", json!("why"), "site us: why"),
             ("/sites/0/state", json!("unreachable"), "us is unreachable"),
@@ -263,7 +277,7 @@ mod tests {
         for (path, value, want) in rows {
             let mut sites = linked();
             *sites.pointer_mut(path).unwrap() = value;
-            let wrong = Findings::of(&sites).wrong;
+            let wrong = SiteSummary::of(&sites).wrong;
             assert!(wrong.len() == 1 && wrong[0].contains(want), "{wrong:?}");
         }
     }

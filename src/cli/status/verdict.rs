@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use crate::cli::site::Findings;
+use crate::cli::site::SiteSummary;
 use crate::terminal::{cell, flag, list, number};
 
 /// The verdict, followed by one line for each problem or change in progress.
-pub(super) fn with_sites(status: &Value, sites: Findings) -> Vec<String> {
+pub(super) fn with_sites(status: &Value, sites: SiteSummary) -> Vec<String> {
     let (node, members) = (cell(status.get("node")), list(status, "members"));
     let is_ready = |m: &&Value| is_well(m) && state(m) == "READY";
     let ready = members.iter().filter(is_ready).count();
@@ -181,7 +181,7 @@ mod tests {
     use serde_json::json;
 
     fn of(status: &Value) -> Vec<String> {
-        with_sites(status, Findings::default())
+        with_sites(status, SiteSummary::default())
     }
 
     fn three() -> Value {
