@@ -20,6 +20,7 @@ use crate::terminal::{Format, OutputArgs, Streams, line, list};
 
 use args::Limited;
 pub(super) use args::{ChangeArgs, Verb, name as node_name};
+pub(super) use show::bytes;
 
 /// The polling interval of `--wait`.
 const POLL_EVERY: Duration = Duration::from_millis(500);
@@ -217,7 +218,7 @@ impl ChangeArgs {
     }
 }
 
-fn refused_with<T>(answer: &Result<T, CliError>, codes: &[&str]) -> bool {
+pub(super) fn refused_with<T>(answer: &Result<T, CliError>, codes: &[&str]) -> bool {
     matches!(answer, Err(CliError::Refused { code, .. }) if codes.contains(&code.as_str()))
 }
 
