@@ -22,9 +22,6 @@ pub fn ranking_of(state: &State) -> Ranking {
     ranking
 }
 
-/// The largest error of an increment, relative to the larger of its two numbers.
-const ROUNDING: f64 = 1e-6;
-
 /// The answers to queries, until they are too large together.
 #[must_use]
 pub fn ranked(ranking: &Ranking, queries: &[RankQuery]) -> Vec<Ranked> {
@@ -78,10 +75,7 @@ impl Script<'_> {
                 steps.insert(name, (new, step));
             }
         }
-        if let Some((name, (_, SlotEdit::AddScore(amount)))) = steps.first_key_value() {
-            let old = score_of(&shown, name).filter(|_| is_there);
-            return self.increment(name, old.unwrap_or_default(), *amount);
-        }
+        let added = steps.keys().next().copied();
         let steps = steps
             .into_iter()
             .map(|(name, (_, step))| (name.clone(), step));
@@ -90,27 +84,10 @@ impl Script<'_> {
             self.apply(Edit { of, steps })?;
         }
         Ok(if change.adds {
-            Returned::Score(None)
+            Returned::Score(added.and_then(|name| score_of(&self.state, name)))
         } else {
             Returned::Number(counted)
         })
-    }
-
-    /// Much larger parts of a score that cancel each other would swallow the amount. They are then
-    /// replaced by their sum.
-    fn increment(&mut self, name: &Bytes, old: Score, amount: Score) -> Outcome<Returned> {
-        let edit = |step| Edit {
-            of: ValueType::SortedSet,
-            steps: vec![(name.clone(), step)],
-        };
-        self.apply(edit(SlotEdit::AddScore(amount)))?;
-        let sum = score_of(&self.state, name).unwrap_or_default();
-        let error = (sum.get() - (old.get() + amount.get())).abs();
-        if error > ROUNDING * old.get().abs().max(amount.get().abs()) {
-            self.apply(edit(SlotEdit::Put(old.json())))?;
-            self.apply(edit(SlotEdit::AddScore(amount)))?;
-        }
-        Ok(Returned::Score(score_of(&self.state, name)))
     }
 }
 

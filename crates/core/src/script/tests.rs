@@ -331,6 +331,19 @@ fn p1_each_pair_of_concurrent_changes_of_a_score_merges_in_both_orders() {
 }
 
 #[test]
+fn p1_increments_on_both_sides_of_a_cut_count_after_large_ones_have_cancelled_each_other() {
+    let add = |amount| scoring("a", amount, true);
+    let (start, _) = run(&State::default(), 1, &[scoring("a", 1e17, false)]);
+    let (start, _) = run(&start, 9, &[add(-1e17)]);
+    let [a, b] = [(2, 1024.0), (3, 2048.0)].map(|(now, n)| run(&start, now, &[add(n), add(1.0)]).0);
+    let both = sync(&a, &b);
+    assert_eq!(
+        Some(both.entries.scores().next().unwrap().1),
+        Score::new(3074.0)
+    );
+}
+
+#[test]
 fn p14_a_condition_or_a_script_that_declines_undoes_the_whole_write() {
     let (start, results) = run(
         &State::default(),

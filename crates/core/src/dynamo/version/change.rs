@@ -162,9 +162,8 @@ impl Edit {
                     Some(Content::Share(next_share(there, dot, *amount)))
                 }
                 SlotEdit::AddScore(amount) => {
-                    let sum = entries.score_in(there).get() + amount.get();
-                    Score::new(sum).ok_or(Unfit::Overflow)?;
-                    Some(Content::Share(next_share(there, dot, 0).plus(*amount)))
+                    let share = entries.add_to_score(there, next_share(there, dot, 0), *amount);
+                    Some(Content::Share(share.ok_or(Unfit::Overflow)?))
                 }
                 SlotEdit::Put(json) => Some(Content::Value(json.clone())),
                 SlotEdit::Remove => None,
@@ -206,10 +205,10 @@ impl Edit {
         }
     }
 
-    /// Checks the sums that the edit has changed.
+    /// Checks the whole numbers that the edit has changed.
     fn check_sums(&self, state: &State) -> Result<(), Unfit> {
         let (entries, mut sums) = (&state.entries, Vec::new());
-        let added = (self.steps.iter()).filter(|(_, step)| step.is_addition());
+        let added = (self.steps.iter()).filter(|(_, step)| matches!(step, SlotEdit::Add(_)));
         if self.of == ValueType::Counter {
             for value in state.values() {
                 if let Shape::Counter(sum) = value.shape {
@@ -217,11 +216,7 @@ impl Edit {
                 }
             }
         } else {
-            let mut slots = added.map(|(name, _)| entries.in_slot(&self.slot(name)));
-            if self.of == ValueType::SortedSet {
-                let are_numbers = slots.all(|items| entries.sum_of_score(items).is_some());
-                return are_numbers.then_some(()).ok_or(Unfit::Overflow);
-            }
+            let slots = added.map(|(name, _)| entries.in_slot(&self.slot(name)));
             sums.extend(slots.flat_map(|items| entries.values_in(items)));
         }
         let overflows =

@@ -2,9 +2,13 @@
 //!
 //! A member merges like the field of a map. Its score is the latest one that was set, plus the
 //! additions of all actors. Every replica adds them in the same order, and so shows the same sum.
+//!
+//! These parts may be much larger than the score, and cancel each other. So shares and sums have twice
+//! the digits of a float.
 
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
+use std::slice::from_ref;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -82,16 +86,38 @@ impl PartialOrd for Score {
     }
 }
 
-impl CounterShare {
-    /// In a sorted set, the sum has the bits of a float.
-    fn float(self) -> f64 {
-        f64::from_bits(u64::try_from(self.sum).unwrap_or(0))
+/// Half of a sum, so that the difference of any two scores fits.
+#[derive(Clone, Copy, Default)]
+struct ScoreSum {
+    rounded: f64,
+    /// What rounding has left out.
+    rest: f64,
+}
+
+impl ScoreSum {
+    /// The exact sum of two floats (Dekker, 1971).
+    fn of(a: f64, b: f64) -> Self {
+        let (large, small) = if a.abs() < b.abs() { (b, a) } else { (a, b) };
+        let (rounded, rest) = (a + b, small - (a + b - large));
+        let rest = if rounded.is_finite() { rest } else { 0.0 };
+        Self { rounded, rest }
     }
 
-    /// The share of a member after one more addition.
-    pub(super) fn plus(self, amount: Score) -> Self {
-        let sum = (self.float() + amount.0).to_bits().into();
-        Self { sum, ..self }
+    fn plus(self, half: f64) -> Self {
+        let sum = Self::of(self.rounded, half);
+        Self::of(sum.rounded, sum.rest + self.rest)
+    }
+
+    /// In a sorted set, the sum of a share has the bits of both floats.
+    fn in_share(share: CounterShare) -> Self {
+        let bits = share.sum.cast_unsigned();
+        let float = |bits| f64::from_bits(u64::try_from(bits).unwrap_or(0));
+        let (rounded, rest) = (float(bits & u128::from(u64::MAX)), float(bits >> 64));
+        Self { rounded, rest }
+    }
+
+    fn bits(self) -> i128 {
+        (u128::from(self.rest.to_bits()) << 64 | u128::from(self.rounded.to_bits())).cast_signed()
     }
 }
 
@@ -106,27 +132,55 @@ impl Entries {
     #[must_use]
     pub fn score_in(&self, items: &[Item]) -> Score {
         let latest = items.iter().max_by_key(|item| (item.written, item.dot));
-        let alone = || Score::new(self.part_of_score(latest?));
+        let alone = || self.sum_of_score(from_ref(latest?));
         self.sum_of_score(items).or_else(alone).unwrap_or_default()
     }
 
+    /// An actor's share after it has added to the score of these items. The score then changes as a
+    /// single float would. `None` if that is NaN, or the share overflows.
+    pub(super) fn add_to_score(
+        &self,
+        items: &[Item],
+        own: CounterShare,
+        amount: Score,
+    ) -> Option<CounterShare> {
+        let old = self.sum_of_score(items)?;
+        let new = Score::new(old.0 + amount.0)?;
+        if old.0.is_infinite() {
+            return Some(own);
+        }
+        let half = ScoreSum::in_share(own).plus(-old.0 / 2.0).plus(new.0 / 2.0);
+        let (fits, sum) = (half.rounded.is_finite(), half.bits());
+        (fits || Score::new(half.rounded) == Some(new)).then_some(CounterShare { sum, ..own })
+    }
+
     /// `None` if the sum is NaN.
-    pub(super) fn sum_of_score(&self, items: &[Item]) -> Option<Score> {
+    fn sum_of_score(&self, items: &[Item]) -> Option<Score> {
         let is_base = |item: &&Item| matches!(item.content, Content::Value(_));
         let bases = items.iter().filter(is_base);
         let base = bases.max_by_key(|item| (item.written, item.dot));
         let parts = base
             .into_iter()
             .chain(items.iter().filter(|item| !is_base(item)));
-        Score::new(parts.map(|item| self.part_of_score(item)).sum())
-    }
-
-    fn part_of_score(&self, item: &Item) -> f64 {
-        match &item.content {
-            Content::Value(json) => Score::of_json(json).unwrap_or_default().0,
-            Content::Share(share) => {
-                share.float() - self.removed_of(item).map_or(0.0, CounterShare::float)
+        let mut half = ScoreSum::default();
+        for item in parts {
+            match &item.content {
+                Content::Value(json) => {
+                    let base = Score::of_json(json).unwrap_or_default();
+                    if items.len() == 1 {
+                        return Some(base);
+                    }
+                    half = half.plus(base.0 / 2.0);
+                }
+                Content::Share(share) => {
+                    let added = ScoreSum::in_share(*share);
+                    let removed =
+                        (self.removed_of(item).map(ScoreSum::in_share)).unwrap_or_default();
+                    let floats = [added.rounded, -removed.rounded, added.rest, -removed.rest];
+                    half = floats.into_iter().fold(half, ScoreSum::plus);
+                }
             }
         }
+        Score::new(2.0 * half.rounded)
     }
 }

@@ -1,7 +1,8 @@
 //! Changes, case by case: beside plain values, with clocks, and as time passes.
 
 use super::*;
-use crate::dynamo::version::{Condition, Edit, SlotEdit, Unfit, ValueChange, ValueType};
+use crate::dynamo::fixture::seeds;
+use crate::dynamo::version::{Condition, Edit, Score, SlotEdit, Unfit, ValueChange, ValueType};
 use crate::wire::value::{conflicts, json};
 
 pub(super) fn change(number: usize, change: ValueChange) -> DecideRequest {
@@ -322,4 +323,27 @@ fn bytes_that_spell_a_number_are_no_base() {
         merged(&a, &b, 0),
         [r#"{"type":"image/png","base64":"NQ=="}"#, "1"]
     );
+}
+
+#[test]
+fn additions_to_a_score_at_one_owner_round_as_those_to_a_float() {
+    for seed in seeds(200) {
+        let (mut rng, mut owner, mut expected) = (fastrand::Rng::with_seed(seed), node(1), 0.0);
+        for _ in 0..20 {
+            let size = rng.choice([1e-9, 0.1, 1.0, 1e17, 1e300]).unwrap();
+            let any = size * f64::from(rng.i32(-9..10));
+            let number = Score::new(rng.choice([any, any, -expected]).unwrap()).unwrap();
+            let step = if rng.u8(..5) == 0 {
+                expected = number.get();
+                SlotEdit::Put(number.json())
+            } else {
+                expected += number.get();
+                SlotEdit::AddScore(number)
+            };
+            let asked = change(0, edit_of(ValueType::SortedSet, &[("a", step)]));
+            owner.write_beside(&asked, Bounds::NONE).unwrap();
+            let shown = owner.state.entries.scores().next().map(|(_, score)| score);
+            assert_eq!(shown, Score::new(expected), "seed {seed}");
+        }
+    }
 }
