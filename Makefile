@@ -8,7 +8,7 @@ PROGRAMS = ip:iproute2 nft:nftables faketime:faketime strace:strace curl:curl \
 	rsyslogd:rsyslog java:openjdk-17-jre-headless mvn:maven unzip:unzip \
 	prometheus:prometheus promtool:prometheus chromium:chromium openssl:openssl \
 	node:nodejs npm:npm dpkg-shlibdeps:dpkg-dev strip:binutils adduser:adduser \
-	systemd-analyze:systemd man:man-db hostname:hostname php:php-cli
+	systemd-analyze:systemd man:man-db hostname:hostname php:php-cli sidekiq:ruby-sidekiq
 # The same for what is no program, by a file of it.
 FILES = /usr/lib/$(shell uname -m)-linux-gnu/rsyslog/omelasticsearch.so:rsyslog-elasticsearch \
 	/etc/php/8.2/mods-available/redis.ini:php-redis \

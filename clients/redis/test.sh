@@ -10,7 +10,7 @@ set -eu
 [ -f "$1" ] && [ -x "$1" ] || { echo "$1 is not a program" >&2; exit 2; }
 
 missing=
-for it in node:nodejs npm:npm php:php-cli redis-server:redis-server redis-cli:redis-tools; do
+for it in node:nodejs npm:npm php:php-cli redis-server:redis-server redis-cli:redis-tools sidekiq:ruby-sidekiq; do
   command -v "${it%%:*}" >/dev/null || missing="$missing ${it##*:}"
 done
 php -m 2>/dev/null | grep -qx redis || missing="$missing php-redis"

@@ -1,8 +1,11 @@
-"""Job queues would run jobs twice on Quorate, so they must fail at their start. With Redis they start."""
+"""Job queues would run jobs twice on Quorate, so they must fail with a clear error. With Redis they work."""
 
+import os
 import re
 import subprocess
 import sys
+
+import redis
 
 from servers import HERE, HOST
 
@@ -34,3 +37,35 @@ def test_bullmq(server: str, ports: list[int]) -> None:
     else:
         assert (result.returncode, result.stdout) == (1, ""), result.stderr
         assert re.search("ERR (unknown command|this script declares several keys)", result.stderr), result.stderr
+
+
+def test_sidekiq(server: str, ports: list[int]) -> None:
+    """A worker sends only INFO before it starts, so no reply can stop it and spare other clients."""
+    jobs, env = str(HERE / "jobs.rb"), os.environ | {"REDIS_URL": f"redis://{HOST}:{ports[0]}"}
+    now, later = (
+        subprocess.run(["ruby", jobs, time], env=env, capture_output=True, text=True, check=False, timeout=60)
+        for time in ("now", "later")
+    )
+    assert later.returncode == 0, later.stderr
+    if server == "redis":
+        assert now.returncode == 0, now.stderr
+        expected = ["welcome now", "welcome later"]
+    else:
+        assert now.returncode == 1, now.stderr
+        assert re.search("ERR unknown command 'lpush', Quorate has .* no lists, streams or queues", now.stderr)
+        expected = ["Error fetching job: ERR unknown command 'brpop', Quorate", "ERROR: ERR unknown command 'lpush'"]
+
+    command, log = ["timeout", "60", "sidekiq", "--require", jobs, "--concurrency", "1"], ""
+    with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as worker:
+        assert worker.stdout
+        for line in worker.stdout:
+            log += line
+            if all(text in log for text in expected):
+                break
+        worker.terminate()
+        log += worker.stdout.read()
+    assert all(text in log for text in expected), log
+    assert ("welcome" in log) == (server == "redis"), log
+    # On Quorate the scheduled job is lost, as the manual warns.
+    with redis.Redis(HOST, ports[0]) as client:
+        assert client.zcard("schedule") == 0
