@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Transactions on one hash, on three local nodes: the time of a tenth of the commands and of all, and the
-# longest wait of another key meanwhile. A few seconds. Needs redis-tools. Fails if a command fails.
+# longest wait of another key, meanwhile and for as long without them. About 20 seconds.
+# Needs redis-tools. Fails if a command fails.
 #
 #   benches/transactions.sh PROGRAM [FIELDS [PORT]]
 set -- "$1" "${2:-10000}" "${@:3}"
@@ -15,12 +16,23 @@ transaction() {
 	echo $((($(date +%s%N) - began) / 1000000)) >>"$work/$1-$2"
 }
 
-start
-for round in 1 2 3 4 5; do
-	redis-benchmark -p $((port + 13)) -c 1 -n 1500 --csv INCR other | tail -n 1 | cut -d '"' -f 16 >>"$work/other" &
+# beside NAME COMMAND...: increments another key until the command has ended, and notes the slowest reply.
+beside() {
+	rm -f "$work/ended"
+	until [ -e "$work/ended" ]; do
+		redis-benchmark -p $((port + 13)) -c 1 -n 300 --csv INCR other | tail -n 1 | cut -d '"' -f 16
+	done >"$work/waits" &
+	"${@:2}"
+	touch "$work/ended"
+	wait $!
+	sort -n "$work/waits" | tail -n 1 >>"$work/$1"
+}
+
+transactions() {
 	for count in $((records / 10)) "$records"; do
-		key=hash-$round-$count
+		key=hash-$1-$count
 		transaction HSET "$count" "HSET $key field& value&"
+		transaction HSET-again "$count" "HSET $key field& other&"
 		transaction HGET "$count" "HGET $key field&"
 		transaction HINCRBY+HGET "$count" "HINCRBY $key-sums field& 1" "HGET $key-sums field&"
 		# Errors inside the reply of EXEC do not fail redis-cli.
@@ -28,13 +40,20 @@ for round in 1 2 3 4 5; do
 			[ "$(redis-cli -p $((port + 3)) HLEN "$hash")" = "$count" ] || { echo "$hash is incomplete" >&2 && exit 1; }
 		done
 	done
-	wait $!
+}
+
+start
+for round in 1 2 3 4 5; do
+	since=$(date +%s%N)
+	beside other transactions "$round"
+	beside alone sleep "$((($(date +%s%N) - since) / 1000000))e-3"
 done
 
 echo "milliseconds; median of five rounds (least-greatest)"
-for name in HSET HGET HINCRBY+HGET; do
+for name in HSET HSET-again HGET HINCRBY+HGET; do
 	for count in $((records / 10)) "$records"; do
 		spread "$count × $name" <"$work/$name-$count"
 	done
 done
 spread "slowest INCR of another key" <"$work/other"
+spread "the same without transactions" <"$work/alone"

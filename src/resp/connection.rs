@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::task::yield_now;
 use tokio::time::{Sleep, sleep, timeout};
 
 use super::channels::message_reply;
@@ -161,7 +162,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
                 self.abandon(reason);
             }
         }
-        cx.waker().wake_by_ref();
+        // Unlike a plain wake, this lets the worker look at its other sockets first.
+        let _pending = pin!(yield_now()).poll(cx);
         Poll::Pending
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
+use tokio::task::yield_now;
 
 use super::arguments::{KeyArguments, Parsed, TIME_UNKNOWN, Translated, fixed};
 use super::database::{Database, KEYS_AT_ONCE, UNKNOWN};
@@ -13,11 +14,18 @@ use super::encoder::encoded_bytes;
 use super::reply::RespReply;
 use super::table::{CommandRun, RespCommand, find};
 use crate::dynamo::version::{KeyCommand, Returned};
-use crate::limits::{REDIS_BUFFER_BYTES, UNCOUNTED_BYTES, VALUE_BYTES};
+use crate::limits::{BRIEF_REQUEST_STEPS, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES, VALUE_BYTES};
 use crate::security::tokens::Grant;
 
 /// The commands that wait for each key, with their places among the answers.
 type KeyQueues = BTreeMap<Bytes, Vec<(usize, Translated)>>;
+
+/// Lets the worker's other connections run now and then, in a loop over the commands of a transaction.
+pub(super) async fn give_way(commands_done: usize) {
+    if commands_done > 0 && commands_done.is_multiple_of(BRIEF_REQUEST_STEPS) {
+        yield_now().await;
+    }
+}
 
 impl Database {
     /// Runs commands that are not about the connection, in order, and checks their grants. Those on one
@@ -41,6 +49,7 @@ impl Database {
         }
         for args in commands {
             let place = replies.len();
+            give_way(place).await;
             let mut queue = |(key, translated)| {
                 queues.entry(key).or_default().push((place, translated));
                 RespReply::Null
@@ -127,28 +136,36 @@ impl Database {
             };
             (outcome, queue)
         };
-        let mut fill = |(outcome, queue): (Parsed<Vec<Returned>>, Vec<(usize, Translated)>)| {
-            let mut results = outcome.map(Vec::into_iter);
-            for (place, translated) in queue {
-                let returned = match &mut results {
-                    Ok(results) => results.next().ok_or(UNKNOWN),
-                    Err(error) => Err(error.clone()),
-                };
-                if let Some(reply) = replies.get_mut(place) {
-                    let answer = |returned| self.bounded_answer(translated, returned, answered);
-                    *reply = returned.and_then(answer).unwrap_or_else(|error| error);
-                }
-            }
-        };
         // Nearly every call has one key, and then needs no set of futures.
         if queues.len() > 1 {
             let running = stream::iter(std::mem::take(queues)).map(run);
             let mut running = running.buffer_unordered(KEYS_AT_ONCE);
             while let Some(done) = running.next().await {
-                fill(done);
+                self.fill(done, replies, answered).await;
             }
         } else if let Some(only) = queues.pop_first() {
-            fill(run(only).await);
+            let done = run(only).await;
+            self.fill(done, replies, answered).await;
+        }
+    }
+
+    async fn fill(
+        &self,
+        (outcome, queue): (Parsed<Vec<Returned>>, Vec<(usize, Translated)>),
+        replies: &mut [RespReply],
+        answered: &Cell<usize>,
+    ) {
+        let mut results = outcome.map(Vec::into_iter);
+        for (place, translated) in queue {
+            give_way(place).await;
+            let returned = match &mut results {
+                Ok(results) => results.next().ok_or(UNKNOWN),
+                Err(error) => Err(error.clone()),
+            };
+            if let Some(reply) = replies.get_mut(place) {
+                let answer = |returned| self.bounded_answer(translated, returned, answered);
+                *reply = returned.and_then(answer).unwrap_or_else(|error| error);
+            }
         }
     }
 

@@ -14,6 +14,7 @@ use super::batch::CommandBatch;
 use super::client::RespClient;
 use super::connection::RespConnection;
 use super::database::Database;
+use super::execute::give_way;
 use super::pipeline::{CommandPipeline, RunBatch};
 use super::server::RespServer;
 use super::session::RespSession;
@@ -95,7 +96,9 @@ fn runner(node: Rc<NodeHandle>, server: Arc<RespServer>) -> RunBatch {
         Box::pin(async move {
             let (began, server) = (monotonic(), &database.server);
             let replies = database.execute(&batch.commands, batch.watched).await;
-            for (words, reply) in batch.commands.iter().rev().zip(replies.iter().rev()) {
+            let answered = batch.commands.iter().rev().zip(replies.iter().rev());
+            for (done, (words, reply)) in answered.enumerate() {
+                give_way(done).await;
                 server
                     .counts
                     .answered(server.counts.place(words), reply.is_error());

@@ -120,7 +120,7 @@ impl Peer {
     }
 
     fn send_next(&mut self, call: Call, ctx: &mut Context<Self>) {
-        if let Some(outgoing) = self.lane(call).next_batch(Instant::now()) {
+        while let Some(outgoing) = self.lane(call).next_batch(Instant::now()) {
             self.send(call, outgoing, ctx);
         }
     }

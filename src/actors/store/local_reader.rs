@@ -382,6 +382,15 @@ impl LocalRecords {
         }
     }
 
+    /// The same records for a reader whose findings of damage are neither logged nor repaired.
+    pub(crate) fn without_damage_reports(&self) -> Self {
+        Self {
+            damage: DamageBoard::default(),
+            log: Logger::root(slog::Discard, slog::o!()),
+            ..self.clone()
+        }
+    }
+
     /// The damaged records found so far.
     #[must_use]
     pub fn damage(&self) -> &DamageBoard {

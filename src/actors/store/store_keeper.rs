@@ -8,6 +8,7 @@ mod discard;
 mod disk;
 mod expiry;
 mod large;
+mod long;
 mod messages;
 mod prefetch;
 mod reap;
@@ -106,6 +107,7 @@ pub struct StoreKeeper {
     pending: VecDeque<Work>,
     /// Work whose records are being read from the disk.
     prefetching: BTreeMap<u64, Work>,
+    long: Option<long::LongWrite>,
     commit_due: bool,
     is_scanning: bool,
     ended: Option<StoreEnd>,
@@ -159,6 +161,7 @@ impl StoreKeeper {
                 hinted_since: BTreeMap::new(),
                 hint_limit: parts.hint_bytes,
                 requests: RequestMemory::default(),
+                prepared: None,
                 started: Instant::now(),
                 health: parts.health,
                 has_written: false,
@@ -177,6 +180,7 @@ impl StoreKeeper {
             view: parts.view,
             pending: VecDeque::new(),
             prefetching: BTreeMap::new(),
+            long: None,
             commit_due: false,
             is_scanning: false,
             ended: None,
@@ -272,6 +276,7 @@ impl StoreKeeper {
         for work in group {
             decided.push(work.decide(&mut batch)?);
         }
+        batch.drop_prepared();
         let committed = batch.commit()?;
         for work in decided {
             // It goes first, so that the request is remembered before its value is overwritten.

@@ -148,7 +148,7 @@ impl RankingCache {
         let place = self.kept.iter().rposition(|kept| kept.key == *key)?;
         self.kept.get_mut(place..)?.rotate_left(1);
         let kept = self.kept.last_mut()?;
-        follow(&mut kept.ranking, excerpt, names);
+        follow(&mut kept.ranking, excerpt, names.iter());
         kept.context.clone_from(&excerpt.context);
         kept.doubtful.clear();
         Some(&mut kept.ranking)

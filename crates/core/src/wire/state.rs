@@ -7,7 +7,7 @@ mod entries;
 mod excerpt;
 
 pub(super) use entries::{read_item, write_item};
-pub use excerpt::{decode_state_or_excerpt, is_excerpt};
+pub use excerpt::{decode_state_or_excerpt, has_many_entries, is_excerpt};
 
 use std::sync::LazyLock;
 

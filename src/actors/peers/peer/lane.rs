@@ -1,6 +1,6 @@
 //! The queue and the batches in flight for one node. Normally one batch is in flight, since more
-//! would only make batches smaller. A few more may follow a stalled one. Every operation is
-//! answered by its own deadline.
+//! would only make batches smaller. A few more may follow a stalled one, or a long operation, which
+//! travels alone. Every operation is answered by its own deadline.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -47,6 +47,8 @@ pub(super) struct Queued {
 struct Flight {
     number: u64,
     since: Instant,
+    /// The key of its only operation, if that is long. Other keys do not wait for it.
+    long: Option<Key>,
     waiting: Vec<AwaitedReply>,
 }
 
@@ -112,12 +114,14 @@ impl Lane {
     /// The next batch, if one may be sent. It holds operations of one epoch whose deadlines have
     /// not passed.
     pub(super) fn next_batch(&mut self, now: Instant) -> Option<OutgoingBatch> {
-        let stalled = self.flights.iter().all(|flight| flight.is_stalled(now));
-        if !stalled || self.flights.len() >= MAX_PEER_FLIGHTS {
+        let lets_pass = |flight: &Flight| flight.long.is_some() || flight.is_stalled(now);
+        if !self.flights.iter().all(lets_pass) || self.flights.len() >= MAX_PEER_FLIGHTS {
             return None;
         }
         let (mut load, mut waiting) = (BatchLoad::default(), Vec::<AwaitedReply>::new());
+        let mut long = None;
         while waiting.len() < MAX_BATCH_OPS
+            && long.is_none()
             && let Some(Queued {
                 key,
                 action,
@@ -137,7 +141,11 @@ impl Lane {
                 room: context.room,
                 action,
             };
-            let fits = (waiting.first()).is_none_or(|first| first.context.epoch == context.epoch);
+            let holds_key = |it: &Flight| it.long.as_ref() == Some(&op.key) && !it.is_stalled(now);
+            let is_long = op.action.is_long();
+            let joins = |first: &AwaitedReply| first.context.epoch == context.epoch && !is_long;
+            let fits = waiting.first().is_none_or(joins) && !self.flights.iter().any(holds_key);
+            long = (fits && is_long).then(|| op.key.clone());
             match if fits { load.take(op) } else { Err(op) } {
                 Ok(place) => waiting.push(AwaitedReply {
                     place,
@@ -157,7 +165,9 @@ impl Lane {
         }
         let epoch = waiting.first()?.context.epoch;
         let deadline = waiting.iter().map(|one| one.context.deadline).max()?;
-        Some(self.start_batch(epoch, (load.into_ops(), waiting), now, deadline))
+        let outgoing = self.start_batch(epoch, (load.into_ops(), waiting), now, deadline);
+        self.flights.last_mut()?.long = long;
+        Some(outgoing)
     }
 
     /// Whether replies to decisions are to be confirmed, and no batch is about to leave.
@@ -192,6 +202,7 @@ impl Lane {
         self.flights.push(Flight {
             number,
             since: now,
+            long: None,
             waiting,
         });
         OutgoingBatch {

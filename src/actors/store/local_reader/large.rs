@@ -64,6 +64,11 @@ impl LocalRecords {
         room: Option<usize>,
     ) -> Result<ReadReply, Fault> {
         let split = SplitState::decode(head).map_err(|why| self.damaged(key, &why))?;
+        // With that much room, the read comes again in the read pool.
+        if let Some(names) = wanted.many_names() {
+            let (bytes, count) = (split.whole_bytes(), split.totals.count().max(1));
+            check_room(bytes / count * names.min(count), room)?;
+        }
         let [.., scores] = split.totals.slots;
         let excerpt = match wanted {
             Wanted::Context | Wanted::Base => return Ok(Some(encode_context(&split.head.context))),

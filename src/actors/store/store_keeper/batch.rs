@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fnv::{FnvBuildHasher, FnvHashMap};
-use slog::error;
 use tokio::time::Instant;
 
 use super::digests::DigestUpdate;
@@ -152,30 +151,7 @@ impl<'a> GroupCommit<'a> {
         };
         self.on_staged(&write.key, admitted, |batch, entry| {
             CrashPoint::Received.pass();
-            entry.check_undamaged()?;
-            let incoming = given.state.as_ref().map_err(|why| {
-                error!(batch.store.log, "unreadable record state from a replica";
-                    "error.message" => why.to_string());
-                Fault::Unreachable
-            })?;
-            (batch.store).renew_after_rollback(entry.history(), &incoming.context)?;
-            if incoming.is_excerpt() {
-                return batch.merge_excerpt((&write.key, entry), incoming);
-            }
-            batch.store.join_rows(&write.key, entry)?;
-            entry.check_undamaged()?;
-            if *incoming != entry.state {
-                let now = batch.store.age(batch.now);
-                batch
-                    .store
-                    .requests
-                    .note_received(&entry.state, incoming, now);
-                entry.set_state(sync(&entry.state, incoming), entry.own_actor);
-                if entry.state == *incoming {
-                    entry.received = given.mark.map(|mark| (write.state.clone(), mark));
-                }
-            }
-            Ok(())
+            batch.merge_received(entry, given)
         })
     }
 

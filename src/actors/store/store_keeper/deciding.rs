@@ -13,6 +13,7 @@ use crate::dynamo::version::{
 };
 use crate::limits::{EARLIER_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX};
 use crate::script::{CommandSurroundings, Script, Shortage};
+use crate::wire::peer::Done;
 use crate::wire::state::encode_state;
 
 /// What a write has made of a record, or of an excerpt.
@@ -46,6 +47,9 @@ impl GroupCommit<'_> {
             || write.read.counts_decider() && !may_vouch()
         {
             return Err(Fault::Behind.into());
+        }
+        if let Some(Done::Decide(reply)) = self.take_prepared(entry, write) {
+            return Ok(reply);
         }
         if let Some(reply) = self.decide_on_excerpt((key, entry), write, (bounds, is_remote))? {
             return Ok(reply);

@@ -88,7 +88,7 @@ impl GroupCommit<'_> {
         } else if known.covers_all(&incoming.context) {
             return Ok(());
         }
-        if let Some(own) = self.excerpt((key, entry), excerpt.flat_map(|it| &it.names))? {
+        if let Some(own) = self.excerpt((key, entry), excerpt.flat_map(|it| it.names.iter()))? {
             let merged = merge(&own, incoming).ok_or(Fault::Behind)?;
             self.replace((key, entry), &own, &merged);
         } else {

@@ -14,12 +14,21 @@ use crate::dynamo::version::State;
 use crate::wire::peer::Done;
 
 /// One operation of a peer's batch.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub enum StoreOp {
     /// Merge a state.
     Write(ReceivedWrite),
     /// Apply a client's write.
     Decide(ReplicaDecide),
+}
+
+impl StoreOp {
+    pub(super) fn key(&self) -> &Key {
+        match self {
+            Self::Write(given) => &given.write.key,
+            Self::Decide(asked) => &asked.key,
+        }
+    }
 }
 
 /// Asks for a whole batch to be applied in order; the replies come together, in the same order.

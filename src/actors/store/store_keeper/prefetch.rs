@@ -23,8 +23,7 @@ impl StoreKeeper {
             }
         });
         if reads.is_empty() {
-            self.pending.push_back(work);
-            return self.schedule_commit(ctx);
+            return self.enqueue(work, ctx);
         }
         // The count has risen with this work, so no other has its number.
         let (number, keeper) = (self.operations, ctx.address());
@@ -41,7 +40,8 @@ impl Handler<Prefetched> for StoreKeeper {
     type Result = ();
 
     fn handle(&mut self, Prefetched(number): Prefetched, ctx: &mut Context<Self>) {
-        self.pending.extend(self.prefetching.remove(&number));
-        self.schedule_commit(ctx);
+        if let Some(work) = self.prefetching.remove(&number) {
+            self.enqueue(work, ctx);
+        }
     }
 }

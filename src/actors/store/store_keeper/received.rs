@@ -3,17 +3,23 @@
 //! The store keeper is one thread, and the first to saturate. A received state usually replaces the
 //! record as it is, so the keeper then neither decodes, encodes nor digests it.
 
-use super::staged::mark;
+use std::sync::Arc;
+
+use slog::error;
+
+use super::batch::{GroupCommit, Stop};
+use super::staged::{StagedRecord, mark};
 use crate::actors::view::replica::ReplicaWrite;
 use crate::dynamo::merkle::Mark;
-use crate::dynamo::version::State;
+use crate::dynamo::quorum::Fault;
+use crate::dynamo::version::{State, sync};
 use crate::wire::state::{StateError, decode_state_or_excerpt, encode_state};
 
 /// A write of a replica's state, ready for a commit.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct ReceivedWrite {
     pub(super) write: ReplicaWrite,
-    pub(super) state: Result<State, StateError>,
+    pub(super) state: Arc<Result<State, StateError>>,
     /// The state's entry in the digests, if this node would encode it to the same bytes. A newer
     /// node may have added fields.
     pub(super) mark: Option<Mark>,
@@ -21,11 +27,44 @@ pub struct ReceivedWrite {
 
 impl From<ReplicaWrite> for ReceivedWrite {
     fn from(write: ReplicaWrite) -> Self {
-        let state = decode_state_or_excerpt(&write.state);
-        let decoded = state.as_ref().ok();
+        let state = Arc::new(decode_state_or_excerpt(&write.state));
+        let decoded = (*state).as_ref().ok();
         let mark = decoded
             .filter(|state| !state.is_excerpt() && encode_state(state) == write.state)
             .map(|state| mark(&write.key, state, &write.state));
         Self { write, state, mark }
+    }
+}
+
+impl GroupCommit<'_> {
+    pub(super) fn merge_received(
+        &mut self,
+        entry: &mut StagedRecord,
+        given: &ReceivedWrite,
+    ) -> Result<(), Stop> {
+        let write = &given.write;
+        entry.check_undamaged()?;
+        let incoming = (*given.state).as_ref().map_err(|why| {
+            error!(self.store.log, "unreadable record state from a replica";
+                "error.message" => why.to_string());
+            Fault::Unreachable
+        })?;
+        (self.store).renew_after_rollback(entry.history(), &incoming.context)?;
+        if self.take_prepared(entry, &*given.state).is_some() {
+            return Ok(());
+        } else if incoming.is_excerpt() {
+            return self.merge_excerpt((&write.key, entry), incoming);
+        }
+        self.store.join_rows(&write.key, entry)?;
+        entry.check_undamaged()?;
+        if *incoming != entry.state {
+            let now = self.store.age(self.now);
+            (self.store.requests).note_received(&entry.state, incoming, now);
+            entry.set_state(sync(&entry.state, incoming), entry.own_actor);
+            if entry.state == *incoming {
+                entry.received = given.mark.map(|mark| (write.state.clone(), mark));
+            }
+        }
+        Ok(())
     }
 }

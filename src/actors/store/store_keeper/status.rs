@@ -67,6 +67,7 @@ impl Handler<GetStoreStatus> for StoreKeeper {
     fn handle(&mut self, _: GetStoreStatus, _: &mut Context<Self>) -> Self::Result {
         let store = &self.store;
         let waiting = self.pending.iter().chain(self.prefetching.values());
+        let waiting = waiting.chain(self.long.iter().flat_map(|long| &long.waiting));
         let unknown = Partition::all().filter(|it| store.tree.of(*it).is_none());
         MessageResult(StoreStatus {
             depth: waiting.map(Work::operations).sum(),

@@ -6,6 +6,7 @@ mod digests;
 mod durability;
 mod fixture;
 mod hints;
+mod long;
 mod order;
 mod retries;
 mod unconfirmed;

@@ -14,7 +14,7 @@ use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::Reason;
 use crate::storage::EngineError;
 use crate::wire::peer::{Done, request_size};
-use crate::wire::state::size_hint;
+use crate::wire::state::{has_many_entries, size_hint};
 
 type Replies = Vec<Result<Done, Fault>>;
 
@@ -72,6 +72,25 @@ impl Work {
                 StoreOp::Decide(write) => visit(&write.key, write.context.set),
             }),
             Self::Meta(..) | Self::DropHints(..) | Self::Recover(..) | Self::Remember(..) => {}
+        }
+    }
+
+    /// Its first operation that would hold the store's thread for long.
+    pub(super) fn long_op(&self) -> Option<StoreOp> {
+        let write = |given: &ReceivedWrite| {
+            has_many_entries(&given.write.state).then(|| StoreOp::Write(given.clone()))
+        };
+        let decide = |asked: &ReplicaDecide| {
+            (asked.write.op.is_long()).then(|| StoreOp::Decide(asked.clone()))
+        };
+        match self {
+            Self::Write(given, _) => write(given),
+            Self::Decide(asked, _) => decide(asked),
+            Self::Batch(ops, _) => ops.iter().find_map(|op| match op {
+                StoreOp::Write(given) => write(given),
+                StoreOp::Decide(asked) => decide(asked),
+            }),
+            Self::Meta(..) | Self::DropHints(..) | Self::Recover(..) | Self::Remember(..) => None,
         }
     }
 

@@ -5,6 +5,7 @@
 //! size. If they agree on the first two, one *stand-in* takes their place, and every rule runs unchanged.
 
 use std::hash::Hasher;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use fnv::FnvHasher;
@@ -15,6 +16,7 @@ use super::{
     State, UNSTAMPED, ValueType,
 };
 use crate::dynamo::key::fmix64;
+use crate::limits::BRIEF_REQUEST_STEPS;
 
 /// The name of the stand-in. It sorts last, and no entry has it, since it is not UTF-8.
 const STAND_IN: Bytes = Bytes::from_static(b"\xff");
@@ -28,8 +30,9 @@ const LARGE_BYTES: usize = 4096;
 /// What makes a state an excerpt of its record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Excerpt {
-    /// The members or fields that it shows, present or not, sorted.
-    pub names: Vec<Bytes>,
+    /// The members or fields that it shows, present or not, sorted. They are shared, since each command
+    /// of a transaction copies the state.
+    pub names: Arc<[Bytes]>,
     /// How many others there are, beside the one that the stand-in counts for.
     pub omitted: usize,
     /// The writes before those that it brings: all later ones have touched only its names.
@@ -182,6 +185,17 @@ fn digest_of(item: &Item) -> u64 {
     (numbers.into_iter()).fold(hasher.finish(), |sum, number| fmix64(sum ^ number))
 }
 
+impl Wanted {
+    /// The number of its names, if they are so many that other keys should not wait for the read.
+    #[must_use]
+    pub fn many_names(&self) -> Option<usize> {
+        let (Self::Entries(names) | Self::Ranks(names, _)) = self else {
+            return None;
+        };
+        Some(names.len()).filter(|count| *count > BRIEF_REQUEST_STEPS)
+    }
+}
+
 impl Excerpt {
     /// Whether it shows the entry of this name.
     #[must_use]
@@ -254,7 +268,7 @@ impl State {
         let mut out = self.without_items();
         out.entries.items = items;
         out.entries.excerpt = Some(Box::new(Excerpt {
-            names,
+            names: names.into(),
             omitted: others.saturating_sub(1),
             base: self.context.clone(),
             ranked: Vec::new(),

@@ -6,6 +6,7 @@ use super::{
     Body, Clock, Condition, Context, Edit, KeyCommand, OtherValues, Reason, RequestId, State,
     ValueChange,
 };
+use crate::limits::BRIEF_REQUEST_STEPS;
 
 /// What a write does.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -147,6 +148,21 @@ impl WriteOp {
             }),
             Self::Create(_) | Self::Put(_) | Self::Delete | Self::Change(_) => None,
         }
+    }
+
+    /// Whether its commands are so many, or name so many entries, that other keys should not wait for them.
+    #[must_use]
+    pub fn is_long(&self) -> bool {
+        let steps = |command: &KeyCommand| {
+            if let KeyCommand::Edit(edit) | KeyCommand::EditIfNew(edit) = command {
+                edit.steps.len()
+            } else if let KeyCommand::Score(change) = command {
+                change.members.len()
+            } else {
+                1
+            }
+        };
+        self.commands().iter().map(steps).sum::<usize>() > BRIEF_REQUEST_STEPS
     }
 
     /// About how many bytes it takes.

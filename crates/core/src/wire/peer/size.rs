@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{Action, DecideReply, Done};
 use crate::dynamo::version::{DecideRequest, RankQuery, Returned, Wanted};
-use crate::wire::state::size_hint;
+use crate::wire::state::{has_many_entries, size_hint};
 
 /// About how many bytes the values of a write to decide take.
 #[must_use]
@@ -13,6 +13,16 @@ pub fn request_size(write: &DecideRequest) -> usize {
 }
 
 impl Action {
+    /// Whether a replica works it out on another thread, and answers later operations first.
+    #[must_use]
+    pub fn is_long(&self) -> bool {
+        match self {
+            Self::Read(wanted) => wanted.many_names().is_some(),
+            Self::Write(state) => has_many_entries(state),
+            Self::Decide(write) => write.op.is_long(),
+        }
+    }
+
     /// About how many bytes it takes in a message.
     #[must_use]
     pub fn size(&self) -> usize {

@@ -5,6 +5,7 @@ use bytes::Bytes;
 
 use super::{StateError, append_state, decode_context, decode_state, encode_context, size_hint};
 use crate::dynamo::version::{Excerpt, State};
+use crate::limits::BRIEF_REQUEST_STEPS;
 use crate::wire::pack::{Malformed, RowWriter, Unpacker, is_row};
 
 /// The base, the number of omitted entries, the names, the answers to queries, and the state.
@@ -27,6 +28,32 @@ pub fn is_excerpt(bytes: &[u8]) -> bool {
     is_row(bytes, PARTS)
 }
 
+/// Whether the merge of an encoded state or excerpt is a long write. It reads only the first bytes.
+#[must_use]
+pub fn has_many_entries(bytes: &[u8]) -> bool {
+    let is_many = |count| count as usize > BRIEF_REQUEST_STEPS;
+    bytes.len() > BRIEF_REQUEST_STEPS && count_entries(bytes).is_ok_and(is_many)
+}
+
+/// The number of an excerpt's names, or of the items of a state that has no plain values.
+fn count_entries(bytes: &[u8]) -> Result<u32, Malformed> {
+    let (mut input, mut items) = (Unpacker(bytes), Err(Malformed));
+    if is_excerpt(bytes) {
+        let _before_names = (input.row()?, input.bytes()?, input.number()?);
+        return input.row();
+    }
+    let _ended_early = input.map(|input, name| match name {
+        b"siblings" => (input.row()? == 0).then_some(()).ok_or(Malformed),
+        // The items stand first.
+        b"entries" => input.map(|input, _| {
+            items = input.row();
+            Err(Malformed)
+        }),
+        _ => input.skip(),
+    });
+    items
+}
+
 /// Like [`decode_state`], for a caller that can take an excerpt too.
 pub fn decode_state_or_excerpt(bytes: &Bytes) -> Result<State, StateError> {
     if !is_excerpt(bytes) {
@@ -37,7 +64,7 @@ pub fn decode_state_or_excerpt(bytes: &Bytes) -> Result<State, StateError> {
     let excerpt = Excerpt {
         base: decode_context(input.bytes()?)?,
         omitted: usize::try_from(input.number()?).or(Err(Malformed))?,
-        names: input.list(|input| input.bytes().map(|name| bytes.slice_ref(name)))?,
+        names: (input.list(|input| input.bytes().map(|name| bytes.slice_ref(name)))?).into(),
         ranked: input.value()?,
     };
     let mut state = decode_state(&bytes.slice_ref(input.0))?;

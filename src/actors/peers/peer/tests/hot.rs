@@ -1,6 +1,7 @@
-//! Many writes of one key.
+//! Many writes of one key, or one long write.
 
 use super::*;
+use crate::dynamo::version::KeyCommand;
 
 #[actix::test]
 async fn states_of_one_key_that_wait_together_travel_as_one_and_share_its_result() {
@@ -25,4 +26,32 @@ async fn states_of_one_key_that_wait_together_travel_as_one_and_share_its_result
             assert_eq!(outcome(write).await, expected);
         }
     }
+}
+
+#[actix::test]
+async fn a_long_write_travels_alone_and_only_its_own_key_waits_for_it() {
+    let (mut lane, now) = (Lane::default(), Instant::now());
+    let commands = WriteOp::Commands(vec![KeyCommand::Add(None, 1); 2000]);
+    let long = DecideRequest::new(commands, Clock::default(), RequestId::default());
+    let (long, brief) = (Action::Decide(long.into()), Action::Write(Bytes::new()));
+    for (name, action) in [("a", &brief), ("k", &long), ("b", &brief), ("k", &brief)] {
+        let queued = Queued {
+            key: key(name),
+            action: action.clone(),
+            context: context(PATIENCE),
+            reply: ReplyTo::Write(Deferred::new().0),
+        };
+        lane.push(queued, usize::MAX);
+    }
+    let next = |lane: &mut Lane, name| {
+        let outgoing = lane.next_batch(now).unwrap();
+        assert!(matches!(&outgoing.batch.ops[..], [op] if op.key == key(name)));
+        move |lane: &mut Lane| lane.finish_batch(outgoing.number, &outgoing.batch, &[])
+    };
+    next(&mut lane, "a")(&mut lane);
+    let finish_long = next(&mut lane, "k");
+    next(&mut lane, "b")(&mut lane);
+    assert!(lane.next_batch(now).is_none());
+    finish_long(&mut lane);
+    next(&mut lane, "k")(&mut lane);
 }

@@ -51,6 +51,10 @@ pub(super) struct FakeEngine {
     /// If set, the engine has a disk, from which it reads the keys that begin with "cold", and all
     /// scans. They wait while this is locked for writing.
     pub(super) disk: Option<tokio::sync::RwLock<()>>,
+    /// How often an actor has read rows.
+    pub(super) rows_read_by_actors: AtomicUsize,
+    /// A long write that has read rows waits while this is locked for writing, and tells of it.
+    pub(super) after_rows: (tokio::sync::RwLock<()>, tokio::sync::Notify),
 }
 
 impl Engine for FakeEngine {
@@ -68,7 +72,17 @@ impl Engine for FakeEngine {
         waits: bool,
         choose: crate::storage::RowChoice<'_>,
     ) -> Result<Vec<Bytes>, EngineError> {
-        self.inner.rows(partition, key, waits, choose)
+        let (rows, (lock, held)) = (
+            self.inner.rows(partition, key, waits, choose),
+            &self.after_rows,
+        );
+        if actix::Arbiter::try_current().is_some() {
+            self.rows_read_by_actors.fetch_add(1, Ordering::SeqCst);
+        } else if std::thread::current().name() != Some("disk-read") && lock.try_read().is_err() {
+            held.notify_one();
+            drop(lock.blocking_read());
+        }
+        rows
     }
 
     fn is_cached(&self, _: Partition, key: &Key) -> bool {

@@ -1,0 +1,120 @@
+//! That a long write holds up only its own key, and still applies once and whole.
+
+use tokio::time::timeout;
+
+use super::fixture::Run;
+use super::*;
+use crate::dynamo::version::{KeyCommand, PriorRead, Returned};
+use crate::testing::fake_node::PATIENCE;
+
+const FIELDS: usize = 1100;
+
+/// Adds 1 to so many fields of the hash, each by a command of its own.
+fn add_to(fields: usize) -> ReplicaDecide {
+    let add = |field| KeyCommand::Add(Some(format!("field {field}").into()), 1);
+    let mut asked = put("hash", "", Clock::default());
+    let write = asked.edit();
+    write.op = WriteOp::Commands((0..fields).map(add).collect());
+    write.takes_excerpt = true;
+    write.read = PriorRead::Compared(State::default().context);
+    asked
+}
+
+#[track_caller]
+fn assert_sums(reply: Result<DecideReply, Fault>, fields: usize, sum: i64) {
+    let returned = applied(reply.unwrap()).returned;
+    assert_eq!(returned, vec![Returned::Number(sum); fields]);
+}
+
+/// With a disk, the scan for digests reads its rows in the read pool.
+fn with_disk() -> (Arc<FakeEngine>, Run) {
+    let engine = FakeEngine::with_disk();
+    (engine.clone(), run(engine, Durability::Always))
+}
+
+async fn with_hash() -> (Arc<FakeEngine>, Run) {
+    let (engine, run) = with_disk();
+    assert_sums(run.decide_write(add_to(FIELDS)).await, FIELDS, 1);
+    (engine, run)
+}
+
+async fn until_held(engine: &FakeEngine) {
+    let held = timeout(PATIENCE, engine.after_rows.1.notified()).await;
+    held.expect("no other thread works on the write");
+}
+
+#[actix::test]
+async fn other_keys_are_written_during_a_transaction_and_its_own_key_follows_in_order() {
+    let (engine, run) = with_hash().await;
+    let (before, hold) = (run.state("hash"), engine.after_rows.0.write().await);
+    let sizes = [FIELDS, 1, FIELDS];
+    let [first, brief, second] = sizes.map(|fields| run.keeper.send(add_to(fields)));
+    until_held(&engine).await;
+    run.put("other", Clock::default()).await;
+    assert_eq!(run.keeper.send(GetStoreStatus).await.unwrap().depth, 3);
+    assert_eq!(run.state("hash"), before);
+
+    engine.rows_read_by_actors.store(0, Ordering::SeqCst);
+    drop(hold);
+    assert_sums(first.await.unwrap(), FIELDS, 2);
+    assert_sums(brief.await.unwrap(), 1, 3);
+    let mut sums = vec![Returned::Number(3); FIELDS];
+    sums[0] = Returned::Number(4);
+    assert_eq!(applied(second.await.unwrap().unwrap()).returned, sums);
+    let repeated = engine.rows_read_by_actors.load(Ordering::SeqCst);
+    assert_eq!(repeated, 0, "the store's thread has done the work again");
+}
+
+#[actix::test]
+async fn other_keys_are_written_while_a_replica_merges_a_transaction() {
+    let ((_, decider), (engine, replica)) = (with_hash().await, with_disk());
+    let whole = write("hash", &decider.state("hash").unwrap());
+    // Both stores would otherwise have the same incarnation.
+    let renewed = replica.keeper.send(RenewIncarnation { boot: 0 }).await;
+    assert_eq!(renewed.unwrap(), Ok(()));
+    assert_eq!(replica.keeper.send(whole.clone()).await.unwrap(), Ok(()));
+    let state = applied(decider.decide_write(add_to(FIELDS)).await.unwrap()).state;
+
+    let hold = engine.after_rows.0.write().await;
+    let change = StoreOp::Write(ReplicaWrite { state, ..whole }.into());
+    let merged = replica.keeper.send(apply(vec![change]));
+    until_held(&engine).await;
+    replica.put("other", Clock::default()).await;
+    drop(hold);
+    assert_eq!(merged.await.unwrap(), [Ok(Done::Written)]);
+    assert_eq!(engine.rows_read_by_actors.load(Ordering::SeqCst), 0);
+    assert_eq!(replica.state("hash"), decider.state("hash"));
+}
+
+#[actix::test]
+async fn a_transaction_runs_again_if_its_record_has_changed_meanwhile() {
+    let (engine, run) = with_hash().await;
+    let hold = engine.after_rows.0.write().await;
+    let long = run.keeper.send(add_to(FIELDS));
+    until_held(&engine).await;
+    let discard = Discard(key("hash").hash().partition());
+    assert_eq!(run.keeper.send(discard).await.unwrap(), Ok(()));
+    drop(hold);
+    assert_sums(long.await.unwrap(), FIELDS, 1);
+}
+
+#[actix::test]
+async fn p2_a_transaction_takes_no_dot_of_an_incarnation_that_has_ended_meanwhile() {
+    let (engine, run) = with_hash().await;
+    let hold = engine.after_rows.0.write().await;
+    let long = run.keeper.send(add_to(FIELDS));
+    until_held(&engine).await;
+    let renewed = run.keeper.send(RenewIncarnation { boot: 0 }).await;
+    assert_eq!(renewed.unwrap(), Ok(()));
+    drop(hold);
+    assert_sums(long.await.unwrap(), FIELDS, 2);
+    assert_eq!(run.state("hash").unwrap().context.actors().count(), 2);
+}
+
+#[actix::test]
+async fn p2_long_and_brief_writes_open_different_epochs() {
+    let (_, run) = with_hash().await;
+    let (_, dot) = run.put("other", Clock::default()).await;
+    let context = run.state("hash").unwrap().context;
+    assert!(context.actors().all(|actor| actor.epoch < dot.actor.epoch));
+}
