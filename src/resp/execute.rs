@@ -13,8 +13,8 @@ use super::database::{Database, KEYS_AT_ONCE, UNKNOWN};
 use super::encoder::encoded_bytes;
 use super::reply::RespReply;
 use super::table::{CommandRun, RespCommand, find};
-use crate::dynamo::version::{KeyCommand, Returned};
-use crate::limits::{BRIEF_REQUEST_STEPS, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES, VALUE_BYTES};
+use crate::dynamo::version::{BRIEF_REQUEST_STEPS, KeyCommand, Returned};
+use crate::limits::{REDIS_BUFFER_BYTES, UNCOUNTED_BYTES, VALUE_BYTES};
 use crate::security::tokens::Grant;
 
 /// The commands that wait for each key, with their places among the answers.

@@ -14,6 +14,3 @@ pub const MAX_PEER_MESSAGE_BYTES: usize = 128 * 1024 * 1024;
 
 /// The reply to a batch is full at this size. The remaining reads are sent again.
 pub const MAX_REPLY_BYTES: usize = 16 * 1024 * 1024;
-
-/// A request of more commands or entries than this is long, and lets others pass.
-pub const BRIEF_REQUEST_STEPS: usize = 1024;

@@ -14,8 +14,7 @@ pub use memory::{MIN_MEMORY, MemoryBudget, MemoryLimits, MemoryPressure};
 pub use pool::{BytePool, PoolCharge, PoolOverdraft, UNCOUNTED_BYTES};
 use quorate_core::dynamo::key::MAX_KEY_BYTES;
 pub use quorate_core::limits::{
-    BRIEF_REQUEST_STEPS, MAX_PEER_MESSAGE_BYTES, MAX_REPLY_BYTES, MAX_TOKEN_BYTES, MEDIA_BYTES,
-    VALUE_BYTES,
+    MAX_PEER_MESSAGE_BYTES, MAX_REPLY_BYTES, MAX_TOKEN_BYTES, MEDIA_BYTES, VALUE_BYTES,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Serialize, Serializer};

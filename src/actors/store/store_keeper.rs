@@ -11,6 +11,7 @@ mod large;
 mod long;
 mod messages;
 mod prefetch;
+mod prepared;
 mod reap;
 mod received;
 mod scripts;
@@ -108,6 +109,8 @@ pub struct StoreKeeper {
     /// Work whose records are being read from the disk.
     prefetching: BTreeMap<u64, Work>,
     long: Option<long::LongWrite>,
+    /// The result of a long write, which stands first in `pending`.
+    prepared: Option<prepared::PreparedRecord>,
     commit_due: bool,
     is_scanning: bool,
     ended: Option<StoreEnd>,
@@ -161,7 +164,6 @@ impl StoreKeeper {
                 hinted_since: BTreeMap::new(),
                 hint_limit: parts.hint_bytes,
                 requests: RequestMemory::default(),
-                prepared: None,
                 started: Instant::now(),
                 health: parts.health,
                 has_written: false,
@@ -181,6 +183,7 @@ impl StoreKeeper {
             pending: VecDeque::new(),
             prefetching: BTreeMap::new(),
             long: None,
+            prepared: None,
             commit_due: false,
             is_scanning: false,
             ended: None,
@@ -272,6 +275,7 @@ impl StoreKeeper {
             Instant::now(),
             operations,
         );
+        batch.prepared = self.prepared.take();
         let mut decided = Vec::with_capacity(group.len());
         for work in group {
             decided.push(work.decide(&mut batch)?);

@@ -9,6 +9,7 @@ use fnv::{FnvBuildHasher, FnvHashMap};
 use tokio::time::Instant;
 
 use super::digests::DigestUpdate;
+use super::prepared::PreparedRecord;
 use super::staged::StagedRecord;
 use super::store::{Destination, Store};
 use crate::actors::store::store_keeper::{ReceivedWrite, Recover};
@@ -64,6 +65,7 @@ pub(super) struct GroupCommit<'a> {
     pub(super) store: &'a mut Store,
     pub(super) view: Arc<View>,
     pub(super) now: Instant,
+    pub(super) prepared: Option<PreparedRecord>,
     entries: FnvHashMap<Key, StagedRecord>,
     hints: HashMap<(NodeId, Key), StagedRecord>,
     tally: HintTally,
@@ -125,6 +127,7 @@ impl<'a> GroupCommit<'a> {
             store,
             view,
             now,
+            prepared: None,
             entries: FnvHashMap::with_capacity_and_hasher(operations, FnvBuildHasher::default()),
             hints: HashMap::new(),
             meta: Vec::new(),

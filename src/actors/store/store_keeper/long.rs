@@ -9,11 +9,11 @@ use std::ptr;
 use std::sync::Arc;
 
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
-use bytes::Bytes;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::batch::GroupCommit;
+use super::prepared::{PreparedRecord, WriteBasis};
 use super::scripts::ScriptTime;
 use super::staged::StagedRecord;
 use super::store::{Destination, Store, Times};
@@ -22,7 +22,6 @@ use super::{StoreKeeper, StoreOp};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
 use crate::dynamo::merkle::Tree;
-use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::version::RequestMemory;
 use crate::storage::{EngineError, HintTally};
 use crate::wire::peer::Done;
@@ -35,30 +34,6 @@ pub(super) struct LongWrite {
     key: Key,
     /// Its own work, and then the work that waits for it.
     pub(super) waiting: Vec<Work>,
-}
-
-/// What a long write makes of its record.
-pub(super) struct PreparedRecord {
-    op: StoreOp,
-    basis: WriteBasis,
-    entry: StagedRecord,
-    done: Done,
-}
-
-/// What the result of a write depends on.
-struct WriteBasis {
-    view: Arc<View>,
-    record: Option<Bytes>,
-    /// These decide which actors may still write.
-    actors: (Incarnation, u64),
-}
-
-impl PartialEq for WriteBasis {
-    fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.view, &other.view)
-            && self.record == other.record
-            && self.actors == other.actors
-    }
 }
 
 impl StoreKeeper {
@@ -80,7 +55,7 @@ impl StoreKeeper {
         self.long = Some(LongWrite { key, waiting });
         let running = spawn_blocking(move || prepare(store, op, basis)).into_actor(self);
         ctx.spawn(running.map(|prepared, keeper, ctx| {
-            keeper.store.prepared = prepared.ok().flatten();
+            keeper.prepared = prepared.ok().flatten();
             let mut waiting = keeper.long.take().into_iter().flat_map(|long| long.waiting);
             if let Some(own) = waiting.next() {
                 keeper.pending.push_front(own);
@@ -133,7 +108,7 @@ fn prepare(mut store: Store, op: StoreOp, basis: WriteBasis) -> Option<PreparedR
 impl GroupCommit<'_> {
     /// Gives an entry its prepared state, if there is one for this request or received state.
     pub(super) fn take_prepared<T>(&mut self, entry: &mut StagedRecord, of: &T) -> Option<Done> {
-        let PreparedRecord { op, basis, .. } = self.store.prepared.as_ref()?;
+        let PreparedRecord { op, basis, .. } = self.prepared.as_ref()?;
         let is_own = match op {
             StoreOp::Write(given) => ptr::addr_eq(Arc::as_ptr(&given.state), of),
             StoreOp::Decide(asked) => ptr::addr_eq(Arc::as_ptr(&asked.write), of),
@@ -141,28 +116,20 @@ impl GroupCommit<'_> {
         if !is_own || entry.changed || self.store.basis(op.key(), self.view.clone())? != *basis {
             return None;
         }
-        let prepared = self.store.prepared.take()?;
+        let prepared = self.prepared.take()?;
         *entry = prepared.entry;
         Some(prepared.done)
     }
 
     /// Drops a prepared record that its write has not taken. Other writes may get its dots.
     pub(super) fn drop_prepared(&mut self) {
-        if self.store.prepared.take().is_some() {
+        if self.prepared.take().is_some() {
             self.store.records.forget_changes();
         }
     }
 }
 
 impl Store {
-    fn basis(&self, key: &Key, view: Arc<View>) -> Option<WriteBasis> {
-        Some(WriteBasis {
-            view,
-            record: self.engine.get(key.hash().partition(), key).ok()?,
-            actors: (self.identity.incarnation, self.lease.since_crash()),
-        })
-    }
-
     /// A store on the same engine that refuses every commit, and has a few epochs of its own.
     fn read_only_copy(&mut self) -> Result<Self, EngineError> {
         self.lease_epoch()?;
@@ -184,7 +151,6 @@ impl Store {
             hinted_since: BTreeMap::new(),
             hint_limit: 0,
             requests: RequestMemory::default(),
-            prepared: None,
             has_written: false,
             random: Box::new(|| 0),
             commits: 0,

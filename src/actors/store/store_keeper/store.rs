@@ -7,7 +7,6 @@ use std::time::Duration;
 use slog::{Logger, warn};
 use tokio::time::Instant;
 
-use super::long::PreparedRecord;
 use super::scripts::ScriptTime;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::view::health::HealthBoard;
@@ -34,8 +33,6 @@ pub(super) struct Store {
     /// The size limit of all hints, in bytes.
     pub(super) hint_limit: u64,
     pub(super) requests: RequestMemory,
-    /// The result of a long write, until the next commit.
-    pub(super) prepared: Option<PreparedRecord>,
     pub(super) started: Instant,
     pub(super) health: HealthBoard,
     /// Whether records or hints have changed since the boot number last rose.

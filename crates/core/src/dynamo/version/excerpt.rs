@@ -12,11 +12,10 @@ use fnv::FnvHasher;
 
 use super::change::slot_bytes;
 use super::{
-    BEFORE_INTERVALS, Bounds, Content, Context, Dot, Entries, Item, ItemSlot, RankQuery, Ranked,
-    State, UNSTAMPED, ValueType,
+    BEFORE_INTERVALS, BRIEF_REQUEST_STEPS, Bounds, Content, Context, Dot, Entries, Item, ItemSlot,
+    RankQuery, Ranked, State, UNSTAMPED, ValueType,
 };
 use crate::dynamo::key::fmix64;
-use crate::limits::BRIEF_REQUEST_STEPS;
 
 /// The name of the stand-in. It sorts last, and no entry has it, since it is not UTF-8.
 const STAND_IN: Bytes = Bytes::from_static(b"\xff");

@@ -55,7 +55,7 @@ pub use held::{HeldValue, KeyContent};
 pub use lifetime::{BEFORE_INTERVALS, Lifetime, UNSTAMPED};
 pub use memory::{Circumstances, RequestMemory};
 pub use ranks::{RankQuery, RankSpan, Ranked, Ranking};
-pub use request::{DecideRequest, PriorRead, Terms, WriteKind, WriteOp};
+pub use request::{BRIEF_REQUEST_STEPS, DecideRequest, PriorRead, Terms, WriteKind, WriteOp};
 pub use retries::Moment;
 pub use score::Score;
 pub use shown::{FieldValue, Shape, ShownValue, tag_of};

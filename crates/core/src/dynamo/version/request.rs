@@ -6,7 +6,9 @@ use super::{
     Body, Clock, Condition, Context, Edit, KeyCommand, OtherValues, Reason, RequestId, State,
     ValueChange,
 };
-use crate::limits::BRIEF_REQUEST_STEPS;
+
+/// A request of more commands or entries than this is long, and lets others pass.
+pub const BRIEF_REQUEST_STEPS: usize = 1024;
 
 /// What a write does.
 #[derive(Debug, Clone, PartialEq, Eq)]

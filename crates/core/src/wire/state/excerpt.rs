@@ -4,8 +4,7 @@
 use bytes::Bytes;
 
 use super::{StateError, append_state, decode_context, decode_state, encode_context, size_hint};
-use crate::dynamo::version::{Excerpt, State};
-use crate::limits::BRIEF_REQUEST_STEPS;
+use crate::dynamo::version::{BRIEF_REQUEST_STEPS, Excerpt, State};
 use crate::wire::pack::{Malformed, RowWriter, Unpacker, is_row};
 
 /// The base, the number of omitted entries, the names, the answers to queries, and the state.
