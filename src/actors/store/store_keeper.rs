@@ -8,8 +8,10 @@ mod discard;
 mod disk;
 mod expiry;
 mod large;
+mod long;
 mod messages;
 mod prefetch;
+mod prepared;
 mod reap;
 mod received;
 mod scripts;
@@ -108,6 +110,9 @@ pub struct StoreKeeper {
     pending: VecDeque<Work>,
     /// Work whose records are being read from the disk.
     prefetching: BTreeMap<u64, Work>,
+    long: Option<long::LongWrite>,
+    /// The result of a long write, which stands first in `pending`.
+    prepared: Option<prepared::PreparedRecord>,
     commit_due: bool,
     is_scanning: bool,
     ended: Option<StoreEnd>,
@@ -182,6 +187,8 @@ impl StoreKeeper {
             view: parts.view,
             pending: VecDeque::new(),
             prefetching: BTreeMap::new(),
+            long: None,
+            prepared: None,
             commit_due: false,
             is_scanning: false,
             ended: None,
@@ -273,10 +280,12 @@ impl StoreKeeper {
             Instant::now(),
             operations,
         );
+        batch.prepared = self.prepared.take();
         let mut decided = Vec::with_capacity(group.len());
         for work in group {
             decided.push(work.decide(&mut batch)?);
         }
+        batch.drop_prepared();
         let committed = batch.commit()?;
         for work in decided {
             // It goes first, so that the request is remembered before its value is overwritten.
