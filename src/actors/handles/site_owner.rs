@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use actix::Addr;
 use bytes::Bytes;
+use tokio::time::timeout;
 
 use crate::actors::replication::expiry::Expiry;
 use crate::actors::replication::reaper::{AnswerSite, Reaper};
@@ -19,7 +20,7 @@ use crate::wire::site::{KeyStates, OWNER_PATH, OwnerCall, OwnerQuestion, SiteAns
 use crate::wire::state::decode_state;
 
 /// How long an owner may take. It is less than the other site waits.
-const OWNER_TIME: Duration = Duration::from_secs(5);
+const OWNER_TIME: Duration = Duration::from_secs(4);
 
 /// Cheap to clone, and `Send`.
 #[derive(Debug, Clone)]
@@ -34,7 +35,7 @@ impl SiteOwner {
         call: OwnerCall,
     ) -> Result<SiteAnswer, Fault> {
         if *to.1 == node.me() {
-            return self.answer(node, to.0.epoch, call).await;
+            return timeout(OWNER_TIME, self.answer(node, to.0.epoch, call)).await.or(Err(Fault::TimedOut))?;
         }
         node.ask(to, OWNER_PATH, &(to.0.epoch, call), OWNER_TIME)
             .await

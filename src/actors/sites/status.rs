@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::link::SiteLink;
 use crate::actors::view::site_board::LinkTrouble;
-use crate::dynamo::sites::{Linking, SiteName, SiteStage, SiteSurvey};
+use crate::dynamo::sites::{LinkRefusal, Linking, SiteName, SiteStage, SiteSurvey};
 
 /// Sites whose times differ by more show a problem: their values expire at different moments.
 const MOST_LEAD_MS: u64 = 1000;
@@ -109,6 +109,8 @@ impl SitesStatus {
 impl LinkStatus {
     fn new(link: &SiteLink, survey: &SiteSurvey, site: &SiteName, lag: Option<&Duration>) -> Self {
         let addresses = link.addresses(site);
+        // The other site refuses one that does not exchange keys, which has its own advice.
+        let exchanges = link.node.view.load().linking().is_some_and(|it| it.stage.exchanges());
         link.board().link(site, |it| Self {
             name: site.clone(),
             addresses,
@@ -121,6 +123,7 @@ impl LinkStatus {
                 (Some(_) | None, _) => "unreachable",
             },
             problem: match it.trouble() {
+                Some(LinkTrouble::Refused(why)) if !exchanges && *why == LinkRefusal::Outdated.to_string() => None,
                 None if !it.is_up() => Some("it has not answered yet".to_owned()),
                 trouble => trouble.map(ToString::to_string),
             },
@@ -136,9 +139,9 @@ fn problems(link: &SiteLink, survey: &SiteSurvey, linking: &Linking) -> Vec<Stri
     let mut problems = Vec::new();
     match linking.stage {
         SiteStage::Suspended => problems.push(
-            "this site was restored or is outdated, and serves alone; run `quorate site rejoin`, or forget the other sites".to_owned(),
+            "this site was restored or is outdated, and serves alone; run `quorate site rejoin --save FILE`, or forget the other sites".to_owned(),
         ),
-        SiteStage::Closed => problems.push("this site takes no writes of shared keys; run `quorate site rejoin`".to_owned()),
+        SiteStage::Closed => problems.push("this site takes no writes of shared keys; run `quorate site rejoin --save FILE`".to_owned()),
         SiteStage::Clearing if !survey.silent.is_empty() => {
             problems.push("the shared keys are discarded only when all members answer".to_owned());
         }

@@ -161,7 +161,7 @@ async fn apply(api: Api, change: SiteChange, dry_run: bool) -> Answer {
 }
 
 fn refused(why: impl std::fmt::Display) -> ApiError {
-    Code::ChangeRefused.about(why)
+    Code::ChangeRefused.saying(format!("The change is not allowed: {why}"))
 }
 
 /// Every member sends its own writes, so each needs the listener and this release.

@@ -148,6 +148,20 @@ impl Candidates {
         self.0.remove(&partition).unwrap_or_default()
     }
 
+    /// Whether any waits for the floors of the sites.
+    #[must_use]
+    pub fn await_floors(&self) -> bool {
+        self.0.values().flat_map(Tracked::values).any(|wait| *wait == TombstoneWait::Floors)
+    }
+
+    /// Begins the grace period of those.
+    pub fn have_floors(&mut self, now: Duration) {
+        let waits = self.0.values_mut().flat_map(Tracked::values_mut);
+        for wait in waits.filter(|wait| **wait == TombstoneWait::Floors) {
+            *wait = TombstoneWait::Grace(now);
+        }
+    }
+
     /// The number of tracked tombstones.
     #[must_use]
     pub fn len(&self) -> usize {

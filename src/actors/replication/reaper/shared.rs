@@ -4,6 +4,7 @@
 //!
 //! The floors wait for the next sweep, or they would refuse the calls that are in flight.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::sites::{Linking, SiteName};
 use crate::wire::site::{Confirmation, KeyStates, OwnerQuestion, SiteAnswer, SiteQuestion};
 
-/// What the sites have answered to the latest confirmation in a partition.
+/// What the sites have answered to the confirmations so far.
 #[derive(Debug, Default)]
 pub(super) struct SiteRound {
     marks: BTreeMap<SiteName, u64>,
@@ -30,12 +31,18 @@ pub(super) struct SiteRound {
     grace: Duration,
 }
 
-/// The leader's steps for one partition. A site that fails holds up only the shared tombstones.
+impl SiteRound {
+    fn note(&mut self, site: SiteName, mark: u64, grace: Duration) {
+        let known = self.marks.entry(site).or_default();
+        (*known, self.grace) = (mark.max(*known), grace.max(self.grace));
+    }
+}
+
+/// The leader's steps in one pass. A site that fails holds up only the shared tombstones.
 pub(super) struct SharedRemoval<'a> {
     link: &'a SiteLink,
     linking: Option<&'a Linking>,
-    partition: Partition,
-    round: &'a mut SiteRound,
+    round: &'a RefCell<SiteRound>,
     /// A site that is away, or has failed in this pass.
     away: Option<SiteName>,
     /// The same, once a tombstone has waited for it.
@@ -46,15 +53,13 @@ impl<'a> SharedRemoval<'a> {
     pub(super) fn new(
         link: &'a SiteLink,
         view: &'a View,
-        partition: Partition,
-        round: &'a mut SiteRound,
+        round: &'a RefCell<SiteRound>,
     ) -> Self {
         let linking = view.linking();
         let away = linking.and_then(|it| link.board().away(it)).cloned();
         Self {
             link,
             linking,
-            partition,
             round,
             away,
             blocked: None,
@@ -85,7 +90,7 @@ impl<'a> SharedRemoval<'a> {
         }
         self.blocked.clone_from(&self.away);
         let may_remove = self.away.is_none() && self.linking.is_some_and(Linking::leads);
-        may_remove.then_some(full.max(self.round.grace))
+        may_remove.then_some(full.max(self.round.borrow().grace))
     }
 
     async fn ask(&mut self, question: SiteQuestion) -> Option<Vec<(SiteName, SiteAnswer)>> {
@@ -100,6 +105,7 @@ impl<'a> SharedRemoval<'a> {
 
     async fn ask_owners(
         &mut self,
+        partition: Partition,
         question: fn(KeyStates) -> OwnerQuestion,
         records: &Records,
     ) -> Option<Vec<(SiteName, SiteAnswer)>> {
@@ -108,30 +114,29 @@ impl<'a> SharedRemoval<'a> {
             .iter()
             .map(|(key, state)| (key.as_bytes().clone(), state.clone()));
         self.ask(SiteQuestion::Owner(
-            self.partition.number(),
+            partition.number(),
             question(states.collect()),
         ))
         .await
     }
 
     /// Returns those of this site's agreed tombstones that all sites have confirmed.
-    pub(super) async fn confirm(&mut self, agreed: Records) -> Records {
-        self.try_confirm(agreed).await.unwrap_or_default()
+    pub(super) async fn confirm(&mut self, partition: Partition, agreed: Records) -> Records {
+        self.try_confirm(partition, agreed).await.unwrap_or_default()
     }
 
-    async fn try_confirm(&mut self, agreed: Records) -> Option<Records> {
+    async fn try_confirm(&mut self, partition: Partition, agreed: Records) -> Option<Records> {
         let mut differing = Vec::new();
-        for (site, answer) in self.ask_owners(OwnerQuestion::Confirm, &agreed).await? {
+        for (site, answer) in self.ask_owners(partition, OwnerQuestion::Confirm, &agreed).await? {
             let SiteAnswer::Confirmed(confirmation) = answer else {
                 return None;
             };
             differing.extend(confirmation.differing);
-            self.round.marks.insert(site, confirmation.mark);
-            self.round.grace = self.round.grace.max(confirmation.grace);
+            self.round.borrow_mut().note(site, confirmation.mark, confirmation.grace);
         }
         // Last, so that an outdated leader is refused before it raises its mark.
         let mark = raise_mark(&self.link.node).await.ok()?;
-        self.round.marks.insert(self.linking?.name.clone(), mark);
+        self.round.borrow_mut().note(self.linking?.name.clone(), mark, Duration::ZERO);
         let confirmed = agreed
             .into_iter()
             .enumerate()
@@ -141,7 +146,7 @@ impl<'a> SharedRemoval<'a> {
 
     /// Whether all members of all sites have stored the marks of the last sweep as floors.
     pub(super) async fn store_floors(&mut self) -> bool {
-        let floors = self.round.marks.clone();
+        let floors = self.round.borrow().marks.clone();
         let answers = self.ask(SiteQuestion::Floors(floors.clone())).await;
         let Some((linking, _)) = self.linking.zip(answers) else {
             return false;
@@ -153,8 +158,8 @@ impl<'a> SharedRemoval<'a> {
 
     /// Returns the tombstones if the other sites have forgotten them. If only some do, the tombstones
     /// return there, and are confirmed again.
-    pub(super) async fn forget(&mut self, due: Records) -> Records {
-        let answers = self.ask_owners(OwnerQuestion::Forget, &due).await;
+    pub(super) async fn forget(&mut self, partition: Partition, due: Records) -> Records {
+        let answers = self.ask_owners(partition, OwnerQuestion::Forget, &due).await;
         answers.map(|_| due).unwrap_or_default()
     }
 }

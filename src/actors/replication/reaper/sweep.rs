@@ -1,11 +1,13 @@
 //! One sweep: finds the tombstones of each partition, checks that all owners hold them and that
 //! every member allows their removal, and removes them.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use slog::{debug, info};
 use tokio::time::Instant;
 
@@ -29,6 +31,9 @@ const PAGE: usize = 256;
 /// Tombstones are collected over pages up to this number, since each removal syncs on every owner.
 const BATCH: usize = 64;
 
+/// Partitions that a site sweeps at once, since each takes several round trips to the others.
+const AT_ONCE_IN_SITE: usize = 8;
+
 /// The sweeps of one node.
 pub(super) struct Sweeps {
     node: NodeContext,
@@ -37,7 +42,7 @@ pub(super) struct Sweeps {
     link: SiteLink,
     /// The fingerprint of the list of sites under which the candidates wait.
     list: Option<u64>,
-    rounds: BTreeMap<Partition, SiteRound>,
+    round: RefCell<SiteRound>,
     started: Instant,
     reaped: u64,
 }
@@ -47,7 +52,7 @@ impl Sweeps {
         Self {
             link: SiteLink::new(node.clone()),
             list: None,
-            rounds: BTreeMap::new(),
+            round: RefCell::default(),
             node,
             grace,
             candidates: Candidates::default(),
@@ -61,7 +66,11 @@ impl Sweeps {
         let view = self.node.view.load();
         let list = view.linking().map(|it| it.list.fingerprint());
         if std::mem::replace(&mut self.list, list) != list {
-            (self.candidates, self.rounds) = Default::default();
+            (self.candidates, self.round) = Default::default();
+        }
+        let mut shared = SharedRemoval::new(&self.link, &view, &self.round);
+        if self.candidates.await_floors() && shared.store_floors().await {
+            self.candidates.have_floors(self.started.elapsed());
         }
         let mut blocked = BTreeMap::new();
         // A scan reads every record of a partition, so only those with deleted keys are scanned.
@@ -75,8 +84,18 @@ impl Sweeps {
         }
         if let Some(ring) = view.ring.clone() {
             let owned = |p: &Partition| ring.placement(*p).owners.contains(&view.me);
-            for partition in full.into_iter().map(|(p, _)| p).filter(owned) {
-                if let Err(why) = self.sweep_one(&view, &ring, partition, steady).await {
+            let partitions = full.into_iter().map(|(p, _)| p).filter(owned);
+            let waiting: Vec<_> = partitions.map(|it| (it, self.candidates.forget(it))).collect();
+            let (this, at) = (&*self, (&*view, &*ring));
+            let passes = stream::iter(waiting).map(async |(partition, mut tracked): (Partition, Tracked)| {
+                let swept = this.sweep_one(at, partition, steady, &mut tracked).await;
+                (partition, tracked, swept)
+            });
+            let at_once = list.map_or(1, |_| AT_ONCE_IN_SITE);
+            for (partition, tracked, (reaped, outcome)) in passes.buffer_unordered(at_once).collect::<Vec<_>>().await {
+                self.candidates.track(partition, tracked);
+                self.reaped += reaped;
+                if let Err(why) = outcome {
                     debug!(self.node.log, "tombstone removal postponed";
                         "quorate.partition" => partition.number(), "error.message" => %why);
                     *blocked.entry(status_text(&why)).or_default() += 1;
@@ -91,55 +110,41 @@ impl Sweeps {
         }
     }
 
+    /// Updates the partition's waiting tombstones. Returns how many it has removed, and what stopped it.
     async fn sweep_one(
-        &mut self,
-        view: &View,
-        ring: &Ring,
+        &self,
+        (view, ring): (&View, &Ring),
         partition: Partition,
         steady: Duration,
-    ) -> Result<(), ExchangeError> {
+        waiting: &mut Tracked,
+    ) -> (u64, Result<(), ExchangeError>) {
         if let Some(why) = blocked_by_view(view, partition) {
-            self.candidates.forget(partition);
-            return Err(ExchangeError::Blocked(why));
+            waiting.clear();
+            return (0, Err(ExchangeError::Blocked(why)));
         }
         if let Some(why) = unsteady_reason(&self.node, ring) {
-            return Err(ExchangeError::Blocked(why));
-        }
-        let mut before = self.candidates.forget(partition);
-        let mut round = self.rounds.remove(&partition).unwrap_or_default();
-        let mut shared = SharedRemoval::new(&self.link, view, partition, &mut round);
-        if before.values().any(|wait| *wait == TombstoneWait::Floors) && shared.store_floors().await
-        {
-            let fenced = before
-                .values_mut()
-                .filter(|wait| **wait == TombstoneWait::Floors);
-            fenced.for_each(|wait| *wait = TombstoneWait::Grace(self.started.elapsed()));
+            return (0, Err(ExchangeError::Blocked(why)));
         }
         let mut pass = TombstonePass {
             local: Agreement::new(&self.node, (view, ring), partition, (steady, self.grace)),
             sweeps: self,
-            shared,
+            shared: SharedRemoval::new(&self.link, view, &self.round),
             tracked: Tracked::default(),
             reaped: 0,
         };
-        let swept = pass.run(&before).await;
-        let (mut tracked, reaped) = (pass.tracked, pass.reaped);
-        let why = pass.shared.blocked.map_or(Blocked::Grace, Blocked::Site);
-        self.rounds.insert(partition, round);
-        if swept.is_err() {
-            // Tombstones that the failed pass did not reach keep their state.
-            for (digest, wait) in before {
-                tracked.entry(digest).or_insert(wait);
-            }
+        let swept = pass.run(waiting).await;
+        // Tombstones that a failed pass did not reach keep their state.
+        if swept.is_ok() {
+            waiting.clear();
         }
-        self.candidates.track(partition, tracked);
-        self.reaped += reaped;
-        if reaped > 0 {
+        waiting.extend(pass.tracked);
+        if pass.reaped > 0 {
             info!(self.node.log, "tombstones removed"; "event.action" => "reaped",
-                "quorate.partition" => partition.number(), "quorate.keys.count" => reaped);
-            return swept;
+                "quorate.partition" => partition.number(), "quorate.keys.count" => pass.reaped);
+            return (pass.reaped, swept);
         }
-        swept.and(Err(ExchangeError::Blocked(why)))
+        let why = pass.shared.blocked.map_or(Blocked::Grace, Blocked::Site);
+        (0, swept.and(Err(ExchangeError::Blocked(why))))
     }
 }
 
@@ -231,7 +236,7 @@ impl TombstonePass<'_> {
     async fn track(&mut self, new: Records) -> Result<(), ExchangeError> {
         let agreed = self.local.agree(new).await?;
         let (shared, own) = self.shared.split(agreed);
-        let confirmed = self.shared.confirm(shared).await;
+        let confirmed = self.shared.confirm(self.local.partition, shared).await;
         let grace = TombstoneWait::Grace(self.sweeps.started.elapsed());
         for (records, wait) in [(own, grace), (confirmed, TombstoneWait::Floors)] {
             let digests = records
@@ -251,7 +256,7 @@ impl TombstonePass<'_> {
         }
         self.local.ask_members().await?;
         let (shared, mut due) = self.shared.split(due);
-        due.extend(self.shared.forget(shared).await);
+        due.extend(self.shared.forget(self.local.partition, shared).await);
         self.reaped += self.local.remove(due).await?;
         Ok(())
     }

@@ -49,7 +49,7 @@ pub enum LinkRefusal {
     #[error("its address belongs to site {0}; correct it with `quorate site add`")]
     OtherSite(SiteName),
     #[error(
-        "it does not list this site; run `quorate site add` there, and if it has forgotten this site, `quorate site rejoin` here"
+        "it does not list this site; run `quorate site add` there, and if it has forgotten this site, `quorate site rejoin --save FILE` here"
     )]
     Unlisted,
     #[error(
@@ -58,9 +58,9 @@ pub enum LinkRefusal {
     OtherList,
     #[error("it is about to copy the shared keys anew")]
     Rejoining,
-    #[error("it was restored or is outdated; run `quorate site rejoin` there")]
+    #[error("it was restored or is outdated; run `quorate site rejoin --save FILE` there")]
     Suspended,
-    #[error("this site was restored or is outdated; run `quorate site rejoin` here")]
+    #[error("this site was restored or is outdated; run `quorate site rejoin --save FILE` here")]
     Outdated,
     #[error("it refused a key outside the shared prefixes")]
     NotShared,
