@@ -32,6 +32,14 @@ pub(super) struct Args {
         ]
     )]
     increments: Option<u32>,
+    /// Instead of the workloads, run 2 or 3 linked clusters with clients in each. The run goes on
+    /// until every fault has happened
+    #[arg(
+        long,
+        value_parser = clap::value_parser!(u8).range(2..=3),
+        conflicts_with_all = ["check", "increments", "endpoints", "workloads"]
+    )]
+    sites: Option<u8>,
     /// Client addresses of an existing cluster [default: start a temporary cluster]
     #[arg(
         long,
@@ -58,13 +66,16 @@ pub(super) struct Args {
         default_value_if("endpoints", ArgPredicate::IsPresent, "w7,w1,w2,w3,w4,w5,w6,w8,w9,w10,w11,w13,w14")
     )]
     workloads: Vec<Workload>,
-    /// Faults to inject, in sequence; none disables them
+    /// Faults to inject, in sequence; none disables them. With --sites, the default also has wipe,
+    /// join, leave and all faults of sites
     #[arg(
         long,
         value_enum,
         value_delimiter = ',',
         value_name = "FAULT,…",
-        default_value = "kill,pause"
+        default_value = "kill,pause",
+        default_value_if("sites", "2", "cut,kill,pause,wipe,join,leave,restore,rejoin"),
+        default_value_if("sites", "3", "cut,cut-pair,kill,pause,wipe,join,leave,restore,rejoin")
     )]
     nemesis: Vec<FaultKind>,
     /// Seed for all random choices [default: random, and printed]
@@ -76,14 +87,15 @@ pub(super) struct Args {
     /// Duration of the workload in seconds
     #[arg(long, value_parser = seconds, default_value = "60")]
     seconds: Duration,
-    /// Number of nodes to start
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=64))]
+    /// Number of nodes to start; with --sites, for each site and by default 3
+    #[arg(long, default_value_t = 5, default_value_if("sites", ArgPredicate::IsPresent, "3"), value_parser = clap::value_parser!(u16).range(1..=64))]
     nodes: u16,
     /// Number of clients, spread over the workloads
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=500))]
     sessions: u32,
-    /// Time allowed for the replicas to converge after the last fault; 0 skips this check
-    #[arg(long, value_parser = seconds_or_none, default_value = "60", value_name = "SECONDS")]
+    /// Time allowed for the replicas to converge after the last fault; 0 skips this check. With
+    /// --sites, the default is 150
+    #[arg(long, value_parser = seconds_or_none, default_value = "60", default_value_if("sites", ArgPredicate::IsPresent, "150"), value_name = "SECONDS")]
     converge: Duration,
     /// Delay between the two rounds of final reads
     #[arg(long, value_parser = seconds, default_value = "20", value_name = "SECONDS")]
@@ -143,6 +155,7 @@ impl Args {
             endpoints: self.endpoints,
             workloads: self.workloads,
             nodes: self.nodes,
+            sites: self.sites.map(usize::from),
             sessions: self.sessions,
             converge: self.converge,
             settle: self.settle,
@@ -185,7 +198,10 @@ impl Args {
             flag("endpoints", self.endpoints.join(","));
         }
         let workloads: Vec<String> = self.workloads.iter().map(|w| format!("{w:?}")).collect();
-        flag("workloads", workloads.join(","));
+        match self.sites {
+            Some(sites) => flag("sites", sites.to_string()),
+            None => flag("workloads", workloads.join(",")),
+        }
         flag("sessions", self.sessions.to_string());
         flag("seconds", self.time().as_secs_f64().to_string());
         flag("converge", self.converge.as_secs_f64().to_string());
@@ -220,6 +236,7 @@ mod tests {
     fn the_command_that_repeats_a_run_means_the_same_run() {
         let rows = [
             "quorate verify --seed 7",
+            "quorate verify --sites 3 --minutes 10",
             "quorate verify --nemesis kill,restart-storm,lossy --workloads w3,W5 --minutes 0.5",
             "quorate verify --endpoints 10.0.0.1:1,b:2 --seconds 3 --settle 0.5 --converge 0",
             "quorate verify --nodes 3 --sessions 4 --nemesis none -- --durability os",

@@ -3,10 +3,35 @@
 use crate::support::manual::{arguments, follow, is_shown};
 use crate::support::terminal::Terminals;
 
+/// The parts of the tutorial with one cluster, and with two sites.
+fn tutorial() -> (&'static str, &'static str) {
+    let page = include_str!("../../docs/tutorial.md");
+    page.split_once("Count in two sites").unwrap_or_default()
+}
+
 #[test]
 fn the_tutorial_shows_what_its_commands_print() {
-    let page = include_str!("../../docs/tutorial.md");
+    let (page, _) = tutorial();
     follow(page, &mut Terminals::open(arguments(page, "quorate dev")));
+}
+
+#[test]
+fn the_sites_of_the_tutorial_count_through_a_cut_and_stay_linked_after_a_restart() {
+    let (_, page) = tutorial();
+    let arguments = arguments(page, "quorate dev");
+    let mut terminals = Terminals::open(arguments);
+    follow(page, &mut terminals);
+    for (side, message) in [("eu1", "the sites are eu, us"), ("eu us", "two sides")] {
+        let typed = terminals.run(&format!("quorate dev cut {side} --dir sites"));
+        assert!(typed.stderr.contains(message), "{typed:?}");
+    }
+    terminals.restart(arguments);
+    let welcome = terminals.welcome.clone();
+    let suggested = welcome.lines().filter(|line| line.starts_with("  curl "));
+    let printed = suggested
+        .map(|command| terminals.run(command).stdout)
+        .collect::<Vec<_>>();
+    assert_eq!(printed[1], "world", "{printed:?}");
 }
 
 #[test]

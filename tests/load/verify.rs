@@ -103,3 +103,12 @@ fn p9_p1_p2_p3_p4_p6_p7_p8_hold_while_changes_of_members_are_struck_in_their_mid
     let cut = bitten(&history, "partition-during-move", "role");
     assert!(cut.iter().any(|role| !role.is_empty()), "{said}");
 }
+
+/// `--sites 3` with all faults takes minutes; `make soak` runs it.
+#[test]
+fn p17_holds_while_sites_are_cut_off_and_a_node_is_killed() {
+    let dir = tempfile::tempdir().unwrap();
+    let words = "--sites 2 --nemesis cut,kill --sessions 10 --seconds 10 --settle 1 --seed 17";
+    let said = run(words, dir.path());
+    assert!(count(&said, "ordered_keys") > 0, "{said}");
+}

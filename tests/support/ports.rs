@@ -1,8 +1,8 @@
 //! Ports for tests that run side by side. A port stays reserved while its node is down.
 //!
 //! The ports lie below the system's ephemeral range, in blocks of ten. A node of `quorate dev` or
-//! `quorate verify` uses the first five of a block. A listener on the last one reserves those, as
-//! in `quorate verify`. The four ports in between are given out singly.
+//! `quorate verify` uses the first six of a block. A listener on the last one reserves those, as
+//! in `quorate verify`. The three ports in between are given out singly.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
@@ -22,7 +22,7 @@ static CLAIMS: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
 pub fn free_address() -> String {
     let mut given = GIVEN.lock().expect("no test failed in here");
     loop {
-        let port = FIRST + 10 * below(BLOCKS) + 5 + below(4);
+        let port = FIRST + 10 * below(BLOCKS) + 6 + below(3);
         if !given.contains(&port) && bind(port).is_some() {
             given.insert(port);
             return format!("127.0.0.1:{port}");
@@ -34,7 +34,7 @@ pub fn free_address() -> String {
 pub fn free_ports(nodes: u16) -> u16 {
     let claim = |block: u16| {
         let claim = bind(block + 9)?;
-        (block..block + 5)
+        (block..block + 6)
             .all(|port| bind(port).is_some())
             .then_some(claim)
     };

@@ -22,7 +22,7 @@ pub struct Typed {
     pub stderr: String,
 }
 
-/// A development cluster of up to four nodes on free ports, and a shell beside it. The nodes exit
+/// A development cluster of up to six nodes on free ports, and a shell beside it. The nodes exit
 /// when this value is dropped.
 pub struct Terminals {
     dev: Child,
@@ -37,13 +37,8 @@ pub struct Terminals {
 impl Terminals {
     /// Starts `quorate dev` with these arguments in an empty home directory.
     pub fn open(arguments: &str) -> Self {
-        let (dir, base) = (tempfile::tempdir().unwrap(), free_ports(4));
-        let line = format!("exec quorate dev --base-port {base} {arguments}");
-        let mut dev = shell(dir.path()).args(["-c", &line]).spawn().unwrap();
-        let (mut welcome, mut printed) = (String::new(), output_of(&mut dev));
-        while !welcome.contains("Ctrl-C") {
-            assert!(printed.read_line(&mut welcome).unwrap() > 0, "{welcome}");
-        }
+        let (dir, base) = (tempfile::tempdir().unwrap(), free_ports(6));
+        let (dev, welcome) = start_dev(dir.path(), base, arguments);
         let mut second = shell(dir.path());
         second.env("QUORATE_ENDPOINTS", format!("127.0.0.1:{base}"));
         second.env("QUORATE_ADMIN_ENDPOINTS", format!("127.0.0.1:{}", base + 1));
@@ -58,10 +53,17 @@ impl Terminals {
         }
     }
 
+    /// Stops `quorate dev`, and starts it with these arguments in the same home directory.
+    pub fn restart(&mut self, arguments: &str) {
+        kill_process(Pid::from_child(&self.dev), Signal::TERM).unwrap();
+        assert!(self.dev.wait().unwrap().success());
+        (self.dev, self.welcome) = start_dev(self.dir.path(), self.base, arguments);
+    }
+
     /// Runs a command in the shell, with this cluster's ports in place of the default ones.
     pub fn run(&mut self, command: &str) -> Typed {
         let mut command = command.to_owned();
-        for (offset, before) in (0..40).flat_map(|n| [(n, "127.0.0.1:"), (n, "-p ")]) {
+        for (offset, before) in (0..60).flat_map(|n| [(n, "127.0.0.1:"), (n, "-p ")]) {
             let (default, own) = (8080 + offset, self.base + offset);
             command = command.replace(&format!("{before}{default}"), &format!("{before}{own}"));
         }
@@ -89,6 +91,17 @@ impl Drop for Terminals {
         drop(self.shell.kill());
         drop(self.shell.wait());
     }
+}
+
+/// Starts `quorate dev`, and reads its welcome.
+fn start_dev(home: &Path, base: u16, arguments: &str) -> (Child, String) {
+    let line = format!("exec quorate dev --base-port {base} {arguments}");
+    let mut dev = shell(home).args(["-c", &line]).spawn().unwrap();
+    let (mut welcome, mut printed) = (String::new(), output_of(&mut dev));
+    while !welcome.contains("Ctrl-C") {
+        assert!(printed.read_line(&mut welcome).unwrap() > 0, "{welcome}");
+    }
+    (dev, welcome)
 }
 
 /// A shell that finds the program under test and the installed tools, and has no other settings.

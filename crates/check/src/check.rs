@@ -13,6 +13,7 @@ mod key;
 mod model;
 mod order;
 mod parts;
+mod sites;
 #[cfg(test)]
 mod tests;
 mod validity;
@@ -22,6 +23,7 @@ use std::collections::BTreeMap;
 
 use key::KeyHistory;
 use serde::Serialize;
+use sites::SiteHistory;
 use validity::RunCounts;
 use violation::{Findings, Violation};
 
@@ -58,8 +60,13 @@ pub fn check(history: &History) -> Result<CheckReport, InvalidHistory> {
     }
     let mut findings = Findings::default();
     let mut counts = RunCounts::of(history);
+    let sites = SiteHistory::of(history);
     for (key, mut operations) in by_key {
         operations.sort_by_key(|o| (o.invoked, o.id));
+        if let Some(sites) = &sites {
+            counts.ordered_keys += usize::from(sites.check(key, &operations, &mut findings));
+            continue;
+        }
         if operations
             .iter()
             .any(|o| o.op == ClientAction::Patch || o.redis)
@@ -73,7 +80,9 @@ pub fn check(history: &History) -> Result<CheckReport, InvalidHistory> {
         finals::check(&key, &mut findings);
         counts.ordered_keys += usize::from(order::check(history, &key, &mut findings));
     }
-    during::check_served(history, &mut findings);
+    if sites.is_none() {
+        during::check_served(history, &mut findings);
+    }
     finals::check_whole(history, &mut findings);
     let violations = findings.into_violations();
     let void = validity::check(history, &counts);

@@ -1,6 +1,6 @@
 //! The history of a run: one JSON object per line, sufficient to repeat the check.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -63,6 +63,7 @@ pub enum HistoryLine {
     Rest(Rest),
     AllUp(AllUp),
     Mirror(MirrorResult),
+    Site(SiteRecord),
 }
 
 /// The parameters of a run.
@@ -120,6 +121,9 @@ pub struct Operation {
     /// Whether it is a PUT that sent no clock and replaces whatever is there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub latest: bool,
+    /// How many sites had to hold the write before its answer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sites: Option<usize>,
     /// What the key had to hold for the write to take effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub condition: Option<Expected>,
@@ -263,6 +267,52 @@ pub struct MirrorDifference {
     pub read: BTreeSet<String>,
 }
 
+/// What only a run with several sites records. Times are in microseconds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "event", rename_all = "snake_case")]
+pub enum SiteRecord {
+    Layout(RecordedSites),
+    Arrival(RecordedArrival),
+    Reset(RecordedReset),
+    /// A period in which no node of the home site had a fault.
+    SteadyHome(AllUp),
+    /// All sites have forgotten a tombstone that they held.
+    CleanUp {
+        at: u64,
+    },
+}
+
+/// The sites of a run, and what they share.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedSites {
+    /// The site of each endpoint.
+    pub endpoints: BTreeMap<String, String>,
+    /// The prefix of the shared keys.
+    pub shared: String,
+    /// The prefix of the shared keys that have a home, and that site.
+    pub homed: String,
+    pub home: String,
+}
+
+/// A site's report that the writes which it acknowledged before `before` are in all other sites.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedArrival {
+    pub site: String,
+    pub before: u64,
+    pub asked: u64,
+    pub answered: u64,
+}
+
+/// A period in which a site was forgotten or restored, discarded its shared keys, and copied them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedReset {
+    pub site: String,
+    pub from: u64,
+    pub until: u64,
+    /// Whether its other keys went back to a backup.
+    pub restored: bool,
+}
+
 /// The whole history of a run, in any order. Missing parts were not observed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct History {
@@ -273,6 +323,7 @@ pub struct History {
     pub rest: Option<Rest>,
     pub all_up: Vec<AllUp>,
     pub mirrors: Vec<MirrorResult>,
+    pub sites: Vec<SiteRecord>,
 }
 
 impl History {
@@ -285,6 +336,7 @@ impl History {
             HistoryLine::Rest(rest) => self.rest = Some(rest),
             HistoryLine::AllUp(period) => self.all_up.push(period),
             HistoryLine::Mirror(mirror) => self.mirrors.push(mirror),
+            HistoryLine::Site(record) => self.sites.push(record),
         }
     }
 
@@ -359,7 +411,9 @@ mod tests {
 {"line":"fault","kind":"kill","target":"n1","from":1,"until":2,"bit":true}
 {"line":"convergence","after":5,"differing":["k"]}
 {"line":"rest","after":6,"restless":["leave n2"]}
-{"line":"all_up","from":0,"until":1}"#;
+{"line":"all_up","from":0,"until":1}
+{"line":"site","event":"reset","site":"us","from":3,"until":4,"restored":true}
+{"line":"site","event":"clean_up","at":5}"#;
 
     #[test]
     fn a_history_is_read_as_it_was_written() {
@@ -373,6 +427,7 @@ mod tests {
         written.extend(history.convergence.clone().map(HistoryLine::Convergence));
         written.extend(history.rest.clone().map(HistoryLine::Rest));
         written.extend(history.all_up.iter().copied().map(HistoryLine::AllUp));
+        written.extend(history.sites.iter().cloned().map(HistoryLine::Site));
         let text = written
             .iter()
             .map(|line| serde_json::to_string(line).unwrap());

@@ -3,6 +3,7 @@
 mod control;
 mod faults;
 mod secure;
+mod sites;
 mod welcome;
 
 use std::net::TcpListener;
@@ -17,10 +18,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use self::control::{ControlSocket, DevAction};
-use self::faults::DevCluster;
+use self::faults::{DevCluster, DevNetwork};
 use self::secure::Secure;
+use self::sites::DevSiteOptions;
 use super::Error;
-use super::harness::node::NodeProcess;
+use super::harness::node::{NodeProcess, Wiring};
 use super::harness::not_ready;
 use super::harness::relay::Relay;
 use crate::client::Credentials;
@@ -44,11 +46,12 @@ const BASE_PORT: u16 = 8080;
 pub struct DevOptions {
     #[command(subcommand)]
     action: Option<DevAction>,
-    /// The number of nodes
+    /// The number of nodes; with --sites, of each site
     #[arg(long, default_value_t = NODES, value_parser = clap::value_parser!(u16).range(1..=64))]
     nodes: u16,
     /// The client port of the first node; each further node adds 10. The next three ports are for
-    /// operators, other nodes and Redis clients; --relay also uses the fourth
+    /// operators, other nodes and Redis clients; --relay also uses the fourth, and --sites the fourth
+    /// and fifth
     #[arg(long, default_value_t = BASE_PORT, value_parser = clap::value_parser!(u16).range(1..))]
     base_port: u16,
     /// The directory for data and logs, which are kept between starts [default:
@@ -61,6 +64,8 @@ pub struct DevOptions {
     /// Route the traffic between nodes through this process, so that `quorate dev cut` can block it
     #[arg(long, conflicts_with = "secure")]
     relay: bool,
+    #[command(flatten)]
+    sites: DevSiteOptions,
     /// Additional flags of `quorate server`, for every node
     #[arg(last = true, value_name = "SERVER FLAGS")]
     flags: Vec<String>,
@@ -70,7 +75,22 @@ impl DevOptions {
     /// Whether an option is set that applies only to the start of a cluster.
     fn describes_a_cluster(&self) -> bool {
         let is_default = (self.nodes, self.base_port) == (NODES, BASE_PORT);
-        !is_default || self.secure || self.relay || !self.flags.is_empty()
+        let is_plain = !self.secure && !self.relay && self.sites.count.is_none();
+        !is_default || !is_plain || !self.flags.is_empty()
+    }
+
+    /// The nodes of the cluster, or those of one site after the other.
+    fn layout(&self, dir: &Path) -> Result<Vec<NodeProcess>, Error> {
+        let wirings = match self.sites.count {
+            Some(count) => Wiring::sites(count.into()).collect(),
+            None => vec![Wiring::relayed_if(self.relay)],
+        };
+        let mut nodes = Vec::new();
+        for (wiring, before) in wirings.into_iter().zip(0..) {
+            let base = self.base_port.saturating_add(10 * self.nodes * before);
+            nodes.extend(NodeProcess::layout(self.nodes, base, wiring, dir)?);
+        }
+        Ok(nodes)
     }
 }
 
@@ -122,27 +142,33 @@ pub async fn run(options: DevOptions, streams: &mut Streams<'_>) -> Result<(), E
     }
     let secure = options.secure.then(|| Secure::prepare(&dir)).transpose()?;
     let own = secure.iter().flat_map(Secure::flags);
-    let flags: Vec<String> = own.chain(options.flags).collect();
-    let layout = NodeProcess::layout(options.nodes, options.base_port, options.relay, &dir)?;
-    let mut nodes = without_departed(layout, streams)?;
+    let flags: Vec<String> = own.chain(options.flags.iter().cloned()).collect();
+    let mut nodes = without_departed(options.layout(&dir)?, streams)?;
     give_up_taken_redis_ports(&mut nodes, streams)?;
     nodes.iter().try_for_each(NodeProcess::check_ports)?;
     writeln!(streams.stderr, "data and logs: {}", dir.display())?;
     let mut events = Events::listen()?;
-    let mut relay = None;
-    if options.relay {
-        relay = Some(Relay::start(&nodes).await?);
-    }
+    let network = if options.sites.count.is_some() {
+        DevNetwork::Sites(options.sites.start_relay(&nodes, &dir).await?)
+    } else if options.relay {
+        DevNetwork::Relayed(Relay::start(&nodes).await?)
+    } else {
+        DevNetwork::Direct
+    };
     let credentials = secure.as_ref().map(Secure::credentials).transpose()?;
-    let mut cluster = DevCluster::new(nodes, flags, relay, credentials);
+    let mut cluster = DevCluster::new(nodes, flags, network, credentials);
     let result = async {
         cluster.start_all()?;
         let credentials = cluster.credentials.as_ref();
         if !until_ready(&mut cluster.nodes, credentials, &mut events, streams).await? {
             return Ok(());
         }
+        let linked = tokio::select! {
+            linked = options.sites.link(&cluster.nodes) => linked?,
+            () = events.stop() => return Ok(()),
+        };
         let socket = open_socket(&dir, streams)?;
-        welcome::show(&cluster.nodes, secure.as_ref(), streams)?;
+        welcome::show(&cluster.nodes, secure.as_ref(), linked.as_ref(), streams)?;
         supervise(&mut cluster, socket, &mut events, streams).await
     }
     .await;

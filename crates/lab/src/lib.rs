@@ -31,6 +31,9 @@ pub enum Error {
     /// A command for a running development cluster has failed.
     #[error("{0}")]
     Dev(String),
+    /// A step of an operator of sites has failed.
+    #[error("{0}")]
+    Site(String),
     /// A port that a node needs.
     #[error("port {port} for {name} is unavailable: {source}; choose other ports with --base-port")]
     Port {

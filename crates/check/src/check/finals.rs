@@ -90,8 +90,9 @@ pub(super) fn check_whole(history: &History, findings: &mut Findings) {
     if let Some(convergence) = &history.convergence {
         for key in &convergence.differing {
             let seconds = convergence.after / 1_000_000;
-            let text =
-                format!("its owners still hold different records {seconds} s after the last fault");
+            let text = format!(
+                "its replicas still hold different records {seconds} s after the last fault"
+            );
             findings.note_whole(Breach::Diverged, key, text);
         }
     }

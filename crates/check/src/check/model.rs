@@ -53,6 +53,7 @@ impl Script {
             ttl: None,
             clock: None,
             latest: false,
+            sites: None,
             condition: None,
             invoked: self.now,
             completed: self.now + 5,

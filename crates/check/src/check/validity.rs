@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use crate::history::{ClientAction, ClientOutcome, History, Operation, RunPhase};
+use crate::history::{ClientAction, ClientOutcome, History, Operation, RunPhase, SiteRecord};
 
 /// The percentage of operations during faults that must have a known result.
 const DETERMINATE_IN_FAULTS: usize = 30;
@@ -42,13 +42,19 @@ pub struct RunCounts {
     pub mirrored_keys: usize,
     /// Faults that had an effect, by kind.
     pub faults: BTreeMap<String, usize>,
+    /// How often the sites were seen to forget a tombstone; absent without sites.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clean_ups: Option<usize>,
 }
 
 impl RunCounts {
     pub fn of(history: &History) -> Self {
         let keys: BTreeSet<&str> = history.operations.iter().map(|o| o.key.as_str()).collect();
         let mirrors = history.mirrors.iter().filter(|one| one.skipped.is_none());
+        let is_clean_up = |record: &&SiteRecord| matches!(record, SiteRecord::CleanUp { .. });
+        let clean_ups = history.sites.iter().filter(is_clean_up).count();
         let mut out = Self {
+            clean_ups: (!history.sites.is_empty()).then_some(clean_ups),
             keys: keys.len(),
             mirrored_keys: mirrors.map(|one| one.keys).sum(),
             ..Self::default()
@@ -89,6 +95,9 @@ pub(super) fn check(history: &History, counts: &RunCounts) -> Vec<String> {
     let mut out = Vec::new();
     if counts.acked_writes == 0 {
         out.push("no write was acknowledged".to_owned());
+    }
+    if counts.clean_ups == Some(0) {
+        out.push("the sites forgot no tombstone".to_owned());
     }
     let wanted = history.run.iter().flat_map(|run| &run.faults);
     for fault in wanted.filter(|f| !counts.faults.contains_key(*f)) {

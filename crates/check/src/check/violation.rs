@@ -41,6 +41,8 @@ pub enum Breach {
     Unordered,
     /// A watcher that does not end with what a read shows.
     Missed,
+    /// A value of a key that is not shared, in another site.
+    Leaked,
 }
 
 impl Breach {
@@ -62,6 +64,7 @@ impl Breach {
             Self::Unavailable => ("UNAVAILABLE", "P9"),
             Self::Unordered => ("UNORDERED", "P14"),
             Self::Missed => ("MISSED", "watch"),
+            Self::Leaked => ("LEAKED", "P17"),
         }
     }
 }

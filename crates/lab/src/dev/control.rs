@@ -35,9 +35,10 @@ pub(super) enum DevAction {
         /// The node's name, such as n1
         node: String,
     },
-    /// Cut the network between these nodes and the others; the cluster must run with --relay
+    /// Cut the network between these nodes or sites and the others; the cluster must run with
+    /// --relay or --sites
     Cut {
-        /// The nodes on one side, such as n1 n2
+        /// The nodes on one side, such as n1 n2; with --sites, the sites, such as us
         #[arg(required = true)]
         nodes: Vec<String>,
     },

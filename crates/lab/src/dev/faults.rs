@@ -8,24 +8,35 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::control::DevAction;
-use super::{ASK_EVERY, READY_WITHIN};
+use super::{ASK_EVERY, READY_WITHIN, sites};
 use crate::Error;
 use crate::client::{Client, Credentials, HTTPS, Request};
-use crate::harness::node::NodeProcess;
+use crate::harness::link::SiteRelay;
+use crate::harness::node::{NodeProcess, Wiring};
 use crate::harness::relay::{Relay, Treatment};
 use crate::terminal::{flag, list, printable};
 
 /// How long a node may take to report its status.
 const STATUS_WITHIN: Duration = Duration::from_secs(2);
 
+/// What can be cut.
+pub(super) enum DevNetwork {
+    Direct,
+    /// The links between nodes.
+    Relayed(Relay),
+    /// The links between sites.
+    Sites(SiteRelay),
+}
+
 /// The nodes of `quorate dev`, and the faults that are in force.
 pub(super) struct DevCluster {
     pub(super) nodes: Vec<NodeProcess>,
     /// The names of the nodes at the first start. The relay numbers them in this order.
     names: Vec<String>,
-    seeds: Vec<u16>,
+    /// The peer ports at the first start, each with its cluster.
+    seeds: Vec<(Wiring, u16)>,
     flags: Vec<String>,
-    relay: Option<Relay>,
+    network: DevNetwork,
     /// The operator's credentials, if the cluster is secure.
     pub(super) credentials: Option<Credentials>,
     /// The nodes that were killed, or whose exit has been reported.
@@ -38,15 +49,15 @@ impl DevCluster {
     pub(super) fn new(
         nodes: Vec<NodeProcess>,
         flags: Vec<String>,
-        relay: Option<Relay>,
+        network: DevNetwork,
         credentials: Option<Credentials>,
     ) -> Self {
         Self {
             names: nodes.iter().map(|node| node.name.clone()).collect(),
-            seeds: nodes.iter().map(NodeProcess::seen_port).collect(),
+            seeds: nodes.iter().map(|n| (n.wiring, n.seen_port())).collect(),
             nodes,
             flags,
-            relay,
+            network,
             credentials,
             down: BTreeSet::new(),
             cut_off: BTreeSet::new(),
@@ -55,7 +66,7 @@ impl DevCluster {
 
     pub(super) fn start_all(&mut self) -> Result<(), Error> {
         let mut nodes = self.nodes.iter_mut();
-        nodes.try_for_each(|node| node.start(&self.seeds, &self.flags, &[]))
+        nodes.try_for_each(|node| start(node, &self.seeds, &self.flags))
     }
 
     /// The nodes that have exited by themselves since the last call.
@@ -87,7 +98,7 @@ impl DevCluster {
             DevAction::Start { node } => {
                 let process = named(&mut self.nodes, node)?;
                 if !process.runs()? {
-                    process.start(&self.seeds, &self.flags, &[])?;
+                    start(process, &self.seeds, &self.flags)?;
                 }
                 self.down.remove(node);
                 format!("{node} is up")
@@ -119,10 +130,14 @@ impl DevCluster {
     }
 
     fn cut(&mut self, side: &[String]) -> Result<String, Error> {
-        if self.relay.is_none() {
-            return Err(Error::Usage(
-                "this cluster's network cannot be cut; restart it with `quorate dev --relay`",
-            ));
+        match &self.network {
+            DevNetwork::Direct => {
+                return Err(Error::Usage(
+                    "this cluster's network cannot be cut; restart it with `quorate dev --relay`",
+                ));
+            }
+            DevNetwork::Sites(relay) => return sites::cut(relay, &self.nodes, side),
+            DevNetwork::Relayed(_) => {}
         }
         for name in side {
             named(&mut self.nodes, name)?;
@@ -148,8 +163,10 @@ impl DevCluster {
             others.map(move |(to, _)| (from, to))
         };
         let links: Vec<(usize, usize)> = nodes().flat_map(across).collect();
-        if let Some(relay) = &self.relay {
-            relay.treat(&links, Treatment::Cut);
+        match &self.network {
+            DevNetwork::Direct => {}
+            DevNetwork::Relayed(relay) => relay.treat(&links, Treatment::Cut),
+            DevNetwork::Sites(relay) => relay.cut(Vec::new()),
         }
         self.cut_off = side;
     }
@@ -178,6 +195,11 @@ impl DevCluster {
             };
             waiting.extend(problem.map(|problem| format!("{}: {problem}", node.name)));
         }
+        if let DevNetwork::Sites(relay) = &self.network
+            && running.len() == self.nodes.len()
+        {
+            waiting.extend(sites::unsettled(relay, &self.nodes).await);
+        }
         Ok(waiting)
     }
 
@@ -199,6 +221,13 @@ impl DevCluster {
             })
         })
     }
+}
+
+/// Starts a node with the nodes of its own cluster as seeds.
+fn start(node: &mut NodeProcess, seeds: &[(Wiring, u16)], flags: &[String]) -> Result<(), Error> {
+    let own = seeds.iter().filter(|(wiring, _)| *wiring == node.wiring);
+    let own: Vec<u16> = own.map(|(_, port)| *port).collect();
+    node.start(&own, flags, &[])
 }
 
 fn named<'a>(nodes: &'a mut [NodeProcess], name: &str) -> Result<&'a mut NodeProcess, Error> {

@@ -5,18 +5,74 @@
 use std::path::Path;
 
 use super::secure::Secure;
+use super::sites::{DevLink, by_site};
 use crate::Error;
+use crate::client::connection::segment;
 use crate::harness::node::NodeProcess;
-use crate::terminal::{Streams, table, with_head};
+use crate::terminal::{Streams, printable, table, with_head};
 
 pub(super) fn show(
     nodes: &[NodeProcess],
     secure: Option<&Secure>,
+    link: Option<&DevLink>,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
     let row = |n: &NodeProcess| vec![n.name.clone(), n.pid().to_string(), n.client(), n.admin()];
     let head = ["NAME", "PID", "CLIENT", "ADMIN"];
     table(streams.data, &with_head(&head, nodes.iter().map(row)))?;
+    match link {
+        Some(link) => show_sites(nodes, link, streams)?,
+        None => show_cluster(nodes, secure, streams)?,
+    }
+    writeln!(streams.data, "Ctrl-C stops the cluster and keeps its data.")?;
+    Ok(streams.data.flush()?)
+}
+
+fn show_sites(
+    nodes: &[NodeProcess],
+    link: &DevLink,
+    streams: &mut Streams<'_>,
+) -> Result<(), Error> {
+    let firsts: Vec<&NodeProcess> = by_site(nodes).filter_map(<[_]>::first).collect();
+    let row = |node: &&NodeProcess| {
+        let site = node.wiring.site().unwrap_or_default().to_owned();
+        let console = format!("http://{}/", node.admin());
+        vec![
+            site,
+            node.client(),
+            node.redis().unwrap_or_default(),
+            console,
+        ]
+    };
+    let head = ["SITE", "CLIENT", "REDIS", "CONSOLE"];
+    writeln!(streams.data)?;
+    table(streams.data, &with_head(&head, firsts.iter().map(row)))?;
+    writeln!(
+        streams.data,
+        "\nThe sites are {} ms apart each way, and share the keys under {}",
+        link.delay_ms,
+        printable(&link.shared.join(" and "))
+    )?;
+    let prefix = link.shared.iter().find(|it| !it.starts_with("redis/"));
+    if let (Some(prefix), [here, there, ..]) = (prefix, &firsts[..]) {
+        let key = segment(&format!("{prefix}hello")).replace("%2F", "/");
+        let (here, there) = (here.client(), there.client());
+        writeln!(
+            streams.data,
+            "\nTry:\n  curl -X PUT -d world 'http://{here}/kv/{key}?sites={}'\n  \
+             curl http://{there}/kv/{key}",
+            firsts.len()
+        )?;
+    }
+    let cut = "`quorate dev cut us` cuts the link, and `quorate dev heal` restores it.";
+    Ok(writeln!(streams.data, "{cut}")?)
+}
+
+fn show_cluster(
+    nodes: &[NodeProcess],
+    secure: Option<&Secure>,
+    streams: &mut Streams<'_>,
+) -> Result<(), Error> {
     let first = nodes.first().ok_or(Error::AllDied)?;
     let scheme = if secure.is_some() { "https" } else { "http" };
     writeln!(streams.data, "\nConsole: {scheme}://{}/", first.admin())?;
@@ -43,8 +99,7 @@ pub(super) fn show(
             "\nTry:\n  curl -X PUT -d world {url}\n  curl {url}"
         )?;
     }
-    writeln!(streams.data, "Ctrl-C stops the cluster and keeps its data.")?;
-    Ok(streams.data.flush()?)
+    Ok(())
 }
 
 fn show_redis(

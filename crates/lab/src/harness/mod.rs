@@ -1,7 +1,9 @@
 //! A cluster of real processes, and the faults that can be injected into it.
 
+pub(super) mod link;
 pub(super) mod node;
 pub(super) mod relay;
+pub(super) mod sites;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -11,7 +13,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use node::NodeProcess;
+use node::{NodeProcess, Wiring};
 use quorate_check::random::Random;
 use quorate_system::crash_point::CrashPoint;
 use relay::{Relay, Treatment};
@@ -74,13 +76,13 @@ impl Cluster {
     pub(super) async fn start(
         founders: u16,
         spares: u16,
-        relayed: bool,
+        wiring: Wiring,
         dir: &Path,
         flags: &[String],
     ) -> Result<Self, Error> {
-        let (nodes, claims) = free_layout(founders + spares, relayed, dir)?;
+        let (nodes, claims) = free_layout(founders + spares, wiring, dir)?;
         let mut relay = None;
-        if relayed {
+        if wiring == Wiring::Relayed {
             relay = Some(Relay::start(&nodes).await?);
         }
         let mut cluster = Self {
@@ -122,7 +124,12 @@ impl Cluster {
         not_ready(self.member_nodes(), None).await
     }
 
-    fn member_nodes(&self) -> impl Iterator<Item = &NodeProcess> {
+    /// The members, and the nodes that may join.
+    pub(super) fn all_nodes(&self) -> &[NodeProcess] {
+        &self.nodes
+    }
+
+    pub(super) fn member_nodes(&self) -> impl Iterator<Item = &NodeProcess> {
         self.members.iter().map(|node| &self.nodes[*node])
     }
 
@@ -284,14 +291,14 @@ pub(super) fn fake_time(days: i8) -> Result<[(&'static str, String); 3], Error> 
 /// Nodes on free ports, and the claims to those ports.
 fn free_layout(
     nodes: u16,
-    relayed: bool,
+    wiring: Wiring,
     dir: &Path,
 ) -> Result<(Vec<NodeProcess>, Vec<TcpListener>), Error> {
     let mut random = Random::new(getrandom::u64()?);
     let mut tries = 0..50;
     loop {
         let place = u16::try_from(random.below(usize::from(PORTS / 10 - nodes))).unwrap_or(0);
-        let layout = NodeProcess::layout(nodes, FIRST_PORT + 10 * place, relayed, dir)?;
+        let layout = NodeProcess::layout(nodes, FIRST_PORT + 10 * place, wiring, dir)?;
         match layout.iter().map(NodeProcess::claim_ports).collect() {
             Err(_) if tries.next().is_some() => {}
             claims => return claims.map(|claims: Vec<TcpListener>| (layout, claims)),

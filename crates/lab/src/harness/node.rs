@@ -1,11 +1,13 @@
 //! One node's process, with its ports and files.
 
+use std::cell::Cell;
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::rc::Rc;
 use std::thread::available_parallelism;
 
 use quorate_system::limits::{MIN_MEMORY, MemoryLimits};
@@ -19,19 +21,84 @@ const TAIL_LINES: usize = 20;
 /// How far a node's port for Redis clients lies above that for other clients.
 const REDIS_OFFSET: u16 = 3;
 
+/// How far the relay in front of a node lies above it, and the node's listener for other sites.
+const RELAY_OFFSET: u16 = 4;
+const SITE_OFFSET: u16 = 5;
+
+/// The names of the sites, in the order in which they are linked.
+pub(crate) const SITES: [&str; 3] = ["eu", "us", "ap"];
+
+/// The file with the secret of the sites, beside the nodes' logs.
+pub(super) const SITE_SECRET: &str = "site-secret";
+
 /// The last of a node's ten ports. A run that listens there has reserved the other nine.
 const CLAIM_OFFSET: u16 = 9;
 
 /// Variables that nodes must not inherit, since they would override the layout.
-const NOT_INHERITED: [&str; 7] = [
+const NOT_INHERITED: [&str; 9] = [
     "QUORATE_CONFIG",
     "QUORATE_BOOTSTRAP_EXPECT",
     "QUORATE_ADVERTISE_CLIENT",
     "QUORATE_ADVERTISE_ADMIN",
     "QUORATE_ADVERTISE_PEER",
+    "QUORATE_ADVERTISE_SITE",
+    "QUORATE_SITE_LISTEN",
     "QUORATE_DATA_DIR",
     "QUORATE_REDIS",
 ];
+
+/// Which traffic of a cluster passes through this process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wiring {
+    Direct,
+    /// The traffic between its nodes.
+    Relayed,
+    /// The traffic from other sites. `place` is an index into [`SITES`], of which `of` run.
+    Site {
+        place: usize,
+        of: usize,
+    },
+}
+
+impl Wiring {
+    pub(crate) fn relayed_if(is_relayed: bool) -> Self {
+        if is_relayed {
+            Self::Relayed
+        } else {
+            Self::Direct
+        }
+    }
+
+    /// The wiring of each of so many sites.
+    pub(crate) fn sites(of: usize) -> impl Iterator<Item = Self> {
+        (0..of).map(move |place| Self::Site { place, of })
+    }
+
+    /// The name of the site.
+    pub(crate) fn site(self) -> Option<&'static str> {
+        match self {
+            Self::Direct | Self::Relayed => None,
+            Self::Site { place, .. } => SITES.get(place).copied(),
+        }
+    }
+
+    /// How far a node's last port lies above its first, apart from that for Redis clients.
+    fn last_offset(self) -> u16 {
+        match self {
+            Self::Direct => 2,
+            Self::Relayed => RELAY_OFFSET,
+            Self::Site { .. } => SITE_OFFSET,
+        }
+    }
+
+    /// The number of clusters that share the machine.
+    fn clusters(self) -> usize {
+        match self {
+            Self::Direct | Self::Relayed => 1,
+            Self::Site { of, .. } => of,
+        }
+    }
+}
 
 /// A node's process. It exits when this value is dropped or its standard input closes. If it is
 /// paused then, the kernel resumes its orphaned process group.
@@ -42,13 +109,14 @@ pub(crate) struct NodeProcess {
     port: u16,
     /// The port after those, unless Redis clients are not served.
     pub redis_port: Option<u16>,
-    /// Whether the other nodes reach it through a relay, on the port after that one.
-    relayed: bool,
+    pub wiring: Wiring,
     pub dir: PathBuf,
     pub log: PathBuf,
     /// Where the lines of its last start begin.
     log_start: usize,
     process: Option<Child>,
+    /// The id of its last process, or 0. The link between sites recognises callers by it.
+    pub(super) pid: Rc<Cell<u32>>,
 }
 
 impl NodeProcess {
@@ -56,25 +124,26 @@ impl NodeProcess {
     pub(crate) fn layout(
         nodes: u16,
         base: u16,
-        relayed: bool,
+        wiring: Wiring,
         dir: &Path,
     ) -> Result<Vec<Self>, Error> {
-        let last = u32::from(base) + 10 * u32::from(nodes) - 8 + 2 * u32::from(relayed);
+        let last = u32::from(base) + 10 * u32::from(nodes) - 10 + u32::from(wiring.last_offset());
         if last > u32::from(u16::MAX) {
             return Err(Error::Usage(
                 "--base-port: the last node's ports would be above 65535",
             ));
         }
         let node = |i: u16| {
-            let name = format!("n{}", i + 1);
+            let name = format!("{}{}", wiring.site().unwrap_or("n"), i + 1);
             Self {
                 port: base + 10 * i,
                 redis_port: (base + 10 * i).checked_add(REDIS_OFFSET),
-                relayed,
+                wiring,
                 dir: dir.join(&name),
                 log: dir.join(format!("{name}.log")),
                 log_start: 0,
                 process: None,
+                pid: Rc::default(),
                 name,
             }
         };
@@ -100,12 +169,29 @@ impl NodeProcess {
 
     /// Where the other nodes find it.
     pub(crate) fn seen_port(&self) -> u16 {
-        self.peer_port() + 2 * u16::from(self.relayed)
+        match self.wiring {
+            Wiring::Relayed => self.relay_port(),
+            Wiring::Direct | Wiring::Site { .. } => self.peer_port(),
+        }
+    }
+
+    pub(super) fn relay_port(&self) -> u16 {
+        self.port + RELAY_OFFSET
+    }
+
+    pub(super) fn site_port(&self) -> u16 {
+        self.port + SITE_OFFSET
+    }
+
+    /// Where the other sites find it.
+    pub(super) fn site_address(&self) -> String {
+        address(self.relay_port())
     }
 
     /// Checks the ports first, so that a taken port gets its own error.
     pub(crate) fn check_ports(&self) -> Result<(), Error> {
-        let others = self.redis_port.into_iter().chain([self.seen_port()]);
+        let wired = (RELAY_OFFSET..=self.wiring.last_offset()).map(|offset| self.port + offset);
+        let others = self.redis_port.into_iter().chain(wired);
         for port in (self.port..=self.peer_port()).chain(others) {
             self.bind(port)?;
         }
@@ -158,22 +244,29 @@ impl NodeProcess {
         for name in NOT_INHERITED {
             command.env_remove(name);
         }
-        for (name, value) in defaults(seeds.len()) {
+        for (name, value) in defaults(seeds.len() * self.wiring.clusters()) {
             if std::env::var_os(name).is_none_or(|value| value.is_empty()) {
                 command.env(name, value);
             }
         }
         command.envs(variables.iter().map(|(name, value)| (name, value)));
-        self.process = Some(command.spawn()?);
+        self.pid.set(self.process.insert(command.spawn()?).id());
         Ok(())
     }
 
     /// Identical for every start, so that a restart resumes the same node.
     fn arguments(&self, seeds: &[u16]) -> Vec<String> {
         let seeds: Vec<String> = seeds.iter().map(|port| address(*port)).collect();
-        let relayed = self
-            .relayed
-            .then(|| ("--advertise-peer", address(self.seen_port())));
+        let secret = self.log.with_file_name(SITE_SECRET);
+        let wired = match self.wiring {
+            Wiring::Direct => Vec::new(),
+            Wiring::Relayed => vec![("--advertise-peer", address(self.seen_port()))],
+            Wiring::Site { .. } => vec![
+                ("--site-listen", address(self.site_port())),
+                ("--advertise-site", self.site_address()),
+                ("--site-secret-file", secret.display().to_string()),
+            ],
+        };
         let named = [
             ("--name", self.name.clone()),
             ("--client", self.client()),
@@ -182,7 +275,7 @@ impl NodeProcess {
             ("--seeds", seeds.join(",")),
         ];
         let redis = self.redis().map(|address| ("--redis", address));
-        let named = named.into_iter().chain(relayed).chain(redis);
+        let named = named.into_iter().chain(wired).chain(redis);
         let named = named.flat_map(|(flag, value)| [flag.to_owned(), value]);
         let first = ["server", "--exit-with-stdin"].map(str::to_owned);
         first.into_iter().chain(named).collect()
@@ -190,7 +283,7 @@ impl NodeProcess {
 
     /// Its process id, or 0 if it was never started.
     pub(crate) fn pid(&self) -> u32 {
-        self.process.as_ref().map_or(0, Child::id)
+        self.pid.get()
     }
 
     /// How its process ended, if it has.
@@ -294,7 +387,7 @@ mod tests {
     use super::*;
 
     fn layout(nodes: u16, base: u16) -> Result<Vec<NodeProcess>, Error> {
-        NodeProcess::layout(nodes, base, false, Path::new("d"))
+        NodeProcess::layout(nodes, base, Wiring::Direct, Path::new("d"))
     }
 
     #[test]
@@ -318,7 +411,13 @@ mod tests {
         for (nodes, base) in [(1, 65534), (3, 65515), (64, 64904)] {
             assert!(layout(nodes, base).is_err(), "{nodes} {base}");
         }
-        assert!(NodeProcess::layout(1, 65533, true, Path::new("d")).is_err());
+        for (base, wiring) in [
+            (65532, Wiring::Relayed),
+            (65531, Wiring::Site { place: 0, of: 2 }),
+        ] {
+            assert!(NodeProcess::layout(1, base, wiring, Path::new("d")).is_err());
+            assert!(NodeProcess::layout(1, base - 1, wiring, Path::new("d")).is_ok());
+        }
         assert!(layout(1, 65533).is_ok() && layout(64, 64903).is_ok());
     }
 

@@ -39,7 +39,7 @@ pub(super) struct Faults<'a, 'b> {
     pub(super) recorder: &'a RefCell<Recorder>,
     pub(super) streams: &'a mut Streams<'b>,
     /// The kinds of faults that have taken a disk. A further loss must wait for the repair.
-    pub(super) disks_lost_by: Vec<FaultKind>,
+    pub(super) disks_lost_by: &'a mut Vec<FaultKind>,
 }
 
 /// A fault that has begun.
@@ -296,6 +296,7 @@ impl ActiveFault {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::harness::node::Wiring;
 
     #[tokio::test(start_paused = true)]
     async fn late_faults_last_as_planned_and_none_begins_after_the_overtime() {
@@ -311,7 +312,7 @@ mod tests {
         for (late, lasted) in [(0, all), (3, all), (60, all), (310, &[2, 4]), (311, &[])] {
             let dir = tempfile::tempdir().unwrap();
             let recorder = RefCell::new(Recorder::create(&dir.path().join("h")).unwrap());
-            let without_members = Cluster::start(0, 1, false, dir.path(), &[]);
+            let without_members = Cluster::start(0, 1, Wiring::Direct, dir.path(), &[]);
             let faults = Faults {
                 cluster: &mut without_members.await.unwrap(),
                 recorder: &recorder,
@@ -320,7 +321,7 @@ mod tests {
                     stderr: &mut Vec::new(),
                     is_terminal: false,
                 },
-                disks_lost_by: Vec::new(),
+                disks_lost_by: &mut Vec::new(),
             };
             let begin = Instant::now();
             tokio::time::advance(Duration::from_secs(late)).await;

@@ -52,14 +52,25 @@ pub(super) async fn converge(
     admins: &[(String, String)],
     limit: Duration,
 ) -> Convergence {
+    let connect = |(name, admin): &(String, String)| (name.clone(), Client::new(admin));
+    let connect_all = || admins.iter().map(connect).collect();
+    until_equal(keys, limit, connect_all, is_equal).await
+}
+
+/// Waits until each key has been equal once. Every lane of comparisons has its own connections.
+pub(super) async fn until_equal<C>(
+    keys: &BTreeSet<String>,
+    limit: Duration,
+    connect: impl Fn() -> C,
+    is_equal: impl AsyncFn(&str, &mut C) -> Option<bool>,
+) -> Convergence {
     let begin = Instant::now();
     let lanes = (0..LANES).map(async |lane| {
-        let connect = |(name, admin): &(String, String)| (name.clone(), Client::new(admin));
-        let mut admins: Admins = admins.iter().map(connect).collect();
+        let mut connections = connect();
         let mut keys: Vec<String> = keys.iter().skip(lane).step_by(LANES).cloned().collect();
         loop {
             for key in std::mem::take(&mut keys) {
-                if is_equal(&key, &mut admins).await != Some(true) {
+                if is_equal(&key, &mut connections).await != Some(true) {
                     keys.push(key);
                 }
             }

@@ -14,6 +14,7 @@ mod redis;
 mod report;
 mod schedule;
 mod session;
+mod sites;
 mod support;
 
 use std::cell::{Cell, RefCell};
@@ -37,6 +38,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
 use super::Error;
+use super::harness::node::Wiring;
 use super::harness::{Cluster, fake_time};
 use crate::client::Credentials;
 use crate::terminal::{Format, Streams, line};
@@ -55,7 +57,10 @@ pub struct VerifyOptions {
     /// The seed of all random choices.
     pub seed: u64,
     pub time: Duration,
+    /// The number of nodes, of each site if there are several.
     pub nodes: u16,
+    /// The number of linked clusters, which have clients of their own instead of the workloads.
+    pub sites: Option<usize>,
     pub sessions: u32,
     /// How long the replicas may take to converge. Zero skips that check.
     pub converge: Duration,
@@ -105,6 +110,7 @@ async fn run_and_check(
     if kinds.contains(&FaultKind::Clock) {
         fake_time(1)?;
     }
+    sites::check_options(options)?;
     if options.nodes < LEAST_TO_CHANGE && kinds.iter().any(|kind| kind.changes_members()) {
         return Err(Error::Usage(
             "membership faults require at least three nodes",
@@ -131,11 +137,13 @@ async fn run_and_check(
         faults: kinds.iter().map(|kind| kind.name()).collect(),
         skipped,
     }));
-    let result = if options.endpoints.is_empty() {
+    let result = if let Some(count) = options.sites {
+        sites::run(count, options, &dir, &recorder, streams).await
+    } else if options.endpoints.is_empty() {
         with_faults(options, &dir, &recorder, streams).await
     } else {
         let endpoints = Rc::new(RefCell::new(options.endpoints.clone()));
-        let mirrors = Mirrors::start(options, &endpoints);
+        let mirrors = Some(Mirrors::start(options, &endpoints));
         Sessions::run(options, &endpoints, &Cell::new(true), &recorder).await;
         sleep(options.settle).await;
         read_finally(options, &options.endpoints, mirrors, &recorder, streams).await
@@ -182,9 +190,9 @@ async fn with_faults(
         "starting {} in {at}",
         counted(nodes, "node")
     )?;
-    let relayed = kinds.iter().any(|kind| kind.needs_relay());
+    let wiring = Wiring::relayed_if(kinds.iter().any(|kind| kind.needs_relay()));
     let spares = schedule::spares(kinds);
-    let mut cluster = Cluster::start(nodes, spares, relayed, dir, &options.flags).await?;
+    let mut cluster = Cluster::start(nodes, spares, wiring, dir, &options.flags).await?;
     let (endpoints, over) = (cluster.endpoints(), Cell::new(false));
     let are_up = until_all_up(&cluster).await;
     let first = endpoints.borrow().clone();
@@ -196,7 +204,7 @@ async fn with_faults(
             cluster: &mut cluster,
             recorder,
             streams,
-            disks_lost_by: Vec::new(),
+            disks_lost_by: &mut Vec::new(),
         };
         let stuck = faults.run(&steps, Instant::now()).await;
         over.set(true);
@@ -227,7 +235,7 @@ async fn with_faults(
         recorder.borrow_mut().record(line);
     }
     let endpoints = endpoints.borrow().clone();
-    read_finally(options, &endpoints, mirrors, recorder, streams).await?;
+    read_finally(options, &endpoints, Some(mirrors), recorder, streams).await?;
     cluster.check()
 }
 
@@ -235,7 +243,7 @@ async fn with_faults(
 async fn read_finally(
     options: &VerifyOptions,
     endpoints: &[String],
-    mirrors: Mirrors,
+    mirrors: Option<Mirrors>,
     recorder: &RefCell<Recorder>,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
@@ -250,7 +258,9 @@ async fn read_finally(
     sleep(options.settle).await;
     writeln!(streams.stderr, "reading them again")?;
     read(RunPhase::Final2).await;
-    mirrors.compare(recorder).await;
+    if let Some(mirrors) = mirrors {
+        mirrors.compare(recorder).await;
+    }
     Ok(())
 }
 

@@ -68,6 +68,7 @@ pub(super) async fn perform(
     operation.endpoint.clone_from(&client.endpoint);
     let mode = if operation.strict { "&mode=strict" } else { "" };
     let ttl = operation.ttl.map(|seconds| format!("&ttl={seconds}"));
+    let sites = operation.sites.map(|count| format!("&sites={count}"));
     let (latest, condition) = match operation.condition {
         None if operation.latest => ("&clock=latest", String::new()),
         None => ("", String::new()),
@@ -76,7 +77,13 @@ pub(super) async fn perform(
         Some(Expected::Values(_)) => ("", format!("if-match: {etag}\r\n")),
     };
     let (query, key) = (
-        [mode, latest, &ttl.unwrap_or_default()].concat(),
+        [
+            mode,
+            latest,
+            &ttl.unwrap_or_default(),
+            &sites.unwrap_or_default(),
+        ]
+        .concat(),
         segment(&operation.key),
     );
     let path = if operation.listed {

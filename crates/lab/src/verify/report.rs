@@ -93,6 +93,13 @@ pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History)
         let writes = counted(n.fallback_writes, "write");
         writeln!(out, "{writes} acknowledged by fallbacks alone")?;
     }
+    if let Some(times) = n.clean_ups {
+        writeln!(
+            out,
+            "{} of tombstones in all sites",
+            counted(times, "clean-up")
+        )?;
+    }
     if let Some(why) = mirrors_skipped(history) {
         writeln!(out, "skipped: watchers, since {why}")?;
     }
@@ -113,6 +120,11 @@ pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History)
             "all replicas equal {seconds:.1} s after the last fault"
         )?;
     }
+    verdict(out, report, history)
+}
+
+/// Prints the violations and the verdict.
+fn verdict(out: &mut dyn Write, report: &CheckReport, history: &History) -> io::Result<()> {
     let violations = report.violations.len();
     for violation in report.violations.iter().take(SHOWN) {
         writeln!(out, "\n{violation}")?;

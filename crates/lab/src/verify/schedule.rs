@@ -13,10 +13,10 @@ use crate::harness::relay::Treatment;
 const LEAD: Duration = Duration::from_secs(2);
 
 /// How long a fault lasts, in milliseconds.
-const FAULT_MS: (usize, usize) = (2_000, 7_000);
+pub(super) const FAULT_MS: (usize, usize) = (2_000, 7_000);
 
 /// The pause between two faults, in milliseconds.
-const CALM_MS: (usize, usize) = (1_500, 4_000);
+pub(super) const CALM_MS: (usize, usize) = (1_500, 4_000);
 
 /// The spare nodes of a run with membership changes.
 const SPARES: u16 = 2;
@@ -69,6 +69,14 @@ pub enum FaultKind {
     Reshape,
     /// Two nodes are cut off from the others; for some keys, that side has only fallbacks
     Split,
+    /// With --sites: one site is cut off from the others
+    Cut,
+    /// With --sites 3: the link of two sites is cut, and both reach the third
+    CutPair,
+    /// With --sites: a site is restored from a backup, and rejoins
+    Restore,
+    /// With --sites: a site is cut off and forgotten, and rejoins
+    Rejoin,
 }
 
 /// One fault. Nodes are given by index.
@@ -128,6 +136,14 @@ impl FaultKind {
         matches!(self, Partition | Slow | Lossy | PartitionDuringMove | Split)
     }
 
+    /// Whether it is done to whole sites, or to their links.
+    pub(super) fn needs_sites(self) -> bool {
+        matches!(
+            self,
+            Self::Cut | Self::CutPair | Self::Restore | Self::Rejoin
+        )
+    }
+
     /// Whether something fails in the middle of a change.
     fn interrupts_change(self) -> bool {
         matches!(self, Self::KillDuringMove | Self::PartitionDuringMove)
@@ -185,17 +201,11 @@ pub(super) fn schedule(
             0 => kinds.get(random.below(kinds.len())).copied(),
             n => Some(first.swap_remove(random.below(n))),
         };
-        let Some(kind) = kind else { break };
+        let Some(wanted) = kind else { break };
         let before = members.inside.clone();
-        let (kind, fault) = match make_room(kind, &mut members, &mut random) {
-            None if kind == FaultKind::Reshape => (kind, reshape(kinds, &mut members, &mut random)),
-            Some((other, room)) => {
-                // The kind is scheduled again after the preparing change.
-                first.push(kind);
-                (other, InjectedFault::Change(room, None))
-            }
-            None => (kind, fault(kind, &mut members, &mut random)),
-        };
+        let (kind, fault) = next_fault(wanted, kinds, &mut members, &mut random);
+        // The wanted kind is scheduled again after a preparing change.
+        first.extend((kind != wanted).then_some(wanted));
         let hit = match fault {
             InjectedFault::Kill(node)
             | InjectedFault::Crash(node, _)
@@ -234,6 +244,20 @@ pub(super) fn schedule(
         from = until + random.millis(CALM_MS);
     }
     out
+}
+
+/// A fault of this kind, or the join or leave that must precede it.
+pub(super) fn next_fault(
+    kind: FaultKind,
+    kinds: &[FaultKind],
+    members: &mut Members,
+    random: &mut Random,
+) -> (FaultKind, InjectedFault) {
+    match make_room(kind, members, random) {
+        Some((other, room)) => (other, InjectedFault::Change(room, None)),
+        None if kind == FaultKind::Reshape => (kind, reshape(kinds, members, random)),
+        None => (kind, fault(kind, members, random)),
+    }
 }
 
 /// The join or leave that must precede a change of this kind.

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use super::*;
 
-/// All kinds except `none`.
+/// All kinds except `none` and the four for sites.
 fn kinds() -> &'static [FaultKind] {
-    &FaultKind::value_variants()[1..]
+    let all = FaultKind::value_variants();
+    &all[1..all.len() - 4]
 }
 
 const MINUTE: Duration = Duration::from_mins(1);

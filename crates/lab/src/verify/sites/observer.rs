@@ -1,0 +1,198 @@
+//! Watches the sites from outside: which writes have arrived, whether the sites are equal, and
+//! whether they forget tombstones.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_check::history::{
+    ClientAction, ClientOutcome, HistoryLine, RecordedArrival, SiteRecord,
+};
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::{OBSERVED, SHARED};
+use crate::Error;
+use crate::client::connection::segment;
+use crate::client::{Client, Request, write_body};
+use crate::harness::sites::{SeenSites, SiteAdmin};
+use crate::harness::{Cluster, Endpoints};
+use crate::terminal::list;
+use crate::verify::answer::{ObservedAnswer, ask, get_json};
+use crate::verify::final_reads::until_equal;
+use crate::verify::recorder::Recorder;
+
+const ASK_EVERY: Duration = Duration::from_millis(250);
+
+/// How long linked sites may take to exchange their writes. They compare digests every minute.
+pub(super) const ARRIVED_WITHIN: Duration = Duration::from_secs(150);
+
+/// How long undisturbed sites may take to forget a tombstone.
+const FORGOTTEN_WITHIN: Duration = Duration::from_mins(1);
+
+/// The observer of all sites of a run.
+pub(super) struct SiteObserver<'a> {
+    sites: Vec<ObservedSite>,
+    recorder: &'a RefCell<Recorder>,
+}
+
+struct ObservedSite {
+    admin: RefCell<SiteAdmin>,
+    endpoints: Endpoints,
+    /// All writes that it acknowledged before this time are in all other sites.
+    arrived: Cell<u64>,
+}
+
+impl<'a> SiteObserver<'a> {
+    pub(super) fn new(clusters: &[Cluster], recorder: &'a RefCell<Recorder>) -> Self {
+        let observed = |cluster: &Cluster| ObservedSite {
+            admin: RefCell::new(SiteAdmin::of(cluster.member_nodes())),
+            endpoints: cluster.endpoints(),
+            arrived: Cell::new(0),
+        };
+        let sites = clusters.iter().map(observed).collect();
+        Self { sites, recorder }
+    }
+
+    /// Notes the members that a site has now.
+    pub(super) fn follow(&self, place: usize, cluster: &Cluster) {
+        if let Some(site) = self.sites.get(place) {
+            site.admin.replace(SiteAdmin::of(cluster.member_nodes()));
+        }
+    }
+
+    pub(super) fn admins(&self) -> Vec<SiteAdmin> {
+        self.sites
+            .iter()
+            .map(|it| it.admin.borrow().clone())
+            .collect()
+    }
+
+    fn now(&self) -> u64 {
+        self.recorder.borrow().now()
+    }
+
+    fn record(&self, record: SiteRecord) {
+        self.recorder.borrow_mut().record(HistoryLine::Site(record));
+    }
+
+    /// Records each site's lag, until the future is dropped.
+    pub(super) async fn record_arrivals(&self) {
+        let watch = async |site: &ObservedSite| {
+            loop {
+                let (admin, asked) = (site.admin.borrow().clone(), self.now());
+                if let Some(lag) = admin.status().await.ok().and_then(|seen| self.lag(&seen)) {
+                    let before = asked.saturating_sub(lag.saturating_mul(1000));
+                    site.arrived.set(before);
+                    self.record(SiteRecord::Arrival(RecordedArrival {
+                        site: admin.name.to_owned(),
+                        before,
+                        asked,
+                        answered: self.now(),
+                    }));
+                }
+                sleep(ASK_EVERY).await;
+            }
+        };
+        join_all(self.sites.iter().map(watch)).await;
+    }
+
+    /// The longest lag in milliseconds, if a site knows that of all others.
+    fn lag(&self, seen: &SeenSites) -> Option<u64> {
+        let lags: Vec<u64> = seen.sites.iter().filter_map(|site| site.lag_ms).collect();
+        let is_complete = lags.len() + 1 == self.sites.len();
+        lags.into_iter().max().filter(|_| is_complete)
+    }
+
+    /// Waits until all writes so far have arrived everywhere. [`Self::record_arrivals`] must run.
+    pub(super) async fn until_arrived(&self) -> Result<(), Error> {
+        let (now, deadline) = (self.now(), Instant::now() + ARRIVED_WITHIN);
+        while let Some(late) = self.sites.iter().find(|site| site.arrived.get() <= now) {
+            if Instant::now() > deadline {
+                let admin = late.admin.borrow().clone();
+                let why = admin
+                    .status()
+                    .await
+                    .map_or_else(|why| why, |seen| seen.describe());
+                let (name, seconds) = (admin.name, ARRIVED_WITHIN.as_secs());
+                return Err(Error::Site(format!(
+                    "site {name} did not send its writes within {seconds} s: {why}"
+                )));
+            }
+            sleep(ASK_EVERY / 5).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until all sites show the same for these keys. Returns those that still differ.
+    pub(super) async fn differing(
+        &self,
+        mut keys: BTreeSet<String>,
+        limit: Duration,
+    ) -> Vec<String> {
+        keys.retain(|key| key.starts_with(SHARED));
+        let connect = || self.sites.iter().map(ObservedSite::client).collect();
+        let is_equal = async |key: &str, clients: &mut Vec<Client>| {
+            let request = Request::get(format!("/v1/{}?quorum=3", segment(key)));
+            let mut shown = BTreeSet::new();
+            for client in clients {
+                let answer = ObservedAnswer::of(ClientAction::Get, ask(client, &request).await);
+                let names = self.recorder.borrow().names(&answer);
+                shown.insert(BTreeSet::from_iter(
+                    names.filter(|_| answer.result == ClientOutcome::Ok)?,
+                ));
+            }
+            Some(shown.len() == 1)
+        };
+        until_equal(&keys, limit, connect, is_equal).await.differing
+    }
+
+    /// Deletes a key in these sites, and waits until none of their nodes has its tombstone. Records
+    /// that, and returns whether it happened in time.
+    pub(super) async fn until_cleaned_up(&self, clusters: &[&Cluster]) -> bool {
+        let deadline = Instant::now() + FORGOTTEN_WITHIN;
+        let key = segment(&format!("{OBSERVED}{}", self.now()));
+        let admins: Vec<_> = clusters.iter().flat_map(|it| it.admins()).collect();
+        let mut client = Client::new(admins.first().map_or("", |(_, admin)| admin));
+        let sites = (clusters.len() > 1).then(|| format!("?sites={}", clusters.len()));
+        let delete = Request::json(
+            "DELETE",
+            &format!("/v1/{key}{}", sites.unwrap_or_default()),
+            None,
+        );
+        let put = Request {
+            method: "PUT",
+            body: write_body(Some("1"), Some("latest")),
+            ..delete.clone()
+        };
+        let mut is_deleted = false;
+        while Instant::now() < deadline {
+            let mut succeeds =
+                async |it| ask(&mut client, it).await.is_ok_and(|it| it.is_success());
+            is_deleted = is_deleted || succeeds(&put).await && succeeds(&delete).await;
+            if is_deleted && is_forgotten(&key, &admins).await {
+                self.record(SiteRecord::CleanUp { at: self.now() });
+                return true;
+            }
+            sleep(ASK_EVERY).await;
+        }
+        false
+    }
+}
+
+impl ObservedSite {
+    fn client(&self) -> Client {
+        Client::new(self.endpoints.borrow().first().cloned().unwrap_or_default())
+    }
+}
+
+async fn is_forgotten(key: &str, admins: &[(String, String)]) -> bool {
+    for (_, admin) in admins {
+        let held: Option<Value> = get_json(admin, &format!("/replica/{key}")).await;
+        if held.is_none_or(|held| !list(&held, "siblings").is_empty()) {
+            return false;
+        }
+    }
+    true
+}
