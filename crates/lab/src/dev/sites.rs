@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::Error;
 use crate::harness::link::SiteRelay;
 use crate::harness::node::NodeProcess;
-use crate::harness::sites::{SeenSite, SeenSites, SiteAdmin, link, prepare_secret};
+use crate::harness::sites::{OperatedSite, SeenSite, SeenSites, link, prepare_secret};
 use crate::terminal::printable;
 
 const UNREACHABLE: &str = "unreachable";
@@ -82,8 +82,8 @@ pub(super) fn by_site(nodes: &[NodeProcess]) -> impl Iterator<Item = &[NodeProce
     clusters.filter(|nodes| nodes.iter().any(|node| node.wiring.site().is_some()))
 }
 
-fn admins(nodes: &[NodeProcess]) -> Vec<SiteAdmin> {
-    let sites = by_site(nodes).map(|members| SiteAdmin::of(members.iter()));
+fn admins(nodes: &[NodeProcess]) -> Vec<OperatedSite> {
+    let sites = by_site(nodes).map(|members| OperatedSite::of(members.iter()));
     sites.collect()
 }
 
@@ -135,7 +135,7 @@ pub(super) async fn unsettled(relay: &SiteRelay, nodes: &[NodeProcess]) -> Vec<S
 /// is expected of a site that the user has closed or restored.
 fn is_as_expected(
     seen: &SeenSites,
-    running: &[SiteAdmin],
+    running: &[OperatedSite],
     is_cut: impl Fn(&'static str) -> bool,
 ) -> bool {
     let is_wrong = |other: &SeenSite| {

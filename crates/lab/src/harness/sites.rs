@@ -24,7 +24,7 @@ const LINKED: &str = "linked";
 
 /// A site as its operator knows it.
 #[derive(Clone)]
-pub(crate) struct SiteAdmin {
+pub(crate) struct OperatedSite {
     pub name: &'static str,
     /// The admin addresses of its members.
     pub admins: Vec<String>,
@@ -81,7 +81,7 @@ impl SeenSites {
     }
 }
 
-impl SiteAdmin {
+impl OperatedSite {
     /// The site that these nodes are the members of.
     pub(crate) fn of<'a>(members: impl Iterator<Item = &'a NodeProcess>) -> Self {
         let members: Vec<&NodeProcess> = members.collect();
@@ -163,8 +163,8 @@ impl SiteAdmin {
 }
 
 /// Links the clusters that are no sites yet, one after the other.
-pub(crate) async fn link(sites: &[SiteAdmin], share: &[String]) -> Result<(), Error> {
-    let mut listed: Vec<SiteAdmin> = Vec::new();
+pub(crate) async fn link(sites: &[OperatedSite], share: &[String]) -> Result<(), Error> {
+    let mut listed: Vec<OperatedSite> = Vec::new();
     for site in sites {
         let is_new = site.until("answer", |_| true).await?.site.is_none();
         if is_new && let Some(first) = listed.first() {
@@ -186,7 +186,7 @@ pub(crate) async fn link(sites: &[SiteAdmin], share: &[String]) -> Result<(), Er
 }
 
 /// Waits until each of these sites exchanges writes with the rest of them, and with no other.
-pub(crate) async fn until_linked(sites: &[SiteAdmin]) -> Result<(), Error> {
+pub(crate) async fn until_linked(sites: &[OperatedSite]) -> Result<(), Error> {
     for site in sites {
         let is_linked = |seen: &SeenSites| seen.is_linked_with(sites.len() - 1);
         site.until("link with the others", is_linked).await?;

@@ -24,12 +24,12 @@ use crate::Error;
 use crate::harness::Cluster;
 use crate::harness::link::SiteRelay;
 use crate::harness::node::Wiring;
-use crate::harness::sites::{SeenSites, SiteAdmin, link, prepare_secret, until_linked};
+use crate::harness::sites::{OperatedSite, SeenSites, link, prepare_secret, until_linked};
 use crate::terminal::Streams;
 
 /// The prefixes of the clients' keys: shared, shared with a home, and not shared.
 const SHARED: &str = "verify/shared/";
-const HOMED: &str = "verify/shared/home/";
+const HOMED: &str = "verify/shared/homed/";
 const UNSHARED: &str = "verify/unshared/";
 
 /// The prefix of the shared keys with which the run observes the clean-up.
@@ -156,7 +156,7 @@ async fn start(count: usize, options: &VerifyOptions, dir: &Path) -> Result<Vec<
 async fn link_with_home(clusters: &[Cluster], home: usize) -> Result<RecordedSites, Error> {
     let admins: Vec<_> = clusters
         .iter()
-        .map(|it| SiteAdmin::of(it.member_nodes()))
+        .map(|it| OperatedSite::of(it.member_nodes()))
         .collect();
     link(&admins, &[SHARED, OBSERVED].map(str::to_owned)).await?;
     let home = admins.get(home).map(|site| site.name).unwrap_or_default();

@@ -78,7 +78,7 @@ fn history(key: &str, steps: &str) -> History {
     script.history.sites.push(SiteRecord::Layout(RecordedSites {
         endpoints: ["eu", "us"].map(|it| (it.to_owned(), it.to_owned())).into(),
         shared: "shared/".to_owned(),
-        homed: "shared/home/".to_owned(),
+        homed: "shared/homed/".to_owned(),
         home: "eu".to_owned(),
     }));
     for text in steps.split(',') {
@@ -223,7 +223,7 @@ fn a_steady_home_orders_the_additions_of_all_sites() {
         ("eu add +1 = +1, us get =", LOST),
         ("us add +1 = +1, us rejoined, eu final =", LOST),
     ];
-    assert_rows("shared/home/k", &rows);
+    assert_rows("shared/homed/k", &rows);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::Error;
 use crate::harness::Cluster;
 use crate::harness::link::{SitePair, SiteRelay};
 use crate::harness::node::SITES;
-use crate::harness::sites::{SiteAdmin, until_linked};
+use crate::harness::sites::{OperatedSite, until_linked};
 use crate::terminal::Streams;
 use crate::verify::VerifyOptions;
 use crate::verify::faults::Faults;
@@ -80,7 +80,7 @@ impl SiteFaults<'_, '_> {
         let (kinds, end) = (&self.options.faults, self.begin + self.options.time);
         let (mut first, mut count) = (kinds.clone(), 0);
         self.set_home_steady(true);
-        sleep(self.random.millis(CALM_MS)).await;
+        let mut has_cleaned_up = self.clean_up(None).await?;
         while !first.is_empty() || !kinds.is_empty() && Instant::now() < end {
             let wanted = match first.len() {
                 0 => kinds[self.random.below(kinds.len())],
@@ -89,13 +89,14 @@ impl SiteFaults<'_, '_> {
             self.inject(wanted).await?;
             count += 1;
             if count % FAULTS_PER_CLEAN_UP == 0 {
-                self.clean_up(None).await?;
+                has_cleaned_up |= self.clean_up(None).await?;
             }
             sleep(self.random.millis(CALM_MS)).await;
         }
-        self.clean_up(None).await?;
-        // The clients go on, and would see a deleted value return.
-        sleep_until(end.max(Instant::now() + self.random.millis(CALM_MS))).await;
+        if !has_cleaned_up {
+            self.clean_up(None).await?;
+        }
+        sleep_until(end).await;
         self.set_home_steady(false);
         Ok(())
     }
@@ -199,20 +200,19 @@ impl SiteFaults<'_, '_> {
         Ok(())
     }
 
-    /// Waits until the sites, except one that is forgotten, have cleaned up a tombstone.
-    async fn clean_up(&mut self, without: Option<usize>) -> Result<(), Error> {
+    /// Waits until the sites, except one that is forgotten, have cleaned up a tombstone. Returns
+    /// whether they did so in time.
+    async fn clean_up(&mut self, without: Option<usize>) -> Result<bool, Error> {
         let places = (0..self.sites.len()).filter(|place| Some(*place) != without);
         let clusters: Vec<&Cluster> = places.map(|place| &self.sites[place].cluster).collect();
-        let did = if self.observer.until_cleaned_up(&clusters).await {
-            "was"
-        } else {
-            "was not"
-        };
+        let is_done = self.observer.until_cleaned_up(&clusters).await;
+        let was = if is_done { "was" } else { "was not" };
         let at = self.begin.elapsed().as_secs_f32();
-        Ok(writeln!(
+        writeln!(
             self.streams.stderr,
-            "{at:>6.1} s: a tombstone {did} forgotten"
-        )?)
+            "{at:>6.1} s: a tombstone {was} forgotten"
+        )?;
+        Ok(is_done)
     }
 
     /// Cuts a site off, restores or forgets it, and lets it rejoin. In both cases it returns with
@@ -315,8 +315,8 @@ impl SiteFaults<'_, '_> {
     async fn forget(
         &mut self,
         place: usize,
-        site: &SiteAdmin,
-        others: &[SiteAdmin],
+        site: &OperatedSite,
+        others: &[OperatedSite],
     ) -> Result<(), Error> {
         for other in others {
             other.change("forget", &json!({"name": site.name})).await?;

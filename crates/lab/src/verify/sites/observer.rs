@@ -16,7 +16,7 @@ use super::{OBSERVED, SHARED};
 use crate::Error;
 use crate::client::connection::segment;
 use crate::client::{Client, Request, write_body};
-use crate::harness::sites::{SeenSites, SiteAdmin};
+use crate::harness::sites::{OperatedSite, SeenSites};
 use crate::harness::{Cluster, Endpoints};
 use crate::terminal::list;
 use crate::verify::answer::{ObservedAnswer, ask, get_json};
@@ -38,7 +38,7 @@ pub(super) struct SiteObserver<'a> {
 }
 
 struct ObservedSite {
-    admin: RefCell<SiteAdmin>,
+    admin: RefCell<OperatedSite>,
     endpoints: Endpoints,
     /// All writes that it acknowledged before this time are in all other sites.
     arrived: Cell<u64>,
@@ -47,7 +47,7 @@ struct ObservedSite {
 impl<'a> SiteObserver<'a> {
     pub(super) fn new(clusters: &[Cluster], recorder: &'a RefCell<Recorder>) -> Self {
         let observed = |cluster: &Cluster| ObservedSite {
-            admin: RefCell::new(SiteAdmin::of(cluster.member_nodes())),
+            admin: RefCell::new(OperatedSite::of(cluster.member_nodes())),
             endpoints: cluster.endpoints(),
             arrived: Cell::new(0),
         };
@@ -58,11 +58,11 @@ impl<'a> SiteObserver<'a> {
     /// Notes the members that a site has now.
     pub(super) fn follow(&self, place: usize, cluster: &Cluster) {
         if let Some(site) = self.sites.get(place) {
-            site.admin.replace(SiteAdmin::of(cluster.member_nodes()));
+            site.admin.replace(OperatedSite::of(cluster.member_nodes()));
         }
     }
 
-    pub(super) fn admins(&self) -> Vec<SiteAdmin> {
+    pub(super) fn admins(&self) -> Vec<OperatedSite> {
         self.sites
             .iter()
             .map(|it| it.admin.borrow().clone())
