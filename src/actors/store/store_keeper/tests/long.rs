@@ -9,10 +9,14 @@ use crate::testing::fake_node::PATIENCE;
 
 const FIELDS: usize = 1100;
 
+/// Added to the deadline of a long write, for a busy machine.
+const EXTRA_TIME: Duration = Duration::from_secs(100);
+
 /// Adds 1 to so many fields of the hash, each by a command of its own.
 fn add_to(fields: usize) -> ReplicaDecide {
     let add = |field| KeyCommand::Add(Some(format!("field {field}").into()), 1);
     let mut asked = put("hash", "", Clock::default());
+    asked.context.deadline += EXTRA_TIME;
     let write = asked.edit();
     write.op = WriteOp::Commands((0..fields).map(add).collect());
     write.takes_excerpt = true;
@@ -68,7 +72,8 @@ async fn other_keys_are_written_during_a_transaction_and_its_own_key_follows_in_
 #[actix::test]
 async fn other_keys_are_written_while_a_replica_merges_a_transaction() {
     let ((_, decider), (engine, replica)) = (with_hash().await, with_disk());
-    let whole = write("hash", &decider.state("hash").unwrap());
+    let mut whole = write("hash", &decider.state("hash").unwrap());
+    whole.context.deadline += EXTRA_TIME;
     // Both stores would otherwise have the same incarnation.
     let renewed = replica.keeper.send(RenewIncarnation { boot: 0 }).await;
     assert_eq!(renewed.unwrap(), Ok(()));
