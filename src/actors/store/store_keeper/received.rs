@@ -43,6 +43,9 @@ impl GroupCommit<'_> {
         given: &ReceivedWrite,
     ) -> Result<(), Stop> {
         let write = &given.write;
+        if self.discards(&write.key) {
+            return Ok(());
+        }
         entry.check_undamaged()?;
         let incoming = (*given.state).as_ref().map_err(|why| {
             error!(self.store.log, "unreadable record state from a replica";
@@ -60,7 +63,9 @@ impl GroupCommit<'_> {
         if *incoming != entry.state {
             let now = self.store.age(self.now);
             (self.store.requests).note_received(&entry.state, incoming, now);
-            entry.set_state(sync(&entry.state, incoming), entry.own_actor);
+            let merged = sync(&entry.state, incoming);
+            self.note_merge((&write.key, entry), &merged);
+            entry.set_state(merged, entry.own_actor);
             if entry.state == *incoming {
                 entry.received = given.mark.map(|mark| (write.state.clone(), mark));
             }
