@@ -35,7 +35,9 @@ impl SiteOwner {
         call: OwnerCall,
     ) -> Result<SiteAnswer, Fault> {
         if *to.1 == node.me() {
-            return timeout(OWNER_TIME, self.answer(node, to.0.epoch, call)).await.or(Err(Fault::TimedOut))?;
+            return timeout(OWNER_TIME, self.answer(node, to.0.epoch, call))
+                .await
+                .or(Err(Fault::TimedOut))?;
         }
         node.ask(to, OWNER_PATH, &(to.0.epoch, call), OWNER_TIME)
             .await

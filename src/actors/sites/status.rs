@@ -110,7 +110,12 @@ impl LinkStatus {
     fn new(link: &SiteLink, survey: &SiteSurvey, site: &SiteName, lag: Option<&Duration>) -> Self {
         let addresses = link.addresses(site);
         // The other site refuses one that does not exchange keys, which has its own advice.
-        let exchanges = link.node.view.load().linking().is_some_and(|it| it.stage.exchanges());
+        let exchanges = link
+            .node
+            .view
+            .load()
+            .linking()
+            .is_some_and(|it| it.stage.exchanges());
         link.board().link(site, |it| Self {
             name: site.clone(),
             addresses,
@@ -123,7 +128,11 @@ impl LinkStatus {
                 (Some(_) | None, _) => "unreachable",
             },
             problem: match it.trouble() {
-                Some(LinkTrouble::Refused(why)) if !exchanges && *why == LinkRefusal::Outdated.to_string() => None,
+                Some(LinkTrouble::Refused(why))
+                    if !exchanges && *why == LinkRefusal::Outdated.to_string() =>
+                {
+                    None
+                }
                 None if !it.is_up() => Some("it has not answered yet".to_owned()),
                 trouble => trouble.map(ToString::to_string),
             },

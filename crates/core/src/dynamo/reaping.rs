@@ -151,7 +151,10 @@ impl Candidates {
     /// Whether any waits for the floors of the sites.
     #[must_use]
     pub fn await_floors(&self) -> bool {
-        self.0.values().flat_map(Tracked::values).any(|wait| *wait == TombstoneWait::Floors)
+        self.0
+            .values()
+            .flat_map(Tracked::values)
+            .any(|wait| *wait == TombstoneWait::Floors)
     }
 
     /// Begins the grace period of those.

@@ -50,11 +50,7 @@ pub(super) struct SharedRemoval<'a> {
 }
 
 impl<'a> SharedRemoval<'a> {
-    pub(super) fn new(
-        link: &'a SiteLink,
-        view: &'a View,
-        round: &'a RefCell<SiteRound>,
-    ) -> Self {
+    pub(super) fn new(link: &'a SiteLink, view: &'a View, round: &'a RefCell<SiteRound>) -> Self {
         let linking = view.linking();
         let away = linking.and_then(|it| link.board().away(it)).cloned();
         Self {
@@ -122,21 +118,30 @@ impl<'a> SharedRemoval<'a> {
 
     /// Returns those of this site's agreed tombstones that all sites have confirmed.
     pub(super) async fn confirm(&mut self, partition: Partition, agreed: Records) -> Records {
-        self.try_confirm(partition, agreed).await.unwrap_or_default()
+        self.try_confirm(partition, agreed)
+            .await
+            .unwrap_or_default()
     }
 
     async fn try_confirm(&mut self, partition: Partition, agreed: Records) -> Option<Records> {
         let mut differing = Vec::new();
-        for (site, answer) in self.ask_owners(partition, OwnerQuestion::Confirm, &agreed).await? {
+        for (site, answer) in self
+            .ask_owners(partition, OwnerQuestion::Confirm, &agreed)
+            .await?
+        {
             let SiteAnswer::Confirmed(confirmation) = answer else {
                 return None;
             };
             differing.extend(confirmation.differing);
-            self.round.borrow_mut().note(site, confirmation.mark, confirmation.grace);
+            self.round
+                .borrow_mut()
+                .note(site, confirmation.mark, confirmation.grace);
         }
         // Last, so that an outdated leader is refused before it raises its mark.
         let mark = raise_mark(&self.link.node).await.ok()?;
-        self.round.borrow_mut().note(self.linking?.name.clone(), mark, Duration::ZERO);
+        self.round
+            .borrow_mut()
+            .note(self.linking?.name.clone(), mark, Duration::ZERO);
         let confirmed = agreed
             .into_iter()
             .enumerate()
@@ -159,7 +164,9 @@ impl<'a> SharedRemoval<'a> {
     /// Returns the tombstones if the other sites have forgotten them. If only some do, the tombstones
     /// return there, and are confirmed again.
     pub(super) async fn forget(&mut self, partition: Partition, due: Records) -> Records {
-        let answers = self.ask_owners(partition, OwnerQuestion::Forget, &due).await;
+        let answers = self
+            .ask_owners(partition, OwnerQuestion::Forget, &due)
+            .await;
         answers.map(|_| due).unwrap_or_default()
     }
 }

@@ -85,14 +85,20 @@ impl Sweeps {
         if let Some(ring) = view.ring.clone() {
             let owned = |p: &Partition| ring.placement(*p).owners.contains(&view.me);
             let partitions = full.into_iter().map(|(p, _)| p).filter(owned);
-            let waiting: Vec<_> = partitions.map(|it| (it, self.candidates.forget(it))).collect();
+            let waiting: Vec<_> = partitions
+                .map(|it| (it, self.candidates.forget(it)))
+                .collect();
             let (this, at) = (&*self, (&*view, &*ring));
-            let passes = stream::iter(waiting).map(async |(partition, mut tracked): (Partition, Tracked)| {
-                let swept = this.sweep_one(at, partition, steady, &mut tracked).await;
-                (partition, tracked, swept)
-            });
+            let passes = stream::iter(waiting).map(
+                async |(partition, mut tracked): (Partition, Tracked)| {
+                    let swept = this.sweep_one(at, partition, steady, &mut tracked).await;
+                    (partition, tracked, swept)
+                },
+            );
             let at_once = list.map_or(1, |_| AT_ONCE_IN_SITE);
-            for (partition, tracked, (reaped, outcome)) in passes.buffer_unordered(at_once).collect::<Vec<_>>().await {
+            for (partition, tracked, (reaped, outcome)) in
+                passes.buffer_unordered(at_once).collect::<Vec<_>>().await
+            {
                 self.candidates.track(partition, tracked);
                 self.reaped += reaped;
                 if let Err(why) = outcome {

@@ -154,9 +154,6 @@ impl<'a> GroupCommit<'a> {
         };
         self.on_staged(&write.key, admitted, |batch, entry| {
             CrashPoint::Received.pass();
-            if batch.discards(&write.key) {
-                return Ok(());
-            }
             batch.merge_received(entry, given)
         })
     }

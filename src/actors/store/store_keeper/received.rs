@@ -43,6 +43,9 @@ impl GroupCommit<'_> {
         given: &ReceivedWrite,
     ) -> Result<(), Stop> {
         let write = &given.write;
+        if self.discards(&write.key) {
+            return Ok(());
+        }
         entry.check_undamaged()?;
         let incoming = (*given.state).as_ref().map_err(|why| {
             error!(self.store.log, "unreadable record state from a replica";
