@@ -14,8 +14,8 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
+use tokio::sync::{OnceCell, mpsc, watch};
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep_until};
 
 use super::node::NodeProcess;
@@ -51,6 +51,14 @@ struct WideNetwork {
     cut: watch::Sender<Vec<SitePair>>,
     /// The number of reads and connections that a cut has held back.
     disturbed: Cell<u64>,
+}
+
+/// A connection to a node.
+struct SiteConnection<'a> {
+    to: &'a RelayedNode,
+    from_port: u16,
+    /// The caller's site, once it was looked up; `None` if the caller had closed the connection.
+    from: OnceCell<Option<&'static str>>,
 }
 
 impl SiteRelay {
@@ -121,16 +129,17 @@ fn has(pairs: &[SitePair], [a, b]: SitePair) -> bool {
 impl WideNetwork {
     /// Carries one connection to a node, until both sides have ended it.
     async fn carry(&self, mut caller: TcpStream, node: &RelayedNode) -> io::Result<()> {
-        let Some(site) = self.site_of(&caller, node)? else {
-            return Ok(());
+        let connection = &SiteConnection {
+            to: node,
+            from_port: caller.peer_addr()?.port(),
+            from: OnceCell::new(),
         };
-        let pair = [site, node.site];
         // A long cut must not collect the connections that callers have given up.
-        if has(&self.cut.borrow(), pair) {
+        if self.is_cut(connection).await? {
             let mut nowhere = sink();
             return tokio::select! {
                 biased;
-                () = self.until_open(pair) => Ok(()),
+                healed = self.until_open(connection) => healed,
                 ended = copy(&mut caller, &mut nowhere) => ended.map(drop),
             };
         }
@@ -138,21 +147,29 @@ impl WideNetwork {
         caller.set_nodelay(true)?;
         server.set_nodelay(true)?;
         let ((requests, to_caller), (answers, to_server)) = (caller.split(), server.split());
-        let there = self.pass(requests, to_server, pair);
-        tokio::try_join!(there, self.pass(answers, to_caller, pair)).map(drop)
+        let there = self.pass(requests, to_server, connection);
+        tokio::try_join!(there, self.pass(answers, to_caller, connection)).map(drop)
     }
 
-    /// The caller's site. The system is asked only if there are several other sites.
-    fn site_of(&self, caller: &TcpStream, to: &RelayedNode) -> io::Result<Option<&'static str>> {
-        let mut others = self.nodes.iter().filter(|node| node.site != to.site);
-        let first = others.clone().next().map(|node| node.site);
-        if others.clone().all(|node| Some(node.site) == first) {
-            return Ok(first);
+    /// Whether the connection's link is cut. Looking up a caller takes milliseconds, so it is done
+    /// only while some links of the node's site are cut, and others are not.
+    async fn is_cut(&self, connection: &SiteConnection<'_>) -> io::Result<bool> {
+        let (to, from_port) = (connection.to, connection.from_port);
+        let others = || self.nodes.iter().filter(|node| node.site != to.site);
+        let is_cut_from = |site| has(&self.cut.borrow(), [site, to.site]);
+        let cut_off = others().filter(|node| is_cut_from(node.site)).count();
+        if cut_off == 0 || cut_off == others().count() {
+            return Ok(cut_off > 0);
         }
-        let pids: Vec<u32> = others.clone().map(|node| node.pid.get()).collect();
-        let pid = callers::find(&pids, caller.peer_addr()?.port(), to.front)?;
-        let node = others.find(|node| Some(node.pid.get()) == pid);
-        Ok(node.map(|node| node.site))
+        let look_up = async || {
+            let (pids, to_port): (Vec<u32>, _) =
+                (others().map(|it| it.pid.get()).collect(), to.front);
+            let pid = spawn_blocking(move || callers::find(&pids, from_port, to_port)).await??;
+            let caller = others().find(|node| Some(node.pid.get()) == pid);
+            io::Result::Ok(caller.map(|node| node.site))
+        };
+        let from = connection.from.get_or_try_init(look_up).await?;
+        Ok(from.is_none_or(is_cut_from))
     }
 
     /// Forwards one direction. Reads overlap, so the delay does not limit the rate.
@@ -160,7 +177,7 @@ impl WideNetwork {
         &self,
         mut from: ReadHalf<'_>,
         mut to: WriteHalf<'_>,
-        pair: SitePair,
+        connection: &SiteConnection<'_>,
     ) -> io::Result<()> {
         let (sender, mut in_transit) = mpsc::channel(IN_TRANSIT);
         let receiving = async move {
@@ -176,7 +193,7 @@ impl WideNetwork {
         let delivering = async {
             while let Some((due, bytes)) = in_transit.recv().await {
                 sleep_until(due).await;
-                self.until_open(pair).await;
+                self.until_open(connection).await?;
                 to.write_all(&bytes).await?;
             }
             to.shutdown().await
@@ -184,12 +201,13 @@ impl WideNetwork {
         tokio::try_join!(receiving, delivering).map(drop)
     }
 
-    async fn until_open(&self, pair: SitePair) {
-        let mut cut = self.cut.subscribe();
-        let is_cut = has(&cut.borrow(), pair);
-        self.disturbed.update(|n| n + u64::from(is_cut));
-        // The sender is a field of `self`, so the wait cannot fail.
-        drop(cut.wait_for(|cut| !has(cut, pair)).await);
+    async fn until_open(&self, connection: &SiteConnection<'_>) -> io::Result<()> {
+        let mut cuts = self.cut.subscribe();
+        while self.is_cut(connection).await? {
+            self.disturbed.update(|n| n + 1);
+            cuts.changed().await.map_err(io::Error::other)?;
+        }
+        Ok(())
     }
 }
 
