@@ -215,16 +215,9 @@ impl SiteWorld {
             self.note_removal(at, site.heard.operations);
         } else if is_applied && is_renewal {
             // A change replaces the values that have expired beside the one that it renews.
-            let (before, now) = (
-                site.heard.state.live().len(),
-                self.sites[at].heard.state.live(),
-            );
-            let kept: BTreeSet<Vec<u8>> = now.iter().map(|(_, value)| value.to_vec()).collect();
-            assert_eq!(
-                kept.len(),
-                site.heard.state.at(self.now + site.lead).live().len(),
-                "of {before}"
-            );
+            let live = self.sites[at].heard.state.live();
+            let kept: BTreeSet<Vec<u8>> = live.iter().map(|(_, value)| value.to_vec()).collect();
+            assert_eq!(kept.len(), site.heard.state.at(now).live().len());
             let gone = site.heard.operations.into_iter().filter(|it| {
                 !self.removals.contains_key(it) && !kept.contains(it.to_string().as_bytes())
             });
