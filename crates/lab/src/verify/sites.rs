@@ -105,7 +105,9 @@ pub(super) async fn run(
         result
     };
     let working = async {
-        tokio::join!(failing, clients::run(options, &endpoints, &over, recorder)).0?;
+        let must_rest = || observer.must_clients_rest();
+        let clients = clients::run(options, &endpoints, &over, must_rest, recorder);
+        tokio::join!(failing, clients).0?;
         observer.until_arrived().await
     };
     let result = tokio::select! {

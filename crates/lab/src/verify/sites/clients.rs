@@ -110,6 +110,7 @@ pub(super) async fn run(
     options: &VerifyOptions,
     sites: &[Endpoints],
     over: &Cell<bool>,
+    must_rest: impl Fn() -> bool,
     recorder: &RefCell<Recorder>,
 ) {
     let keys = RefCell::default();
@@ -138,7 +139,9 @@ pub(super) async fn run(
     let run = async |mut client: SiteCaller<'_>| {
         while !over.get() {
             sleep(client.random.millis(PAUSE_MS)).await;
-            client.turn().await;
+            if !must_rest() {
+                client.turn().await;
+            }
         }
     };
     join_all(clients.map(run)).await;

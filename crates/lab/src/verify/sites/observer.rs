@@ -10,7 +10,7 @@ use quorate_check::history::{
     ClientAction, ClientOutcome, HistoryLine, RecordedArrival, SiteRecord,
 };
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{OBSERVED, SHARED};
 use crate::Error;
@@ -29,11 +29,16 @@ const ASK_EVERY: Duration = Duration::from_millis(250);
 pub(super) const ARRIVED_WITHIN: Duration = Duration::from_secs(150);
 
 /// How long undisturbed sites may take to forget a tombstone.
-const FORGOTTEN_WITHIN: Duration = Duration::from_mins(1);
+const FORGOTTEN_WITHIN: Duration = Duration::from_secs(90);
+
+/// The clients pause if that takes longer: on a busy machine the nodes' clean-up gives way to them.
+const REST_AFTER: Duration = Duration::from_secs(15);
 
 /// The observer of all sites of a run.
 pub(super) struct SiteObserver<'a> {
     sites: Vec<ObservedSite>,
+    /// When the clients must pause for the clean-up that is awaited.
+    rest_from: Cell<Option<Instant>>,
     recorder: &'a RefCell<Recorder>,
 }
 
@@ -52,7 +57,11 @@ impl<'a> SiteObserver<'a> {
             arrived: Cell::new(0),
         };
         let sites = clusters.iter().map(observed).collect();
-        Self { sites, recorder }
+        Self {
+            sites,
+            rest_from: Cell::new(None),
+            recorder,
+        }
     }
 
     /// Notes the members that a site has now.
@@ -67,6 +76,12 @@ impl<'a> SiteObserver<'a> {
             .iter()
             .map(|it| it.admin.borrow().clone())
             .collect()
+    }
+
+    pub(super) fn must_clients_rest(&self) -> bool {
+        self.rest_from
+            .get()
+            .is_some_and(|from| from < Instant::now())
     }
 
     fn now(&self) -> u64 {
@@ -151,7 +166,15 @@ impl<'a> SiteObserver<'a> {
     /// Deletes a key in these sites, and waits until none of their nodes has its tombstone. Records
     /// that, and returns whether it happened in time.
     pub(super) async fn until_cleaned_up(&self, clusters: &[&Cluster]) -> bool {
-        let deadline = Instant::now() + FORGOTTEN_WITHIN;
+        self.rest_from.set(Some(Instant::now() + REST_AFTER));
+        let is_done = timeout(FORGOTTEN_WITHIN, self.clean_up(clusters))
+            .await
+            .is_ok();
+        self.rest_from.set(None);
+        is_done
+    }
+
+    async fn clean_up(&self, clusters: &[&Cluster]) {
         let key = segment(&format!("{OBSERVED}{}", self.now()));
         let admins: Vec<_> = clusters.iter().flat_map(|it| it.admins()).collect();
         let mut client = Client::new(admins.first().map_or("", |(_, admin)| admin));
@@ -167,17 +190,15 @@ impl<'a> SiteObserver<'a> {
             ..delete.clone()
         };
         let mut is_deleted = false;
-        while Instant::now() < deadline {
+        loop {
             let mut succeeds =
                 async |it| ask(&mut client, it).await.is_ok_and(|it| it.is_success());
             is_deleted = is_deleted || succeeds(&put).await && succeeds(&delete).await;
             if is_deleted && is_forgotten(&key, &admins).await {
-                self.record(SiteRecord::CleanUp { at: self.now() });
-                return true;
+                return self.record(SiteRecord::CleanUp { at: self.now() });
             }
             sleep(ASK_EVERY).await;
         }
-        false
     }
 }
 
