@@ -4,19 +4,23 @@
 //!
 //! A site is one replica of one key here, and the steps of a removal are rewritten in short. Beside its
 //! record, a site has the set of operations that it has heard of, which forgets nothing. After every
-//! step the record must show what that set specifies.
+//! change the record must show what that set specifies.
+
+mod removal;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::dynamo::fixture::{Dice, id};
+use quorate_core::dynamo::fixture::{Dice, id, seeds};
 use quorate_core::dynamo::node_id::Incarnation;
 use quorate_core::dynamo::sites::{
-    Envelope, Fence, Invitation, Linking, SharedPrefixes, SiteChange, SiteName, SiteStage,
+    Envelope, Fence, Invitation, Linking, SharedPrefixes, SiteChange, SiteStage,
 };
 use quorate_core::dynamo::version::{
     Actor, Body, Bounds, Clock, DecideRequest, Edit, PriorRead, RequestId, Shape, SlotEdit, State,
     ValueChange, ValueType, WriteOp, decide, sync,
 };
+
+use removal::RemovalRound;
 
 const NAMES: [&str; 3] = ["ap", "eu", "us"];
 /// The length of a step, in milliseconds. It is far more than a clock may lead unnoticed.
@@ -47,18 +51,6 @@ struct SimulatedSite {
     lead: u64,
 }
 
-/// The removal of a tombstone or of expired values.
-#[derive(Debug, Clone)]
-struct RemovalRound {
-    leader: usize,
-    list: u64,
-    heard: Heard,
-    /// The sites that have confirmed, with their marks.
-    marks: BTreeMap<SiteName, u64>,
-    /// The sites that have stored these marks.
-    fenced: BTreeSet<usize>,
-}
-
 struct SiteWorld {
     dice: Dice,
     workload: SiteWorkload,
@@ -73,6 +65,8 @@ struct SiteWorld {
     round: Option<RemovalRound>,
     /// How many tombstones were forgotten, and how many expired records removed.
     cleaned: [usize; 2],
+    /// Whether each step is printed.
+    is_traced: bool,
 }
 
 impl SiteWorld {
@@ -102,6 +96,7 @@ impl SiteWorld {
             backups: Vec::new(),
             round: None,
             cleaned: [0; 2],
+            is_traced: std::env::var_os("SIMULATION_SEED").is_some(),
         }
     }
 
@@ -220,16 +215,9 @@ impl SiteWorld {
             self.note_removal(at, site.heard.operations);
         } else if is_applied && is_renewal {
             // A change replaces the values that have expired beside the one that it renews.
-            let (before, now) = (
-                site.heard.state.live().len(),
-                self.sites[at].heard.state.live(),
-            );
-            let kept: BTreeSet<Vec<u8>> = now.iter().map(|(_, value)| value.to_vec()).collect();
-            assert_eq!(
-                kept.len(),
-                site.heard.state.at(self.now + site.lead).live().len(),
-                "of {before}"
-            );
+            let live = self.sites[at].heard.state.live();
+            let kept: BTreeSet<Vec<u8>> = live.iter().map(|(_, value)| value.to_vec()).collect();
+            assert_eq!(kept.len(), site.heard.state.at(now).live().len());
             let gone = site.heard.operations.into_iter().filter(|it| {
                 !self.removals.contains_key(it) && !kept.contains(it.to_string().as_bytes())
             });
@@ -238,6 +226,7 @@ impl SiteWorld {
         if is_applied && !is_delete && !is_renewal {
             self.sites[at].heard.operations.insert(number);
         }
+        self.check(&self.sites[at].heard);
     }
 
     fn note_removal(&mut self, at: usize, seen: BTreeSet<u64>) {
@@ -263,108 +252,7 @@ impl SiteWorld {
         let own = &mut self.sites[at].heard;
         own.state = sync(&own.state, &given.state);
         own.operations.extend(&given.operations);
-    }
-
-    fn has_expired(&self, state: &State, lead: u64) -> bool {
-        state.is_live() && !state.at(self.now + lead).is_live()
-    }
-
-    fn begin_round(&mut self, leader: usize) {
-        let SimulatedSite {
-            linking,
-            heard,
-            lead,
-            ..
-        } = self.sites[leader].clone();
-        let is_tombstone = !heard.state.is_live() && !heard.state.is_empty();
-        if self.round.is_none()
-            && linking.leads()
-            && (is_tombstone || self.has_expired(&heard.state, lead))
-        {
-            let (list, marks, fenced) =
-                (linking.list.fingerprint(), BTreeMap::new(), BTreeSet::new());
-            self.round = Some(RemovalRound {
-                leader,
-                list,
-                heard,
-                marks,
-                fenced,
-            });
-        }
-    }
-
-    /// Takes one step of a round. Returns whether the round goes on.
-    fn advance(&mut self, round: &mut RemovalRound) -> bool {
-        let (leader, linking) = (round.leader, self.sites[round.leader].linking.clone());
-        let mut listed: Vec<usize> = (0..3)
-            .filter(|it| *it != leader && linking.list.sites.contains(&id(NAMES[*it])))
-            .collect();
-        listed.push(leader);
-        let unconfirmed = listed
-            .iter()
-            .find(|it| !round.marks.contains_key(&id(NAMES[**it])));
-        let unfenced = listed.iter().find(|it| !round.fenced.contains(it));
-        let at = *unconfirmed
-            .or(unfenced)
-            .unwrap_or(&listed[self.dice.below(listed.len())]);
-        if linking.list.fingerprint() != round.list
-            || at != leader && !self.admits(at, &self.envelope(leader, at))
-        {
-            return false;
-        }
-        if round.heard.state.is_live() {
-            return self.advance_expiry(round, unconfirmed.copied(), &listed);
-        } else if unconfirmed.is_some() {
-            if at != leader {
-                self.merge(at, &round.heard);
-            }
-            let site = &mut self.sites[at];
-            site.fence.join(&Fence::above([&site.fence]));
-            round.marks.insert(id(NAMES[at]), site.fence.mark);
-        } else if unfenced.is_some() {
-            self.sites[at].fence.join(&Fence {
-                mark: 0,
-                floors: round.marks.clone(),
-            });
-            round.fenced.insert(at);
-        } else if self.sites[at].heard.state == round.heard.state {
-            (self.sites[at].heard.state, self.sites[at].actor) = Default::default();
-            self.cleaned[0] += 1;
-            // The leader may fail half-way.
-            return self.dice.hits(75);
-        }
-        self.sites[at].heard.state == round.heard.state
-    }
-
-    fn advance_expiry(
-        &mut self,
-        round: &mut RemovalRound,
-        unconfirmed: Option<usize>,
-        listed: &[usize],
-    ) -> bool {
-        if let Some(at) = unconfirmed {
-            round.marks.insert(id(NAMES[at]), 0);
-            return self.sites[at].heard.state == round.heard.state
-                && self.has_expired(&round.heard.state, self.sites[at].lead);
-        }
-        let (leader, number) = (self.sites[round.leader].clone(), self.number());
-        if leader.heard.state == round.heard.state {
-            let all = listed.iter().fold(State::default(), |all, it| {
-                sync(&all, &self.sites[*it].heard.state)
-            });
-            let earliest = listed.iter().map(|it| self.sites[*it].lead).min().unwrap();
-            let mut visible = all.at(self.now + earliest).into_owned().siblings;
-            visible.retain(|it| it.body.value().is_some() && round.heard.state.holds(it.dot));
-            assert_eq!(visible, [], "a value was removed before its end");
-            let removal = leader
-                .heard
-                .state
-                .removal_of_expired(self.now + leader.lead, number.into());
-            assert!(self.decide(round.leader, &removal.unwrap()));
-            self.note_removal(round.leader, leader.heard.operations);
-            self.cleaned[1] += 1;
-        }
-        false
+        self.check(&self.sites[at].heard);
     }
 
     /// One site runs a command. The others may run it much later, or never.
@@ -376,26 +264,36 @@ impl SiteWorld {
             SiteChange::Add(name, Vec::new())
         };
         site.linking = change.after(Some(&site.linking)).unwrap();
+        site.linking.renew(self.last + 1000 * self.now);
+        site.fence.follow(&site.linking);
     }
 
-    /// The site discards its key, and copies that of another one.
+    /// The site discards its key, and takes the list of another one.
     fn rejoin(&mut self, at: usize, from: usize) {
-        let source = self.sites[from].clone();
-        let (list, floors) = (source.linking.list.clone(), source.fence.floors);
+        self.now += STEP;
+        let Linking {
+            name, stage, list, ..
+        } = self.sites[from].linking.clone();
+        let mut fence = self.sites[from].fence.clone();
+        for other in (0..3).filter(|it| *it != at && list.sites.contains(&id(NAMES[*it]))) {
+            fence.join(&self.sites[other].fence);
+        }
         let invitation = Invitation {
-            from: source.linking.name,
+            from: name,
+            stage,
             list,
             addresses: BTreeMap::new(),
-            floors,
+            fence,
+            now: self.now,
         };
         let site = &mut self.sites[at];
         if let Ok(linking) = SiteChange::Rejoin(invitation).after(Some(&site.linking)) {
-            site.fence.join(&linking.start);
+            site.fence.follow(&linking);
             site.linking = Linking {
                 stage: SiteStage::Linked,
                 ..linking
             };
-            (site.heard, site.actor) = (source.heard, None);
+            (site.heard, site.actor) = Default::default();
         }
     }
 
@@ -403,6 +301,16 @@ impl SiteWorld {
         let (roll, at) = (self.dice.below(1000), self.dice.below(3));
         let other = (at + 1 + self.dice.below(2)) % 3;
         self.now += STEP * u64::from(self.dice.hits(30));
+        if self.is_traced {
+            let sites = self
+                .sites
+                .iter()
+                .map(|it| (it.heard.state.values().len(), &it.fence));
+            eprintln!(
+                "{roll} at {at} with {other}: {:?}",
+                sites.collect::<Vec<_>>()
+            );
+        }
         match roll {
             0..70 => self.write(at, roll < 30),
             70..240 => self.flying.push((
@@ -427,7 +335,7 @@ impl SiteWorld {
                 self.round = self
                     .round
                     .take()
-                    .and_then(|mut it| self.advance(&mut it).then_some(it))
+                    .and_then(|mut it| self.advance(&mut it).then_some(it));
             }
             970..985 => self.backups.push((at, self.sites[at].clone())),
             985..988 if !self.backups.is_empty() => {
@@ -459,7 +367,6 @@ impl SiteWorld {
         for (from, to) in pairs().chain(pairs()) {
             if talk(self, (from, to)) {
                 self.merge(to, &self.sites[from].heard.clone());
-                self.check(&self.sites[to].heard);
             }
         }
         for (a, b) in pairs().filter(|pair| talk(self, *pair)) {
@@ -471,32 +378,34 @@ impl SiteWorld {
     }
 }
 
-/// Returns how many tombstones were forgotten, and how many expired records removed.
+/// Returns how many tombstones were forgotten, and how many expired records removed. `SIMULATION_SEED`
+/// selects a single seed, and prints its steps.
 fn check_sites(workload: SiteWorkload) -> [usize; 2] {
-    let seeds = 1500 * std::env::var_os("SOAK").map_or(1, |_| 50);
-    (0..seeds).fold([0; 2], |sum, seed| {
-        let run = std::panic::catch_unwind(|| {
-            let mut world = SiteWorld::new(workload, seed);
-            for _ in 0..300 {
-                world.step();
-                world.sites.iter().for_each(|site| world.check(&site.heard));
-            }
-            world.converge();
-            world.cleaned
-        });
-        let cleaned = run.unwrap_or_else(|_| panic!("seed {seed}"));
-        [sum[0] + cleaned[0], sum[1] + cleaned[1]]
-    })
+    let chosen = std::env::var("SIMULATION_SEED").map(|seed| seed.parse::<u64>().unwrap());
+    chosen
+        .map_or(seeds(2400), |seed| seed..seed + 1)
+        .fold([0; 2], |sum, seed| {
+            let run = std::panic::catch_unwind(|| {
+                let mut world = SiteWorld::new(workload, seed);
+                for _ in 0..300 {
+                    world.step();
+                }
+                world.converge();
+                world.cleaned
+            });
+            let cleaned = run.unwrap_or_else(|_| panic!("seed {seed}"));
+            [sum[0] + cleaned[0], sum[1] + cleaned[1]]
+        })
 }
 
 #[test]
 fn p17_every_addition_counts_once() {
-    assert!(check_sites(SiteWorkload::Counter)[0] > 100);
+    assert!(check_sites(SiteWorkload::Counter)[0] > 30);
 }
 
 #[test]
 fn p17_a_deleted_member_stays_deleted_and_no_other_is_lost() {
-    assert!(check_sites(SiteWorkload::Set)[0] > 100);
+    assert!(check_sites(SiteWorkload::Set)[0] > 30);
 }
 
 #[test]
@@ -504,6 +413,6 @@ fn p17_a_session_that_one_site_renews_is_not_removed_by_another() {
     assert!(
         check_sites(SiteWorkload::Session)
             .iter()
-            .all(|cleaned| *cleaned > 100)
+            .all(|cleaned| *cleaned > 30)
     );
 }

@@ -9,18 +9,18 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 
 use super::site_owner::SiteOwner;
-use crate::actors::requests::handle::NodeHandle;
+use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::requests::request::{Options, Protocol, Read, Write};
 use crate::actors::ring::node_context::as_owner;
 use crate::actors::sites::link::SiteLink;
-use crate::actors::sites::members::{store_everywhere, survey};
+use crate::actors::sites::members::{store_floors, survey};
 use crate::actors::view::replica::ReplicaWrite;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault, WriteQuorum};
 use crate::dynamo::ring::Ring;
-use crate::dynamo::sites::{Envelope, Fence, Invitation, LinkRefusal, Linking};
+use crate::dynamo::sites::{Envelope, Invitation, LinkRefusal, Linking};
 use crate::wire::home::{HomeCall, HomeRequest};
 use crate::wire::site::{
     KeyStates, OwnerCall, OwnerQuestion, SiteAnswer, SiteCall, SiteQuestion, SiteReply,
@@ -44,25 +44,32 @@ pub struct SiteHandle {
 type Answered = Result<SiteAnswer, LinkRefusal>;
 
 impl SiteHandle {
-    /// The list, for a cluster that joins. A site that may be outdated invites nobody.
-    pub fn invitation(&self) -> Option<Invitation> {
+    /// The list, for a cluster that joins; `None` if this one is no site.
+    pub fn invitation(&self) -> Result<Option<Invitation>, LinkRefusal> {
         let view = self.link.node.view.load();
-        let linking = view.linking().filter(|it| it.stage.exchanges())?;
+        let Some(linking) = view.linking() else {
+            return view
+                .ring
+                .as_ref()
+                .map(|_| None)
+                .ok_or(LinkRefusal::Unavailable);
+        };
         let others = linking
             .others()
             .map(|site| (site.clone(), self.link.addresses(site)));
         let mut addresses: BTreeMap<_, _> = others.collect();
-        let knowledge = self.link.board().lock();
+        let mut knowledge = self.link.board().lock();
+        knowledge.stored.fence.follow(linking);
+        knowledge.basis.ok_or(LinkRefusal::Unavailable)?;
         addresses.insert(linking.name.clone(), knowledge.addresses.clone());
-        let floors = knowledge
-            .basis
-            .map(|_| knowledge.stored.fence.floors.clone())?;
-        Some(Invitation {
+        Ok(Some(Invitation {
             from: linking.name.clone(),
+            stage: linking.stage,
             list: linking.list.clone(),
             addresses,
-            floors,
-        })
+            fence: knowledge.stored.fence.clone(),
+            now: self.link.node.health.time().estimate(),
+        }))
     }
 
     /// Judges a call, and answers it.
@@ -71,7 +78,11 @@ impl SiteHandle {
         let (Some(ring), Some(linking)) = (view.ring.as_deref(), view.linking()) else {
             return SiteReply(None, Err(LinkRefusal::NoSite));
         };
-        let Ok(own) = self.link.envelope(&envelope.from) else {
+        let is_serving = !matches!(
+            self.clients.readiness(),
+            Readiness::NoQuorum | Readiness::Draining
+        );
+        let (Ok(own), true) = (self.link.envelope(&envelope.from), is_serving) else {
             return SiteReply(None, Err(LinkRefusal::Unavailable));
         };
         self.link.board().heard(linking, &envelope);
@@ -86,7 +97,11 @@ impl SiteHandle {
             Ok(()) if !question.keys().iter().all(|key| linking.shares(key)) => {
                 Err(LinkRefusal::NotShared)
             }
-            Ok(()) => self.dispatch((ring, linking), &envelope, question).await,
+            // One question that fails does not take the link down.
+            Ok(()) => match self.dispatch((ring, linking), &envelope, question).await {
+                Err(LinkRefusal::Unavailable) => Ok(SiteAnswer::Later),
+                answer => answer,
+            },
             Err(refusal) => Err(refusal),
         };
         SiteReply(Some(own), answer)
@@ -100,10 +115,11 @@ impl SiteHandle {
     ) -> Answered {
         let node = &self.link.node;
         Ok(match question {
-            SiteQuestion::Hello => SiteAnswer::Addresses(
-                self.link.board().lock().addresses.clone(),
-                node.health.time().now(),
-            ),
+            SiteQuestion::Hello => SiteAnswer::Hello {
+                addresses: self.link.board().lock().addresses.clone(),
+                time: node.health.time().now(),
+                rules: ring.shared_expiry_rules(),
+            },
             SiteQuestion::Progress => {
                 let survey = survey(node, None).await;
                 let is_complete = survey.lag(&caller.from, caller.token).is_some()
@@ -115,12 +131,20 @@ impl SiteHandle {
                 )
             }
             SiteQuestion::Merge(states) => {
-                SiteAnswer::Differing(self.merge_all(ring, states).await)
+                let (all, failed) = (states.len(), self.merge_all(ring, states).await);
+                // Another node of this site may reach more of its owners.
+                if failed.len() == all {
+                    SiteAnswer::Later
+                } else {
+                    SiteAnswer::Differing(failed)
+                }
             }
             SiteQuestion::Roots(roots) => self.compare_roots(ring, roots).await,
             SiteQuestion::Floors(mut floors) => {
                 floors.retain(|site, _| linking.list.sites.contains(site));
-                store_everywhere(node, Fence { mark: 0, floors }).await?;
+                store_floors(node, linking, &floors)
+                    .await
+                    .or(Err(LinkRefusal::Unavailable))?;
                 SiteAnswer::Differing(Vec::new())
             }
             SiteQuestion::Owner(
@@ -135,7 +159,8 @@ impl SiteHandle {
                     .ok_or(LinkRefusal::Unavailable)?;
                 self.owner
                     .ask(node, (ring, &owner), OwnerCall::Partition(number, question))
-                    .await?
+                    .await
+                    .or(Err(LinkRefusal::Unavailable))?
             }
             SiteQuestion::Home(call) => self.run_at_home(linking, &call).await?,
         })

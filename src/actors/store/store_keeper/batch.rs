@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fnv::{FnvBuildHasher, FnvHashMap};
-use slog::error;
 use tokio::time::Instant;
 
 use super::digests::DigestUpdate;
+use super::prepared::PreparedRecord;
 use super::staged::StagedRecord;
 use super::store::{Destination, Store};
 use crate::actors::store::store_keeper::{ReceivedWrite, Recover};
@@ -65,6 +65,7 @@ pub(super) struct GroupCommit<'a> {
     pub(super) store: &'a mut Store,
     pub(super) view: Arc<View>,
     pub(super) now: Instant,
+    pub(super) prepared: Option<PreparedRecord>,
     entries: FnvHashMap<Key, StagedRecord>,
     hints: HashMap<(NodeId, Key), StagedRecord>,
     tally: HintTally,
@@ -126,6 +127,7 @@ impl<'a> GroupCommit<'a> {
             store,
             view,
             now,
+            prepared: None,
             entries: FnvHashMap::with_capacity_and_hasher(operations, FnvBuildHasher::default()),
             hints: HashMap::new(),
             meta: Vec::new(),
@@ -152,35 +154,7 @@ impl<'a> GroupCommit<'a> {
         };
         self.on_staged(&write.key, admitted, |batch, entry| {
             CrashPoint::Received.pass();
-            if batch.discards(&write.key) {
-                return Ok(());
-            }
-            entry.check_undamaged()?;
-            let incoming = given.state.as_ref().map_err(|why| {
-                error!(batch.store.log, "unreadable record state from a replica";
-                    "error.message" => why.to_string());
-                Fault::Unreachable
-            })?;
-            (batch.store).renew_after_rollback(entry.history(), &incoming.context)?;
-            if incoming.is_excerpt() {
-                return batch.merge_excerpt((&write.key, entry), incoming);
-            }
-            batch.store.join_rows(&write.key, entry)?;
-            entry.check_undamaged()?;
-            if *incoming != entry.state {
-                let now = batch.store.age(batch.now);
-                batch
-                    .store
-                    .requests
-                    .note_received(&entry.state, incoming, now);
-                let merged = sync(&entry.state, incoming);
-                batch.note_merge((&write.key, entry), &merged);
-                entry.set_state(merged, entry.own_actor);
-                if entry.state == *incoming {
-                    entry.received = given.mark.map(|mark| (write.state.clone(), mark));
-                }
-            }
-            Ok(())
+            batch.merge_received(entry, given)
         })
     }
 

@@ -15,10 +15,13 @@ pub const MAX_PREFIXES: usize = 64;
 pub struct Invitation {
     /// The site that answers.
     pub from: SiteName,
+    pub stage: SiteStage,
     pub list: SiteList,
     pub addresses: BTreeMap<SiteName, Vec<String>>,
-    /// See [`Fence::floors`].
-    pub floors: BTreeMap<SiteName, u64>,
+    /// The fences of all listed sites together, since any one may be outdated.
+    pub fence: Fence,
+    /// The time of the site that answers, in milliseconds since 1970.
+    pub now: u64,
 }
 
 /// A change that an operator asks for, or that follows from one.
@@ -55,6 +58,8 @@ pub enum SiteChangeError {
         "{0} is not in the list of sites; run `quorate site add {0} ADDRESS` in each listed site"
     )]
     Unlisted(SiteName),
+    #[error("no site is named {0}; `quorate site status` shows the names")]
+    Unknown(SiteName),
     #[error("a list holds at most {MAX_SITES} sites")]
     TooManySites,
     #[error("there must be 1 to {MAX_PREFIXES} shared prefixes, and at most {MAX_PREFIXES} homes")]
@@ -70,7 +75,7 @@ pub enum SiteChangeError {
 }
 
 impl SiteChange {
-    /// The linking after this change. It keeps its token, which the caller renews if anything differs.
+    /// The linking after this change. The caller [renews](Linking::renew) it if anything differs.
     pub fn after(self, before: Option<&Linking>) -> Result<Linking, SiteChangeError> {
         let linked = before.filter(|it| it.list.sites.len() > 1);
         match (self, linked) {
@@ -152,7 +157,7 @@ fn enter(name: SiteName, stage: SiteStage, to: Invitation) -> Result<Linking, Si
     let own = list.homes.iter().filter(|(_, home)| **home == name);
     Ok(Linking {
         opening: own.map(|(prefix, _)| prefix.clone()).collect(),
-        start: Fence::anew(&name, to.floors),
+        start: to.fence.anew(&name, to.now),
         name,
         stage,
         list,
@@ -167,7 +172,7 @@ fn forget(next: &mut Linking, site: SiteName) -> Result<(), SiteChangeError> {
         let is_repeated = next.list.forgotten.contains_key(&site);
         return is_repeated
             .then_some(())
-            .ok_or(SiteChangeError::Unlisted(site));
+            .ok_or(SiteChangeError::Unknown(site));
     }
     next.seeds.remove(&site);
     *next.list.forgotten.entry(site).or_default() += 1;
@@ -186,7 +191,7 @@ fn set_home(
     match site {
         _ if list.homes.get(&prefix) == site.as_ref() => return Ok(()),
         _ if !list.shared.has(prefix.as_bytes()) => return Err(SiteChangeError::NotShared(prefix)),
-        Some(site) if !list.sites.contains(&site) => return Err(SiteChangeError::Unlisted(site)),
+        Some(site) if !list.sites.contains(&site) => return Err(SiteChangeError::Unknown(site)),
         Some(site) => list.homes.insert(prefix.clone(), site),
         None => list.homes.remove(&prefix),
     };

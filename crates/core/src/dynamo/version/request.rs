@@ -7,6 +7,9 @@ use super::{
     ValueChange,
 };
 
+/// A request of more commands or entries than this is long, and lets others pass.
+pub const BRIEF_REQUEST_STEPS: usize = 1024;
+
 /// What a write does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WriteOp {
@@ -147,6 +150,21 @@ impl WriteOp {
             }),
             Self::Create(_) | Self::Put(_) | Self::Delete | Self::Change(_) => None,
         }
+    }
+
+    /// Whether its commands are so many, or name so many entries, that other keys should not wait for them.
+    #[must_use]
+    pub fn is_long(&self) -> bool {
+        let steps = |command: &KeyCommand| {
+            if let KeyCommand::Edit(edit) | KeyCommand::EditIfNew(edit) = command {
+                edit.steps.len()
+            } else if let KeyCommand::Score(change) = command {
+                change.members.len()
+            } else {
+                1
+            }
+        };
+        self.commands().iter().map(steps).sum::<usize>() > BRIEF_REQUEST_STEPS
     }
 
     /// About how many bytes it takes.
