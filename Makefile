@@ -25,9 +25,9 @@ PYTHON = logstash-pipeline-parser==0.0.3 PyYAML==6.0.2 kubernetes-validate==1.37
 # of the first group wait, and those of the second keep the processor busy.
 WAITING = balancer machine programs
 BUSY = console docker elk load
-# This test needs both cores. Beside another load its writes miss their deadlines, and its clients'
-# retries then keep the cluster overloaded.
-ALONE = a_small_replica_stays_within_its_memory
+# These tests need both cores. Beside another load the writes of the first miss their deadlines, and its
+# clients' retries then keep the cluster overloaded. The nodes of the second get no time to clean up.
+ALONE = a_small_replica_stays_within_its_memory p17_holds_while_sites_are_cut_off
 
 # Downloads wait for the network, and lints for the processor.
 test:
@@ -38,8 +38,8 @@ test:
 
 test-components: tools
 	cargo test $(WAITING:%=--test %)
-	RUST_TEST_THREADS=2 cargo test $(BUSY:%=--test %) -- --skip $(ALONE)
-	cargo test --test load $(ALONE)
+	RUST_TEST_THREADS=2 cargo test $(BUSY:%=--test %) -- $(ALONE:%=--skip %)
+	RUST_TEST_THREADS=1 cargo test --test load -- $(ALONE)
 
 # These two take the program that the tests before them have built.
 test-clients: tools
