@@ -63,6 +63,12 @@ fn warning(name: &str, known: &[String]) -> Option<String> {
     let nearest = known
         .iter()
         .max_by(|a, b| similarity(a).total_cmp(&similarity(b)))?;
+    let ending = format!("_{word}");
+    let longer = known.iter().filter(|known| known.ends_with(&ending));
+    let mut nearest: Vec<&str> = longer.chain([nearest]).map(String::as_str).collect();
+    nearest.sort_unstable();
+    nearest.dedup();
+    let nearest = nearest.join(" or ");
     Some(format!(
         "unknown variable {name} ignored; did you mean {nearest}?"
     ))
@@ -97,7 +103,10 @@ mod tests {
         let rows = [
             ("QUORATE_SEED", Some("QUORATE_SEEDS")),
             ("QUORATE_DATADIR", Some("QUORATE_DATA_DIR")),
-            ("QUORATE_SECRET_FILE", Some("QUORATE_CLUSTER_SECRET_FILE")),
+            (
+                "QUORATE_SECRET_FILE",
+                Some("QUORATE_CLUSTER_SECRET_FILE or QUORATE_SITE_SECRET_FILE"),
+            ),
             ("QUORATE_ENDPOINT", Some("QUORATE_ENDPOINTS")),
             ("QUORATE_Name", Some("QUORATE_NAME")),
             ("QUORATE_SEEDS", None),

@@ -264,7 +264,8 @@ impl FakeNode {
     /// The actor for operators' queries of all members.
     pub(crate) fn cluster_query(&self) -> Addr<ClusterQuery> {
         let past = retired_partitions::QuarantineHistory::default();
-        let old_copies = RetiredPartitions::new(self.context(), PATIENCE, past);
+        // Its rounds must not remove what a slow test still looks at.
+        let old_copies = RetiredPartitions::new(self.context(), PATIENCE * 100, past);
         let handoff = Handoff::new(self.context(), self.lifecycle.clone().recipient());
         ClusterQuery::new(self.context(), (handoff.start(), old_copies.start())).start()
     }

@@ -117,7 +117,9 @@ impl Args {
         let is_saved = file.try_exists().map_err(CliError::file(file))?;
         let step = RejoinStep::next(text(sites, "stage"), is_saved, part.exists());
         let step = step.map_err(|why| CliError::Site(format!("{name}: {why}")))?;
-        let prefixes = outermost(list(sites, "shared"));
+        // The site keeps them sorted and disjoint, so their exports together are sorted by key.
+        let prefixes = list(sites, "shared").iter().filter_map(Value::as_str);
+        let prefixes: Vec<String> = prefixes.map(str::to_owned).collect();
         if step == RejoinStep::Export {
             self.check_readable(&prefixes, streams).await?;
             self.check(sites, streams).await?;
@@ -199,15 +201,6 @@ impl Args {
     }
 }
 
-/// The prefixes that lie within no other, sorted. Their exports together are sorted by key.
-fn outermost(shared: &[Value]) -> Vec<String> {
-    let prefixes = shared.iter().filter_map(Value::as_str);
-    let mut prefixes: Vec<String> = prefixes.map(str::to_owned).collect();
-    prefixes.sort();
-    prefixes.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
-    prefixes
-}
-
 fn directory(file: &Path) -> &Path {
     let parent = file.parent().filter(|dir| !dir.as_os_str().is_empty());
     parent.unwrap_or(Path::new("."))
@@ -282,11 +275,5 @@ mod tests {
         let kept = differing(saved.as_bytes(), now.as_bytes(), &mut out).unwrap();
         let want = [0, 2, 3, 5].map(|n| lines[n].to_owned() + "\n").concat();
         assert_eq!((kept, String::from_utf8(out).unwrap()), (4, want));
-    }
-
-    #[test]
-    fn nested_prefixes_are_exported_once_and_in_order() {
-        let shared = ["b/", "a/x", "a/", "a/y"].map(Value::from);
-        assert_eq!(outermost(&shared), ["a/", "b/"]);
     }
 }
