@@ -66,11 +66,8 @@ pub(super) async fn run(
     recorder: &RefCell<Recorder>,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
-    writeln!(
-        streams.stderr,
-        "starting {count} sites in {}",
-        dir.display()
-    )?;
+    let place = dir.display();
+    writeln!(streams.stderr, "starting {count} sites in {place}")?;
     let clusters = start(count, options, dir).await?;
     let relay = SiteRelay::start(clusters.iter().flat_map(Cluster::all_nodes), DELAY).await?;
     let mut random = Random::new(options.seed);
