@@ -120,6 +120,8 @@ fn p17_sites_copy_serve_alone_and_become_equal_while_members_change() {
     }
     assert_eq!(client.delete(&us.node().url("key3")).status, 200);
     assert_eq!(redis(&eu, "WAIT 1 200"), ":0");
+    let metrics = client.get(&format!("http://{}/metrics", eu.node().admin));
+    assert!(metrics.body.contains("quorate_site_up{site=\"us\"} 0"));
     assert_eq!(
         client
             .put(&eu.node().url("key4?sites=2"), &json!(1), "latest")
