@@ -89,6 +89,7 @@ fn the_same_commands_give_the_same_list_in_any_order_and_a_repetition_changes_no
         ],
     );
     assert_eq!(one.list.fingerprint(), other.list.fingerprint());
+    assert_ne!(one.list, after(&one, [forget(), add("ap")]).list);
     assert_ne!(
         one.list.fingerprint(),
         after(&eu, [add("ap"), home("a", "eu")]).list.fingerprint()
