@@ -163,7 +163,8 @@ fn a_counter_a_set_a_map_and_a_lifetime_are_shown_and_changed() {
     browser.wait(&format!("{}.includes('p99')", tile("change")));
     assert_eq!(browser.complaints(), Vec::<String>::new());
     cluster.nodes[0].kill();
-    browser.click("#add");
+    // The notice of the lost node moves the button, so a click at its place could miss it.
+    browser.eval("document.getElementById('add').click()");
     shows(&browser, "#refused", "The outcome is unknown");
 }
 
