@@ -342,6 +342,9 @@ fn everything_is_scraped(prometheus: &Prometheus) {
 }
 
 fn rules_work(prometheus: &Prometheus) {
+    let files = ["rules/quorate.rules.yml", "rules/quorate.alerts.yml"];
+    let text = files.map(|file| read(&shipped(file))).concat();
+    let shipped_rules = text.matches(" expr: ").count();
     eventually(PATIENCE, "every rule was evaluated", || {
         let answer = prometheus.ask("rules");
         let groups = answer["groups"].as_array().cloned().unwrap_or_default();
@@ -349,7 +352,7 @@ fn rules_work(prometheus: &Prometheus) {
             .iter()
             .flat_map(|g| g["rules"].as_array().unwrap())
             .collect();
-        rules.len() == 24 && rules.iter().all(|rule| rule["health"] == "ok")
+        rules.len() == shipped_rules && rules.iter().all(|rule| rule["health"] == "ok")
     });
     prometheus.comes_to(
         "count(operation:quorate_coordinator_operations:rate1m)",
