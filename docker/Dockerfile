@@ -1,6 +1,6 @@
 # The image of a Quorate node. From the project's root:
 #
-#   docker build -f docker/Dockerfile -t quorate:0.3.3 .
+#   docker build -f docker/Dockerfile -t quorate:0.4.0 .
 #
 # Needs no BuildKit, and no network: see docker/README.md.
 ARG RUST=rust:1.98.0-slim-bookworm
@@ -26,7 +26,7 @@ COPY docs/openapi.json docs/
 RUN sh build.sh program
 
 FROM ${RUNTIME}
-ARG VERSION=0.3.3
+ARG VERSION=0.4.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="Quorate" \
       org.opencontainers.image.description="A leaderless, always-writable key-value store" \
