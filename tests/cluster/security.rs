@@ -357,7 +357,7 @@ fn certificates_and_tokens_change_under_load_and_what_is_wrong_changes_nothing()
         let bench = load.join().unwrap();
         assert!(bench.status.success(), "{bench:?}");
         let report: Value = serde_json::from_slice(&bench.stdout).unwrap();
-        assert_eq!(report["errors"], json!({}), "{report}");
+        assert_eq!(report["errors"], json!({}), "{bench:?}");
     });
     // Each token is valid for its own keys. The node still uses the last valid certificate.
     let rows = [

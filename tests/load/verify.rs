@@ -112,3 +112,14 @@ fn p17_holds_while_sites_are_cut_off_and_a_node_is_killed() {
     let said = run(words, dir.path());
     assert!(count(&said, "ordered_keys") > 0, "{said}");
 }
+
+#[test]
+#[ignore = "two minutes: make mutants"]
+fn p17_holds_while_a_site_is_restored_and_rejoins() {
+    let dir = tempfile::tempdir().unwrap();
+    let words = "--sites 2 --nemesis restore,rejoin --sessions 10 --seconds 1 --settle 1 --seed 17";
+    let said = run(words, dir.path());
+    for fault in ["restore", "rejoin"] {
+        assert_eq!(said["counts"]["faults"][fault], 1, "{said}");
+    }
+}

@@ -283,8 +283,7 @@ impl SiteWorld {
             stage,
             list,
             addresses: BTreeMap::new(),
-            fence,
-            now: self.now,
+            fence: fence.anew(&id(NAMES[at]), self.now + self.sites[at].lead),
         };
         let site = &mut self.sites[at];
         if let Ok(linking) = SiteChange::Rejoin(invitation).after(Some(&site.linking)) {
@@ -340,6 +339,7 @@ impl SiteWorld {
             970..985 => self.backups.push((at, self.sites[at].clone())),
             985..988 if !self.backups.is_empty() => {
                 let (at, backup) = self.backups[self.dice.below(self.backups.len())].clone();
+                self.now += STEP;
                 // A restart ends the round: the site is no longer steady, and its store takes a new writer.
                 (self.sites[at], self.round) = (
                     SimulatedSite {

@@ -68,7 +68,6 @@ impl SiteHandle {
             list: linking.list.clone(),
             addresses,
             fence: knowledge.stored.fence.clone(),
-            now: self.link.node.health.time().estimate(),
         }))
     }
 

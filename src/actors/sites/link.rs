@@ -169,6 +169,8 @@ impl SiteLink {
                 invitation.fence.join(&other.fence);
             }
         }
+        let now = self.node.health.time().estimate();
+        invitation.fence = invitation.fence.anew(own, now);
         Ok(invitation)
     }
 

@@ -12,7 +12,7 @@ use quorate::wire::site::{OwnerQuestion, SITE_PATH, SiteCall, SiteQuestion, Site
 use quorate::wire::trace::TraceId;
 use serde_json::json;
 
-use super::{put, redis};
+use super::{put, redis, values};
 use crate::support::sites::{LINK_TIME, SITE_SECRET, TestSite, two_sites};
 use crate::support::{Client, eventually};
 
@@ -67,6 +67,25 @@ fn a_wrong_secret_another_list_and_a_filled_site_are_refused_and_named() {
     assert!(join(&ap).contains("another secret"));
     names_problem(&eu, &us, "another list");
     names_problem(&us, &eu, "another list");
+}
+
+#[test]
+fn sites_stay_linked_while_each_has_the_first_secret_of_the_other() {
+    const NEW: &str = "the-next-secret-of-the-sites-of-this-test";
+    let [eu, us] = two_sites(1, &[], &["key"]);
+    let give = |site: &TestSite, secrets: &[&str]| {
+        let file = site.cluster.dir.path().join("site-secret");
+        std::fs::write(file, secrets.join("\r\n")).unwrap();
+    };
+    give(&eu, &[NEW]);
+    names_problem(&us, &eu, "another secret");
+    put(&us, "key1", "waits");
+
+    give(&eu, &[NEW, SITE_SECRET]);
+    give(&us, &[SITE_SECRET, NEW]);
+    us.wait_for(&eu);
+    eu.wait_for(&us);
+    assert_eq!(values(&eu, "key1"), ["waits"]);
 }
 
 #[test]

@@ -75,7 +75,7 @@ impl SiteWorld {
                 self.merge(at, &round.heard);
             }
             let site = &mut self.sites[at];
-            site.fence = site.fence.clone().raised();
+            site.fence = site.fence.clone().raised(self.now + site.lead);
             round.marks.insert(id(NAMES[at]), site.fence.mark);
         } else if unfenced.is_some() {
             self.sites[at].fence.raise_floors(&round.marks);

@@ -18,10 +18,9 @@ pub struct Invitation {
     pub stage: SiteStage,
     pub list: SiteList,
     pub addresses: BTreeMap<SiteName, Vec<String>>,
-    /// The fences of all listed sites together, since any one may be outdated.
+    /// The fence of that site. The cluster that joins adds those of the other listed sites, since any one
+    /// may be outdated, and [takes its own mark](Fence::anew).
     pub fence: Fence,
-    /// The time of the site that answers, in milliseconds since 1970.
-    pub now: u64,
 }
 
 /// A change that an operator asks for, or that follows from one.
@@ -157,7 +156,7 @@ fn enter(name: SiteName, stage: SiteStage, to: Invitation) -> Result<Linking, Si
     let own = list.homes.iter().filter(|(_, home)| **home == name);
     Ok(Linking {
         opening: own.map(|(prefix, _)| prefix.clone()).collect(),
-        start: to.fence.anew(&name, to.now),
+        start: to.fence,
         name,
         stage,
         list,

@@ -4,6 +4,9 @@
 //! owners of a site hold a tombstone, the site raises its mark on all members. Before the tombstone is
 //! forgotten, all sites store that mark as the site's *floor*. A call below the floor is refused: it
 //! was delayed, or it comes from an older copy of the site.
+//!
+//! Marks follow the site's time. A site that has gone back to a copy of its disks does not remember its
+//! later marks, and calls that carry them may still arrive.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +16,8 @@ use super::{Linking, SiteName, SiteStage};
 
 /// More marks than a site uses in a millisecond.
 const MARKS_A_MS: u64 = 64;
+/// More than a site's mark is above its floor, if its time has gone back.
+const MARKS_AHEAD: u64 = 1000 * MARKS_A_MS;
 
 /// The numbers that a node stores. They only rise.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -93,21 +98,20 @@ impl Fence {
         self.join(&linking.start);
     }
 
-    /// The same with a mark above that of every call so far.
+    /// The same with a mark above that of every call so far. `now` is the site's time in milliseconds.
     #[must_use]
-    pub fn raised(mut self) -> Self {
-        self.mark = self.mark.saturating_add(1);
+    pub fn raised(mut self, now: u64) -> Self {
+        let next = self.mark.saturating_add(1);
+        self.mark = next.max(now.saturating_mul(MARKS_A_MS));
         self
     }
 
-    /// The fence of a site that holds nothing old, from the joined fences of the others. Its mark is far
-    /// above its floor. The time, in milliseconds since 1970, also puts it above that of an earlier start
-    /// from the same floor, whose calls may still arrive.
+    /// The fence with which a site joins, from the joined fences of the others.
     #[must_use]
     pub fn anew(mut self, name: &SiteName, now: u64) -> Self {
         let floor = self.floors.get(name).copied().unwrap_or(0);
-        self.mark = floor.saturating_add(now.saturating_mul(MARKS_A_MS));
-        self
+        self.mark = floor.saturating_add(MARKS_AHEAD);
+        self.raised(now)
     }
 
     /// The envelope of a message to another site. Make it before reading any state for that message.

@@ -30,7 +30,6 @@ fn invitation(from: &Linking) -> Invitation {
         list: from.list.clone(),
         addresses: BTreeMap::new(),
         fence: Fence::default(),
-        now: 1,
     }
 }
 
