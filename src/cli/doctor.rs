@@ -181,9 +181,11 @@ async fn running_node(config: &Config) -> Option<Finding> {
 fn ports(config: &Config) -> Vec<Finding> {
     let listen = config.listen;
     let all = [
-        ("--client", listen.client),
-        ("--admin", listen.admin),
-        ("--peer", listen.peer),
+        ("--client", Some(listen.client)),
+        ("--admin", Some(listen.admin)),
+        ("--peer", Some(listen.peer)),
+        ("--redis", listen.redis),
+        ("--site-listen", listen.site),
     ];
     let free = |(flag, address): (&str, SocketAddr)| match TcpListener::bind(address) {
         Ok(_) => Ok(format!("{flag} {address} is free")),
@@ -191,8 +193,8 @@ fn ports(config: &Config) -> Vec<Finding> {
             "{flag} {address}: {why}; choose another address, or stop the program that uses it"
         )),
     };
-    let redis = listen.redis.map(|address| ("--redis", address));
-    all.into_iter().chain(redis).map(free).collect()
+    let used = all.into_iter().filter_map(|(flag, it)| Some((flag, it?)));
+    used.map(free).collect()
 }
 
 fn files(limit: usize) -> Finding {

@@ -88,7 +88,7 @@ pub struct Settings {
     /// Address that operators connect to [default: --admin]
     #[arg(long, env = "QUORATE_ADVERTISE_ADMIN", value_name = "HOST:PORT")]
     pub advertise_admin: Option<String>,
-    /// Address that other sites connect to [default: --site-listen]
+    /// Address that other sites connect to [default: --site-listen; for 0.0.0.0, its port at the host of --advertise-peer]
     #[arg(long, env = "QUORATE_ADVERTISE_SITE", value_name = "HOST:PORT")]
     pub advertise_site: Option<String>,
     /// Failure domain of this node; replicas are placed in distinct zones where possible [default:

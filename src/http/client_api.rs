@@ -303,6 +303,9 @@ impl ClientApi {
                 .with("reason", "time_unknown"),
             Failure::Site(why @ SiteRefusal::TooFewSites(_)) => Code::ParameterInvalid.about(why),
             Failure::Site(why) => Code::NotReady.about(why).with("reason", "site"),
+            late @ Failure::SitesLate => {
+                ApiError::new(Code::DeadlineExceeded, SITES_LATE, late.applied())
+            }
             Failure::StorageFull(applied) => Code::StorageFull.after(applied),
             Failure::MemberTooOld(member) => Code::MemberTooOld
                 .about(&member)
@@ -367,6 +370,8 @@ fn is_of_operation(code: Code) -> bool {
 /// The refusal of a request that involves an expiry.
 const TIME_UNKNOWN: &str = "This request involves an expiry, and too few other nodes confirm this \
     node's clock. Try another node; quorate status shows the clocks";
+const SITES_LATE: &str = "This site has the write, but too few other sites confirmed it in time; \
+    see `quorate site status`";
 
 /// The hint for a client that writes a GET's list of values back unchanged.
 const WRAPPED_HINT: &str = "The stored value is now a list that contains the previous value. GET \

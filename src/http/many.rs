@@ -24,7 +24,9 @@ use crate::wire::value::write_all;
 /// The fields of a write that stand for the method, path, query and headers of a single call.
 const HEAD_FIELDS: [&str; 5] = ["method", "key", "ttl", "if_match", "if_none_match"];
 /// The fields that make up its body.
-const BODY_FIELDS: [&str; 6] = ["value", "clock", "add", "insert", "remove", "fields"];
+const BODY_FIELDS: [&str; 7] = [
+    "value", "clock", "add", "insert", "remove", "fields", "scores",
+];
 
 const KEY_FORMS: &str = r#"key must be a string that is not empty, or {"encoded":"a%FF"}"#;
 const TTL_FORMS: &str = "ttl must be a positive number of seconds, at most a hundred years, or \

@@ -111,6 +111,7 @@ fields! {
     "quorate.partitions_left" Long "partitions remaining",
     "quorate.peer" Keyword "the other node's name",
     "quorate.site" Keyword "the name of a site",
+    "quorate.site_stage" Keyword "what this site does with shared keys",
     "quorate.readiness" Keyword "whether the node accepts requests, and why not",
     "quorate.redis.command" Keyword "a command that a Redis client has sent and Quorate lacks",
     "quorate.result" Keyword "`ok`, or the code of the answer's error",

@@ -239,7 +239,7 @@ pub(super) fn failure_reply(failure: &Failure) -> RespReply {
         Failure::Overloaded => {
             "TRYAGAIN this node has reached its limit of concurrent requests, or of memory for large ones".to_owned()
         }
-        Failure::QuorumNotMet(..) | Failure::DeadlineExceeded(_) => {
+        Failure::QuorumNotMet(..) | Failure::DeadlineExceeded(_) | Failure::SitesLate => {
             format!("TRYAGAIN too few replicas answered, and nothing was applied ({code})")
         }
         Failure::StorageFull(_) => "OOM the disks of too many replicas are full".to_owned(),

@@ -67,6 +67,21 @@ pub(crate) fn calls() -> Vec<Call> {
 }
 
 #[test]
+fn a_write_takes_every_kind_of_change() {
+    let node = Node::within(unhurried());
+    let writes = json!([
+        {"method": "PATCH", "key": "counter", "add": 2},
+        {"method": "PATCH", "key": "set", "insert": ["a"], "remove": ["b"]},
+        {"method": "PATCH", "key": "map", "fields": {"a": {"set": 1}}},
+        {"method": "PATCH", "key": "ranks", "scores": {"a": {"set": 1.5}}},
+    ]);
+    assert_eq!(
+        column(&results(&node, &writing(&writes)), "value"),
+        json!([[2], [["a"]], [{"a": 1}], [{"a": 1.5}]])
+    );
+}
+
+#[test]
 fn the_result_of_a_read_is_the_answer_of_a_get() {
     let node = Node::within(unhurried());
     post(&node, "/v1/a%2Fb", "{ \"n\": 1e40 }");

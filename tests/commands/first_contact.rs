@@ -64,6 +64,28 @@ fn the_doctor_finds_what_is_wrong_before_the_start_and_while_a_node_runs() {
 }
 
 #[test]
+fn the_doctor_names_a_site_port_that_is_taken() {
+    let (dir, foreign) = (
+        tempfile::tempdir().unwrap(),
+        TcpListener::bind("127.0.0.1:0").unwrap(),
+    );
+    let (secret, taken) = (dir.path().join("secret"), foreign.local_addr().unwrap());
+    std::fs::write(&secret, "the-secret-that-the-sites-of-a-test-share").unwrap();
+    let mut doctor = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    doctor.args(["doctor", "--site-listen", &taken.to_string()]);
+    for flag in ["--client", "--admin", "--peer"] {
+        doctor.args([flag, &crate::support::free_address()]);
+    }
+    doctor.arg("--site-secret-file").arg(secret);
+    let output = doctor
+        .arg("--data-dir")
+        .arg(dir.path().join("data"))
+        .output();
+    let said = String::from_utf8(output.unwrap().stdout).unwrap();
+    assert!(said.contains(&format!("--site-listen {taken}: ")), "{said}");
+}
+
+#[test]
 fn the_command_brings_its_manual_and_completions() {
     let dir = tempfile::tempdir().unwrap();
     let quorate = || Command::new(env!("CARGO_BIN_EXE_quorate"));

@@ -122,12 +122,12 @@ fn p17_sites_copy_serve_alone_and_become_equal_while_members_change() {
     assert_eq!(redis(&eu, "WAIT 1 200"), ":0");
     let metrics = client.get(&format!("http://{}/metrics", eu.node().admin));
     assert!(metrics.body.contains("quorate_site_up{site=\"us\"} 0"));
+    let late = client.put(&eu.node().url("key4?sites=2"), &json!(1), "latest");
     assert_eq!(
-        client
-            .put(&eu.node().url("key4?sites=2"), &json!(1), "latest")
-            .status,
-        504
+        (late.status, &late.json()["outcome"]),
+        (504, &json!("unknown"))
     );
+    assert!(late.body.contains("too few other sites"), "{late:?}");
     // The outbox of a node dies with it.
     (5..50).for_each(|n| put(&eu, &format!("key{n}"), "unsent"));
     (50..80).for_each(|n| put(&us, &format!("key{n}"), "unsent"));

@@ -76,7 +76,7 @@ impl OtherSites {
                 reply.send(if reached >= sites {
                     answer
                 } else {
-                    Err(Failure::DeadlineExceeded(Applied::Unknown))
+                    Err(Failure::SitesLate)
                 });
             });
         })

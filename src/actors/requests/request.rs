@@ -207,7 +207,7 @@ impl From<&Failure> for Outcome {
             Failure::Unfit(Unfit::TooManyEntries, _) => Self::TooManyEntries,
             Failure::RequestReused => Self::RequestReused,
             Failure::QuorumNotMet(..) => Self::QuorumNotMet,
-            Failure::DeadlineExceeded(_) => Self::DeadlineExceeded,
+            Failure::DeadlineExceeded(_) | Failure::SitesLate => Self::DeadlineExceeded,
             Failure::Overloaded => Self::Overloaded,
             Failure::NotServing | Failure::TimeUnknown | Failure::Site(_) => Self::NotServing,
             Failure::StorageFull(_) => Self::StorageFull,

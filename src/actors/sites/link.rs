@@ -127,10 +127,11 @@ impl SiteLink {
         });
         match (&answer, before.map(|(_, outcome)| outcome.is_ok())) {
             (Ok(_), Some(false) | None) => {
-                info!(self.node.log, "site reachable"; "quorate.site" => %site);
+                info!(self.node.log, "site reachable"; "event.action" => "site-up", "quorate.site" => %site);
             }
             (Err(why), Some(true) | None) => {
-                warn!(self.node.log, "site unavailable"; "quorate.site" => %site, "error.message" => %why);
+                warn!(self.node.log, "site unavailable"; "event.action" => "site-down",
+                    "quorate.site" => %site, "error.message" => %why);
             }
             (Ok(_), Some(true)) | (Err(_), Some(false)) => {}
         }

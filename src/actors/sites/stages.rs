@@ -79,11 +79,10 @@ impl SiteStages {
             let mut knowledge = self.link.board().lock();
             knowledge.basis = Some(survey.basis());
             if survey.silent.is_empty() || knowledge.addresses.is_empty() {
-                knowledge.addresses = survey
-                    .reports
-                    .values()
-                    .filter_map(|it| it.address.clone())
-                    .collect();
+                let all = survey.reports.values().filter_map(|it| it.address.clone());
+                knowledge.addresses = all.collect();
+                // The members may share the address of a balancer.
+                knowledge.addresses.dedup();
             }
         }
         match linking.stage {
@@ -210,7 +209,8 @@ impl SiteStages {
             })
             .await
         {
-            info!(self.link.node.log, "this site is {stage}"; "quorate.site" => %linking.name);
+            info!(self.link.node.log, "the stage of this site changed"; "event.action" => "site-stage",
+                "quorate.site" => %linking.name, "quorate.site_stage" => stage);
         }
     }
 }

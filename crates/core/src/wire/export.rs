@@ -163,7 +163,7 @@ impl<'a> ExportLine<'a> {
 pub enum Existing {
     /// Keep the existing values, and write nothing
     Keep,
-    /// Add the imported values as siblings; fails for counters and maps
+    /// Add the imported values as siblings; fails for counters, maps and sorted sets
     Merge,
     /// Replace the existing values
     Replace,

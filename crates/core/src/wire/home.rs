@@ -69,6 +69,7 @@ pub enum HomeAnswer {
     StorageFull(Applied),
     MemberTooOld(NodeId),
     Site(SiteRefusal),
+    SitesLate,
 }
 
 impl HomeCall {
@@ -175,6 +176,7 @@ impl From<Failure> for HomeAnswer {
             Failure::StorageFull(applied) => Self::StorageFull(applied),
             Failure::MemberTooOld(member) => Self::MemberTooOld(member),
             Failure::Site(why) => Self::Site(why),
+            Failure::SitesLate => Self::SitesLate,
         }
     }
 }
@@ -238,6 +240,7 @@ impl HomeAnswer {
             Self::StorageFull(applied) => Failure::StorageFull(applied),
             Self::MemberTooOld(member) => Failure::MemberTooOld(member),
             Self::Site(why) => Failure::Site(why),
+            Self::SitesLate => Failure::SitesLate,
         })
     }
 }

@@ -100,6 +100,8 @@ pub enum Failure {
     MemberTooOld(NodeId),
     /// The key is shared with other sites, and this one does not run the request.
     Site(SiteRefusal),
+    /// This site has the write, and the deadline passed before enough others had it.
+    SitesLate,
 }
 
 impl Failure {
@@ -116,7 +118,7 @@ impl Failure {
             Self::Unfit(Unfit::TooManyEntries, _) => "too_many_entries",
             Self::RequestReused => "idempotency_key_reused",
             Self::QuorumNotMet(..) => "quorum_not_met",
-            Self::DeadlineExceeded(_) => "deadline_exceeded",
+            Self::DeadlineExceeded(_) | Self::SitesLate => "deadline_exceeded",
             Self::Overloaded => "overloaded",
             Self::Site(SiteRefusal::TooFewSites(_)) => "parameter_invalid",
             Self::NotServing | Self::TimeUnknown | Self::Site(_) => "not_ready",
@@ -132,6 +134,7 @@ impl Failure {
             Self::QuorumNotMet(_, applied)
             | Self::DeadlineExceeded(applied)
             | Self::StorageFull(applied) => *applied,
+            Self::SitesLate => Applied::Unknown,
             Self::AlreadyExists(..)
             | Self::ConditionFailed(..)
             | Self::NotFound(..)
