@@ -26,6 +26,9 @@ const WRITES_WHILE_NEW: usize = 20;
 /// How many earlier keys of a kind are still deleted, read and written anew.
 const OLD_KEYS: usize = 30;
 
+/// How many values are written once and wait for their delete. So every cut begins with some in all sites.
+const PASSING_KEYS: usize = 30;
+
 /// The lifetime of a session, and how many of them a client keeps alive.
 const SESSION_SECONDS: u64 = 3;
 const SESSIONS: usize = 3;
@@ -58,6 +61,7 @@ pub(super) const ROLES: [SiteRole; 5] = [
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum SiteKeyKind {
     Plain,
+    Passing,
     Counter,
     Set,
     Homed,
@@ -69,6 +73,7 @@ impl SiteKeyKind {
     fn key(self, number: usize) -> String {
         match self {
             Self::Plain => format!("{SHARED}value-{number}"),
+            Self::Passing => format!("{SHARED}passing-{number}"),
             Self::Counter => format!("{SHARED}counter-{number}"),
             Self::Set => format!("{SHARED}set-{number}"),
             Self::Session => format!("{SHARED}session-{number}"),
@@ -154,7 +159,8 @@ impl SiteCaller<'_> {
         let kind = match (self.role, self.random.below(20)) {
             (SiteRole::Renewing, _) => return self.keep_sessions().await,
             (SiteRole::Ordered, _) => Homed,
-            (_, 0..6) => Plain,
+            (_, 0..2) => return self.replace_oldest().await,
+            (_, 2..6) => Plain,
             (_, 6..12) => Counter,
             (_, 12..16) => Set,
             (_, 16..19) => Session,
@@ -172,6 +178,23 @@ impl SiteCaller<'_> {
         } else {
             self.read(self.site, &kind.key(number)).await.map(drop)
         }
+    }
+
+    /// Writes a new key, and deletes the oldest one of its kind.
+    async fn replace_oldest(&mut self) -> Option<()> {
+        let kind = SiteKeyKind::Passing;
+        let number = self.new_key(kind);
+        self.write(kind, number).await;
+        let oldest = kind.key(number.checked_sub(PASSING_KEYS)?);
+        self.delete(self.site, &oldest).await
+    }
+
+    /// The number of a key that nobody has used.
+    fn new_key(&self, kind: SiteKeyKind) -> usize {
+        let mut keys = self.shared.keys.borrow_mut();
+        let keys = keys.entry(kind).or_default();
+        keys.push(0);
+        keys.len() - 1
     }
 
     /// The number of the newest key of this kind, or of an earlier one.
@@ -216,7 +239,10 @@ impl SiteCaller<'_> {
                 write.adds.push(name);
                 json!({"insert": write.adds, "remove": write.removes})
             }
-            SiteKeyKind::Plain | SiteKeyKind::Session | SiteKeyKind::Unshared => {
+            SiteKeyKind::Plain
+            | SiteKeyKind::Passing
+            | SiteKeyKind::Session
+            | SiteKeyKind::Unshared => {
                 let read = self.read(self.site, &key).await?;
                 (write.op, write.clock) = (ClientAction::Put, Some(read.id));
                 json!({"value": self.value(name, &mut write), "clock": read.clock})
@@ -285,13 +311,7 @@ impl SiteCaller<'_> {
 
     async fn log_in(&mut self, site: usize) -> Option<()> {
         let kind = SiteKeyKind::Session;
-        self.shared
-            .keys
-            .borrow_mut()
-            .entry(kind)
-            .or_default()
-            .push(0);
-        let number = self.pick(kind, true)?;
+        let number = self.new_key(kind);
         let (name, key) = (self.mark(kind, number)?.name, kind.key(number));
         let mut create = Operation {
             ttl: Some(SESSION_SECONDS),
