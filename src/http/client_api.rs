@@ -301,7 +301,9 @@ impl ClientApi {
             Failure::TimeUnknown => Code::NotReady
                 .saying(TIME_UNKNOWN.to_owned())
                 .with("reason", "time_unknown"),
-            Failure::Site(why @ SiteRefusal::TooFewSites(_)) => Code::ParameterInvalid.about(why),
+            Failure::Site(why @ (SiteRefusal::TooFewSites(_) | SiteRefusal::NotShared)) => {
+                Code::ParameterInvalid.about(why)
+            }
             Failure::Site(why) => Code::NotReady.about(why).with("reason", "site"),
             late @ Failure::SitesLate => {
                 ApiError::new(Code::DeadlineExceeded, SITES_LATE, late.applied())

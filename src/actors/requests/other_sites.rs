@@ -27,7 +27,7 @@ pub(super) fn home_of(
     let linking = view.linking();
     if options.sites > 1 {
         let sharing = linking.filter(|it| it.shares(key.as_bytes()));
-        let sites = sharing.map_or(1, |it| it.list.sites.len());
+        let sites = sharing.ok_or(SiteRefusal::NotShared)?.list.sites.len();
         (options.sites <= sites)
             .then_some(())
             .ok_or(SiteRefusal::TooFewSites(sites))?;

@@ -100,9 +100,10 @@ impl SiteLink {
         let reply =
             reply.and_then(|reply| rmp_serde::from_slice(&reply).map_err(|_unreadable| garbled()));
         let (answer, tries_next) = match reply {
-            Ok(SiteReply(envelope, answer)) => {
+            Ok(SiteReply(envelope, mut answer)) => {
                 if let Some((linking, envelope)) = self.node.view.load().linking().zip(envelope) {
                     self.board().heard(linking, &envelope);
+                    answer = answer.map_err(|why| why.explained(linking, site));
                 }
                 self.board().link(site, |link| link.sent_bytes += bytes);
                 // The node may be starting, or be cut off from its own site.
@@ -150,8 +151,7 @@ impl SiteLink {
         own: &SiteName,
         addresses: &[String],
     ) -> Result<Invitation, String> {
-        let no_site =
-            "the cluster at that address is not a linked site; check `quorate site status` there";
+        let no_site = "the other cluster is no site, or is suspended, closed or copying; check `quorate site status` there";
         let invitation = self.first_invitation(addresses, true).await?;
         let mut invitation = invitation.ok_or(no_site)?;
         for site in invitation
@@ -167,6 +167,13 @@ impl SiteLink {
             let answer = self.first_invitation(addresses, false).await;
             let answer = answer.map_err(|why| format!("all listed sites must answer; bring site {site} back, or forget it first: {why}"))?;
             if let Some(other) = answer {
+                if other.stage == SiteStage::Linked && invitation.was_dropped_by(site, &other.list)
+                {
+                    let from = &invitation.from;
+                    return Err(format!(
+                        "site {site} has forgotten {from}, whose keys are out of date; name an address of {site}"
+                    ));
+                }
                 invitation.fence.join(&other.fence);
             }
         }
@@ -181,7 +188,10 @@ impl SiteLink {
         addresses: &[String],
         needs_source: bool,
     ) -> Result<Option<Invitation>, String> {
-        let mut outcome = Err("no address of another site is known; name one".to_owned());
+        let mut outcome = Err(
+            "this site lists no other; a rejoin belongs in the site that was forgotten or restored"
+                .to_owned(),
+        );
         for address in addresses {
             let reply = self
                 .post((address, INVITATION_PATH), Vec::new(), None)

@@ -124,6 +124,8 @@ impl LinkStatus {
                     stage.as_str()
                 }
                 (Some(LinkTrouble::Refused(_)), _) => "refused",
+                // It has just called with another list.
+                (None, None) if it.is_up() => "refused",
                 (None, Some((stage, _))) if it.is_up() => stage.as_str(),
                 (Some(_) | None, _) => "unreachable",
             },

@@ -1,6 +1,6 @@
 //! The requests of `quorate site`, and its waits.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -14,6 +14,8 @@ use crate::config::is_host_port;
 use crate::terminal::{Progress, Streams, cell, list};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
+/// A problem that is seen less often may be a refusal from before the last step.
+const PASSING_POLLS: u32 = 12;
 /// How long a change is repeated that may have met another one.
 const RETRY_TIME: Duration = Duration::from_secs(5);
 
@@ -87,12 +89,12 @@ pub(super) fn finish_copy(
     finish(admin, sites, &show::identity(sites), next, streams)
 }
 
-/// Waits until this site has copied the shared keys, and reports each problem once.
+/// Waits until this site has copied the shared keys, and reports each lasting problem once.
 pub(super) async fn until_copied(
     admin: &AdminArgs,
     streams: &mut Streams<'_>,
 ) -> Result<Value, CliError> {
-    let (mut progress, mut reported) = (Progress::begin(), BTreeSet::new());
+    let (mut progress, mut seen) = (Progress::begin(), BTreeMap::new());
     loop {
         let sites = own_site(admin, streams).await?;
         let step = match show::text(&sites, "stage") {
@@ -106,7 +108,9 @@ pub(super) async fn until_copied(
             }
         };
         for problem in show::obstacles(&sites) {
-            if reported.insert(problem.clone()) {
+            let polls = seen.entry(problem.clone()).or_insert(0);
+            *polls += 1;
+            if *polls == PASSING_POLLS {
                 progress.end(streams.stderr)?;
                 writeln!(streams.stderr, "{problem}; still waiting")?;
             }

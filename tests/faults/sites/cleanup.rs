@@ -159,8 +159,13 @@ fn p17_a_site_that_was_copied_restored_or_forgotten_brings_no_deleted_value_back
     eventually(LINK_TIME, "the list that us remembers is refused", || {
         us.link_to(&eu)["problem"]
             .as_str()
-            .is_some_and(|why| why.contains("another list"))
+            .is_some_and(|why| why.contains("has forgotten this site"))
     });
+    let mistaken = eu.try_change("rejoin", &json!({}));
+    assert!(
+        mistaken.body.contains("this site has forgotten us"),
+        "{mistaken:?}"
+    );
     rejoin(&eu, &us, "key3");
 
     // To go back to the backup everywhere, the restored site forgets the other one, which rejoins.

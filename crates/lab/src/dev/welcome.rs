@@ -64,7 +64,7 @@ fn show_sites(
             firsts.len()
         )?;
     }
-    let cut = "`quorate dev cut us` cuts the link, and `quorate dev heal` restores it.";
+    let cut = "`quorate dev cut us` cuts the link, and `quorate dev heal` restores it; give them the same --dir.";
     Ok(writeln!(streams.data, "{cut}")?)
 }
 

@@ -120,7 +120,7 @@ impl Failure {
             Self::QuorumNotMet(..) => "quorum_not_met",
             Self::DeadlineExceeded(_) | Self::SitesLate => "deadline_exceeded",
             Self::Overloaded => "overloaded",
-            Self::Site(SiteRefusal::TooFewSites(_)) => "parameter_invalid",
+            Self::Site(SiteRefusal::TooFewSites(_) | SiteRefusal::NotShared) => "parameter_invalid",
             Self::NotServing | Self::TimeUnknown | Self::Site(_) => "not_ready",
             Self::StorageFull(_) => "storage_full",
             Self::MemberTooOld(_) => "member_too_old",

@@ -54,9 +54,15 @@ pub enum SiteChangeError {
     #[error("{0} is this site; run the command in the other sites")]
     Itself(SiteName),
     #[error(
-        "{0} is not in the list of sites; run `quorate site add {0} ADDRESS` in each listed site"
+        "{0} is not among the sites {1}; run `quorate site add {0} ADDRESS` in each listed site"
     )]
-    Unlisted(SiteName),
+    Unlisted(SiteName, String),
+    #[error("that address belongs to site {0}; if that name is wrong, forget it first")]
+    AddressTaken(SiteName),
+    #[error(
+        "this site has forgotten {0}, whose keys are out of date; run `quorate site rejoin` in {0}. To keep its keys instead, forget this site there, and add it again"
+    )]
+    SourceDropped(SiteName),
     #[error("no site is named {0}; `quorate site status` shows the names")]
     Unknown(SiteName),
     #[error("a list holds at most {MAX_SITES} sites")]
@@ -71,6 +77,13 @@ pub enum SiteChangeError {
         "this site has not finished copying the shared keys; wait for that, or run `quorate site rejoin`"
     )]
     Incomplete,
+}
+
+impl Invitation {
+    /// Whether that site, which has this list, has left the inviting one behind.
+    pub fn was_dropped_by(&self, site: &SiteName, list: &SiteList) -> bool {
+        (list.forgotten).has_dropped(site, (&self.from, &self.list.forgotten))
+    }
 }
 
 impl SiteChange {
@@ -101,12 +114,20 @@ impl SiteChange {
                 return Err(SiteChangeError::Itself(site));
             }
             Self::Add(site, seeds) => {
+                let mut others = next.seeds.iter().filter(|(other, _)| **other != site);
+                let is_given = |address| seeds.contains(address);
+                if let Some((other, _)) = others.find(|(_, known)| known.iter().any(is_given)) {
+                    return Err(SiteChangeError::AddressTaken(other.clone()));
+                }
                 next.list.sites.insert(site.clone());
                 next.seeds.insert(site, seeds);
             }
             Self::Forget(site) => forget(&mut next, site)?,
             Self::Rejoin(to) if to.list.shared != next.list.shared => {
                 return Err(SiteChangeError::OtherPrefixes);
+            }
+            Self::Rejoin(to) if to.was_dropped_by(&next.name, &next.list) => {
+                return Err(SiteChangeError::SourceDropped(to.from));
             }
             Self::Rejoin(to) if next.stage.is_incomplete() && to.list == next.list => {}
             Self::Rejoin(to) => return enter(next.name, SiteStage::Clearing, to),
@@ -150,7 +171,8 @@ fn create(
 fn enter(name: SiteName, stage: SiteStage, to: Invitation) -> Result<Linking, SiteChangeError> {
     let (list, mut seeds) = (to.list, to.addresses);
     if !list.sites.contains(&name) {
-        return Err(SiteChangeError::Unlisted(name));
+        let listed: Vec<&str> = list.sites.iter().map(SiteName::as_str).collect();
+        return Err(SiteChangeError::Unlisted(name, listed.join(", ")));
     }
     seeds.retain(|site, _| *site != name && list.sites.contains(site));
     let own = list.homes.iter().filter(|(_, home)| **home == name);
@@ -168,13 +190,13 @@ fn enter(name: SiteName, stage: SiteStage, to: Invitation) -> Result<Linking, Si
 /// A site that is left alone serves what it has. The others can then rejoin it.
 fn forget(next: &mut Linking, site: SiteName) -> Result<(), SiteChangeError> {
     if !next.list.sites.remove(&site) {
-        let is_repeated = next.list.forgotten.contains_key(&site);
+        let is_repeated = next.list.forgotten.0.contains_key(&site);
         return is_repeated
             .then_some(())
             .ok_or(SiteChangeError::Unknown(site));
     }
     next.seeds.remove(&site);
-    *next.list.forgotten.entry(site).or_default() += 1;
+    *next.list.forgotten.0.entry(site).or_default() += 1;
     if next.list.sites.len() == 1 {
         next.stage = SiteStage::Linked;
     }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Linking, SiteName, SiteStage};
+use super::{ForgottenSites, Linking, SiteName, SiteStage};
 
 /// More marks than a site uses in a millisecond.
 const MARKS_A_MS: u64 = 64;
@@ -58,19 +58,43 @@ pub enum LinkRefusal {
     )]
     Unlisted,
     #[error(
-        "it has another list of sites or homes; compare `quorate site status` in both, and repeat the missing command. A site that was forgotten must rejoin"
+        "it has another list of sites or homes; compare `quorate site status` in both, and repeat the missing command"
     )]
-    OtherList,
+    OtherList(ForgottenSites),
+    #[error("it has forgotten this site, which must run `quorate site rejoin --save FILE`")]
+    HasDropped,
+    #[error("it was forgotten; run `quorate site rejoin --save FILE` there")]
+    WasDropped,
     #[error("it is about to copy the shared keys anew")]
     Rejoining,
     #[error("it was restored or is outdated; run `quorate site rejoin --save FILE` there")]
     Suspended,
-    #[error("this site was restored or is outdated; run `quorate site rejoin --save FILE` here")]
+    #[error(
+        "it refuses this site, which is outdated and must run `quorate site rejoin --save FILE`"
+    )]
     Outdated,
     #[error("it refused a key outside the shared prefixes")]
     NotShared,
     #[error("its nodes cannot answer at the moment")]
     Unavailable,
+}
+
+impl LinkRefusal {
+    /// The same refusal by that site, but it says who must rejoin if the lists show that.
+    #[must_use]
+    pub fn explained(self, linking: &Linking, site: &SiteName) -> Self {
+        let (name, own) = (&linking.name, &linking.list.forgotten);
+        let Self::OtherList(theirs) = &self else {
+            return self;
+        };
+        if theirs.has_dropped(site, (name, own)) {
+            Self::HasDropped
+        } else if own.has_dropped(name, (site, theirs)) {
+            Self::WasDropped
+        } else {
+            self
+        }
+    }
 }
 
 impl Fence {
@@ -135,7 +159,7 @@ impl Fence {
         } else if !linking.others().any(|site| *site == call.from) {
             LinkRefusal::Unlisted
         } else if call.list != own.list {
-            LinkRefusal::OtherList
+            LinkRefusal::OtherList(linking.list.forgotten.clone())
         } else if matches!(own.stage, SiteStage::Closed | SiteStage::Clearing) {
             LinkRefusal::Rejoining
         } else if own.stage == SiteStage::Suspended {

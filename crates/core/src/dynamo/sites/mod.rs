@@ -35,13 +35,16 @@ pub struct SiteList {
     pub origin: u64,
     /// The current sites.
     pub sites: BTreeSet<SiteName>,
-    /// How often each name was forgotten. A site that is added again is then in another list than the
-    /// one that it remembers.
-    pub forgotten: BTreeMap<SiteName, u64>,
+    pub forgotten: ForgottenSites,
     pub shared: SharedPrefixes,
     /// The site that decides all writes under a prefix. The longest prefix applies.
     pub homes: BTreeMap<String, SiteName>,
 }
+
+/// How often each name was forgotten. A site that is added again is then in another list than the one
+/// that it remembers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ForgottenSites(BTreeMap<SiteName, u64>);
 
 /// The prefixes of the keys that leave a site.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -95,6 +98,8 @@ pub enum SiteRefusal {
     /// The request asks for more sites than the key has.
     #[error("`sites` must be at most {0}, the number of sites that hold this key")]
     TooFewSites(usize),
+    #[error("`sites` must be 1, since this key is not shared with another site")]
+    NotShared,
 }
 
 /// What a request does with its key, as far as sites differ.
@@ -130,11 +135,19 @@ impl SharedPrefixes {
     }
 }
 
+impl ForgottenSites {
+    /// Whether the site `own`, whose counts these are, has left the other one behind: it has forgotten
+    /// that site since its last rejoin, and was not forgotten by it in turn.
+    pub fn has_dropped(&self, own: &SiteName, (other, theirs): (&SiteName, &Self)) -> bool {
+        self.0.get(other) > theirs.0.get(other) && theirs.0.get(own) <= self.0.get(own)
+    }
+}
+
 impl SiteList {
     /// Equal lists have equal hashes in every site.
     pub fn fingerprint(&self) -> u64 {
         let mut words: Vec<String> = self.sites.iter().map(|it| format!("s{it}")).collect();
-        words.extend(self.forgotten.iter().map(|(it, n)| format!("f{it} {n}")));
+        words.extend(self.forgotten.0.iter().map(|(it, n)| format!("f{it} {n}")));
         words.extend(self.shared.all().iter().map(|it| format!("p{it}")));
         words.extend(self.homes.iter().map(|(it, at)| format!("h{at} {it}")));
         let mut hasher = FnvHasher::with_key(self.origin);

@@ -116,7 +116,7 @@ fn changes_that_cannot_follow_are_refused() {
         (
             None,
             SiteChange::Join(id("ap"), invitation(&eu)),
-            Why::Unlisted(id("ap")),
+            Why::Unlisted(id("ap"), "eu, us".to_owned()),
         ),
         (
             Some(&eu),
@@ -139,6 +139,35 @@ fn changes_that_cannot_follow_are_refused() {
     ] {
         assert_eq!(change.after(before), Err(why));
     }
+}
+
+#[test]
+fn an_address_belongs_to_one_site() {
+    let at = |name| SiteChange::Add(id(name), vec!["a:1".to_owned()]);
+    let eu = after(&pair().0, [at("us"), at("us")]);
+    let taken = SiteChangeError::AddressTaken(id("us"));
+    assert_eq!(at("su").after(Some(&eu)), Err(taken));
+}
+
+#[test]
+fn p17_a_site_copies_from_one_that_it_has_forgotten_only_if_it_was_forgotten_too() {
+    let again = |site, name| after(site, [SiteChange::Forget(id(name)), add(name)]);
+    let rejoin = |site: &Linking, from| SiteChange::Rejoin(invitation(from)).after(Some(site));
+    let refusal = |caller: &Linking, by: &Linking| {
+        let call = Fence::default().envelope(caller, &by.name);
+        let why = Fence::default().admit(by, &call).unwrap_err();
+        why.explained(caller, &by.name)
+    };
+    let (before, us) = pair();
+    let eu = again(&before, "us");
+    let dropped = SiteChangeError::SourceDropped(id("us"));
+    assert_eq!(rejoin(&eu, &us), Err(dropped));
+    assert_eq!(refusal(&eu, &us), LinkRefusal::WasDropped);
+    assert_eq!(refusal(&us, &eu), LinkRefusal::HasDropped);
+
+    let (rejoined, rival) = (rejoin(&us, &eu).unwrap(), again(&us, "eu"));
+    assert!(rejoin(&eu, &rejoined).is_ok() && rejoin(&eu, &rival).is_ok());
+    assert!(matches!(refusal(&eu, &rival), LinkRefusal::OtherList(_)));
 }
 
 #[test]
