@@ -117,7 +117,7 @@ soak: tools
 		--nemesis $(NEMESIS) $(if $(SEED),--seed $(SEED))
 	./target/release/quorate verify --sites 3 --minutes 10 $(if $(SEED),--seed $(SEED))
 
-# Do the tests notice? One fault of logic after the other; about 25 minutes.
+# Do the tests notice? One fault of logic after the other, each with a build of its own.
 mutants: tools
 	tests/mutants.sh
 

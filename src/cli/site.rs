@@ -172,6 +172,9 @@ async fn forget(
     let listed = show::other_site(&before, name);
     if let (Some(site), false) = (listed, is_confirmed) {
         writeln!(streams.stderr, "{}", show::link(site))?;
+        for problem in show::obstacles(&before) {
+            writeln!(streams.stderr, "{problem}")?;
+        }
         let question = format!("Forget {name}? It can never deliver the writes that it still has.");
         confirm(&question, UNCHANGED, streams)?;
     }

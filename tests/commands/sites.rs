@@ -40,6 +40,12 @@ fn an_operator_links_two_sites_loses_one_and_brings_it_back() {
 
     says(eu, "site status", 0, "not a site");
     says(eu, "site create eu --share b --share a", 0, "site add");
+    says(
+        eu,
+        &format!("site join us {at_eu}"),
+        1,
+        "run the command in us",
+    );
     let add = format!("site add us {at_us}");
     says(eu, &add, 0, "quorate site join us");
     run(us, &format!("site join us {at_eu} --wait"), 0);
@@ -50,6 +56,7 @@ fn an_operator_links_two_sites_loses_one_and_brings_it_back() {
     assert_eq!(put(eu, "a1", 2), 200);
     says(eu, "site wait us", 0, "have arrived in us");
     assert_eq!(values(us, "a1"), Some(json!([2])));
+    says(eu, "site rejoin --yes", 1, "its writes still count");
     says(eu, "site wait ap", 1, "no other site ap");
     says(eu, "status", 0, "site eu: us is linked, lag ");
 

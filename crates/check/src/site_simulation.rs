@@ -286,7 +286,8 @@ impl SiteWorld {
             fence: fence.anew(&id(NAMES[at]), self.now + self.sites[at].lead),
         };
         let site = &mut self.sites[at];
-        if let Ok(linking) = SiteChange::Rejoin(invitation).after(Some(&site.linking)) {
+        let closed = SiteChange::Close.after(Some(&site.linking)).unwrap();
+        if let Ok(linking) = SiteChange::Rejoin(invitation).after(Some(&closed)) {
             site.fence.follow(&linking);
             site.linking = Linking {
                 stage: SiteStage::Linked,

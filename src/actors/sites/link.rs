@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use slog::{info, warn};
 use tokio::time::Instant;
 
@@ -154,32 +154,37 @@ impl SiteLink {
         let no_site = "the other cluster is no site, or is suspended, closed or copying; check `quorate site status` there";
         let invitation = self.first_invitation(addresses, true).await?;
         let mut invitation = invitation.ok_or(no_site)?;
-        for site in invitation
-            .list
-            .sites
-            .iter()
-            .filter(|it| ![own, &invitation.from].contains(it))
-        {
-            let addresses = invitation
-                .addresses
-                .get(site)
-                .map_or(&[][..], Vec::as_slice);
-            let answer = self.first_invitation(addresses, false).await;
-            let answer = answer.map_err(|why| format!("all listed sites must answer; bring site {site} back, or forget it first: {why}"))?;
-            if let Some(other) = answer {
-                if other.stage == SiteStage::Linked && invitation.was_dropped_by(site, &other.list)
-                {
-                    let from = &invitation.from;
-                    return Err(format!(
-                        "site {site} has forgotten {from}, whose keys are out of date; name an address of {site}"
-                    ));
-                }
-                invitation.fence.join(&other.fence);
-            }
+        let mut others = self.ask_listed(own, &invitation).await;
+        // The site at these addresses may have been forgotten itself.
+        let is_newer = |it: &&Invitation| {
+            it.stage == SiteStage::Linked && invitation.was_dropped_by(&it.from, &it.list)
+        };
+        if let Some(newer) = others.iter().flatten().find(is_newer) {
+            invitation = newer.clone();
+            others = self.ask_listed(own, &invitation).await;
+        }
+        for other in others {
+            invitation.fence.join(&other?.fence);
         }
         let now = self.node.health.time().estimate();
         invitation.fence = invitation.fence.anew(own, now);
         Ok(invitation)
+    }
+
+    /// The invitations of the other sites in that list. One that has not joined yet is left out.
+    async fn ask_listed(&self, own: &SiteName, of: &Invitation) -> Vec<Result<Invitation, String>> {
+        let listed = of.list.sites.iter();
+        let asked = listed
+            .filter(|it| ![own, &of.from].contains(it))
+            .map(async |site| {
+                let addresses = of.addresses.get(site).map_or(&[][..], Vec::as_slice);
+                let answer = self.first_invitation(addresses, false).await;
+                let advice = format!(
+                    "all listed sites must answer; bring site {site} back, or forget it first"
+                );
+                answer.map_err(|why| format!("{advice}: {why}")).transpose()
+            });
+        join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// `None` if the cluster there is no site, or cannot be the source of a copy that is needed.

@@ -83,7 +83,7 @@ pub(super) fn finish_copy(
     streams: &mut Streams<'_>,
 ) -> Result<(), CliError> {
     let next = match show::text(sites, "stage") {
-        "linked" => "",
+        "linked" => "the copy is complete; to check all links, run: quorate site status",
         _ => "shared keys get 503 here until the copy is complete; see quorate site status",
     };
     finish(admin, sites, &show::identity(sites), next, streams)

@@ -8,7 +8,7 @@ use super::api::{Answer, Api, Json, resource};
 use super::cluster::propose;
 use crate::dynamo::key::{MAX_KEY_BYTES, fmix64};
 use crate::dynamo::ring::{Change, Level};
-use crate::dynamo::sites::{SharedPrefixes, SiteChange, SiteChangeError, SiteName};
+use crate::dynamo::sites::{Linking, SharedPrefixes, SiteChange, SiteChangeError, SiteName};
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 
@@ -77,11 +77,15 @@ async fn join(api: Api, Json(wanted): Json<SiteAtRequest>) -> Answer {
             wanted.name
         )));
     }
-    let is_linked = api
-        .node
-        .view()
-        .linking()
-        .is_some_and(|it| it.others().count() > 0);
+    let own = api.node.view().linking().cloned();
+    let is_inviting = |it: &Linking| it.name == invitation.from && it.list == invitation.list;
+    if own.as_ref().is_some_and(is_inviting) {
+        let (from, name) = (&invitation.from, &wanted.name);
+        return Err(refused(format!(
+            "this is site {from}; run the command in {name}"
+        )));
+    }
+    let is_linked = own.is_some_and(|it| it.others().count() > 0);
     if !is_linked && api.node.sites.holds_any(&invitation.list.shared).await? {
         return Err(refused(format!(
             "this cluster has keys under the shared prefixes {:?}; export and delete them, and import them after the join. A former site runs `quorate site rejoin` instead",

@@ -176,3 +176,18 @@ fn p17_a_site_that_was_copied_restored_or_forgotten_brings_no_deleted_value_back
     us.wait_for(&eu);
     assert_eq!(values(&eu, "key3"), ["deleted"]);
 }
+
+#[test]
+fn a_rejoin_passes_over_a_site_that_was_forgotten_too() {
+    let [eu, us] = two_sites(1, &[], &["key"]);
+    let ap = TestSite::start("ap", 1, &[]);
+    ap.join(&[&eu, &us]);
+    for name in ["ap", "us"] {
+        eu.change("forget", &json!({"name": name}));
+    }
+    put(&eu, "key1", "newer");
+    eu.add(&us);
+    us.change("rejoin", &json!({"addresses": ap.addresses}));
+    us.wait_stage("linked");
+    assert_eq!(values(&us, "key1"), ["newer"]);
+}

@@ -49,7 +49,9 @@ pub enum SiteChange {
 pub enum SiteChangeError {
     #[error("this cluster is not a site; run `quorate site create` or `quorate site join` first")]
     NoSite,
-    #[error("this cluster is site {0} already, and is linked to others")]
+    #[error(
+        "this cluster is site {0} already, and lists other sites; a site that was forgotten runs `quorate site rejoin`. To undo a wrong `create`, forget the others here"
+    )]
     IsSite(SiteName),
     #[error("{0} is this site; run the command in the other sites")]
     Itself(SiteName),
@@ -63,6 +65,10 @@ pub enum SiteChangeError {
         "this site has forgotten {0}, whose keys are out of date; run `quorate site rejoin` in {0}. To keep its keys instead, forget this site there, and add it again"
     )]
     SourceDropped(SiteName),
+    #[error(
+        "this site was neither restored nor forgotten by {0}, so its writes still count. To discard them, forget this site there, and add it again"
+    )]
+    NeedsNoRejoin(SiteName),
     #[error("no site is named {0}; `quorate site status` shows the names")]
     Unknown(SiteName),
     #[error("a list holds at most {MAX_SITES} sites")]
@@ -80,9 +86,14 @@ pub enum SiteChangeError {
 }
 
 impl Invitation {
-    /// Whether that site, which has this list, has left the inviting one behind.
+    fn has_forgotten(&self, site: &Linking) -> bool {
+        (self.list.forgotten).has_forgotten((&site.name, &site.list.forgotten))
+    }
+
+    /// Whether that site, which has this list, has forgotten the inviting one, and not the reverse.
     pub fn was_dropped_by(&self, site: &SiteName, list: &SiteList) -> bool {
-        (list.forgotten).has_dropped(site, (&self.from, &self.list.forgotten))
+        let (own, theirs) = (&self.list.forgotten, &list.forgotten);
+        theirs.has_forgotten((&self.from, own)) && !own.has_forgotten((site, theirs))
     }
 }
 
@@ -128,6 +139,9 @@ impl SiteChange {
             }
             Self::Rejoin(to) if to.was_dropped_by(&next.name, &next.list) => {
                 return Err(SiteChangeError::SourceDropped(to.from));
+            }
+            Self::Rejoin(to) if next.stage == SiteStage::Linked && !to.has_forgotten(&next) => {
+                return Err(SiteChangeError::NeedsNoRejoin(to.from));
             }
             Self::Rejoin(to) if next.stage.is_incomplete() && to.list == next.list => {}
             Self::Rejoin(to) => return enter(next.name, SiteStage::Clearing, to),

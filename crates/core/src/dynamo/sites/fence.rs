@@ -65,6 +65,10 @@ pub enum LinkRefusal {
     HasDropped,
     #[error("it was forgotten; run `quorate site rejoin --save FILE` there")]
     WasDropped,
+    #[error(
+        "the two sites have forgotten each other; choose whose keys count, and run `quorate site rejoin --save FILE` in the other one"
+    )]
+    BothDropped,
     #[error("it is about to copy the shared keys anew")]
     Rejoining,
     #[error("it was restored or is outdated; run `quorate site rejoin --save FILE` there")]
@@ -87,12 +91,14 @@ impl LinkRefusal {
         let Self::OtherList(theirs) = &self else {
             return self;
         };
-        if theirs.has_dropped(site, (name, own)) {
-            Self::HasDropped
-        } else if own.has_dropped(name, (site, theirs)) {
-            Self::WasDropped
-        } else {
-            self
+        match (
+            theirs.has_forgotten((name, own)),
+            own.has_forgotten((site, theirs)),
+        ) {
+            (true, true) => Self::BothDropped,
+            (true, false) => Self::HasDropped,
+            (false, true) => Self::WasDropped,
+            (false, false) => self,
         }
     }
 }

@@ -136,10 +136,9 @@ impl SharedPrefixes {
 }
 
 impl ForgottenSites {
-    /// Whether the site `own`, whose counts these are, has left the other one behind: it has forgotten
-    /// that site since its last rejoin, and was not forgotten by it in turn.
-    pub fn has_dropped(&self, own: &SiteName, (other, theirs): (&SiteName, &Self)) -> bool {
-        self.0.get(other) > theirs.0.get(other) && theirs.0.get(own) <= self.0.get(own)
+    /// Whether that site, which has those counts, was forgotten here since its last rejoin.
+    pub fn has_forgotten(&self, (site, theirs): (&SiteName, &Self)) -> bool {
+        self.0.get(site) > theirs.0.get(site)
     }
 }
 

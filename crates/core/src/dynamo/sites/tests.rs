@@ -150,24 +150,29 @@ fn an_address_belongs_to_one_site() {
 }
 
 #[test]
-fn p17_a_site_copies_from_one_that_it_has_forgotten_only_if_it_was_forgotten_too() {
+fn p17_a_rejoin_in_the_wrong_site_discards_nothing() {
+    use SiteChangeError as Why;
     let again = |site, name| after(site, [SiteChange::Forget(id(name)), add(name)]);
     let rejoin = |site: &Linking, from| SiteChange::Rejoin(invitation(from)).after(Some(site));
+    let closed = |site| after(site, [SiteChange::Close]);
     let refusal = |caller: &Linking, by: &Linking| {
         let call = Fence::default().envelope(caller, &by.name);
         let why = Fence::default().admit(by, &call).unwrap_err();
         why.explained(caller, &by.name)
     };
     let (before, us) = pair();
+    assert_eq!(rejoin(&before, &us), Err(Why::NeedsNoRejoin(id("us"))));
+    assert!(rejoin(&closed(&before), &us).is_ok());
+
     let eu = again(&before, "us");
-    let dropped = SiteChangeError::SourceDropped(id("us"));
-    assert_eq!(rejoin(&eu, &us), Err(dropped));
+    assert_eq!(rejoin(&closed(&eu), &us), Err(Why::SourceDropped(id("us"))));
+    assert!(rejoin(&us, &eu).is_ok());
     assert_eq!(refusal(&eu, &us), LinkRefusal::WasDropped);
     assert_eq!(refusal(&us, &eu), LinkRefusal::HasDropped);
 
-    let (rejoined, rival) = (rejoin(&us, &eu).unwrap(), again(&us, "eu"));
-    assert!(rejoin(&eu, &rejoined).is_ok() && rejoin(&eu, &rival).is_ok());
-    assert!(matches!(refusal(&eu, &rival), LinkRefusal::OtherList(_)));
+    let rival = again(&us, "eu");
+    assert!(rejoin(&eu, &rival).is_ok() && rejoin(&rival, &eu).is_ok());
+    assert_eq!(refusal(&eu, &rival), LinkRefusal::BothDropped);
 }
 
 #[test]
