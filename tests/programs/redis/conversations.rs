@@ -35,7 +35,7 @@ const AS_IN_REDIS: &[&str] = &[
     "subscribe a b|subscribe a|psubscribe n*|ping|ping x|get k|unsubscribe a nope|punsubscribe|punsubscribe|unsubscribe|get k",
     "unsubscribe|subscribe|subscribe a|reset|pubsub channels|pubsub numsub a|pubsub numpat|publish a 1|publish a",
     "hello 3|subscribe a|psubscribe a*|pubsub channels a*|pubsub numsub a b|pubsub numpat|ping|get k|unsubscribe|punsubscribe",
-    "wait 0 0|set w 1|wait 1 1|wait -1 1|wait x 1|wait 1 x|wait 1 -1|wait 1",
+    "wait 0 0|set w 1|wait 0 1|wait -1 1|wait x 1|wait 1 x|wait 1 -1|wait 1",
     "select 9|randomkey|set only 1|randomkey|randomkey x|sadd one a|spop one|spop one|spop one 1|spop one -1|spop one 1 2",
     "slowlog reset|slowlog get 0|slowlog get -2|slowlog get x|slowlog len x|config get slowlog-max-len",
     "client kill 1.2.3.4:5|client kill id 0|client kill id 99999|client kill type x|client kill a b|client list x|client list type x",
