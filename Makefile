@@ -134,13 +134,14 @@ pictures: tools
 first-steps:
 	packaging/first-steps.sh
 
-# Type-checks the program for macOS on any system; it links and runs nothing. The two settings
+# Type-checks the program for macOS on any system; it links and runs nothing. The three settings
 # skip the build scripts that need a C compiler for macOS. Each is named by its crate's `links` key.
 MACOS = aarch64-apple-darwin
 RING = ring_core_$(subst .,_,$(lastword $(subst @, ,$(shell cargo pkgid ring))))_
 check-macos:
 	rustup target add $(MACOS)
 	cargo check --locked --target $(MACOS) \
+		--config 'target.$(MACOS).lua.rustc-cfg=[]' \
 		--config 'target.$(MACOS).mimalloc.rustc-cfg=[]' \
 		--config 'target.$(MACOS).$(RING).rustc-cfg=[]'
 
