@@ -9,6 +9,9 @@ use super::body;
 use crate::dynamo::version::{Edit, Score, SlotEdit, ValueChange, ValueType};
 use crate::limits::Limits;
 
+/// The fields that the body of a change may have.
+pub(super) const CHANGE_FIELDS: [&str; 5] = ["add", "insert", "remove", "fields", "scores"];
+
 const FORMS: &str = r#"Send {"add":1}, {"insert":["a"],"remove":["b"]}, {"fields":{"name":{"set":"Ada"}}} or {"scores":{"ada":{"add":1}}}, or {} with ?ttl= to renew the key"#;
 const FIELD_FORMS: &str = r#"one of {"set":…}, {"add":1} and {"remove":true}"#;
 
@@ -25,8 +28,7 @@ pub(super) fn parse(
     if !body.is_empty() {
         body::check_declared(headers)?;
         body::check_depth(body, limits.body_depth)?;
-        let is_known =
-            |name: &str| matches!(name, "add" | "insert" | "remove" | "fields" | "scores");
+        let is_known = |name: &str| CHANGE_FIELDS.contains(&name);
         fields = body::fields(body, is_known).map_err(|error| error.with("hint", FORMS))?;
     }
     let field = |wanted| {

@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 
 use super::api_error::{ApiError, Code, excerpt};
 use super::body;
+use super::change::CHANGE_FIELDS;
 use super::request::{KeyRequest, Query, WriteParts};
 use super::request_parts::{default_options, idempotency_key, key_of, parameters, positive};
 use crate::actors::requests::request::{Options, Read};
@@ -23,10 +24,6 @@ use crate::wire::value::write_all;
 
 /// The fields of a write that stand for the method, path, query and headers of a single call.
 const HEAD_FIELDS: [&str; 5] = ["method", "key", "ttl", "if_match", "if_none_match"];
-/// The fields that make up its body.
-const BODY_FIELDS: [&str; 7] = [
-    "value", "clock", "add", "insert", "remove", "fields", "scores",
-];
 
 const KEY_FORMS: &str = r#"key must be a string that is not empty, or {"encoded":"a%FF"}"#;
 const TTL_FORMS: &str = "ttl must be a positive number of seconds, at most a hundred years, or \
@@ -159,9 +156,13 @@ fn identify(group: &mut [ManyItem]) {
     }
 }
 
+fn is_of_body(field: &str) -> bool {
+    matches!(field, "value" | "clock") || CHANGE_FIELDS.contains(&field)
+}
+
 /// Converts an item to the parts and the headers of a single call.
 fn write(item: &RawValue, key: Key, id: Option<u128>) -> Result<(WriteParts, HeaderMap), ApiError> {
-    let is_known = |name: &str| HEAD_FIELDS.contains(&name) || BODY_FIELDS.contains(&name);
+    let is_known = |name: &str| HEAD_FIELDS.contains(&name) || is_of_body(name);
     let fields = body::fields(item.get().as_bytes(), is_known)?;
     let method = field(&fields, "method").and_then(text).unwrap_or_default();
     let kind = match &*method.to_ascii_uppercase() {
@@ -183,9 +184,7 @@ fn write(item: &RawValue, key: Key, id: Option<u128>) -> Result<(WriteParts, Hea
             headers.insert(header, value.ok_or_else(why)?);
         }
     }
-    let of_body = fields
-        .iter()
-        .filter(|(name, _)| BODY_FIELDS.contains(&&**name));
+    let of_body = fields.iter().filter(|(name, _)| is_of_body(name));
     let mut body = Vec::with_capacity(item.get().len());
     write_all(&mut body, *b"{}", of_body, |out, (name, json)| {
         for part in ["\"", name, "\":", json.get()] {
