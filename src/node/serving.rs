@@ -139,7 +139,7 @@ impl Node {
         limits: &Limits,
         handle: AdminHandle,
     ) -> std::io::Result<ServerBuilder> {
-        let refused = RefusalLog::new(named(&self.shared.log, "http"));
+        let refused = RefusalLog::new(named(&self.shared.log, "http"), "cluster");
         let listener = HttpListener {
             name: "peer",
             socket,

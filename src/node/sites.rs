@@ -90,7 +90,7 @@ pub(super) fn listen(
         socket,
         entrance: Entrance::Peers(
             entrance.identity,
-            RefusalLog::new(named(&shared.log, "sites")),
+            RefusalLog::new(named(&shared.log, "sites"), "site"),
         ),
         connections: Connections::sharing(limits.peer_connections, shared.traffic.clone()),
         body_bytes: MAX_PEER_MESSAGE_BYTES,

@@ -79,6 +79,10 @@ fn sites_stay_linked_while_each_has_the_first_secret_of_the_other() {
     };
     give(&eu, &[NEW]);
     names_problem(&us, &eu, "another secret");
+    let refusal = "caller without the site secret refused";
+    eventually(LINK_TIME, refusal, || {
+        eu.cluster.nodes[0].log_text().contains(refusal)
+    });
     put(&us, "key1", "waits");
 
     give(&eu, &[NEW, SITE_SECRET]);

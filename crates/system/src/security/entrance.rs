@@ -66,14 +66,19 @@ pub enum Entrance {
 pub struct RefusalLog {
     logged: Arc<Mutex<BTreeSet<IpAddr>>>,
     log: Logger,
+    secret: &'static str,
 }
 
 impl RefusalLog {
-    /// Writes to this logger.
+    /// Writes to this logger. `secret` tells whose secret the listener needs.
     #[must_use]
-    pub fn new(log: Logger) -> Self {
+    pub fn new(log: Logger, secret: &'static str) -> Self {
         let logged = Arc::default();
-        Self { logged, log }
+        Self {
+            logged,
+            log,
+            secret,
+        }
     }
 
     fn log_once(&self, caller: Option<IpAddr>, why: &io::Error) {
@@ -82,7 +87,7 @@ impl RefusalLog {
             logged.clear();
         }
         if let Some(caller) = caller.filter(|caller| logged.insert(*caller)) {
-            warn!(self.log, "caller without the cluster secret refused";
+            warn!(self.log, "caller without the {} secret refused", self.secret;
                 "client.ip" => %caller, "error.message" => %why);
         }
     }
