@@ -91,7 +91,7 @@ impl SiteLink {
         call: SiteCall,
         deadline: Option<Instant>,
     ) -> Result<SiteAnswer, LinkTrouble> {
-        let site = &call.0.to;
+        let (site, began) = (&call.0.to, Instant::now());
         let body = rmp_serde::to_vec_named(&call).map_err(|_unreadable| garbled())?;
         let (turn, bytes) = (self.board().link(site, |link| link.turn), body.len() as u64);
         let reply = self
@@ -122,19 +122,19 @@ impl SiteLink {
             Err(trouble) => (Err(trouble), true),
         };
         let outcome = answer.as_ref().map(drop).map_err(Clone::clone);
-        let before = self.board().link(site, |link| {
+        let has_changed = self.board().link(site, |link| {
             link.turn = link.turn.max(turn + usize::from(tries_next));
-            link.last_call.replace((Instant::now(), outcome))
+            link.note_call(began, outcome)
         });
-        match (&answer, before.map(|(_, outcome)| outcome.is_ok())) {
-            (Ok(_), Some(false) | None) => {
+        match &answer {
+            _ if !has_changed => {}
+            Ok(_) => {
                 info!(self.node.log, "site reachable"; "event.action" => "site-up", "quorate.site" => %site);
             }
-            (Err(why), Some(true) | None) => {
+            Err(why) => {
                 warn!(self.node.log, "site unavailable"; "event.action" => "site-down",
                     "quorate.site" => %site, "error.message" => %why);
             }
-            (Ok(_), Some(true)) | (Err(_), Some(false)) => {}
         }
         match answer {
             Ok(SiteAnswer::Later) => {

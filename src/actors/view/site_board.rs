@@ -148,6 +148,18 @@ impl SiteBoard {
 }
 
 impl SiteLinkState {
+    /// Notes the outcome of a call, and returns whether the link has gone up or down. A call that is
+    /// late while others are answered says nothing about the link.
+    pub fn note_call(&mut self, began: Instant, outcome: Result<(), LinkTrouble>) -> bool {
+        let is_overtaken = matches!(self.last_call, Some((at, Ok(()))) if at > began);
+        if is_overtaken && matches!(outcome, Err(LinkTrouble::Broken(_))) {
+            return false;
+        }
+        let is_up = outcome.is_ok();
+        let before = self.last_call.replace((Instant::now(), outcome));
+        before.is_none_or(|(_, before)| before.is_ok() != is_up)
+    }
+
     /// Whether the last call was answered.
     pub fn is_up(&self) -> bool {
         matches!(self.last_call, Some((_, Ok(()))))
@@ -173,5 +185,21 @@ impl SiteLinkState {
             sent_bytes: self.sent_bytes,
             problem: self.trouble().map(ToString::to_string),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_call_takes_the_link_down_only_if_no_other_was_answered_meanwhile() {
+        let late = || Err(LinkTrouble::Broken("no answer in time".to_owned()));
+        let (mut link, began) = (SiteLinkState::default(), Instant::now());
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert!(link.note_call(began, Ok(())));
+        assert!(!link.note_call(began, late()) && link.is_up());
+        assert!(link.note_call(Instant::now(), late()) && !link.is_up());
+        assert!(!link.note_call(Instant::now(), late()));
     }
 }
