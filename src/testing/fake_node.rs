@@ -384,6 +384,9 @@ impl Wire {
     }
 }
 
+/// Invites the body of a request.
+pub(crate) const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
+
 /// Reads requests and writes what the test answers, until it drops one.
 async fn converse(stream: TcpStream, connection: usize, told: mpsc::UnboundedSender<Call>) {
     let mut stream = BufReader::new(stream);
@@ -401,6 +404,8 @@ async fn converse(stream: TcpStream, connection: usize, told: mpsc::UnboundedSen
                 length = text.trim().parse().unwrap();
             } else if let Some(rest) = line.strip_prefix("POST ") {
                 path = rest.split(' ').next().unwrap_or_default().to_owned();
+            } else if lower.starts_with("expect:") {
+                stream.get_mut().write_all(CONTINUE).await.unwrap();
             }
         }
         // It opens no stream, so every batch is posted.

@@ -1,7 +1,8 @@
 //! The client for other nodes: HTTP over TLS, by which both sides prove that they share a secret.
 //! Each worker thread has its own, since connections belong to their thread.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
 use std::fmt;
 use std::io;
 use std::net::Ipv4Addr;
@@ -9,17 +10,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use actix_http::body::{MessageBody, SizedStream};
 use actix_rt::net::TcpStream;
 use actix_service::{Service, fn_service};
 use actix_tls::connect::{
     ConnectError as TcpConnectError, ConnectInfo, Connection, ConnectorService,
 };
-use awc::SendClientRequest;
+use awc::ClientRequest;
 use awc::error::{ConnectError, SendRequestError};
 use awc::http::StatusCode;
 use awc::http::Uri;
+use awc::http::header::EXPECT;
 use awc::http::uri::Authority;
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use rustls::pki_types::ServerName;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
@@ -36,7 +40,7 @@ use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::names;
 use crate::security::peers::{ClusterKeys, PeerIdentity, format_process_id};
 use crate::security::stream::Stream;
-use crate::wire::peer::{BATCH_PATH, FROM_HEADER};
+use crate::wire::peer::{Action, BATCH_PATH, Batch, FROM_HEADER};
 
 /// The connector's input.
 type Target = ConnectInfo<Uri>;
@@ -64,6 +68,8 @@ pub const NO_TLS: &str = "the other side does not use TLS";
 const CONNECT_TIME: Duration = Duration::from_secs(1);
 /// Idle connections are kept shorter than the listeners keep them (75 s).
 const IDLE_TIME: Duration = Duration::from_secs(15);
+/// A busy connection is replaced after this time, in case its name has a new address.
+const CONNECTION_LIFETIME: Duration = Duration::from_secs(75);
 /// Connections to all nodes together; batches in flight are bounded far below it.
 const MAX_CONNECTIONS: usize = 256;
 
@@ -92,6 +98,7 @@ impl<'a> To<'a> {
 pub struct PeerClient {
     proof: PeerIdentity,
     view: Option<RingView>,
+    lifetime: Duration,
     pool: Rc<RefCell<Rc<PeerPool>>>,
 }
 
@@ -156,7 +163,7 @@ impl fmt::Debug for PeerClient {
 }
 
 impl PeerPool {
-    fn new(proof: &PeerIdentity) -> Rc<Self> {
+    fn new(proof: &PeerIdentity, lifetime: Duration) -> Rc<Self> {
         let (tcp, identity) = (names::connector(), proof.clone());
         let distances = Rc::new(Distances::default());
         let measured = distances.clone();
@@ -168,6 +175,7 @@ impl PeerPool {
             .connector(fn_service(connect))
             .timeout(3 * CONNECT_TIME)
             .conn_keep_alive(IDLE_TIME)
+            .conn_lifetime(lifetime)
             .limit(MAX_CONNECTIONS);
         let client = awc::ClientBuilder::new()
             .connector(connector)
@@ -188,9 +196,19 @@ impl PeerClient {
     /// Makes the client of this thread.
     #[must_use]
     pub fn new(proof: PeerIdentity) -> Self {
-        let pool = Rc::new(RefCell::new(PeerPool::new(&proof)));
-        let view = None;
-        Self { proof, view, pool }
+        Self::keeping_connections(proof, CONNECTION_LIFETIME)
+    }
+
+    /// The same with another lifetime of busy connections.
+    #[must_use]
+    pub fn keeping_connections(proof: PeerIdentity, lifetime: Duration) -> Self {
+        let pool = Rc::new(RefCell::new(PeerPool::new(&proof, lifetime)));
+        Self {
+            proof,
+            view: None,
+            lifetime,
+            pool,
+        }
     }
 
     /// Makes the calls follow the feature level of the node's ring.
@@ -205,7 +223,7 @@ impl PeerClient {
     fn pool(&self) -> Rc<PeerPool> {
         let mut pool = self.pool.borrow_mut();
         if !Arc::ptr_eq(&pool.keys, &self.proof.keys()) {
-            *pool = PeerPool::new(&self.proof);
+            *pool = PeerPool::new(&self.proof, self.lifetime);
         }
         pool.clone()
     }
@@ -251,6 +269,11 @@ impl PeerClient {
         outcome.unwrap_or(Err(PeerClientError::TimedOut))
     }
 
+    fn request(&self, address: &str, path: &str, to: To<'_>) -> ClientRequest {
+        let call = self.pool().client.post(format!("http://{address}{path}"));
+        (self.headers(address, to)).fold(call, ClientRequest::insert_header)
+    }
+
     async fn send(
         &self,
         address: &str,
@@ -258,35 +281,56 @@ impl PeerClient {
         body: Bytes,
         to: To<'_>,
     ) -> Result<Bytes, PeerClientError> {
-        let mut call = self.pool().client.post(format!("http://{address}{path}"));
-        for header in self.headers(address, to) {
-            call = call.insert_header(header);
+        Box::pin(exchange(self.request(address, path, to), body)).await
+    }
+
+    /// Posts a batch only after the node has accepted its head. A node that stops finishes such a call,
+    /// but drops idle and new connections, and the caller could not tell that from a crash.
+    async fn post_if_accepted(
+        &self,
+        address: &str,
+        batch: Bytes,
+        to: To<'_>,
+    ) -> Result<Bytes, PeerClientError> {
+        // The first connection may be an old one that the node has just closed.
+        for _ in 0..2 {
+            let is_sent = Rc::new(Cell::new(false));
+            let noted = is_sent.clone();
+            let body = stream::iter([Ok::<_, Infallible>(batch.clone())]);
+            let body = SizedStream::new(batch.len() as u64, body.inspect(move |_| noted.set(true)));
+            let call = self.request(address, BATCH_PATH, to);
+            match Box::pin(exchange(call.insert_header((EXPECT, "100-continue")), body)).await {
+                Err(PeerClientError::Broken) if !is_sent.get() => {}
+                outcome => return outcome,
+            }
         }
-        // An invalid address is unreachable.
-        let call = call.freeze().or(Err(PeerClientError::Unreachable))?;
-        Box::pin(exchange(call.send_body(body))).await
+        Err(PeerClientError::Unreachable)
     }
 
     /// Sends a batch once. If it has to be posted, a stream is opened for the next one.
     pub(super) async fn stream_once(
         &self,
         address: &str,
-        batch: Bytes,
+        batch: &Batch,
         (cluster, node): (Option<ClusterId>, &NodeId),
         deadline: Instant,
     ) -> Result<Bytes, PeerClientError> {
-        let pool = self.pool();
-        let streamed = pool.streams.exchange(node, address, batch.clone());
-        let streamed = timely(deadline, streamed).await;
-        match streamed.or(Err(PeerClientError::TimedOut))? {
-            Streamed::Reply(reply) => return Ok(reply),
-            Streamed::Broken => return Err(PeerClientError::Broken),
-            Streamed::Unsent => {}
-        }
+        let (pool, body) = (self.pool(), Bytes::from(batch.encode()));
         let to = To::node(cluster, node);
-        let reply = self
-            .post_once(address, BATCH_PATH, batch, to, deadline)
-            .await?;
+        let streamed = timely(deadline, pool.streams.exchange(node, address, body.clone())).await;
+        let reply = match streamed.or(Err(PeerClientError::TimedOut))? {
+            Streamed::Reply(reply) => return Ok(reply),
+            Streamed::Aging(reply) => reply,
+            Streamed::Broken => return Err(PeerClientError::Broken),
+            // Only the outcome of a decision depends on whether it has arrived.
+            Streamed::Unsent
+                if (batch.ops.iter()).any(|op| matches!(op.action, Action::Decide(_))) =>
+            {
+                let posted = timely(deadline, self.post_if_accepted(address, body, to)).await;
+                posted.or(Err(PeerClientError::TimedOut))??
+            }
+            Streamed::Unsent => (self.post_once(address, BATCH_PATH, body, to, deadline)).await?,
+        };
         let mut upgrade = pool.client.ws(format!("ws://{address}{BATCH_PATH}"));
         for (name, value) in self.headers(address, to) {
             upgrade = upgrade.header(name, value);
@@ -294,6 +338,11 @@ impl PeerClient {
         let (node, address) = (node.clone(), address.to_owned());
         actix::spawn(async move { pool.streams.open(node, address, upgrade).await });
         Ok(reply)
+    }
+
+    #[cfg(test)]
+    pub(super) fn has_young_stream(&self) -> bool {
+        self.pool().streams.has_young()
     }
 
     fn headers(&self, address: &str, to: To<'_>) -> impl Iterator<Item = (&'static str, String)> {
@@ -389,8 +438,16 @@ fn tls_error(why: &io::Error) -> Option<&rustls::Error> {
 }
 
 /// Sends a call, and returns the answer's body.
-async fn exchange(sent: SendClientRequest) -> Result<Bytes, PeerClientError> {
-    let mut answer = sent.await.map_err(|error| call_error(&error))?;
+async fn exchange(
+    call: ClientRequest,
+    body: impl MessageBody + 'static,
+) -> Result<Bytes, PeerClientError> {
+    // An invalid address is unreachable.
+    let call = call.freeze().or(Err(PeerClientError::Unreachable))?;
+    let mut answer = call
+        .send_body(body)
+        .await
+        .map_err(|error| call_error(&error))?;
     let limited = answer.body().limit(MAX_PEER_MESSAGE_BYTES);
     let body = limited.await.or(Err(PeerClientError::Broken))?;
     if answer.status() == StatusCode::OK {

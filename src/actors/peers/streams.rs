@@ -19,6 +19,8 @@ use crate::dynamo::node_id::NodeId;
 
 /// A stream is replaced after this time, before a listener closes it as idle.
 const LIFETIME: Duration = Duration::from_secs(15);
+/// A stream that is used at this age gets a successor, so that a busy caller never has to connect first.
+const RENEW_AFTER: Duration = Duration::from_secs(10);
 /// The timeout for the upgrade of a connection, and the pause after a failed one.
 const OPEN_TIME: Duration = Duration::from_secs(1);
 /// Half of the connections that a thread may have.
@@ -35,12 +37,15 @@ struct BatchStream {
     node: NodeId,
     address: String,
     opened: Instant,
+    has_successor: bool,
     frames: Box<Framed<BoxedSocket, BatchCodec>>,
 }
 
 /// What became of a batch.
 pub(super) enum Streamed {
     Reply(Bytes),
+    /// A reply on a stream that needs a successor.
+    Aging(Bytes),
     /// The node has not handled it.
     Unsent,
     /// The node may have applied it.
@@ -63,8 +68,14 @@ impl StreamPool {
             match stream.frames.next().await {
                 Some(Ok(Arrival::Announced(_))) => {}
                 Some(Ok(Arrival::Frame(Frame::Binary(reply)))) => {
+                    let is_aging = stream.opened.elapsed() >= RENEW_AFTER
+                        && !std::mem::replace(&mut stream.has_successor, true);
                     self.keep(stream);
-                    return Streamed::Reply(reply);
+                    return if is_aging {
+                        Streamed::Aging(reply)
+                    } else {
+                        Streamed::Reply(reply)
+                    };
                 }
                 Some(Ok(Arrival::Frame(Frame::Close(_)))) => return Streamed::Unsent,
                 Some(Ok(_) | Err(_)) | None => return Streamed::Broken,
@@ -86,16 +97,26 @@ impl StreamPool {
                 node,
                 address,
                 opened,
+                has_successor: false,
                 frames: Box::new(frames.into_map_codec(BatchCodec::new)),
             });
         }
     }
 
+    #[cfg(test)]
+    pub(super) fn has_young(&self) -> bool {
+        (self.idle.borrow().iter()).any(|stream| stream.opened.elapsed() < RENEW_AFTER)
+    }
+
     fn take(&self, node: &NodeId, address: &str) -> Option<BatchStream> {
         let mut idle = self.idle.borrow_mut();
-        let at = (idle.iter()).rposition(|s| s.node == *node && s.address == address)?;
-        let mut stream = idle.remove(at);
-        stream.is_usable().then_some(stream)
+        loop {
+            let at = (idle.iter()).rposition(|s| s.node == *node && s.address == address)?;
+            let mut stream = idle.remove(at);
+            if stream.is_usable() {
+                return Some(stream);
+            }
+        }
     }
 
     fn keep(&self, stream: BatchStream) {

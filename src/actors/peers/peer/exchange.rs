@@ -110,8 +110,11 @@ impl PeerParts {
     ) -> Result<BatchReply, PeerClientError> {
         let view = self.view.load();
         let (address, to) = addressed(&view, id)?;
-        let (body, node) = (batch.encode().into(), (to.cluster, id));
-        let answer = self.client.stream_once(address, body, node, deadline).await;
+        let node = (to.cluster, id);
+        let answer = self
+            .client
+            .stream_once(address, batch, node, deadline)
+            .await;
         if answer != Err(PeerClientError::Broken) || Instant::now() >= deadline {
             return reply_to(batch, &answer?);
         }

@@ -1,25 +1,56 @@
 //! Connections that break while a write is under way.
 
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+
 use super::*;
+use crate::testing::fake_node::CONTINUE;
 
 impl Bench {
+    async fn with_bare_listener() -> (Self, TcpListener) {
+        let bench = Self::new().await;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut ring = ring_with(&listener.local_addr().unwrap().to_string());
+        ring.epoch = 6;
+        bench.node.install(ring).await;
+        (bench, listener)
+    }
+
     fn change(&self) -> Pending<DecideReply> {
         self.decide_on(WriteOp::Change(Box::default()), Ahead::No)
     }
 }
 
+/// Accepts a connection, and reads the head of its first request.
+async fn after_head(listener: &TcpListener) -> BufReader<TcpStream> {
+    let (accepted, mut head) = (listener.accept().await, String::new());
+    let mut connection = BufReader::new(accepted.unwrap().0);
+    while !head.ends_with("\r\n\r\n") {
+        assert_ne!(connection.read_line(&mut head).await.unwrap(), 0);
+    }
+    connection
+}
+
 #[actix::test]
 async fn p6_a_node_that_dies_before_its_answer_may_have_applied_the_write() {
-    let bench = Bench::new().await;
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut ring = ring_with(&listener.local_addr().unwrap().to_string());
-    ring.epoch = 6;
-    bench.node.install(ring).await;
+    let (bench, listener) = Bench::with_bare_listener().await;
     let write = bench.decide_write();
-    let (connection, _) = listener.accept().await.unwrap();
-    connection.peek(&mut [0]).await.unwrap();
+    let mut connection = after_head(&listener).await;
+    connection.write_all(CONTINUE).await.unwrap();
+    connection.read_u8().await.unwrap();
     drop((listener, connection));
     assert_eq!(outcome(write).await, Err(Fault::Broken));
+}
+
+#[actix::test]
+async fn a_node_that_stops_before_it_accepts_a_change_has_not_applied_it() {
+    let (bench, listener) = Bench::with_bare_listener().await;
+    let change = bench.change();
+    for _ in 0..2 {
+        let connection = after_head(&listener).await;
+        assert!(connection.buffer().is_empty(), "the batch was sent unasked");
+    }
+    assert_eq!(outcome(change).await, Err(Fault::Unreachable));
 }
 
 #[actix::test]

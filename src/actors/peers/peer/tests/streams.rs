@@ -102,10 +102,10 @@ impl Linked {
             confirmed: Vec::new(),
         };
         let written = all_written(&batch);
-        let (batch, to) = (batch.encode().into(), (None, &id("b")));
+        let to = (None, &id("b"));
         let sent = self
             .client
-            .stream_once(&self.address, batch, to, Instant::now() + PATIENCE);
+            .stream_once(&self.address, &batch, to, Instant::now() + PATIENCE);
         let outcome = sent.await.map(|reply| assert_eq!(reply, written));
         (outcome, self.posts.swap(0, SeqCst))
     }
@@ -156,6 +156,24 @@ async fn p6_a_batch_that_a_stream_leaves_unanswered_may_have_been_applied() {
     let linked = Linked::with(|node| node.store = Context::new().address()).await;
     let outcome = linked.write("k", &state(&[1])).await;
     assert_eq!(outcome, (Err(PeerClientError::Broken), 0));
+}
+
+#[actix::test]
+async fn a_stream_in_use_has_a_successor_before_it_ends() {
+    let linked = Linked::new().await;
+    let send_after = async |seconds| {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(seconds)).await;
+        tokio::time::resume();
+        assert_eq!(linked.send(Vec::new()).await, (Ok(()), 0), "{seconds}");
+    };
+    send_after(10).await;
+    let began = Instant::now();
+    while !linked.client.has_young_stream() {
+        assert!(began.elapsed() < PATIENCE, "no stream is opened");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    send_after(6).await;
 }
 
 #[actix::test]
