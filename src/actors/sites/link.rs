@@ -19,6 +19,8 @@ use crate::wire::site::{
 const CALL_TIME: Duration = Duration::from_secs(6);
 /// A large one gets more time, by this least rate in bytes per second.
 const LEAST_RATE: u64 = 128 << 10;
+/// Each new connection delays some writes by its round trips, so a busy one is kept long.
+const CONNECTION_LIFETIME: Duration = Duration::from_hours(1);
 
 /// Calls other sites. Its connections belong to the thread on which it was made.
 #[derive(Debug, Clone)]
@@ -37,7 +39,8 @@ impl SiteLink {
     /// A link with the credentials that the node's board has.
     pub fn new(node: NodeContext) -> Self {
         let entrance = node.records.sites().lock().entrance.clone();
-        let client = entrance.map(|it| PeerClient::new(it.identity));
+        let client =
+            entrance.map(|it| PeerClient::keeping_connections(it.identity, CONNECTION_LIFETIME));
         Self { node, client }
     }
 
