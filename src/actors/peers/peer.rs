@@ -182,11 +182,12 @@ impl Peer {
     /// Fails operations at their deadline, and sends past a stalled batch.
     fn check(&mut self, ctx: &mut Context<Self>) {
         let (now, reachable) = (Instant::now(), self.health.is_reachable());
+        let may_be_stopping = !reachable && self.health.has_failed();
         for call in [Call::Light, Call::Durable] {
             let lane = self.lane(call);
             lane.expire(now);
             if !reachable && lane.is_stalled(now) {
-                lane.give_up(now);
+                lane.give_up(now, may_be_stopping);
             }
             self.send_next(call, ctx);
         }

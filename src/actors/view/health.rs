@@ -132,6 +132,12 @@ impl Health {
         self.condition() != Reachability::Unreachable && !self.is_avoided()
     }
 
+    /// Whether the last call failed to connect, or its connection broke.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.detector().has_failed()
+    }
+
     /// Since when it has been unreachable, if it is.
     #[must_use]
     pub fn lost_since(&self) -> Option<Instant> {

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::load::BatchLoad;
 use crate::actors::view::deferred::Reply;
 use crate::actors::view::replica::{DecideReply, ReadReply, ReplicaContext};
+use crate::dynamo::health::STUCK_AFTER;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::limits::{MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE};
@@ -296,14 +297,15 @@ impl Lane {
         }
     }
 
-    /// Fails the stalled and the queued operations of an unreachable node.
-    pub(super) fn give_up(&mut self, now: Instant) {
-        let stuck = self.flights.iter_mut().filter(|f| f.is_stalled(now));
-        for reply in stuck
-            .flat_map(|f| &mut f.waiting)
-            .filter_map(|w| w.reply.take())
-        {
-            reply.answer(Err(Fault::TimedOut));
+    /// Fails the stalled and the queued operations of an unreachable node. One that is stopping refuses
+    /// new calls but finishes the old ones, so its decisions get the time of a slow sync.
+    pub(super) fn give_up(&mut self, now: Instant, may_be_stopping: bool) {
+        for flight in self.flights.iter_mut().filter(|f| f.is_stalled(now)) {
+            let may_finish = may_be_stopping && now < flight.since + STUCK_AFTER;
+            let is_lost = |it: &mut ReplyTo| !(may_finish && matches!(it, ReplyTo::Decide { .. }));
+            for reply in (flight.waiting.iter_mut()).filter_map(|w| w.reply.take_if(is_lost)) {
+                reply.answer(Err(Fault::TimedOut));
+            }
         }
         while let Some(queued) = self.pop() {
             queued.reply.answer(Err(Fault::Unreachable));

@@ -114,6 +114,12 @@ impl Detector {
         self.condition
     }
 
+    /// Whether the last outcome was a connection failure.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.failed
+    }
+
     /// Since when the node has been unreachable, if it is.
     #[must_use]
     pub fn lost_since(&self) -> Option<Duration> {

@@ -100,6 +100,27 @@ async fn operations_for_a_silent_node_end_at_once_until_it_answers() {
 }
 
 #[actix::test]
+async fn a_node_that_is_stopping_has_time_to_finish_its_decisions() {
+    for (may_be_stopping, millis, awaited) in [(true, 300, 1), (true, 1000, 0), (false, 300, 0)] {
+        let (mut lane, now) = (Lane::default(), Instant::now());
+        let (id, fingerprint) = (1, 1);
+        let change = WriteOp::Change(Box::default());
+        let change = DecideRequest::new(change, Clock::default(), RequestId { id, fingerprint });
+        let (reply, ahead) = (Deferred::new().0, false);
+        let queued = Queued {
+            key: key("k"),
+            action: Action::Decide(change.into()),
+            context: context(PATIENCE),
+            reply: ReplyTo::Decide { reply, ahead },
+        };
+        lane.push(queued, usize::MAX);
+        lane.next_batch(now).unwrap();
+        lane.give_up(now + MILLI * millis, may_be_stopping);
+        assert_eq!(lane.depth(), awaited, "{may_be_stopping}, {millis} ms");
+    }
+}
+
+#[actix::test]
 async fn the_bytes_that_wait_are_bounded_too() {
     let mut bench = Bench::new().await;
     let _first = bench.write("1", PATIENCE);
