@@ -20,6 +20,9 @@ use crate::wire::clock::ClockCodec;
 /// How often readiness is computed. Health checks come once a second.
 const INTERVAL: Duration = Duration::from_millis(200);
 
+/// How long a node that has just started waits for the cluster's time before it is ready without it.
+const TIME_PATIENCE: Duration = Duration::from_secs(2);
+
 /// Publishes readiness and the clock codec.
 pub struct ReadinessKeeper {
     node: NodeContext,
@@ -28,6 +31,8 @@ pub struct ReadinessKeeper {
     clocks: Arc<ArcSwapOption<ClockCodec>>,
     readiness: watch::Sender<Readiness>,
     draining: bool,
+    /// What is left of [`TIME_PATIENCE`].
+    patience: Duration,
     /// The keys of the current clock codec.
     keys: Arc<ClusterKeys>,
 }
@@ -48,17 +53,31 @@ impl ReadinessKeeper {
             clocks,
             readiness,
             draining: false,
+            patience: TIME_PATIENCE,
         }
     }
 
     fn update(&mut self) {
         self.renew_clocks();
-        let now = self.readiness();
+        let mut now = self.readiness();
+        if now == Readiness::Ready && self.awaits_time() {
+            now = Readiness::Pending;
+        }
         let replace = |before: &mut Readiness| std::mem::replace(before, now) != now;
         if self.readiness.send_if_modified(replace) {
             info!(self.node.log, "readiness changed";
                 "event.action" => "readiness-changed", "quorate.readiness" => now.as_str());
         }
+    }
+
+    /// Counts one interval. A node without the time decides no write with a lifetime, and in a new
+    /// cluster no other node would.
+    fn awaits_time(&mut self) -> bool {
+        self.patience = match self.node.health.time().now() {
+            None => self.patience.saturating_sub(INTERVAL),
+            Some(_) => Duration::ZERO,
+        };
+        !self.patience.is_zero()
     }
 
     /// Rebuilds the clock codec when the secrets change. The first secret signs clocks, and all of
@@ -150,12 +169,49 @@ impl Handler<Drain> for ReadinessKeeper {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::actors::view::cluster_time::ClusterTime;
     use crate::actors::view::health::HealthBoard;
     use crate::actors::view::life_view::{Life, LifePublisher};
+    use crate::clock::reading;
     use crate::dynamo::fixture::id;
     use crate::security::secret::Secret;
     use crate::security::watched::Watched;
     use crate::testing::fake_node::{FakeNode, PATIENCE, ring_of};
+
+    #[actix::test]
+    async fn a_node_waits_briefly_for_the_time_and_only_at_its_start() {
+        let node = FakeNode::new("a");
+        node.install(ring_of(&[("a", "127.0.0.1:1")], &["a"], None))
+            .await;
+        let life = LifePublisher::default();
+        life.publish(Life {
+            state: NodeState::Ready,
+            ..Life::clone(&life.view().load())
+        });
+        for (learns_time, pending) in [(true, 1), (false, 9)] {
+            let time = ClusterTime::unknown();
+            let context = NodeContext {
+                life: life.view(),
+                health: HealthBoard::new(time.clone()),
+                ..node.context()
+            };
+            let (tell, readiness) = watch::channel(Readiness::New);
+            let keys = Watched::fixed(ClusterKeys::plain(vec![Secret::development()]));
+            let mut keeper =
+                ReadinessKeeper::new(context, PeerIdentity::new(keys), Arc::default(), tell);
+            let mut next = || {
+                keeper.update();
+                *readiness.borrow()
+            };
+            for _ in 0..pending {
+                assert_eq!(next(), Readiness::Pending);
+            }
+            time.correct(learns_time.then_some(0), reading());
+            assert_eq!(next(), Readiness::Ready);
+            time.correct(None, reading());
+            assert_eq!(next(), Readiness::Ready);
+        }
+    }
 
     #[actix::test]
     async fn readiness_follows_life_reach_and_the_end() {
