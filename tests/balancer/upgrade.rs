@@ -11,7 +11,7 @@ use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
 use crate::support::load::{Load, Stop};
 use crate::support::tools::{latest_release, this_build};
-use crate::support::{Cluster, eventually};
+use crate::support::{Cluster, Node, eventually};
 use crate::{SOON, USERS, after_requests, assert_unnoticed, await_rotation};
 
 /// One node is temporarily rolled back, as a cautious operator might do.
@@ -37,15 +37,12 @@ fn an_upgrade_from_the_latest_release_under_verify_fails_no_request_and_raises_t
     let (address, new) = (upgrade.balancer.address.clone(), this_build());
     let history = upgrade.cluster.dir.path().join("history.jsonl");
     let (load, is_over) = (Load::at(&address), AtomicBool::new(false));
+    let mut failed = Vec::new();
     thread::scope(|scope| {
         let _stop = Stop(&is_over);
         scope.spawn(|| {
             while !is_over.load(Ordering::SeqCst) {
-                verify(
-                    &address,
-                    "w7,w1,w2,w3,w4,w5,w6,w8,w10,w11,w13,w14",
-                    &history,
-                );
+                failed.extend(verify(&address, &history));
             }
         });
         load.during(1, || {
@@ -54,24 +51,32 @@ fn an_upgrade_from_the_latest_release_under_verify_fails_no_request_and_raises_t
         });
     });
     load.check(&address);
+    let excused = upgrade.unknown_at_the_old_release();
+    println!("{} failed, {excused} at the old release", failed.len());
+    let is_unmet = |line: &Value| line["answer"] == "503 quorum_not_met";
+    assert!(
+        failed.iter().all(is_unmet) && failed.len() <= excused,
+        "{excused} of these are the old release's: {failed:#?}"
+    );
 }
 
-/// Runs the history checker for some seconds. It must find no violation and no failed request.
-fn verify(address: &str, workloads: &str, history: &Path) {
+/// Runs the history checker for some seconds. It must find no violation. Returns the failed requests.
+fn verify(address: &str, history: &Path) -> Vec<Value> {
     let mut command = Command::new(this_build());
     command.args(["verify", "--endpoints", address, "--sessions", "14"]);
-    command.args(["--workloads", workloads]);
+    command.args(["--workloads", "w7,w1,w2,w3,w4,w5,w6,w8,w10,w11,w13,w14"]);
     command.args(["--seconds", "8", "--settle", "0.1", "--history"]);
     let ended = command.arg(history).output().unwrap();
     assert!(ended.status.success(), "{ended:?}");
-    for line in std::fs::read_to_string(history).unwrap().lines() {
-        let line: Value = serde_json::from_str(line).unwrap();
-        let is_decided = |answer: &str| {
-            let mut decided = ["20", "404", "409", "412", "listed"].into_iter();
-            decided.any(|status| answer.starts_with(status))
-        };
-        assert!(line["answer"].as_str().is_none_or(is_decided), "{line}");
-    }
+    let is_decided = |answer: &str| {
+        let mut decided = ["20", "404", "409", "412", "listed"].into_iter();
+        decided.any(|status| answer.starts_with(status))
+    };
+    let history = std::fs::read_to_string(history).unwrap();
+    let lines = (history.lines()).map(|line| serde_json::from_str::<Value>(line).unwrap());
+    lines
+        .filter(|line| !line["answer"].as_str().is_none_or(is_decided))
+        .collect()
 }
 
 /// Three nodes behind the balancer.
@@ -114,6 +119,19 @@ impl Upgrade {
         await_rotation(&self.balancer, &self.cluster);
         after_requests(load, 100);
         assert_unnoticed(load, &format!("n{} runs {}", n + 1, program.display()));
+    }
+
+    /// How many writes the old release has answered as unknown. It cannot tell whether a node that
+    /// was just stopping has received them.
+    fn unknown_at_the_old_release(&self) -> usize {
+        let logs = self.cluster.nodes.iter().map(Node::log_text);
+        let logs: String = logs.collect();
+        let lines = logs.lines().flat_map(serde_json::from_str::<Value>);
+        lines
+            .filter(|line| line["service.version"] != env!("CARGO_PKG_VERSION"))
+            .filter(|line| line["quorate.result"] == "quorum_not_met")
+            .filter(|line| line["event.outcome"] == "unknown")
+            .count()
     }
 
     fn reaches_the_level(&self, load: &Load) {
