@@ -6,6 +6,7 @@ use std::sync::Barrier;
 use std::time::Duration;
 
 use crate::support::connection::Connection;
+use crate::support::membership::{TIME, operator};
 use crate::support::{Answer, Cluster, eventually};
 
 /// A request for any key.
@@ -117,6 +118,23 @@ fn p14_racing_writes_take_effect_one_at_a_time() {
         );
         assert_eq!(statuses, [200, 200]);
         assert_eq!(send(&mut nodes[2], key, read).status, 200, "no conflict");
+    }
+}
+
+#[test]
+fn p14_a_member_that_is_marked_down_keeps_the_order_of_the_others() {
+    let cluster = three();
+    operator(&cluster, &["down", "n1"]);
+    eventually(TIME, "all know the mark", || {
+        let mut statuses = cluster.running().map(crate::support::Node::status);
+        statuses.all(|status| status.pointer("/ring/down/0").is_some())
+    });
+    let mut nodes = connections(&cluster);
+    let create = |owner| request("PUT", "if-none-match: *\r\n", owner);
+    for key in (0..100).map(|n| format!("lock{n}")) {
+        let mut statuses = race(&mut nodes, &key, [create("n1"), create("n2")]);
+        statuses.sort_unstable();
+        assert!(matches!(statuses[..], [200 | 201, 412]), "{statuses:?}");
     }
 }
 

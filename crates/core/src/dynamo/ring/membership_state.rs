@@ -179,4 +179,11 @@ impl Ring {
     pub fn is_down(&self, id: &NodeId) -> bool {
         self.membership.down.contains(id)
     }
+
+    /// The owners in the order in which they decide writes. Those marked down come last, also in
+    /// their own view: they still serve clients, and must choose the same owner as the other nodes.
+    pub fn deciders<'a>(&'a self, owners: &'a [NodeId]) -> impl Iterator<Item = &'a NodeId> {
+        let marked = move |is| owners.iter().filter(move |id| self.is_down(id) == is);
+        marked(false).chain(marked(true))
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::read_first::read_first;
 use super::*;
+use crate::dynamo::fixture::id;
 use crate::dynamo::version::PriorRead;
 use crate::testing::fake::{held, state};
 
@@ -24,6 +25,25 @@ async fn one_other_owner_is_asked_for_its_context_and_this_node_if_it_can_be() {
         let (decider, asked, _) = stage.decide_write().await;
         assert_eq!(decider, owners[0]);
         assert_eq!(asked.write.read, PriorRead::Compared(state(&[7]).context));
+    }
+}
+
+#[actix::test]
+async fn p14_this_node_decides_last_while_it_is_marked_down() {
+    pause();
+    let rows = [(&[][..], 1, "b"), (&["b"], 1, "c"), (&["b", "c"], 2, "a")];
+    for (lost, reads, decider) in rows {
+        let mut stage = Stage::new(&["a", "b", "c"], None);
+        let mut ring = owned_by(&["a", "b", "c"], None);
+        ring.membership.down.push(id("a"));
+        stage.publish(ring);
+        stage.lose(lost);
+        stage.past_the_tenth();
+        let _started = start(&stage, a_write(WriteKind::Change));
+        for _ in 0..reads {
+            stage.read().await.2.send(Ok(held(&[7]))).unwrap();
+        }
+        assert_eq!(stage.decide_write().await.0, decider);
     }
 }
 

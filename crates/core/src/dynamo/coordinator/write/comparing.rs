@@ -34,7 +34,9 @@ impl<K: Knowledge> WriteStep<'_, K> {
         if !is_at_rest || !write.operation.may_compare() || node.cluster_time().is_none() {
             return None;
         }
-        let decider = placement.owners.iter().find(|id| node.reaches(id))?;
+        let decider = ring
+            .deciders(&placement.owners)
+            .find(|id| node.reaches(id))?;
         let owners = write.settings.read_quorum.clamp(1, placement.owners.len());
         let mut others = Vec::new();
         if owners > 1 {

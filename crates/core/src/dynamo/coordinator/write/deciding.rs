@@ -66,7 +66,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let mut slots = OwnerSlots::new(ring, self.write, node);
         let owners = &slots.placement().owners;
         let order = if operation.is_ordered() {
-            owners.clone()
+            slots.ring.deciders(owners).cloned().collect()
         } else {
             node.by_preference(owners)
         };
