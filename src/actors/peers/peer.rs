@@ -31,7 +31,7 @@ use crate::actors::view::replica::{
 };
 use crate::actors::view::ring_view::{InstallRing, RingView};
 use crate::actors::view::timely::is_belated;
-use crate::dynamo::health::Call;
+use crate::dynamo::health::{Call, Reachability};
 use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
@@ -103,12 +103,18 @@ impl Peer {
         }
     }
 
+    /// Whether the node is failing or silent. An operator's mark only steers new requests: it must not
+    /// leave the writes in flight without an outcome.
+    fn is_lost(&self) -> bool {
+        self.health.condition() == Reachability::Unreachable
+    }
+
     fn enqueue(&mut self, call: Call, queued: Queued, ctx: &mut Context<Self>) {
-        let reachable = self.health.is_reachable();
+        let is_lost = self.is_lost();
         let limit = self.parts.traffic.tightened(MAX_PEER_QUEUE_BYTES);
         let lane = self.lane(call);
         // The stalled batch will show whether the node is back.
-        if !reachable && lane.is_stalled(Instant::now()) {
+        if is_lost && lane.is_stalled(Instant::now()) {
             queued.reply.answer(Err(Fault::Unreachable));
             return;
         }
@@ -181,12 +187,12 @@ impl Peer {
 
     /// Fails operations at their deadline, and sends past a stalled batch.
     fn check(&mut self, ctx: &mut Context<Self>) {
-        let (now, reachable) = (Instant::now(), self.health.is_reachable());
-        let may_be_stopping = !reachable && self.health.has_failed();
+        let (now, is_lost) = (Instant::now(), self.is_lost());
+        let may_be_stopping = is_lost && self.health.has_failed();
         for call in [Call::Light, Call::Durable] {
             let lane = self.lane(call);
             lane.expire(now);
-            if !reachable && lane.is_stalled(now) {
+            if is_lost && lane.is_stalled(now) {
                 lane.give_up(now, may_be_stopping);
             }
             self.send_next(call, ctx);

@@ -66,6 +66,17 @@ async fn a_batch_that_is_stuck_holds_up_the_next_for_a_moment_only() {
     assert_eq!(outcome(first).await, Ok(()));
 }
 
+#[actix::test]
+async fn a_slow_node_that_is_marked_down_finishes_what_it_was_sent() {
+    let mut bench = Bench::new().await;
+    let sent = bench.write("1", PATIENCE);
+    let (batch, call) = bench.batch().await;
+    bench.health.avoid(true);
+    tokio::time::sleep(MILLI * 400).await;
+    call.answer(200, all_written(&batch));
+    assert_eq!(outcome(sent).await, Ok(()));
+}
+
 /// What waits for a stopped process is bounded, and told at once when it is known to be stopped.
 #[actix::test]
 async fn operations_for_a_silent_node_end_at_once_until_it_answers() {
