@@ -46,18 +46,12 @@ fn an_upgrade_from_the_latest_release_under_verify_fails_no_request_and_raises_t
             }
         });
         load.during(1, || {
-            (0..3).for_each(|n| upgrade.switch(n, &new, &load));
+            (0..3).for_each(|n| upgrade.steer_around(n, &new, &load));
             upgrade.reaches_the_level(&load);
         });
     });
     load.check(&address);
-    let excused = upgrade.unknown_at_the_old_release();
-    println!("{} failed, {excused} at the old release", failed.len());
-    let is_unmet = |line: &Value| line["answer"] == "503 quorum_not_met";
-    assert!(
-        failed.iter().all(is_unmet) && failed.len() <= excused,
-        "{excused} of these are the old release's: {failed:#?}"
-    );
+    assert!(failed.is_empty(), "{failed:#?}");
 }
 
 /// Runs the history checker for some seconds. It must find no violation. Returns the failed requests.
@@ -83,7 +77,7 @@ fn verify(address: &str, history: &Path) -> Vec<Value> {
 struct Upgrade {
     balancer: Balancer,
     cluster: Cluster,
-    _consul: Consul,
+    consul: Consul,
 }
 
 impl Upgrade {
@@ -105,7 +99,7 @@ impl Upgrade {
         Self {
             balancer,
             cluster,
-            _consul: consul,
+            consul,
         }
     }
 
@@ -121,17 +115,23 @@ impl Upgrade {
         assert_unnoticed(load, &format!("n{} runs {}", n + 1, program.display()));
     }
 
-    /// How many writes the old release has answered as unknown. It cannot tell whether a node that
-    /// was just stopping has received them.
-    fn unknown_at_the_old_release(&self) -> usize {
-        let logs = self.cluster.nodes.iter().map(Node::log_text);
-        let logs: String = logs.collect();
-        let lines = logs.lines().flat_map(serde_json::from_str::<Value>);
-        lines
-            .filter(|line| line["service.version"] != env!("CARGO_PKG_VERSION"))
-            .filter(|line| line["quorate.result"] == "quorum_not_met")
-            .filter(|line| line["event.outcome"] == "unknown")
-            .count()
+    /// Upgrades a node by all steps of the manual. Its start ends the maintenance.
+    fn steer_around(&mut self, n: usize, program: &Path, load: &Load) {
+        let Node { name, client, .. } = &self.cluster.nodes[n];
+        let path = format!("/v1/agent/service/maintenance/quorate-{name}?enable=true");
+        self.consul.put(&path, &Value::Null);
+        eventually(SOON, "it is out of rotation", || {
+            !self.balancer.rotation().contains(client)
+        });
+        self.mark(n, "down");
+        self.switch(n, program, load);
+        self.mark(n, "up");
+    }
+
+    fn mark(&self, n: usize, verb: &str) {
+        let node = &self.cluster.nodes[n];
+        let (code, out, err) = node.command_line(&["cluster", verb, &node.name]);
+        assert_eq!(code, 0, "{verb} {}: {out}{err}", node.name);
     }
 
     fn reaches_the_level(&self, load: &Load) {
