@@ -27,7 +27,8 @@ WAITING = balancer machine programs
 BUSY = console docker elk load
 # These tests need both cores. Beside another load the writes of the first miss their deadlines, and its
 # clients' retries then keep the cluster overloaded. The nodes of the second get no time to clean up.
-ALONE = a_small_replica_stays_within_its_memory p17_holds_while_sites_are_cut_off
+# The third runs an unoptimised 0.3.3, which gives up the writes that an overloaded node keeps waiting.
+ALONE = a_small_replica_stays_within_its_memory p17_holds_while_sites_are_cut_off an_upgrade_from_the_latest_release
 
 # Downloads wait for the network, and lints for the processor.
 test:
@@ -37,9 +38,9 @@ test:
 	$(MAKE) --no-print-directory --jobs=2 --output-sync test-clients test-packages
 
 test-components: tools
-	cargo test $(WAITING:%=--test %)
+	cargo test $(WAITING:%=--test %) -- $(ALONE:%=--skip %)
 	RUST_TEST_THREADS=2 cargo test $(BUSY:%=--test %) -- $(ALONE:%=--skip %)
-	RUST_TEST_THREADS=1 cargo test --test load -- $(ALONE)
+	RUST_TEST_THREADS=1 cargo test --test balancer --test load -- $(ALONE)
 
 # These two take the program that the tests before them have built.
 test-clients: tools
