@@ -72,7 +72,8 @@ async fn a_slow_node_that_is_marked_down_finishes_what_it_was_sent() {
     let sent = bench.write("1", PATIENCE);
     let (batch, call) = bench.batch().await;
     bench.health.avoid(true);
-    tokio::time::sleep(MILLI * 400).await;
+    // The next batch leaves once the first counts as stalled.
+    let _next = (bench.write("2", PATIENCE), bench.batch().await);
     call.answer(200, all_written(&batch));
     assert_eq!(outcome(sent).await, Ok(()));
 }
