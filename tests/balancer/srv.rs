@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
@@ -83,9 +83,7 @@ fn is_passed_by_while_it_hangs(hung: &Node, consul: &Consul, client: &Client, ur
 fn without_a_ready_node_it_says_so(cluster: &Cluster, consul: &Consul, client: &Client, url: &str) {
     let maintain = |enable: bool| {
         for node in &cluster.nodes {
-            let id = format!("quorate-{}", node.name);
-            let path = format!("/v1/agent/service/maintenance/{id}?enable={enable}");
-            consul.put(&path, &Value::Null);
+            consul.maintain(&node.name, enable);
         }
     };
     maintain(true);

@@ -118,8 +118,7 @@ impl Upgrade {
     /// Upgrades a node by all steps of the manual. Its start ends the maintenance.
     fn steer_around(&mut self, n: usize, program: &Path, load: &Load) {
         let Node { name, client, .. } = &self.cluster.nodes[n];
-        let path = format!("/v1/agent/service/maintenance/quorate-{name}?enable=true");
-        self.consul.put(&path, &Value::Null);
+        self.consul.maintain(name, true);
         eventually(SOON, "it is out of rotation", || {
             !self.balancer.rotation().contains(client)
         });

@@ -130,6 +130,12 @@ impl Consul {
         answer.unwrap_or_else(|error| panic!("PUT {path}: {error}"))
     }
 
+    /// Takes a node out of the balancers, or puts it back, as `consul maint` does.
+    pub fn maintain(&self, node: &str, enable: bool) {
+        let path = format!("/v1/agent/service/maintenance/quorate-{node}?enable={enable}");
+        self.put(&path, &Value::Null);
+    }
+
     fn try_put(&self, path: &str, body: &Value) -> Result<String, ureq::Error> {
         let request = ureq::put(format!("http://{}{path}", self.address));
         let request = request.header("x-consul-token", self.token.unwrap_or_default());
