@@ -144,9 +144,10 @@ fn hot_keys_and_slow_requests_are_shown_as_text_and_open_their_keys() {
     browser.wait("document.activeElement.matches('#found h3')");
 
     let (client, long) = (Client::new(), "k".repeat(1024));
-    (0..400).for_each(|_| drop(client.get(&cluster.nodes[1].url(&long))));
     browser.eval("document.querySelector('#hottest button').focus()");
-    shows(&browser, "#hottest", &long);
+    // The counts are estimates, so only many more requests are sure to move the focused row down.
+    (0..1600).for_each(|_| drop(client.get(&cluster.nodes[1].url(&long))));
+    lists(&browser, "#hottest th", &format!("{long} {key}"));
     assert_eq!(browser.eval("document.activeElement.innerText"), key);
     browser.screen(390, 844, "light");
     browser.wait("document.documentElement.scrollWidth === 390");
