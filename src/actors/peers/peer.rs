@@ -31,7 +31,7 @@ use crate::actors::view::replica::{
 };
 use crate::actors::view::ring_view::{InstallRing, RingView};
 use crate::actors::view::timely::is_belated;
-use crate::dynamo::health::{Call, Reachability};
+use crate::dynamo::health::Call;
 use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
@@ -103,14 +103,8 @@ impl Peer {
         }
     }
 
-    /// Whether the node is failing or silent. An operator's mark only steers new requests: it must not
-    /// leave the writes in flight without an outcome.
-    fn is_lost(&self) -> bool {
-        self.health.condition() == Reachability::Unreachable
-    }
-
     fn enqueue(&mut self, call: Call, queued: Queued, ctx: &mut Context<Self>) {
-        let is_lost = self.is_lost();
+        let is_lost = self.health.is_lost();
         let limit = self.parts.traffic.tightened(MAX_PEER_QUEUE_BYTES);
         let lane = self.lane(call);
         // The stalled batch will show whether the node is back.
@@ -187,7 +181,7 @@ impl Peer {
 
     /// Fails operations at their deadline, and sends past a stalled batch.
     fn check(&mut self, ctx: &mut Context<Self>) {
-        let (now, is_lost) = (Instant::now(), self.is_lost());
+        let (now, is_lost) = (Instant::now(), self.health.is_lost());
         let may_be_stopping = is_lost && self.health.has_failed();
         for call in [Call::Light, Call::Durable] {
             let lane = self.lane(call);

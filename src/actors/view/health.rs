@@ -125,11 +125,17 @@ impl Health {
         }
     }
 
-    /// Whether it is neither known to be dead nor marked down. A node that was never called counts
-    /// as reachable.
+    /// Whether it is failing or silent. An operator's mark does not count: it only steers new
+    /// requests, and must not leave the writes in flight without an outcome.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        self.condition() == Reachability::Unreachable
+    }
+
+    /// Whether it is neither lost nor marked down. A node that was never called counts as reachable.
     #[must_use]
     pub fn is_reachable(&self) -> bool {
-        self.condition() != Reachability::Unreachable && !self.is_avoided()
+        !self.is_lost() && !self.is_avoided()
     }
 
     /// Whether the last call failed to connect, or its connection broke.
@@ -141,7 +147,7 @@ impl Health {
     /// Since when it has been unreachable, if it is.
     #[must_use]
     pub fn lost_since(&self) -> Option<Instant> {
-        if self.condition() != Reachability::Unreachable {
+        if !self.is_lost() {
             return None;
         }
         let lost = self.detector().lost_since();
