@@ -46,6 +46,7 @@ fn an_operator_links_two_sites_loses_one_and_brings_it_back() {
         1,
         "run the command in us",
     );
+    says(eu, &format!("site add us {at_eu}"), 1, "name a node of us");
     let add = format!("site add us {at_us}");
     says(eu, &add, 0, "quorate site join us");
     run(us, &format!("site join us {at_eu} --wait"), 0);

@@ -59,6 +59,14 @@ struct SiteAtRequest {
 
 async fn add(api: Api, Json(wanted): Json<SiteAtRequest>) -> Answer {
     check_addresses(&wanted.addresses, 1)?;
+    for (node, report) in api.node.sites.survey().await?.reports {
+        if let Some(own) = report.address.filter(|it| wanted.addresses.contains(it)) {
+            return Err(refused(format!(
+                "{own} is the address of {node} in this site; name a node of {}",
+                wanted.name
+            )));
+        }
+    }
     apply(api, SiteChange::Add(wanted.name, wanted.addresses), false).await
 }
 
