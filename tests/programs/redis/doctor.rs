@@ -84,6 +84,34 @@ fn the_doctor_names_what_programs_would_miss_and_changes_nothing() {
     );
 }
 
+/// Reading one such key from a distant or busy server would use up the time of the sample.
+#[test]
+fn the_doctor_finds_keys_with_too_many_entries_without_reading_them() {
+    let redis = RedisServer::start(&[]);
+    let mut source = RedisConnection::to(&redis.address);
+    let pairs: Vec<_> = (0..100_001).map(|n| format!("{n} {n}")).collect();
+    let pairs = pairs.join(" ");
+    run(
+        &mut source,
+        &format!("SADD s {pairs}|HSET h {pairs}|ZADD z {pairs}"),
+    );
+    let (code, said) = doctor(&format!("redis://{}", redis.address));
+    assert_eq!(code, 1, "{said}");
+    assert_lines(
+        &said,
+        &[
+            "ok     keys looked at: 3 of 3",
+            "change an import would skip at least 1: sets over",
+            "change an import would skip at least 1: hashes over",
+            "change an import would skip at least 1: sorted sets over",
+        ],
+    );
+    let calls = source.ask(&["INFO", "commandstats"]).text();
+    for read in ["sscan", "hscan", "zscan"] {
+        assert!(!calls.contains(read), "{calls}");
+    }
+}
+
 #[test]
 fn the_doctor_samples_a_large_server_with_the_rules_of_an_import() {
     let redis = RedisServer::start(&[]);

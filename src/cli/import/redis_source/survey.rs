@@ -11,6 +11,8 @@ use tokio::time::Instant;
 use super::{RedisSource, RedisTally, SourceKey, string};
 use crate::cli::import::redis_url::RedisUrl;
 use crate::client::redis::RedisValue;
+use crate::dynamo::version::ValueType;
+use crate::limits::ENTRIES_MAX;
 
 /// All databases share these keys and this time equally.
 const SAMPLE: (u64, Duration) = (10_000, Duration::from_secs(10));
@@ -74,14 +76,20 @@ pub(in crate::cli) async fn survey(
 }
 
 impl RedisSource {
-    /// Notes the hashes and sets that are too large. Those that are left at `until` do not count as seen.
+    /// Notes the hashes and sets that are too large. Redis tells the number of entries at once, but
+    /// their bytes must be read. Keys that are still unread at `until` do not count as seen.
     async fn measure(&mut self, mut keys: Vec<SourceKey>, until: Instant) -> io::Result<()> {
         keys.retain(|key| key.of.is_some());
         let usage = keys
             .iter()
             .map(|key| vec![&b"MEMORY"[..], b"USAGE", &key.name]);
         let sizes = self.each(usage).await?;
-        for (key, size) in keys.iter().zip(sizes) {
+        let counts = self.each(keys.iter().map(count_entries)).await?;
+        for ((key, size), count) in keys.iter().zip(sizes).zip(counts) {
+            if matches!(count, RedisValue::Integer(n) if n.unsigned_abs() > ENTRIES_MAX as u64) {
+                self.too_large(key);
+                continue;
+            }
             if matches!(size, RedisValue::Integer(..SMALL_BYTES)) {
                 continue;
             }
@@ -100,4 +108,14 @@ impl RedisSource {
         }
         Ok(())
     }
+}
+
+/// The command that counts the entries of a key.
+fn count_entries(key: &SourceKey) -> Vec<&[u8]> {
+    let command: &[u8] = match key.of {
+        Some(ValueType::Map) => b"HLEN",
+        Some(ValueType::SortedSet) => b"ZCARD",
+        Some(ValueType::Set | ValueType::Counter) | None => b"SCARD",
+    };
+    vec![command, &key.name]
 }
