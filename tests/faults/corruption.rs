@@ -14,7 +14,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::support::{Client, Cluster, copy_tree, eventually};
+use crate::support::{Client, Cluster, copy_tree, eventually, membership};
 use serde_json::{Value, json};
 
 /// Records in the cluster, of some 4 KB each: more than one memtable's worth with their versions.
@@ -47,10 +47,13 @@ enum Expect {
 /// The length up to the last non-zero byte. Most of a journal is preallocated space.
 fn used(path: &Path) -> u64 {
     let bytes = std::fs::read(path).unwrap();
-    bytes
-        .iter()
-        .rposition(|b| *b != 0)
-        .map_or(0, |at| at as u64 + 1)
+    // Comparing whole blocks is fast even without optimisation.
+    let mut rest = &bytes[..];
+    while let Some(shorter) = rest.strip_suffix(&[0; 4096]) {
+        rest = shorter;
+    }
+    let last = rest.iter().rposition(|b| *b != 0);
+    last.map_or(0, |at| at as u64 + 1)
 }
 
 fn spoil(path: &Path, damage: Damage) {
@@ -194,7 +197,8 @@ fn p11_damage_in_any_file_is_detected_and_never_returned() {
         cluster.nodes[0].spawn();
         let node = &mut cluster.nodes[0];
         let mut ready = false;
-        eventually(EXIT_TIME, &row, || {
+        // A node that starts from the copy for a second time fetches all its partitions again.
+        eventually(membership::TIME, &row, || {
             ready = node.is_ready();
             ready || !node.is_running()
         });
