@@ -196,6 +196,7 @@ fn a_change_is_shown_staged_and_under_way(browser: &Browser, cluster: &mut Clust
     browser.wait("document.querySelectorAll('#ring .moving').length > 0");
     browser.wait("document.getElementById('plan').innerText === ''");
     operator(cluster, 0, &["limit", "transfers", "4", "none"]);
+    cluster.wait_ready();
     browser.wait(&format!("{}.innerText.includes('READY')", row("n4")));
     browser.wait("document.querySelectorAll('#ring [data-owner=n4]').length > 0");
     browser.wait("document.getElementById('changes').hidden");

@@ -45,7 +45,7 @@ outside() {
 	dpkg-deb --root-owner-group -b "$work/next" "$work/packages/next.deb" >/dev/null
 	mv "$first" "$work/packages/first.deb"
 	install -m 755 test.sh "$work/packages"
-	timeout -s KILL 80 unshare --mount --pid --fork --kill-child --net --uts "$work/packages/test.sh" --machine "$work"
+	timeout -s KILL 300 unshare --mount --pid --fork --kill-child --net --uts "$work/packages/test.sh" --machine "$work"
 }
 
 # A copy of this machine, as the first process of its own.

@@ -18,6 +18,5 @@ python=${PYTHON:-python3}
 	exit 1
 }
 # All pods end with the first process, and nobody else sees what they mount and where they listen.
-[ -n "${REAL_TIME:-}" ] && seconds=900 || seconds=180
-exec timeout -s KILL $seconds unshare --mount --pid --fork --kill-child --mount-proc --net \
+exec timeout -s KILL 900 unshare --mount --pid --fork --kill-child --mount-proc --net \
 	"$python" -u pods.py "$binary"

@@ -341,7 +341,9 @@ fn quorate(words: &[&str]) -> Output {
 #[test]
 fn certificates_and_tokens_change_under_load_and_what_is_wrong_changes_nothing() {
     let secured = Secured::start();
-    let load = ["bench", "--seconds", "8", "--keys", "64", "-o", "json"];
+    // On a busy machine, the handshakes of many connections use up the time of their first requests.
+    let load = "bench --seconds 8 --keys 64 --connections 8 -o json";
+    let load: Vec<_> = load.split(' ').collect();
     std::thread::scope(|scope| {
         let load = scope.spawn(|| secured.at(&load, "bench"));
         secured.is_told("\"reloaded\"", || secured.certify(2091));

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
 use crate::support::load::Load;
-use crate::support::{Cluster, Node, eventually};
+use crate::support::{Cluster, Node, eventually, membership};
 use serde_json::{Value, json};
 
 const SOON: Duration = Duration::from_secs(30);
@@ -68,7 +68,7 @@ fn nodes_find_each_other_in_consul_and_a_new_one_waits_for_the_lock() {
     assert_eq!(registered(&consul), 4);
     assert_eq!(consul.passing().len(), 3, "it passes before its turn");
     consul.put(&lock.replace("acquire", "release"), &Value::Null);
-    eventually(SOON, "it passes", || {
+    eventually(membership::TIME, "it has joined and passes", || {
         let passes = consul.passing().contains(&fourth.client);
         // Read the state after the health check: a node that is READY stays READY.
         let state = fourth.status()["state"].clone();

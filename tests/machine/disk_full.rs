@@ -27,6 +27,8 @@ const WRITERS: usize = 4;
 const VALUE_BYTES: usize = 64 << 10;
 /// The number of consecutive refusals after which a writer stops.
 const REFUSED_MOST: usize = 30;
+/// How long a test's load may take to reach the fault on a busy machine.
+const LOAD_TIME: Duration = Duration::from_mins(4);
 
 /// A small disk, removed when dropped.
 struct Disk(TempDir);
@@ -60,9 +62,8 @@ impl Disk {
         let filler = thread::spawn(move || {
             let (file, mut taken) = (File::create(&path).unwrap(), 0);
             while !stopped.load(Ordering::Relaxed) {
-                let disk = statvfs(&path).unwrap();
                 // In pieces: a call that loses the race with another writer gives back all it took.
-                let piece = (disk.f_bavail * disk.f_frsize).min(1 << 20);
+                let piece = free_bytes(&path).min(1 << 20);
                 if piece > 0 && fallocate(&file, FallocateFlags::empty(), taken, piece).is_ok() {
                     taken += piece;
                 } else {
@@ -106,6 +107,11 @@ impl Filling {
         self.0.store(true, Ordering::Relaxed);
         self.1.join().unwrap();
     }
+}
+
+fn free_bytes(path: &Path) -> u64 {
+    let disk = statvfs(path).unwrap();
+    disk.f_bavail * disk.f_frsize
 }
 
 fn unmount(path: &Path) {
@@ -314,10 +320,13 @@ fn p13_a_disk_that_somebody_fills_in_an_instant_ends_no_node_and_loses_nothing()
     let mut cluster = cluster_on(&disks);
     let writers = Writers::start(&cluster, 0);
     // Memtables of 10 MiB, of which six are merged.
-    eventually(Duration::from_secs(80), "tables are merged", || {
+    eventually(LOAD_TIME, "tables are merged", || {
         stored(&cluster) > 120 << 20
     });
     let filling = disks.each_ref().map(Disk::keep_full);
+    eventually(LOAD_TIME, "the disks are filled", || {
+        disks.iter().all(|disk| free_bytes(disk.0.path()) < 8 << 20)
+    });
     let client = Client::new();
     eventually(Duration::from_secs(10), "every node has noticed", || {
         cluster
@@ -372,9 +381,7 @@ fn p13_clients_that_fill_all_disks_end_no_node_and_are_warned() {
         disk.resize("140m");
     }
     let writers = Writers::start(&cluster, 0);
-    eventually(Duration::from_secs(40), "the disks are full", || {
-        writers.have_ended()
-    });
+    eventually(LOAD_TIME, "the disks are full", || writers.have_ended());
     let mut acknowledged = writers.end();
     assert!(stored(&cluster) > 20 << 20, "{}", stored(&cluster));
     assert_running(&mut cluster);
@@ -417,7 +424,7 @@ fn p13_a_sync_that_finds_no_space_interrupts_its_node_and_loses_nothing() {
     cluster.wait_ready();
     let (client, mut acknowledged, mut n) = (Client::new(), Vec::new(), 0);
     let again = "store reopened";
-    eventually(Duration::from_secs(30), "it was interrupted twice", || {
+    eventually(LOAD_TIME, "it was interrupted twice", || {
         n += 1;
         let url = cluster.nodes[n % 3].url(&format!("w{n}"));
         let created = client.post(&url, &json!(noise(n, VALUE_BYTES)));

@@ -7,16 +7,14 @@
 )]
 
 use std::path::Path;
-use std::time::Duration;
 
 use serde_json::json;
 
 use crate::support::keys::{are_there, store};
+use crate::support::membership::TIME;
 use crate::support::redis::RedisConnection;
 use crate::support::tools::{latest_release, released, second_release, this_build};
 use crate::support::{Client, Cluster, Node, copy_tree, eventually, free_address};
-
-const TIME: Duration = Duration::from_mins(1);
 
 fn started(programs: [&Path; 3]) -> Cluster {
     let mut cluster = Cluster::prepare(3, &[]);

@@ -289,7 +289,7 @@ fn records_are_imported_listed_and_expire_while_a_node_is_cut_off() {
     let mut lines: String = (100..600).map(|n| line(format!("k{n}"))).collect();
     let file = world.cluster.dir.path().join("lines");
     std::fs::write(&file, &lines).expect("a file");
-    quorate(2, &["import", &file.display().to_string()]);
+    quorate(2, &["import", &file.display().to_string(), "--timeout=30"]);
     lines.extend((0..5).map(|n| line(format!("s{n}"))));
     eventually(CONVERGED, "the other sessions end", || {
         quorate(3, &["export"]) == lines
