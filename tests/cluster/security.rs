@@ -341,7 +341,7 @@ fn quorate(words: &[&str]) -> Output {
 #[test]
 fn certificates_and_tokens_change_under_load_and_what_is_wrong_changes_nothing() {
     let secured = Secured::start();
-    // On a busy machine, the handshakes of many connections use up the time of their first requests.
+    // On a busy machine, many handshakes at once may use up the time of the first requests.
     let load = "bench --seconds 8 --keys 64 --connections 8 -o json";
     let load: Vec<_> = load.split(' ').collect();
     std::thread::scope(|scope| {
