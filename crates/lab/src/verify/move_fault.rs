@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::members::{MembershipChange, MoveFault};
 use super::operator::{
-    ListedTransfer, OVER_WITHIN, Operator, commit, describe, left, send, transfers,
+    ListedTransfer, Operator, Patience, commit, describe, flipped, left, send, transfers,
 };
 use crate::Error;
 use crate::harness::Cluster;
@@ -30,9 +30,8 @@ pub(super) async fn inject(
 ) -> Result<bool, Error> {
     "none: the change finished too soon".clone_into(&mut record.target);
     slow_down(cluster, operator, true).await;
-    let deadline = Instant::now() + OVER_WITHIN;
-    let (mut most, mut had_effect) = (0, false);
-    while Instant::now() < deadline {
+    let (mut patience, mut most, mut had_effect) = (Patience::new(), 0, false);
+    while patience.lasts(flipped(cluster, operator)).await {
         sleep(POLL_EVERY).await;
         cluster.check()?;
         let Some(status) = operator.poll_status(cluster).await else {

@@ -22,7 +22,10 @@ const UP_WITHIN: Duration = Duration::from_secs(10);
 /// The time allowed for a change to be committed, with retries.
 const AGREED_WITHIN: Duration = Duration::from_secs(40);
 
-/// The time allowed for a change to finish after the last fault, or to hand over a partition.
+/// How often the progress of a change is measured.
+const MEASURE_EVERY: Duration = Duration::from_secs(5);
+
+/// The time allowed for each step of a change: to hand over a partition, to finish, and to exit.
 pub(super) const OVER_WITHIN: Duration = Duration::from_mins(1);
 
 /// Drives one membership change.
@@ -42,6 +45,7 @@ pub(super) struct Status {
     /// The hints that it holds, by target node.
     pub(super) hints: BTreeMap<String, Value>,
     clock_correction_ms: Option<i64>,
+    waiting_for: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -74,32 +78,32 @@ pub(super) struct ListedTransfer {
 
 /// Tells a slow change from a stuck one. Transfers give way to clients, so on a busy machine a
 /// change may take any time.
-struct Patience {
-    until: Instant,
+pub(super) struct Patience {
+    measured: Instant,
+    progressed: Instant,
     flipped: usize,
 }
 
 impl Patience {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self {
-            until: Instant::now() + OVER_WITHIN,
+            measured: Instant::now(),
+            progressed: Instant::now(),
             flipped: 0,
         }
     }
 
-    /// Whether to wait on. When the time is up, it begins anew if more partitions have flipped.
-    async fn lasts(&mut self, flipped: impl Future<Output = usize>) -> bool {
-        if Instant::now() >= self.until {
+    /// Whether to wait on. The count drops to 0 when the change ends or a node does not answer, so
+    /// a single measurement proves nothing.
+    pub(super) async fn lasts(&mut self, flipped: impl Future<Output = usize>) -> bool {
+        if self.measured.elapsed() >= MEASURE_EVERY {
             let flipped = flipped.await;
-            if flipped <= self.flipped {
-                return false;
+            self.measured = Instant::now();
+            if flipped > self.flipped {
+                (self.flipped, self.progressed) = (flipped, self.measured);
             }
-            *self = Self {
-                flipped,
-                ..Self::new()
-            };
         }
-        true
+        self.progressed.elapsed() < OVER_WITHIN
     }
 }
 
@@ -189,37 +193,61 @@ impl Operator {
         mut self,
         cluster: &mut Cluster,
     ) -> Result<Option<String>, Error> {
-        let mut patience = Patience::new();
-        let (mut last, mut is_over) = (Status::default(), false);
-        while patience.lasts(flipped(cluster, &self)).await {
+        let what = describe(cluster, self.change);
+        let (mut patience, mut last) = (Patience::new(), Status::default());
+        loop {
             cluster.check()?;
             if let Some(status) = self.poll_status(cluster).await {
-                is_over = self.is_over(cluster, &status);
-                if !is_over {
-                    self.advance(cluster, &status).await;
+                if self.is_over(cluster, &status) {
+                    break;
                 }
+                self.advance(cluster, &status).await;
                 last = status;
             }
-            let old = self.change.departing();
-            let still_runs = old.map(|old| cluster.process(old).runs()).transpose()?;
-            if is_over && still_runs != Some(true) {
-                if let Some(new) = self.change.joining() {
-                    cluster.joined(new);
-                }
-                // Its place is free for another node.
-                old.map(|old| cluster.process(old).wipe()).transpose()?;
-                return Ok(None);
+            if !patience.lasts(flipped(cluster, &self)).await {
+                let RingStatus { epoch, moving, .. } = last.ring;
+                let stuck = format!("{what}: {moving} partitions are moving in epoch {epoch}");
+                return Ok(Some(stuck));
             }
             sleep(ASK_EVERY).await;
         }
-        let what = describe(cluster, self.change);
-        Ok(Some(if is_over {
-            format!("{what}: the departing node has not exited")
-        } else {
-            let RingStatus { epoch, moving, .. } = last.ring;
-            format!("{what}: {moving} partitions are moving in epoch {epoch}")
-        }))
+        if let Some(old) = self.change.departing() {
+            if !until_exited(cluster, old).await? {
+                let doing = doing(status(&cluster.admin(old)).await);
+                let stuck = format!("{what}: the departing node has not exited ({doing})");
+                return Ok(Some(stuck));
+            }
+            // Its place is free for another node.
+            cluster.process(old).wipe()?;
+        }
+        if let Some(new) = self.change.joining() {
+            cluster.joined(new);
+        }
+        Ok(None)
     }
+}
+
+/// Waits for a former member to exit. Returns `false` on a timeout.
+async fn until_exited(cluster: &mut Cluster, node: usize) -> Result<bool, Error> {
+    let deadline = Instant::now() + OVER_WITHIN;
+    while Instant::now() < deadline {
+        cluster.check()?;
+        if !cluster.process(node).runs()? {
+            return Ok(true);
+        }
+        sleep(ASK_EVERY).await;
+    }
+    Ok(false)
+}
+
+/// What a node that should have exited says of itself.
+fn doing(status: Option<Status>) -> String {
+    let Some(status) = status else {
+        return "it does not answer".to_owned();
+    };
+    let waiting = status.waiting_for.map(|why| format!("; {why}"));
+    let epoch = status.ring.epoch;
+    format!("it is in epoch {epoch}{}", waiting.unwrap_or_default())
 }
 
 /// The change as it appears in the list of staged changes.
@@ -298,7 +326,7 @@ pub(super) fn left(all: &[ListedTransfer]) -> impl Iterator<Item = &ListedTransf
 }
 
 /// The number of transfers of the present change that have ended.
-async fn flipped(cluster: &Cluster, operator: &Operator) -> usize {
+pub(super) async fn flipped(cluster: &Cluster, operator: &Operator) -> usize {
     let all = transfers(cluster, operator).await;
     all.len() - left(&all).count()
 }
@@ -369,10 +397,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_change_is_stuck_only_when_no_more_partitions_flip() {
         let mut patience = Patience::new();
-        assert!(patience.lasts(ready(0)).await);
         for (flipped, lasts) in [(7, true), (8, true), (8, false)] {
             sleep(OVER_WITHIN).await;
             assert_eq!(patience.lasts(ready(flipped)).await, lasts, "{flipped}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_that_ends_after_just_a_minute_is_not_stuck() {
+        let mut patience = Patience::new();
+        for flipped in (1..12).chain([0]) {
+            sleep(OVER_WITHIN / 12).await;
+            assert!(patience.lasts(ready(flipped)).await, "{flipped}");
         }
     }
 }
