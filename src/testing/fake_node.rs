@@ -34,7 +34,7 @@ use crate::actors::view::replica::{ReplicaContext, ReplicaWrite};
 use crate::actors::view::ring_view::{InstallRing, RingPublisher, RingView, View};
 use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::key::Key;
-use crate::dynamo::membership::lifecycle::{Expect, Me, Permission};
+use crate::dynamo::membership::lifecycle::{Expect, Me, Permission, Refusal};
 use crate::dynamo::ring::{ClusterId, MemberNumber, OwnerSet, Ring};
 use crate::dynamo::version::State;
 use crate::http::peer_api;
@@ -43,6 +43,7 @@ use crate::security::secret::Secret;
 use crate::security::watched::Watched;
 use crate::storage::{Durability, Engine, Identity, MemoryEngine, Place};
 use crate::testing::fake::{member, quiet};
+use crate::testing::fake_engine::FakeEngine;
 use crate::wire::state::{decode_state, encode_state};
 
 /// The timeout for an event that must happen.
@@ -72,7 +73,8 @@ pub(crate) struct FakeNode {
     pub(crate) store: Addr<StoreKeeper>,
     pub(crate) ring_keeper: Addr<RingKeeper>,
     lifecycle: Addr<Lifecycle>,
-    _exit: mpsc::Receiver<crate::dynamo::membership::lifecycle::Refusal>,
+    /// Receives the lifecycle's reason to exit.
+    pub(crate) exit: mpsc::Receiver<Refusal>,
 }
 
 impl FakeNode {
@@ -160,13 +162,19 @@ impl FakeNode {
             store,
             ring_keeper,
             lifecycle: life.start(),
-            _exit: refusals,
+            exit: refusals,
         }
     }
 
     /// A new node.
     pub(crate) fn new(name: &str) -> Self {
         Self::start(name, Arc::default())
+    }
+
+    /// A new node whose commits can be held up.
+    pub(crate) fn over(name: &str, engine: &Arc<FakeEngine>) -> Self {
+        let first = View::without_ring(id(name));
+        Self::start_over(first, engine.inner.clone(), engine.clone())
     }
 
     pub(crate) async fn install(&self, ring: Ring) {
@@ -186,7 +194,29 @@ impl FakeNode {
         self.merge(set, key, state).await;
     }
 
+    /// Like [`Self::keep`], but returns in the middle of the commit. Dropping the result ends it.
+    pub(crate) async fn begin_to_keep(
+        &self,
+        engine: &FakeEngine,
+        number: u16,
+        (key, state): (&Key, &State),
+    ) -> impl Sized + use<> {
+        let (mut commits, let_on) = engine.hold_commits();
+        let set = OwnerSet::Fallback(MemberNumber(number));
+        let reply = self.store.send(self.replica_write(set, key, state));
+        // The lifecycle commits its boot number at any time.
+        while commits.recv().await == Some(0) {
+            let_on.send(()).unwrap();
+        }
+        (let_on, reply)
+    }
+
     async fn merge(&self, set: OwnerSet, key: &Key, state: &State) {
+        let written = self.store.send(self.replica_write(set, key, state)).await;
+        assert_eq!(written.unwrap(), Ok(()));
+    }
+
+    fn replica_write(&self, set: OwnerSet, key: &Key, state: &State) -> ReplicaWrite {
         let context = ReplicaContext {
             epoch: self.view.load().epoch(),
             set,
@@ -195,15 +225,11 @@ impl FakeNode {
             room: None,
         };
         let (key, state) = (key.clone(), encode_state(state));
-        let written = self
-            .store
-            .send(ReplicaWrite {
-                key,
-                state,
-                context,
-            })
-            .await;
-        assert_eq!(written.unwrap(), Ok(()));
+        ReplicaWrite {
+            key,
+            state,
+            context,
+        }
     }
 
     /// What the node holds of a key.

@@ -1,4 +1,5 @@
-//! Fakes of replicas and nodes for the tests of actors.
+//! Fakes of replicas, engines and nodes for the tests of actors.
 
 pub(crate) mod fake;
+pub(crate) mod fake_engine;
 pub(crate) mod fake_node;

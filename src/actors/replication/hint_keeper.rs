@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::actors::requests::action_log::nanos;
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::ring::node_context::{NodeContext, as_owner};
-use crate::actors::store::store_keeper::DropHints;
+use crate::actors::store::store_keeper::{DropHints, Settle};
 use crate::actors::view::background::WorkKind;
 use crate::actors::view::replica::ReplicaWrite;
 use crate::actors::view::ring_view::View;
@@ -106,6 +106,8 @@ impl Delivery {
     async fn hand_over(&self, target: &NodeId) -> Option<u64> {
         let (mut after, mut handed_over, began) = (None, 0_usize, Instant::now());
         let epoch = self.router.view().epoch();
+        // A commit that began under an earlier ring may still add a hint, which this pass must see.
+        self.node.store.send(Settle).await.ok()?;
         let pass = loop {
             let Ok(page) = self.node.records.hints(target, after.as_ref(), PAGE_HINTS) else {
                 break None;

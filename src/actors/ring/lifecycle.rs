@@ -4,6 +4,8 @@
 mod changes;
 mod greetings;
 mod membership_calls;
+#[cfg(test)]
+mod tests;
 mod waiting;
 
 pub use changes::ProposeChange;
@@ -27,7 +29,7 @@ use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::proposal::{Ballots, propose};
 use crate::actors::ring::ring_keeper::{RingChanged, Vouched};
 use crate::actors::ring::rollback_detection::RollbackDetector;
-use crate::actors::store::store_keeper::SaveMeta;
+use crate::actors::store::store_keeper::{SaveMeta, Settle};
 use crate::actors::view::life_view::LifePublisher;
 use crate::discovery::{PeersFound, Permitted};
 use crate::dynamo::membership::lifecycle::{
@@ -415,6 +417,11 @@ impl Handler<RingChanged> for Lifecycle {
 
     fn handle(&mut self, RingChanged(ring): RingChanged, ctx: &mut Self::Context) {
         self.ring = Some(ring.clone());
+        if ring.member(&self.me.id).is_none() {
+            // A commit that began under an earlier ring may still add a hint, which delays the exit.
+            let settling = self.node.store.send(Settle).into_actor(self);
+            ctx.wait(settling.map(|_, _, _| ()));
+        }
         // Reported first: the ring may make this node a member whose records are lost.
         self.report_recovery(ctx);
         self.handle_event(LifecycleEvent::RingChanged(ring), ctx);

@@ -1,5 +1,7 @@
 //! What is handed over, to whom, and when it is forgotten.
 
+use std::sync::Arc;
+
 use actix::Addr;
 use tokio::time::timeout;
 
@@ -9,6 +11,7 @@ use crate::dynamo::ring::{OwnerSet, Ring};
 use crate::dynamo::version::{State, sync};
 use crate::storage::{Engine, Mutation, Sync};
 use crate::testing::fake::{Stage, key, member, state};
+use crate::testing::fake_engine::FakeEngine;
 use crate::testing::fake_node::{FakeNode, PATIENCE};
 use crate::wire::state::encode_state;
 
@@ -23,6 +26,7 @@ fn owned_by(owners: &[&str], incoming: Option<&[&str]>) -> Ring {
 /// Node a, a member that owns nothing, with a store of its own; the others are fakes.
 struct Scene {
     stage: Stage,
+    engine: Arc<FakeEngine>,
     node: FakeNode,
     _keeper: Addr<HintKeeper>,
 }
@@ -33,11 +37,13 @@ impl Scene {
         let stage = Stage::new(owners, None);
         stage.publish(owned_by(owners, None));
         stage.lose(away);
-        let node = FakeNode::new("a");
+        let engine = Arc::default();
+        let node = FakeNode::over("a", &engine);
         node.install(owned_by(owners, None)).await;
         let keeper = HintKeeper::new(node.context(), stage.router.clone());
         Self {
             stage,
+            engine,
             node,
             _keeper: keeper.start(),
         }
@@ -140,6 +146,27 @@ async fn a_hint_for_a_node_that_is_no_owner_any_more_goes_to_all_that_are() {
         assert_eq!(asked, ["c", "d", "c", "d"], "gone: {gone}");
         scene.wait_forgotten().await;
     }
+}
+
+/// The target never returns, and the ring may never change again.
+#[actix::test]
+async fn a_hint_that_is_being_synced_when_its_target_leaves_is_delivered() {
+    let mut scene = Scene::new(&["b", "c", "d"], &["b"]).await;
+    scene.keep("b", &state(&[7])).await;
+    let (node, late) = (&scene.node, (&key("late"), &state(&[8])));
+    let commit = node.begin_to_keep(&scene.engine, 1, late).await;
+    let mut next = owned_by(&["c"], None);
+    next.epoch = 6;
+    next.members.retain(|member| member.id != id("b"));
+    scene.stage.publish(next);
+    let early = timeout(3 * INTERVAL, scene.told(Ok(()))).await;
+    drop(commit);
+    let mut keys: Vec<Key> = early.into_iter().map(|(_, write)| write.key).collect();
+    while keys.len() < 2 {
+        keys.push(scene.told(Ok(())).await.1.key);
+    }
+    assert_eq!(keys, [key("k"), key("late")]);
+    scene.wait_forgotten().await;
 }
 
 /// With one replica of a key, the hint may be all that there is of a write.

@@ -26,9 +26,10 @@ use crate::dynamo::ring::ClusterId;
 use crate::dynamo::version::{Body, Clock, Reason, Remembered, State, WriteOp};
 use crate::limits::{SIBLINGS_BYTES, SIBLINGS_MAX};
 use crate::storage::{Mutation, Sync};
+use crate::testing::fake_engine::FakeEngine;
 use crate::wire::record::encode_record;
 use crate::wire::state::{decode_state, encode_state};
-use fixture::{FakeEngine, applied, apply, context, delete, key, put, run, write, written};
+use fixture::{applied, apply, context, delete, key, put, run, write, written};
 
 fn always() -> (Arc<FakeEngine>, fixture::Run) {
     let engine = Arc::new(FakeEngine::default());

@@ -7,12 +7,13 @@ use std::time::Duration;
 use actix::{Actor, Context, Handler};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
-use super::fixture::{FakeEngine, Run, apply, put, run, run_with, write, written};
+use super::fixture::{Run, apply, put, run, run_with, write, written};
 use crate::actors::store::store_keeper::{CloseStore, StoreOp};
 use crate::actors::view::replica::{Ahead, AppliedUnsynced, DecideReply};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::{Clock, MAX_ACTORS_UNSYNCED, State};
 use crate::storage::Durability;
+use crate::testing::fake_engine::FakeEngine;
 use crate::wire::peer::Done;
 use crate::wire::state::decode_state;
 

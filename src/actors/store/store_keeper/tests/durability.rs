@@ -1,15 +1,15 @@
 //! When what is acknowledged is on the disk, and what a restart finds.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use actix::{Actor, MailboxError};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 
-use super::fixture::{self, FakeEngine, Gate, apply, context, key, put, run, write, written};
+use super::fixture::{self, apply, context, key, put, run, write, written};
 use crate::actors::store::local_reader::LocalReader;
 use crate::actors::store::store_keeper::{
     COMMIT_OPERATIONS, CloseStore, GetStoreStatus, SaveMeta, Settle, StoreKeeper, StoreOp,
@@ -18,19 +18,13 @@ use crate::actors::view::replica::ReplicaRead;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::version::{Clock, Dot};
 use crate::storage::{Durability, Engine, FjallEngine, MemoryEngine, Mutation, StartState, Sync};
+use crate::testing::fake_engine::FakeEngine;
 
 #[actix::test]
 async fn concurrent_writes_share_one_sync_and_none_is_answered_before_it() {
-    let (entered, mut commits) = tokio::sync::mpsc::unbounded_channel();
-    let (let_on, go_on) = mpsc::channel();
-    let_on.send(()).unwrap();
-    let gate: Option<Gate> = Some((entered, Mutex::new(go_on)));
-    let engine = Arc::new(FakeEngine {
-        gate,
-        ..FakeEngine::default()
-    });
+    let engine = Arc::new(FakeEngine::default());
     let (parts, _run) = fixture::parts(engine.clone(), Durability::Always);
-    assert_eq!(commits.recv().await, Some(0), "the start itself");
+    let (mut commits, let_on) = engine.hold_commits();
     let keeper = StoreKeeper::start(parts).unwrap();
 
     let send = |i: usize| keeper.send(write(&format!("k{i}"), &written(7, 1, 1)));

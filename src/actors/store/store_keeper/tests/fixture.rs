@@ -1,14 +1,12 @@
-//! An engine that can be held up, made to fail, and counted; and a keeper on top of it.
+//! A keeper on top of an engine, and the messages that tests send to it.
 
-use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
-use std::sync::mpsc::Receiver;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actix::{Actor, Addr};
 use bytes::Bytes;
 use slog::{Discard, Logger, o};
-use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 
 use crate::actors::store::local_reader::LocalRecords;
@@ -19,184 +17,20 @@ use crate::actors::view::replica::{
 };
 use crate::actors::view::ring_view::{RingPublisher, View};
 use crate::dynamo::fixture::{id, owned_by};
-use crate::dynamo::key::{Key, Partition};
-use crate::dynamo::node_id::{Incarnation, NodeId};
+use crate::dynamo::key::Key;
+use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::{
     Actor as Writer, Body, Clock, Context, DecideRequest, Dot, RequestId, Sibling, State, WriteOp,
 };
 use crate::storage::{
-    Counts, Disk, Durability, Engine, EngineError, Entry, EpochLease, HintTally, Identity,
-    KeySource, MemoryEngine, Mutation, Place, Space, StartState, Sync, Visitor,
+    Counts, Durability, Engine, EpochLease, HintTally, Identity, Place, StartState,
 };
 use crate::wire::state::{decode_state, encode_state};
 
 /// Bytes that the hints of a fixture's store may come to.
 pub(super) const HINT_LIMIT: u64 = 1000;
-
-/// Blocks each synced commit: tells of it, and waits to be let on.
-pub(super) type Gate = (UnboundedSender<usize>, Mutex<Receiver<()>>);
-
-#[derive(Default)]
-pub(super) struct FakeEngine {
-    pub(super) inner: MemoryEngine,
-    pub(super) synced: AtomicUsize,
-    pub(super) unsynced: AtomicUsize,
-    pub(super) syncs: AtomicUsize,
-    /// 0: works; 1: no space for records; 2: broken; 3: the disk fills up in the middle of the next
-    /// batch, which is there all the same after the engine was opened anew; 4: no space at all.
-    pub(super) failure: AtomicU8,
-    pub(super) gate: Option<Gate>,
-    /// If set, the engine has a disk, from which it reads the keys that begin with "cold", and all
-    /// scans. They wait while this is locked for writing.
-    pub(super) disk: Option<tokio::sync::RwLock<()>>,
-    /// How often an actor has read rows.
-    pub(super) rows_read_by_actors: AtomicUsize,
-    /// A long write that has read rows waits while this is locked for writing, and tells of it.
-    pub(super) after_rows: (tokio::sync::RwLock<()>, tokio::sync::Notify),
-}
-
-impl Engine for FakeEngine {
-    fn get(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError> {
-        if !self.is_cached(partition, key) {
-            self.await_disk();
-        }
-        self.inner.get(partition, key)
-    }
-
-    fn rows(
-        &self,
-        partition: Partition,
-        key: &Key,
-        waits: bool,
-        choose: crate::storage::RowChoice<'_>,
-    ) -> Result<Vec<Bytes>, EngineError> {
-        let (rows, (lock, held)) = (
-            self.inner.rows(partition, key, waits, choose),
-            &self.after_rows,
-        );
-        if actix::Arbiter::try_current().is_some() {
-            self.rows_read_by_actors.fetch_add(1, Ordering::SeqCst);
-        } else if std::thread::current().name() != Some("disk-read") && lock.try_read().is_err() {
-            held.notify_one();
-            drop(lock.blocking_read());
-        }
-        rows
-    }
-
-    fn is_cached(&self, _: Partition, key: &Key) -> bool {
-        self.disk.is_none() || !key.as_bytes().starts_with(b"cold")
-    }
-
-    fn disk(&self) -> Option<Disk> {
-        self.disk.as_ref().map(|_| Disk {
-            space: Space::Ample,
-            free: 1 << 40,
-            reserve: 0,
-        })
-    }
-
-    fn scan(
-        &self,
-        source: &KeySource,
-        prefix: &[u8],
-        after: Option<&Key>,
-        visit: Visitor<'_>,
-    ) -> Result<(), EngineError> {
-        self.await_disk();
-        self.inner.scan(source, prefix, after, visit)
-    }
-
-    fn hint(&self, target: &NodeId, key: &Key) -> Result<Option<Bytes>, EngineError> {
-        self.inner.hint(target, key)
-    }
-
-    fn hints(
-        &self,
-        target: &NodeId,
-        after: Option<&Key>,
-        limit: usize,
-    ) -> Result<Vec<Entry>, EngineError> {
-        self.inner.hints(target, after, limit)
-    }
-
-    fn hint_targets(&self) -> Result<Vec<NodeId>, EngineError> {
-        self.inner.hint_targets()
-    }
-
-    fn meta(&self, name: &'static str) -> Result<Option<Bytes>, EngineError> {
-        self.inner.meta(name)
-    }
-
-    fn commit(&self, changes: Vec<Mutation>, sync: Sync) -> Result<(), EngineError> {
-        let grows = |c: &&Mutation| matches!(c, Mutation::Put(..) | Mutation::PutHint(..));
-        let records = changes.iter().filter(grows);
-        let records = records.count();
-        if let (Some((entered, go_on)), Sync::Disk) = (&self.gate, sync) {
-            entered.send(records).unwrap();
-            go_on.lock().unwrap().recv().unwrap();
-        }
-        match self.failure.load(Ordering::SeqCst) {
-            1 if records > 0 => return Err(EngineError::Full),
-            2 => return Err(EngineError::Broken("a torn sector".into())),
-            3 => {
-                self.inner.commit(changes, sync)?;
-                return Err(EngineError::Interrupted("in the middle".into()));
-            }
-            4 => return Err(EngineError::Full),
-            _ => {}
-        }
-        let counter = match sync {
-            Sync::Disk => &self.synced,
-            Sync::Os => &self.unsynced,
-        };
-        counter.fetch_add(1, Ordering::SeqCst);
-        self.inner.commit(changes, sync)
-    }
-
-    fn sync(&self) -> Result<(), EngineError> {
-        if self.failure.load(Ordering::SeqCst) == 2 {
-            return Err(EngineError::Broken("a torn sector".into()));
-        }
-        self.syncs.fetch_add(1, Ordering::SeqCst);
-        Ok(())
-    }
-
-    fn bytes(&self) -> u64 {
-        self.inner.bytes()
-    }
-
-    fn tend(&self) -> Result<bool, EngineError> {
-        let interrupted = self
-            .failure
-            .compare_exchange(3, 0, Ordering::SeqCst, Ordering::SeqCst);
-        Ok(interrupted.is_ok())
-    }
-}
-
-impl FakeEngine {
-    pub(super) fn with_disk() -> Arc<Self> {
-        let disk = Some(tokio::sync::RwLock::default());
-        Arc::new(Self {
-            disk,
-            ..Self::default()
-        })
-    }
-
-    /// Panics on the thread of an actor, if it would have to wait.
-    fn await_disk(&self) {
-        if let Some(disk) = self.disk.as_ref().filter(|disk| disk.try_read().is_err()) {
-            drop(disk.blocking_read());
-        }
-    }
-
-    /// Commits that waited for the disk, commits that did not, and syncs in between.
-    pub(super) fn counted(&self) -> (usize, usize, usize) {
-        let read = |counter: &AtomicUsize| counter.load(Ordering::SeqCst);
-        (read(&self.synced), read(&self.unsynced), read(&self.syncs))
-    }
-}
 
 /// One run of a node's store.
 pub(super) struct Run {

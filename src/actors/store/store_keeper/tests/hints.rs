@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::fixture::{FakeEngine, HINT_LIMIT, Run, applied, key, put, run, write, written};
+use super::fixture::{HINT_LIMIT, Run, applied, key, put, run, write, written};
 use crate::actors::store::store_keeper::{DropHints, GetStoreStatus, HintStatus};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::fixture::id;
@@ -15,6 +15,7 @@ use crate::dynamo::ring::{MemberNumber, OwnerSet};
 use crate::dynamo::version::{Body, Clock, Dot, State, WriteOp, sync};
 use crate::storage::{Durability, Engine, Mutation, Sync};
 use crate::testing::fake::member;
+use crate::testing::fake_engine::FakeEngine;
 use crate::wire::state::{decode_state, encode_state};
 
 /// n1, whose members are n1 to n4, and these own everything.

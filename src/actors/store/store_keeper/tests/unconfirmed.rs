@@ -1,15 +1,16 @@
 //! Decisions whose coordinator has gone to the next owner: not done, or remembered.
 
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 
 use actix::Addr;
 use futures_util::FutureExt;
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use super::fixture::{self, Around, FakeEngine, applied, apply, key, put, write, written};
+use super::fixture::{self, Around, applied, apply, key, put, write, written};
 use crate::actors::store::store_keeper::{COMMIT_OPERATIONS, GetStoreStatus, StoreKeeper, StoreOp};
 use crate::dynamo::version::{Clock, State};
 use crate::storage::Durability;
+use crate::testing::fake_engine::FakeEngine;
 use crate::wire::state::decode_state;
 
 /// A keeper on a thread of its own, which stops before each commit.
@@ -21,16 +22,10 @@ struct Held {
 }
 
 impl Held {
-    async fn start() -> Self {
-        let (entered, mut commits) = tokio::sync::mpsc::unbounded_channel();
-        let (let_on, go_on) = mpsc::channel();
-        let_on.send(()).unwrap();
-        let engine = Arc::new(FakeEngine {
-            gate: Some((entered, Mutex::new(go_on))),
-            ..FakeEngine::default()
-        });
-        let (parts, around) = fixture::parts(engine, Durability::Always);
-        assert_eq!(commits.recv().await, Some(0), "the start itself");
+    fn start() -> Self {
+        let engine = Arc::new(FakeEngine::default());
+        let (parts, around) = fixture::parts(engine.clone(), Durability::Always);
+        let (commits, let_on) = engine.hold_commits();
         let keeper = StoreKeeper::start(parts).unwrap();
         Self {
             keeper,
@@ -59,7 +54,7 @@ impl Held {
 
 #[actix::test]
 async fn a_decision_that_is_durable_when_nobody_waits_any_more_is_remembered_at_once() {
-    let mut held = Held::start().await;
+    let mut held = Held::start();
     let request = put("k", "1", Clock::default());
     let expected = request.write.request;
     let mut asked = Box::pin(held.keeper.send(request));
@@ -83,7 +78,7 @@ async fn a_decision_that_is_durable_when_nobody_waits_any_more_is_remembered_at_
 
 #[actix::test]
 async fn a_decision_that_is_confirmed_costs_no_second_commit_and_is_not_remembered() {
-    let mut held = Held::start().await;
+    let mut held = Held::start();
     let mut asked = Box::pin(held.keeper.send(put("k", "1", Clock::default())));
     assert!(asked.as_mut().now_or_never().is_none());
     held.commit(0, || ()).await;
@@ -95,7 +90,7 @@ async fn a_decision_that_is_confirmed_costs_no_second_commit_and_is_not_remember
 
 #[actix::test]
 async fn a_decision_is_not_done_when_nobody_waits_for_it() {
-    let mut held = Held::start().await;
+    let mut held = Held::start();
     let mut before = Box::pin(held.keeper.send(write("a", &written(7, 1, 1))));
     assert!(before.as_mut().now_or_never().is_none());
     assert_eq!(held.commits.recv().await, Some(1));
