@@ -224,15 +224,28 @@ impl Cluster {
         Ok(self.nodes[node].kill()?)
     }
 
+    /// Waits for a node to exit by itself. Returns `false` on a timeout.
+    pub(super) async fn until_exited(
+        &mut self,
+        node: usize,
+        within: Duration,
+    ) -> Result<bool, Error> {
+        let deadline = Instant::now() + within;
+        while self.nodes[node].runs()? {
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
+            sleep(ASK_EVERY).await;
+        }
+        Ok(true)
+    }
+
     /// Restarts a node so that it dies at a step of a write, and waits for that. Returns `false` if no
     /// write reached the step. The node is down afterwards in both cases.
     pub(super) async fn crash(&mut self, node: usize, at: CrashPoint) -> Result<bool, Error> {
         self.kill(node)?;
         self.start_node_with(node, &["--crash-at", at.name()], &[])?;
-        let deadline = Instant::now() + CRASH_WITHIN;
-        while self.nodes[node].runs()? && Instant::now() < deadline {
-            sleep(ASK_EVERY).await;
-        }
+        self.until_exited(node, CRASH_WITHIN).await?;
         match self.nodes[node].ended()? {
             Some(status) if status.signal() != Some(Signal::KILL.as_raw()) => {
                 Err(self.nodes[node].died(status))

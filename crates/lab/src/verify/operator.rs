@@ -212,7 +212,9 @@ impl Operator {
             sleep(ASK_EVERY).await;
         }
         if let Some(old) = self.change.departing() {
-            if !until_exited(cluster, old).await? {
+            let has_exited = cluster.until_exited(old, OVER_WITHIN).await?;
+            cluster.check()?;
+            if !has_exited {
                 let doing = doing(status(&cluster.admin(old)).await);
                 let stuck = format!("{what}: the departing node has not exited ({doing})");
                 return Ok(Some(stuck));
@@ -225,19 +227,6 @@ impl Operator {
         }
         Ok(None)
     }
-}
-
-/// Waits for a former member to exit. Returns `false` on a timeout.
-async fn until_exited(cluster: &mut Cluster, node: usize) -> Result<bool, Error> {
-    let deadline = Instant::now() + OVER_WITHIN;
-    while Instant::now() < deadline {
-        cluster.check()?;
-        if !cluster.process(node).runs()? {
-            return Ok(true);
-        }
-        sleep(ASK_EVERY).await;
-    }
-    Ok(false)
 }
 
 /// What a node that should have exited says of itself.
@@ -397,6 +386,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_change_is_stuck_only_when_no_more_partitions_flip() {
         let mut patience = Patience::new();
+        assert!(patience.lasts(ready(0)).await);
         for (flipped, lasts) in [(7, true), (8, true), (8, false)] {
             sleep(OVER_WITHIN).await;
             assert_eq!(patience.lasts(ready(flipped)).await, lasts, "{flipped}");

@@ -23,8 +23,10 @@ use crate::testing::fake_engine::FakeEngine;
 #[actix::test]
 async fn concurrent_writes_share_one_sync_and_none_is_answered_before_it() {
     let engine = Arc::new(FakeEngine::default());
-    let (parts, _run) = fixture::parts(engine.clone(), Durability::Always);
     let (mut commits, let_on) = engine.hold_commits();
+    let_on.send(()).unwrap();
+    let (parts, _run) = fixture::parts(engine.clone(), Durability::Always);
+    assert_eq!(commits.recv().await, Some(0), "the start itself");
     let keeper = StoreKeeper::start(parts).unwrap();
 
     let send = |i: usize| keeper.send(write(&format!("k{i}"), &written(7, 1, 1)));

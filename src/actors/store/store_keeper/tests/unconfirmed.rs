@@ -22,10 +22,12 @@ struct Held {
 }
 
 impl Held {
-    fn start() -> Self {
+    async fn start() -> Self {
         let engine = Arc::new(FakeEngine::default());
-        let (parts, around) = fixture::parts(engine.clone(), Durability::Always);
-        let (commits, let_on) = engine.hold_commits();
+        let (mut commits, let_on) = engine.hold_commits();
+        let_on.send(()).unwrap();
+        let (parts, around) = fixture::parts(engine, Durability::Always);
+        assert_eq!(commits.recv().await, Some(0), "the start itself");
         let keeper = StoreKeeper::start(parts).unwrap();
         Self {
             keeper,
@@ -54,7 +56,7 @@ impl Held {
 
 #[actix::test]
 async fn a_decision_that_is_durable_when_nobody_waits_any_more_is_remembered_at_once() {
-    let mut held = Held::start();
+    let mut held = Held::start().await;
     let request = put("k", "1", Clock::default());
     let expected = request.write.request;
     let mut asked = Box::pin(held.keeper.send(request));
@@ -78,7 +80,7 @@ async fn a_decision_that_is_durable_when_nobody_waits_any_more_is_remembered_at_
 
 #[actix::test]
 async fn a_decision_that_is_confirmed_costs_no_second_commit_and_is_not_remembered() {
-    let mut held = Held::start();
+    let mut held = Held::start().await;
     let mut asked = Box::pin(held.keeper.send(put("k", "1", Clock::default())));
     assert!(asked.as_mut().now_or_never().is_none());
     held.commit(0, || ()).await;
@@ -90,7 +92,7 @@ async fn a_decision_that_is_confirmed_costs_no_second_commit_and_is_not_remember
 
 #[actix::test]
 async fn a_decision_is_not_done_when_nobody_waits_for_it() {
-    let mut held = Held::start();
+    let mut held = Held::start().await;
     let mut before = Box::pin(held.keeper.send(write("a", &written(7, 1, 1))));
     assert!(before.as_mut().now_or_never().is_none());
     assert_eq!(held.commits.recv().await, Some(1));
