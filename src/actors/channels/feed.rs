@@ -128,3 +128,50 @@ impl ChannelFeed {
             .collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde::de::DeserializeOwned;
+
+    use super::*;
+
+    #[track_caller]
+    fn is_frozen<T: Serialize + DeserializeOwned + std::fmt::Debug>(value: &T, bytes: &[u8]) {
+        assert_eq!(rmp_serde::to_vec_named(value).unwrap(), bytes);
+        let read: T = rmp_serde::from_slice(bytes).unwrap();
+        assert_eq!(format!("{read:?}"), format!("{value:?}"));
+    }
+
+    #[test]
+    fn the_feed_messages_of_0_4_0_are_frozen() {
+        let call = |action| FeedCall {
+            from: NodeId::new("n1").unwrap(),
+            link: 7,
+            action,
+        };
+        let (is_pattern, name) = (true, "a*".into());
+        let counts = vec![(ChannelTopic { is_pattern, name }, 2)];
+        is_frozen(
+            &call(FeedAction::Count(1, counts)),
+            b"\x83\xa4from\xa2n1\xa4link\x07\xa6action\x81\xa5count\x92\x01\
+              \x91\x92\x82\xaais_pattern\xc3\xa4name\xc4\x02a*\x02",
+        );
+        is_frozen(
+            &call(FeedAction::Poll(3)),
+            b"\x83\xa4from\xa2n1\xa4link\x07\xa6action\x81\xa4poll\x03",
+        );
+        is_frozen(
+            &Some(FeedReply::default()),
+            b"\x82\xa8messages\x90\xadpublished_ago\xc0",
+        );
+        let reply = FeedReply {
+            messages: vec![("a".into(), "b".into())],
+            published_ago: Some(Duration::new(1, 2)),
+        };
+        is_frozen(
+            &Some(reply),
+            b"\x82\xa8messages\x91\x92\xc4\x01a\xc4\x01b\
+              \xadpublished_ago\x82\xa4secs\x01\xa5nanos\x02",
+        );
+    }
+}

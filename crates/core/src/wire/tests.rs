@@ -1,17 +1,22 @@
 //! What released programs send, store and compute, byte by byte: a later one must do the same.
 
+mod batches;
+mod commands;
+mod frozen;
+mod members;
+mod records;
+mod sites;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
+use self::frozen::Frozen;
 use super::entropy::{KeysCall, KeysReply, LeavesCall, LeavesReply, RootsReply, SyncReply};
 use super::figures::{Figures, HintFigures, OperationFigures};
 use super::hello::{FoundReply, HelloReply};
 use super::reaping::{ReapCall, ReapReply, SteadyCall, SteadyReply};
 use super::ring::encode_ring;
-use super::state::tests::golden;
 use super::transfer::{DigestReply, FlipCall, FlipReply};
 use super::transfers::{Burden, LimitCall, OldCopies, Transfer};
 use crate::dynamo::fixture::{Dice, id, member};
@@ -27,45 +32,18 @@ use crate::dynamo::ring::{
 };
 
 const MESSAGES: &str = include_str!("../../../../tests/golden/messages-v1.txt");
+const MESSAGES_0_4_0: &str = include_str!("../../../../tests/golden/messages-0.4.0.txt");
 const RINGS: &str = include_str!("../../../../tests/golden/rings-v1.txt");
 
-/// Compares values with the lines of a golden file, each a name and bytes.
-struct Frozen {
-    lines: BTreeMap<&'static str, &'static str>,
-    /// What the file should say.
-    seen: Vec<String>,
-}
-
-impl Frozen {
-    fn new() -> Self {
-        let lines = MESSAGES.lines().filter_map(|line| line.split_once(' '));
-        Self {
-            lines: lines.collect(),
-            seen: Vec::new(),
-        }
-    }
-
-    fn is<T>(&mut self, name: &str, value: &T)
-    where
-        T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug,
-    {
-        let bytes = rmp_serde::to_vec_named(value).unwrap();
-        let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        self.seen.push(format!("{name} {}", hex.concat()));
-        if let Some(line) = self.lines.get(name) {
-            let read: T = rmp_serde::from_slice(&golden(line)).unwrap();
-            assert_eq!(read, *value, "{name}");
-        }
-    }
-}
-
-impl Drop for Frozen {
-    fn drop(&mut self) {
-        let is_missing = |line: &&str| MESSAGES.lines().all(|known| known != *line);
-        let seen = self.seen.iter().map(String::as_str);
-        let missing: Vec<&str> = seen.filter(is_missing).collect();
-        assert!(missing.is_empty(), "{}", missing.join("\n"));
-    }
+#[test]
+fn the_messages_of_0_4_0_are_frozen() {
+    let mut frozen = Frozen::new(MESSAGES_0_4_0);
+    batches::check(&mut frozen);
+    commands::check(&mut frozen);
+    members::check(&mut frozen);
+    records::check(&mut frozen);
+    sites::check(&mut frozen);
+    frozen.assert_all_used();
 }
 
 fn ballot() -> Ballot {
@@ -110,7 +88,7 @@ fn founding() -> Founding {
 
 #[test]
 fn changes_are_frozen() {
-    let mut frozen = Frozen::new();
+    let mut frozen = Frozen::new(MESSAGES);
     let changes = [
         Change::Found {
             cluster: ClusterId(7),
@@ -138,7 +116,7 @@ fn changes_are_frozen() {
 
 #[test]
 fn reasons_against_a_change_are_frozen() {
-    let mut frozen = Frozen::new();
+    let mut frozen = Frozen::new(MESSAGES);
     let node = || id("n1");
     let errors = [
         PlanError::AlreadyFounded,
@@ -167,7 +145,7 @@ fn reasons_against_a_change_are_frozen() {
 
 #[test]
 fn promises_are_frozen() {
-    let mut frozen = Frozen::new();
+    let mut frozen = Frozen::new(MESSAGES);
     let (hash, accepted) = (RingHash(9), None);
     frozen.is("promised", &PredictReply::Promised { hash, accepted });
     frozen.is("predict-outbid", &PredictReply::Outbid(ballot()));
@@ -199,7 +177,7 @@ fn promises_are_frozen() {
 
 #[test]
 fn greetings_and_foundings_are_frozen() {
-    let mut frozen = Frozen::new();
+    let mut frozen = Frozen::new(MESSAGES);
     let (name, at) = (id("n1"), || "n1:8082".to_owned());
     let departed = |how, outdated| Refusal::Departed {
         name: id("n1"),
@@ -271,7 +249,7 @@ fn greetings_and_foundings_are_frozen() {
 
 #[test]
 fn messages_of_anti_entropy_are_frozen() {
-    let mut frozen = Frozen::new();
+    let mut frozen = Frozen::new(MESSAGES);
     let (key, state) = (Bytes::from_static(b"key"), Bytes::from_static(b"state"));
     let (epoch, partition) = (5, 77);
     frozen.is(
@@ -301,7 +279,7 @@ fn messages_of_anti_entropy_are_frozen() {
 
 #[test]
 fn messages_about_deletes_and_moves_are_frozen() {
-    let mut frozen = Frozen::new();
+    let mut frozen = Frozen::new(MESSAGES);
     let (key, state) = (Bytes::from_static(b"key"), Bytes::from_static(b"state"));
     let (epoch, partition, partitions) = (5, 77, vec![1, 300]);
     frozen.is("steady-call", &SteadyCall { epoch, partitions });
@@ -345,7 +323,7 @@ fn messages_about_deletes_and_moves_are_frozen() {
 
 #[test]
 fn what_operators_are_shown_is_frozen() {
-    let mut frozen = Frozen::new();
+    let mut frozen = Frozen::new(MESSAGES);
     let one = Partition::new(7).unwrap();
     frozen.is("transfer", &Transfer::of(one, &id("n1")));
     frozen.is("transfer-unknown", &Transfer::unknown(one, &id("n1")));

@@ -1,0 +1,81 @@
+//! Compares values with a golden file. Each line has a name and hexadecimal bytes.
+//!
+//! A released program wrote the lines, so they never change. When a type changes, adapt the
+//! values in the tests.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::wire::state::tests::golden;
+
+pub(super) struct Frozen {
+    unused: BTreeMap<&'static str, Bytes>,
+}
+
+/// Encodes a message as the peer and site listeners do.
+pub(super) fn pack<T: Serialize>(value: &T) -> Bytes {
+    rmp_serde::to_vec_named(value).unwrap().into()
+}
+
+pub(super) fn unpack<T: DeserializeOwned>(bytes: &Bytes) -> T {
+    rmp_serde::from_slice(bytes).unwrap()
+}
+
+impl Frozen {
+    pub(super) fn new(file: &'static str) -> Self {
+        let lines = file.lines().map(|line| line.split_once(' ').unwrap());
+        let unused: BTreeMap<_, _> = lines.map(|(name, hex)| (name, golden(hex))).collect();
+        assert_eq!(unused.len(), file.lines().count(), "a name is repeated");
+        Self { unused }
+    }
+
+    /// Checks both directions of a message that serde encodes.
+    pub(super) fn is<T: Serialize + DeserializeOwned + Debug>(&mut self, name: &str, value: &T) {
+        self.is_encoded(name, value, pack, unpack);
+    }
+
+    /// Checks the lines `name-0`, `name-1` and so on.
+    pub(super) fn are<T>(&mut self, name: &str, values: impl IntoIterator<Item = T>)
+    where
+        T: Serialize + DeserializeOwned + Debug,
+    {
+        self.are_encoded(name, values, pack, unpack);
+    }
+
+    /// Checks both directions of a message that has its own codec.
+    pub(super) fn is_encoded<T: Debug>(
+        &mut self,
+        name: &str,
+        value: &T,
+        encode: impl Fn(&T) -> Bytes,
+        decode: impl Fn(&Bytes) -> T,
+    ) {
+        let line = self.unused.remove(name);
+        let bytes = line.unwrap_or_else(|| panic!("there is no unused line {name}"));
+        assert_eq!(encode(value), bytes, "encoding {name}");
+        // Some messages lack `PartialEq`. The second encoding covers the data that `Debug` omits.
+        let read = decode(&bytes);
+        assert_eq!(format!("{read:?}"), format!("{value:?}"), "decoding {name}");
+        assert_eq!(encode(&read), bytes, "encoding {name} again");
+    }
+
+    pub(super) fn are_encoded<T: Debug>(
+        &mut self,
+        name: &str,
+        values: impl IntoIterator<Item = T>,
+        encode: impl Fn(&T) -> Bytes,
+        decode: impl Fn(&Bytes) -> T,
+    ) {
+        for (n, value) in values.into_iter().enumerate() {
+            self.is_encoded(&format!("{name}-{n}"), &value, &encode, &decode);
+        }
+    }
+
+    pub(super) fn assert_all_used(self) {
+        assert!(self.unused.is_empty(), "unused: {:?}", self.unused.keys());
+    }
+}
