@@ -6,43 +6,13 @@
 #   tests/golden/cluster.sh 0.1.0      the first release, commit 78c1cc9
 #   tests/golden/cluster.sh 7710563    the second one, which also calls itself 0.1.0
 #   tests/golden/cluster.sh 0.3.0
+#   tests/golden/cluster.sh 0.4.0      also makes backup-RELEASE.tgz; needs redis-cli
 set -eu
 cd "$(dirname "$0")/../.."
-release=${1:?usage: $0 0.1.0|7710563|0.3.0}
-tests/tools.sh "quorate-$release"
-program=$(pwd)/target/tools/bin/quorate-$release archive=$(pwd)/tests/golden/cluster-$release.tgz
-work=$(mktemp -d)
-cd "$work"
-trap 'cat ./*.pid 2>/dev/null | xargs -r kill -9; true; rm -rf "$work"' EXIT
-
-# Starts node N with more flags, and waits until it is READY.
-start() {
-	n=$1 && shift
-	at=127.1.78.$n
-	"$program" server --name "n$n" --data-dir "n$n" --workers 1 --auto-commit true \
-		--client "$at:8080" --admin "$at:8081" --peer "$at:8082" \
-		--seeds 127.1.78.1:8082,127.1.78.2:8082,127.1.78.3:8082 "$@" >>"n$n.log" 2>&1 &
-	echo $! >"n$n.pid"
-}
-
-ready() {
-	for n in "$@"; do
-		timeout 60 sh -c "until curl -sf 127.1.78.$n:8080/readyz; do sleep 0.1; done" >/dev/null
-	done
-}
-
-# Ends node N by this signal.
-end() {
-	kill "-$2" "$(cat "n$1.pid")"
-	wait "$(cat "n$1.pid")" || true
-	rm "n$1.pid"
-}
-
-# METHOD NODE KEY BODY; gives the clock.
-call() {
-	curl -sf -X "$1" -H 'content-type: application/json' "127.1.78.$2:8080/v1/$3" -d "$4" |
-		sed 's/.*"clock":"\([^"]*\)".*/\1/'
-}
+release=${1:?usage: $0 0.1.0|7710563|0.3.0|0.4.0}
+net=127.1.78
+. tests/golden/redis.sh
+. tests/golden/nodes.sh
 
 # Keys of these numbers; tests/cluster/membership/released.rs knows what is left of them.
 write() {
@@ -54,21 +24,6 @@ write() {
 		fi
 		[ $((i % 7)) != 0 ] || curl -sf -X DELETE "127.1.78.1:8080/v1/key$i"
 	done >/dev/null
-}
-
-# Half a megabyte each, so that what is in memory is written out as a table.
-large() {
-	for i in $(seq "$1" "$2"); do
-		call POST 1 "large$i" @large >/dev/null
-	done
-}
-
-written_out() {
-	[ -n "$(ls "$1/tables")" ]
-}
-
-status() {
-	curl -s "127.1.78.$1:8081/status"
 }
 
 # Crashes n1 until the release refuses the clock of the key `long`.
@@ -112,10 +67,7 @@ is_first() {
 	[ "$release" = 0.1.0 ]
 }
 
-# The least memory, so that memtables are written out as early as those of earlier releases.
-[ "$release" != 0.3.0 ] || export QUORATE_MEMORY=256MiB
 mkdir answers
-printf '{"value":"%s"}' "$(head -c 500000 /dev/zero | tr '\0' x)" >large
 for n in 1 2 3; do start $n --tombstone-grace 1; done
 ready 1 2 3
 echo "a node comes and goes; one loses its disk, another gets an old copy of its own"
@@ -156,6 +108,11 @@ if ! is_first; then
 	if [ "$release" = 7710563 ]; then long_clock; else changed table >/dev/null; fi
 	"$program" expiry set session/ --default 36000d --admin 127.1.78.1:8081
 	added table >/dev/null
+	if since 0.4.0; then
+		fill table
+		edit table
+		fill both
+	fi >/dev/null
 	large 41 80
 fi
 large 1 20
@@ -172,10 +129,17 @@ large 21 40
 until written_out n1/records/keyspaces/2 || written_out n2/records/keyspaces/2; do sleep 0.1; done
 write 60 119
 curl -sf 127.1.78.1:8080/v1/key1 | sed 's/.*"clock":"\([^"]*\)".*/\1/' | tr -d '\n' >clock
-until status 1 | grep -q '"hints":{"n3"' || status 2 | grep -q '"hints":{"n3"'; do sleep 0.1; done
+until has_hints; do sleep 0.1; done
 is_first || added journal >/dev/null
-[ "$release" != 0.3.0 ] || changed journal >/dev/null
+! since 0.3.0 || changed journal >/dev/null
+if since 0.4.0; then
+	edit both
+	fill journal
+	edit journal
+	# n3 is down, so the backup has hints too.
+	"$program" backup backup --without n3 --admin 127.1.78.1:8081
+fi >/dev/null
 end 1 KILL
 end 2 KILL
-tar -czSf "$archive" --owner=0 --group=0 n1 n2 n3 clock answers
-ls -l "$archive"
+pack cluster n1 n2 n3 clock answers
+! since 0.4.0 || pack backup backup clock answers

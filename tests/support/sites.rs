@@ -35,6 +35,14 @@ impl TestSite {
     }
 
     pub fn start_with_secret(name: &str, nodes: usize, extra: &[&str], secret: &str) -> Self {
+        let mut site = Self::prepare(name, nodes, extra, secret);
+        site.cluster.spawn_all();
+        site.cluster.wait_ready();
+        site
+    }
+
+    /// Chooses ports and directories, and starts no node.
+    pub fn prepare(name: &str, nodes: usize, extra: &[&str], secret: &str) -> Self {
         let mut site = Self {
             name: name.to_owned(),
             cluster: Cluster::prepare(nodes, extra),
@@ -44,8 +52,6 @@ impl TestSite {
         };
         std::fs::write(site.cluster.dir.path().join("site-secret"), secret).expect("a file");
         (0..nodes).for_each(|node| site.equip(node));
-        site.cluster.spawn_all();
-        site.cluster.wait_ready();
         site
     }
 

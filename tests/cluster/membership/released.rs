@@ -1,6 +1,10 @@
 //! Every build must read all data that a release wrote. Each archive, made by
 //! `tests/golden/cluster.sh`, holds the data directories of three nodes of one release. They
-//! contain records and deletes in tables, others only in journals, and hints for `n3`.
+//! contain records and deletes in tables, others only in journals, and hints for `n3`. Since
+//! 0.4.0, a second archive holds a backup of the same cluster.
+
+mod redis_keys;
+mod sites;
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -10,7 +14,9 @@ use serde_json::{Value, json};
 
 use crate::support::http::escaped;
 use crate::support::keys::{Told, are_there};
-use crate::support::{Client, Cluster, eventually};
+use crate::support::redis::RedisConnection;
+use crate::support::tools::quorate;
+use crate::support::{Client, Cluster, eventually, free_address};
 
 /// The number of keys in an archive.
 const KEYS: usize = 120;
@@ -39,14 +45,41 @@ fn stored(cluster: &Cluster, name: &str) -> String {
     std::fs::read_to_string(cluster.dir.path().join(name)).expect("a file of the archive")
 }
 
-/// Starts the cluster of a release, and checks the records that all archives have.
-fn started_whole(release: &str) -> Cluster {
-    let mut cluster = Cluster::prepare(3, &[]);
+/// Unpacks an archive into the directory of a cluster that has not started.
+fn unpack(archive: &str, cluster: &Cluster) {
     let root = env!("CARGO_MANIFEST_DIR");
-    let archive = format!("{root}/tests/golden/cluster-{release}.tgz");
+    let archive = format!("{root}/tests/golden/{archive}.tgz");
     let mut tar = Command::new("tar");
     tar.args(["-xzSf", &archive, "-C"]).arg(cluster.dir.path());
     assert!(tar.status().expect("tar, which every Debian has").success());
+}
+
+/// Prepares three nodes with the files of an archive. Also returns the Redis address of `n3`.
+fn unpacked(archive: &str) -> (Cluster, String) {
+    let (mut cluster, redis) = (Cluster::prepare(3, &[]), free_address());
+    cluster.nodes[2]
+        .extra
+        .extend(["--redis".to_owned(), redis.clone()]);
+    unpack(archive, &cluster);
+    (cluster, redis)
+}
+
+/// Starts the cluster of a release, and checks the records that all archives have.
+fn started_whole(release: &str) -> Cluster {
+    let (mut cluster, _) = unpacked(&format!("cluster-{release}"));
+    start_with_hints(&mut cluster);
+    has_what_the_first_release_wrote(&cluster);
+    cluster
+}
+
+fn start_with_hints(cluster: &mut Cluster) {
+    first_node_finds_its_hints(cluster);
+    cluster.spawn_dead();
+    cluster.wait_ready();
+}
+
+/// Starts `n1` alone, so that it cannot deliver its hints yet.
+fn first_node_finds_its_hints(cluster: &mut Cluster) {
     let client = Client::new();
     cluster.nodes[0].spawn();
     let status = format!("http://{}/status", cluster.nodes[0].admin);
@@ -54,20 +87,21 @@ fn started_whole(release: &str) -> Cluster {
         let status = client.try_get(&status);
         status.is_some_and(|status| status.body.contains(r#""hints":{"n3""#))
     });
-    cluster.spawn_dead();
-    cluster.wait_ready();
-    are_there(&cluster, &left());
+}
+
+fn has_what_the_first_release_wrote(cluster: &Cluster) {
+    let client = Client::new();
+    are_there(cluster, &left());
     for (i, node) in (0..KEYS).filter(|i| is_deleted(*i)).zip((0..3).cycle()) {
         let url = cluster.nodes[node].url(&format!("key{i}"));
         let read = client.get(&format!("{url}?mode=strict"));
         assert_eq!(read.status, 404, "key{i} was deleted: {read:?}");
     }
-    let clock = stored(&cluster, "clock");
+    let clock = stored(cluster, "clock");
     let put = client.put(&cluster.nodes[2].url(WITH_CLOCK), &json!("next"), &clock);
     assert_eq!(put.status, 200, "{put:?}");
     let read = client.get(&cluster.nodes[1].url(WITH_CLOCK));
     assert_eq!(read.values(), [json!("next")], "{read:?}");
-    cluster
 }
 
 #[test]
@@ -76,21 +110,74 @@ fn a_killed_cluster_of_the_first_release_goes_on_with_all_that_it_held() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_killed_cluster_of_release_7710563_goes_on_with_all_that_it_held() {
     let cluster = started_whole("7710563");
     for place in ["table", "journal"] {
         has_what_the_second_release_added(&cluster, place);
     }
-    let (client, session) = (Client::new(), cluster.nodes[2].url("session%2F1"));
-    assert_eq!(client.post(&session, &json!(1)).status, 201);
-    let read = client.get(&session);
-    assert!(read.json()["expires"][0].is_string(), "no rule: {read:?}");
+    has_the_expiry_rule(&cluster);
     accepts_the_clocks_of_a_key_that_has_seen_many_crashes(&cluster);
 }
 
 #[test]
 fn a_killed_cluster_of_release_0_3_0_goes_on_with_all_that_it_held() {
-    let cluster = started_whole("0.3.0");
+    has_what_0_3_0_added(&started_whole("0.3.0"));
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_killed_cluster_of_release_0_4_0_goes_on_with_all_that_it_held() {
+    let (mut cluster, redis) = unpacked("cluster-0.4.0");
+    start_with_hints(&mut cluster);
+    has_all_that_0_4_0_wrote(&cluster, &redis);
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_backup_of_release_0_4_0_is_restored_with_all_that_it_held() {
+    let (mut cluster, redis) = unpacked("backup-0.4.0");
+    for node in &cluster.nodes[..2] {
+        let mut restore = quorate();
+        restore
+            .arg("restore")
+            .arg(cluster.dir.path().join("backup"));
+        restore.args(["--node", &node.name, "--data-dir"]);
+        let output = restore.arg(&node.data).output().expect("the program");
+        assert!(output.status.success(), "{output:?}");
+    }
+    first_node_finds_its_hints(&mut cluster);
+    // The backup has left `n3` out. It starts empty, once the others have found each other.
+    for node in [1, 2] {
+        cluster.nodes[node].spawn();
+        cluster.wait_ready();
+    }
+    has_all_that_0_4_0_wrote(&cluster, &redis);
+}
+
+/// The keys of the place `both` were created in tables, and changed in journals.
+fn has_all_that_0_4_0_wrote(cluster: &Cluster, redis: &str) {
+    has_what_the_first_release_wrote(cluster);
+    has_the_expiry_rule(cluster);
+    has_what_0_3_0_added(cluster);
+    let redis = &mut RedisConnection::to(redis);
+    for place in ["table", "both", "journal"] {
+        redis_keys::are_edited(redis, place);
+        redis_keys::are_in_other_databases(redis, place);
+        redis_keys::take_changes(redis, place);
+        redis_keys::are_changed(redis, place);
+    }
+    redis_keys::script_is_loaded(redis, "table");
+}
+
+fn has_the_expiry_rule(cluster: &Cluster) {
+    let (client, session) = (Client::new(), cluster.nodes[2].url("session%2F1"));
+    assert_eq!(client.post(&session, &json!(1)).status, 201);
+    let read = client.get(&session);
+    assert!(read.json()["expires"][0].is_string(), "no rule: {read:?}");
+}
+
+fn has_what_0_3_0_added(cluster: &Cluster) {
     let numbers: Vec<String> = (1..=2000).map(|n: u32| n.to_string()).collect();
     let rows = [
         ("counter", json!(5)),
@@ -99,7 +186,7 @@ fn a_killed_cluster_of_release_0_3_0_goes_on_with_all_that_it_held() {
         ("blob", json!(numbers.join(","))),
     ];
     for place in ["table", "journal"] {
-        has_what_the_second_release_added(&cluster, place);
+        has_what_the_second_release_added(cluster, place);
         for (name, value) in &rows {
             let url = cluster.nodes[2].url(&format!("{place}-{name}?mode=strict"));
             let values = Client::new().get(&url).values();
