@@ -17,17 +17,22 @@ ln -sfn "$project/target/tools" "$work/copy/target/tools"
 git ls-files --cached --others --exclude-standard | while read -r file; do
 	[ ! -f "$file" ] || cmp -s "$file" "$work/copy/$file" || install -D "$file" "$work/copy/$file"
 done
+(cd "$work/copy" && find . -name '*.rs' -not -path './target/*') | while read -r file; do
+	[ -f "$file" ] || rm "$work/copy/$file"
+done
 cd "$work/copy"
 git init -q
 
 # The copy shares the project's compiled dependencies. With a wrapper, cargo keeps its own crates apart.
 export CARGO_BUILD_BUILD_DIR=$project/target CARGO_TARGET_DIR=$work/built RUSTC_WORKSPACE_WRAPPER=/usr/bin/env
-export ALL_SEEDS=1
+unset ALL_SEEDS PROGRAM_UNDER_TEST
 
 # PACKAGE PROGRAM TEST: prints passed, failed, or broken if the test is missing or does not end.
 outcome() {
 	local target=(--lib) packages=(-p "$1")
 	[ "$2" = lib ] || target=(--test "$2")
+	# As in the gate.
+	[ "$2" != simulation ] || local -x ALL_SEEDS=1
 	# With other packages selected, dependencies get other features and are compiled again.
 	case $1 in quorate-core | quorate-check) ;; *) packages=() ;; esac
 	cargo quick "${packages[@]}" "${target[@]}" --no-run >"$work/output" 2>&1 &&

@@ -3,14 +3,16 @@
 # there already is left alone. For Debian 12, as root. Nothing of the system is configured or
 # started: packages of another suite are unpacked, never installed.
 #
-#   tests/tools.sh [NAME…]     consul nginx-1.22 nginx-1.31 consul-template dockerd docker-compose
-#                              busybox nginx-stream redis-server etcd quorate-0.1.0
-#                              quorate-7710563 quorate-0.3.3; all by default.
-#                              On request: quorate-0.3.0
+#   tests/tools.sh [NAME…]     by default all that `make test` needs; `need` below has the names
+#
+# target/tools is a link into a cache that all clones share: TOOLS_CACHE, or /var/cache/quorate-tests.
+# Each version of this file has its own directory there, so a change installs everything anew.
 set -eu
 cd "$(dirname "$0")/.."
-mkdir -p target/tools/bin
-tools=$(pwd)/target/tools
+tools=${TOOLS_CACHE:-/var/cache/quorate-tests}/$(sha256sum tests/tools.sh | cut -c 1-12)
+mkdir -p "$tools/bin" target
+tools=$(realpath "$tools")
+[ "$(readlink target/tools)" = "$tools" ] || { rm -rf target/tools && ln -s "$tools" target/tools; }
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -121,36 +123,50 @@ get_consul_template() {
 		"$go" install github.com/hashicorp/consul-template@v0.42.1
 }
 
-# A release, for the tests of an upgrade. It is built from the history with the dependencies
-# that are compiled here anyway, which takes a minute or two; under a name of its own, so that
-# nothing of this project's own build is replaced.
-release=78c1cc9cbf55d53ff4b9844a0fcebbdbc1b693db
+# The server alone, as Maven has it for tests.
+get_elasticsearch() {
+	packages maven unzip
+	version=8.19.21
+	mvn -q org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy -DoutputDirectory="$work" \
+		-Dartifact="org.elasticsearch.distribution.integ-test-zip:elasticsearch:$version:zip"
+	unzip -q -o "$work/elasticsearch-$version.zip" -d "$tools"
+	ln -sf "../elasticsearch-$version/bin/elasticsearch" "$tools/bin/"
+}
+
+# A Python with the packages that check the files of Logstash and Kubernetes.
+get_elk_python() {
+	packages python3-venv
+	/usr/bin/python3 -m venv "$tools/elk-python"
+	"$tools/elk-python/bin/pip" install -q logstash-pipeline-parser==0.0.3 PyYAML==6.0.2 kubernetes-validate==1.37.0
+	ln -sf ../elk-python/bin/python "$tools/bin/elk-python"
+}
+
 history() {
 	git -c safe.directory="$(pwd)" "$@"
 }
 
-# NAME COMMIT
+# NAME COMMIT [FLAG OF CARGO…]: a release, built from the history with the dependencies that are
+# compiled here anyway.
 get_release() {
-	source=$tools/$1
-	history cat-file -e "$2" || {
-		echo "this clone lacks commit $2: run git fetch --unshallow" >&2 && exit 1
+	name=$1 commit=$2 source=$work/$1 && shift 2
+	history cat-file -e "$commit" || {
+		echo "this clone lacks commit $commit: run git fetch --unshallow" >&2 && exit 1
 	}
-	mkdir -p "$source"
-	history archive "$2" | tar -x -C "$source"
-	sed -i 's/^\(name\|default-run\) = "quorate"$/\1 = "quorate-released"/' \
-		"$source/Cargo.toml" "$source/Cargo.lock"
-	grep -qx '\[lib\]' "$source/Cargo.toml" || printf '\n[lib]\n' >>"$source/Cargo.toml"
-	sed -i 's/^\[lib\]$/&\nname = "quorate"/' "$source/Cargo.toml"
+	mkdir "$source"
+	history archive "$commit" | tar -x -C "$source"
 	# With today's profile, or no compiled dependency could be used again.
 	sed -i '/^\[profile\.dev/,/^$/d' "$source/Cargo.toml"
 	sed -n '/^\[profile\.dev/,/^$/p' Cargo.toml >>"$source/Cargo.toml"
 	# As `cargo test` builds the program beside a test: `cargo build` has other settings and features
 	# for the dependencies, and would compile them all again.
 	echo "//! Nothing." >"$source/tests/nothing.rs"
-	built=${CARGO_TARGET_DIR:-target}
-	CARGO_INCREMENTAL=0 cargo test --quiet --no-run --locked --manifest-path "$source/Cargo.toml" \
-		--config 'profile.dev.package.quorate-released.opt-level=0' --target-dir "$built" --test nothing
-	mv "$built/debug/quorate-released" "$tools/bin/$1"
+	# A wrapper of its own makes cargo keep the release's crates apart from today's of the same version.
+	ln -s /usr/bin/env "$source/env"
+	RUSTC_WORKSPACE_WRAPPER=$source/env CARGO_BUILD_BUILD_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}") \
+		OPENSSL_NO_VENDOR=1 cargo test --quiet --no-run --locked --manifest-path "$source/Cargo.toml" \
+		--target-dir "$source/target" --test nothing "$@"
+	cp "$source/target/debug/quorate" "$tools/$name.new"
+	mv "$tools/$name.new" "$tools/bin/$name"
 }
 
 need() {
@@ -167,9 +183,15 @@ need() {
 	busybox) get_busybox ;;
 	nginx-stream) get_nginx_stream ;;
 	redis-server | redis-cli | redis-benchmark) get_redis ;;
-	quorate-0.1.0) get_release "$1" "$release" ;;
+	elasticsearch) get_elasticsearch ;;
+	elk-python) get_elk_python ;;
+	quorate-0.1.0)
+		packages libssl-dev pkgconf
+		get_release "$1" 78c1cc9cbf55d53ff4b9844a0fcebbdbc1b693db
+		;;
 	quorate-0.3.0) get_release "$1" d84ab5cb0e3d2540a980f006da3a31ff5d8025bb ;;
 	quorate-0.3.3) get_release "$1" 3b366dac96896016034acfbbcc70a5003e477fb4 ;;
+	quorate-0.4.0) get_release "$1" e8052d64c412db8d5a5ed4c9d7794691d17b6554 --config .cargo/optimised.toml ;;
 	quorate-7710563) get_release "$1" 77105639605e38b2b673e034a4db4139389425c7 ;;
 	*) echo "no such tool: $1" >&2 && exit 2 ;;
 	esac
@@ -178,9 +200,7 @@ need() {
 
 if [ $# -eq 0 ]; then
 	set -- consul nginx-1.22 nginx-1.31 consul-template dockerd docker-compose busybox \
-		nginx-stream redis-server etcd
-	# Without the history the tests that need it fail, and say what to do.
-	! history cat-file -e "$release" 2>/dev/null || set -- "$@" quorate-0.1.0 quorate-7710563 quorate-0.3.3
+		nginx-stream redis-server etcd elasticsearch elk-python quorate-0.4.0
 fi
 for tool in "$@"; do
 	need "$tool"

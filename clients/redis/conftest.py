@@ -13,8 +13,14 @@ settings.configure(SECRET_KEY="for tests")
 django.setup()
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--without-redis", action="store_true", help="skip the runs against Redis itself")
+
+
 @pytest.fixture(scope="session", params=["redis", "quorate"])
 def server(request: pytest.FixtureRequest) -> str:
+    if request.param == "redis" and request.config.getoption("--without-redis"):
+        pytest.skip("make test-full")
     return str(request.param)
 
 

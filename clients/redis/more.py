@@ -1,4 +1,4 @@
-"""The programs that `make test` leaves out: go-redis, Spring Session with Lettuce, and PHP's sessions."""
+"""The programs that `make test-full` leaves out: go-redis, Spring Session with Lettuce, and PHP's sessions."""
 
 import contextlib
 import urllib.request

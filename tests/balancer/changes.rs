@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::edges::register;
+use super::edges::register;
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
 use crate::support::{Client, Cluster, eventually};
@@ -74,6 +74,7 @@ pub(crate) fn what_nginx_refuses_is_not_taken_over(consul: &Consul, balancer: &B
 }
 
 #[test]
+#[ignore = "make test"]
 fn nginx_starts_and_serves_from_its_last_nodes_while_consul_is_away() {
     let mut consul = Consul::start();
     let mut cluster = Cluster::start_in(&consul, 1);

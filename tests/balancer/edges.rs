@@ -11,13 +11,14 @@ use std::time::Duration;
 use quorate::limits::Limits;
 use serde_json::{Value, json};
 
+use super::{changes, long};
 use crate::support::balancer::Balancer;
 use crate::support::connection::Connection;
 use crate::support::consul::Consul;
 use crate::support::http::escaped;
+use crate::support::tools::this_build;
 use crate::support::tools::tool;
 use crate::support::{Answer, Client, Cluster, Node, eventually, free_address};
-use crate::{changes, long};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -38,7 +39,7 @@ pub(crate) fn register(consul: &Consul, id: &str, address: &str) {
 
 /// Asserts that `quorate lb render` and the template render Consul's data identically.
 fn rendered(consul: &Consul) -> String {
-    let ours = Command::new(env!("CARGO_BIN_EXE_quorate"))
+    let ours = Command::new(this_build())
         .args(["lb", "render", "--consul", &consul.address])
         .output()
         .unwrap();
@@ -81,6 +82,7 @@ fn nginx_test(nginx: &str, upstream: &str) -> Output {
 }
 
 #[test]
+#[ignore = "make test"]
 fn both_versions_of_nginx_take_no_node_one_and_three() {
     let consul = Consul::start();
     for nodes in 0..=3 {
@@ -114,6 +116,7 @@ fn both_versions_of_nginx_take_no_node_one_and_three() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn without_a_ready_node_the_balancer_says_so_and_a_node_that_comes_is_used() {
     let consul = Consul::start();
     let balancer = Balancer::start("nginx-1.31", &consul);
@@ -151,6 +154,7 @@ fn without_a_ready_node_the_balancer_says_so_and_a_node_that_comes_is_used() {
 /// Seed defects 10 and 11: a key pasted into an internal URL, and internal calls on the port of the
 /// clients, wiped whole nodes through the balancer.
 #[test]
+#[ignore = "make test"]
 fn seed_defects_10_and_11_through_the_balancer_only_keys_can_be_reached() {
     let consul = Consul::start();
     let cluster = Cluster::start_in(&consul, 1);
@@ -255,6 +259,7 @@ fn directives<'a>(conf: &'a str, name: &str) -> Vec<&'a str> {
 }
 
 #[test]
+#[ignore = "make test"]
 fn nginx_has_the_limits_of_the_nodes() {
     let limits = Limits::default();
     let conf = std::fs::read_to_string(lb("nginx.conf")).unwrap();
@@ -455,6 +460,7 @@ impl Breaking {
 /// If a node closes the connection, the write's outcome is unknown. nginx sends the write to
 /// another node with the same idempotency key.
 #[test]
+#[ignore = "make test"]
 fn a_write_that_breaks_off_is_repeated_at_another_node_under_one_name() {
     let client = Client::new();
     let nodes = Breaking::start();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::edges::register;
+use super::edges::register;
 use crate::support::balancer::Balancer;
 use crate::support::connection::Connection;
 use crate::support::consul::Consul;

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use super::{SOON, assert_unnoticed, running};
 use crate::support::balancer::Nginx;
 use crate::support::load::{Load, Stop};
 use crate::support::process::pause;
 use crate::support::{Client, Cluster, eventually, free_address};
-use crate::{SOON, assert_unnoticed, running};
 
 /// Longer than two readiness checks and a reload, even on a busy machine.
 const DRAIN_DELAY: [&str; 2] = ["--drain-delay", "4"];
@@ -117,6 +117,7 @@ fn name_nodes(dir: &Path, nodes: &[String]) {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_rolling_restart_is_not_noticed_behind_a_balancer_that_only_asks_whether_nodes_are_ready() {
     let mut cluster = Cluster::start_with(3, &DRAIN_DELAY);
     let nodes = running(&cluster);
@@ -132,6 +133,7 @@ fn a_rolling_restart_is_not_noticed_behind_a_balancer_that_only_asks_whether_nod
 
 /// The balancer detects a stopped node by its refused connections, and then tries another node.
 #[test]
+#[ignore = "make test-full"]
 fn a_rolling_restart_is_not_noticed_behind_a_balancer_that_asks_nothing() {
     let mut cluster = Cluster::start_with(3, &DRAIN_DELAY);
     let plain = Plain::start(&running(&cluster), "");

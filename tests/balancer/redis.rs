@@ -6,11 +6,12 @@ use std::process::Command;
 
 use serde_json::json;
 
+use super::{SOON, await_rotation};
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
 use crate::support::redis::{RedisConnection, encode};
+use crate::support::tools::this_build;
 use crate::support::{Cluster, Node, eventually, free_address};
-use crate::{SOON, await_rotation};
 
 const INCREMENT: [&str; 2] = ["INCR", "visits"];
 
@@ -43,7 +44,7 @@ fn await_upstream(balancer: &Balancer, consul: &Consul, addresses: &[String]) {
         let lines: String = lines.filter(|line| line.contains("fail_timeout")).collect();
         lines == want
     });
-    let mut render = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut render = Command::new(this_build());
     render.args(["lb", "render", "--redis", "--consul", &consul.address]);
     let rendered = render.output().unwrap().stdout;
     assert_eq!(String::from_utf8(rendered).unwrap(), want);
@@ -68,6 +69,7 @@ fn ends_despite(balancer: &Balancer, mut idle: RedisConnection) {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn redis_clients_keep_their_connections_through_reloads_and_new_ones_avoid_a_dead_node() {
     let mut consul = Consul::start();
     let (mut cluster, addresses) = start(&consul, 3, 2);
@@ -97,6 +99,7 @@ fn redis_clients_keep_their_connections_through_reloads_and_new_ones_avoid_a_dea
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_command_whose_node_breaks_off_goes_to_no_other_node() {
     let consul = Consul::start();
     let nodes = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
@@ -127,6 +130,7 @@ fn a_command_whose_node_breaks_off_goes_to_no_other_node() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn redis_clients_reach_a_node_that_dns_names() {
     let consul = Consul::start();
     let (_cluster, addresses) = start(&consul, 1, 1);
@@ -138,6 +142,7 @@ fn redis_clients_reach_a_node_that_dns_names() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn the_clients_of_a_node_that_is_cut_off_move_to_a_working_one() {
     let consul = Consul::start();
     let mut cluster = Cluster::prepare_in(&consul, 3);

@@ -8,9 +8,10 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::edges::register;
+use super::edges::register;
 use crate::support::balancer::Nginx;
 use crate::support::consul::Consul;
+use crate::support::tools::this_build;
 use crate::support::tools::tool;
 use crate::support::{Client, Cluster, eventually, free_address};
 
@@ -55,7 +56,7 @@ impl Rendered {
              [ ! -e nginx.pid ] || exec {nginx} -p . -c nginx.conf -s reload"
         );
         let log = File::create(self.dir.path().join("told")).unwrap();
-        let mut program = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut program = Command::new(this_build());
         program.args(["lb", "render", "--watch", "--out", "upstream.conf"]);
         program.args(["--consul", &consul.address, "--exec", &command]);
         program.current_dir(self.dir.path()).stdin(Stdio::null());
@@ -111,6 +112,7 @@ impl Drop for Rendered {
 }
 
 #[test]
+#[ignore = "make test"]
 fn lb_render_runs_its_command_once_a_change_and_keeps_the_last_nodes_without_consul() {
     let mut consul = Consul::start();
     let mut rendered = Rendered::start(&consul);

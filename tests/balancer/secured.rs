@@ -8,13 +8,14 @@ use std::time::Duration;
 use crate::support::balancer::Balancer;
 use crate::support::certificates::Authority;
 use crate::support::consul::Consul;
+use crate::support::tools::this_build;
 use crate::support::tools::tool;
 use crate::support::{Client, Cluster, eventually, free_address};
 
 const PATIENCE: Duration = Duration::from_mins(1);
 
 fn quorate(words: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(this_build());
     command.args(words).output().unwrap()
 }
 
@@ -34,6 +35,7 @@ fn counts_with_a_token_only(address: &str, files: &Path) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn clients_with_tokens_reach_nodes_behind_a_balancer_with_tls_all_the_way() {
     let (dir, consul) = (tempfile::tempdir().unwrap(), Consul::start());
     let file = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use super::{SOON, long, running};
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
+use crate::support::process::pace;
 use crate::support::{Client, Cluster, Node, eventually};
-use crate::{SOON, long, running};
 
 /// Longer than nginx caches a DNS answer.
 const STALE: Duration = Duration::from_secs(3);
@@ -18,6 +19,7 @@ const ROUNDS: usize = 12;
 /// Seed defect 21: a hung process appeared to pass its health check indefinitely and never left the
 /// rotation.
 #[test]
+#[ignore = "make test-full"]
 fn seed_defect_21_a_hung_node_leaves_the_rotation_and_comes_back_by_itself() {
     let mut consul = Consul::start();
     let cluster = Cluster::start_in(&consul, 4);
@@ -38,6 +40,7 @@ fn seed_defect_21_a_hung_node_leaves_the_rotation_and_comes_back_by_itself() {
     consul.kill();
     let gone = Instant::now();
     while gone.elapsed() < STALE {
+        pace();
         let read = client.get(&url);
         assert_eq!(read.status, 200, "without Consul: {read:?}");
     }
@@ -56,6 +59,7 @@ fn all_nodes_serve(balancer: &Balancer, cluster: &Cluster, client: &Client, url:
     eventually(SOON, "all nodes are used", || of_the_last(ROUNDS) == nodes);
     let begun = Instant::now();
     while begun.elapsed() < STALE {
+        pace();
         assert_eq!(
             of_the_last(ROUNDS),
             nodes,
@@ -105,6 +109,7 @@ fn without_a_ready_node_it_says_so(cluster: &Cluster, consul: &Consul, client: &
 
 /// Unlike consul-template, DNS does not keep the last nodes when no check passes.
 #[test]
+#[ignore = "make test"]
 fn p5_half_of_the_nodes_serve_every_key_through_the_balancer() {
     let consul = Consul::start();
     let mut cluster = Cluster::start_in(&consul, 4);

@@ -1,4 +1,4 @@
-//! A rolling upgrade from the latest release to this build.
+//! Rolling upgrades from earlier releases to this build.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,17 +7,28 @@ use std::thread;
 
 use serde_json::Value;
 
+use super::{SOON, USERS, assert_unnoticed, await_rotation};
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
 use crate::support::load::{Load, Stop};
-use crate::support::tools::{latest_release, this_build};
+use crate::support::tools::{release, this_build};
 use crate::support::{Cluster, Node, eventually};
-use crate::{SOON, USERS, after_requests, assert_unnoticed, await_rotation};
+
+#[test]
+#[ignore = "make test-full, busy"]
+fn nodes_of_0_4_with_a_secret_are_upgraded_one_by_one_under_load_and_nobody_notices() {
+    upgrade_with_a_secret("0.4.0");
+}
+
+#[test]
+#[ignore = "make test-full, busy"]
+fn nodes_of_0_3_with_a_secret_are_upgraded_one_by_one_under_load_and_nobody_notices() {
+    upgrade_with_a_secret("0.3.3");
+}
 
 /// One node is temporarily rolled back, as a cautious operator might do.
-#[test]
-fn nodes_with_a_secret_are_upgraded_one_by_one_under_load_and_nobody_notices() {
-    let (old, new) = (latest_release(), this_build());
+fn upgrade_with_a_secret(from: &str) {
+    let (old, new) = (release(from), this_build());
     let mut upgrade = Upgrade::from(&old, Some("the-secret-of-a-cluster-that-is-upgraded"));
     let load = Load::at(&upgrade.balancer.address);
     load.during(USERS, || {
@@ -32,8 +43,19 @@ fn nodes_with_a_secret_are_upgraded_one_by_one_under_load_and_nobody_notices() {
 }
 
 #[test]
-fn an_upgrade_from_the_latest_release_under_verify_fails_no_request_and_raises_the_level() {
-    let mut upgrade = Upgrade::from(&latest_release(), None);
+#[ignore = "make test-full, alone"]
+fn an_upgrade_from_0_3_under_verify_fails_no_request_and_raises_the_level() {
+    upgrade_under_verify("0.3.3", Upgrade::steer_around);
+}
+
+#[test]
+#[ignore = "make test, alone"]
+fn an_upgrade_from_0_4_by_plain_restarts_under_verify_fails_no_request() {
+    upgrade_under_verify("0.4.0", Upgrade::switch);
+}
+
+fn upgrade_under_verify(from: &str, upgrade_node: fn(&mut Upgrade, usize, &Path, &Load)) {
+    let mut upgrade = Upgrade::from(&release(from), None);
     let (address, new) = (upgrade.balancer.address.clone(), this_build());
     let history = upgrade.cluster.dir.path().join("history.jsonl");
     let (load, is_over) = (Load::at(&address), AtomicBool::new(false));
@@ -46,7 +68,7 @@ fn an_upgrade_from_the_latest_release_under_verify_fails_no_request_and_raises_t
             }
         });
         load.during(1, || {
-            (0..3).for_each(|n| upgrade.steer_around(n, &new, &load));
+            (0..3).for_each(|n| upgrade_node(&mut upgrade, n, &new, &load));
             upgrade.reaches_the_level(&load);
         });
     });
@@ -111,7 +133,7 @@ impl Upgrade {
         node.spawn();
         self.cluster.wait_ready();
         await_rotation(&self.balancer, &self.cluster);
-        after_requests(load, 100);
+        load.after_requests(100);
         assert_unnoticed(load, &format!("n{} runs {}", n + 1, program.display()));
     }
 
@@ -139,7 +161,7 @@ impl Upgrade {
                 node.status()["level"]["name"] == "lifetimes"
             });
         }
-        after_requests(load, 100);
+        load.after_requests(100);
         assert_unnoticed(load, "the level rises");
     }
 }

@@ -2,13 +2,14 @@
 
 use serde_json::json;
 
-use crate::await_rotation;
+use super::await_rotation;
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
 use crate::support::watch::{Watch, begin, status};
 use crate::support::{Client, Cluster};
 
 #[test]
+#[ignore = "make test-full"]
 fn a_watch_and_a_wait_stay_open_while_nothing_changes() {
     let consul = Consul::start();
     let cluster = Cluster::start_in(&consul, 1);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::order::{Request, connections, race, request, send, three};
+use super::order::{Request, connections, race, request, send, three};
 use crate::support::connection::Connection;
 use crate::support::eventually;
 
@@ -26,6 +26,7 @@ fn shown(node: &mut Connection, key: &str) -> String {
 }
 
 #[test]
+#[ignore = "make test"]
 fn p14_concurrent_additions_all_count_and_get_different_results() {
     let cluster = three();
     let mut sums: Vec<i64> = std::thread::scope(|scope| {
@@ -49,6 +50,7 @@ fn p14_concurrent_additions_all_count_and_get_different_results() {
 /// Each pair of operations races on a key of each type. Statuses and final value must be those of
 /// one of the two orders, as the cluster gives them one after the other.
 #[test]
+#[ignore = "make test"]
 fn p14_each_pair_of_operations_ends_as_one_of_its_two_orders() {
     let exists = "if-match: *\r\n";
     let types: [(&str, &[&str]); 3] = [
@@ -105,6 +107,7 @@ fn p14_each_pair_of_operations_ends_as_one_of_its_two_orders() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_clock_of_a_counter_is_a_condition_and_a_keyed_change_counts_once() {
     let cluster = three();
     let mut nodes = connections(&cluster);
@@ -137,6 +140,7 @@ fn a_clock_of_a_counter_is_a_condition_and_a_keyed_change_counts_once() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_renewed_key_outlives_its_first_end_and_an_expired_one_leaves_the_disks() {
     let cluster = three();
     let node = &mut connections(&cluster)[0];
@@ -158,6 +162,7 @@ fn a_renewed_key_outlives_its_first_end_and_an_expired_one_leaves_the_disks() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_mebibyte_of_bytes_is_stored_as_it_is_and_taken_back_in_its_longer_form() {
     let cluster = three();
     let (node, most) = (&mut connections(&cluster)[0], "x".repeat(1 << 20));
@@ -181,6 +186,7 @@ fn a_mebibyte_of_bytes_is_stored_as_it_is_and_taken_back_in_its_longer_form() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_import_makes_each_type_and_never_adds_a_counter_twice() {
     let cluster = three();
     let node = &mut connections(&cluster)[0];

@@ -1,11 +1,5 @@
 //! P13: idle or never-ending connections do not affect other clients.
 
-#![allow(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a failure here fails the test"
-)]
-
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -62,6 +56,7 @@ fn use_every_node(nodes: &[Node], round: &str) {
 }
 
 #[test]
+#[ignore = "make test, busy"]
 fn thousands_of_idle_clients_leave_every_node_serving() {
     let mut cluster = Cluster::prepare(3, &[]);
     assert!(
@@ -100,6 +95,7 @@ fn thousands_of_idle_clients_leave_every_node_serving() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn every_listener_ends_what_its_client_does_not() {
     let mut cluster = Cluster::prepare(1, &[]);
     cluster.spawn_all();

@@ -1,11 +1,5 @@
 //! Everyday uses of a store: listing, copying, conditional writes, storing a picture.
 
-#![allow(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a failure here fails the test"
-)]
-
 use std::fmt::Write as _;
 use std::fs::{read_to_string, write};
 use std::io::{Read, Write as _};
@@ -20,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::support::http::escaped;
 use crate::support::load::Load;
+use crate::support::tools::this_build;
 use crate::support::{Client, Cluster, Node, eventually};
 
 /// Runs a command against one node and asserts that it succeeds.
@@ -39,6 +34,7 @@ fn lines(prefix: &str, keys: std::ops::Range<usize>) -> String {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_list_is_whole_and_true_while_a_node_is_lost_and_others_write() {
     let mut cluster = Cluster::start(5);
     let (client, file) = (Client::new(), cluster.dir.path().join("carts"));
@@ -87,6 +83,7 @@ fn a_list_is_whole_and_true_while_a_node_is_lost_and_others_write() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_export_is_the_same_in_another_cluster_however_often_it_is_imported() {
     let (from, to) = (Cluster::start(3), Cluster::start(1));
     let (from, to, client) = (&from.nodes[0], &to.nodes[0], Client::new());
@@ -148,6 +145,7 @@ fn an_export_is_the_same_in_another_cluster_however_often_it_is_imported() {
 
 /// Ten concurrent clients read a number and write the next one, on condition that it is unchanged.
 #[test]
+#[ignore = "make test"]
 fn a_counter_under_a_condition_loses_no_step_and_has_no_conflict() {
     let cluster = Cluster::start(3);
     let urls: Vec<String> = cluster
@@ -201,6 +199,7 @@ fn a_plain_value_is_written_and_read_at_any_node() {
 /// stays. A node that was down when the others removed the expired value catches up, and keeps the
 /// renewed values.
 #[test]
+#[ignore = "make test"]
 fn a_session_ends_when_its_time_is_over_unless_it_was_renewed() {
     let mut cluster = Cluster::start(3);
     let client = Client::new();
@@ -259,6 +258,7 @@ fn a_session_ends_when_its_time_is_over_unless_it_was_renewed() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_rule_for_a_prefix_says_how_long_its_values_last_at_every_node() {
     let cluster = Cluster::start(3);
     let rule = |node: &Node, words: &[&str]| {
@@ -301,11 +301,12 @@ fn a_rule_for_a_prefix_says_how_long_its_values_last_at_every_node() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn an_import_outlasts_a_killed_node_and_goes_on_where_it_was_interrupted() {
     // The limit is below the concurrency of the second import.
     let mut cluster = Cluster::start_with(3, &["--max-in-flight", "100"]);
     let endpoints: Vec<&str> = cluster.nodes.iter().map(|n| &*n.client).collect();
-    let mut import = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut import = Command::new(this_build());
     import.args(["import", "-", "--endpoints", &endpoints.join(",")]);
     let import = import.stdin(Stdio::piped()).stderr(Stdio::piped());
     let mut import = import.spawn().unwrap();
@@ -341,6 +342,7 @@ fn an_import_outlasts_a_killed_node_and_goes_on_where_it_was_interrupted() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn the_space_of_expired_values_comes_back_without_further_writes() {
     let mut cluster = Cluster::start_with(1, &["--tombstone-grace", "3600"]);
     let (node, file) = (&cluster.nodes[0], cluster.dir.path().join("sessions"));
@@ -371,6 +373,7 @@ fn the_space_of_expired_values_comes_back_without_further_writes() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_interrupted_count_goes_on_where_it_says() {
     let cluster = Cluster::start(1);
     let (node, file) = (&cluster.nodes[0], cluster.dir.path().join("keys"));
@@ -379,7 +382,7 @@ fn an_interrupted_count_goes_on_where_it_says() {
     // Stands in for the node: returns its first four keys, then stops answering.
     let relay = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = relay.local_addr().unwrap().to_string();
-    let mut count = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut count = Command::new(this_build());
     count.args(["keys", "--count", "--endpoints", &address]);
     let count = count
         .stdout(Stdio::piped())

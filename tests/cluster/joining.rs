@@ -1,26 +1,21 @@
 //! Founding a cluster, joining it, and refused joins. No data is lost meanwhile.
 
-#![allow(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a failure here fails the test"
-)]
-
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use serde_json::json;
 
 use crate::support::keys::{Told, are_there, are_there_at, store};
-use crate::support::load::Stop;
+use crate::support::load::{Stop, paced};
 use crate::support::{Client, Cluster, Node, eventually, free_address};
 
 const REFUSAL_TIME: Duration = Duration::from_secs(8);
 
 /// Seed defect 17: nodes started together all ended CRASHED.
 #[test]
+#[ignore = "make test"]
 fn seed_defect_17_five_nodes_started_together_are_one_ring() {
     let cluster = Cluster::start(5);
     let clusters: Vec<_> = cluster
@@ -68,6 +63,7 @@ fn bootstrap_expect_founds_one_cluster_from_one_seed() {
 
 /// Simulates installing a package on each machine. One of the nodes already holds data.
 #[test]
+#[ignore = "make test-full"]
 fn nodes_that_were_started_alone_become_one_cluster_once_they_know_each_other() {
     let mut cluster = Cluster::prepare(3, &[]);
     for node in &mut cluster.nodes {
@@ -99,6 +95,7 @@ fn nodes_that_were_started_alone_become_one_cluster_once_they_know_each_other() 
 
 /// `127.1` is a name to Quorate, and 127.0.0.1 to every resolver.
 #[test]
+#[ignore = "make test"]
 fn nodes_whose_seeds_are_names_of_their_addresses_found_a_cluster() {
     let mut cluster = Cluster::prepare(3, &[]);
     for node in &mut cluster.nodes {
@@ -112,6 +109,7 @@ fn nodes_whose_seeds_are_names_of_their_addresses_found_a_cluster() {
 
 /// The nodes listen on all interfaces, and their seeds differ from their advertised addresses.
 #[test]
+#[ignore = "make test"]
 fn nodes_that_meet_themselves_at_their_seeds_found_a_cluster() {
     let mut cluster = Cluster::prepare(3, &[]);
     let secret = secret_in(&cluster, "0123456789abcdef");
@@ -142,6 +140,7 @@ fn secret_in(cluster: &Cluster, secret: &str) -> String {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_node_that_waits_to_found_or_join_says_why_wherever_it_is_asked() {
     let mut cluster = Cluster::prepare(3, &[]);
     let mut stranger = Node::new("stranger", cluster.dir.path(), &[]);
@@ -224,7 +223,7 @@ fn tells_it_once(node: &Node) {
 fn use_keys(stop: &AtomicBool, urls: &[String], told: &Told, user: usize) -> (usize, Vec<String>) {
     let client = Client::new();
     let (mut done, mut wrong) = (0, Vec::new());
-    while !stop.load(Ordering::Relaxed) {
+    for _ in paced(stop) {
         let (key, values) = &told[(done * 7 + user * 13) % told.len()];
         let url = format!("{}/v1/{key}", urls[done % urls.len()]);
         let read = client.get(&url);
@@ -248,6 +247,7 @@ fn use_keys(stop: &AtomicBool, urls: &[String], told: &Told, user: usize) -> (us
 /// Seed defects 13, 14 and 15: a joiner copied the wrong ranges, over newer data, and 128 of 2000
 /// keys read 404 afterwards.
 #[test]
+#[ignore = "make test-full"]
 fn seed_defect_15_a_fourth_node_joins_under_load_and_no_stored_key_reads_404() {
     let mut cluster = Cluster::start(3);
     let told = store(&cluster, 2000);
@@ -291,6 +291,7 @@ fn begin_to_join(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_joiner_killed_half_way_and_started_again_finishes() {
     let mut cluster = Cluster::start(3);
     let told = store(&cluster, 300);
@@ -306,6 +307,7 @@ fn a_joiner_killed_half_way_and_started_again_finishes() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_giver_killed_half_way_does_not_stop_a_join() {
     let mut cluster = Cluster::start(3);
     let told = store(&cluster, 300);
@@ -315,7 +317,7 @@ fn a_giver_killed_half_way_does_not_stop_a_join() {
     cluster.nodes[0].limit_transfers("4", "none");
     cluster.wait_ready();
     let is_over = || cluster.nodes[0].moving() == 0;
-    eventually(Duration::from_mins(1), "the join is over", is_over);
+    cluster.nodes[0].during_move(Duration::from_mins(1), "the join is over", is_over);
     are_there(&cluster, &told);
     cluster.nodes[1].spawn();
     cluster.wait_ready();
@@ -323,6 +325,7 @@ fn a_giver_killed_half_way_does_not_stop_a_join() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn two_nodes_that_join_at_once_are_put_in_order() {
     let mut cluster = Cluster::start(3);
     let told = store(&cluster, 100);
@@ -383,6 +386,7 @@ fn a_data_directory_of_another_member_is_refused_with_its_name() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_node_of_another_cluster_does_not_join_this_one() {
     let here = Cluster::start(1);
     let mut there = Cluster::start(1);
@@ -393,6 +397,7 @@ fn a_node_of_another_cluster_does_not_join_this_one() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn two_nodes_with_new_addresses_and_old_seeds_find_each_other_via_the_third() {
     let mut cluster = Cluster::start(3);
     for node in &mut cluster.nodes {
@@ -413,6 +418,7 @@ fn two_nodes_with_new_addresses_and_old_seeds_find_each_other_via_the_third() {
 
 /// With huge pages, the memory of a node grows with the cores of its machine.
 #[test]
+#[ignore = "make test"]
 fn a_node_uses_no_transparent_huge_pages() {
     let cluster = Cluster::start(1);
     let status = format!("/proc/{}/status", cluster.nodes[0].pid());

@@ -1,11 +1,5 @@
 //! Requests for many keys on real nodes: their size, and races between them.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a failure here fails the test"
-)]
-
 use std::thread;
 use std::time::Duration;
 
@@ -42,6 +36,7 @@ fn served(node: &Node, many: &str, items: Vec<Value>) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "make test, busy"]
 fn large_requests_do_not_overload_a_node() {
     let cluster = Cluster::start_with(1, &["--max-in-flight", "64"]);
     let node = &cluster.nodes[0];
@@ -66,6 +61,7 @@ fn large_requests_do_not_overload_a_node() {
 
 /// Each pair of operations races on its own keys, through two nodes, while a third one reads.
 #[test]
+#[ignore = "make test, busy"]
 fn racing_requests_keep_the_promises_of_single_calls() {
     let cluster = Cluster::start(3);
     let write = |kind, key: &str, side: usize| match kind {

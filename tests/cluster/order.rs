@@ -1,7 +1,5 @@
 //! Writes without a clock that race at different nodes of a healthy cluster (P14).
 
-#![expect(clippy::unwrap_used, reason = "a failure here fails the test")]
-
 use std::sync::Barrier;
 use std::time::Duration;
 
@@ -81,6 +79,7 @@ pub(crate) fn race(nodes: &mut [Connection], key: &str, requests: [Request<'_>; 
 }
 
 #[test]
+#[ignore = "make test"]
 fn p14_racing_writes_take_effect_one_at_a_time() {
     let cluster = three();
     let mut nodes = connections(&cluster);
@@ -122,6 +121,7 @@ fn p14_racing_writes_take_effect_one_at_a_time() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn p14_a_member_that_is_marked_down_keeps_the_order_of_the_others() {
     let cluster = three();
     operator(&cluster, &["down", "n1"]);
@@ -139,6 +139,7 @@ fn p14_a_member_that_is_marked_down_keeps_the_order_of_the_others() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn p2_a_request_that_is_repeated_after_twelve_others_destroys_nothing() {
     let cluster = three();
     let mut nodes = connections(&cluster);

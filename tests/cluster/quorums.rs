@@ -1,7 +1,5 @@
 //! A cluster of real processes, used as its clients use it.
 
-#![allow(clippy::indexing_slicing, reason = "a failure here fails the test")]
-
 use std::time::Duration;
 
 use crate::support::{Client, Cluster};
@@ -215,12 +213,13 @@ fn sigterm_ends_a_node_with_exit_code_0_and_its_data_stays() {
 
 /// Seed defect 21, the readiness part: the health check returned 200 in every state.
 #[test]
+#[ignore = "make test, alone"]
 fn readyz_falls_when_no_quorum_can_be_reached_and_livez_stays() {
     let mut cluster = Cluster::start(3);
     cluster.nodes[1].kill();
     cluster.nodes[2].kill();
     let time = Duration::from_secs(5);
-    crate::support::eventually(time, "readyz falls", || !cluster.nodes[0].is_ready());
+    crate::support::wait::within(time, "readyz falls", || !cluster.nodes[0].is_ready());
     let alive = Client::new().get(&format!("http://{}/livez", cluster.nodes[0].client));
     assert_eq!(alive.status, 200);
 }

@@ -1,11 +1,5 @@
 //! Authentication and authorization: nodes that share a secret, and clients with tokens over HTTPS.
 
-#![allow(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a failure here fails the test"
-)]
-
 mod distance;
 mod revocation;
 
@@ -23,6 +17,7 @@ use tempfile::TempDir;
 
 use crate::support::certificates::Authority;
 use crate::support::load::Load;
+use crate::support::tools::this_build;
 use crate::support::{Client, Cluster, Node, eventually, free_address};
 
 const OLD: &str = "the-old-secret-of-this-cluster";
@@ -62,6 +57,7 @@ fn started(mut cluster: Cluster) -> Cluster {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_secret_is_changed_in_three_steps_under_load_and_nobody_notices() {
     let cluster = started(prepared(3, OLD));
     let client = Client::new();
@@ -82,8 +78,7 @@ fn a_secret_is_changed_in_three_steps_under_load_and_nobody_notices() {
                     logged(node, "\"reloaded\"") > before
                 });
             }
-            let made = load.done();
-            eventually(SOON, "there is load", || load.done() > made + 100);
+            load.after_requests(101);
             let (_, wrong) = load.tally();
             assert!(wrong.is_empty(), "{wrong:?}");
             client.put(&key, &json!(1), &clock).status
@@ -145,6 +140,7 @@ fn pass_on(mut from: TcpStream, mut to: TcpStream, captured: Option<&Mutex<Vec<u
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_recording_of_what_nodes_say_reveals_nothing_and_changes_nothing_when_replayed() {
     let mut cluster = prepared(3, OLD);
     let (recording, seen_at) = (Recording::default(), free_address());
@@ -201,6 +197,7 @@ fn a_recording_of_what_nodes_say_reveals_nothing_and_changes_nothing_when_replay
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_caller_without_the_secret_is_refused_before_it_says_anything_and_both_sides_say_so() {
     let mut cluster = started(prepared(1, OLD));
     for restarted in [false, true] {
@@ -244,6 +241,7 @@ fn a_caller_without_the_secret_is_refused_before_it_says_anything_and_both_sides
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_grant_to_operate_suffices_to_commit_a_join() {
     let dir = tempfile::tempdir().unwrap();
     let [tokens, token] = ["tokens", "token"].map(|name| dir.path().join(name));
@@ -334,15 +332,16 @@ impl Secured {
 }
 
 fn quorate(words: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(this_build());
     command.args(words).output().unwrap()
 }
 
 #[test]
+#[ignore = "make test"]
 fn certificates_and_tokens_change_under_load_and_what_is_wrong_changes_nothing() {
     let secured = Secured::start();
     // On a busy machine, many handshakes at once may use up the time of the first requests.
-    let load = "bench --seconds 8 --keys 64 --connections 8 -o json";
+    let load = "bench --seconds 8 --keys 64 --connections 8 --rate 500 -o json";
     let load: Vec<_> = load.split(' ').collect();
     std::thread::scope(|scope| {
         let load = scope.spawn(|| secured.at(&load, "bench"));

@@ -1,8 +1,5 @@
 //! Waiting for a key and watching a prefix, on real nodes.
 
-#![allow(clippy::indexing_slicing, reason = "a failure here fails the test")]
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 mod faults;
 mod limits;
 
@@ -77,6 +74,7 @@ fn a_watch_shows_the_keys_of_its_prefix_and_then_every_kind_of_change() {
 
 /// With its first owner dead, a value is not removed for five minutes. Only its time has come.
 #[test]
+#[ignore = "make test"]
 fn an_expiry_reaches_watchers_without_a_commit() {
     let mut cluster = Cluster::start(3);
     let home = Client::new().get(&format!("http://{}/ring/lease", cluster.nodes[0].admin));
@@ -97,6 +95,7 @@ fn an_expiry_reaches_watchers_without_a_commit() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_wait_ends_when_the_key_differs_or_the_time_is_over() {
     let cluster = Cluster::start(3);
     let (writer, node) = (&cluster.nodes[0], &cluster.nodes[1]);
@@ -152,6 +151,7 @@ fn a_wait_ends_when_the_key_differs_or_the_time_is_over() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn watchers_that_begin_during_writes_and_deletes_end_with_what_a_list_shows() {
     let cluster = Cluster::start(3);
     let watches = thread::scope(|scope| {

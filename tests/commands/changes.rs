@@ -1,13 +1,11 @@
 //! The commands for counters, sets, maps and lifetimes, and their benchmarks.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 use std::net::TcpListener;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 
-use crate::fake_node::{answering, response};
+use super::fake_node::{answering, response};
 use crate::support::connection::Connection;
 use crate::support::{Client, Cluster, Node, free_address};
 
@@ -29,6 +27,7 @@ fn json_of(node: &Node, words: &str) -> Value {
 }
 
 #[test]
+#[ignore = "make test"]
 fn each_change_prints_the_new_value_or_names_its_mistake() {
     let cluster = Cluster::start(3);
     // Columns: command, exit code, stdout, and a part of stderr.
@@ -90,6 +89,7 @@ fn each_change_prints_the_new_value_or_names_its_mistake() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_change_goes_to_the_next_endpoint_only_if_it_had_no_effect() {
     let cluster = Cluster::start(1);
     let node = &cluster.nodes[0];
@@ -150,6 +150,7 @@ fn a_change_goes_to_the_next_endpoint_only_if_it_had_no_effect() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn get_names_conflicts_of_types_and_of_fields() {
     let node = Node::new("n1", &std::env::temp_dir(), &[]);
     let rows = [
@@ -170,6 +171,7 @@ fn get_names_conflicts_of_types_and_of_fields() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_export_and_its_import_keep_types_lifetimes_and_the_longest_bytes() {
     let (from, to) = (Cluster::start(1), Cluster::start(1));
     let (old, new) = (&from.nodes[0], &to.nodes[0]);
@@ -231,6 +233,7 @@ fn an_export_and_its_import_keep_types_lifetimes_and_the_longest_bytes() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn benchmarks_change_one_key_and_find_a_repeated_sum() {
     let cluster = Cluster::start(3);
     let node = &cluster.nodes[0];

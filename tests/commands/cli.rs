@@ -1,14 +1,12 @@
 //! The command as a user runs it: exit codes, where settings come from, and development clusters
 //! that end with their parent.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 
-use crate::fake_node::{answering, response};
+use super::fake_node::{answering, response};
 use crate::support::ports::free_ports;
 use crate::support::process::wait_until_gone;
 use crate::support::tools::quorate;
@@ -210,6 +208,7 @@ fn dev(dir: &Path, nodes: u16, base: u16) -> Command {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_development_cluster_ends_in_good_order_on_both_signals() {
     for signal in [Signal::TERM, Signal::INT] {
         let dir = tempfile::tempdir().unwrap();
@@ -223,6 +222,7 @@ fn a_development_cluster_ends_in_good_order_on_both_signals() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_nodes_of_a_killed_development_cluster_end_by_themselves() {
     let dir = tempfile::tempdir().unwrap();
     let mut dev = Dev::start(dir.path(), 2);
@@ -232,6 +232,7 @@ fn the_nodes_of_a_killed_development_cluster_end_by_themselves() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_node_that_dies_is_named_and_the_others_go_on() {
     let dir = tempfile::tempdir().unwrap();
     let mut dev = Dev::start(dir.path(), 2);
@@ -248,6 +249,7 @@ fn a_node_that_dies_is_named_and_the_others_go_on() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_development_cluster_goes_on_without_a_node_that_has_left() {
     let (dir, base) = (tempfile::tempdir().unwrap(), free_ports(3));
     let mut dev = Dev::start_at(dir.path(), 3, base);
@@ -274,6 +276,7 @@ fn a_development_cluster_goes_on_without_a_node_that_has_left() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_node_that_does_not_start_ends_the_cluster_with_its_last_words() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = dev(dir.path(), 2, free_ports(2));

@@ -25,6 +25,7 @@ fn acknowledged(cluster: &mut Cluster) -> usize {
 }
 
 #[test]
+#[ignore = "make test"]
 fn no_environment_variable_makes_a_node_crash() {
     let mut cluster = Cluster::prepare(1, &[]);
     let env = "env CRASH_POINT_OF_QUORATE=decided QUORATE_CRASH_AT=decided";
@@ -33,6 +34,7 @@ fn no_environment_variable_makes_a_node_crash() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_flag_of_verify_makes_a_node_crash() {
     let mut cluster = Cluster::prepare(1, &["--crash-at", "decided"]);
     assert!(acknowledged(&mut cluster) < WRITES);

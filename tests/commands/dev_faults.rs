@@ -15,6 +15,7 @@ fn assert_prints(terminals: &mut Terminals, command: &str, output: &str) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_secure_cluster_survives_the_kill_of_every_node_and_explains_mistakes() {
     let terminals = &mut Terminals::open("--nodes 2 --secure");
     let mistakes = [
@@ -37,6 +38,7 @@ fn a_secure_cluster_survives_the_kill_of_every_node_and_explains_mistakes() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_node_that_cannot_start_again_says_why() {
     let terminals = &mut Terminals::open("--nodes 2 --relay --dir data");
     assert_fails(terminals, "quorate dev cut n1 n2 --dir data", "two sides");
@@ -47,6 +49,7 @@ fn a_node_that_cannot_start_again_says_why() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_directory_too_long_for_a_socket_still_gets_its_cluster() {
     let terminals = &mut Terminals::open(&format!("--nodes 1 --dir {}", "d".repeat(120)));
     assert_prints(terminals, "quorate add visits", "1");

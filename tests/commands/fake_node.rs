@@ -1,7 +1,5 @@
 //! A stand-in for a node, for answers that a healthy cluster does not give.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 use std::io::{Read, Write};
 use std::net::TcpListener;
 

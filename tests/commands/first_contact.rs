@@ -1,12 +1,6 @@
 //! What a new user sees first: `quorate doctor`, the built-in manual, and the answers to common
 //! mistakes.
 
-#![expect(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a failure here fails the test"
-)]
-
 use std::fs::Permissions;
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
@@ -14,11 +8,12 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
+use crate::support::tools::this_build;
 use crate::support::{Client, Cluster, Node};
 
 /// What `quorate doctor` finds for a node with these addresses, and its exit code.
 fn examined(node: &Node, seeds: &str) -> (Vec<(String, String)>, Option<i32>) {
-    let mut doctor = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut doctor = Command::new(this_build());
     doctor.args(["doctor", "--name", &node.name, "--seeds", seeds]);
     doctor.args(["--client", &node.client, "--admin", &node.admin]);
     doctor.args(["--peer", &node.peer, "--data-dir"]);
@@ -36,6 +31,7 @@ fn has(findings: &[(String, String)], state: &str, text: &str) -> bool {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_doctor_finds_what_is_wrong_before_the_start_and_while_a_node_runs() {
     let mut cluster = Cluster::start(3);
     let (here, other) = (&cluster.nodes[0], &cluster.nodes[1]);
@@ -64,6 +60,7 @@ fn the_doctor_finds_what_is_wrong_before_the_start_and_while_a_node_runs() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_doctor_names_a_site_port_that_is_taken() {
     let (dir, foreign) = (
         tempfile::tempdir().unwrap(),
@@ -71,7 +68,7 @@ fn the_doctor_names_a_site_port_that_is_taken() {
     );
     let (secret, taken) = (dir.path().join("secret"), foreign.local_addr().unwrap());
     std::fs::write(&secret, "the-secret-that-the-sites-of-a-test-share").unwrap();
-    let mut doctor = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut doctor = Command::new(this_build());
     doctor.args(["doctor", "--site-listen", &taken.to_string()]);
     for flag in ["--client", "--admin", "--peer"] {
         doctor.args([flag, &crate::support::free_address()]);
@@ -88,7 +85,7 @@ fn the_doctor_names_a_site_port_that_is_taken() {
 #[test]
 fn the_command_brings_its_manual_and_completions() {
     let dir = tempfile::tempdir().unwrap();
-    let quorate = || Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let quorate = || Command::new(this_build());
     assert!(
         quorate()
             .arg("manual")
@@ -121,6 +118,7 @@ fn the_command_brings_its_manual_and_completions() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_usual_mistakes_get_an_answer_that_helps() {
     let cluster = Cluster::start(3);
     let (client, node) = (Client::new(), &cluster.nodes[0]);
@@ -150,6 +148,7 @@ fn the_usual_mistakes_get_an_answer_that_helps() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_link_to_a_missing_disk_is_named_by_every_command() {
     let cluster = Cluster::prepare(1, &[]);
     let (node, cause) = (&cluster.nodes[0], "is a link to unmounted/data, which");

@@ -5,11 +5,13 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
-use crate::fake_node::{answering, response};
-use crate::many::quorate;
+use super::fake_node::{answering, response};
+use super::many::quorate;
+use crate::support::tools::this_build;
 use crate::support::{Client, Cluster};
 
 #[test]
+#[ignore = "make test"]
 fn an_import_says_what_it_does_with_a_file() {
     let cluster = Cluster::start(1);
     let (node, file) = (&cluster.nodes[0], cluster.dir.path().join("file"));
@@ -86,6 +88,7 @@ fn an_import_says_what_it_does_with_a_file() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_empty_pipe_fails_an_import_and_an_empty_or_expired_file_is_reported() {
     let cluster = Cluster::start(1);
     let expired = r#"{"key":"a","value":[1],"expires":["2001-01-01T00:00:00Z"]}"#;
@@ -103,7 +106,7 @@ fn an_empty_pipe_fails_an_import_and_an_empty_or_expired_file_is_reported() {
     ];
     for (script, code, expected) in rows {
         let mut shell = Command::new("bash");
-        shell.args(["-c", script, env!("CARGO_BIN_EXE_quorate")]);
+        shell.args(["-c", script]).arg(this_build());
         shell.env("QUORATE_ENDPOINTS", &cluster.nodes[0].client);
         let output = shell.current_dir(&cluster.dir).output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
@@ -113,6 +116,7 @@ fn an_empty_pipe_fails_an_import_and_an_empty_or_expired_file_is_reported() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_command_that_retries_says_why_before_it_gives_up() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, r#"{"key":"a","value":[1]}"#).unwrap();
@@ -131,7 +135,7 @@ fn a_command_that_retries_says_why_before_it_gives_up() {
     ];
     for (words, status, body) in rows {
         let address = answering(response(status, &body.to_string()));
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = Command::new(this_build());
         command.args(words).args(["--endpoints", &address]);
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         let first = BufReader::new(child.stderr.take().unwrap()).lines().next();

@@ -1,17 +1,12 @@
 //! The log lines of real nodes, every one of them.
 
-#![expect(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a test that cannot go on has failed"
-)]
-
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use crate::support::lines::Line;
+use crate::support::tools::this_build;
 use crate::support::{Client, Cluster, Node, eventually, free_address};
 use quorate::dynamo::key::KeyHash;
 use rustix::process::Signal;
@@ -81,6 +76,7 @@ fn one_of_everything(cluster: &Cluster) -> Vec<String> {
 /// These assertions reject what a log store rejects: a duplicate field, or a number in a text
 /// field. Seed defect 24: values and all keys were dumped to the log.
 #[test]
+#[ignore = "make test"]
 fn seed_defect_24_every_line_of_three_nodes_is_strict_and_tells_no_secret() {
     let dir = tempfile::tempdir().unwrap();
     let [token, wrong, secret] = [TOKEN, WRONG_TOKEN, SECRET].map(|one| secret_file(&dir, one));
@@ -170,6 +166,7 @@ fn is_strict_and_silent(node: &Node, file: &Path, secrets: &[&str]) {
 
 /// This also holds when the node logs that Consul is unavailable.
 #[test]
+#[ignore = "make test"]
 fn the_token_for_consul_is_in_no_line() {
     let dir = tempfile::tempdir().unwrap();
     let (consul, token) = (free_address(), secret_file(&dir, TOKEN));
@@ -234,6 +231,7 @@ fn has_the_operations(first: &[Line], second: &[Line]) {
 
 /// With no space for hints, only anti-entropy finds the writes that an owner missed.
 #[test]
+#[ignore = "make test"]
 fn what_owners_find_to_differ_is_told_when_it_is_repaired() {
     let (mut cluster, files) = cluster(&["--hint-bytes", "1"]);
     cluster.nodes[2].kill();
@@ -256,6 +254,7 @@ fn what_owners_find_to_differ_is_told_when_it_is_repaired() {
 /// A request's id, sent by the client or returned in the answer, appears in the log of every node
 /// that handled the request.
 #[test]
+#[ignore = "make test"]
 fn a_correlation_id_follows_its_request_through_all_nodes() {
     let (cluster, files) = cluster(&["--log-level", "debug", "--log-format", "off"]);
     let client = Client::new();
@@ -289,6 +288,7 @@ fn a_correlation_id_follows_its_request_through_all_nodes() {
 
 /// Log rotation moves the file and sends SIGHUP. No line is lost between the two steps.
 #[test]
+#[ignore = "make test"]
 fn a_hang_up_goes_on_in_a_new_file_and_without_a_file_ends_the_node() {
     let mut cluster = Cluster::prepare(1, &["--log-keys", "yes"]);
     let path = cluster.dir.path().join("n1.jsonl");
@@ -329,6 +329,7 @@ fn a_hang_up_goes_on_in_a_new_file_and_without_a_file_ends_the_node() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_node_under_nohup_outlives_its_terminal() {
     let secret = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&secret, "a".repeat(32)).unwrap();
@@ -348,6 +349,7 @@ fn a_node_under_nohup_outlives_its_terminal() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn operations_are_lines_unless_that_is_turned_off_and_the_level_changes_at_run_time() {
     // Every write to `/dev/full` fails as on a full disk.
     let full = ["--log-file", "/dev/full"];
@@ -357,7 +359,7 @@ fn operations_are_lines_unless_that_is_turned_off_and_the_level_changes_at_run_t
     );
     let node = &cluster.nodes[0];
     let ask = |words: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = Command::new(this_build());
         let output =
             command
                 .arg("log-level")

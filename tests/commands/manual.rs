@@ -10,12 +10,14 @@ fn tutorial() -> (&'static str, &'static str) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_tutorial_shows_what_its_commands_print() {
     let (page, _) = tutorial();
     follow(page, &mut Terminals::open(arguments(page, "quorate dev")));
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_sites_of_the_tutorial_count_through_a_cut_and_stay_linked_after_a_restart() {
     let (_, page) = tutorial();
     let arguments = arguments(page, "quorate dev");
@@ -35,6 +37,7 @@ fn the_sites_of_the_tutorial_count_through_a_cut_and_stay_linked_after_a_restart
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_page_on_imports_shows_what_its_commands_print() {
     let page = include_str!("../../docs/import.md");
     follow(page, &mut Terminals::open("--nodes 1"));

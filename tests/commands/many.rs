@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::fake_node::{answering, response};
+use super::fake_node::{answering, response};
 use crate::support::{Client, Cluster, Node};
 
 /// Runs a command on keys, with these words. Returns its exit code, stdout and stderr.
@@ -11,6 +11,7 @@ pub(crate) fn quorate(node: &Node, words: &[&str]) -> (i32, String, String) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn several_keys_are_read_and_deleted_each_with_its_outcome() {
     let cluster = Cluster::start(1);
     let (node, client) = (&cluster.nodes[0], Client::new());
@@ -36,6 +37,7 @@ fn several_keys_are_read_and_deleted_each_with_its_outcome() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_prefix_is_deleted_only_with_consent() {
     let cluster = Cluster::start(1);
     let node = &cluster.nodes[0];
@@ -77,6 +79,7 @@ fn a_prefix_is_deleted_only_with_consent() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_earlier_release_and_a_short_answer_are_errors() {
     let cluster = Cluster::prepare(1, &[]);
     for (status, body, text) in [

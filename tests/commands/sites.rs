@@ -29,6 +29,7 @@ fn values(node: &Node, key: &str) -> Option<Value> {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_operator_links_two_sites_loses_one_and_brings_it_back() {
     let dir = tempfile::tempdir().unwrap();
     let [eu, mut us] = ["eu", "us"].map(|name| TestSite::start(name, 1, &[]));

@@ -1,7 +1,5 @@
 //! `quorate top` and `GET /top`.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 use serde_json::{Value, json};
 
 use crate::support::connection::Connection;
@@ -34,6 +32,7 @@ fn each(report: &Value, list: &str, field: &str) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "make test"]
 fn requests_of_both_protocols_and_all_nodes_are_added_up() {
     let (mut cluster, redis) = start_cluster(3, &["--log-keys", "yes"]);
     let mut client = RedisConnection::to(&redis[2]);
@@ -69,6 +68,7 @@ fn requests_of_both_protocols_and_all_nodes_are_added_up() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn keys_cannot_control_the_terminal() {
     let cluster = Cluster::start_with(1, &["--log-keys", "yes"]);
     let node = &cluster.nodes[0];
@@ -85,6 +85,7 @@ fn keys_cannot_control_the_terminal() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn without_log_keys_only_hashes_are_shown() {
     let cluster = Cluster::start(3);
     read_often(&cluster.nodes[0], "foobar");
@@ -99,6 +100,7 @@ fn without_log_keys_only_hashes_are_shown() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_token_is_shown_only_the_keys_that_it_may_read() {
     let mut cluster = Cluster::prepare(1, &["--log-keys", "yes"]);
     let path = |name: &str| cluster.dir.path().join(name).display().to_string();

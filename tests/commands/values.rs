@@ -7,9 +7,11 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use crate::support::connection::Connection;
+use crate::support::tools::this_build;
 use crate::support::{Client, Cluster};
 
 #[test]
+#[ignore = "make test"]
 fn an_import_adds_no_equal_sibling_and_ignores_no_part_of_a_line() {
     let cluster = Cluster::start(3);
     let (node, client) = (&cluster.nodes[0], Client::new());
@@ -59,7 +61,7 @@ fn a_redirect_is_neither_an_absent_key_nor_a_success() {
         }
     });
     for words in ["get k", "put k 1", "delete k", "keys", "export"] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = Command::new(this_build());
         let command = command
             .args(words.split(' '))
             .args(["--endpoints", &address]);

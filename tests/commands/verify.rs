@@ -1,9 +1,6 @@
 //! The history checker as a user runs it: on histories with a planted fault, and on real clusters
 //! whose nodes are killed and stopped.
 
-#![allow(clippy::indexing_slicing, reason = "a failure here fails the test")]
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Output, Stdio};
@@ -212,6 +209,7 @@ fn plant_a_loss(history: &Path) -> String {
 /// (P3), strict reads are fresh (P4), errors are accurate (P6), and deletes are final (P7). A loss
 /// is then planted in the history, to show that the checker can detect one.
 #[test]
+#[ignore = "make test, busy"]
 fn p1_p2_p3_p4_p6_p7_hold_while_nodes_are_killed_and_paused() {
     let words = "--nemesis kill,pause --converge 0 --settle 2 --seed 397";
     let (said, dir) = run_until(words, 20, |said, _| count(said, "acked_writes") > 500);
@@ -234,6 +232,7 @@ fn p1_p2_p3_p4_p6_p7_hold_while_nodes_are_killed_and_paused() {
 }
 
 #[test]
+#[ignore = "make test, busy"]
 fn p14_writes_without_a_clock_have_one_order_while_nothing_fails() {
     let dir = tempfile::tempdir().unwrap();
     let words = "--nemesis none --workloads w7 --seconds 8 --settle 1 --seed 1";
@@ -242,6 +241,7 @@ fn p14_writes_without_a_clock_have_one_order_while_nothing_fails() {
 }
 
 #[test]
+#[ignore = "make test, busy"]
 fn p14_counters_sets_maps_and_sessions_keep_every_change_while_nothing_fails() {
     let words = "--nodes 3 --nemesis none --workloads w8,w9,w10,w11 --settle 1 --seed 1";
     let (said, _) = run_until(words, 4, |said, _| {
@@ -258,6 +258,7 @@ fn pid_of(dir: &Path) -> u32 {
 
 /// A run that is ended early leaves no process behind, not even a stopped one.
 #[test]
+#[ignore = "make test"]
 fn an_interrupted_run_stops_every_node_it_started() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = quorate();

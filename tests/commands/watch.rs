@@ -7,7 +7,7 @@ use std::process::{Child, Command};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::fake_node::{answering, response};
+use super::fake_node::{answering, response};
 use crate::support::tools::this_build;
 use crate::support::verify::{count, run_until};
 use crate::support::watch::PATIENCE;
@@ -47,6 +47,7 @@ fn put(node: &Node, key: &str, value: &Value) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn after_a_new_connection_only_real_differences_are_printed_and_passed_to_the_command() {
     let mut cluster = Cluster::start(3);
     let dir = cluster.dir.path().to_owned();
@@ -93,6 +94,7 @@ fn after_a_new_connection_only_real_differences_are_printed_and_passed_to_the_co
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_watch_that_cannot_begin_says_why() {
     let refusing = |status, code: &str| {
         let body = json!({"message": "No", "code": code, "outcome": "not_applied"});
@@ -116,6 +118,7 @@ fn a_watch_that_cannot_begin_says_why() {
 }
 
 #[test]
+#[ignore = "make test, busy"]
 fn verify_compares_its_mirrors_with_the_final_reads() {
     let words = "--nodes 3 --nemesis none --workloads w2,w5 --settle 1 --seed 1";
     let (_, dir) = run_until(words, 4, |said, _| count(said, "mirrored_keys") > 1);

@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::explorer::{choose_file, look_for};
+use super::explorer::{choose_file, look_for};
+use super::{PATIENCE, open, tile};
 use crate::support::browser::Browser;
 use crate::support::connection::Connection;
 use crate::support::{Answer, Cluster, Node, eventually};
-use crate::{PATIENCE, open, tile};
 
 pub(crate) fn page_of(cluster: &Cluster) -> Browser {
     let browser = Browser::start();
@@ -72,6 +72,7 @@ pub(crate) fn create(browser: &Browser, key: &str, kind: &str, text: &str) {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn text_is_created_edited_as_text_found_by_a_typed_prefix_and_deleted() {
     let cluster = Cluster::start(1);
     let (node, browser) = (&cluster.nodes[0], page_of(&cluster));
@@ -132,6 +133,7 @@ fn text_is_created_edited_as_text_found_by_a_typed_prefix_and_deleted() {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn a_counter_a_set_a_map_and_a_lifetime_are_shown_and_changed() {
     let mut cluster = Cluster::start(1);
     let (node, browser) = (&cluster.nodes[0], page_of(&cluster));
@@ -243,6 +245,7 @@ fn exported_and_imported(browser: &Browser, cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn conflicts_of_fields_and_of_types_are_shown_and_resolved() {
     let mut cluster = Cluster::start(3);
     write(&cluster.nodes[0], "PATCH /v1/first", &json!({"add": 1}));

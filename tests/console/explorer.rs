@@ -5,10 +5,11 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
+use super::{PATIENCE, figure, open};
 use crate::support::browser::Browser;
 use crate::support::http::escaped;
+use crate::support::tools::this_build;
 use crate::support::{Client, Cluster, eventually};
-use crate::{PATIENCE, figure, open};
 
 /// Creates two unmerged siblings of a key.
 pub(crate) fn conflict(cluster: &Cluster, key: &str, values: [&Value; 2]) {
@@ -41,6 +42,7 @@ pub(crate) fn choose_file(browser: &Browser, text: &str) {
 const SIBLINGS: &str = "document.querySelectorAll('.sibling').length";
 
 #[test]
+#[ignore = "make test, busy"]
 fn a_conflict_is_resolved_by_clicking_and_hostile_names_are_only_names() {
     let cluster = Cluster::start(3);
     let (tea, eggs) = (
@@ -269,6 +271,7 @@ const POINT: &str =
     "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAIAAACQd1PeAAAADElEQVR4nGP4z8AAAAMBAQDJ/pLvAAAAAElFTkSuQmCC";
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn keys_are_found_by_their_prefixes_and_values_are_shown_and_edited() {
     let cluster = Cluster::start(3);
     let client = Client::new();
@@ -326,10 +329,11 @@ fn keys_are_found_by_their_prefixes_and_values_are_shown_and_edited() {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn who_may_only_see_the_cluster_is_shown_no_record() {
     let dir = tempfile::tempdir().unwrap();
     let tokens = dir.path().join("tokens");
-    let mut made = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut made = std::process::Command::new(this_build());
     made.args(["token", "new", "watcher", "--status", "--file"]);
     let token = String::from_utf8(made.arg(&tokens).output().unwrap().stdout).unwrap();
     let mut cluster = Cluster::prepare(3, &["--admin-token-file", tokens.to_str().unwrap()]);
@@ -351,6 +355,7 @@ fn who_may_only_see_the_cluster_is_shown_no_record() {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn a_file_is_imported_and_exported_as_the_commands_do_it_and_a_value_is_given_an_end() {
     let cluster = Cluster::start(1);
     let plain = (0..1200).map(|n| format!("{{\"key\":\"k{n:04}\",\"value\":[{n}]}}\n"));

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use crate::editing::{confirm, fill, lists, page_of, show_key, shows, write};
-use crate::open;
+use super::editing::{confirm, fill, lists, page_of, show_key, shows, write};
+use super::open;
 use crate::support::browser::Browser;
 use crate::support::http::escaped;
 use crate::support::{Client, Cluster};
@@ -24,6 +24,7 @@ const WITH_A_LARGE_PREFIX: &str = "{ const real = fetch; polls = true; \
             init.signal.onabort = () => body.error(init.signal.reason) } })) } }";
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn the_list_of_keys_follows_writes_and_keeps_the_focus() {
     let cluster = Cluster::start(3);
     let (client, other) = (Client::new(), &cluster.nodes[1]);
@@ -62,6 +63,7 @@ fn the_list_of_keys_follows_writes_and_keeps_the_focus() {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn the_open_key_follows_writes_unless_it_is_being_edited() {
     let cluster = Cluster::start(1);
     let (node, browser) = (&cluster.nodes[0], page_of(&cluster));
@@ -101,6 +103,7 @@ const EVENT_SOURCE: &str = "{ window.seen = []; \
         source.addEventListener(name, (e) => seen.push(JSON.parse(e.data).key ?? name)) }";
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn an_event_source_that_reconnects_gets_a_reset() {
     let mut cluster = Cluster::start(1);
     let browser = page_of(&cluster);

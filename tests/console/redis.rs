@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use crate::editing::{create, fill, lists, page_of, shows, write};
-use crate::explorer::look_for;
-use crate::open;
+use super::editing::{create, fill, lists, page_of, shows, write};
+use super::explorer::look_for;
+use super::open;
 use crate::support::browser::Browser;
 use crate::support::redis::{RedisConnection, start_cluster};
 use crate::support::{Client, Cluster};
@@ -23,6 +23,7 @@ fn browse(browser: &Browser, prefix: &str) {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn a_key_of_a_redis_client_is_found_by_its_own_name_and_grouped_at_colons() {
     let (cluster, redis) = start_cluster(1, &[]);
     let commands = [
@@ -73,6 +74,7 @@ fn a_key_of_a_redis_client_is_found_by_its_own_name_and_grouped_at_colons() {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn a_token_for_one_database_finds_its_keys() {
     let dir = tempfile::tempdir().unwrap();
     let tokens = dir.path().join("tokens").display().to_string();
@@ -82,7 +84,7 @@ fn a_token_for_one_database_finds_its_keys() {
     let args = [&["token", "new", "shop", "--file", &tokens], &grants[..]].concat();
     let (_, token, _) = node.command_line(&args);
     node.spawn();
-    node.wait_ready(crate::PATIENCE);
+    node.wait_ready(super::PATIENCE);
     write(node, "PUT /kv/redis/0/user:1", &json!("other"));
     write(node, "PUT /kv/redis/1/user:1", &json!("own"));
     let browser = Browser::start();
@@ -97,6 +99,7 @@ fn a_token_for_one_database_finds_its_keys() {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn a_sorted_set_is_shown_by_its_scores_and_changed() {
     let (cluster, redis) = start_cluster(1, &[]);
     let mut client = RedisConnection::to(&redis[0]);
@@ -128,6 +131,7 @@ fn a_sorted_set_is_shown_by_its_scores_and_changed() {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn hot_keys_and_slow_requests_are_shown_as_text_and_open_their_keys() {
     let (mut cluster, redis) = start_cluster(3, &["--log-keys", "yes"]);
     let browser = page_of(&cluster);

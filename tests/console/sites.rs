@@ -1,11 +1,12 @@
 //! The panel of sites.
 
-use crate::editing::shows;
-use crate::open;
+use super::editing::shows;
+use super::open;
 use crate::support::browser::Browser;
 use crate::support::sites::two_sites;
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn the_panel_shows_a_link_and_that_its_loss_blocks_the_clean_up() {
     let [eu, mut us] = two_sites(1, &[], &["<img src=x>", "cart/"]);
     let browser = Browser::start();

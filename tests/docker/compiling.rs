@@ -9,11 +9,11 @@ use std::thread::spawn;
 
 use serde_json::Value;
 
-use crate::engine::{Engine, succeeded};
+use super::engine::{Engine, succeeded};
+use super::{SERVED, images};
 use crate::support::eventually;
 use crate::support::netns::Network;
 use crate::support::tools::tool;
-use crate::{SERVED, TURN, images};
 
 const RUST: &str = "RUST=quorate-base/rust:12";
 const RUNTIME: &str = "RUNTIME=quorate-base/debian:12";
@@ -39,7 +39,6 @@ const ONE: [&str; 16] = [
 
 #[test]
 fn the_image_is_compiled_without_network_and_its_program_serves() {
-    let _turn = TURN.write();
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     // Spawn this helper thread before the current thread moves into an isolated network.
     let (tell, told) = channel::<Command>();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::engine::succeeded;
+use super::engine::succeeded;
 use crate::support::eventually;
 use crate::support::netns::Network;
 use crate::support::tools::tool;
@@ -110,6 +110,7 @@ impl Drop for Agent {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn consul_works_on_when_two_of_the_first_three_hosts_have_left_for_good() {
     let network = Network::enter(HOSTS);
     let home: TempDir = tempfile::tempdir().expect("a directory");

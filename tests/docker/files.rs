@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::engine::succeeded;
+use super::engine::succeeded;
 use crate::support::tools::tool;
 
 /// The top-level Compose files, and the variables that their `.env` must set.
@@ -39,6 +39,7 @@ fn services(config: &Value) -> impl Iterator<Item = (&String, &Value)> {
 }
 
 #[test]
+#[ignore = "make test"]
 fn every_compose_file_is_valid_alone_and_with_each_of_its_profiles() {
     for (file, environment) in FILES {
         let profiles = compose(file, environment, &["config", "--profiles"]);
@@ -54,6 +55,7 @@ fn every_compose_file_is_valid_alone_and_with_each_of_its_profiles() {
 
 /// This also covers files that other files include.
 #[test]
+#[ignore = "make test"]
 fn every_compose_file_there_is_can_be_read_by_itself() {
     let mut files = Vec::new();
     compose_files(&folder(), &mut files);
@@ -83,6 +85,7 @@ fn compose_files(within: &Path, found: &mut Vec<PathBuf>) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_host_that_is_not_told_the_first_hosts_is_refused() {
     let mut command = Command::new(tool("docker-compose"));
     command.env_remove("CONSUL_SERVERS");
@@ -99,6 +102,7 @@ fn a_host_that_is_not_told_the_first_hosts_is_refused() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn every_image_has_an_exact_tag_and_ours_has_the_programs_version() {
     for (file, environment) in FILES {
         for (name, service) in services(&config(file, environment, &["*"])) {
@@ -112,7 +116,7 @@ fn every_image_has_an_exact_tag_and_ours_has_the_programs_version() {
         }
     }
     for dockerfile in ["docker/Dockerfile", "docker/lb/Dockerfile"] {
-        let version = crate::images::argument(dockerfile, "VERSION");
+        let version = super::images::argument(dockerfile, "VERSION");
         assert_eq!(version, env!("CARGO_PKG_VERSION"), "{dockerfile}");
         let text = std::fs::read_to_string(folder().join("..").join(dockerfile));
         let text = text.expect("a Dockerfile");
@@ -135,6 +139,7 @@ fn is_exact(tag: &str) -> bool {
 
 /// They are published on loopback, unless the operator configures otherwise.
 #[test]
+#[ignore = "make test"]
 fn only_the_balancer_and_the_admin_page_are_published() {
     let config = config("compose.yaml", &[], &[]);
     let mut published = BTreeSet::new();
@@ -149,6 +154,7 @@ fn only_the_balancer_and_the_admin_page_are_published() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn nodes_and_balancers_can_write_nowhere_but_to_their_data_and_gain_no_rights() {
     for (file, environment) in FILES {
         let config = config(file, environment, &[]);
@@ -170,6 +176,7 @@ fn nodes_and_balancers_can_write_nowhere_but_to_their_data_and_gain_no_rights() 
 
 /// A line for each request would fill the host's disk.
 #[test]
+#[ignore = "make test"]
 fn what_nodes_and_balancers_log_is_bounded() {
     for (file, environment) in FILES {
         for (name, service) in services(&config(file, environment, &[])) {
@@ -184,6 +191,7 @@ fn what_nodes_and_balancers_log_is_bounded() {
 /// As in the seed project, registrator reads the labels. A node finds itself and the others in the
 /// entries that registrator creates from them.
 #[test]
+#[ignore = "make test"]
 fn what_registrator_is_told_is_what_the_nodes_say_of_themselves() {
     let config = config(
         "compose.yaml",

@@ -5,13 +5,13 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
+use super::{
+    Host, SERVED, UP, has_a_newer_image, names_all_nodes_in_its_dns, runs_the_newer_image, serves,
+};
 use crate::support::certificates::{Authority, NAME};
 use crate::support::netns::Network;
+use crate::support::tools::this_build;
 use crate::support::{Client, copy_tree, eventually};
-use crate::{
-    Host, SERVED, TURN, UP, has_a_newer_image, names_all_nodes_in_its_dns, runs_the_newer_image,
-    serves,
-};
 
 const FILE: &str = "host.yaml";
 
@@ -43,8 +43,8 @@ fn keeps_its_admin_port_to_itself(host: &Host) {
 /// The first host founds the cluster; the others have the same file, the same `.env`, and its
 /// secrets.
 #[test]
+#[ignore = "make test-full, busy"]
 fn p9_hosts_join_the_first_one_with_the_same_file_and_nothing_edited() {
-    let _turn = TURN.read();
     let network = Network::enter(3);
     let hosts = [0, 1, 2].map(|node| Host::start(&network, node));
     for (host, name) in hosts.iter().zip(["alpha", "beta", "gamma"]) {
@@ -115,8 +115,8 @@ fn leaves_for_good(host: &Host, name: &str, other: &Host) {
 
 /// Any of the three founding hosts may leave. Consul still has a leader, and a new host can join.
 #[test]
+#[ignore = "make test-full, busy"]
 fn p9_three_first_hosts_found_together_and_without_one_of_them_another_joins() {
-    let _turn = TURN.read();
     let network = Network::enter(4);
     let hosts = [0, 1, 2, 3].map(|node| Host::start(&network, node));
     for (host, name) in hosts.iter().zip(["alpha", "beta", "gamma", "delta"]) {
@@ -172,8 +172,8 @@ fn registered(first: &Host, name: &str) -> Vec<[String; 2]> {
 
 /// Simulates a reboot in a network that leases addresses. No file is edited and no command is run.
 #[test]
+#[ignore = "make test-full, busy"]
 fn a_host_that_comes_up_with_another_address_is_registered_there_and_serves() {
-    let _turn = TURN.read();
     let network = Network::enter(2);
     let [first, mut other] = [0, 1].map(|node| Host::start(&network, node));
     is_told(&first, "alpha", &[0]);
@@ -207,8 +207,8 @@ fn a_host_that_comes_up_with_another_address_is_registered_there_and_serves() {
 
 /// Needs only the operator's files in the secrets folder and three lines in `.env`.
 #[test]
+#[ignore = "make test, busy"]
 fn clients_with_tokens_are_served_over_https() {
-    let _turn = TURN.read();
     let network = Network::enter(1);
     let host = Host::start(&network, 0);
     is_told(&host, "alpha", &[0]);
@@ -219,7 +219,7 @@ fn clients_with_tokens_are_served_over_https() {
     std::fs::write(&env, told + &more).expect("a file");
     std::fs::create_dir_all(&secrets).expect("a folder");
     Authority::new().certify(&secrets, 2090);
-    let mut made = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut made = std::process::Command::new(this_build());
     made.args(["token", "new", "shop", "--read", "--write", "*", "--file"]);
     let made = made.arg(secrets.join("client.tokens")).output();
     let token = String::from_utf8(made.expect("a token").stdout).expect("text");

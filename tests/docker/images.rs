@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-use crate::engine::{Engine, succeeded};
+use super::engine::{Engine, succeeded};
 use crate::support::copy_tree;
 use crate::support::netns::Network;
+use crate::support::tools::this_build;
 use crate::support::tools::tool;
 
 /// The entry point of the published Consul image, as far as our Compose files use it.
@@ -119,7 +120,7 @@ fn program(to: &Path) {
     strip
         .arg("-o")
         .arg(to.join("dist/quorate"))
-        .arg(env!("CARGO_BIN_EXE_quorate"));
+        .arg(this_build());
     let output = strip
         .output()
         .expect("strip, which comes with a C compiler");
@@ -127,9 +128,9 @@ fn program(to: &Path) {
 }
 
 fn base_images(engine: &Engine) {
-    let program = Path::new(env!("CARGO_BIN_EXE_quorate"));
+    let program = this_build();
     let mut debian = Root::new(engine);
-    debian.libraries_of(program);
+    debian.libraries_of(&program);
     debian.import(engine, &argument("docker/Dockerfile", "RUNTIME"), "");
 
     let mut consul = Root::new(engine);

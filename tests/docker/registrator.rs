@@ -3,8 +3,8 @@
 
 use serde_json::{Map, Value, json};
 
+use super::{Host, ONE_HOST, UP, serves};
 use crate::support::netns::Network;
-use crate::{Host, ONE_HOST, TURN, UP, serves};
 
 /// The entry that the real registrator creates for a container when it runs with `-internal`.
 fn entry(container: &Value) -> Value {
@@ -37,8 +37,8 @@ fn entry(container: &Value) -> Value {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn nodes_that_registrator_registers_by_their_labels_found_a_cluster_behind_the_balancer() {
-    let _turn = TURN.read();
     let network = Network::enter(1);
     let mut host = Host::start(&network, 0);
     host.environment = vec![
@@ -65,7 +65,7 @@ fn nodes_that_registrator_registers_by_their_labels_found_a_cluster_behind_the_b
     }
     host.compose(ONE_HOST, &UP);
     serves(&host.base(8080), "key");
-    crate::counts_on_loopback_only(&host, "1");
+    super::counts_on_loopback_only(&host, "1");
     let members = ["exec", "-T", "n1", "quorate", "members"];
     let members = host.compose(ONE_HOST, &members);
     let members: Value = serde_json::from_str(&members).expect("JSON");

@@ -7,8 +7,9 @@ use std::process::Command;
 use quorate::logging::FIELDS;
 use serde_json::{Map, Value};
 
-use crate::engine::tool;
-use crate::panels::{self, Panel};
+use super::engine::tool;
+use super::panels::{self, Panel};
+use crate::support::tools::this_build;
 
 fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -97,6 +98,7 @@ const FILEBEAT: [&str; 21] = [
 ];
 
 #[test]
+#[ignore = "make test"]
 fn filebeat_knows_every_key_and_reads_what_compose_mounts() {
     let (filebeat, shipper) = (yaml(&read("filebeat.yml")), yaml(&read("shipper.yaml")));
     let mut used = BTreeSet::new();
@@ -129,6 +131,7 @@ fn filebeat_knows_every_key_and_reads_what_compose_mounts() {
 /// A node that cannot start reports this in plain text, before or outside its log. Other
 /// containers' lines are dropped.
 #[test]
+#[ignore = "make test"]
 fn filebeat_takes_what_a_node_that_cannot_start_says() {
     let filebeat = yaml(&read("filebeat.yml"));
     let drops = &filebeat["filebeat.inputs"][1]["processors"][0]["drop_event"];
@@ -145,7 +148,7 @@ fn filebeat_takes_what_a_node_that_cannot_start_says() {
         &["--data-dir", "/proc/no/such/place"],
         &["--config", "/no/such/file"],
     ] {
-        let mut node = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut node = Command::new(this_build());
         let output = node.arg("server").args(flags).output().expect("a node");
         assert!(!output.status.success(), "{flags:?}");
         let said = String::from_utf8(output.stderr).expect("a text");
@@ -172,6 +175,7 @@ fn mounts(service: &Value) -> BTreeMap<String, String> {
 }
 
 #[test]
+#[ignore = "make test"]
 fn logstash_routes_and_takes_no_line_apart() {
     let text = read("logstash.conf");
     let parsed = pipeline(&text).expect("a pipeline").to_string();
@@ -202,6 +206,7 @@ fn logstash_routes_and_takes_no_line_apart() {
 /// Seed defect 25: only one host shipped logs, images were `latest`, addresses were edited by hand,
 /// and a password stood in the README.
 #[test]
+#[ignore = "make test"]
 fn seed_defect_25_every_host_can_ship_with_pinned_images_and_no_password() {
     let (whole, shipper) = (yaml(&read("compose.yaml")), yaml(&read("shipper.yaml")));
     assert_eq!(
@@ -246,6 +251,7 @@ fn seed_defect_25_every_host_can_ship_with_pinned_images_and_no_password() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn security_is_on_unless_it_is_turned_off() {
     let switch = "${ELK_SECURITY:-true}";
     let file = yaml(&read("compose.yaml"));
@@ -266,6 +272,7 @@ fn security_is_on_unless_it_is_turned_off() {
 /// Compose waits for a job to succeed only if a service depends on it. Otherwise `up --wait` may
 /// fail because the job has exited, or return before the job is done.
 #[test]
+#[ignore = "make test"]
 fn something_waits_for_the_success_of_every_job() {
     let file = yaml(&read("compose.yaml"));
     let services = file["services"].as_object().expect("services");
@@ -313,6 +320,7 @@ fn mapping() -> BTreeMap<String, String> {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_mappings_have_every_field_of_a_line_as_what_it_is() {
     let mapping = mapping();
     for field in FIELDS {
@@ -329,6 +337,7 @@ fn the_mappings_have_every_field_of_a_line_as_what_it_is() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn every_reference_of_the_dashboard_leads_to_an_object_of_the_file() {
     let objects = panels::objects();
     let id = |object: &Value| (object["type"].clone(), object["id"].clone());
@@ -378,6 +387,7 @@ fn every_reference_of_the_dashboard_leads_to_an_object_of_the_file() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn every_panel_has_its_columns_and_asks_for_fields_that_are_mapped() {
     let mapping = mapping();
     for object in panels::objects()

@@ -6,10 +6,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use crate::engine::Elasticsearch;
-use crate::fake::{Asked, Fake};
-use crate::ledger::Ledger;
-use crate::panels::{self, Panel};
+use super::engine::Elasticsearch;
+use super::fake::{Asked, Fake};
+use super::ledger::Ledger;
+use super::panels::{self, Panel};
 use crate::support::Node;
 
 /// A stand-in for `docker`. It consumes its standard input, as `docker compose exec` does, and runs

@@ -1,33 +1,28 @@
 //! Backups of running clusters, and the clusters that are restored from them.
 
-#![allow(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a failure here fails the test"
-)]
-
 mod exports;
 mod refusals;
 
 use std::path::Path;
 use std::process::Command;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::copies::Lost;
+use super::copies::Lost;
 use crate::support::keys::{are_there, store_these};
-use crate::support::load::Stop;
+use crate::support::load::{Stop, paced};
+use crate::support::tools::this_build;
 use crate::support::{Client, Cluster, Node, eventually};
 
 const PATIENCE: Duration = Duration::from_mins(2);
 
 /// The program, with the cluster's folder as its working directory and the first node as `--admin`.
 fn command(cluster: &Cluster, words: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(this_build());
     command.args(words.split(' ')).current_dir(&cluster.dir);
     command.env("QUORATE_ADMIN_ENDPOINTS", &cluster.nodes[0].admin);
     command
@@ -76,7 +71,7 @@ fn hints(nodes: &Value) -> u64 {
 /// in which all three were acknowledged.
 fn keep_writing(node: &Node, stop: &AtomicBool, acknowledged: &Mutex<Vec<String>>) {
     let client = Client::new();
-    for round in (0..usize::MAX).take_while(|_| !stop.load(Ordering::Relaxed)) {
+    for round in paced(stop) {
         let name = format!("{}-{round}", node.name);
         let answers = [
             client.post(&node.url(&name), &json!(name)),
@@ -106,6 +101,7 @@ fn under_load(cluster: &Cluster, act: impl FnOnce()) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "make test"]
 fn p13_a_backup_under_load_restores_every_write_that_was_acknowledged_before_it() {
     let mut cluster = Cluster::start(4);
     let (client, mut lost) = (Client::new(), Lost::prepare(&cluster));
@@ -148,6 +144,7 @@ fn p13_a_backup_under_load_restores_every_write_that_was_acknowledged_before_it(
 }
 
 #[test]
+#[ignore = "make test"]
 fn p13_a_backup_without_a_dead_member_keeps_its_hints_and_is_restored_at_new_addresses() {
     let mut cluster = Cluster::start(4);
     cluster.nodes[3].kill();
@@ -173,6 +170,7 @@ fn p13_a_backup_without_a_dead_member_keeps_its_hints_and_is_restored_at_new_add
 }
 
 #[test]
+#[ignore = "make test"]
 fn p7_one_restored_node_brings_back_nothing_that_was_deleted_and_reaped() {
     let mut cluster = Cluster::start_with(3, &["--tombstone-grace", "2"]);
     let (client, told) = (Client::new(), store_these(&cluster, 0..20));
@@ -203,6 +201,7 @@ fn p7_one_restored_node_brings_back_nothing_that_was_deleted_and_reaped() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn p9_a_backup_in_the_middle_of_a_move_is_restored_and_the_move_ends() {
     let mut cluster = Cluster::start(3);
     let told = store_these(&cluster, 0..100);
@@ -215,12 +214,13 @@ fn p9_a_backup_in_the_middle_of_a_move_is_restored_and_the_move_ends() {
     succeeds(&cluster, "restore taken --to .");
     cluster.spawn_all();
     cluster.wait_ready();
-    eventually(PATIENCE, "the move ends", || cluster.nodes[0].moving() == 0);
+    cluster.nodes[0].during_move(PATIENCE, "the move ends", || cluster.nodes[0].moving() == 0);
     are_there(&cluster, &told);
 }
 
 /// The page's commands make a separate cluster, which runs beside the original.
 #[test]
+#[ignore = "make test"]
 fn the_example_of_the_manual_runs() {
     let production = Cluster::start(3);
     let told = store_these(&production, 0..20);

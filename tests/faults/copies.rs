@@ -1,19 +1,13 @@
 //! Nodes started from copies of data directories, either all together or next to the original
 //! nodes.
 
-#![allow(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a failure here fails the test"
-)]
-
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::Duration;
 
 use crate::support::keys::{Told, are_there, store_these};
-use crate::support::load::Stop;
+use crate::support::load::{Stop, paced};
 use crate::support::{Client, Cluster, Node, copy_tree, eventually};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -99,6 +93,7 @@ impl Lost {
 /// Each node is stopped, copied and started again, one after the other, while keys are stored in
 /// between.
 #[test]
+#[ignore = "make test-full"]
 fn p13_copies_taken_one_after_the_other_are_restored_together_and_serve_what_they_hold() {
     let mut cluster = Cluster::start(5);
     let mut lost = Lost::prepare(&cluster);
@@ -135,10 +130,7 @@ fn snapshot(cluster: &Cluster, node: &Node) {
 fn keep_writing(stop: &AtomicBool, node: &Node, key: &str) {
     let client = Client::new();
     let mut clock = client.post(&node.url(key), &json!(0)).clock();
-    for n in 1.. {
-        if stop.load(Ordering::Relaxed) {
-            return;
-        }
+    for n in paced(stop).skip(1) {
         if let Some(put) = client.try_put(&node.url(key), &json!(n), &clock)
             && put.status == 200
         {
@@ -148,6 +140,7 @@ fn keep_writing(stop: &AtomicBool, node: &Node, key: &str) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn p13_snapshots_of_running_nodes_are_restored_together() {
     let mut cluster = Cluster::start(3);
     let mut lost = Lost::prepare(&cluster);
@@ -188,6 +181,7 @@ fn places(node: &Node) -> Vec<Value> {
 /// cluster. They exit, and the clients of neither cluster notice the other one. Once separated into
 /// their own cluster, the copies serve their data.
 #[test]
+#[ignore = "make test"]
 fn p13_copies_beside_the_original_leave_it_alone_and_become_a_cluster_of_their_own() {
     let production = Cluster::start(3);
     let told = store_these(&production, 0..KEYS);
@@ -249,6 +243,7 @@ fn move_elsewhere(node: &mut Node) {
 /// The copy is started while the original node, which has newer data, is down. First a supervisor
 /// starts it. Then an operator deliberately puts it in the node's place.
 #[test]
+#[ignore = "make test"]
 fn p13_an_older_copy_does_not_take_its_nodes_place_until_somebody_says_so() {
     let mut cluster = Cluster::start(3);
     let mut told = store_these(&cluster, 0..KEYS);
@@ -280,6 +275,7 @@ fn p13_an_older_copy_does_not_take_its_nodes_place_until_somebody_says_so() {
 
 /// Simulates the loss of a data centre. The first node is started twice before the others run.
 #[test]
+#[ignore = "make test-full"]
 fn p13_older_copies_of_all_nodes_find_each_other_at_new_addresses() {
     let mut cluster = Cluster::start(3);
     let told = store_these(&cluster, 0..KEYS);
@@ -309,6 +305,7 @@ fn introduce(cluster: &mut Cluster) {
 
 /// First one node moves, then all of them at once, with their data.
 #[test]
+#[ignore = "make test"]
 fn members_that_move_to_other_addresses_are_found_there() {
     let mut cluster = Cluster::start(3);
     let told = store_these(&cluster, 0..KEYS);

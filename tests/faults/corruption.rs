@@ -2,12 +2,6 @@
 //! never replicated. Either the replica is repaired, or the node refuses to start and says what to
 //! do.
 
-#![allow(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a failure here fails the test"
-)]
-
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -162,6 +156,7 @@ fn assert_replica(cluster: &Cluster, row: &str) -> BTreeMap<&'static str, usize>
 }
 
 #[test]
+#[ignore = "make test, busy"]
 fn p11_damage_in_any_file_is_detected_and_never_returned() {
     use Damage::{Cut, Flip, Remove};
     use Expect::{Refuses, RefusesOrServes, Serves};

@@ -1,7 +1,5 @@
 //! P1: acknowledged writes survive when every process is killed.
 
-#![allow(clippy::indexing_slicing, reason = "a failure here fails the test")]
-
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,7 +11,8 @@ use serde_json::json;
 
 const SOON: Duration = Duration::from_secs(20);
 
-/// Writes to all nodes until told to stop. Returns the acknowledged keys.
+/// Writes to all nodes until told to stop. Returns the acknowledged keys. It is not paced, so that
+/// a kill meets writes at every step.
 fn write_until(stop: &AtomicBool, urls: &[String], writer: usize, round: usize) -> Vec<String> {
     let client = Client::new();
     let mut acked = Vec::new();
@@ -34,6 +33,7 @@ fn write_until(stop: &AtomicBool, urls: &[String], writer: usize, round: usize) 
 }
 
 #[test]
+#[ignore = "make test, busy"]
 fn p1_sigkill_of_all_nodes_under_load_loses_no_acknowledged_write() {
     let mut cluster = Cluster::start(3);
     let urls: Vec<String> = cluster
@@ -83,6 +83,7 @@ fn p1_sigkill_of_all_nodes_under_load_loses_no_acknowledged_write() {
 /// One node is restored from a backup in a running cluster. If it reused dots that it has already
 /// decided, the writes under those dots would be lost silently.
 #[test]
+#[ignore = "make test"]
 fn p2_a_node_whose_store_went_back_in_time_loses_no_later_write() {
     let mut cluster = Cluster::start(3);
     let client = Client::new();

@@ -1,19 +1,10 @@
 //! Hinted handoff with real processes: other nodes keep the writes for a dead node and deliver them
 //! when it returns.
 
-#![allow(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a failure here fails the test"
-)]
-#![allow(
-    clippy::disallowed_methods,
-    reason = "other processes live in real time"
-)]
-
 use std::time::Duration;
 
 use crate::support::load::Load;
+use crate::support::wait::{stopwatch, within};
 use crate::support::{Answer, Client, Cluster, Node, eventually};
 use serde_json::{Value, json};
 
@@ -72,7 +63,7 @@ fn acks(answer: &Answer) -> &str {
 
 /// Waits until the node considers the named nodes down.
 fn wait_noticed(node: &Node, dead: &[&str]) {
-    eventually(NOTICE, "the dead are noticed", || {
+    within(NOTICE, "the dead are noticed", || {
         let status = node.status();
         let members = status["members"].as_array().expect("members");
         let away = members.iter().filter(|m| m["reachable"] == json!(false));
@@ -83,14 +74,15 @@ fn wait_noticed(node: &Node, dead: &[&str]) {
 
 fn wait_home(cluster: &Cluster, owners: &[usize], key: &str, value: &Value) {
     cluster.wait_ready();
-    eventually(CONVERGENCE, &format!("{key} is with its owners"), || {
+    within(CONVERGENCE, &format!("{key} is with its owners"), || {
         let at_home = |owner: &usize| held(&cluster.nodes[*owner], key) == [value.clone()];
         owners.iter().all(at_home)
     });
-    eventually(CONVERGENCE, "no hint is left", || hints_kept(cluster) == 0);
+    within(CONVERGENCE, "no hint is left", || hints_kept(cluster) == 0);
 }
 
 #[test]
+#[ignore = "make test, alone"]
 fn p5_with_two_of_three_owners_dead_a_fallback_counts_and_what_it_took_comes_home() {
     let mut cluster = Cluster::start(5);
     let client = Client::new();
@@ -130,7 +122,7 @@ fn p5_with_two_of_three_owners_dead_a_fallback_counts_and_what_it_took_comes_hom
     let created = client.post(&cluster.nodes[owners[0]].url("other"), &json!(1));
     assert_eq!(created.status, 201, "{created:?}");
 
-    let began = std::time::Instant::now();
+    let began = stopwatch();
     let strict = client.put(
         &format!("{url}?mode=strict"),
         &json!("strict"),
@@ -153,6 +145,7 @@ fn p5_with_two_of_three_owners_dead_a_fallback_counts_and_what_it_took_comes_hom
 }
 
 #[test]
+#[ignore = "make test, alone"]
 fn p5_with_all_owners_dead_fallbacks_decide_and_their_hints_survive_their_own_death() {
     let mut cluster = Cluster::start(5);
     let client = Client::new();
@@ -214,18 +207,19 @@ fn create_all(nodes: &[Node], keys: &[String]) {
 
 /// No fallback exists: the other owners keep the hints.
 #[test]
+#[ignore = "make test, alone"]
 fn p8_ten_thousand_keys_come_home_within_ten_seconds_of_their_owners_return() {
     let mut cluster = Cluster::start(3);
     let keys: Vec<String> = (0..10_000).map(|i| format!("k{i}")).collect();
     cluster.nodes[2].kill();
     create_all(&cluster.nodes[..2], &keys);
     let all_kept = || hints_kept(&cluster) == 10_000;
-    eventually(CONVERGENCE, "every key has a hint", all_kept);
+    within(CONVERGENCE, "every key has a hint", all_kept);
     let kept = hints(&cluster.nodes[0]);
     assert!(kept["n3"]["bytes"].as_u64() > Some(0) && kept["n3"]["oldest_seconds"].is_u64());
     cluster.spawn_dead();
     cluster.wait_ready();
-    eventually(CONVERGENCE, "nothing is kept any more", || {
+    within(CONVERGENCE, "nothing is kept any more", || {
         hints_kept(&cluster) == 0
     });
     assert_eq!(cluster.nodes[2].status()["keys"], json!(10_000));
@@ -237,6 +231,7 @@ fn p8_ten_thousand_keys_come_home_within_ten_seconds_of_their_owners_return() {
 /// Seed defect 1: a GET with one dead replica crashed the coordinator; after eight GETs, all six
 /// nodes were down.
 #[test]
+#[ignore = "make test"]
 fn seed_defect_01_a_dead_replica_takes_no_other_node_with_it() {
     let mut cluster = Cluster::start(5);
     let client = Client::new();
@@ -293,6 +288,7 @@ fn seed_defect_03_a_replica_that_missed_a_write_hides_it_from_no_reader() {
 /// Reads from the node before it has received its hints, and before all others know that it is
 /// back.
 #[test]
+#[ignore = "make test-full, alone"]
 fn p5_a_node_that_comes_back_hides_nothing_that_was_just_written() {
     let mut cluster = Cluster::start(5);
     let (last, others) = cluster.nodes.split_last_mut().expect("five nodes");
@@ -300,14 +296,14 @@ fn p5_a_node_that_comes_back_hides_nothing_that_was_just_written() {
     load.during(6, || {
         for _ in 0..5 {
             last.stop();
-            eventually(NOTICE, "something is kept for it", || {
+            within(NOTICE, "something is kept for it", || {
                 others
                     .iter()
                     .all(|node| hints(node)[&last.name].is_object())
             });
             last.spawn();
-            last.wait_ready(CONVERGENCE);
-            eventually(CONVERGENCE, "nothing is kept for it any more", || {
+            within(CONVERGENCE, "it is READY", || last.is_ready());
+            within(CONVERGENCE, "nothing is kept for it any more", || {
                 others.iter().all(|node| hints(node)[&last.name].is_null())
             });
         }
@@ -321,13 +317,14 @@ fn p5_a_node_that_comes_back_hides_nothing_that_was_just_written() {
 /// Seed defect 9: a deleted value came back from a replica that had missed the delete, and a key
 /// that was created anew got the clock it had had before.
 #[test]
+#[ignore = "make test-full, alone"]
 fn p7_seed_defect_09_a_delete_that_a_replica_missed_stays_and_a_new_value_has_a_new_clock() {
     let mut cluster = Cluster::start(3);
     let client = Client::new();
     let url = cluster.nodes[0].url("k");
     let first = client.post(&url, &json!(1));
     assert_eq!(first.status, 201, "{first:?}");
-    eventually(CONVERGENCE, "all hold the value", || {
+    within(CONVERGENCE, "all hold the value", || {
         cluster.nodes.iter().all(|n| held(n, "k") == [json!(1)])
     });
     cluster.nodes[2].kill();
@@ -335,7 +332,7 @@ fn p7_seed_defect_09_a_delete_that_a_replica_missed_stays_and_a_new_value_has_a_
     assert_eq!(deleted.status, 200, "{deleted:?}");
     cluster.spawn_dead();
     cluster.wait_ready();
-    eventually(CONVERGENCE, "all hold the delete", || {
+    within(CONVERGENCE, "all hold the delete", || {
         cluster.nodes.iter().all(|n| held(n, "k") == [Value::Null])
     });
     for node in &cluster.nodes {

@@ -1,15 +1,10 @@
 //! P6 and P10: one node hangs or dies under a stream of requests, and the others keep serving.
 
-#![allow(clippy::indexing_slicing, reason = "a failure here fails the test")]
-#![allow(
-    clippy::disallowed_methods,
-    reason = "other processes live in real time"
-)]
-
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::support::wait::stopwatch;
 use crate::support::{Client, Cluster, Node, eventually};
 use rustix::process::Signal;
 use serde_json::json;
@@ -127,7 +122,7 @@ fn serve_past(nodes: &[&Node], trouble: impl FnOnce()) -> (Vec<Seen>, Instant) {
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         trouble();
-        let since = Instant::now();
+        let since = stopwatch();
         let stop = &stop;
         let streams: Vec<_> = (0..CLIENTS)
             .map(|client| scope.spawn(move || stream(client, nodes, since, stop)))
@@ -149,6 +144,7 @@ fn serve_past(nodes: &[&Node], trouble: impl FnOnce()) -> (Vec<Seen>, Instant) {
 /// Seed defect 21, under load: a hung process never left the ring, and every request for its keys
 /// waited for it.
 #[test]
+#[ignore = "make test, alone"]
 fn p10_seed_defect_21_one_paused_node_of_five_is_passed_by_and_comes_back() {
     let cluster = Cluster::start(5);
     let (paused, others) = cluster.nodes.split_last().unwrap();
@@ -174,6 +170,7 @@ fn p10_seed_defect_21_one_paused_node_of_five_is_passed_by_and_comes_back() {
 
 /// Seed defect 1: of six nodes one was killed, and eight reads later all were down.
 #[test]
+#[ignore = "make test-full, alone"]
 fn p10_seed_defect_01_one_killed_node_of_five_is_passed_by_and_comes_back() {
     let mut cluster = Cluster::start(5);
     let mut killed = cluster.nodes.pop().unwrap();
@@ -188,6 +185,7 @@ fn p10_seed_defect_01_one_killed_node_of_five_is_passed_by_and_comes_back() {
 /// The read that precedes a create must not wait for the paused node until the deadline. Otherwise
 /// the first create through each other node is answered with 504.
 #[test]
+#[ignore = "make test, alone"]
 fn p10_the_first_requests_after_a_node_has_been_paused_succeed() {
     let cluster = Cluster::start(3);
     let client = Client::new();
@@ -206,6 +204,7 @@ fn p10_the_first_requests_after_a_node_has_been_paused_succeed() {
 
 /// P6: whatever the other nodes do, every request ends and reports what is known of its outcome.
 #[test]
+#[ignore = "make test, alone"]
 fn p6_with_no_quorum_left_every_request_ends_within_its_deadline() {
     let cluster = Cluster::start(3);
     let client = Client::new();
@@ -214,7 +213,7 @@ fn p6_with_no_quorum_left_every_request_ends_within_its_deadline() {
     for hung in &cluster.nodes[1..] {
         hung.signal(Signal::STOP);
     }
-    let paused = Instant::now();
+    let paused = stopwatch();
     let mut rounds = 0;
     // Every put leaves a sibling on this node's own disk, and the limit is a hundred siblings.
     while rounds < 3 || paused.elapsed() < Duration::from_secs(6) && rounds < 50 {

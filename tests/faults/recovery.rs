@@ -1,18 +1,13 @@
 //! Nodes that miss writes, lose their disks, or return with an older disk. They recover the missing
 //! data, and deleted data stays deleted.
 
-#![allow(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a failure here fails the test"
-)]
-
 use std::ops::Range;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use crate::support::load::Stop;
+use crate::support::load::{Stop, paced};
+use crate::support::wait::within;
 use crate::support::{Client, Cluster, Node};
 use serde_json::{Value, json};
 
@@ -45,11 +40,20 @@ fn merkle(node: &Node) -> Value {
 /// Waits until all owners show the same digests; in a ring of as many nodes as a key has replicas
 /// every node owns everything.
 fn converge(cluster: &Cluster, time: Duration) {
-    crate::support::eventually(time, "all digests are equal", || {
-        let roots: Vec<Value> = cluster.running().map(merkle).collect();
-        let built = |roots: &Value| roots.as_object().unwrap().values().all(Value::is_string);
-        roots.iter().all(built) && roots.windows(2).all(|pair| pair[0] == pair[1])
+    crate::support::eventually(time, "all digests are equal", || are_equal(cluster));
+}
+
+/// Like `converge`, within the time of P8.
+fn converge_in_time(cluster: &Cluster) {
+    within(Duration::from_mins(1), "all digests are equal", || {
+        are_equal(cluster)
     });
+}
+
+fn are_equal(cluster: &Cluster) -> bool {
+    let roots: Vec<Value> = cluster.running().map(merkle).collect();
+    let built = |roots: &Value| roots.as_object().unwrap().values().all(Value::is_string);
+    roots.iter().all(built) && roots.windows(2).all(|pair| pair[0] == pair[1])
 }
 
 /// The node's local replica of a key.
@@ -75,6 +79,7 @@ fn assert_silent(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "make test-full, alone"]
 fn p8_what_a_node_missed_while_it_was_down_it_gets_by_anti_entropy_alone() {
     const BEFORE: usize = 5000;
     const AFTER: usize = 5500;
@@ -87,7 +92,7 @@ fn p8_what_a_node_missed_while_it_was_down_it_gets_by_anti_entropy_alone() {
     create(&two, BEFORE..AFTER, &json!(2));
     cluster.nodes[2].spawn();
     cluster.wait_ready();
-    converge(&cluster, Duration::from_mins(1));
+    converge_in_time(&cluster);
     for i in BEFORE..AFTER {
         let held = replica(&cluster.nodes[2], &format!("key{i}"));
         assert_eq!(held[0]["value"], 2, "key{i}: {held}");
@@ -98,7 +103,7 @@ fn p8_what_a_node_missed_while_it_was_down_it_gets_by_anti_entropy_alone() {
 /// Writes its own keys through the nodes until told to stop. Returns how many were acknowledged.
 fn keep_writing(stop: &AtomicBool, urls: &[String], user: usize) -> usize {
     let (client, mut written) = (Client::new(), 0);
-    while !stop.load(Ordering::Relaxed) {
+    for _ in paced(stop) {
         let url = format!("{}/v1/load{user}-{written}", urls[written % urls.len()]);
         let answer = client.post(&url, &json!(written));
         assert_eq!(answer.status, 201, "{answer:?}");
@@ -108,6 +113,7 @@ fn keep_writing(stop: &AtomicBool, urls: &[String], user: usize) -> usize {
 }
 
 #[test]
+#[ignore = "make test-full, alone"]
 fn p8_p1_a_node_that_lost_its_disk_comes_back_whole_under_load() {
     const KEYS: usize = 1500;
     let mut cluster = Cluster::start(3);
@@ -139,7 +145,7 @@ fn p8_p1_a_node_that_lost_its_disk_comes_back_whole_under_load() {
     let after = cluster.nodes[1].status();
     assert_ne!(before["incarnation"], after["incarnation"]);
     assert_eq!(after["ring"]["epoch"], 2, "the ring says whose disk it is");
-    converge(&cluster, Duration::from_mins(1));
+    converge_in_time(&cluster);
     // The other two may now be lost, one at a time: every key is on this node again.
     for i in 0..KEYS {
         assert_ne!(
@@ -160,6 +166,7 @@ fn p8_p1_a_node_that_lost_its_disk_comes_back_whole_under_load() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_wiped_directory_elsewhere_is_refused_while_the_node_answers() {
     let cluster = Cluster::start(3);
     let mut double = Node::new("n2", &cluster.dir.path().join("elsewhere"), &[]);
@@ -176,6 +183,7 @@ fn a_wiped_directory_elsewhere_is_refused_while_the_node_answers() {
 /// Tombstones are reaped once every owner has them. An older copy of one node's directory must not
 /// restore the values, although no node remembers the deletes.
 #[test]
+#[ignore = "make test"]
 fn p7_a_restored_backup_does_not_bring_back_what_was_deleted_and_reaped() {
     restored_backup_brings_nothing_back("2", |cluster, backup| {
         cluster.nodes[2].stop();
@@ -188,6 +196,7 @@ fn p7_a_restored_backup_does_not_bring_back_what_was_deleted_and_reaped() {
 /// The node has not restarted since the copy was made, so its start count does not reveal the
 /// restore. Nothing is written during the copy, or the engine might consider the copy damaged.
 #[test]
+#[ignore = "make test-full"]
 fn p7_nor_does_a_copy_of_a_running_nodes_directory() {
     restored_backup_brings_nothing_back("6", |cluster, backup| {
         crate::support::copy_tree(&cluster.nodes[2].data, backup);
@@ -238,6 +247,7 @@ fn restored_backup_brings_nothing_back(grace: &str, take_copy: impl Fn(&mut Clus
 /// A node that was down during a delete still has the value. The tombstone must not be reaped
 /// before that node has received it.
 #[test]
+#[ignore = "make test-full"]
 fn p7_deletes_are_not_forgotten_while_a_node_is_down() {
     let mut cluster = Cluster::start_with(3, &["--tombstone-grace", "1"]);
     let all: Vec<&Node> = cluster.nodes.iter().collect();

@@ -1,11 +1,5 @@
 //! Linked sites: the first copy, cuts, failing members, and homes.
 
-#![allow(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a failure here fails the test"
-)]
-
 mod cleanup;
 mod refusals;
 
@@ -98,6 +92,7 @@ fn clients_see_and_await_the_other_site(eu: &TestSite, us: &TestSite) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn p17_sites_copy_serve_alone_and_become_equal_while_members_change() {
     let [mut eu, mut us] = ["eu", "us"].map(|name| TestSite::start(name, 3, &[]));
     let told = store(&eu.cluster, 300);
@@ -158,6 +153,7 @@ fn p17_sites_copy_serve_alone_and_become_equal_while_members_change() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_change_of_a_large_hash_travels_alone_also_when_both_sites_write_it() {
     let [eu, us] = two_sites(1, &[], &["redis/0/"]);
     let fields: Vec<String> = (0..3000).map(|n| format!("field{n} value{n}")).collect();
@@ -197,6 +193,7 @@ fn a_change_of_a_large_hash_travels_alone_also_when_both_sites_write_it() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn p14_a_home_gives_its_keys_one_order_and_moves_only_with_its_writes() {
     let [eu, us] = two_sites(1, &[], &["redis/0/", "lock"]);
     let set_home = |home: &str| {

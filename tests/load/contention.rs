@@ -6,6 +6,7 @@ use crate::support::connection::Connection;
 use crate::support::{Cluster, Node, eventually};
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn many_clients_that_write_long_values_to_one_key_all_succeed() {
     let (cluster, value) = (Cluster::start(3), &"x".repeat(700_000));
     eventually(Duration::from_secs(30), "all know the time", || {

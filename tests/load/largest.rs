@@ -4,10 +4,11 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::memory::{MEMORY, PATIENCE, assert_within_memory, on_many_threads, succeed};
+use super::memory::{MEMORY, PATIENCE, assert_within_memory, on_many_threads, succeed};
 use crate::support::connection::Connection;
 use crate::support::membership::change;
 use crate::support::redis::{Frame, RedisConnection, start_cluster};
+use crate::support::tools::this_build;
 use crate::support::watch::Watch;
 use crate::support::{Cluster, Node, eventually};
 
@@ -26,7 +27,7 @@ fn ask(address: &str, args: &[impl AsRef<[u8]>]) -> Frame {
 
 /// Runs a command of the program against a node, and returns all that it has said.
 fn run(node: &Node, args: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(this_build());
     command.env("QUORATE_ENDPOINTS", &node.client);
     command.env("QUORATE_ADMIN_ENDPOINTS", &node.admin);
     let output = command.args(args).output().unwrap();

@@ -68,6 +68,7 @@ pub(super) fn await_nothing_in_flight(node: &Node) {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn a_node_stays_within_its_memory_under_large_values_of_three_times_its_size() {
     let (cluster, value) = (Cluster::start_with(1, &MEMORY), noise());
     let node = &cluster.nodes[0];
@@ -135,6 +136,7 @@ fn a_node_stays_within_its_memory_under_large_values_of_three_times_its_size() {
 }
 
 #[test]
+#[ignore = "make test, busy"]
 fn replicas_stay_within_their_memory_under_large_values() {
     let (cluster, value) = (Cluster::start_with(3, &MEMORY), noise());
     on_many_threads(CLIENTS / 2, |client| {
@@ -150,6 +152,7 @@ fn replicas_stay_within_their_memory_under_large_values() {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn redis_connections_stay_within_the_memory_of_their_node_together() {
     const KEYS: usize = 8;
     let ((cluster, addresses), value) = (start_cluster(1, &MEMORY), noise());
@@ -203,6 +206,7 @@ pub(super) fn until_redis(address: &str, commands: &[Vec<u8>], accepts: impl Fn(
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn transactions_large_replies_and_stalled_watchers_stay_within_the_memory() {
     const KEYS: usize = 48;
     let ((cluster, addresses), value) = (start_cluster(1, &MEMORY), noise());
@@ -260,6 +264,7 @@ fn transactions_large_replies_and_stalled_watchers_stay_within_the_memory() {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn watchers_that_wait_for_memory_get_every_large_value() {
     const KEYS: usize = 8;
     let (cluster, value) = (Cluster::start_with(1, &MEMORY), noise());
@@ -290,6 +295,7 @@ fn watchers_that_wait_for_memory_get_every_large_value() {
 }
 
 #[test]
+#[ignore = "make test, busy"]
 fn status_and_doctor_show_the_division() {
     let cluster = Cluster::start_with(1, &["--memory", "0.5 gb"]);
     let node = &cluster.nodes[0];

@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::memory::{
+use super::memory::{
     MEMORY, PATIENCE, assert_within_memory, await_nothing_in_flight, noise, on_many_threads,
     succeed, until_redis,
 };
@@ -72,11 +72,13 @@ fn extreme_loads(keys: &[String], value: &str) -> ([Vec<u8>; 5], [Vec<u8>; 4]) {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn all_extreme_loads_at_once_stay_within_the_memory_and_small_requests_are_served() {
     bear_all_loads(1);
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn so_they_do_on_a_coordinator_of_four_nodes_of_which_one_is_frozen() {
     bear_all_loads(4);
 }
@@ -136,6 +138,7 @@ fn bear_all_loads(nodes: usize) {
 }
 
 #[test]
+#[ignore = "make test-full, alone"]
 fn a_small_replica_stays_within_its_memory_beside_nodes_with_much_memory_and_many_workers() {
     let (mut cluster, value) = (Cluster::prepare(3, &[]), noise());
     let large = ["--memory", "4GiB", "--workers", "16"];
@@ -159,6 +162,7 @@ fn a_small_replica_stays_within_its_memory_beside_nodes_with_much_memory_and_man
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn values_of_mixed_sizes_leave_no_pressure_behind() {
     const CLIENTS: usize = 32;
     let flags = [MEMORY, ["--workers", "4"]].concat();
@@ -180,6 +184,7 @@ fn values_of_mixed_sizes_leave_no_pressure_behind() {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn connections_with_large_unfinished_requests_are_closed_and_others_stay() {
     quorate::limits::open_files();
     let (cluster, value) = (Cluster::start_with(1, &MEMORY), noise());
@@ -203,6 +208,7 @@ fn connections_with_large_unfinished_requests_are_closed_and_others_stay() {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn watchers_of_many_long_expiring_keys_stay_within_the_memory_and_a_reader_gets_all() {
     const ROUNDS: usize = 10;
     const KEYS: usize = 300;

@@ -6,6 +6,7 @@ use crate::support::membership::{TIME, change, members, owned_by, under_load};
 
 /// Replaces all five nodes, one after the other.
 #[test]
+#[ignore = "make test-full, busy"]
 fn five_nodes_are_replaced_one_by_one_under_load_and_nothing_is_lost() {
     let mut cluster = Cluster::start(5);
     let told = store(&cluster, 2000);

@@ -1,18 +1,18 @@
 //! Changes in which several nodes receive the same partition.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use serde_json::{Value, json};
 
 use crate::support::keys::{are_there, store};
-use crate::support::load::Stop;
+use crate::support::load::{Stop, paced};
 use crate::support::membership::{TIME, commit};
-use crate::support::{Client, Cluster, Node, eventually};
+use crate::support::{Client, Cluster, Node};
 
 /// Lists, reads and writes at a node in both modes until told to stop. No request may fail.
 fn use_node(address: &str, stop: &AtomicBool) {
     let client = Client::new();
-    for n in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
+    for n in paced(stop) {
         let (url, mode) = (
             format!("http://{address}/v1/"),
             ["quorum=2", "mode=strict"][n % 2],
@@ -57,7 +57,7 @@ fn commit_with_a_slow_receiver(cluster: &Cluster, slow: &Node) {
     throttle(slow, Some(1));
     while_used(cluster, || {
         commit(cluster, &at(first, &["plan"]), &[]);
-        eventually(TIME, "only the slow receiver still pulls", || {
+        first.during_move(TIME, "only the slow receiver still pulls", || {
             let shown = at(first, &["transfers"]);
             let pulls = |t: &&Value| t["step"] != "verified" && t["step"] != "flipped";
             let mut pulling = shown["transfers"].as_array().unwrap().iter().filter(pulls);
@@ -69,6 +69,7 @@ fn commit_with_a_slow_receiver(cluster: &Cluster, slow: &Node) {
 }
 
 #[test]
+#[ignore = "make test, busy"]
 fn p9_no_request_fails_from_three_nodes_to_six_and_down_to_two() {
     let mut cluster = Cluster::start(3);
     let told = store(&cluster, 300);

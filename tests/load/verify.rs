@@ -1,5 +1,5 @@
 //! The long runs of `quorate verify`: partitions, lost disks, crashes within a write, and membership
-//! changes. In `cargo test`, the simulation checks the same promises under such faults.
+//! changes. In the gate, the simulation checks the same promises under such faults.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,6 +11,7 @@ use crate::support::verify::{count, run, run_until};
 /// Replicas must be equal within a minute of the last fault, tombstones included. The final reads,
 /// taken 20 s apart, must be equal too.
 #[test]
+#[ignore = "make test-full, busy"]
 fn p1_p2_p3_p4_p6_p7_p8_hold_while_the_network_splits_and_disks_are_lost() {
     let dir = tempfile::tempdir().unwrap();
     let words = "--nemesis partition,wipe,restart-storm --seconds 45 --seed 1507";
@@ -22,6 +23,7 @@ fn p1_p2_p3_p4_p6_p7_p8_hold_while_the_network_splits_and_disks_are_lost() {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn p16_holds_for_sessions_and_limiters_while_a_side_has_only_fallbacks() {
     let words = "--nemesis split --workloads w13,w14 --sessions 12 --settle 1 --seed 16";
     run_until(words, 20, |said, _| count(said, "fallback_writes") >= 10);
@@ -39,6 +41,7 @@ fn bitten(history: &Path, kind: &str, field: &str) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn p1_p2_p3_p4_p6_p7_p8_hold_while_nodes_die_at_every_step_of_a_write() {
     let has_hit_every_step = |_: &Value, dir: &Path| {
         let hit = bitten(
@@ -58,6 +61,7 @@ fn p1_p2_p3_p4_p6_p7_p8_hold_while_nodes_die_at_every_step_of_a_write() {
 
 /// Membership changes under load complete and violate no guarantee (P9).
 #[test]
+#[ignore = "make test-full, busy"]
 fn p9_p1_p2_p3_p4_p6_p7_p8_hold_while_nodes_join_leave_are_replaced_and_forgotten() {
     let dir = tempfile::tempdir().unwrap();
     let words = "--nemesis join,leave,replace,forget --seconds 36 --settle 2 --seed 367";
@@ -70,6 +74,7 @@ fn p9_p1_p2_p3_p4_p6_p7_p8_hold_while_nodes_join_leave_are_replaced_and_forgotte
 
 /// From three nodes to six and back, each time with a slow receiver.
 #[test]
+#[ignore = "make test-full, busy"]
 fn p9_no_request_fails_while_several_nodes_join_or_leave_in_one_commit() {
     let dir = tempfile::tempdir().unwrap();
     let words = "--nodes 3 --nemesis reshape --seconds 20 --settle 1 --seed 1298";
@@ -85,6 +90,7 @@ fn p9_no_request_fails_while_several_nodes_join_or_leave_in_one_commit() {
 /// partitions. The sending, receiving or proposing node is killed during a change, and links are
 /// cut during other changes.
 #[test]
+#[ignore = "make test-full, busy"]
 fn p9_p1_p2_p3_p4_p6_p7_p8_hold_while_changes_of_members_are_struck_in_their_middle() {
     let dir = tempfile::tempdir().unwrap();
     let words =
@@ -106,6 +112,7 @@ fn p9_p1_p2_p3_p4_p6_p7_p8_hold_while_changes_of_members_are_struck_in_their_mid
 
 /// `--sites 3` with all faults takes minutes; `make soak` runs it.
 #[test]
+#[ignore = "make test-full, alone"]
 fn p17_holds_while_sites_are_cut_off_and_a_node_is_killed() {
     let dir = tempfile::tempdir().unwrap();
     let words = "--sites 2 --nemesis cut,kill --sessions 10 --seconds 10 --settle 1 --seed 17";
@@ -114,7 +121,7 @@ fn p17_holds_while_sites_are_cut_off_and_a_node_is_killed() {
 }
 
 #[test]
-#[ignore = "two minutes: make mutants"]
+#[ignore = "make mutants"]
 fn p17_holds_while_a_site_is_restored_and_rejoins() {
     let dir = tempfile::tempdir().unwrap();
     let words = "--sites 2 --nemesis restore,rejoin --sessions 10 --seconds 1 --settle 1 --seed 17";

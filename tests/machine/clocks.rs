@@ -1,11 +1,5 @@
 //! One node's wall clock is wrong, by libfaketime. Values expire by the cluster's time all the same.
 
-#![expect(
-    clippy::indexing_slicing,
-    clippy::expect_used,
-    reason = "a failure here fails the test"
-)]
-
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -83,6 +77,7 @@ fn keeps_the_time(wrong: &Node, right: &Node, prefix: &str) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn p12_a_clock_that_is_behind_and_then_jumps_ahead_shortens_and_hides_nothing() {
     let (mut cluster, offset) = with_a_wrong_clock("-3600");
     let [wrong, right, _] = &cluster.nodes[..] else {
@@ -106,6 +101,7 @@ fn p12_a_clock_that_is_behind_and_then_jumps_ahead_shortens_and_hides_nothing() 
 }
 
 #[test]
+#[ignore = "make test"]
 fn p12_two_nodes_whose_clocks_disagree_refuse_only_what_involves_an_expiry() {
     let (mut cluster, _offset) = with_a_wrong_clock("+3600");
     let client = Client::new();

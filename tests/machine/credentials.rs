@@ -1,18 +1,13 @@
 //! Certificates and tokens as operators handle them: made by `openssl`, owned by the wrong user, or
 //! installed before their time.
 
-#![expect(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a failure here fails the test"
-)]
-
 use std::fs::{rename, write};
 use std::os::unix::fs::chown;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use crate::support::tools::this_build;
 use crate::support::{Client, Cluster, Node, eventually};
 
 const SOON: Duration = Duration::from_secs(20);
@@ -21,7 +16,7 @@ const FOR_THIS_MACHINE: &str = "-subj /CN=node -addext subjectAltName=IP:127.0.0
 /// Runs a command line in a directory, and returns its standard output.
 fn run(dir: &Path, line: &str) -> String {
     let mut shell = Command::new("sh");
-    shell.env("QUORATE", env!("CARGO_BIN_EXE_quorate"));
+    shell.env("QUORATE", this_build());
     let output = shell.current_dir(dir).args(["-c", line]).output().unwrap();
     assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
@@ -61,6 +56,7 @@ fn has_metric(node: &Node, line: &str) -> bool {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_self_signed_certificate_is_trusted_by_itself_under_its_name_and_in_its_time() {
     let other_name = "-subj /CN=127.0.0.1 -addext subjectAltName=DNS:other";
     let rows = [
@@ -94,6 +90,7 @@ fn a_self_signed_certificate_is_trusted_by_itself_under_its_name_and_in_its_time
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_certificate_is_reported_before_it_expires_and_its_successor_is_used_once_it_is_valid() {
     let mut cluster = Cluster::prepare(1, &["--replicas", "1"]);
     certify(cluster.dir.path(), "-23h", FOR_THIS_MACHINE);
@@ -111,6 +108,7 @@ fn a_certificate_is_reported_before_it_expires_and_its_successor_is_used_once_it
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_file_that_the_node_could_not_read_is_reported_and_used_after_chown() {
     let mut cluster = Cluster::prepare(1, &["--replicas", "1"]);
     let dir = cluster.dir.path().to_owned();

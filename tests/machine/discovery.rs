@@ -1,9 +1,6 @@
 //! Nodes with a real Consul. They find each other and join one at a time. A cluster is unaffected
 //! when Consul is empty, denies access or is down.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-#![allow(clippy::indexing_slicing, reason = "a failure here fails the test")]
-
 mod agents;
 mod names;
 use std::time::Duration;
@@ -38,6 +35,7 @@ fn is_serving(node: &Node) -> bool {
 }
 
 #[test]
+#[ignore = "make test"]
 fn nodes_find_each_other_in_consul_and_a_new_one_waits_for_the_lock() {
     let consul = Consul::start();
     let mut cluster = Cluster::start_in(&consul, 3);
@@ -106,6 +104,7 @@ fn leaves_rotation_serves_on_and_deregisters(node: &mut Node, consul: &Consul) {
 
 /// The node finds no cluster in Consul, so it holds the lock but cannot join.
 #[test]
+#[ignore = "make test-full"]
 fn a_lost_lock_is_noticed_and_taken_again() {
     let consul = Consul::start();
     let mut cluster = Cluster::prepare_in(&consul, 1);
@@ -129,6 +128,7 @@ fn a_lost_lock_is_noticed_and_taken_again() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_wrong_token_is_told_and_keeps_a_new_node_waiting_and_a_revoked_one_goes_unnoticed() {
     let consul = Consul::start_guarded();
     let mut cluster = Cluster::prepare_in(&consul, 1);
@@ -197,8 +197,7 @@ fn a_token_is_revoked_unnoticed(
         balancer.log_text().contains("response code: 403")
     });
     // Each key takes some twenty requests.
-    let enough = load.done() + 600;
-    eventually(SOON, "users go on", || load.done() >= enough);
+    load.after_requests(600);
     let (_, wrong) = load.tally();
     assert!(wrong.is_empty(), "{wrong:#?}");
     assert_eq!(node.status()["ring"], ring);
@@ -222,6 +221,7 @@ fn as_registrator_does(node: &Node) -> Value {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn nodes_that_registrator_registers_find_themselves_and_each_other() {
     let consul = Consul::start();
     let mut cluster = Cluster::prepare_in(&consul, 3);

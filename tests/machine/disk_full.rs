@@ -1,22 +1,16 @@
 //! Full disks: writes are refused and report their outcome, reads continue, and the node recovers
 //! as soon as there is space.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a failure here fails the test"
-)]
-
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::support::process::pause;
+use crate::support::wait::stopwatch;
 use crate::support::{Answer, Client, Cluster, Node, eventually};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use serde_json::json;
@@ -124,6 +118,7 @@ fn create(client: &Client, cluster: &Cluster, node: usize, key: &str) -> Answer 
 }
 
 #[test]
+#[ignore = "make test, busy"]
 fn p6_a_full_disk_refuses_writes_honestly_and_is_well_again_with_space() {
     // More than the 32 MiB that a node keeps free at least.
     let disks = [(); 3].map(|()| Disk::new("80m"));
@@ -271,7 +266,7 @@ fn assert_running(cluster: &mut Cluster) {
 
 /// Within 10 s every node writes to its own disk again.
 fn await_writes(cluster: &Cluster, round: &str) {
-    let (client, begun) = (Client::new(), Instant::now());
+    let (client, begun) = (Client::new(), stopwatch());
     eventually(Duration::from_secs(10), "all nodes have space", || {
         cluster
             .nodes
@@ -315,6 +310,7 @@ fn stored(cluster: &Cluster) -> u64 {
 /// Another program fills the disk at once during writes, flushes and merges, and keeps taking any
 /// freed space.
 #[test]
+#[ignore = "make test-full, alone"]
 fn p13_a_disk_that_somebody_fills_in_an_instant_ends_no_node_and_loses_nothing() {
     let disks = [(); 3].map(|()| Disk::new("700m"));
     let mut cluster = cluster_on(&disks);
@@ -370,6 +366,7 @@ fn p13_a_disk_that_somebody_fills_in_an_instant_ends_no_node_and_loses_nothing()
 
 /// Client writes fill the disks. The reserved space is enough for the nodes' own work.
 #[test]
+#[ignore = "make test-full, alone"]
 fn p13_clients_that_fill_all_disks_end_no_node_and_are_warned() {
     let disks = [(); 3].map(|()| Disk::new("62m"));
     let mut cluster = cluster_on(&disks);
@@ -414,6 +411,7 @@ fn p13_clients_that_fill_all_disks_end_no_node_and_are_warned() {
 
 /// Some file systems report a lack of space only at the sync.
 #[test]
+#[ignore = "make test, busy"]
 fn p13_a_sync_that_finds_no_space_interrupts_its_node_and_loses_nothing() {
     const ERROR: &str = "inject=fdatasync:error=ENOSPC:when=60+50";
     let mut cluster = Cluster::prepare(3, &[]);

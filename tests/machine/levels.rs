@@ -1,11 +1,5 @@
 //! The feature level in clusters with the real programs of earlier releases.
 
-#![allow(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a failure here fails the test"
-)]
-
 use std::path::Path;
 
 use serde_json::json;
@@ -13,7 +7,7 @@ use serde_json::json;
 use crate::support::keys::{are_there, store};
 use crate::support::membership::TIME;
 use crate::support::redis::RedisConnection;
-use crate::support::tools::{latest_release, released, second_release, this_build};
+use crate::support::tools::{release, this_build};
 use crate::support::{Client, Cluster, Node, copy_tree, eventually, free_address};
 
 fn started(programs: [&Path; 3]) -> Cluster {
@@ -62,8 +56,9 @@ fn comes_to_log(node: &Node, text: &str) {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn the_level_rises_after_the_last_upgrade_and_only_then_is_there_no_way_back() {
-    let (old, new) = (latest_release(), this_build());
+    let (old, new) = (release("0.3.3"), this_build());
     let mut cluster = started([&old, &old, &old]);
     let told = store(&cluster, 30);
     switch(&mut cluster, 0, &new);
@@ -99,7 +94,7 @@ fn the_level_rises_after_the_last_upgrade_and_only_then_is_there_no_way_back() {
         assert!(is_marked(node) && has_metric(node, "quorate_ring_level 2"));
     }
     assert!(cluster.nodes[2].stop().success());
-    for program in [released(), second_release(), old] {
+    for program in [release("0.1.0"), release("7710563"), old] {
         cluster.nodes[2].program = program;
         let refused = cluster.nodes[2].command().output().unwrap();
         let said = String::from_utf8([refused.stdout, refused.stderr].concat()).unwrap();
@@ -115,7 +110,7 @@ fn restores_a_backup_from_before_the_upgrade(cluster: &mut Cluster, backup: &Pat
     let n3 = &mut cluster.nodes[2];
     std::fs::remove_dir_all(&n3.data).unwrap();
     copy_tree(backup, &n3.data);
-    start_as(n3, &latest_release());
+    start_as(n3, &release("0.3.3"));
     comes_to_log(n3, "upgrade the caller to quorate");
     comes_to_log(&cluster.nodes[0], "the caller uses version 3");
     let (client, counter) = (Client::new(), cluster.nodes[0].url("visits"));
@@ -135,6 +130,7 @@ fn restores_a_backup_from_before_the_upgrade(cluster: &mut Cluster, backup: &Pat
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_new_cluster_begins_at_the_level_and_only_this_release_may_join_it() {
     let mut cluster = Cluster::start(2);
     for node in &cluster.nodes {
@@ -146,7 +142,7 @@ fn a_new_cluster_begins_at_the_level_and_only_this_release_may_join_it() {
         assert!(is_marked(node));
     }
     let joiner = cluster.add();
-    start_as(joiner, &latest_release());
+    start_as(joiner, &release("0.3.3"));
     comes_to_log(joiner, "upgrade the caller to quorate");
     assert_eq!(joiner.status()["ring"], json!(null));
     switch(&mut cluster, 2, &this_build());
@@ -166,10 +162,11 @@ fn read_entries_in_a_transaction(address: &str, key: &str) {
 
 /// Commands with lifetimes pass between both programs, and what they wrote keeps its lifetime.
 #[test]
-fn lifetimes_of_the_latest_release_hold_during_its_upgrade_and_afterwards() {
+#[ignore = "make test-full, busy"]
+fn lifetimes_of_0_3_hold_during_its_upgrade_and_afterwards() {
     let (mut cluster, addresses) = (Cluster::prepare(3, &[]), [(); 3].map(|()| free_address()));
     for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
-        node.program = latest_release();
+        node.program = release("0.3.3");
         node.extra.extend(["--redis".to_owned(), address.clone()]);
     }
     cluster.spawn_all();
@@ -225,11 +222,12 @@ fn lifetimes_of_the_latest_release_hold_during_its_upgrade_and_afterwards() {
 
 /// Both sides name the ways up, and the second way works. With a secret, 0.1.0 lacks TLS too.
 #[test]
+#[ignore = "make test-full, busy"]
 fn a_node_before_0_3_is_refused_until_all_nodes_are_stopped_and_upgraded() {
     let rows = [
-        (released(), false),
-        (released(), true),
-        (second_release(), true),
+        (release("0.1.0"), false),
+        (release("0.1.0"), true),
+        (release("7710563"), true),
     ];
     std::thread::scope(|scope| {
         for (old, has_secret) in rows {

@@ -2,12 +2,6 @@
 //! configuration that is shipped, and the rules, the dashboard and the documents name only metrics
 //! that exist.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-#![expect(
-    clippy::indexing_slicing,
-    reason = "an absent field fails the test, as it should"
-)]
-
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -18,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::support::certificates::Authority;
 use crate::support::http::escaped;
+use crate::support::tools::this_build;
 use crate::support::{Client, Cluster, eventually, free_address};
 
 const FOLDER: &str = "docker/monitoring";
@@ -60,6 +55,7 @@ fn promtool(arguments: &[&str], files: &[PathBuf]) -> String {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_rules_are_sound_and_alert_when_they_should() {
     let rules = ["rules/quorate.rules.yml", "rules/quorate.alerts.yml"].map(shipped);
     let said = promtool(&["check", "rules"], &rules);
@@ -68,6 +64,7 @@ fn the_rules_are_sound_and_alert_when_they_should() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn every_alert_has_a_test_in_which_it_fires() {
     let tests = read(&shipped("rules/quorate.tests.yml"));
     let alerts = read(&shipped("rules/quorate.alerts.yml"));
@@ -181,12 +178,13 @@ impl Drop for Prometheus {
 
 /// Uses the setup from docs/security.md.
 #[test]
+#[ignore = "make test-full"]
 fn prometheus_scrapes_over_tls_with_a_token_that_allows_nothing_else() {
     let dir = tempfile::tempdir().unwrap();
     let file = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     Authority::new().certify(dir.path(), 2090);
     let words = ["token", "new", "prometheus", "--metrics", "--file"];
-    let mut made = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut made = Command::new(this_build());
     let made = made.args(words).arg(file("tokens")).output().unwrap();
     std::fs::write(file("token"), made.stdout).unwrap();
     let flags = [
@@ -214,12 +212,13 @@ fn prometheus_scrapes_over_tls_with_a_token_that_allows_nothing_else() {
     prometheus.comes_to("sum(quorate_certificate_expiring)", 0.0);
     let status = ["status", "--admin", &format!("https://{}", admins[0])];
     let how = ["--ca-file", &file("ca.pem"), "--token-file", &file("token")];
-    let mut refused = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut refused = Command::new(this_build());
     let refused = refused.args(status).args(how).output().unwrap();
     assert_eq!(refused.status.code(), Some(5), "{refused:?}");
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_real_prometheus_scrapes_a_cluster_with_the_shipped_configuration() {
     let dir = tempfile::tempdir().unwrap();
     let token = dir.path().join("admin.token");
@@ -388,6 +387,7 @@ fn dashboard() -> Value {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_dashboard_uses_the_data_source_that_the_user_selects() {
     let dashboard = dashboard();
     let variable = &dashboard["templating"]["list"][0];
@@ -410,6 +410,7 @@ fn questions() -> Vec<String> {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_dashboard_and_the_rules_name_only_metrics_that_exist() {
     let mut known = exposed();
     // Add the names as the documentation writes them.

@@ -1,11 +1,5 @@
 //! Networks that drop packets: five nodes in network namespaces of their own.
 
-#![expect(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a failure here fails the test"
-)]
-
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -13,6 +7,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::support::netns::Network;
+use crate::support::tools::this_build;
+use crate::support::wait::within;
 use crate::support::{Answer, Client, Cluster, Node, eventually};
 
 const NODES: usize = 5;
@@ -81,14 +77,14 @@ impl World {
         let before = self.network.inside(node);
         let mut command = Command::new(&before[0]);
         command.args(&before[1..]);
-        command.args([env!("CARGO_BIN_EXE_quorate"), "cluster"]);
+        command.arg(this_build()).arg("cluster");
         let done = command.args(verb).output().expect("the program");
         assert!(done.status.success(), "{verb:?}: {done:?}");
     }
 
     /// Waits until every node shows exactly these values.
     fn wait_for(&self, key: &str, values: &[Value]) {
-        eventually(
+        within(
             CONVERGED,
             &format!("{key} is {values:?} everywhere"),
             || (0..NODES).all(|node| self.get(node, key).values() == values),
@@ -110,6 +106,7 @@ fn between(one: &[usize], other: &[usize]) -> Vec<(usize, usize)> {
 }
 
 #[test]
+#[ignore = "make test-full, alone"]
 fn p2_p3_p5_p7_writes_on_both_sides_of_a_partition_are_all_there_after_it() {
     let world = World::start();
     let clocks: Vec<String> = (0..20)
@@ -139,7 +136,7 @@ fn p2_p3_p5_p7_writes_on_both_sides_of_a_partition_are_all_there_after_it() {
     }
     for i in 10..20 {
         let key = format!("k{i}");
-        eventually(CONVERGED, &format!("{key} is deleted everywhere"), || {
+        within(CONVERGED, &format!("{key} is deleted everywhere"), || {
             (0..NODES).all(|node| world.get(node, &key).status == 404)
         });
     }
@@ -147,6 +144,7 @@ fn p2_p3_p5_p7_writes_on_both_sides_of_a_partition_are_all_there_after_it() {
 
 /// In strict mode only owners count, so that at most one side can have a quorum of a key.
 #[test]
+#[ignore = "make test, alone"]
 fn p4_strict_mode_never_serves_both_sides_of_a_partition() {
     let world = World::start();
     world.network.drop_packets(&between(&[0, 1], &[2, 3, 4]));
@@ -170,6 +168,7 @@ fn p4_strict_mode_never_serves_both_sides_of_a_partition() {
 /// Nodes 0 and 1 are cut off, accept some writes and are killed. The other nodes reassign their
 /// partitions. Node 1 loses its disk and with it its hints, and node 0 is no longer an owner.
 #[test]
+#[ignore = "make test-full, alone"]
 fn p1_p9_what_only_a_former_owner_has_gets_to_the_owners() {
     // At most one owner of each partition is cut off, so the others can reassign it.
     let mut world = World::start_in(["a", "a", "b", "b", "c"]);
@@ -202,6 +201,7 @@ fn p1_p9_what_only_a_former_owner_has_gets_to_the_owners() {
 
 /// Packets from node 0 are dropped, but packets to it still arrive.
 #[test]
+#[ignore = "make test-full, alone"]
 fn p5_p8_a_node_that_is_not_heard_serves_nobody_wrongly_and_catches_up() {
     let world = World::start();
     let made = world.client.post(&world.url(1, "k"), &json!("old"));
@@ -221,6 +221,7 @@ fn p5_p8_a_node_that_is_not_heard_serves_nobody_wrongly_and_catches_up() {
 /// and keep writing, at first before the partition is detected. The first attempts reach the other
 /// nodes much later.
 #[test]
+#[ignore = "make test-full, alone"]
 fn p3_what_lost_nodes_did_is_no_sibling_of_what_followed_the_retry() {
     const SOON: usize = 50;
     const LATER: usize = 100;
@@ -269,6 +270,7 @@ fn p3_what_lost_nodes_did_is_no_sibling_of_what_followed_the_retry() {
 }
 
 #[test]
+#[ignore = "make test-full, alone"]
 fn records_are_imported_listed_and_expire_while_a_node_is_cut_off() {
     let world = World::start();
     let quorate = |node: usize, words: &[&str]| {
@@ -296,7 +298,7 @@ fn records_are_imported_listed_and_expire_while_a_node_is_cut_off() {
     });
     world.network.heal();
     world.wait_for("s0", &[json!(1)]);
-    eventually(CONVERGED, "all nodes show the same", || {
+    within(CONVERGED, "all nodes show the same", || {
         (0..NODES).all(|node| quorate(node, &["export"]) == lines)
     });
 }

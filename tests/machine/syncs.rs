@@ -49,6 +49,7 @@ fn last_sync_began(log: &PathBuf) -> Option<f64> {
 
 /// Creates are decided by a key's first owner, which is another node for two of three coordinators.
 #[test]
+#[ignore = "make test, alone"]
 fn on_slow_disks_all_owners_sync_a_write_at_the_same_time_wherever_it_is_decided() {
     const SYNC: Duration = Duration::from_millis(100);
     let delay = format!("inject=fdatasync:delay_enter={}", SYNC.as_micros());
@@ -72,6 +73,7 @@ fn on_slow_disks_all_owners_sync_a_write_at_the_same_time_wherever_it_is_decided
 }
 
 #[test]
+#[ignore = "make test"]
 fn p1_two_nodes_have_synced_a_write_before_it_is_acknowledged() {
     let (cluster, logs) = traced_cluster(&[]);
     let client = Client::new();
@@ -86,6 +88,7 @@ fn p1_two_nodes_have_synced_a_write_before_it_is_acknowledged() {
 
 /// After a failed sync the contents of the page cache are unknown, so a sync is never retried.
 #[test]
+#[ignore = "make test"]
 fn p1_a_sync_that_fails_ends_its_node_with_a_clear_message_and_loses_nothing() {
     const ERROR: &str = "inject=fdatasync:error=EIO:when=40+";
     let mut cluster = Cluster::prepare(3, &[]);

@@ -16,6 +16,7 @@ fn shared_by_faketime() -> BTreeSet<std::ffi::OsString> {
 /// A wall clock that is a day off affects only its node's log, and no expiry (P12). Slow links and dropped
 /// connections have no greater effect. Needs libfaketime.
 #[test]
+#[ignore = "make test-full, busy"]
 fn p12_p1_p2_p3_p4_p6_p7_hold_while_clocks_jump_and_links_are_slow_or_lossy() {
     let dir = tempfile::tempdir().unwrap();
     let before = shared_by_faketime();

@@ -5,6 +5,7 @@ use crate::support::terminal::Terminals;
 
 /// Runs the commands that `quorate dev` prints both before and after those of the README.
 #[test]
+#[ignore = "make test"]
 fn the_commands_of_the_readme_and_of_dev_work_in_either_order() {
     crate::support::tools::tool("redis-cli");
     let page = include_str!("../../README.md");
@@ -25,18 +26,21 @@ fn the_commands_of_the_readme_and_of_dev_work_in_either_order() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_page_on_modelling_shows_what_its_commands_print() {
     let page = include_str!("../../docs/modelling.md");
     follow(page, &mut Terminals::open(""));
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_page_on_many_keys_shows_what_its_commands_print() {
     let page = include_str!("../../docs/many-keys.md");
     follow(page, &mut Terminals::open(""));
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_page_on_watching_shows_what_its_commands_print() {
     let page = include_str!("../../docs/watch.md");
     follow(page, &mut Terminals::open(""));

@@ -79,6 +79,7 @@ fn imported(text: &[u8]) -> (Vec<Value>, String) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_keys_of_a_real_consul_arrive_whole() {
     let consul = Consul::start();
     let kv = |words: &[&str], input: &[u8]| {
@@ -99,6 +100,7 @@ fn the_keys_of_a_real_consul_arrive_whole() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_keys_of_a_real_etcd_arrive_whole() {
     let dir = tempfile::tempdir().unwrap();
     let [client, peer] = [(); 2].map(|()| format!("http://{}", free_address()));

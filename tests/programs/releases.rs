@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::tools::{quorate, released, this_build};
+use crate::support::tools::{quorate, release, this_build};
 use crate::support::verify::run;
 use crate::support::{Client, Cluster, Node};
 
 /// A node of an earlier release answers PATCH with 405. A new node answers with 501 while a member
 /// that is down keeps the ring at its first level.
 #[test]
+#[ignore = "make test-full"]
 fn changes_are_skipped_on_a_cluster_that_is_too_old_for_them() {
     let mut cluster = Cluster::prepare(3, &[]);
     for node in &mut cluster.nodes {
-        node.program = released();
+        node.program = release("0.1.0");
     }
     cluster.spawn_all();
     cluster.wait_ready();

@@ -2,16 +2,17 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::ports::free_ports;
 use crate::support::tools::quorate;
+use crate::support::tools::this_build;
 
 /// Kubernetes shows a secret through links, in a file system in memory that is mounted read-only.
 #[test]
+#[ignore = "make test"]
 fn a_secret_that_kubernetes_has_mounted_is_nothing_to_warn_of_and_an_exposed_one_is() {
     let dir = tempfile::tempdir().unwrap();
     let secrets = dir.path().join("secrets");
@@ -56,6 +57,7 @@ fn a_secret_that_kubernetes_has_mounted_is_nothing_to_warn_of_and_an_exposed_one
 
 /// Runs the example commands that the cluster prints.
 #[test]
+#[ignore = "make test"]
 fn a_secure_development_cluster_serves_those_whom_it_tells_how() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = quorate();
@@ -80,7 +82,7 @@ fn a_secure_development_cluster_serves_those_whom_it_tells_how() {
     }
     let (_, commands) = printed.split_once("Try:\n").unwrap();
     let (commands, _) = commands.split_once("Ctrl-C").unwrap();
-    let programs = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().unwrap();
+    let programs = this_build().parent().unwrap().to_owned();
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
     let tried = Command::new("sh")
         .args(["-euc", commands])
@@ -130,7 +132,7 @@ fn every_other_command_works_there_too(printed: &str) {
         ("expiry list", &operator),
     ];
     for (words, flags) in rows {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = Command::new(this_build());
         let done = command.args(words.split(' ')).args(flags).output().unwrap();
         assert!(done.status.success(), "{words}: {done:?}");
     }

@@ -5,14 +5,16 @@ use std::process::{Command, Stdio};
 use serde_json::json;
 
 use crate::support::lines::Line;
+use crate::support::tools::this_build;
 use crate::support::{Client, Cluster};
 
 #[test]
+#[ignore = "make test"]
 fn on_a_terminal_the_reply_decides() {
     let cluster = Cluster::start(1);
     let (node, client) = (&cluster.nodes[0], Client::new());
     client.post(&node.url("k"), &json!(1));
-    let program = env!("CARGO_BIN_EXE_quorate");
+    let program = this_build().display().to_string();
     let delete = format!("'{program}' delete --prefix k --endpoints {}", node.client);
     for (reply, code, status) in [("", 1, 200), ("no", 1, 200), ("Y", 0, 404)] {
         let script = format!("echo {reply} | script -qec \"{delete}\" /dev/null");
@@ -28,10 +30,11 @@ fn on_a_terminal_the_reply_decides() {
 
 /// A node that cannot start reports the same error in both formats.
 #[test]
+#[ignore = "make test"]
 fn lines_are_text_on_a_terminal_and_json_elsewhere() {
     let node = format!(
         "{} server --name n1 --data-dir /proc/no/such/place",
-        env!("CARGO_BIN_EXE_quorate")
+        this_build().display()
     );
     let said = |program: &str, words: &[&str]| {
         let mut command = Command::new(program);

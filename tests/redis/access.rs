@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-use crate::node::{RedisNode, SOON, talk};
+use super::node::{RedisNode, SOON, talk};
 use crate::support::eventually;
 
 const NO_AUTH: &str = "-NOAUTH Authentication required.\r\n";
@@ -66,6 +66,7 @@ fn codes(answers: &str) -> String {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_token_is_accepted_with_or_without_its_name_and_reaches_only_what_it_grants() {
     let (node, _) = with_tokens(&[
         caller("shop", "s", "read,write redis/0/cart:"),
@@ -102,6 +103,7 @@ fn a_token_is_accepted_with_or_without_its_name_and_reaches_only_what_it_grants(
 }
 
 #[test]
+#[ignore = "make test"]
 fn changed_grants_and_a_revocation_apply_to_open_connections() {
     let (node, file) = with_tokens(&[caller("app", "t", "read,write *")]);
     let (mut client, mut in_transaction) = (node.connect(), node.connect());

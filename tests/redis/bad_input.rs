@@ -5,7 +5,8 @@ use std::thread;
 
 use quorate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES, REDIS_LINE_BYTES, VALUE_BYTES};
 
-use crate::node::{RedisNode, SOON, talk, until_closed};
+use super::node::{RedisNode, SOON, talk, until_closed};
+use crate::support::process::pace;
 use crate::support::redis::{RedisConnection, encode};
 
 /// Runs a case while another client counts, on the node's only worker thread.
@@ -20,6 +21,7 @@ fn beside_another_client(case: impl FnOnce(&RedisNode) + Send) {
     thread::scope(|scope| {
         let case = scope.spawn(|| case(&node));
         while !case.is_finished() {
+            pace();
             is_served();
         }
     });
@@ -34,6 +36,7 @@ fn refusal(node: &RedisNode, bytes: &[u8]) -> String {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_length_of_two_gigabytes_is_refused_before_its_data() {
     beside_another_client(|node| {
         let set = |length: u32| {
@@ -57,6 +60,7 @@ fn a_length_of_two_gigabytes_is_refused_before_its_data() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_million_arguments_are_refused() {
     beside_another_client(|node| {
         let answer = refusal(node, &encode(&vec!["DEL"; 1_000_000]));
@@ -66,6 +70,7 @@ fn a_million_arguments_are_refused() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_endless_line_is_cut() {
     beside_another_client(|node| {
         let mut client = node.connect();
@@ -79,6 +84,7 @@ fn an_endless_line_is_cut() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_client_that_never_reads_is_closed_and_holds_bounded_memory() {
     beside_another_client(|node| {
         let mut client = node.connect();
@@ -99,6 +105,7 @@ fn a_client_that_never_reads_is_closed_and_holds_bounded_memory() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_answer_beyond_the_limit_is_an_error() {
     beside_another_client(|node| {
         let mut client = node.connect();
@@ -115,6 +122,7 @@ fn an_answer_beyond_the_limit_is_an_error() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_short_transaction_cannot_ask_for_gigabytes() {
     beside_another_client(|node| {
         let members: Vec<String> = (0..5000).map(|member| member.to_string()).collect();
@@ -145,6 +153,7 @@ fn a_short_transaction_cannot_ask_for_gigabytes() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_transaction_that_never_ends_is_refused_at_its_limit_and_applies_nothing() {
     beside_another_client(|node| {
         let value = "x".repeat(VALUE_BYTES);
@@ -170,6 +179,7 @@ fn a_transaction_that_never_ends_is_refused_at_its_limit_and_applies_nothing() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_http_request_is_closed_before_its_body_runs() {
     beside_another_client(|node| {
         for method in ["POST", "GET", "PUT"] {
@@ -182,6 +192,7 @@ fn an_http_request_is_closed_before_its_body_runs() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn at_the_limit_of_connections_the_idlest_makes_room() {
     let mut node = RedisNode::prepare(&[]);
     let limited = ["sh", "-c", r#"ulimit -n 256 && exec "$@""#, "sh"];

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use crate::node::{RedisNode, SOON, talk, until_closed};
+use super::node::{RedisNode, SOON, talk, until_closed};
 use crate::support::eventually;
 use crate::support::redis::{RedisConnection, encode, start_cluster};
 
@@ -13,6 +13,7 @@ fn subscriber(address: &str, words: &[&str]) -> RedisConnection {
 }
 
 #[test]
+#[ignore = "make test"]
 fn messages_reach_the_subscribers_of_all_nodes_in_the_order_of_each_publisher() {
     let (_cluster, addresses) = start_cluster(3, &[]);
     let mut all = [
@@ -52,6 +53,7 @@ fn messages_reach_the_subscribers_of_all_nodes_in_the_order_of_each_publisher() 
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_message_follows_the_writes_before_it_and_is_a_push_in_resp3() {
     let node = RedisNode::start(&[]);
     let mut connection = node.connect();
@@ -72,6 +74,7 @@ fn a_message_follows_the_writes_before_it_and_is_a_push_in_resp3() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_loss_of_a_node_closes_the_subscribers_that_may_have_missed_its_messages() {
     let (mut cluster, addresses) = start_cluster(3, &[]);
     let mut before = subscriber(&addresses[0], &["SUBSCRIBE", "news"]);
@@ -83,6 +86,7 @@ fn the_loss_of_a_node_closes_the_subscribers_that_may_have_missed_its_messages()
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_subscriber_that_never_reads_or_wants_too_much_harms_no_other() {
     let node = RedisNode::start(&["--memory", "256MiB"]);
     let [_stuck, mut reader] = [(); 2].map(|()| subscriber(&node.address, &["SUBSCRIBE", "c"]));

@@ -48,6 +48,7 @@ fn sorted(mut keys: Vec<String>) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_scan_goes_on_at_any_node_while_keys_change_and_a_node_dies() {
     let (mut cluster, addresses) = start_cluster(4, &[]);
     let mut nodes: Vec<_> = addresses[..3]
@@ -79,6 +80,7 @@ fn a_scan_goes_on_at_any_node_while_keys_change_and_a_node_dies() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_large_partition_is_scanned_in_parts_and_counted_and_flushed_in_pages() {
     let (_cluster, addresses) = start_cluster(1, &[]);
     let mut node = RedisConnection::to(&addresses[0]);
@@ -102,6 +104,7 @@ fn a_large_partition_is_scanned_in_parts_and_counted_and_flushed_in_pages() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_token_lists_and_flushes_only_the_keys_that_it_grants() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("tokens");

@@ -4,7 +4,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-use crate::node::{SOON, talk};
+use super::node::{SOON, talk};
 use crate::support::connection::Connection;
 use crate::support::eventually;
 use crate::support::redis::start_cluster;
@@ -18,6 +18,7 @@ fn fill(address: &str, fields: usize) {
 
 /// Their changes reach the replicas in any order.
 #[test]
+#[ignore = "make test"]
 fn clients_of_all_nodes_change_one_large_hash_and_see_their_own_writes() {
     let (_cluster, addresses) = start_cluster(3, &[]);
     fill(&addresses[0], 2000);
@@ -41,6 +42,7 @@ fn clients_of_all_nodes_change_one_large_hash_and_see_their_own_writes() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_large_hash_shrinks_to_nothing_and_begins_anew() {
     let (_cluster, addresses) = start_cluster(3, &[]);
     fill(&addresses[0], 500);
@@ -58,6 +60,7 @@ fn a_large_hash_shrinks_to_nothing_and_begins_anew() {
 
 /// Each node is away in turn, so every one of them returns as a stale replica, and one as the deciding owner.
 #[test]
+#[ignore = "make test"]
 fn a_node_that_has_missed_changes_of_a_large_hash_loses_none() {
     let (mut cluster, addresses) = start_cluster(3, &[]);
     fill(&addresses[0], 2000);
@@ -88,6 +91,7 @@ fn a_node_that_has_missed_changes_of_a_large_hash_loses_none() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn rest_reads_and_changes_single_entries_of_a_small_and_of_a_large_hash() {
     let (cluster, addresses) = start_cluster(3, &[]);
     let mut rest = Connection::to(&cluster.nodes[1].client);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::node::{SOON, talk};
+use super::node::{SOON, talk};
 use crate::support::redis::{RedisConnection, start_cluster};
 use crate::support::{Client, Cluster, Node, eventually};
 
@@ -32,6 +32,7 @@ fn comes_to(address: &str, lines: &str, expected: &str) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn p16_writes_that_only_fallbacks_took_bring_nothing_back_and_remove_no_lifetime() {
     let (mut cluster, addresses) = start_cluster(5, &[]);
     let (owner, fallback) = (&addresses[0], &addresses[4]);
@@ -101,6 +102,7 @@ fn p16_writes_that_only_fallbacks_took_bring_nothing_back_and_remove_no_lifetime
 }
 
 #[test]
+#[ignore = "make test"]
 fn p16_a_transaction_counts_its_lifetime_from_its_commit() {
     let (cluster, addresses) = start_cluster(3, &[]);
     let key = keys(&cluster, |owners| owners[0] == "n1").next().unwrap();
@@ -119,6 +121,7 @@ fn p16_a_transaction_counts_its_lifetime_from_its_commit() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn on_a_healthy_cluster_a_read_never_shows_less_than_an_earlier_one() {
     let (_cluster, addresses) = start_cluster(3, &[]);
     let connect = |address: &String| RedisConnection::to(address);

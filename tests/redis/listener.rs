@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::node::{RedisNode, talk};
+use super::node::{RedisNode, talk};
 
 #[test]
 fn the_handshakes_of_clients_get_what_they_look_for() {

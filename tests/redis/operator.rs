@@ -1,6 +1,6 @@
 //! What an operator sees of Redis clients, and what grants hide of it.
 
-use crate::node::{RedisNode, SOON, talk, until_closed};
+use super::node::{RedisNode, SOON, talk, until_closed};
 use crate::support::eventually;
 use crate::support::redis::{RedisConnection, start_cluster};
 
@@ -12,6 +12,7 @@ const TOKENS: &str = "\
 const SLOW: &str = "eval 'for _ = 1, 3e6 do end' 0";
 
 #[test]
+#[ignore = "make test"]
 fn info_counts_the_keys_of_the_whole_cluster() {
     let (_cluster, addresses) = start_cluster(3, &[]);
     let pairs: Vec<_> = (0..3000).map(|n| format!("k{n} 1")).collect();
@@ -34,6 +35,7 @@ fn info_counts_the_keys_of_the_whole_cluster() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_status_and_the_log_name_what_clients_have_missed() {
     let node = RedisNode::start(&[]);
     talk(&node.address, "lpush q 1|LPUSH q 2|config set a b|s3cret");
@@ -59,6 +61,7 @@ fn the_status_and_the_log_name_what_clients_have_missed() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_token_reaches_the_clients_commands_channels_and_keys_of_its_grants() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("tokens");
@@ -110,6 +113,7 @@ fn a_token_reaches_the_clients_commands_channels_and_keys_of_its_grants() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_key_has_up_to_1024_bytes_in_every_database() {
     let node = RedisNode::start(&[]);
     let key = "k".repeat(1024);

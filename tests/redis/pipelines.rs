@@ -6,7 +6,7 @@ use std::thread;
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::node::{RedisNode, SOON};
+use super::node::{RedisNode, SOON};
 use crate::support::Client;
 use crate::support::redis::{RedisConnection, encode, start_cluster};
 
@@ -30,10 +30,11 @@ fn a_pipeline_sees_its_own_writes_in_order() {
         add(format!("mset a {round} b 0"), "+OK".to_owned());
         add("get a".to_owned(), format!("$1|{round}"));
     }
-    assert_eq!(crate::node::talk(&addresses[0], &commands), answers);
+    assert_eq!(super::node::talk(&addresses[0], &commands), answers);
 }
 
 #[test]
+#[ignore = "make test"]
 fn writes_and_reads_of_one_large_value_are_all_answered() {
     let node = RedisNode::start(&[]);
     let mut client = node.connect();
@@ -49,6 +50,7 @@ fn writes_and_reads_of_one_large_value_are_all_answered() {
 /// redis-py sends every pipeline as a transaction. Together, its reads would exceed their limit if each
 /// returned the whole value.
 #[test]
+#[ignore = "make test"]
 fn a_transaction_fills_reads_and_empties_a_hash_and_a_set_at_any_node() {
     const ENTRIES: usize = 1000;
     let (_cluster, addresses) = start_cluster(3, &[]);
@@ -69,15 +71,16 @@ fn a_transaction_fills_reads_and_empties_a_hash_and_a_set_at_any_node() {
             };
             (0..ENTRIES).map(fill).collect::<String>()
         };
-        let said = crate::node::talk(address, &format!("MULTI|{}EXEC", each(commands)));
+        let said = super::node::talk(address, &format!("MULTI|{}EXEC", each(commands)));
         let (_, said) = said.rsplit_once("+QUEUED|").unwrap();
         let expected = format!("*{}|{}", 3 * ENTRIES, each(answers));
         assert!(said == expected, "{commands}: {said:.200}");
     }
-    assert_eq!(crate::node::talk(&addresses[0], "EXISTS h s"), ":0|");
+    assert_eq!(super::node::talk(&addresses[0], "EXISTS h s"), ":0|");
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_client_may_send_a_long_pipeline_before_it_reads() {
     let node = RedisNode::start(&[]);
     let (mut client, text) = (node.connect(), "x".repeat(10_000));
@@ -88,6 +91,7 @@ fn a_client_may_send_a_long_pipeline_before_it_reads() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_full_node_refuses_no_command_and_leaves_room_for_the_rest_api() {
     let mut node = RedisNode::start(&["--max-in-flight", "4"]);
     let url = node.process().url("rest");
@@ -108,6 +112,7 @@ fn a_full_node_refuses_no_command_and_leaves_room_for_the_rest_api() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_stopping_node_answers_every_command_that_it_applies() {
     let mut node = RedisNode::start(&[]);
     let (mut client, mut idle) = (node.connect(), node.connect());
@@ -125,7 +130,7 @@ fn a_stopping_node_answers_every_command_that_it_applies() {
     }
     assert!(node.process().wait_exit(SOON).success());
     sending.join().unwrap();
-    assert_eq!(crate::node::until_closed(&mut idle), "");
+    assert_eq!(super::node::until_closed(&mut idle), "");
     node.process().spawn();
     node.cluster.wait_ready();
     assert_eq!(

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use crate::node::{RedisNode, SOON, talk};
+use super::node::{RedisNode, SOON, talk};
 use crate::support::eventually;
 use crate::support::redis::{RedisConnection, start_cluster};
 
@@ -24,6 +24,7 @@ fn in_parallel(addresses: &[String], client: impl Fn(usize, RedisConnection) -> 
 
 /// One client's script is too long for the store's thread.
 #[test]
+#[ignore = "make test"]
 fn short_and_long_scripts_on_one_key_take_effect_one_after_the_other() {
     let (_cluster, addresses) = start_cluster(3, &[]);
     let admitted = in_parallel(&addresses, |client, mut connection| {
@@ -45,6 +46,7 @@ fn short_and_long_scripts_on_one_key_take_effect_one_after_the_other() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_watched_transaction_loses_no_update() {
     let (_cluster, addresses) = start_cluster(3, &[]);
     talk(&addresses[0], "set n 0");
@@ -103,6 +105,7 @@ fn a_loaded_script_is_known_at_every_node_and_after_a_restart() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_script_beyond_a_limit_applies_nothing_and_stops_no_other_command() {
     let node = RedisNode::start(&["--memory", "256MiB"]);
     let rows = [
@@ -145,6 +148,7 @@ fn a_script_beyond_a_limit_applies_nothing_and_stops_no_other_command() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_script_changes_single_entries_of_a_large_hash() {
     let (_cluster, addresses) = start_cluster(3, &[]);
     let pairs: Vec<_> = (0..2000).map(|n| format!("f{n} f{}", n + 1)).collect();

@@ -4,7 +4,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-use crate::node::{RedisNode, SOON, talk};
+use super::node::{RedisNode, SOON, talk};
 use crate::support::connection::Connection;
 use crate::support::eventually;
 use crate::support::redis::start_cluster;
@@ -18,6 +18,7 @@ fn fill(address: &str) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_increment_counts_after_large_ones_have_cancelled_each_other() {
     let node = RedisNode::start(&[]);
     let rows = [
@@ -34,6 +35,7 @@ fn an_increment_counts_after_large_ones_have_cancelled_each_other() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_order_of_a_large_set_follows_changes_from_all_nodes() {
     let (mut cluster, addresses) = start_cluster(3, &[]);
     fill(&addresses[0]);
@@ -75,6 +77,7 @@ fn the_order_of_a_large_set_follows_changes_from_all_nodes() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_large_set_that_has_expired_begins_anew() {
     let node = RedisNode::start(&[]);
     fill(&node.address);
@@ -95,6 +98,7 @@ fn a_large_set_that_has_expired_begins_anew() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn rest_changes_exports_and_imports_a_sorted_set() {
     let node = RedisNode::start(&[]);
     let mut rest = Connection::to(&node.cluster.nodes[0].client);

@@ -5,11 +5,12 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+use crate::support::tools::this_build;
 use crate::support::verify::{count, run_until};
 
 /// Returns whether the command has succeeded, and all that it has written.
 fn verify(words: &str, path: &Path) -> (bool, String, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(this_build());
     command.arg("verify").args(words.split(' ')).arg(path);
     let output = command.output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -36,6 +37,7 @@ fn violations(history: &[Value], dir: &Path, spoil: impl Fn(&Value) -> Value) ->
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn p1_p14_changes_of_redis_clients_count_once_while_nodes_are_killed() {
     let words = "--nodes 3 --nemesis kill --workloads w12 --sessions 8 --settle 1 --seed 1483";
     let (_, dir) = run_until(words, 10, |report, _| count(report, "acked_writes") > 100);
@@ -58,12 +60,14 @@ fn p1_p14_changes_of_redis_clients_count_once_while_nodes_are_killed() {
 }
 
 #[test]
+#[ignore = "make test, busy"]
 fn p1_p14_scripts_and_sorted_sets_lose_nothing_while_nodes_are_killed() {
     let words = "--nodes 3 --nemesis kill --workloads w15,w16 --sessions 12 --settle 1 --seed 1483";
     run_until(words, 10, |report, _| count(report, "acked_writes") > 200);
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn every_node_has_every_acknowledged_increment_after_each_was_killed() {
     let dir = tempfile::tempdir().unwrap();
     let (is_ok, report, said) = verify("--increments 2000 -o table --dir", dir.path());
@@ -83,6 +87,7 @@ fn every_node_has_every_acknowledged_increment_after_each_was_killed() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn redis_clients_are_refused_for_a_cluster_that_is_given_by_its_rest_addresses() {
     let dir = tempfile::tempdir().unwrap();
     let nobody = crate::support::free_address();

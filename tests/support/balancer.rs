@@ -1,7 +1,5 @@
 //! The load balancer of `docker/lb`, started the same way as in its container.
 
-#![allow(dead_code, reason = "each test binary uses a part of it")]
-
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::symlink;

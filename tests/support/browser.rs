@@ -1,14 +1,6 @@
 //! A real Chromium, driven by the `DevTools` protocol over a pipe. It needs no port and no separate
 //! driver. It exits when the pipe closes, so even a killed test leaves no browser behind.
 
-#![allow(dead_code, reason = "each test binary uses a part of it")]
-#![allow(unreachable_pub, reason = "a module of several test binaries")]
-#![allow(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a failure here fails the test"
-)]
-
 use std::cell::{Cell, RefCell};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -254,6 +246,10 @@ impl Browser {
     }
 
     /// A picture of the whole page, as PNG.
+    #[cfg_attr(
+        not(feature = "extra"),
+        expect(dead_code, reason = "for `make pictures`")
+    )]
     pub fn picture(&self) -> Vec<u8> {
         let parameters = json!({ "format": "png", "captureBeyondViewport": true });
         let picture = self.command("Page.captureScreenshot", parameters);

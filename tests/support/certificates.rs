@@ -1,8 +1,5 @@
 //! Certificates for nodes and balancers, signed by a test authority.
 
-#![allow(dead_code, reason = "each test binary uses a part of it")]
-#![allow(clippy::unwrap_used, reason = "a failure here fails the test")]
-
 use std::fs::write;
 use std::path::Path;
 

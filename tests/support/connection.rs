@@ -1,8 +1,6 @@
 //! A keep-alive connection that reports how a request failed. ureq does not report whether a
 //! connection was new, or how much of an answer had arrived.
 
-#![allow(dead_code, reason = "each test binary uses a part of it")]
-
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -26,7 +24,7 @@ pub enum NoAnswer {
     /// repeat an idempotent request.
     ClosedWhileKept,
     /// Anything else.
-    Broken(io::Error),
+    Broken(#[expect(dead_code, reason = "failed tests print it")] io::Error),
 }
 
 impl Connection {

@@ -1,8 +1,6 @@
 //! A real single-server Consul on free ports of 127.0.0.1. It stores nothing on disk, so a restart
 //! loses all its state.
 
-#![allow(dead_code, reason = "each test binary uses a part of it")]
-
 use std::fs::File;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;

@@ -1,15 +1,16 @@
-//! Continuous load on a balancer or on some nodes. Acknowledged writes are recorded and checked at
+//! A paced load on a balancer or on some nodes. Acknowledged writes are recorded and checked at
 //! the end.
-
-#![allow(dead_code, reason = "each test binary uses a part of it")]
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::connection::{Connection, NoAnswer};
 use super::http::{Answer, Client};
+use super::process::pace;
+use super::wait::while_progressing;
 
 /// Simulated users and the results of their requests so far.
 pub struct Load {
@@ -83,15 +84,18 @@ impl Load {
         self.done.load(Ordering::Relaxed)
     }
 
+    /// Waits until the users have made this many more requests.
+    pub fn after_requests(&self, more: usize) {
+        let (enough, done) = (self.done() + more, || self.done());
+        let patience = Duration::from_secs(20);
+        while_progressing(patience, "the users go on", done, || done() >= enough);
+    }
+
     fn use_keys(&self, user: usize) {
         let addresses = self.addresses.iter();
         let mut connections: Vec<_> = addresses.map(|a| Connection::to(a)).collect();
-        for round in 0.. {
-            let key = format!("user{user}-{round}");
-            if !self.goes_on() {
-                return;
-            }
-            self.use_key(&mut connections, &key);
+        for round in paced(&self.stop) {
+            self.use_key(&mut connections, &format!("user{user}-{round}"));
         }
     }
 
@@ -105,6 +109,7 @@ impl Load {
         }
         let mut may_hold = vec![json!(0)];
         for n in 1..20 {
+            pace();
             let read = self.ask(connections, "GET", key, &Value::Null);
             let Some(read) = read.filter(|_| self.goes_on()) else {
                 continue;
@@ -181,6 +186,14 @@ impl Load {
             );
         }
     }
+}
+
+/// Numbers the rounds of a client until the flag is set, and pauses before each.
+pub fn paced(stop: &AtomicBool) -> impl Iterator<Item = usize> {
+    (0..).take_while(|_| {
+        pace();
+        !stop.load(Ordering::Relaxed)
+    })
 }
 
 /// Sets a stop flag when dropped, so background work stops however the test ends.

@@ -1,7 +1,5 @@
 //! Runs the commands of the manual from the text of its pages, and compares their output.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 use std::time::Duration;
 
 use super::eventually;

@@ -1,7 +1,5 @@
 //! Changes the members of a cluster as an operator does, optionally under client load.
 
-#![allow(clippy::unwrap_used, reason = "a failure here fails the test")]
-
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,6 +9,7 @@ use quorate::clock::monotonic;
 use serde_json::{Value, json};
 
 use super::keys::{Told, are_there};
+use super::load::paced;
 use super::{Answer, Client, Cluster, eventually};
 
 /// How long a step of a change may take on a busy machine.
@@ -81,7 +80,7 @@ impl Load {
     fn run(&self, user: usize) -> (Told, usize, Vec<String>) {
         let client = Client::new();
         let (mut told, mut asked, mut failed): (Told, _, _) = (Vec::new(), 0, Vec::new());
-        while !self.stop.load(Ordering::Relaxed) {
+        for _ in paced(&self.stop) {
             let key = format!("load{user}-{}", told.len());
             let value = json!(format!("v{asked}"));
             asked += 1;

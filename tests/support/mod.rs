@@ -1,22 +1,11 @@
 //! The only place that starts nodes. They are real processes on free ports of 127.0.0.1, and are
 //! stopped however the test ends.
-#![allow(dead_code, reason = "each test binary uses a part of it")]
-#![allow(unreachable_pub, reason = "a module of several test binaries")]
-#![allow(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a failure here fails the test"
-)]
-#![allow(
-    clippy::disallowed_methods,
-    reason = "other processes live in real time"
-)]
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -42,11 +31,14 @@ pub mod sites;
 pub mod terminal;
 pub mod tools;
 pub mod verify;
+pub mod wait;
 pub mod watch;
 
 pub use http::{Answer, Client};
 pub use ports::free_address;
-use process::pause;
+use tools::this_build;
+pub use wait::eventually;
+use wait::while_progressing;
 
 /// How long a cluster may take to become READY on a busy machine.
 const READY_TIME: Duration = Duration::from_mins(3);
@@ -225,7 +217,7 @@ impl Node {
             data: dir.join(name),
             seeds: Vec::new(),
             extra: extra.to_vec(),
-            program: env!("CARGO_BIN_EXE_quorate").into(),
+            program: this_build(),
             before: Vec::new(),
             log: dir.join(format!("{name}.log")),
             child: None,
@@ -320,22 +312,15 @@ impl Node {
 
     /// Waits for the process to end by itself.
     pub fn wait_exit(&mut self, time: Duration) -> ExitStatus {
-        let mut child = self.child.take().expect("a running process");
-        let deadline = Instant::now() + time;
-        loop {
-            if let Some(status) = child.try_wait().expect("the state of the process") {
-                return status;
-            }
-            if Instant::now() > deadline {
-                self.child = Some(child);
-                panic!(
-                    "{} runs on after {time:?}; its log:\n{}",
-                    self.name,
-                    self.log_text()
-                );
-            }
-            pause();
-        }
+        let child = self.child.as_mut().expect("a running process");
+        let (what, mut status) = (format!("{} exits", self.name), None);
+        let moving = || moving_at(&self.admin);
+        while_progressing(time, &what, moving, || {
+            status = child.try_wait().expect("the state of the process");
+            status.is_some()
+        });
+        self.child = None;
+        status.expect("an exit")
     }
 
     /// Whether the process is running. Reaps it if it has exited.
@@ -359,7 +344,7 @@ impl Node {
 
     /// Runs an operator command against this node. Returns its exit code, stdout and stderr.
     pub fn command_line(&self, args: &[&str]) -> (i32, String, String) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = Command::new(this_build());
         command
             .args(args)
             .env("QUORATE_ADMIN_ENDPOINTS", &self.admin);
@@ -394,7 +379,12 @@ impl Node {
 
     pub fn wait_ready(&self, time: Duration) {
         let ready = format!("{} is READY", self.name);
-        eventually(time, &ready, || self.is_ready());
+        self.during_move(time, &ready, || self.is_ready());
+    }
+
+    /// Waits for a condition, for as long as this node sees partitions arrive.
+    pub fn during_move(&self, patience: Duration, what: &str, is_true: impl FnMut() -> bool) {
+        while_progressing(patience, what, || moving_at(&self.admin), is_true);
     }
 
     pub fn status(&self) -> Value {
@@ -421,6 +411,14 @@ impl Drop for Node {
     }
 }
 
+/// The number of moving partitions, if the node at this admin address tells it at once.
+fn moving_at(admin: &str) -> Option<u64> {
+    let request = ureq::get(format!("http://{admin}/status")).config();
+    let request = request.timeout_global(Some(Duration::from_secs(1)));
+    let body = request.build().call().ok()?.into_body().into_reader();
+    serde_json::from_reader::<_, Value>(body).ok()?["ring"]["moving"].as_u64()
+}
+
 fn tail(text: &str) -> String {
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(40)..].join("\n")
@@ -437,17 +435,5 @@ pub fn copy_tree(from: &Path, to: &Path) {
         } else {
             std::fs::copy(entry.path(), target).expect("a copy");
         }
-    }
-}
-
-/// Waits for a condition to become true. Panics on timeout.
-pub fn eventually(time: Duration, what: &str, mut is_true: impl FnMut() -> bool) {
-    let deadline = Instant::now() + time;
-    while !is_true() {
-        assert!(
-            Instant::now() < deadline,
-            "waited {time:?} in vain until {what}"
-        );
-        pause();
     }
 }

@@ -1,8 +1,6 @@
 //! A cluster with one network namespace per node, joined by a bridge in another namespace. Packets
 //! between nodes can be dropped silently, as by a broken switch. Needs root.
 
-#![allow(dead_code, reason = "each test binary uses a part of it")]
-
 use std::fs::File;
 use std::os::fd::AsFd;
 use std::path::Path;

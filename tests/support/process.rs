@@ -1,7 +1,5 @@
 //! Waits for processes that are not children of the test. This file may sleep, because it polls until
-//! a deadline.
-
-#![allow(dead_code, reason = "each test binary uses a part of it")]
+//! a deadline, and paces loads.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -45,4 +43,9 @@ pub(crate) fn children(of: u32) -> io::Result<BTreeMap<u32, String>> {
 /// Sleeps between two polls of a process that cannot be awaited.
 pub(crate) fn pause() {
     sleep(LOOK_EVERY);
+}
+
+/// Sleeps between two rounds of a client, so that a load leaves the processor to the work under test.
+pub(crate) fn pace() {
+    sleep(Duration::from_millis(8));
 }

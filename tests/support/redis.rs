@@ -13,16 +13,12 @@ use super::{Cluster, READY_TIME, eventually, free_address};
 /// Longer than any command may take on a busy machine.
 const ANSWER_TIME: Duration = Duration::from_secs(30);
 
-/// Starts a cluster, and returns it with the address of each node's Redis listener. The variable
-/// `PROGRAM_UNDER_TEST` names another program than this build.
+/// Starts a cluster, and returns it with the address of each node's Redis listener.
 pub fn start_cluster(nodes: usize, extra: &[&str]) -> (Cluster, Vec<String>) {
     let mut cluster = Cluster::prepare(nodes, extra);
     let addresses: Vec<String> = (0..nodes).map(|_| free_address()).collect();
     for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
         node.extra.extend(["--redis".to_owned(), address.clone()]);
-        if let Some(program) = std::env::var_os("PROGRAM_UNDER_TEST") {
-            node.program = program.into();
-        }
     }
     cluster.spawn_all();
     cluster.wait_ready();
@@ -33,7 +29,7 @@ pub fn start_cluster(nodes: usize, extra: &[&str]) -> (Cluster, Vec<String>) {
 pub struct RedisServer {
     pub address: String,
     child: Child,
-    dir: TempDir,
+    _dir: TempDir,
 }
 
 impl RedisServer {
@@ -53,7 +49,7 @@ impl RedisServer {
         let server = Self {
             address,
             child,
-            dir,
+            _dir: dir,
         };
         let listens = || TcpStream::connect(&server.address).is_ok();
         eventually(READY_TIME, "redis-server listens", listens);

@@ -1,7 +1,5 @@
 //! The two terminals of a reader of the manual: one runs `quorate dev`, and the other a shell.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -10,6 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::ports::free_ports;
+use super::tools::this_build;
 
 /// Follows the output of each command, before its exit code.
 const END: &str = "--exit code--";
@@ -106,7 +105,7 @@ fn start_dev(home: &Path, base: u16, arguments: &str) -> (Child, String) {
 
 /// A shell that finds the program under test and the installed tools, and has no other settings.
 fn shell(home: &Path) -> Command {
-    let programs = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().unwrap();
+    let programs = this_build().parent().unwrap().to_owned();
     let tools = concat!(env!("CARGO_MANIFEST_DIR"), "/target/tools/bin");
     let inherited = std::env::var("PATH").unwrap();
     let mut shell = Command::new("sh");

@@ -1,8 +1,6 @@
 //! The external programs that run alongside a cluster, in the versions that `tests/tools.sh`
 //! installs.
 
-#![allow(dead_code, reason = "each test binary uses a part of it")]
-
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -12,9 +10,11 @@ pub fn tool(name: &str) -> PathBuf {
     installed(&format!("bin/{name}"), &by)
 }
 
-/// The program under test.
+/// The program under test: the one that `PROGRAM_UNDER_TEST` names, or else the one that cargo has
+/// built with these tests.
 pub fn this_build() -> PathBuf {
-    env!("CARGO_BIN_EXE_quorate").into()
+    let named = std::env::var_os("PROGRAM_UNDER_TEST");
+    named.map_or(env!("CARGO_BIN_EXE_quorate").into(), PathBuf::from)
 }
 
 /// A command for the program under test, without the settings in the user's environment.
@@ -26,22 +26,9 @@ pub fn quorate() -> Command {
     command
 }
 
-/// The program of the first release, which is built from the git history.
-pub fn released() -> PathBuf {
-    let by = "git fetch --unshallow; tests/tools.sh quorate-0.1.0";
-    installed("bin/quorate-0.1.0", by)
-}
-
-/// The program of the second release, commit 7710563.
-pub fn second_release() -> PathBuf {
-    let by = "git fetch --unshallow; tests/tools.sh quorate-7710563";
-    installed("bin/quorate-7710563", by)
-}
-
-/// The program of the latest release.
-pub fn latest_release() -> PathBuf {
-    let by = "git fetch --unshallow; tests/tools.sh quorate-0.3.3";
-    installed("bin/quorate-0.3.3", by)
+/// The program of a release, which is built from the git history.
+pub fn release(name: &str) -> PathBuf {
+    tool(&format!("quorate-{name}"))
 }
 
 /// The path of a file that the project installs. It does not depend on cargo's build directory. If

@@ -1,7 +1,5 @@
 //! Runs `quorate verify`, and requires the verdict "ok".
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 use std::path::Path;
 
 use serde_json::Value;

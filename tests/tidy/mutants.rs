@@ -5,6 +5,20 @@ use std::process::Command;
 
 use super::source::{self, Source};
 
+/// The paths of all mutants.
+pub(crate) fn patches() -> Vec<String> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let files = ["crates", "tests"].map(|dir| source::files(root, dir));
+    let files = files.into_iter().flatten();
+    files.filter(|path| path.contains("/mutants/")).collect()
+}
+
+/// The names of the tests that must notice a mutant, without their modules.
+pub(crate) fn catchers(patch: &str) -> impl Iterator<Item = &str> {
+    let tests = patch.lines().filter(|line| line.starts_with("Caught by: "));
+    tests.filter_map(|line| line.rsplit([':', ' ']).next())
+}
+
 fn faults(patch: &str, text: &str, sources: &[Source]) -> Vec<String> {
     let mut out = Vec::new();
     let mut git = Command::new("git");
@@ -18,10 +32,7 @@ fn faults(patch: &str, text: &str, sources: &[Source]) -> Vec<String> {
             "{patch} no longer applies: make it again with git diff -U1"
         ));
     }
-    let tests = text.lines().filter(|line| line.starts_with("Caught by: "));
-    let names: Vec<&str> = tests
-        .filter_map(|line| line.rsplit([':', ' ']).next())
-        .collect();
+    let names: Vec<&str> = catchers(text).collect();
     if names.is_empty() {
         out.push(format!("{patch} names no test"));
     }
@@ -37,11 +48,7 @@ fn faults(patch: &str, text: &str, sources: &[Source]) -> Vec<String> {
 
 #[test]
 fn every_mutant_applies_and_names_its_tests() {
-    let (root, sources) = (Path::new(env!("CARGO_MANIFEST_DIR")), source::all());
-    let mut patches = ["crates", "tests"]
-        .map(|dir| source::files(root, dir))
-        .concat();
-    patches.retain(|path| path.contains("/mutants/"));
+    let (patches, sources) = (patches(), source::all());
     assert!(!patches.is_empty());
     let found = (patches.iter()).flat_map(|patch| faults(patch, &source::read(patch), &sources));
     super::none(&found.collect::<Vec<_>>());

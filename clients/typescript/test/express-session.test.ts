@@ -17,7 +17,7 @@ function refusing(status: number, code: string): Client {
   });
 }
 
-/** Real nodes of release 0.1 if QUORATE_OLD names its program, as in `make test`. */
+/** Real nodes of release 0.1 if QUORATE_OLD names its program, as in `make test-full`. */
 const old = process.env.QUORATE_OLD ? await startCluster([], process.env.QUORATE_OLD) : undefined;
 afterAll(() => old?.stop());
 

@@ -5,8 +5,4 @@ pub mod changes;
 pub mod check;
 pub mod history;
 pub mod random;
-#[cfg(test)]
-mod simulation;
-#[cfg(test)]
-mod site_simulation;
 pub mod workload;

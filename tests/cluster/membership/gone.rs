@@ -9,6 +9,7 @@ use crate::support::{Cluster, eventually};
 
 /// A receiver dies before it pulls its partitions, while another member is leaving.
 #[test]
+#[ignore = "make test-full"]
 fn a_receiver_that_died_is_shown_counted_and_forgotten_and_the_change_goes_on() {
     let mut cluster = Cluster::start(5);
     let told = store(&cluster, 300);
@@ -49,6 +50,7 @@ fn a_receiver_that_died_is_shown_counted_and_forgotten_and_the_change_goes_on() 
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_change_gives_nothing_to_a_member_that_does_not_answer() {
     let mut cluster = Cluster::start(5);
     let told = store(&cluster, 300);
@@ -90,6 +92,7 @@ fn a_change_gives_nothing_to_a_member_that_does_not_answer() {
 /// Some partitions have one replica left. A strict read does not trust it until other nodes have a
 /// copy too.
 #[test]
+#[ignore = "make test-full"]
 fn p9_two_members_that_are_gone_at_once_are_forgotten_in_one_change_and_nothing_is_lost() {
     let mut cluster = Cluster::start(5);
     let told = store(&cluster, 300);
@@ -118,6 +121,7 @@ fn p9_two_members_that_are_gone_at_once_are_forgotten_in_one_change_and_nothing_
 
 /// The leaving node holds hints for a dead member, and all nodes are killed during the move.
 #[test]
+#[ignore = "make test-full"]
 fn a_leave_outlives_a_restart_of_all_and_leaves_its_hints_to_the_other_owners() {
     let mut cluster = Cluster::start(5);
     let mut told = store(&cluster, 300);
@@ -137,7 +141,7 @@ fn a_leave_outlives_a_restart_of_all_and_leaves_its_hints_to_the_other_owners() 
     }
     cluster.nodes[0].wait_ready(TIME);
     // The restart has reset the transfer limit.
-    eventually(TIME, "the move ends without n3", || {
+    cluster.nodes[0].during_move(TIME, "the move ends without n3", || {
         members(&cluster) == ["n1", "n3", "n4", "n5"]
     });
     // The leaving node does not wait for n3. The other owners take over its hints for n3.

@@ -53,6 +53,7 @@ fn comes_back_in_vain(node: &mut Node, code: i32, why: &str) {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_dead_node_is_forgotten_another_one_replaced_and_both_come_back_in_vain() {
     let mut cluster = Cluster::start(4);
     let told = store(&cluster, 300);

@@ -1,13 +1,6 @@
 //! Members leave, are replaced and are forgotten under client load. No data is lost, and a removed
 //! node that returns is told why it is refused.
 
-#![allow(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "a failure here fails the test"
-)]
-
 mod gone;
 mod in_vain;
 mod old_copies;
@@ -29,6 +22,7 @@ const REFUSAL_TIME: Duration = Duration::from_secs(10);
 
 /// Seed defect 16: 12 % of the keys read 404 after an orderly leave.
 #[test]
+#[ignore = "make test-full"]
 fn seed_defect_16_a_node_leaves_under_load_and_every_key_and_sibling_stays() {
     let mut cluster = Cluster::start(4);
     let mut told = store(&cluster, 2000);
@@ -121,6 +115,7 @@ fn serves_while_it_leaves(node: &Node, told: &mut Told) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_plan_that_has_changed_since_it_was_shown_is_not_committed() {
     let cluster = Cluster::start(4);
     let shown = operator(&cluster, &["leave", "n2"]);
@@ -164,6 +159,7 @@ fn a_plan_that_has_changed_since_it_was_shown_is_not_committed() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_change_whose_new_node_has_died_goes_back() {
     let mut cluster = Cluster::start(3);
     let told = store(&cluster, 300);
@@ -195,6 +191,7 @@ fn a_change_whose_new_node_has_died_goes_back() {
 
 /// A version 0.1.0 node with ten keys. Its ring format has no staged changes or leaving members.
 #[test]
+#[ignore = "make test"]
 fn a_data_directory_of_version_0_1_0_goes_on_and_its_node_grows_a_cluster() {
     let mut cluster = Cluster::prepare(1, &[]);
     let archive = concat!(

@@ -19,12 +19,13 @@ fn counts(cluster: &Cluster, pointer: &str) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn old_copies_are_kept_for_their_quarantine_and_then_removed() {
     let mut cluster = Cluster::start_with(4, &["--quarantine", "8"]);
     let told = store(&cluster, 300);
     cluster.add().spawn();
     cluster.wait_ready();
-    eventually(TIME, "the move has ended", || {
+    cluster.nodes[0].during_move(TIME, "the move has ended", || {
         counts(&cluster, "/ring/moving").iter().all(|n| *n == 0)
     });
     eventually(TIME, "the operator is shown the old copies", || {
@@ -66,6 +67,7 @@ fn restore(node: &mut Node, backup: &Path) {
 /// another node joined, which knows neither the deletes nor the ring. The other belongs to a member
 /// that has since left, and is refused.
 #[test]
+#[ignore = "make test-full"]
 fn p7_what_was_deleted_stays_so_when_an_old_owner_owns_it_again() {
     let mut cluster = Cluster::start_with(4, &["--tombstone-grace", "1"]);
     let client = Client::new();
@@ -139,6 +141,7 @@ fn p7_what_was_deleted_stays_so_when_an_old_owner_owns_it_again() {
 /// The node was down when it was removed. The keys in its hints have since been deleted, and all
 /// nodes have reaped the tombstones.
 #[test]
+#[ignore = "make test-full"]
 fn p7_a_node_that_comes_back_after_it_was_taken_out_hands_no_old_hints_over() {
     let mut cluster = Cluster::start_with(4, &["--tombstone-grace", "1"]);
     let (client, backup) = (Client::new(), cluster.dir.path().join("backup"));

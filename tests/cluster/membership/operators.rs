@@ -8,6 +8,7 @@ use crate::support::{Cluster, eventually};
 /// The operators commit different changes for the same epoch. One succeeds, and the other is shown
 /// the current state.
 #[test]
+#[ignore = "make test"]
 fn of_two_operators_who_commit_at_once_one_gets_the_epoch() {
     let cluster = Cluster::start(4);
     let plan = operator(&cluster, &["weight", "n3", "2"]);
@@ -55,6 +56,7 @@ fn of_two_operators_who_commit_at_once_one_gets_the_epoch() {
 
 /// The first commit starts a move to a member that the second commit excludes with `--without`.
 #[test]
+#[ignore = "make test"]
 fn an_operator_who_is_late_is_told_if_the_commit_was_another_one() {
     let cluster = Cluster::start(4);
     let limited = operator(&cluster, &["limit", "transfers", "1", "1"]);

@@ -17,6 +17,7 @@ fn reachable(node: &Node) -> Vec<(String, bool)> {
 }
 
 #[test]
+#[ignore = "make test"]
 fn requests_are_steered_round_a_member_and_to_it_again() {
     let cluster = Cluster::start(4);
     let rows = || {

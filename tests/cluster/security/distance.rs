@@ -7,6 +7,7 @@ use crate::support::distance::far_from;
 use crate::support::{Client, eventually};
 
 #[test]
+#[ignore = "make test"]
 fn distant_nodes_found_a_cluster_and_a_restarted_one_serves_again() {
     let mut cluster = prepared(2, OLD);
     let peers = cluster.nodes.iter().map(|node| node.peer.clone());

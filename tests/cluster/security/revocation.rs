@@ -24,6 +24,7 @@ fn with_token(flag: &str, grants: &[&str]) -> (Cluster, String, String) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_last_token_of_a_file_can_be_revoked() {
     let (mut cluster, file, token) = with_token("--client-tokens-file", &["--read", "*"]);
     let node = &mut cluster.nodes[0];
@@ -45,6 +46,7 @@ fn the_last_token_of_a_file_can_be_revoked() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_event_stream_of_a_revoked_token_ends_before_the_next_event() {
     let (mut cluster, file, token) = with_token("--admin-token-file", &["--status"]);
     let node = &mut cluster.nodes[0];
@@ -68,6 +70,7 @@ fn the_event_stream_of_a_revoked_token_ends_before_the_next_event() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_node_with_only_a_removed_secret_is_cut_off_in_both_directions() {
     let cluster = started(prepared(3, OLD));
     let (client, excluded) = (Client::new(), &cluster.nodes[2]);

@@ -29,6 +29,7 @@ fn until_listed(watch: &mut Watch, node: &Node) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn kills_hints_and_a_join_lose_no_change_and_a_dead_member_causes_no_resets() {
     let mut cluster = Cluster::start(4);
     let mut watch = Watch::open(&cluster.nodes[0].client, "prefix=k", "");
@@ -61,6 +62,7 @@ fn kills_hints_and_a_join_lose_no_change_and_a_dead_member_causes_no_resets() {
 
 /// Nothing is committed when the owners return, and their logs have no gap.
 #[test]
+#[ignore = "make test"]
 fn keys_whose_owners_were_unreachable_at_the_start_come_when_they_return() {
     let cluster = Cluster::start(5);
     let node = &cluster.nodes[0];
@@ -82,6 +84,7 @@ fn keys_whose_owners_were_unreachable_at_the_start_come_when_they_return() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn all_clients_of_a_node_without_a_quorum_are_sent_away() {
     let (mut cluster, redis) = start_cluster(3, &[]);
     let mut watch = Watch::open(&cluster.nodes[0].client, "prefix=k", "");

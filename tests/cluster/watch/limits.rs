@@ -12,6 +12,7 @@ use crate::support::watch::{PATIENCE, Watch, begin, metric, status, until_waitin
 use crate::support::{Client, Cluster, eventually};
 
 #[test]
+#[ignore = "make test"]
 fn a_client_that_does_not_read_holds_up_no_writer_and_gets_a_reset() {
     const LARGE: usize = 24;
     const SMALL: usize = 11_000;
@@ -48,6 +49,7 @@ fn a_client_that_does_not_read_holds_up_no_writer_and_gets_a_reset() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn waiting_requests_have_a_limit_of_their_own_and_are_not_evicted() {
     // 256 files allow 120 connections, and three quarters of those may wait.
     const LIMIT: usize = 90;
@@ -79,6 +81,7 @@ fn waiting_requests_have_a_limit_of_their_own_and_are_not_evicted() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_shutdown_answers_waiting_requests_and_ends_streams() {
     let mut cluster = Cluster::start(2);
     let node = &mut cluster.nodes[0];
@@ -91,6 +94,7 @@ fn a_shutdown_answers_waiting_requests_and_ends_streams() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_watcher_sees_only_granted_keys_and_nothing_after_its_grant_has_changed() {
     let mut cluster = Cluster::prepare(1, &["--replicas", "1"]);
     let file = cluster.dir.path().join("tokens").display().to_string();

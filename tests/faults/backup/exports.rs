@@ -7,6 +7,7 @@ use serde_json::json;
 use super::refusals::fails;
 use super::{PATIENCE, command, hints, succeeds};
 use crate::support::keys::store_these;
+use crate::support::tools::this_build;
 use crate::support::{Client, Cluster, Node, copy_tree, eventually};
 
 /// The lines and the messages of an export that must succeed.
@@ -39,6 +40,7 @@ fn store_every_kind(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_backup_exports_what_its_cluster_does_and_the_recipes_restore_it_into_one_node() {
     let mut cluster = Cluster::start(4);
     store_these(&cluster, 0..40);
@@ -71,7 +73,7 @@ fn a_backup_exports_what_its_cluster_does_and_the_recipes_restore_it_into_one_no
     let restored = recipes.map(|recipe| {
         let script = format!("quorate() {{ \"$0\" \"$@\"; }}; set -o pipefail; {recipe}");
         let mut shell = Command::new("bash");
-        shell.args(["-c", &script, env!("CARGO_BIN_EXE_quorate")]);
+        shell.args(["-c", &script]).arg(this_build());
         shell.env("QUORATE_ENDPOINTS", &single.nodes[0].client);
         let output = shell.current_dir(&cluster.dir).output().unwrap();
         assert!(output.status.success(), "{recipe}: {output:?}");
@@ -85,6 +87,7 @@ fn a_backup_exports_what_its_cluster_does_and_the_recipes_restore_it_into_one_no
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_backup_of_format_1_is_exported_unless_a_file_has_changed() {
     let cluster = Cluster::prepare(1, &[]);
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/backup-v1");
@@ -108,6 +111,7 @@ fn a_backup_of_format_1_is_exported_unless_a_file_has_changed() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn p12_the_last_node_exports_everything_although_it_does_not_know_the_time() {
     let mut cluster = Cluster::start(3);
     store_every_kind(&cluster);

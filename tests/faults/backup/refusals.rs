@@ -37,6 +37,7 @@ fn edit(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_damaged_or_incomplete_backup_is_refused_by_name_and_nothing_is_restored() {
     let cluster = Cluster::start(3);
     store_these(&cluster, 0..10);
@@ -137,6 +138,7 @@ fn stalling_member(epoch: impl Fn(u64) -> u64 + Send + 'static) -> String {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_interrupted_backup_is_removed_or_refused() {
     let (cluster, admin) = (Cluster::prepare(1, &[]), stalling_member(|epoch| epoch));
     let dir = cluster.dir.path().join("taken");
@@ -155,6 +157,7 @@ fn an_interrupted_backup_is_removed_or_refused() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn snapshots_of_another_ring_and_members_of_an_older_release_are_refused() {
     let cluster = Cluster::prepare(1, &[]);
     let behind = stalling_member(|epoch| epoch + 1);
@@ -205,6 +208,7 @@ fn start_with_files(cluster: &mut Cluster, files: &[(&str, &str)]) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_backup_needs_its_own_grant_and_reaches_all_members_over_https() {
     let mut cluster = Cluster::prepare(3, &["--storage", "memory"]);
     Authority::new().certify(cluster.dir.path(), 2100);
@@ -231,6 +235,7 @@ fn a_backup_needs_its_own_grant_and_reaches_all_members_over_https() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_snapshot_ends_when_its_token_is_revoked_or_its_receiver_has_gone() {
     let mut cluster = Cluster::prepare(1, &["--replicas", "1"]);
     let header = format!(

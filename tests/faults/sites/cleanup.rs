@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::{cut, heal, put, redis, values};
 use crate::support::sites::{LINK_TIME, TestSite, two_sites};
+use crate::support::tools::this_build;
 use crate::support::{Client, copy_tree, eventually};
 
 const SHORT_GRACE: [&str; 2] = ["--tombstone-grace", "1"];
@@ -30,6 +31,7 @@ fn wait_until_forgotten(sites: [&TestSite; 2]) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn p17_nothing_is_cleaned_up_while_a_site_is_away_and_a_renewed_session_stays() {
     let [eu, us] = two_sites(2, &SHORT_GRACE, &["key", "redis/0/"]);
     put(&eu, "key1", "deleted");
@@ -99,7 +101,7 @@ fn restore(site: &mut TestSite, backup: &Path) {
     let data = site.node().data.clone();
     site.cluster.kill_all();
     std::fs::remove_dir_all(&data).unwrap();
-    let mut restore = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut restore = Command::new(this_build());
     let restored = restore
         .arg("restore")
         .arg(backup)
@@ -114,6 +116,7 @@ fn restore(site: &mut TestSite, backup: &Path) {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn p17_a_site_that_was_copied_restored_or_forgotten_brings_no_deleted_value_back() {
     let [eu, mut us] = two_sites(1, &SHORT_GRACE, &["key"]);
     put(&us, "private", "kept");
@@ -178,6 +181,7 @@ fn p17_a_site_that_was_copied_restored_or_forgotten_brings_no_deleted_value_back
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_rejoin_passes_over_a_site_that_was_forgotten_too() {
     let [eu, us] = two_sites(1, &[], &["key"]);
     let ap = TestSite::start("ap", 1, &[]);

@@ -27,6 +27,7 @@ fn names_problem(site: &TestSite, other: &TestSite, words: &str) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_wrong_secret_another_list_and_a_filled_site_are_refused_and_named() {
     let [eu, us] = ["eu", "us"].map(|name| TestSite::start(name, 1, &[]));
     let ap = TestSite::start_with_secret("ap", 1, &[], "another-secret-than-that-of-the-sites");
@@ -70,6 +71,7 @@ fn a_wrong_secret_another_list_and_a_filled_site_are_refused_and_named() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn sites_stay_linked_while_each_has_the_first_secret_of_the_other() {
     const NEW: &str = "the-next-secret-of-the-sites-of-this-test";
     let [eu, us] = two_sites(1, &[], &["key"]);
@@ -93,6 +95,7 @@ fn sites_stay_linked_while_each_has_the_first_secret_of_the_other() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_link_reaches_only_shared_keys() {
     let [eu, us] = two_sites(1, &[], &["key"]);
     put(&eu, "private", "stays");

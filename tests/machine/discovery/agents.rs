@@ -74,6 +74,7 @@ impl Drop for Agent {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_node_is_registered_again_after_its_agent_has_lost_its_data() {
     let server = Consul::start();
     let mut agent = Agent::start(&server);

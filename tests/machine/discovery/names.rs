@@ -90,6 +90,7 @@ fn reaches(node: &Node, other: &str) -> bool {
 }
 
 #[test]
+#[ignore = "make test"]
 fn p13_a_silent_name_server_costs_no_request_and_the_last_known_addresses_stay_in_use() {
     let _network = Network::enter(0);
     let socket = UdpSocket::bind((SERVER, 53)).unwrap();

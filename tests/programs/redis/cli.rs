@@ -6,12 +6,14 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::node::{RedisNode, SOON, talk};
+use crate::redis::node::{RedisNode, SOON, talk};
 use crate::support::certificates::Authority;
 use crate::support::eventually;
 use crate::support::ports::free_ports;
+use crate::support::tools::this_build;
 
 #[test]
+#[ignore = "make test"]
 fn the_certificate_for_clients_applies() {
     let dir = tempfile::tempdir().unwrap();
     Authority::new().certify(dir.path(), 2100);
@@ -38,11 +40,12 @@ fn the_certificate_for_clients_applies() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_development_cluster_prints_a_line_that_works_and_goes_on_without_a_taken_port() {
     let base = free_ports(2);
     let _taken = TcpListener::bind(("127.0.0.1", base + 3)).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let mut dev = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut dev = Command::new(this_build());
     dev.args([
         "dev",
         "--secure",

@@ -2,7 +2,7 @@
 
 use quorate::resp::table::COMMANDS;
 
-use crate::node::{RedisNode, talk};
+use crate::redis::node::{RedisNode, talk};
 use crate::support::Client;
 use crate::support::redis::{Frame, RedisConnection, RedisServer, start_cluster};
 
@@ -125,6 +125,7 @@ pub(super) fn covers(name: &str) -> bool {
 }
 
 #[test]
+#[ignore = "make test"]
 fn scripts_are_answered_as_by_redis_with_and_without_a_declared_key() {
     let (redis, (_cluster, addresses)) = (RedisServer::start(&[]), start_cluster(3, &[]));
     let mut both = [&redis.address, &addresses[0]].map(|address| RedisConnection::to(address));
@@ -168,6 +169,7 @@ fn compare(node: &RedisNode, redis: &RedisServer, conversations: &[&str]) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn connections_and_transactions_are_answered_as_by_redis() {
     compare(
         &RedisNode::start(&[]),
@@ -177,6 +179,7 @@ fn connections_and_transactions_are_answered_as_by_redis() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn passwords_are_answered_as_by_redis() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("tokens");
@@ -190,6 +193,7 @@ fn passwords_are_answered_as_by_redis() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn every_command_has_the_arity_and_the_keys_that_it_has_in_redis() {
     let (node, redis) = (RedisNode::start(&[]), RedisServer::start(&[]));
     let (mut ours, mut theirs) = (node.connect(), RedisConnection::to(&redis.address));
@@ -220,6 +224,7 @@ fn ask(connection: &mut RedisConnection, command: &str) -> Frame {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_commands_on_all_keys_answer_as_redis_does() {
     let (redis, (cluster, addresses)) = (RedisServer::start(&[]), start_cluster(3, &[]));
     let foreign = cluster.nodes[0].url("redis%2F16%2Fx");

@@ -5,10 +5,11 @@ use std::process::Command;
 use super::import::run;
 use crate::support::free_address;
 use crate::support::redis::{RedisConnection, RedisServer};
+use crate::support::tools::this_build;
 
 /// Returns the exit code, and everything that was printed.
 fn doctor(url: &str) -> (i32, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(this_build());
     let output = command
         .args(["doctor", "-o", "table", "--from", url])
         .output()
@@ -28,6 +29,7 @@ fn assert_lines(said: &str, starts: &[&str]) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_doctor_names_what_programs_would_miss_and_changes_nothing() {
     let redis = RedisServer::start(&["--databases", "20"]);
     let (mut source, url) = (
@@ -86,6 +88,7 @@ fn the_doctor_names_what_programs_would_miss_and_changes_nothing() {
 
 /// Reading one such key from a distant or busy server would use up the time of the sample.
 #[test]
+#[ignore = "make test"]
 fn the_doctor_finds_keys_with_too_many_entries_without_reading_them() {
     let redis = RedisServer::start(&[]);
     let mut source = RedisConnection::to(&redis.address);
@@ -113,6 +116,7 @@ fn the_doctor_finds_keys_with_too_many_entries_without_reading_them() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_doctor_samples_a_large_server_with_the_rules_of_an_import() {
     let redis = RedisServer::start(&[]);
     let pairs: Vec<_> = (0..30_000).map(|n| format!("k{n} v")).collect();

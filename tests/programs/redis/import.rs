@@ -7,13 +7,14 @@ use rustix::process::Signal;
 
 use crate::support::certificates::Authority;
 use crate::support::redis::{RedisConnection, RedisServer, start_cluster};
+use crate::support::tools::this_build;
 use crate::support::{Client, Cluster, eventually, free_address};
 
 const PASSWORD: &str = "s3cret/@x";
 
 /// Returns the exit code, and everything that was printed.
 fn import(cluster: &Cluster, args: &[&str], variable: &str) -> (i32, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(this_build());
     command.args(["import", "--endpoints", &cluster.nodes[0].client]);
     let output = command
         .args(args)
@@ -76,6 +77,7 @@ fn assert_equal(redis: &str, node: &str) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_import_copies_any_bytes_with_their_lifetimes_and_can_be_run_again() {
     let (redis, (cluster, nodes)) = (RedisServer::start(&[]), start_cluster(3, &[]));
     let mut source = RedisConnection::to(&redis.address);
@@ -130,6 +132,7 @@ fn an_import_copies_any_bytes_with_their_lifetimes_and_can_be_run_again() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_import_counts_what_it_leaves_out() {
     let (redis, cluster) = (
         RedisServer::start(&["--databases", "20"]),
@@ -172,6 +175,7 @@ fn an_import_counts_what_it_leaves_out() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_import_logs_in_also_over_tls_and_never_shows_the_password() {
     let (cluster, encrypted) = (Cluster::start(1), free_address());
     Authority::new().certify(cluster.dir.path(), 2090);
@@ -243,6 +247,7 @@ fn replicated() -> (RedisServer, RedisServer) {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_replica_is_imported_only_while_it_is_in_sync() {
     let (cluster, (primary, replica)) = (Cluster::start(1), replicated());
     let mut source = RedisConnection::to(&replica.address);
@@ -257,6 +262,7 @@ fn a_replica_is_imported_only_while_it_is_in_sync() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn an_import_fails_if_its_replica_loses_the_primary_meanwhile() {
     let (cluster, (primary, replica)) = (Cluster::start(1), replicated());
     let mut writer = RedisConnection::to(&primary.address);
@@ -281,6 +287,7 @@ fn an_import_fails_if_its_replica_loses_the_primary_meanwhile() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_sentinel_and_a_redis_that_is_loading_are_refused_with_advice() {
     let cluster = Cluster::start(1);
     let settings = cluster.dir.path().join("sentinel.conf");
@@ -300,6 +307,7 @@ fn a_sentinel_and_a_redis_that_is_loading_are_refused_with_advice() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn the_acl_rules_that_a_refusal_names_suffice() {
     let (cluster, redis) = (Cluster::start(1), RedisServer::start(&[]));
     let mut source = RedisConnection::to(&redis.address);

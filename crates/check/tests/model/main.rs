@@ -259,6 +259,7 @@ fn broken(scenario: Scenario) -> Vec<&'static str> {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_leave_and_a_join_at_once_make_one_ring_after_the_other() {
     let scenario = Scenario {
         tries: 2,
@@ -269,6 +270,7 @@ fn a_leave_and_a_join_at_once_make_one_ring_after_the_other() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn what_is_staged_is_committed_or_reverted_whoever_crashes_or_is_not_heard() {
     for (crashes, losses) in [(1, 0), (0, 1)] {
         let scenario = Scenario {
@@ -281,6 +283,7 @@ fn what_is_staged_is_committed_or_reverted_whoever_crashes_or_is_not_heard() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_receiver_forgotten_or_replaced_in_the_middle_leaves_a_move_that_ends() {
     for (crashes, losses) in [(1, 0), (0, 1)] {
         for scenario in [a_forgotten_receiver(), a_replaced_receiver()] {
@@ -295,6 +298,7 @@ fn a_receiver_forgotten_or_replaced_in_the_middle_leaves_a_move_that_ends() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_replacement_is_agreed_or_cancelled_whoever_crashes() {
     let scenario = Scenario {
         tries: 2,
@@ -305,6 +309,7 @@ fn a_replacement_is_agreed_or_cancelled_whoever_crashes() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_replacement_under_way_ends_or_goes_back_whoever_crashes() {
     let scenario = Scenario {
         crashes: 1,
@@ -314,6 +319,7 @@ fn a_replacement_under_way_ends_or_goes_back_whoever_crashes() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_replacement_under_way_ends_or_goes_back_whatever_answer_is_lost() {
     let scenario = Scenario {
         losses: 1,
@@ -323,6 +329,7 @@ fn a_replacement_under_way_ends_or_goes_back_whatever_answer_is_lost() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn no_read_misses_a_write_while_a_replacement_goes_its_way() {
     let from_the_start = Scenario {
         tries: 1,
@@ -345,6 +352,7 @@ fn no_read_misses_a_write_while_a_replacement_goes_its_way() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn p9_every_read_is_answered_while_two_nodes_receive_the_same_partitions() {
     assert_eq!(broken(two_receivers()), [""; 0]);
     let hasty = Scenario {
@@ -366,6 +374,7 @@ fn a_cancel_of_what_has_flipped(force: bool) -> Scenario {
 /// Also runs without force, because a partition may flip between the operator's check and the new
 /// ring.
 #[test]
+#[ignore = "make test"]
 fn no_read_misses_a_write_after_a_cancel_of_what_has_flipped() {
     for (force, losses) in [(true, 1), (false, 0)] {
         let scenario = Scenario {
@@ -379,7 +388,7 @@ fn no_read_misses_a_write_after_a_cancel_of_what_has_flipped() {
 /// A node restored from a backup behaves like this. `ForgetsPromises` shows what happens if it
 /// keeps voting. The test explores so many states that it runs only with `make soak`.
 #[test]
-#[ignore = "a minute and a half: make soak"]
+#[ignore = "make soak"]
 fn a_node_that_forgets_its_promises_and_falls_silent_makes_no_second_ring() {
     let scenario = Scenario {
         tries: 2,
@@ -391,6 +400,7 @@ fn a_node_that_forgets_its_promises_and_falls_silent_makes_no_second_ring() {
 }
 
 #[test]
+#[ignore = "make test"]
 fn a_rule_that_is_broken_is_caught() {
     let coarse = |scenario: Scenario, tries, crashes, fault| Scenario {
         tries,

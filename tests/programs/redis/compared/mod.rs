@@ -260,7 +260,7 @@ fn commands(pair: &mut Pair) -> BTreeSet<String> {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the servers live in real time")]
+#[ignore = "make test, busy"]
 fn random_commands_get_the_answers_of_redis() {
     let redis = RedisServer::start(&[]);
     let (_cluster, nodes) = start_cluster(3, &["--durability", "os"]);

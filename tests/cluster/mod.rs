@@ -9,6 +9,4 @@ mod membership;
 mod order;
 mod quorums;
 mod security;
-#[path = "../support/mod.rs"]
-mod support;
 mod watch;

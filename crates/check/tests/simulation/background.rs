@@ -11,7 +11,7 @@ use quorate_core::dynamo::version::{State, sync};
 use super::requests::{QUORUM, number_of};
 use super::store::{Address, Place};
 use super::{FOUNDERS, KEYS, NAMES, RINGS, Simulation};
-use crate::history::RunPhase;
+use quorate_check::history::RunPhase;
 
 pub(super) fn numbers<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<usize> {
     nodes.into_iter().map(number_of).collect()

@@ -1,35 +1,24 @@
 //! The console in a real Chromium: what an operator sees, clicks and types, and that a malicious
 //! key has no effect.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-#![expect(
-    clippy::indexing_slicing,
-    reason = "an absent field fails the test, as it should"
-)]
-
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-#[path = "console/editing.rs"]
 mod editing;
-#[path = "console/explorer.rs"]
 mod explorer;
-#[path = "console/live.rs"]
 mod live;
 #[cfg(feature = "extra")]
-#[path = "console/pictures.rs"]
 mod pictures;
-#[path = "console/redis.rs"]
 mod redis;
-#[path = "console/sites.rs"]
 mod sites;
-mod support;
 
-use support::browser::Browser;
-use support::{Client, Cluster, eventually};
+use crate::support::browser::Browser;
+use crate::support::tools::this_build;
+use crate::support::wait::stopwatch;
+use crate::support::{Client, Cluster, eventually};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -73,7 +62,7 @@ impl Bench {
     fn of(cluster: &Cluster, args: &[&str]) -> Self {
         let nodes = cluster.running().map(|node| node.client.as_str());
         let nodes: Vec<&str> = nodes.collect();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = Command::new(this_build());
         command.args(["bench", "--op", "mixed", "--seconds", "600", "--endpoints"]);
         command.arg(nodes.join(",")).args(args);
         command.stdout(Stdio::null()).stderr(Stdio::null());
@@ -100,6 +89,7 @@ fn in_zones(cluster: &mut Cluster, zones: &[&str]) {
 }
 
 #[test]
+#[ignore = "make test-full, alone"]
 fn the_page_shows_a_cluster_that_works_grows_and_loses_a_node() {
     let mut cluster = Cluster::start(3);
     let browser = Browser::start();
@@ -131,7 +121,9 @@ fn the_page_shows_a_cluster_that_works_grows_and_loses_a_node() {
     drop(bench);
     // An open page must not hold up a node that is told to stop.
     cluster.nodes[0].signal(Signal::TERM);
-    assert!(cluster.nodes[0].wait_exit(Duration::from_secs(8)).success());
+    let told = stopwatch();
+    assert!(cluster.nodes[0].wait_exit(PATIENCE).success());
+    assert!(told.elapsed() < Duration::from_secs(8));
     browser.wait("document.getElementById('banner').innerText.includes('does not answer')");
 }
 
@@ -211,6 +203,7 @@ fn distinct(shown: &str, datum: &str, values: &str) -> String {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn the_ring_shows_the_zones_and_who_is_on_the_way_out() {
     let mut cluster = Cluster::prepare(4, &[]);
     in_zones(&mut cluster, &["east", "west", "south", "east"]);
@@ -266,6 +259,7 @@ fn on_a_phone(browser: &Browser) {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
 fn with_a_token_the_page_asks_for_it_and_holds_no_data_before() {
     let dir = tempfile::tempdir().unwrap();
     let token = dir.path().join("admin.token");

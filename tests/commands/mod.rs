@@ -4,6 +4,7 @@ mod changes;
 mod cli;
 mod crash_points;
 mod dev_faults;
+mod exact;
 mod fake_node;
 mod first_contact;
 mod import;
@@ -11,8 +12,6 @@ mod logs;
 mod manual;
 mod many;
 mod sites;
-#[path = "../support/mod.rs"]
-mod support;
 mod top;
 mod values;
 mod verify;

@@ -8,5 +8,3 @@ mod hints;
 mod liveness;
 mod recovery;
 mod sites;
-#[path = "../support/mod.rs"]
-mod support;

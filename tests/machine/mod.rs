@@ -8,6 +8,4 @@ mod disk_full;
 mod levels;
 mod monitoring;
 mod partitions;
-#[path = "../support/mod.rs"]
-mod support;
 mod syncs;

@@ -5,6 +5,13 @@
 //! Hint delivery, the sweep for expired values and the steps of a move are rewritten here in short,
 //! around the product's rules. Rings are handed out, not agreed: `tests/model` checks the agreement.
 
+#![expect(
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::unwrap_used,
+    reason = "a test that cannot go on has failed"
+)]
+
 mod background;
 mod clients;
 mod deltas;
@@ -13,6 +20,7 @@ mod expiry;
 mod network;
 mod observer;
 mod requests;
+mod sites;
 mod store;
 
 use std::collections::BTreeMap;
@@ -28,10 +36,10 @@ use self::clients::Scenario;
 use self::observer::Observer;
 use self::requests::Request;
 use self::store::{Address, SimulatedNode};
-use super::check::check;
-use crate::history::{AllUp, History, RecordedFault};
-use crate::random::Random;
-use crate::workload::Workload;
+use quorate_check::check::check;
+use quorate_check::history::{AllUp, History, RecordedFault};
+use quorate_check::random::Random;
+use quorate_check::workload::Workload;
 
 /// The first four are the members at first. The others join, and the first one leaves.
 const NAMES: [&str; 7] = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"];
@@ -220,15 +228,19 @@ fn simulate(scenario: Scenario, seed: u64) -> Simulation {
 
 /// Checks so many seeds of these kinds. Returns how many keys had one order for each calm run.
 ///
-/// `SOAK` runs fifty times as many. `SIMULATION_SEED` selects a single one, and prints its history.
+/// Without `ALL_SEEDS` it runs every seventh of them, and with `SOAK` fifty times as many.
+/// `SIMULATION_SEED` selects a single one, and prints its history.
 fn check_seeds(scenario: Scenario, kinds: &[u64], count: usize) -> usize {
     let count = count * std::env::var_os("SOAK").map_or(1, |_| 50);
+    // An odd step meets every bit of a seed.
+    let step = std::env::var_os("ALL_SEEDS").map_or(7, |_| 1);
     let chosen = std::env::var("SIMULATION_SEED").ok();
     let seeds: Vec<u64> = match &chosen {
         Some(seed) => vec![seed.parse().expect("SIMULATION_SEED must be a number")],
         None => (0..)
             .filter(|seed| kinds.contains(&(seed % 4)))
             .take(count)
+            .step_by(step)
             .collect(),
     };
     let (mut ok, mut ordered, mut deltas) = (0, 0, 0);

@@ -14,8 +14,8 @@ use quorate_core::wire::value::{conflicts, json};
 
 use super::clients::Scenario;
 use super::{FOUNDERS, KEYS, NAMES, Simulation, Then};
-use crate::changes;
-use crate::history::{ClientAction, ClientOutcome, Operation, RunPhase, micros};
+use quorate_check::changes;
+use quorate_check::history::{ClientAction, ClientOutcome, Operation, RunPhase, micros};
 
 /// How long a client waits for an answer.
 const PATIENCE: Duration = Duration::from_secs(5);

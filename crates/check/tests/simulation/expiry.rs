@@ -9,7 +9,7 @@ use super::background::{numbers, partition};
 use super::network::Outcome;
 use super::store::{Address, DecideCall, EarlyReport};
 use super::{KEYS, NAMES, Simulation};
-use crate::history::RunPhase;
+use quorate_check::history::RunPhase;
 
 impl Simulation {
     /// Waits until the short lives have ended, and reads the keys while they are removed.

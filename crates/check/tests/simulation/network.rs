@@ -8,7 +8,7 @@ use quorate_core::dynamo::quorum::Fault;
 
 use super::background::{numbers, partition};
 use super::{FOUNDERS, NAMES, Simulation, Then};
-use crate::history::{AllUp, micros};
+use quorate_check::history::{AllUp, micros};
 
 /// The time allowed for a call of background work.
 const CALL_TIME: Duration = Duration::from_secs(1);

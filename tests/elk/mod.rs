@@ -5,15 +5,6 @@
 //!
 //! Needs root, and what `make tools` installs.
 
-#![expect(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a test that cannot go on has failed"
-)]
-
-#[path = "../support/mod.rs"]
-mod support;
-
 mod engine;
 mod fake;
 mod files;

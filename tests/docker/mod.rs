@@ -2,37 +2,25 @@
 //! one host and on several. Hosts are network namespaces, each with an Engine of its own. The
 //! images that ours are built from are stand-ins, see `docker/images.rs`.
 
-#![expect(clippy::expect_used, reason = "a failure here fails the test")]
-#![allow(clippy::indexing_slicing, reason = "a failure here fails the test")]
-
 #[cfg(feature = "extra")]
-#[path = "docker/compiling.rs"]
 mod compiling;
-#[path = "docker/consul.rs"]
 mod consul;
-#[path = "docker/engine.rs"]
 mod engine;
-#[path = "docker/files.rs"]
 mod files;
-#[path = "docker/hosts.rs"]
 mod hosts;
-#[path = "docker/images.rs"]
 mod images;
-#[path = "docker/registrator.rs"]
 mod registrator;
-mod support;
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::RwLock;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::support::Client;
+use crate::support::load::Load;
+use crate::support::netns::Network;
 use engine::{Engine, succeeded};
-use support::load::Load;
-use support::netns::Network;
-use support::{Client, eventually};
 
 const SERVED: Duration = Duration::from_mins(1);
 /// For one host.
@@ -40,9 +28,6 @@ const ONE_HOST: &str = "compose.yaml";
 const UP: [&str; 4] = ["up", "--detach", "--wait", "--no-build"];
 /// The number of concurrent users of the balancer.
 const USERS: usize = 4;
-/// A test that counts failures takes the write lock, to have the machine to itself. The other tests
-/// mostly wait, so they share the read lock.
-static TURN: RwLock<()> = RwLock::new(());
 
 /// A host with our images and a copy of the folder `docker`.
 struct Host {
@@ -110,8 +95,8 @@ fn serves(base: &str, key: &str) {
 }
 
 #[test]
+#[ignore = "make test-full, alone"]
 fn p1_three_nodes_behind_the_balancer_are_killed_and_upgraded_and_lose_no_acknowledged_write() {
-    let _turn = TURN.write();
     let network = Network::enter(1);
     let mut host = Host::start(&network, 0);
     host.environment = vec![("QUORATE_PUBLISH", host.engine.address.clone())];
@@ -125,7 +110,7 @@ fn p1_three_nodes_behind_the_balancer_are_killed_and_upgraded_and_lose_no_acknow
 
     let load = Load::at(&format!("{}:8080", host.engine.address));
     load.during(USERS, || {
-        after_requests(&load, 500);
+        load.after_requests(500);
         for node in ["n2", "n3"] {
             is_killed(&host, node, &load);
         }
@@ -170,12 +155,6 @@ fn names_all_nodes_in_its_dns(host: &Host, consul: &str) {
     }
 }
 
-/// Waits until the users have made this many more requests.
-fn after_requests(load: &Load, more: usize) {
-    let enough = load.done() + more;
-    eventually(SERVED, "the users go on", || load.done() >= enough);
-}
-
 /// The ids of all containers, newest first.
 fn containers(host: &Host) -> String {
     host.engine
@@ -189,7 +168,7 @@ fn up_alone(node: &str) -> [&str; 5] {
 /// Kills a node. Other nodes take over its requests, so fewer than one in a thousand fails.
 fn is_killed(host: &Host, node: &str, load: &Load) {
     host.compose(ONE_HOST, &["kill", node]);
-    after_requests(load, 4000);
+    load.after_requests(4000);
     host.compose(ONE_HOST, &up_alone(node));
     let (made, failed) = load.tally();
     eprintln!("{node} is killed: {made} requests, {} failed", failed.len());
@@ -224,7 +203,7 @@ fn are_upgraded(host: &Host, load: &Load) {
         host.compose(ONE_HOST, &up_alone(node));
         runs_the_newer_image(host, &format!("quorate-{node}-1"));
     }
-    after_requests(load, 500);
+    load.after_requests(500);
     let (made, failed) = load.tally();
     eprintln!("all are upgraded: {made} requests, {} failed", failed.len());
     assert!(

@@ -10,7 +10,7 @@ use quorate_core::dynamo::version::{Decided, Dot, State};
 use super::requests::QUORUM;
 use super::store::DecideCall;
 use super::{NAMES, Simulation};
-use crate::history::micros;
+use quorate_check::history::micros;
 
 /// What is known of the writes of a run, by the ids of their requests.
 #[derive(Default)]

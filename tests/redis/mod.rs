@@ -1,11 +1,5 @@
 //! Real nodes and their Redis clients.
 
-#![allow(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a failure here fails the test"
-)]
-
 mod access;
 mod bad_input;
 mod channels;
@@ -13,11 +7,9 @@ mod keyspace;
 mod large;
 mod lifetimes;
 mod listener;
-mod node;
+pub(crate) mod node;
 mod operator;
 mod pipelines;
 mod scripts;
 mod sorted_sets;
-#[path = "../support/mod.rs"]
-mod support;
 mod verified;

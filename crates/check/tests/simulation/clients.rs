@@ -5,9 +5,9 @@ use quorate_core::dynamo::version::{Body, Condition, ValueChange, WriteKind, Wri
 
 use super::exchange::{LastAnswer, request_of};
 use super::{FOUNDERS, KEYS, NAMES, RINGS, Simulation};
-use crate::changes::{self, AMOUNTS, WriteMark};
-use crate::history::{ClientAction, Expected, Operation};
-use crate::workload::{NextOperation, Workload};
+use quorate_check::changes::{self, AMOUNTS, WriteMark};
+use quorate_check::history::{ClientAction, Expected, Operation};
+use quorate_check::workload::{NextOperation, Workload};
 
 /// What the clients of a run do.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -1,13 +1,6 @@
 //! The balancer of `docker/lb` in front of real nodes, with the real Consul, consul-template and
 //! nginx, under continuous load.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-#![allow(clippy::indexing_slicing, reason = "a failure here fails the test")]
-#![allow(
-    clippy::disallowed_methods,
-    reason = "other processes live in real time"
-)]
-
 mod changes;
 mod edges;
 mod long;
@@ -17,18 +10,17 @@ mod refusals;
 mod render;
 mod secured;
 mod srv;
-#[path = "../support/mod.rs"]
-mod support;
 mod upgrade;
 mod watch;
 
 use std::time::{Duration, Instant};
 
+use crate::support::balancer::Balancer;
+use crate::support::consul::Consul;
+use crate::support::load::Load;
+use crate::support::wait::stopwatch;
+use crate::support::{Client, Cluster, eventually};
 use serde_json::{Value, json};
-use support::balancer::Balancer;
-use support::consul::Consul;
-use support::load::Load;
-use support::{Client, Cluster, eventually};
 
 pub(crate) const SOON: Duration = Duration::from_secs(40);
 const USERS: usize = 3;
@@ -56,12 +48,6 @@ fn await_rotation(balancer: &Balancer, cluster: &Cluster) {
     });
 }
 
-/// Waits until the users have made this many more requests.
-fn after_requests(load: &Load, more: usize) {
-    let enough = load.done() + more;
-    eventually(SOON, "the users go on", || load.done() >= enough);
-}
-
 /// Asserts that no request failed.
 fn assert_unnoticed(load: &Load, what: &str) {
     let (done, wrong) = load.tally();
@@ -79,7 +65,7 @@ fn assert_unnoticed(load: &Load, what: &str) {
 
 /// A killed node loses its requests in flight. Asserts that fewer than one in a thousand failed.
 fn assert_nearly_unnoticed(load: &Load, what: &str) {
-    after_requests(load, 2000);
+    load.after_requests(2000);
     let (done, wrong) = load.tally();
     eprintln!("{what}: {done} requests, {} failed", wrong.len());
     assert!(
@@ -90,6 +76,7 @@ fn assert_nearly_unnoticed(load: &Load, what: &str) {
 }
 
 #[test]
+#[ignore = "make test-full, alone"]
 fn a_cluster_behind_a_balancer_changes_under_load_and_no_acknowledged_write_is_lost() {
     let consul = Consul::start();
     let mut cluster = Cluster::start_in(&consul, 3);
@@ -97,7 +84,7 @@ fn a_cluster_behind_a_balancer_changes_under_load_and_no_acknowledged_write_is_l
     await_rotation(&balancer, &cluster);
     let load = Load::at(&balancer.address);
     load.during(USERS, || {
-        after_requests(&load, 300);
+        load.after_requests(300);
         assert_unnoticed(&load, "three nodes");
         lose_and_regain_a_node(&mut cluster, &balancer, &load);
 
@@ -117,6 +104,7 @@ fn a_cluster_behind_a_balancer_changes_under_load_and_no_acknowledged_write_is_l
 /// Before 1.27.4 nginx closes idle connections at a reload, possibly just as a client uses one. A
 /// client that retries the request, as HTTP allows, sees no failure.
 #[test]
+#[ignore = "make test-full"]
 fn with_an_older_nginx_nothing_fails_for_those_who_repeat_what_a_closed_connection_swallowed() {
     let consul = Consul::start();
     let mut cluster = Cluster::start_in(&consul, 3);
@@ -132,7 +120,7 @@ fn with_an_older_nginx_nothing_fails_for_those_who_repeat_what_a_closed_connecti
 }
 
 fn lose_and_regain_a_node(cluster: &mut Cluster, balancer: &Balancer, load: &Load) {
-    let killed = Instant::now();
+    let killed = stopwatch();
     cluster.nodes[1].kill();
     eventually(SOON, "the dead node is out of rotation", || {
         balancer.rotation() == running(cluster)
@@ -175,14 +163,14 @@ fn restart_one_by_one(cluster: &mut Cluster, balancer: &Balancer, load: &Load) {
 fn reload_often(balancer: &Balancer, load: &Load) {
     for _ in 0..5 {
         balancer.reload();
-        after_requests(load, 50);
+        load.after_requests(50);
     }
     assert_unnoticed(load, "the balancer is reloaded five times");
 }
 
 fn forget_a_registration(consul: &Consul, cluster: &Cluster, load: &Load) {
     consul.put("/v1/agent/service/deregister/quorate-n1", &Value::Null);
-    let gone = Instant::now();
+    let gone = stopwatch();
     eventually(SOON, "the node is registered again", || {
         consul.passing() == running(cluster)
     });
@@ -192,13 +180,14 @@ fn forget_a_registration(consul: &Consul, cluster: &Cluster, load: &Load) {
         took < Duration::from_secs(3),
         "registered again after {took:?}"
     );
-    after_requests(load, 100);
+    load.after_requests(100);
     assert_unnoticed(load, "a registration is deleted");
 }
 
 /// Seed defect 20: an empty or reset Consul made every node remove its peers and exit. Here it is
 /// stopped for a minute, while a node waits to join, and comes back empty.
 #[test]
+#[ignore = "make test-full"]
 fn seed_defect_20_consul_stops_for_a_minute_and_comes_back_empty_unnoticed() {
     let mut consul = Consul::start();
     let mut cluster = Cluster::start_in(&consul, 3);
@@ -228,7 +217,7 @@ fn seed_defect_20_consul_stops_for_a_minute_and_comes_back_empty_unnoticed() {
         consul.spawn();
         cluster.wait_ready();
         await_rotation(&balancer, &cluster);
-        after_requests(&load, 100);
+        load.after_requests(100);
         assert_unnoticed(&load, "Consul comes back empty, and the fourth node joins");
     });
     assert_eq!(

@@ -1,0 +1,112 @@
+#!/usr/bin/env bash
+# Runs `make test` or `make test-full`, and then prints the time of each stage and the slowest tests.
+#
+#   tests/gate.sh test|test-full [STAGE...]      all stages by default
+#
+# A failed test does not end the run, so that one run shows every failure. Nothing is retried.
+set -uo pipefail
+cd "$(dirname "$0")/.." || exit
+case ${1:-} in
+test) tier='make test' is_full=false ;;
+test-full) tier='make test(-full)?' is_full=true ;;
+*) echo "usage: $0 test|test-full [STAGE...]" >&2 && exit 2 ;;
+esac
+shift
+stages=(lint cargo tools program models waiting busy alone clients redis packages)
+[ $# -gt 0 ] || set -- "${stages[@]}"
+for stage; do
+	[[ " ${stages[*]} " == *" $stage "* ]] || { echo "no such stage: $stage; choose from ${stages[*]}" >&2 && exit 2; }
+done
+
+tools=$PWD/target/tools logs=target/gate/logs program=$PWD/target/gate/quorate
+optimised=(--config .cargo/optimised.toml --test simulation --test model --test tidy)
+rm -rf "$logs" && mkdir -p "$logs" || exit
+
+# Rust's test harness prints times only as an unstable option. The runner allows it for the test
+# programs, and not for the compiler.
+cargo_test() {
+	cargo test --no-fail-fast --config 'target."cfg(unix)".runner="env RUSTC_BOOTSTRAP=1"' \
+		"$@" -Zunstable-options --report-time
+}
+
+# THREADS SUFFIX FLAG...: runs the tests of this tier whose reason in #[ignore] has the suffix.
+ignored_tests() {
+	local threads=$1 suffix=$2 names && shift 2
+	names=$(cargo_test "$@" -- --list --format json |
+		sed -En "s/.*\"name\": \"([^\"]*)\".*\"ignore_message\": \"$tier$suffix\".*/\1/p") || return
+	[ -n "$names" ] || { echo "no test is marked \"$tier$suffix\"" >&2 && return 1; }
+	# shellcheck disable=SC2086
+	cargo_test "$@" -- --test-threads "$threads" --ignored --exact $names
+}
+
+processes() {
+	stage_program && PROGRAM_UNDER_TEST=$program ignored_tests "$@" --test processes
+}
+
+stage_lint() { make --no-print-directory lint; }
+stage_cargo() { cargo_test --; }
+
+stage_tools() {
+	make --no-print-directory tools || return
+	! $is_full || tests/tools.sh quorate-0.1.0 quorate-7710563 quorate-0.3.3
+}
+
+# Cargo builds the program beside any test of its package. `cargo build` would give the dependencies
+# other features, and compile them again.
+stage_program() {
+	cargo test --quiet --no-run "${optimised[@]}" && cp -f "${CARGO_TARGET_DIR:-target}/debug/quorate" "$program"
+}
+
+stage_models() {
+	ALL_SEEDS=1 cargo_test --config .cargo/optimised.toml --test simulation -- &&
+		ignored_tests 2 '' --config .cargo/optimised.toml --test model
+}
+
+stage_waiting() { BESIDE_OTHER_TESTS=1 processes 5 ''; }
+stage_busy() { BESIDE_OTHER_TESTS=1 processes 2 ', busy'; }
+stage_alone() { processes 1 ', alone'; }
+
+stage_clients() {
+	! $is_full || export QUORATE_OLD=$tools/bin/quorate-7710563
+	stage_program && clients/test.sh "$program" "$tools/clients"
+}
+
+stage_redis() {
+	$is_full || set -- --without-redis
+	stage_program && clients/redis/test.sh "$program" "$tools/clients" --durations 3 "$@"
+}
+
+stage_packages() {
+	stage_program || return
+	if $is_full; then
+		PYTHON=$tools/elk-python/bin/python packaging/test.sh "$program"
+	else
+		echo "packaging/kubernetes/test.sh ... ignored, make test-full"
+		packaging/debian/test.sh "$program"
+	fi
+}
+
+report() {
+	printf '\nThe slowest tests:\n'
+	sed -En 's/^test (\S+) .*<([0-9]+)\.[0-9]+s>$/\2 \1/p' "$logs"/*.log | sort -rn |
+		awk 'NR <= 15 { printf "%5d s  %s\n", $1, $2 }'
+	awk 'BEGIN { print "\nstage      minutes  processor minutes" }
+		{ printf "%-10s %7.1f %10.1f\n", $1, $2 / 60, ($3 + $4) / 60; wall += $2; cpu += $3 + $4 }
+		END { printf "%-10s %7.1f %10.1f\n\n", "all", wall / 60, cpu / 60 }' "$logs/times"
+	# A test is ignored only if no stage has run it.
+	awk '/^test .* \.\.\. ignored/ { ignored[$2] } /^test .* \.\.\. ok/ { passed[$2] }
+		/^test .* \.\.\. FAILED/ { failed[$2]; print "failed: " $2 }
+		END { for (name in passed) { p++; delete ignored[name] } for (name in failed) { f++; delete ignored[name] }
+			for (name in ignored) i++; printf "Rust: %d passed, %d failed, %d skipped\n", p, f, i }' "$logs"/*.log
+}
+
+failed=()
+for stage; do
+	echo "=== $stage"
+	TIMEFORMAT="$stage %0R %0U %0S"
+	{ time "stage_$stage" 2>&1 | tee "$logs/$stage.log"; } 2>>"$logs/times" && continue
+	failed+=("$stage")
+	case $stage in lint | tools | program) break ;; esac
+done
+report
+[ ${#failed[@]} -eq 0 ] || { echo "Failed stages: ${failed[*]}. Their output is in $logs." >&2 && exit 1; }

@@ -1,0 +1,28 @@
+//! Every test that starts real processes. They are one program, so that `support` compiles once.
+//!
+//! A test that `cargo test` leaves out names its tier in `#[ignore]`; see `CONTRIBUTING.md`.
+
+#![expect(
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::unwrap_used,
+    reason = "a test that cannot go on has failed"
+)]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "other processes live in real time"
+)]
+
+mod balancer;
+mod cluster;
+mod commands;
+mod console;
+mod docker;
+mod elk;
+mod faults;
+mod load;
+mod machine;
+mod programs;
+mod redis;
+#[expect(unreachable_pub, reason = "it is written like a library")]
+mod support;
