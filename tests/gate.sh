@@ -64,7 +64,7 @@ stage_models() {
 
 stage_waiting() { BESIDE_OTHER_TESTS=1 processes 5 ''; }
 stage_busy() { BESIDE_OTHER_TESTS=1 processes 2 ', busy'; }
-stage_alone() { processes 1 ', alone'; }
+stage_alone() { processes 1 ', alone' --lib; }
 
 stage_clients() {
 	! $is_full || export QUORATE_OLD=$tools/bin/quorate-7710563

@@ -16,8 +16,7 @@ use crate::support::balancer::Balancer;
 use crate::support::connection::Connection;
 use crate::support::consul::Consul;
 use crate::support::http::escaped;
-use crate::support::tools::this_build;
-use crate::support::tools::tool;
+use crate::support::tools::{this_build, tool};
 use crate::support::{Answer, Client, Cluster, Node, eventually, free_address};
 
 const SOON: Duration = Duration::from_secs(20);

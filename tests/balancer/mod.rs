@@ -15,12 +15,13 @@ mod watch;
 
 use std::time::{Duration, Instant};
 
+use serde_json::{Value, json};
+
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
 use crate::support::load::Load;
 use crate::support::wait::stopwatch;
 use crate::support::{Client, Cluster, eventually};
-use serde_json::{Value, json};
 
 pub(crate) const SOON: Duration = Duration::from_secs(40);
 const USERS: usize = 3;

@@ -11,8 +11,7 @@ use tempfile::TempDir;
 use super::edges::register;
 use crate::support::balancer::Nginx;
 use crate::support::consul::Consul;
-use crate::support::tools::this_build;
-use crate::support::tools::tool;
+use crate::support::tools::{this_build, tool};
 use crate::support::{Client, Cluster, eventually, free_address};
 
 const SOON: Duration = Duration::from_secs(30);

@@ -8,8 +8,7 @@ use std::time::Duration;
 use crate::support::balancer::Balancer;
 use crate::support::certificates::Authority;
 use crate::support::consul::Consul;
-use crate::support::tools::this_build;
-use crate::support::tools::tool;
+use crate::support::tools::{this_build, tool};
 use crate::support::{Client, Cluster, eventually, free_address};
 
 const PATIENCE: Duration = Duration::from_mins(1);

@@ -42,6 +42,7 @@ fn upgrade_with_a_secret(from: &str) {
     }
 }
 
+/// It runs alone, because 0.3.3 gives up the writes that an overloaded node keeps waiting.
 #[test]
 #[ignore = "make test-full, alone"]
 fn an_upgrade_from_0_3_under_verify_fails_no_request_and_raises_the_level() {

@@ -11,8 +11,7 @@ use std::sync::OnceLock;
 use super::engine::{Engine, succeeded};
 use crate::support::copy_tree;
 use crate::support::netns::Network;
-use crate::support::tools::this_build;
-use crate::support::tools::tool;
+use crate::support::tools::{this_build, tool};
 
 /// The entry point of the published Consul image, as far as our Compose files use it.
 const CONSUL_ENTRY: &str = "#!/bin/sh

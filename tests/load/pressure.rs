@@ -137,6 +137,7 @@ fn bear_all_loads(nodes: usize) {
     });
 }
 
+// Beside another load its writes miss their deadlines, and the retries keep the cluster overloaded.
 #[test]
 #[ignore = "make test-full, alone"]
 fn a_small_replica_stays_within_its_memory_beside_nodes_with_much_memory_and_many_workers() {

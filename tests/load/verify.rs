@@ -110,7 +110,8 @@ fn p9_p1_p2_p3_p4_p6_p7_p8_hold_while_changes_of_members_are_struck_in_their_mid
     assert!(cut.iter().any(|role| !role.is_empty()), "{said}");
 }
 
-/// `--sites 3` with all faults takes minutes; `make soak` runs it.
+/// `--sites 3` with all faults takes minutes; `make soak` runs it. Beside another load, the nodes
+/// get no time to clean up.
 #[test]
 #[ignore = "make test-full, alone"]
 fn p17_holds_while_sites_are_cut_off_and_a_node_is_killed() {

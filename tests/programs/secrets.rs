@@ -7,8 +7,7 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::ports::free_ports;
-use crate::support::tools::quorate;
-use crate::support::tools::this_build;
+use crate::support::tools::{quorate, this_build};
 
 /// Kubernetes shows a secret through links, in a file system in memory that is mounted read-only.
 #[test]

@@ -56,7 +56,9 @@ impl Test<'_> {
     fn is_run(&self) -> bool {
         let is_model = self.path.starts_with("crates/check/tests/model/");
         let is_known = self.is_in_gate() || OUTSIDE_GATE.contains(&self.tier);
-        let has_stage = self.starts_processes() || is_model && !self.tier.contains(',');
+        let is_lone_unit = self.path.contains("src/") && self.tier.ends_with(", alone");
+        let has_stage =
+            self.starts_processes() || is_lone_unit || is_model && !self.tier.contains(',');
         self.tier.is_empty() || is_known && has_stage
     }
 }

@@ -232,6 +232,7 @@ mod tests {
     /// Seed defect 21, the part that belongs here: a hung process never left the ring of those
     /// that are asked.
     #[actix::test]
+    #[ignore = "make test, alone"]
     async fn seed_defect_21_a_hung_node_is_unreachable_within_two_seconds_and_comes_back() {
         let (mut wire, node) = (Wire::new().await, FakeNode::new("a"));
         let members = [("a", "127.0.0.1:1"), ("b", wire.address.as_str())];

@@ -38,6 +38,7 @@ impl Bench {
 
 /// P6. One batch may hold operations of very different deadlines.
 #[actix::test]
+#[ignore = "make test, alone"]
 async fn p6_each_operation_is_answered_at_its_own_deadline_and_leaves_the_others_their_time() {
     let mut bench = Bench::new().await;
     let began = Instant::now();
@@ -173,6 +174,7 @@ async fn what_an_answer_had_no_room_for_is_asked_for_again() {
 
 /// The second attempt after a broken connection has what the first has left.
 #[actix::test]
+#[ignore = "make test, alone"]
 async fn a_retry_gets_only_the_time_that_is_left() {
     let mut wire = Wire::new().await;
     let (client, address) = (PeerClient::new(proof()), wire.address.clone());
