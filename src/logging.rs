@@ -109,7 +109,7 @@ impl Drain for Outputs {
         if !self.is_enabled(record.level()) {
             return Ok(());
         }
-        let push = |line: &[u8]| self.json.iter().for_each(|queue| queue.push(line));
+        let push = |line: &[u8]| self.control.push(&self.json, line);
         if !self.json.is_empty() && !json::with_line(record, values, &self.tail, push) {
             self.control.count_lost();
         }

@@ -54,7 +54,7 @@ pub(super) fn run(
     if let Err(why) = &end {
         error!(log, "the node is exiting"; "error.message" => %why);
     }
-    logs.flush();
+    logs.close();
     let lost = logs.lost();
     if lost > 0 {
         writeln!(streams.stderr, "{lost} log lines could not be written")?;

@@ -3,8 +3,8 @@
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use slog::Level;
@@ -24,6 +24,7 @@ struct ControlState {
     level: AtomicUsize,
     /// Lines that could not even be formatted.
     unformatted: AtomicU64,
+    is_open: Mutex<bool>,
     console: Option<Queue>,
     file: Option<(PathBuf, Queue)>,
 }
@@ -37,6 +38,7 @@ impl LogControl {
         Self(Arc::new(ControlState {
             level: AtomicUsize::new(as_slog(level).as_usize()),
             unformatted: AtomicU64::new(0),
+            is_open: Mutex::new(true),
             console,
             file,
         }))
@@ -78,8 +80,31 @@ impl LogControl {
         self.0.unformatted.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Queues a line for each of these outputs, unless the log is closed. The lock gives all of them
+    /// the same lines in the same order.
+    pub(super) fn push(&self, queues: &[Queue], line: &[u8]) {
+        let is_open = self.is_open();
+        if *is_open {
+            for queue in queues {
+                queue.push(line);
+            }
+        }
+    }
+
+    /// Writes the queued lines and accepts no more. The exit could cut a later line, or come before
+    /// every output has it.
+    pub fn close(&self) {
+        *self.is_open() = false;
+        self.flush();
+    }
+
+    fn is_open(&self) -> MutexGuard<'_, bool> {
+        let locked = self.0.is_open.lock();
+        locked.unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Waits until all queued lines are written, or until the timeout.
-    pub fn flush(&self) {
+    pub(super) fn flush(&self) {
         for queue in self.queues() {
             queue.flush(FLUSH_TIMEOUT);
         }

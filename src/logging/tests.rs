@@ -21,7 +21,7 @@ use crate::clock;
 )]
 mod lines;
 
-/// A log into a file.
+/// A log into a file. Its console is a second file.
 pub(crate) struct Fixture {
     dir: TempDir,
     pub(crate) log: Logger,
@@ -33,10 +33,12 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let queue = Queue::start("test", control::open(&path).unwrap()).unwrap();
-        let control = LogControl::new(level, None, Some((path, queue.clone())));
+        let console = File::create(dir.path().join("console")).unwrap();
+        let console = Queue::start("test", console).unwrap();
+        let control = LogControl::new(level, Some(console.clone()), Some((path, queue.clone())));
         let drain = Outputs {
             control: control.clone(),
-            json: vec![queue],
+            json: vec![console, queue],
             tail: json::tail("n1"),
             text: None,
         };
@@ -178,6 +180,32 @@ fn the_most_important_lines_are_written_before_the_call_returns() {
     info!(log.log, "before");
     crit!(log.log, "the end");
     assert_eq!(log.text("log").lines().count(), 2);
+}
+
+#[test]
+fn the_console_and_the_file_get_the_lines_of_all_threads_in_one_order() {
+    let log = Fixture::start(LogLevel::Info);
+    for _ in 0..20 {
+        std::thread::scope(|scope| {
+            for thread in 0..4 {
+                let log = &log.log;
+                scope.spawn(move || (0..250).for_each(|n| info!(log, "{thread} {n}")));
+            }
+        });
+        log.control.flush();
+    }
+    assert_eq!(log.lines().len(), 20_000);
+    assert!(log.text("console") == log.text("log"), "the orders differ");
+}
+
+#[test]
+fn a_closed_log_has_written_its_lines_and_takes_no_more() {
+    let log = Fixture::start(LogLevel::Info);
+    info!(log.log, "last");
+    log.control.close();
+    assert!(log.text("log").contains("last"));
+    info!(log.log, "too late");
+    assert_eq!(log.messages(), ["last"]);
 }
 
 #[test]
