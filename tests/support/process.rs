@@ -3,26 +3,19 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// Returns once the process is gone.
-///
-/// # Panics
-/// When it is still there after this many seconds.
-pub(crate) fn wait_until_gone(pid: u32, seconds: u32) {
-    let stat = PathBuf::from(format!("/proc/{pid}/stat"));
-    for _ in 0..seconds * 50 {
-        match std::fs::read_to_string(&stat) {
-            Err(_) => return,
-            Ok(text) if text.contains(") Z ") => return,
-            Ok(_) => pause(),
-        }
-    }
-    panic!("process {pid} is still there after {seconds} s");
+/// Waits until the process is gone, with a patience of this many seconds.
+#[track_caller]
+pub(crate) fn wait_until_gone(pid: u32, seconds: u64) {
+    let what = format!("process {pid} is gone");
+    super::eventually(Duration::from_secs(seconds), &what, || {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"));
+        stat.ok().is_none_or(|text| text.contains(") Z "))
+    });
 }
 
 /// The ids and titles of a process's children.
