@@ -15,8 +15,16 @@ fn call(source: &str, args: &[&[u8]]) -> LuaCall {
     }
 }
 
+/// For a script that only its time ends.
+const SHORT: Duration = Duration::from_millis(200);
+/// For all others: how fast the processor is must not decide which limit they meet.
+const AMPLE: Duration = Duration::from_mins(1);
+
 fn run(call: &LuaCall) -> Ran<String> {
-    let mut left = Duration::from_millis(200);
+    run_for(call, AMPLE)
+}
+
+fn run_for(call: &LuaCall, mut left: Duration) -> Ran<String> {
     let reply = run_briefly(call, (1, &mut left), &mut |_| Returned::Number(7))?;
     Ok(String::from_utf8_lossy(&reply).into_owned())
 }
@@ -66,9 +74,10 @@ fn no_script_outlasts_or_catches_its_limits() {
             format!("pcall(function() {source} end) return 1"),
             format!("xpcall(function() {source} end, function() while true do end end) return 1"),
         ];
+        let time = if limit == Time { SHORT } else { AMPLE };
         for source in catching {
             assert_eq!(
-                run(&call(&source, &[])),
+                run_for(&call(&source, &[]), time),
                 Err(CommandError::ScriptLimit(limit)),
                 "{source}"
             );
@@ -92,7 +101,7 @@ fn what_could_hang_or_crash_the_library_of_lua_ends() {
         &format!("{sparse} table.remove(t, 1) table.sort(t) table.insert(t, 1, 1)"),
     ];
     for source in ending {
-        drop(run(&call(source, &[])));
+        drop(run_for(&call(source, &[]), SHORT));
         assert_eq!(
             run(&call("return 1", &[])).unwrap(),
             ":1\r\n",

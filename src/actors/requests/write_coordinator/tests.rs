@@ -128,33 +128,38 @@ async fn an_owner_that_does_not_decide_is_followed_by_the_next_under_the_same_re
     }
 }
 
-#[actix::test]
-async fn a_silent_decider_leaves_the_next_owner_its_share_and_nobody_is_answered_twice() {
-    pause();
-    let began = Instant::now();
-    let mut stage = Stage::new(&["a", "b", "c"], None);
-    let (coordinator, outcome) = start(&stage, put());
-    let (_, first, late) = stage.decide_write().await;
-    assert_eq!(first.context.deadline - began, Duration::from_secs(4) / 3);
-    let (b, second, answer) = stage.decide_write().await;
-    assert_eq!(began.elapsed().as_millis(), 4000 / 3 + 1, "rounded up");
-    let remembered = DecideRequest {
-        remember: Some(Reason::Doubtful),
-        ..(*first.write).clone()
-    };
-    assert_eq!((b.as_str(), &*second.write), ("b", &remembered));
-    assert!(second.context.deadline - began <= Duration::from_millis(2670));
-    drop(late.send(Ok(applied(&State::default(), &first))));
-    answer
-        .send(Ok(applied(&State::default(), &second)))
-        .unwrap();
-    for _ in 0..2 {
-        let (_, _, answer) = stage.write().await;
-        answer.send(Ok(())).unwrap();
-    }
-    assert!(outcome.await.unwrap().is_ok());
-    assert!(has_stopped(&coordinator).await);
-    stage.assert_quiet();
+/// Timers fire at whole milliseconds from the runtime's start, and this one is due between two. So time
+/// stands from that start: after `pause`, the rounding would depend on how long the test took to begin.
+#[test]
+fn a_silent_decider_leaves_the_next_owner_its_share_and_nobody_is_answered_twice() {
+    let mut paused = tokio::runtime::Builder::new_current_thread();
+    let paused = paused.enable_time().start_paused(true).build().unwrap();
+    actix::System::with_tokio_rt(|| paused).block_on(async {
+        let began = Instant::now();
+        let mut stage = Stage::new(&["a", "b", "c"], None);
+        let (coordinator, outcome) = start(&stage, put());
+        let (_, first, late) = stage.decide_write().await;
+        assert_eq!(first.context.deadline - began, Duration::from_secs(4) / 3);
+        let (b, second, answer) = stage.decide_write().await;
+        assert_eq!(began.elapsed().as_millis(), 4000 / 3 + 1, "rounded up");
+        let remembered = DecideRequest {
+            remember: Some(Reason::Doubtful),
+            ..(*first.write).clone()
+        };
+        assert_eq!((b.as_str(), &*second.write), ("b", &remembered));
+        assert!(second.context.deadline - began <= Duration::from_millis(2670));
+        drop(late.send(Ok(applied(&State::default(), &first))));
+        answer
+            .send(Ok(applied(&State::default(), &second)))
+            .unwrap();
+        for _ in 0..2 {
+            let (_, _, answer) = stage.write().await;
+            answer.send(Ok(())).unwrap();
+        }
+        assert!(outcome.await.unwrap().is_ok());
+        assert!(has_stopped(&coordinator).await);
+        stage.assert_quiet();
+    });
 }
 
 #[actix::test]
