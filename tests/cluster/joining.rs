@@ -407,13 +407,7 @@ fn two_nodes_with_new_addresses_and_old_seeds_find_each_other_via_the_third() {
         node.peer = free_address();
     }
     cluster.spawn_all();
-    let reaches_all = |node: &Node| {
-        let all = format!("{}?mode=strict&quorum=3", node.url("absent"));
-        Client::new().try_get(&all).is_some_and(|a| a.status == 404)
-    };
-    eventually(Duration::from_secs(40), "each node reaches all", || {
-        cluster.nodes.iter().all(reaches_all)
-    });
+    cluster.wait_in_contact();
 }
 
 /// With huge pages, the memory of a node grows with the cores of its machine.

@@ -230,6 +230,7 @@ fn the_example_of_the_manual_runs() {
     let reports = commands.iter().map(|words| succeeds(&production, words));
     let reports: Vec<Value> = reports.collect();
     let staging = started_from(&production.dir.path().join("staging"), 3);
+    staging.wait_in_contact();
     assert_eq!(
         production.nodes[0].status()["cluster"],
         reports[1]["cluster"]

@@ -223,6 +223,7 @@ fn p13_copies_beside_the_original_leave_it_alone_and_become_a_cluster_of_their_o
     assert!(made.windows(2).all(|two| two[0] == two[1]), "{made:?}");
     staging.spawn_all();
     staging.wait_ready();
+    staging.wait_in_contact();
     are_there(&staging, &told);
     let client = Client::new();
     for (key, _) in &told {
@@ -270,6 +271,7 @@ fn p13_an_older_copy_does_not_take_its_nodes_place_until_somebody_says_so() {
     elsewhere.spawn();
     cluster.nodes[1] = elsewhere;
     cluster.wait_ready();
+    cluster.wait_in_contact();
     are_there(&cluster, &told);
 }
 
@@ -292,6 +294,7 @@ fn p13_older_copies_of_all_nodes_find_each_other_at_new_addresses() {
     cluster.nodes[0].stop();
     cluster.spawn_all();
     cluster.wait_ready();
+    cluster.wait_in_contact();
     are_there(&cluster, &told);
 }
 
@@ -321,6 +324,7 @@ fn members_that_move_to_other_addresses_are_found_there() {
     eventually(Duration::from_secs(20), "n2 is found", || {
         is_found(&cluster)
     });
+    cluster.wait_in_contact();
     are_there(&cluster, &told);
     for node in &mut cluster.nodes {
         node.stop();
@@ -332,5 +336,6 @@ fn members_that_move_to_other_addresses_are_found_there() {
     eventually(Duration::from_secs(20), "all are found", || {
         is_found(&cluster)
     });
+    cluster.wait_in_contact();
     are_there(&cluster, &told);
 }

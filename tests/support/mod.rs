@@ -171,6 +171,19 @@ impl Cluster {
         eventually(READY_TIME, "all nodes have the same ring", same);
     }
 
+    /// Waits until each of up to three running nodes is answered by all. A node with a new address is
+    /// ready as soon as it reaches a quorum, but each peer refuses it until it has checked the old address.
+    pub fn wait_in_contact(&self) {
+        let nodes = self.running().count();
+        let reaches_all = |node: &Node| {
+            let all = format!("{}?mode=strict&quorum={nodes}", node.url("absent"));
+            Client::new().try_get(&all).is_some_and(|a| a.status == 404)
+        };
+        eventually(Duration::from_secs(40), "each node reaches all", || {
+            self.running().all(reaches_all)
+        });
+    }
+
     pub fn running(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|n| n.child.is_some())
     }

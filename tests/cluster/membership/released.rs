@@ -76,6 +76,7 @@ fn start_with_hints(cluster: &mut Cluster) {
     first_node_finds_its_hints(cluster);
     cluster.spawn_dead();
     cluster.wait_ready();
+    cluster.wait_in_contact();
 }
 
 /// Starts `n1` alone, so that it cannot deliver its hints yet.
@@ -151,6 +152,7 @@ fn a_backup_of_release_0_4_0_is_restored_with_all_that_it_held() {
     for node in [1, 2] {
         cluster.nodes[node].spawn();
         cluster.wait_ready();
+        cluster.wait_in_contact();
     }
     has_all_that_0_4_0_wrote(&cluster, &redis);
 }
