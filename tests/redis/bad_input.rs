@@ -122,7 +122,7 @@ fn an_answer_beyond_the_limit_is_an_error() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test, busy"]
 fn a_short_transaction_cannot_ask_for_gigabytes() {
     beside_another_client(|node| {
         let members: Vec<String> = (0..5000).map(|member| member.to_string()).collect();

@@ -80,7 +80,7 @@ fn a_scan_goes_on_at_any_node_while_keys_change_and_a_node_dies() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test, busy"]
 fn a_large_partition_is_scanned_in_parts_and_counted_and_flushed_in_pages() {
     let (_cluster, addresses) = start_cluster(1, &[]);
     let mut node = RedisConnection::to(&addresses[0]);

@@ -77,7 +77,7 @@ fn assert_equal(redis: &str, node: &str) {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test, busy"]
 fn an_import_copies_any_bytes_with_their_lifetimes_and_can_be_run_again() {
     let (redis, (cluster, nodes)) = (RedisServer::start(&[]), start_cluster(3, &[]));
     let mut source = RedisConnection::to(&redis.address);
@@ -131,8 +131,9 @@ fn an_import_copies_any_bytes_with_their_lifetimes_and_can_be_run_again() {
     copy("267 unchanged, 0 merged, 5 replaced");
 }
 
+/// It runs alone, because a set of 100 000 members must be written within the deadline of a request.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test, alone"]
 fn an_import_counts_what_it_leaves_out() {
     let (redis, cluster) = (
         RedisServer::start(&["--databases", "20"]),
