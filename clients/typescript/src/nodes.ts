@@ -61,6 +61,8 @@ export const LONG_PATIENCE_MS = 5000;
 
 /** How long a node is skipped after a failure, if other nodes answer. */
 const REST_MS = 15_000;
+/** No retry starts after a pause with less time left: cut short, it would make a certain outcome unknown. */
+const SHORTEST_RETRY_MS = 100;
 
 /** The codes with which Node.js reports that it got no connection. */
 const NOT_CONNECTED = ["ECONNREFUSED", "UND_ERR_CONNECT_TIMEOUT"];
@@ -114,7 +116,9 @@ export class Nodes {
       if (request.once && outcome === "unknown" && !options.signal?.aborted) throw answer;
       if (this.#nodes.every(({ restsUntil }) => restsUntil > performance.now())) {
         const pause = Math.min(1000, 50 * 2 ** tries) * (0.5 + Math.random());
-        await wait(Math.min(pause, left()), options.signal);
+        const isLast = left() < pause + SHORTEST_RETRY_MS;
+        await wait(isLast ? left() : pause, options.signal);
+        if (isLast) throw ended(options.signal, outcome, failure);
       }
     }
   }

@@ -175,6 +175,17 @@ test("a call ends by its deadline or signal, and says whether a write may have b
   });
 });
 
+test("a write that was refused is not sent again just before its deadline", async () => {
+  let asked = 0;
+  const refusing = async () => {
+    asked++;
+    throw new TypeError("fetch failed", { cause: { code: "ECONNREFUSED", syscall: "connect" } });
+  };
+  const hurried = new Client(await closed(), { deadline: 120, fetch: refusing });
+  await expect(hurried.put("key", 1)).rejects.toMatchObject({ code: "deadline_exceeded", outcome: "not_applied" });
+  expect(asked).toBe(1);
+});
+
 test("nodes that are dead, silent or busy are skipped", async () => {
   let asked = 0;
   const busy = createServer((_, answer) => {
