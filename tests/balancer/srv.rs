@@ -109,7 +109,7 @@ fn without_a_ready_node_it_says_so(cluster: &Cluster, consul: &Consul, client: &
 
 /// Unlike consul-template, DNS does not keep the last nodes when no check passes.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test, alone"]
 fn p5_half_of_the_nodes_serve_every_key_through_the_balancer() {
     let consul = Consul::start();
     let mut cluster = Cluster::start_in(&consul, 4);
