@@ -23,7 +23,8 @@ pub(crate) struct FakeEngine {
     pub(crate) unsynced: AtomicUsize,
     pub(crate) syncs: AtomicUsize,
     /// 0: works; 1: no space for records; 2: broken; 3: the disk fills up in the middle of the next
-    /// batch, which is there all the same after the engine was opened anew; 4: no space at all.
+    /// batch, which is there all the same after the engine was opened anew; 4: no space at all;
+    /// 5: the free space is below the reserve.
     pub(crate) failure: AtomicU8,
     gate: OnceLock<Gate>,
     /// If set, the engine has a disk, from which it reads the keys that begin with "cold", and all
@@ -68,8 +69,9 @@ impl Engine for FakeEngine {
     }
 
     fn disk(&self) -> Option<Disk> {
-        self.disk.as_ref().map(|_| Disk {
-            space: Space::Ample,
+        let is_full = self.failure.load(Ordering::SeqCst) == 5;
+        (is_full || self.disk.is_some()).then_some(Disk {
+            space: if is_full { Space::Full } else { Space::Ample },
             free: 1 << 40,
             reserve: 0,
         })

@@ -134,6 +134,11 @@ pub trait Engine: Send + std::marker::Sync + 'static {
         None
     }
 
+    /// What takes the space of its disk. This lists files, so it is not for every commit.
+    fn usage(&self) -> Option<DiskUsage> {
+        None
+    }
+
     /// Makes the next reads see what is on the disk, damage included.
     fn clear_cache(&self) {}
 
@@ -180,8 +185,22 @@ pub struct Disk {
     pub space: Space,
     /// Bytes that are free.
     pub free: u64,
-    /// Records are refused while fewer bytes than this are free.
+    /// While fewer bytes than this are free, only changes that free space may be committed.
     pub reserve: u64,
+}
+
+/// The bytes that are in use on the disk of an engine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct DiskUsage {
+    /// Records and tombstones, with the old versions that no merge has met yet.
+    pub records: u64,
+    /// Old versions of large records, which the next compaction can remove.
+    pub garbage: u64,
+    pub hints: u64,
+    /// Recent commits.
+    pub journal: u64,
+    /// All other files on the disk.
+    pub other: u64,
 }
 
 /// The level of free disk space.
@@ -192,7 +211,7 @@ pub enum Space {
     Ample,
     /// Records are still accepted, but will soon be refused.
     Low,
-    /// Writes of records are refused. Reads work.
+    /// Writes are refused unless they free space. Reads work.
     Full,
 }
 

@@ -37,18 +37,20 @@ use opened::{NICE, Opened};
 use quorate_core::dynamo::key::{Key, Partition};
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_system::limits::{MemoryBudget, lower_thread_priority};
+use space::Room;
 pub use space::free_space;
 
 use super::engine::not_a_key;
 use super::{
-    Disk, Engine, EngineError, Entry, KeySource, Mutation, RowChoice, Sync, Visitor, keys,
+    Disk, DiskUsage, Engine, EngineError, Entry, KeySource, Mutation, RowChoice, Sync, Visitor,
+    keys,
 };
 
 /// Records in a directory of their own.
 pub struct FjallEngine {
     path: PathBuf,
     memory: MemoryBudget,
-    /// Records are refused while less than this is free.
+    /// See [`Disk::reserve`].
     reserve: AtomicU64,
     sizes: space::RecentSizes,
     /// Locked for writing only while the database reopens; `None` until that succeeds.
@@ -90,7 +92,8 @@ impl FjallEngine {
         &self.moved_aside
     }
 
-    /// Checks the space before writing, since only then is a refused batch certainly not applied.
+    /// Checks the space before writing, since only then is a refused batch certainly not applied. A
+    /// tombstone looks like any other record here, so the caller keeps the rest of the reserve.
     fn refuse_when_full(&self, opened: &Opened, changes: &[Mutation]) -> Result<(), EngineError> {
         let grown = |c: &Mutation| match c {
             Mutation::Put(_, key, record)
@@ -113,7 +116,7 @@ impl FjallEngine {
                 .fetch_max(opened.space_needed(), Ordering::Relaxed);
         }
         // The data is written twice: to the journal, and later to a table.
-        if opened.no_workers || free < self.reserve().saturating_add(2 * bytes) {
+        if opened.no_workers || free < space::floor(self.reserve()).saturating_add(2 * bytes) {
             return Err(EngineError::Full);
         }
         Ok(())
@@ -121,6 +124,14 @@ impl FjallEngine {
 
     fn reserve(&self) -> u64 {
         self.reserve.load(Ordering::Relaxed)
+    }
+
+    fn room(&self) -> Result<Room, EngineError> {
+        let (free, reserve) = (
+            space::free(&self.path).map_err(from_io)?.free,
+            self.reserve(),
+        );
+        Ok(Room { free, reserve })
     }
 
     fn compaction(&self) -> MutexGuard<'_, Compaction> {
@@ -298,6 +309,12 @@ impl Engine for FjallEngine {
         Some(space::disk(&sizes, self.reserve(), takes.unwrap_or(false)))
     }
 
+    fn usage(&self) -> Option<DiskUsage> {
+        let sizes = self.sizes.of(&self.path).ok()?;
+        let used = sizes.total.saturating_sub(sizes.free);
+        self.with(|opened| opened.usage(used)).ok()
+    }
+
     fn clear_cache(&self) {
         let opened = self.opened.read().unwrap_or_else(PoisonError::into_inner);
         opened.iter().for_each(|opened| opened.rows.clear());
@@ -317,12 +334,11 @@ impl Engine for FjallEngine {
             return Ok(false);
         }
         self.with(|opened| {
-            let free = space::free(&self.path).map_err(from_io)?.free;
+            let room = self.room()?;
             if !opened.no_workers {
                 opened.rotate_journal()?;
-                // Writes must go on meanwhile, so the reserve stays free.
-                let spare = free.saturating_sub(self.reserve());
-                *compaction = std::mem::take(&mut *compaction).advance(opened, spare)?;
+                compaction::flush_early(opened, room)?;
+                *compaction = std::mem::take(&mut *compaction).advance(opened, room)?;
             }
             Ok(!matches!(*compaction, Compaction::Idle))
         })
@@ -339,13 +355,13 @@ impl Engine for FjallEngine {
             }
         };
         let no_workers = current.as_ref().is_some_and(|opened| opened.no_workers);
-        let free = space::free(&self.path).map_err(from_io)?.free;
+        let room = self.room()?;
         let share = current.as_ref().and_then(|opened| {
-            let better = (!is_merging).then(|| opened.better_share(free, self.reserve()));
-            better.flatten().or_else(|| opened.lower_share(free))
+            let better = (!is_merging).then(|| opened.share_to_compact(room));
+            better.flatten().or_else(|| opened.lower_share(room.free))
         });
         drop(current);
-        let is_full = free < self.reserve();
+        let is_full = room.free < space::floor(room.reserve);
         if stopped {
             if let Some(journal) = preallocation::newest(&self.path).map_err(from_io)? {
                 torn::rewrite(&journal).map_err(from_io)?;

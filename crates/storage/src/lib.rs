@@ -28,8 +28,8 @@ pub use directory::{
     Readmission, Restoration, Separation, SeparationError, create_empty, is_unused_cluster,
 };
 pub use engine::{
-    Disk, Engine, EngineError, EngineSnapshot, Entry, KeySource, Mutation, RowChoice, Space, Sync,
-    Visitor,
+    Disk, DiskUsage, Engine, EngineError, EngineSnapshot, Entry, KeySource, Mutation, RowChoice,
+    Space, Sync, Visitor,
 };
 pub use fjall::{FjallEngine, free_space};
 pub use hints::{HintSum, HintTally, hint_bytes};

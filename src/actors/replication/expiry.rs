@@ -20,6 +20,7 @@ use tokio::time::sleep;
 use crate::actors::replication::exchange::{exchange_states, send_states};
 use crate::actors::ring::node_context::{NodeContext, as_owner};
 use crate::actors::sites::link::SiteLink;
+use crate::actors::store::merging::MergeError;
 use crate::actors::store::store_keeper::RemoveExpired;
 use crate::actors::view::background::WorkKind;
 use crate::clock::stamp;
@@ -133,7 +134,9 @@ impl Expiry {
         }
         let cost = COST * due.len() as u64;
         self.0.background.turn(WorkKind::Reaping, cost).await;
-        self.learn_renewals(ring, partition, &due).await?;
+        let unknown = self.learn_renewals(ring, partition, &due).await?;
+        let left = due.extract_if(.., |(_, key)| unknown.contains(key));
+        (self.0.records.next_expiry()).note(partition, left.map(|(end, _)| end));
         let confirmed = self.ask_sites(link, partition, &mut due).await;
         let (asked, first) = (due.len(), due.iter().map(|(end, _)| *end).min());
         let context = as_owner(ring.epoch, CALL_TIME);
@@ -157,13 +160,13 @@ impl Expiry {
     }
 
     /// Reads the keys from every reachable owner, which must be most of them, and stores the states
-    /// that hold lifetimes.
+    /// that hold lifetimes. Returns the keys whose states find no space on the disk.
     async fn learn_renewals(
         &self,
         ring: &Ring,
         partition: Partition,
         due: &[(u64, Key)],
-    ) -> Result<(), Fault> {
+    ) -> Result<Vec<Key>, Fault> {
         let (node, owners) = (&self.0, &ring.placement(partition).owners);
         let keys = || due.iter().map(|(_, key)| key);
         let is_asked = |id: &&NodeId| **id != node.me() && node.health.of(id).is_reachable();
@@ -180,9 +183,17 @@ impl Expiry {
             decode_state(state).is_ok_and(|state| !state.entries.lifetimes.is_empty())
         };
         let renewed = states.filter(|(_, state)| state.as_ref().is_some_and(has_lifetime));
-        let renewed = renewed.map(|(key, state)| (key.clone(), state));
-        let merged = node.merge(ring.epoch, renewed.collect(), CALL_TIME).await;
-        merged.map(drop).or(Err(Fault::Broken))
+        let renewed: Vec<_> = renewed.map(|(key, state)| (key.clone(), state)).collect();
+        match node.merge(ring.epoch, renewed.clone(), CALL_TIME).await {
+            Err(MergeError::Refused(Fault::StorageFull)) => {}
+            merged => return merged.map(|_| Vec::new()).or(Err(Fault::Broken)),
+        }
+        let mut unknown = Vec::new();
+        for (key, state) in renewed {
+            let merged = node.merge(ring.epoch, vec![(key.clone(), state)], CALL_TIME);
+            unknown.extend(merged.await.is_err().then_some(key));
+        }
+        Ok(unknown)
     }
 
     /// Whether the value has expired, and it is this node's turn.

@@ -4,6 +4,7 @@
 //! but still serves reads. So on a full disk the database is opened without workers. It then writes
 //! only to the journal, whose blocks are preallocated.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,8 +21,9 @@ use super::open_snapshots::OpenSnapshots;
 use super::options::{HINTS_MEMTABLE, META_MEMTABLE, RECORDS, Tuning, pinned};
 use super::preallocation::{self, CHUNK, Preallocator, SPARE};
 use super::row_cache::RowCache;
-use super::{merge, space};
-use crate::{EngineError, Mutation, Sync, keys};
+use super::space::Room;
+use super::{journal, merge, space};
+use crate::{DiskUsage, EngineError, Mutation, Sync, keys};
 
 /// The minimum uncompressed size of a table's block.
 const BLOCK: u64 = 4096;
@@ -169,9 +171,21 @@ impl Opened {
         })
     }
 
-    /// Whether a merge of all tables would return enough space of blob files.
-    pub(super) fn is_collection_due(&self) -> bool {
-        FileSizes::of(&self.records).is_collection_due(self.stale_before.load(Ordering::Relaxed))
+    /// Whether a merge of all tables would return enough space of blob files. On a full disk any is enough.
+    pub(super) fn is_collection_due(&self, room: Room) -> bool {
+        let sizes = FileSizes::of(&self.records);
+        let before = self.stale_before.load(Ordering::Relaxed);
+        sizes.is_collection_due(before) || room.is_full() && ![0, before].contains(&sizes.stale)
+    }
+
+    /// Another share, if a compaction needs one. On a full disk that may be none of the files, so that
+    /// a merge fits and removes those that are wholly stale.
+    pub(super) fn share_to_compact(&self, room: Room) -> Option<f32> {
+        self.better_share(room.free, room.kept()).or_else(|| {
+            let plain = FileSizes::of(&self.records).tables + self.database.write_buffer_size();
+            let is_blocked = || plain <= room.spare() && self.full_merge_bytes() > room.spare();
+            (room.is_full() && self.tuning.rewritten > 0.0 && is_blocked()).then_some(0.0)
+        })
     }
 
     /// A lower share of the stale blob files, if the next merge may rewrite more than fits.
@@ -218,6 +232,23 @@ impl Opened {
     pub(super) fn bytes(&self) -> u64 {
         let tables = self.records.disk_space() + self.hints.disk_space() + self.meta.disk_space();
         tables + self.database.write_buffer_size()
+    }
+
+    /// What takes the `used` bytes of the disk.
+    pub(super) fn usage(&self, used: u64) -> Result<DiskUsage, EngineError> {
+        let journals = journal::all(&self.folder).map_err(from_io)?;
+        let files = journals.iter().flat_map(|path| path.metadata());
+        // A journal is sparse, and `blocks` has this unit everywhere.
+        let journal = files.map(|file| 512 * file.blocks()).sum();
+        let (sizes, hints) = (FileSizes::of(&self.records), self.hints.disk_space());
+        let all = sizes.tables + sizes.blobs;
+        Ok(DiskUsage {
+            records: all.saturating_sub(sizes.stale),
+            garbage: sizes.stale,
+            hints,
+            journal,
+            other: used.saturating_sub(all + hints + journal),
+        })
     }
 
     pub(super) fn commit(&self, changes: Vec<Mutation>, sync: Sync) -> Result<(), EngineError> {

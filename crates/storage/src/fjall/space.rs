@@ -14,6 +14,9 @@ const MIB: u64 = 1024 * 1024;
 /// Always kept free: for the journal, for metadata, and for other writers between two checks.
 pub(super) const RESERVE: u64 = 32 * MIB;
 
+/// The part of it that even deletes and compactions leave free.
+const FLOOR: u64 = 8 * MIB;
+
 /// This much free space suffices for any next step of the engine.
 pub(super) const PLENTY: u64 = 4096 * MIB;
 
@@ -30,7 +33,35 @@ const FRESH_FOR: Duration = Duration::from_millis(50);
 #[derive(Clone, Copy)]
 pub(super) struct Sizes {
     pub(super) free: u64,
-    total: u64,
+    pub(super) total: u64,
+}
+
+/// The free space, as a compaction sees it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Room {
+    pub(super) free: u64,
+    pub(super) reserve: u64,
+}
+
+impl Room {
+    pub(super) fn is_full(self) -> bool {
+        self.free < self.reserve
+    }
+
+    pub(super) fn is_tight(self) -> bool {
+        self.free < self.reserve.saturating_mul(WARNING_TIMES)
+    }
+
+    /// What a compaction leaves free. Writes go on beside it if there is space for both. Otherwise it
+    /// uses the reserve, since the writes would soon be refused without it.
+    pub(super) fn kept(self) -> u64 {
+        if self.is_tight() { FLOOR } else { self.reserve }
+    }
+
+    /// What a compaction may write.
+    pub(super) fn spare(self) -> u64 {
+        self.free.saturating_sub(self.kept())
+    }
 }
 
 /// The last measurement, which saves most commits their system calls while the disk is far from full.
@@ -59,6 +90,11 @@ impl RecentSizes {
 /// removes its inputs only at the end.
 pub(super) fn needed(unwritten: u64, tables: u64, largest_merge: u64) -> u64 {
     RESERVE + unwritten + (tables + unwritten).min(largest_merge)
+}
+
+/// Below this even deletes are refused. It still has the space for the engine's next flush and merge.
+pub(super) fn floor(reserve: u64) -> u64 {
+    reserve.saturating_sub(RESERVE - FLOOR)
 }
 
 pub(super) fn free(folder: &Path) -> io::Result<Sizes> {
@@ -131,6 +167,15 @@ mod tests {
             let ask = |now, free| recent.or_measured(now, || Ok(Sizes { free, total: much }));
             assert_eq!(ask(start, before).unwrap().free, before);
             assert_eq!(ask(start + age, 0).unwrap().free, expected, "{age:?}");
+        }
+    }
+
+    #[test]
+    fn p13_a_compaction_uses_the_reserve_only_on_a_tight_disk() {
+        let reserve = 100 * MIB;
+        for (free, spare) in [(500, 400), (200, 100), (199, 191), (50, 42), (5, 0)] {
+            let free = free * MIB;
+            assert_eq!(Room { free, reserve }.spare(), spare * MIB);
         }
     }
 

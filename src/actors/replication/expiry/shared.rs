@@ -92,11 +92,10 @@ impl Expiry {
             .iter()
             .map(|(end, _)| self.has_expired(ring, partition, (*end, 0)))
             .collect();
-        self.learn_renewals(ring, partition, due).await?;
-        let is_equal = due
-            .iter()
-            .zip(digests)
-            .map(|((_, key), digest)| self.0.records.digest(key) == *digest);
+        let unknown = self.learn_renewals(ring, partition, due).await?;
+        let is_equal = due.iter().zip(digests).map(|((_, key), digest)| {
+            !unknown.contains(key) && self.0.records.digest(key) == *digest
+        });
         Ok(is_equal
             .zip(has_expired)
             .map(|(is_equal, has_expired)| is_equal && has_expired)

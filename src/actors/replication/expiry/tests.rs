@@ -1,5 +1,8 @@
 //! Expiry among the parts of real nodes in memory, sweep by sweep.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
 use tokio::time::{Instant, pause};
 
 use super::*;
@@ -19,6 +22,17 @@ fn expired(lives: &[u64], ago_ms: u64) -> State {
     let first = &mut state.siblings[0].body;
     *first = Body::of(first.value().cloned(), Some(stamp().0 - SETTLE_MS - ago_ms));
     state
+}
+
+/// The same value without an end.
+fn renewal_of(old: &State) -> State {
+    let (mut renewed, dot) = (old.clone(), state(&[2]).siblings[0].dot);
+    renewed.context.add(dot);
+    renewed.entries.lifetimes.push(Lifetime {
+        renewed: vec![old.siblings[0].request.id],
+        ..Lifetime::new(dot, 1, None)
+    });
+    renewed
 }
 
 /// Two owners of everything, of which the first takes its turn first.
@@ -75,13 +89,7 @@ async fn a_value_that_was_renewed_meanwhile_stays() {
 async fn a_renewal_that_only_the_other_owner_has_keeps_the_value() {
     let [a, b] = two().await;
     let old = expired(&[1], 1);
-    let mut renewed = old.clone();
-    let dot = state(&[2]).siblings[0].dot;
-    renewed.context.add(dot);
-    renewed.entries.lifetimes.push(Lifetime {
-        renewed: vec![old.siblings[0].request.id],
-        ..Lifetime::new(dot, 1, None)
-    });
+    let renewed = renewal_of(&old);
     a.write(&key("k"), &old).await;
     b.write(&key("k"), &renewed).await;
     assert_eq!(expiry(&a, "b", 0).sweep().await, 0);
@@ -89,6 +97,27 @@ async fn a_renewal_that_only_the_other_owner_has_keeps_the_value() {
         [a, b].map(|node| node.state(&key("k"))),
         [(); 2].map(|()| Some(renewed.clone()))
     );
+}
+
+#[actix::test]
+async fn p13_on_a_full_disk_a_renewal_that_cannot_be_stored_holds_up_no_other_key() {
+    let (engine, sockets) = (Arc::default(), [socket(), socket()]);
+    let (a, b) = (FakeNode::over("a", &engine), FakeNode::new("b"));
+    let at = [("a", &*sockets[0].1), ("b", &*sockets[1].1)];
+    let names = (0..).map(|n| key(&format!("k{n}")));
+    let is_beside = |it: &Key| it.hash().partition() == key("renewed").hash().partition();
+    let (old, gone) = (expired(&[1], 1), names.into_iter().find(is_beside).unwrap());
+    for (node, (socket, _)) in [&a, &b].into_iter().zip(&sockets) {
+        node.install(ring_of(&at, &["a", "b"], None)).await;
+        node.serve(socket.try_clone().unwrap());
+        node.write(&gone, &old).await;
+        node.write(&key("renewed"), &old).await;
+    }
+    b.write(&key("renewed"), &renewal_of(&old)).await;
+    engine.failure.store(5, Ordering::SeqCst);
+    assert_eq!(expiry(&a, "b", 0).sweep().await, 1);
+    assert!(!a.state(&gone).unwrap().is_live());
+    assert_eq!(a.state(&key("renewed")), Some(old));
 }
 
 #[actix::test]

@@ -23,7 +23,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::{Reason, State, sync};
-use crate::storage::{Counts, EngineError, HintTally, Mutation, hint_bytes};
+use crate::storage::{Counts, EngineError, HintTally, Mutation, Space, hint_bytes};
 use crate::wire::state::encode_state;
 
 /// An operation's reply, held until its batch is committed.
@@ -72,8 +72,8 @@ pub(super) struct GroupCommit<'a> {
     meta: Vec<Mutation>,
     /// Send states that are not synced yet, just before the commit.
     ahead: Vec<Box<dyn FnOnce()>>,
-    /// Whether the disk allows that; checked once, on first use.
-    may_send_before_sync: Option<bool>,
+    /// The state of the disk when the batch began.
+    space: Space,
 }
 
 impl<T> PendingReply<T> {
@@ -124,6 +124,7 @@ impl<'a> GroupCommit<'a> {
         store.requests.commit(false);
         Self {
             tally: store.hints.clone(),
+            space: store.engine.disk().map_or(Space::Ample, |disk| disk.space),
             store,
             view,
             now,
@@ -132,7 +133,6 @@ impl<'a> GroupCommit<'a> {
             hints: HashMap::new(),
             meta: Vec::new(),
             ahead: Vec::new(),
-            may_send_before_sync: None,
         }
     }
 
@@ -211,11 +211,10 @@ impl<'a> GroupCommit<'a> {
     fn report_before_sync(&mut self, ahead: &Ahead, applied: AppliedWrite) -> DecideReply {
         let store = &*self.store;
         let is_slow = store.times.last_sync >= store.slow_sync;
-        let mut is_allowed =
-            || *(self.may_send_before_sync).get_or_insert_with(|| store.syncs_with_free_space());
+        let is_allowed = self.space == Space::Ample && store.syncs_next_commit();
         match ahead {
-            Ahead::Reply if is_slow && is_allowed() => return DecideReply::Unsynced(applied),
-            Ahead::Message(coordinator) if is_allowed() => {
+            Ahead::Reply if is_slow && is_allowed => return DecideReply::Unsynced(applied),
+            Ahead::Message(coordinator) if is_allowed => {
                 let (coordinator, message) =
                     (coordinator.clone(), AppliedUnsynced(applied.clone()));
                 self.send_ahead(move || coordinator.do_send(message));
@@ -404,6 +403,23 @@ impl<'a> GroupCommit<'a> {
         };
     }
 
+    /// Refuses a changed entry for which the disk or the limit of hints has no space.
+    fn check_space(
+        &mut self,
+        (place, key): (&Destination, &Key),
+        entry: &mut StagedRecord,
+    ) -> Result<(), Fault> {
+        if self.space == Space::Full && !entry.frees_space() {
+            self.store.refused += 1;
+            self.store.records.forget_changes();
+            return Err(Fault::StorageFull);
+        }
+        match place {
+            Destination::Record => Ok(()),
+            Destination::Hint(target) => self.update_hint_size(target, key, entry),
+        }
+    }
+
     /// Updates the size of a changed hint, and refuses growth beyond the limit.
     fn update_hint_size(
         &mut self,
@@ -452,18 +468,18 @@ impl<'a> GroupCommit<'a> {
             }
         };
         let mut entry = self.take(&place, key)?;
-        let mut done;
-        if let Destination::Hint(target) = &place {
-            let before = entry.clone();
-            done = operation(self, &mut entry);
-            if entry.changed
-                && let Err(full) = self.update_hint_size(target, key, &mut entry)
-            {
-                entry = before;
-                done = Err(Stop::Refuse(full));
-            }
-        } else {
-            done = operation(self, &mut entry);
+        // Each operation is refused alone, so that a delete does not fail with the writes beside it.
+        let is_limited = self.space == Space::Full || matches!(place, Destination::Hint(_));
+        let before = is_limited.then(|| (entry.clone(), self.store.requests.mark()));
+        let mut done = operation(self, &mut entry);
+        if let Some((before, mark)) = before
+            && entry.changed
+            && !matches!(done, Err(Stop::Engine(_)))
+            && let Err(full) = self.check_space((&place, key), &mut entry)
+        {
+            entry = before;
+            self.store.requests.undo(mark);
+            done = Err(Stop::Refuse(full));
         }
         let depends = entry.changed;
         self.put_back(place, key, entry);

@@ -71,7 +71,11 @@ impl StoreKeeper {
     /// Reclaims the space of removed records.
     fn compact(&mut self) -> Result<(), EngineError> {
         let is_running = self.store.engine.compact()?;
-        if !is_running && self.shrinkage.observe(self.store.counts) {
+        let Store {
+            counts, commits, ..
+        } = self.store;
+        let space = self.store.disk.map_or(Space::Ample, |disk| disk.space);
+        if !is_running && self.shrinkage.observe(counts, space, commits) {
             self.store.engine.want_compaction();
         }
         Ok(())
@@ -118,8 +122,8 @@ impl StoreKeeper {
                     "quorate.disk.free" => free, "quorate.disk.reserve" => reserve);
             }
             (Space::Ample | Space::Low, Space::Full) => {
-                error!(log, "the disk is full; writes are refused until free space exceeds the \
-                    reserve"; "event.action" => "disk-full",
+                error!(log, "the disk is full; writes other than deletes are refused until free \
+                    space exceeds the reserve"; "event.action" => "disk-full",
                     "quorate.disk.free" => free, "quorate.disk.reserve" => reserve);
             }
             (Space::Full, Space::Ample | Space::Low) => {

@@ -1,8 +1,8 @@
-//! Decides when the store has shrunk enough to be worth a compaction.
+//! Decides when the store has shrunk enough to be worth a compaction, or needs its space.
 
-use crate::storage::Counts;
+use crate::storage::{Counts, Space};
 
-/// Fewer removals are left to the engine's own merges.
+/// Fewer removals are left to the engine's own merges, while the disk has ample space.
 const MIN_REMOVED: u64 = 1000;
 /// A compaction rewrites all remaining data, so at least this fraction of it must have been
 /// removed.
@@ -20,20 +20,30 @@ pub(super) struct Shrinkage {
     last: u64,
     quiet: u32,
     waited: u32,
+    /// The number of commits when the last compaction began.
+    compacted: Option<u64>,
 }
 
 impl Shrinkage {
-    /// Called once a second while no compaction runs. Says whether one is to begin.
-    pub(super) fn observe(&mut self, counts: Counts) -> bool {
+    /// Called once a second while no compaction runs. Says whether one is to begin. On a full disk that is
+    /// so after any commit, since the counts show neither replaced values nor their sizes.
+    pub(super) fn observe(&mut self, counts: Counts, space: Space, commits: u64) -> bool {
         let size = 2 * counts.live + counts.deleted;
         self.peak = self.peak.max(size);
-        let is_worth_it = self.peak - size >= MIN_REMOVED.max(size / MIN_FRACTION);
+        let least = if space == Space::Ample {
+            MIN_REMOVED
+        } else {
+            1
+        };
+        let is_worth_it = self.peak - size >= least.max(size / MIN_FRACTION);
         self.waited = if is_worth_it { self.waited + 1 } else { 0 };
         let is_quiet = is_worth_it && size >= self.last;
         self.quiet = if is_quiet { self.quiet + 1 } else { 0 };
         self.last = size;
-        let is_due = self.quiet >= QUIET || self.waited >= MAX_WAIT;
+        let is_needed = space == Space::Full && self.compacted != Some(commits);
+        let is_due = is_needed || self.quiet >= QUIET || self.waited >= MAX_WAIT;
         if is_due {
+            self.compacted = Some(commits);
             (self.peak, self.quiet, self.waited) = (size, 0, 0);
         }
         is_due
@@ -49,7 +59,7 @@ mod tests {
         let mut shrinkage = Shrinkage::default();
         let is_due = |second: &u64| {
             let (live, deleted) = counts(*second);
-            shrinkage.observe(Counts { live, deleted })
+            shrinkage.observe(Counts { live, deleted }, Space::Ample, *second)
         };
         (0..150).filter(is_due).collect()
     }
@@ -66,5 +76,17 @@ mod tests {
         assert!(compactions(|s| (1000 * s, 1000 * s)).is_empty());
         assert!(compactions(|s| (1_000_000 - 100 * s, 0)).is_empty());
         assert!(compactions(|s| (150 - s, 0)).is_empty());
+    }
+
+    #[test]
+    fn p13_a_few_removals_suffice_on_a_low_disk_and_any_commit_on_a_full_one() {
+        for (space, expected) in [(Space::Low, vec![13]), (Space::Full, vec![0, 10])] {
+            let mut shrinkage = Shrinkage::default();
+            let is_due = |second: &u64| {
+                let (live, commits) = if *second < 10 { (20, 1) } else { (10, 2) };
+                shrinkage.observe(Counts { live, deleted: 0 }, space, commits)
+            };
+            assert_eq!((0..150).filter(is_due).collect::<Vec<_>>(), expected);
+        }
     }
 }

@@ -174,6 +174,15 @@ impl StagedRecord {
         (&self.head().context, self.own_actor)
     }
 
+    /// Whether it has no value, or is smaller than the stored one. A tombstone may be larger than the
+    /// value, but it is reaped.
+    pub(super) fn frees_space(&mut self) -> bool {
+        match self.split() {
+            Some(split) => split.whole_bytes() < self.bytes,
+            None => !self.state.is_live() || self.encode().1.len() < self.bytes,
+        }
+    }
+
     /// Removes the record, even a damaged one.
     pub(super) fn remove(&mut self) {
         self.set_state(State::default(), None);

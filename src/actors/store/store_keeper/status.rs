@@ -9,7 +9,7 @@ use super::work::Work;
 use super::{COMMIT_OPERATIONS, HintStatus, StoreKeeper};
 use crate::dynamo::key::Partition;
 use crate::metrics::histogram::Shown;
-use crate::storage::{Disk, Durability};
+use crate::storage::{Disk, DiskUsage, Durability};
 
 /// Asks for the status of the store.
 #[derive(Debug, Message)]
@@ -49,6 +49,8 @@ pub struct StoreStatus {
     pub bytes: u64,
     /// The state of its disk within the last second; `None` in memory.
     pub disk: Option<Disk>,
+    /// What takes the space of that disk.
+    pub disk_usage: Option<DiskUsage>,
     /// How many damaged records were found since the start.
     pub damaged: u64,
     /// How many of them were repaired.
@@ -84,6 +86,7 @@ impl Handler<GetStoreStatus> for StoreKeeper {
             sync_times: store.times.syncs.shown(),
             bytes: store.engine.bytes(),
             disk: store.disk,
+            disk_usage: store.engine.usage(),
             damaged: store.records.damage().found(),
             mended: store.records.damage().mended(),
             incarnation: store.identity.incarnation.to_string(),

@@ -16,8 +16,7 @@ use crate::dynamo::node_id::{Incarnation, NodeId};
 use crate::dynamo::version::{Actor, Context, RequestMemory, is_amnesia};
 use crate::metrics::histogram::Histogram;
 use crate::storage::{
-    Counts, Disk, Durability, Engine, EngineError, EpochLease, HintTally, Identity, Mutation,
-    Space, Sync,
+    Counts, Disk, Durability, Engine, EngineError, EpochLease, HintTally, Identity, Mutation, Sync,
 };
 
 pub(super) struct Store {
@@ -49,7 +48,7 @@ pub(super) struct Store {
     pub(super) unsynced: bool,
     /// Whether the engine may differ from the state derived here. Nothing is written then.
     pub(super) outdated: bool,
-    /// Commits refused for lack of space since the last disk check.
+    /// Writes refused for lack of space since the last disk check.
     pub(super) refused: u64,
     /// The result of the last disk check.
     pub(super) disk: Option<Disk>,
@@ -132,14 +131,8 @@ impl Store {
         }
     }
 
-    /// Whether the next commit is synced, and the disk surely has space for it.
-    pub(super) fn syncs_with_free_space(&self) -> bool {
-        self.identity.durability == Durability::Always
-            && !self.outdated
-            && self
-                .engine
-                .disk()
-                .is_none_or(|disk| disk.space == Space::Ample)
+    pub(super) fn syncs_next_commit(&self) -> bool {
+        self.identity.durability == Durability::Always && !self.outdated
     }
 
     pub(super) fn sync(&mut self) -> Result<(), EngineError> {

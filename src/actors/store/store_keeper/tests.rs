@@ -5,6 +5,7 @@ mod cold;
 mod digests;
 mod durability;
 mod fixture;
+mod full;
 mod hints;
 mod long;
 mod order;

@@ -129,6 +129,17 @@ impl RequestMemory {
         Ok(decided)
     }
 
+    /// Marks the writes that are decided so far, for [`Self::undo`].
+    pub fn mark(&self) -> usize {
+        self.uncommitted.len()
+    }
+
+    /// Forgets the writes that were decided since a mark, and will not be stored. Another write gets
+    /// their dots, which would make a retry look applied.
+    pub fn undo(&mut self, mark: usize) {
+        self.uncommitted.truncate(mark);
+    }
+
     /// Ends a commit of the writes that were decided since the last one.
     pub fn commit(&mut self, is_stored: bool) {
         for (place, write) in self.uncommitted.drain(..).filter(|_| is_stored) {
